@@ -89,8 +89,12 @@ class ForeignLeaderWatch(Component):
 
     def _log_foreign_leader(self, owner: str) -> None:
         leader = next((info for info in self.parts.cluster.nodes() if info.boot_id == owner), None)
-        self.emit("cluster.other_store", leader="" if leader is None else leader.node,
-                  host="" if leader is None else leader.host, remedy=remedy(self.parts.config.place_option))
+        self.emit(
+            "cluster.other_store",
+            leader="" if leader is None else leader.node,
+            host="" if leader is None else leader.host,
+            remedy=remedy(self.parts.config.place_option),
+        )
 
 
 class ClusterActor(Actor):
@@ -122,8 +126,11 @@ class ClusterActor(Actor):
             self._foreign_leader = ForeignLeaderWatch(self)
         if self.parts.config.lead:
             self._watch = self.parts.cluster.watch(self._changed)
-        self.emit("cluster.connected", backend=self.parts.cluster.characteristics.name,
-                  cluster_id=self.parts.cluster.cluster_id)
+        self.emit(
+            "cluster.connected",
+            backend=self.parts.cluster.characteristics.name,
+            cluster_id=self.parts.cluster.cluster_id,
+        )
 
     def _changed(self) -> None:
         self._read_term_at_s = self._read_members_at_s = -math.inf
@@ -132,9 +139,16 @@ class ClusterActor(Actor):
     @handles(Campaign)
     def campaign(self, message: Campaign) -> None:
         """Try to become leader, if this node is a candidate."""
+
         def call() -> None:
-            term = self._answer(message, lambda: self.parts.cluster.campaign(
-                self.parts.info.boot_id, message.ttl_s) if self._may_campaign() else None)
+            term = self._answer(
+                message,
+                lambda: (
+                    self.parts.cluster.campaign(self.parts.info.boot_id, message.ttl_s)
+                    if self._may_campaign()
+                    else None
+                ),
+            )
             if not isinstance(term, Term):  # after the reply, so that no campaign waits for the member list
                 self._check_candidacy()
             elif self._foreign_leader is not None:
@@ -190,14 +204,16 @@ class ClusterActor(Actor):
         with suppress(QueueError):  # election and registration log the outage
             members = self.parts.cluster.nodes()
             again_s = now_s + CHECK_EVERY * config.session_ttl_s
-            self._candidate = election.checked(self._candidate, self.parts.info, members,
-                                                 config.candidates_max, again_s)
+            self._candidate = election.checked(
+                self._candidate, self.parts.info, members, config.candidates_max, again_s
+            )
 
     @handles(Renew)
     def renew(self, message: Renew) -> None:
         """Renew exactly this term."""
-        self._run(self._renewals, lambda: self._answer(
-            message, lambda: self.parts.cluster.renew(message.term, message.ttl_s)))
+        self._run(
+            self._renewals, lambda: self._answer(message, lambda: self.parts.cluster.renew(message.term, message.ttl_s))
+        )
 
     @handles(Resign)
     def resign(self, message: Resign) -> None:
@@ -207,6 +223,7 @@ class ClusterActor(Actor):
     @handles(JoinCluster)
     def join(self, message: JoinCluster) -> None:
         """Register the node, or stay registered."""
+
         def call() -> None:
             started_s = self.now()
             try:
@@ -220,6 +237,7 @@ class ClusterActor(Actor):
     @handles(LeaveCluster)
     def leave(self, message: LeaveCluster) -> None:
         """Unregister the node."""
+
         def call() -> None:
             try:
                 self.parts.cluster.unregister(message.boot_id)
@@ -231,6 +249,7 @@ class ClusterActor(Actor):
     @handles(AskMembers)
     def members(self, message: AskMembers) -> None:
         """Send the Dispatcher the current members, or None if the backend is unavailable."""
+
         def call() -> None:
             try:
                 boot_ids = tuple(info.boot_id for info in self.parts.cluster.nodes())

@@ -104,9 +104,14 @@ class Heartbeat(Actor):
         for view in store.sessions():
             if self.parts.has_ended(view.info.boot_id):
                 released = store.close_session(view.session, PROCESS_ENDED)
-                self.emit("heartbeat.dead_node", session=view.session, of_node=view.info.node,
-                          handed_back=released.handed_back, lost=released.lost,
-                          quarantined=list(released.quarantined[:20]))
+                self.emit(
+                    "heartbeat.dead_node",
+                    session=view.session,
+                    of_node=view.info.node,
+                    handed_back=released.handed_back,
+                    lost=released.lost,
+                    quarantined=list(released.quarantined[:20]),
+                )
 
     def _read_name_holder(self, started_s: float, error: str) -> OpenAnswered:
         """Read the session that has this node's name."""
@@ -157,8 +162,15 @@ class Heartbeat(Actor):
             return BeatAnswered(started_s, ended=True)
         except QueueError as error:
             return BeatAnswered(started_s, error=str(error), broken=isinstance(error, StoreError))
-        return BeatAnswered(started_s, reply.desired, reply.draining, reply.cancels, reply.waiting, reply.running,
-                            unreadable=reply.unreadable)
+        return BeatAnswered(
+            started_s,
+            reply.desired,
+            reply.draining,
+            reply.cancels,
+            reply.waiting,
+            reply.running,
+            unreadable=reply.unreadable,
+        )
 
     @handles(BeatAnswered)
     def answered(self, message: BeatAnswered) -> None:
@@ -253,8 +265,9 @@ class Heartbeat(Actor):
         self.emit("heartbeat.session_ended", session=session)
         self._session = self._opened = None
         self._deadline_s = 0.0
-        self._waiting_for = {name for name in self.parts.directory.names(WORKER)
-                             if self.tell(name, SessionOver(session))}
+        self._waiting_for = {
+            name for name in self.parts.directory.names(WORKER) if self.tell(name, SessionOver(session))
+        }
         self.tell(DISPATCHER, SessionOver(session))
         if not self._waiting_for:
             self._open()
@@ -272,8 +285,9 @@ class Heartbeat(Actor):
             self.emit("heartbeat.name_taken", error=message.error)
         patience_s = 2 * self.parts.config.session_ttl_s + 2 * self.parts.config.lease_ttl_s
         if message.namesake is not None:
-            self._namesake, is_alive = wait_for(self._namesake, message.namesake, message.counter,
-                                             message.started_boot_s, patience_s)
+            self._namesake, is_alive = wait_for(
+                self._namesake, message.namesake, message.counter, message.started_boot_s, patience_s
+            )
             if is_alive:
                 self.parts.exit_node(1, message.error)
         self.later(0.5, BeatDue())
@@ -323,8 +337,12 @@ class Heartbeat(Actor):
             if session is not None:
                 try:
                     released = self.parts.store.close_session(session)
-                    self.emit("heartbeat.session_closed", session=session, handed_back=released.handed_back,
-                              lost=released.lost)
+                    self.emit(
+                        "heartbeat.session_closed",
+                        session=session,
+                        handed_back=released.handed_back,
+                        lost=released.lost,
+                    )
                 except QueueError as error:  # the leader will expire it
                     self.emit("heartbeat.close_failed", error=str(error))
             self.tell(SUPERVISOR, Drained(self.name))

@@ -156,8 +156,13 @@ class Scheduler(Leadership):
     def _log_full(self, tick: Tick, error: QueueFull) -> None:
         if tick.schedule not in self._full:
             self._full.add(tick.schedule)
-            self.emit("scheduler.queue_full", schedule=tick.schedule, tick_ms=tick.tick_ms, queue=tick.jobs[0].queue,
-                      error=error.message)
+            self.emit(
+                "scheduler.queue_full",
+                schedule=tick.schedule,
+                tick_ms=tick.tick_ms,
+                queue=tick.jobs[0].queue,
+                error=error.message,
+            )
 
     def _log_invalid(self, row: ScheduleRow, error: InvalidSchedule | CodecError) -> None:
         if (row.name, row.version) not in self._invalid:

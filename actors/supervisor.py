@@ -48,7 +48,12 @@ HURRY_MARGIN_S = 2.0
 GAVE_UP_EXIT_CODE = 1
 """The process's exit code when an actor died too often."""
 _ACTORS: dict[str, type[Actor]] = {
-    CLUSTER: ClusterActor, ELECTOR: Elector, HEARTBEAT: Heartbeat, DISPATCHER: Dispatcher, SCHEDULER: Scheduler}
+    CLUSTER: ClusterActor,
+    ELECTOR: Elector,
+    HEARTBEAT: Heartbeat,
+    DISPATCHER: Dispatcher,
+    SCHEDULER: Scheduler,
+}
 
 
 class Supervisor(Actor):
@@ -75,8 +80,12 @@ class Supervisor(Actor):
             self._start(name, restarted=False)
         self.emit("supervisor.started", actors=sorted(self._names))
 
-    def on_failure(self, exception_type: type[BaseException] | None, exception_value: BaseException | None,
-                   traceback: TracebackType | None) -> None:
+    def on_failure(
+        self,
+        exception_type: type[BaseException] | None,
+        exception_value: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
         """Stop the node, because nothing restarts the Supervisor."""
         del exception_type, traceback
         self._released.set()
@@ -98,10 +107,17 @@ class Supervisor(Actor):
             return
         self._restarts[name], again = restart(self._restarts.get(name, Restarts()), self._intensity, self.now())
         if not again:
-            self.emit("supervisor.gave_up", died=name, restarts=self._intensity.max_restarts,
-                      within_s=self._intensity.window_s)
-            self._end(GAVE_UP_EXIT_CODE, f"{name} died more than {self._intensity.max_restarts} times "
-                                         f"within {self._intensity.window_s:g} s: {message.error}")
+            self.emit(
+                "supervisor.gave_up",
+                died=name,
+                restarts=self._intensity.max_restarts,
+                within_s=self._intensity.window_s,
+            )
+            self._end(
+                GAVE_UP_EXIT_CODE,
+                f"{name} died more than {self._intensity.max_restarts} times "
+                f"within {self._intensity.window_s:g} s: {message.error}",
+            )
             return
         self.parts.restarts[name] += 1
         self._start(name, restarted=True)
@@ -175,5 +191,3 @@ class Supervisor(Actor):
         self._stopping = True
         self._then = None
         self.parts.exit_node(code, reason)
-
-

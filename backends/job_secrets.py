@@ -58,4 +58,4 @@ def whole_address(address: str) -> str:
     if address in _addresses:
         return _addresses[address]
     head = _HEAD.match(address)
-    return _addresses[head[0]] + address[head.end():] if head and head[0] in _addresses else address
+    return _addresses[head[0]] + address[head.end() :] if head and head[0] in _addresses else address

@@ -72,8 +72,12 @@ class Login:
         address: The address with the current credentials.
     """
 
-    def __init__(self, address: str, is_refusal: Callable[[Exception], bool] = lambda _error: False,
-                 renewed: Callable[[str], None] = lambda _address: None) -> None:
+    def __init__(
+        self,
+        address: str,
+        is_refusal: Callable[[Exception], bool] = lambda _error: False,
+        renewed: Callable[[str], None] = lambda _address: None,
+    ) -> None:
         """Track an address, without reading its file yet.
 
         Args:
@@ -137,7 +141,7 @@ class Login:
             if (found[1], found[3]) != (before[1], before[3]):
                 self._warn(f"{file.name} names another server now: that counts from the next start on")
                 return False
-            now = found[0] + used[before.end():]
+            now = found[0] + used[before.end() :]
             _files[_head(now)] = file
             self._renewed(now)
             self.address = now

@@ -22,8 +22,13 @@ if TYPE_CHECKING:
 _LOG: Final = logging.getLogger(__name__)
 
 
-def keep_connected(serve: Callable[[], bool | None], pause: Callable[[float], None], is_closed: Callable[[], bool],
-                   min_s: float = 0.1, max_s: float = 5.0) -> None:
+def keep_connected(
+    serve: Callable[[], bool | None],
+    pause: Callable[[float], None],
+    is_closed: Callable[[], bool],
+    min_s: float = 0.1,
+    max_s: float = 5.0,
+) -> None:
     """Serve one connection after another until closed, with growing pauses while they fail quickly.
 
     `serve` returns when its connection has ended: True to reconnect at once. `pause` then gets the seconds to wait.

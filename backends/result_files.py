@@ -33,8 +33,10 @@ def result_files(place: str, location: str = "") -> ResultFiles:
             raise not_installed("an address in CALLBOARD_RESULTS needs", "fsspec", "results")
         return _Address(place, location)
     if not Path(place).is_absolute():
-        raise InvalidArgument(f"CALLBOARD_RESULTS names a folder by its whole path, which is the same for all "
-                              f"processes, or an address such as s3://bucket/folder; not {place[:200]!r}")
+        raise InvalidArgument(
+            f"CALLBOARD_RESULTS names a folder by its whole path, which is the same for all "
+            f"processes, or an address such as s3://bucket/folder; not {place[:200]!r}"
+        )
     return _Folder(Path(place), location)
 
 
@@ -52,8 +54,10 @@ def _translated_errors(what: str) -> Generator[None]:
     except (TimeLimitExceeded, InvalidArgument):
         raise
     except Exception as error:  # each file system of fsspec has errors of its own
-        raise Unavailable(f"a large result can't be {what} where CALLBOARD_RESULTS says: {type(error).__name__}: "
-                          f"{error}"[:500], cause=error) from error
+        raise Unavailable(
+            f"a large result can't be {what} where CALLBOARD_RESULTS says: {type(error).__name__}: {error}"[:500],
+            cause=error,
+        ) from error
 
 
 class _Named:

@@ -130,9 +130,12 @@ class StoreThreads:
         if not call.outcome.set_running_or_notify_cancel():
             return
         if time.monotonic() - max(call.asked_s, self._answered_s) > PATIENCE_S:
-            call.outcome.set_exception(StoreUnavailable(
-                f"job store ({self._name}): it has answered nobody for {PATIENCE_S:g} s, and others wait for it; "
-                "nothing was sent"))
+            call.outcome.set_exception(
+                StoreUnavailable(
+                    f"job store ({self._name}): it has answered nobody for {PATIENCE_S:g} s, and others wait for it; "
+                    "nothing was sent"
+                )
+            )
             return
         self._count(1)
         try:

@@ -44,9 +44,17 @@ def echo(text: str) -> None:
 @contextmanager
 def command(url: str, folder: Path, *args: str) -> Iterator[subprocess.Popen[str]]:
     """Run a command of callboard with this file as its app."""
-    with (folder / f"{args[0]}.log").open("w") as log, subprocess.Popen(
-            [sys.executable, "-m", "callboard", *args, "--app", "api"], cwd=Path(__file__).parent, text=True,
-            env=os.environ | {"CALLBOARD_STORE": url}, stdout=subprocess.PIPE, stderr=log) as process:
+    with (
+        (folder / f"{args[0]}.log").open("w") as log,
+        subprocess.Popen(
+            [sys.executable, "-m", "callboard", *args, "--app", "api"],
+            cwd=Path(__file__).parent,
+            text=True,
+            env=os.environ | {"CALLBOARD_STORE": url},
+            stdout=subprocess.PIPE,
+            stderr=log,
+        ) as process,
+    ):
         try:
             yield process
         finally:
@@ -56,8 +64,10 @@ def command(url: str, folder: Path, *args: str) -> Iterator[subprocess.Popen[str
 async def pushes_per_s(port: int, clients: int, duration_s: float) -> float:
     """Return the rate of clients that each push one job after the other, on a connection of their own."""
     body = '{"job": "api.echo", "args": {"text": "hello"}}'
-    request = (f"POST /v1/jobs HTTP/1.1\r\nHost: api\r\nAuthorization: Bearer {make_token('bench', push=['*'])}\r\n"
-               f"Content-Length: {len(body)}\r\n\r\n{body}").encode()
+    request = (
+        f"POST /v1/jobs HTTP/1.1\r\nHost: api\r\nAuthorization: Bearer {make_token('bench', push=['*'])}\r\n"
+        f"Content-Length: {len(body)}\r\n\r\n{body}"
+    ).encode()
 
     async def client() -> int:
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
@@ -126,11 +136,31 @@ def main() -> None:
     raise_file_limit()
     print(f"{len(os.sched_getaffinity(0))} cores, load average {os.getloadavg()[0]:.1f}")
     with Places() as places:
-        rows = [[kind, *asyncio.run(asyncio.wait_for(
-            measure_store(places.fresh(kind), places.folder(), given.streams, given.seconds), DEADLINE_S))]
-            for kind in given.stores]
-    print(measure.table(["store", "pushes/s, 1 client", f"{CLIENTS} clients", "RSS in MiB, 1 stream",
-                         f"{given.streams:,} streams", "their CPU when idle", "store connections"], rows))
+        rows = [
+            [
+                kind,
+                *asyncio.run(
+                    asyncio.wait_for(
+                        measure_store(places.fresh(kind), places.folder(), given.streams, given.seconds), DEADLINE_S
+                    )
+                ),
+            ]
+            for kind in given.stores
+        ]
+    print(
+        measure.table(
+            [
+                "store",
+                "pushes/s, 1 client",
+                f"{CLIENTS} clients",
+                "RSS in MiB, 1 stream",
+                f"{given.streams:,} streams",
+                "their CPU when idle",
+                "store connections",
+            ],
+            rows,
+        )
+    )
     if given.output:
         (given.output / "api.json").write_text(json.dumps(rows))
 

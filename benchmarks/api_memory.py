@@ -111,6 +111,7 @@ def peak_mib() -> int:
 
 async def measure(shape: str) -> None:
     """Print the growth of the peak memory while the API refuses this shape."""
+
     def load(shop: str, key: str, value: Any) -> None: ...
 
     load.__annotations__["value"], body = SHAPES[shape][0], largest_body(*SHAPES[shape])

@@ -56,8 +56,10 @@ class Backlog(NamedTuple):
     spec: Callable[[int], KeySpec]
 
 
-BACKLOGS = (Backlog("100,000 jobs behind 10 keys", 100_000, lambda n: KeySpec(LIMITED, (f"key {n % 10}",))),
-            Backlog("20,000 tenants", 20_000, lambda n: KeySpec(LIMITED, tenant=Tenant(f"tenant {n}"))))
+BACKLOGS = (
+    Backlog("100,000 jobs behind 10 keys", 100_000, lambda n: KeySpec(LIMITED, (f"key {n % 10}",))),
+    Backlog("20,000 tenants", 20_000, lambda n: KeySpec(LIMITED, tenant=Tenant(f"tenant {n}"))),
+)
 
 
 class Cluster:
@@ -74,8 +76,18 @@ class Cluster:
         """Push jobs of a backlog, or plain ones."""
         for first in range(0, jobs, PUSH_MAX):
             numbers = [next(self._numbers) for _ in range(min(PUSH_MAX, jobs - first))]
-            self._store.push([NewJob(f"j{n:08}", "work", LIMITED if backlog else PLAIN, b"\x81\xa1n\x01",
-                                     gate=backlog and pack_key_spec(backlog.spec(n))) for n in numbers])
+            self._store.push(
+                [
+                    NewJob(
+                        f"j{n:08}",
+                        "work",
+                        LIMITED if backlog else PLAIN,
+                        b"\x81\xa1n\x01",
+                        gate=backlog and pack_key_spec(backlog.spec(n)),
+                    )
+                    for n in numbers
+                ]
+            )
 
     def round_us(self, queue: str) -> float:
         """Admit, assign and complete some jobs of a queue, and return the microseconds for each."""

@@ -66,8 +66,15 @@ def open_bare(url: str) -> Pipeline:
     import barestores  # noqa: PLC0415 - it imports this module
 
     kind = url.partition(":")[0]
-    return Pipeline({"sqlite": barestores.Sqlite, "redis": barestores.Redis, "postgresql": barestores.Postgresql,
-                     "mariadb": barestores.Mariadb, "mysql": barestores.Mariadb}[kind](url))
+    return Pipeline(
+        {
+            "sqlite": barestores.Sqlite,
+            "redis": barestores.Redis,
+            "postgresql": barestores.Postgresql,
+            "mariadb": barestores.Mariadb,
+            "mysql": barestores.Mariadb,
+        }[kind](url)
+    )
 
 
 def drain(pipeline: Pipeline, marks: memoryview, first: int, count: int) -> float:

@@ -65,7 +65,9 @@ class Sqlite:
         """One statement."""
         return self._database.execute(
             "UPDATE jobs SET state = 1 WHERE n IN (SELECT n FROM jobs WHERE state = 0 ORDER BY n LIMIT ?) "
-            "RETURNING n, body", (count,)).fetchall()
+            "RETURNING n, body",
+            (count,),
+        ).fetchall()
 
     def acknowledge(self, ids: Sequence[int]) -> None:
         """One transaction."""
@@ -86,7 +88,8 @@ class Redis:
 
         self._client = redis.Redis.from_url(url, protocol=2)
         self._push, self._claim, self._acknowledge = map(
-            self._client.register_script, (_REDIS_PUSH, _REDIS_CLAIM, _REDIS_ACKNOWLEDGE))
+            self._client.register_script, (_REDIS_PUSH, _REDIS_CLAIM, _REDIS_ACKNOWLEDGE)
+        )
 
     def push_batch(self, numbers: Sequence[int]) -> None:
         """One script."""
@@ -119,7 +122,9 @@ class Postgresql:
         """One statement."""
         self._connection.execute(
             "INSERT INTO jobs SELECT n, 0, body FROM unnest(%s::bigint[], %s::bytea[]) AS new (n, body)",
-            [list(numbers), [body(n) for n in numbers]], binary=True)
+            [list(numbers), [body(n) for n in numbers]],
+            binary=True,
+        )
 
     def claim(self, count: int) -> list[tuple[int, bytes]]:
         """One statement."""
@@ -127,8 +132,11 @@ class Postgresql:
 
     def acknowledge(self, ids: Sequence[int]) -> None:
         """One statement."""
-        self._connection.execute("UPDATE jobs SET state = 2 FROM unnest(%s::bigint[]) AS done (n) "
-                                 "WHERE jobs.n = done.n AND state = 1", [list(ids)], prepare=True)
+        self._connection.execute(
+            "UPDATE jobs SET state = 2 FROM unnest(%s::bigint[]) AS done (n) WHERE jobs.n = done.n AND state = 1",
+            [list(ids)],
+            prepare=True,
+        )
 
     def close(self) -> None:
         """Disconnect."""
@@ -144,8 +152,14 @@ class Mariadb:
         import pymysql  # noqa: PLC0415 - as above
 
         at = urlsplit(url)
-        self._connection = pymysql.connect(host=at.hostname, port=at.port, user=at.username, password=at.password or "",
-                                           database=at.path[1:], autocommit=True)
+        self._connection = pymysql.connect(
+            host=at.hostname,
+            port=at.port,
+            user=at.username,
+            password=at.password or "",
+            database=at.path[1:],
+            autocommit=True,
+        )
         self._cursor = self._connection.cursor()
         self._cursor.execute(_MARIADB)
 
@@ -156,8 +170,9 @@ class Mariadb:
     def claim(self, count: int) -> list[tuple[int, bytes]]:
         """One transaction of two statements."""
         self._connection.begin()
-        self._cursor.execute("SELECT n, body FROM jobs WHERE state = 0 ORDER BY n LIMIT %s FOR UPDATE SKIP LOCKED",
-                             (count,))
+        self._cursor.execute(
+            "SELECT n, body FROM jobs WHERE state = 0 ORDER BY n LIMIT %s FOR UPDATE SKIP LOCKED", (count,)
+        )
         rows = list(self._cursor.fetchall())
         if rows:
             self._cursor.execute("UPDATE jobs SET state = 1 WHERE n IN %s", ([n for n, _ in rows],))

@@ -78,8 +78,12 @@ def fill(url: str, waiting: int, keyed: int) -> dict[str, list[int]]:
         store.set_key("stripe", KeyLimit(running=0))
         gate, body = pack_key_spec(KeySpec("charges", ("stripe",))), encode_body("charge", {}, {})
         for start in range(0, keyed, growth.PUSH):
-            store.push([NewJob(f"c{number:08}", "charge", "charges", body, gate=gate)
-                        for number in range(start, min(keyed, start + growth.PUSH))])
+            store.push(
+                [
+                    NewJob(f"c{number:08}", "charge", "charges", body, gate=gate)
+                    for number in range(start, min(keyed, start + growth.PUSH))
+                ]
+            )
         CauseCounter(store, lambda *args, **more: sys.exit(f"{args}: {more}")).count(store.counts())
         return _expected(store, keyed)
 
@@ -93,9 +97,16 @@ def _expected(store: JobStore, keyed: int) -> dict[str, list[int]]:
         if (mark := page.next) is None:
             break
     waits, failed = [one.ready + one.delayed for one in counts], sum(one.failed for one in counts)
-    return {"/": [sum(waits), *waits, *causes.values()], "/queue": [max(waits)], "/queue?q=": [*waits, failed],
-            "/queue?name=charges": [keyed], "/work": [keyed], "/failures": [failed, *causes.values()],
-            "/jobs": [sum(one.ready for one in counts), failed], "/jobs?q=state:failed": [failed]}
+    return {
+        "/": [sum(waits), *waits, *causes.values()],
+        "/queue": [max(waits)],
+        "/queue?q=": [*waits, failed],
+        "/queue?name=charges": [keyed],
+        "/work": [keyed],
+        "/failures": [failed, *causes.values()],
+        "/jobs": [sum(one.ready for one in counts), failed],
+        "/jobs?q=state:failed": [failed],
+    }
 
 
 def _rows_in(found: object) -> int:
@@ -122,6 +133,7 @@ def _count_rows(store: JobStore, rows: list[int]) -> None:
                 depth[0] -= 1
             rows.append(0 if depth[0] else _rows_in(found))
             return found
+
         return reads
 
     for name in dir(type(store)):
@@ -185,11 +197,17 @@ def load_pages(url: str, expected: Mapping[str, Sequence[int]]) -> dict[str, See
     return found
 
 
-def compare(urls: Sequence[str], waiting: int, keyed_share: float = 0.0, times: int = 100,
-            ) -> tuple[list[list[str]], list[str]]:
+def compare(
+    urls: Sequence[str],
+    waiting: int,
+    keyed_share: float = 0.0,
+    times: int = 100,
+) -> tuple[list[list[str]], list[str]]:
     """Fill a place, and one that has so many times less. Returns a row for each page, and what is wrong."""
-    expected = [fill(url, jobs, KEYED + round(jobs * keyed_share))
-                for url, jobs in zip(urls, (waiting // times, waiting), strict=True)]
+    expected = [
+        fill(url, jobs, KEYED + round(jobs * keyed_share))
+        for url, jobs in zip(urls, (waiting // times, waiting), strict=True)
+    ]
     small, full = (load_pages(url, numbers) for url, numbers in zip(urls, expected, strict=True))
     rows: list[list[str]] = []
     wrong: list[str] = []

@@ -36,15 +36,25 @@ if TYPE_CHECKING:
 
 JOBS: Final = {"imports": "import_row", "emails": "mail_receipt", "exports": "export_order"}
 """By their queues."""
-CAUSES: Final = (*[("ConnectionRefusedError", "[Errno 111] Connection refused", "mail.py", "send")] * 7,
-                 *[("TimeoutError", "the mail server did not answer", "mail.py", "send")] * 2,
-                 ("KeyError", "'first_name'", "receipts.py", "render"))
+CAUSES: Final = (
+    *[("ConnectionRefusedError", "[Errno 111] Connection refused", "mail.py", "send")] * 7,
+    *[("TimeoutError", "the mail server did not answer", "mail.py", "send")] * 2,
+    ("KeyError", "'first_name'", "receipts.py", "render"),
+)
 """Of ten failures."""
 PAGES: Final = {
-    "Board": "/", "Queues": "/queue?name=emails", "Jobs, failed": "/jobs?q=state:failed",
-    "Jobs, ready": "/jobs?q=state:ready", "Jobs, by an argument": "/jobs?q=state:ready to:user5*",
-    "Work": "/work", "Failures": "/failures", "Changes": "/changes",
-    "Nodes": "/nodes", "Schedule": "/schedule", "Workflows": "/workflows", "Workflow": "/workflow?id={flow}",
+    "Board": "/",
+    "Queues": "/queue?name=emails",
+    "Jobs, failed": "/jobs?q=state:failed",
+    "Jobs, ready": "/jobs?q=state:ready",
+    "Jobs, by an argument": "/jobs?q=state:ready to:user5*",
+    "Work": "/work",
+    "Failures": "/failures",
+    "Changes": "/changes",
+    "Nodes": "/nodes",
+    "Schedule": "/schedule",
+    "Workflows": "/workflows",
+    "Workflow": "/workflow?id={flow}",
     "Job": "/job?id={job}",
 }
 
@@ -52,11 +62,17 @@ PAGES: Final = {
 def workflow(name: str) -> list[NewJob]:
     """Ten steps, one after the other, of which none can begin."""
     names = [f"s{number}" for number in range(10)]
-    steps = [StepPlan(one, tuple(names[max(0, at - 1) : at]), always=False, many=False, delay_s=0.0,
-                      jobs=bytearray([At.WAITS])) for at, one in enumerate(names)]
+    steps = [
+        StepPlan(
+            one, tuple(names[max(0, at - 1) : at]), always=False, many=False, delay_s=0.0, jobs=bytearray([At.WAITS])
+        )
+        for at, one in enumerate(names)
+    ]
     body = encode_body("work", {"to": "somebody"}, {})
-    return [NewJob(name, FLOW_NAME, "emails", pack_body(steps), waits=True),
-            *(NewJob(step.job_id(name, 0), "work", "emails", body, waits=True) for step in steps)]
+    return [
+        NewJob(name, FLOW_NAME, "emails", pack_body(steps), waits=True),
+        *(NewJob(step.job_id(name, 0), "work", "emails", body, waits=True) for step in steps),
+    ]
 
 
 @dataclass
@@ -81,8 +97,12 @@ class Place(growth.Place):
         while self.pushed < end:
             step = range(self.pushed, min(end, self.pushed + growth.PUSH))
             bodies = [encode_body(JOBS[queue], {"to": f"user{n}@example.org"}, {}) for n in step]
-            self.store.push([NewJob(f"j{n:08}", JOBS[queue], queue, body, max_attempts=1)
-                             for n, body in zip(step, bodies, strict=True)])
+            self.store.push(
+                [
+                    NewJob(f"j{n:08}", JOBS[queue], queue, body, max_attempts=1)
+                    for n, body in zip(step, bodies, strict=True)
+                ]
+            )
             self.pushed += len(step)
 
     def fail(self) -> None:
@@ -121,6 +141,7 @@ class Board:
                     return read(*args, **more)
                 finally:
                     self.reads_ms.setdefault(name, []).append((time.perf_counter() - began_s) * 1_000)
+
             return reads
 
         for name in dir(type(store)):
@@ -183,8 +204,10 @@ def main() -> None:
             for board in boards:
                 board.client.close()
     print(table(["page, ms empty / full", *options.stores.split(",")], list(rows.values())))
-    print(f"{options.waiting:,} waiting and {options.failed:,} failed jobs; {os.cpu_count()} cores, load "
-          f"{os.getloadavg()[0]:.1f} at the end")
+    print(
+        f"{options.waiting:,} waiting and {options.failed:,} failed jobs; {os.cpu_count()} cores, load "
+        f"{os.getloadavg()[0]:.1f} at the end"
+    )
 
 
 if __name__ == "__main__":

@@ -33,15 +33,23 @@ if TYPE_CHECKING:
 NODE: Final = "shop-1"
 USER: Final = "oncall"
 SLOTS: Final = {"emails": 24, "imports": 8, "exports": 4, "charges": 4}
-_USUAL: Final = {"emails": ("mail_receipt", 5_200), "imports": ("import_row", 2_400), "exports": ("export_order", 500),
-                 "charges": ("charge", 11)}
+_USUAL: Final = {
+    "emails": ("mail_receipt", 5_200),
+    "imports": ("import_row", 2_400),
+    "exports": ("export_order", 500),
+    "charges": ("charge", 11),
+}
 """Runs of a minute."""
 _REAL_MINUTES: Final = 5
 """After so many, the board knows that the queues become shorter."""
 _BAD_MINUTES: Final = 10
 _DEPLOYED_MINUTES_AGO: Final = 12
-_PICTURES: Final = {"first": ("", 925), "failures": ("failures", 380), "work": ("work", 575),
-                    "changes": ("changes?at={bad_ms}", 850)}
+_PICTURES: Final = {
+    "first": ("", 925),
+    "failures": ("failures", 380),
+    "work": ("work", 575),
+    "changes": ("changes?at={bad_ms}", 850),
+}
 
 
 def _past(store: JobStore, failed: int) -> None:
@@ -49,13 +57,18 @@ def _past(store: JobStore, failed: int) -> None:
     now = store.store_now_ms() // 60_000
     entries = []
     for ago in (*range(1, 75), *range(DAY - 15, DAY + 75)):
-        runs = {queue: (queue, name, usual * (90 + ago * 13 % 21) // 100, boardjobs.TOOK_S[name])
-                for queue, (name, usual) in _USUAL.items()}
+        runs = {
+            queue: (queue, name, usual * (90 + ago * 13 % 21) // 100, boardjobs.TOOK_S[name])
+            for queue, (name, usual) in _USUAL.items()
+        }
         if ago <= _BAD_MINUTES:
             runs["emails"] = ("emails", "mail_receipt", 0, 0.1, failed // _BAD_MINUTES, "ConnectionRefusedError")
         waits_s = [(1 + ago * 7 % 5) * 0.02 * 1.2**step for step in range(20)]
-        entries += [pasts.pools_minute(now - ago, runs.values(), NODE, sum(SLOTS.values()), waits_s),
-                  pasts.leaders_minute(now - ago), pasts.keys_minute(now - ago, {"stripe": KeyUse(runs["charges"][2])})]
+        entries += [
+            pasts.pools_minute(now - ago, runs.values(), NODE, sum(SLOTS.values()), waits_s),
+            pasts.leaders_minute(now - ago),
+            pasts.keys_minute(now - ago, {"stripe": KeyUse(runs["charges"][2])}),
+        ]
     pasts.write(store, entries)
     for version, ago in (("2.13.2", 3 * DAY), ("2.14.0", _DEPLOYED_MINUTES_AGO)):
         record_version(Earlier(store, now, ago), Started(f"boot-{version}", NODE, "app:boardjobs", version), [])
@@ -71,16 +84,32 @@ def take(url: str, failed: int, folder: Path) -> None:
         place.env |= {"CALLBOARD_STORE": url, "CALLBOARD_APP_VERSION": "2.14.0"}
         shutil.copy(boardjobs.__file__, made)
         with closing(open_cluster(url, SystemClock())) as cluster:  # it was filled under a term that none gave
-            carry_out(Earlier(client.store, client.store.store_now_ms() // 60_000, 3 * DAY),
-                      AdoptCluster(cluster.cluster_id, cluster.characteristics.name), by=USER)
+            carry_out(
+                Earlier(client.store, client.store.store_now_ms() // 60_000, 3 * DAY),
+                AdoptCluster(cluster.cluster_id, cluster.characteristics.name),
+                by=USER,
+            )
         time.sleep(-time.time() % 60)  # so that the node's minute follows the last one that is made up
         _past(client.store, failed)
         bad_ms = client.store.store_now_ms() - _BAD_MINUTES * 60_000
         queues = [word for queue, slots in SLOTS.items() for word in ("--queue", f"{queue}:{slots}")]
-        with (place.node("--node-id", NODE, "--executor", "thread", "--lease-ttl", "15", "--session-ttl", "15", *queues,
-                         app="boardjobs", program=("-m", "callboard")),
-              board(place, "--role", "operate", "--name", "shop", "--user-header", "X-User") as address,
-              browsers(Path(made)) as browser):
+        with (
+            place.node(
+                "--node-id",
+                NODE,
+                "--executor",
+                "thread",
+                "--lease-ttl",
+                "15",
+                "--session-ttl",
+                "15",
+                *queues,
+                app="boardjobs",
+                program=("-m", "callboard"),
+            ),
+            board(place, "--role", "operate", "--name", "shop", "--user-header", "X-User") as address,
+            browsers(Path(made)) as browser,
+        ):
             time.sleep(_REAL_MINUTES * 60 + 10 - time.time() % 60)  # the node's minutes are those of the clock
             window = browser()
             window.devtools("Network.enable")

@@ -40,7 +40,8 @@ class CallTrial(Trial):
         place = self._contender.place
         if place == RESTATE:
             url, variables, self._server_cpu_s = self._cleanup.enter_context(
-                restateserver.started(self._places.folder()))
+                restateserver.started(self._places.folder())
+            )
             self._contender = replace(self._contender, variables=variables)
         else:
             url, self._server_cpu_s = super()._fresh_url(), lambda: measure.cpu_s(self._server)
@@ -49,8 +50,14 @@ class CallTrial(Trial):
 
     def _call(self, load: calls.Load, callers: int, duration_s: float) -> dict[str, float]:
         try:
-            return self._request("calls", function=load.function, callers=callers, duration_s=duration_s,
-                                 children=load.children, one_key=load.one_key)
+            return self._request(
+                "calls",
+                function=load.function,
+                callers=callers,
+                duration_s=duration_s,
+                children=load.children,
+                one_key=load.one_key,
+            )
         except Failed as error:
             self._workers.check()
             raise Failed(f"{load.name}: {error}") from None
@@ -61,8 +68,11 @@ class CallTrial(Trial):
         reply = self._call(load, callers, duration_s)
         totals = {"cpu": (self._cpu_s() - cpu_s + reply["cpu_s"]) * 1_000}
         totals |= {unit: count - counts[unit] for unit, count in self._counts().items()}
-        values = {"rate": reply["count"] / reply["took_s"], "ms": reply["p50_ms"],
-                  **{unit: total / reply["count"] for unit, total in totals.items()}}
+        values = {
+            "rate": reply["count"] / reply["took_s"],
+            "ms": reply["p50_ms"],
+            **{unit: total / reply["count"] for unit, total in totals.items()},
+        }
         count = load.children if load.name == calls.GATHER.name else callers
         self.values |= {calls.metric(load.name, count, unit): value for unit, value in values.items()}
 

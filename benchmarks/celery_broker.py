@@ -17,8 +17,10 @@ if TYPE_CHECKING:
     from contenders import Contender
     from places import Places
 
-COMMANDS = {"celery": ("-m", "celery", "-A", "celery_tasks", "worker"),
-            "callboard": ("-m", "callboard", "node", "--celery", "celery_tasks")}
+COMMANDS = {
+    "celery": ("-m", "celery", "-A", "celery_tasks", "worker"),
+    "callboard": ("-m", "callboard", "node", "--celery", "celery_tasks"),
+}
 _LINE_BYTES = 32
 
 
@@ -36,12 +38,19 @@ def _drain(places: Places, contender: Contender, tasks: int, limit_s: float) -> 
     url, folder, server = places.fresh(place), places.folder(), places.pid(place)
     (done := folder / "done").touch()
     env = {name: value for name, value in os.environ.items() if not name.startswith(("CALLBOARD_", "CELERY_"))} | {
-        "PYTHONPATH": f"{PEERS}{os.pathsep}{packages}", "PYTHONDONTWRITEBYTECODE": "", "CALLBOARD_STORE": url,
+        "PYTHONPATH": f"{PEERS}{os.pathsep}{packages}",
+        "PYTHONDONTWRITEBYTECODE": "",
+        "CALLBOARD_STORE": url,
         "CELERY_BROKER_URL": "callboard://" if contender.package == "callboard" else url,
-        **contender.variables}
+        **contender.variables,
+    }
     server_s = measure.cpu_s(server)
-    push_s, push_cpu_s = map(float, subprocess.check_output(
-        [python, "-m", "celery_tasks", str(tasks)], env=env, cwd=folder, timeout=limit_s).split())
+    push_s, push_cpu_s = map(
+        float,
+        subprocess.check_output(
+            [python, "-m", "celery_tasks", str(tasks)], env=env, cwd=folder, timeout=limit_s
+        ).split(),
+    )
     push_cpu_s += measure.cpu_s(server) - server_s
     workers = Workers([[python, *COMMANDS[contender.package]]], env, folder)
 
@@ -63,5 +72,10 @@ def _drain(places: Places, contender: Contender, tasks: int, limit_s: float) -> 
     fields = list(map(int, done.read_text().split()))
     if sorted(fields[::2]) != list(range(tasks)):
         raise Failed("it has not run each task once")
-    return {"app rate": measure.rate(fields[1::2]), "app cpu": 1000 * (after_s - before_s) / max(tasks - first, 1),
-            "app push": (tasks - 1) / push_s, "app push cpu": 1000 * push_cpu_s / tasks, "app pss": pss_mb}
+    return {
+        "app rate": measure.rate(fields[1::2]),
+        "app cpu": 1000 * (after_s - before_s) / max(tasks - first, 1),
+        "app push": (tasks - 1) / push_s,
+        "app push cpu": 1000 * push_cpu_s / tasks,
+        "app pss": pss_mb,
+    }

@@ -79,20 +79,43 @@ class Contender:
 
 def _peer(name: str, title: str, package: str, place: str, pool: str = "", kind: str = "") -> Contender:
     package = package or name
-    return Contender(name, title, f"{package}_peer", package, place, kind or package,
-                     MappingProxyType({"BENCH_POOL": pool}) if pool else _NONE)
+    return Contender(
+        name,
+        title,
+        f"{package}_peer",
+        package,
+        place,
+        kind or package,
+        MappingProxyType({"BENCH_POOL": pool}) if pool else _NONE,
+    )
 
 
 def _ours(place: str, pool: str) -> Contender:
-    return Contender(f"callboard-{place}-{pool}", f"callboard, {place}, {pool}", "callboard_peer", "callboard", place,
-                     "callboard", MappingProxyType({"BENCH_POOL": pool}))
+    return Contender(
+        f"callboard-{place}-{pool}",
+        f"callboard, {place}, {pool}",
+        "callboard_peer",
+        "callboard",
+        place,
+        "callboard",
+        MappingProxyType({"BENCH_POOL": pool}),
+    )
 
 
 def _everysec(contender: Contender) -> Contender:
     """The same on a Redis that syncs to the disk each second."""
-    return Contender(f"{contender.name.replace('-redis', '')}-everysec", f"{contender.title}, fsync everysec",
-                     contender.module, contender.environment, "redis-everysec", contender.package, contender.variables,
-                     SHORT, contender.nodes, contender.leader_apart)
+    return Contender(
+        f"{contender.name.replace('-redis', '')}-everysec",
+        f"{contender.title}, fsync everysec",
+        contender.module,
+        contender.environment,
+        "redis-everysec",
+        contender.package,
+        contender.variables,
+        SHORT,
+        contender.nodes,
+        contender.leader_apart,
+    )
 
 
 _REDIS_PEERS = (
@@ -112,76 +135,189 @@ _OTHER_PEERS = (
     _peer("oban", "oban-py", "oban", "postgresql"),
 )
 _FOREIGN_PEERS = (
-    Contender("sidekiq", "Sidekiq (Ruby)", "sidekiq_peer", RUBY, "redis", "sidekiq",
-              MappingProxyType({"MALLOC_ARENA_MAX": "2"})),
+    Contender(
+        "sidekiq",
+        "Sidekiq (Ruby)",
+        "sidekiq_peer",
+        RUBY,
+        "redis",
+        "sidekiq",
+        MappingProxyType({"MALLOC_ARENA_MAX": "2"}),
+    ),
     Contender("bullmq", "BullMQ (Node.js)", "bullmq", NODE, "redis", "bullmq"),
     Contender("graphile", "graphile-worker (Node.js)", "graphile", NODE, "postgresql", "graphile-worker"),
 )
 _STORES = ("redis", "sqlite", "postgresql", "mariadb", "mysql")
 _OURS = tuple(_ours(place, pool) for place in _STORES for pool in ("thread", "process"))
 _THREAD = _OURS[0]
-_FOUR = Contender("callboard-four-nodes", "callboard, redis, thread, 4 nodes", _THREAD.module, "callboard", "redis",
-                  "callboard", _THREAD.variables, frozenset({"noop"}), nodes=4)
-_APART = Contender("callboard-leader-apart", "callboard, redis, thread, leader on another node", _THREAD.module,
-                   "callboard", "redis", "callboard", _THREAD.variables, frozenset({"idle"}), leader_apart=True)
-_HUNDRED = tuple(replace(one, name=f"{one.name}-http", title=f"{one.title}, 100 at a time",
-                         variables=MappingProxyType({**one.variables, "BENCH_SLOTS": "100"}),
-                         measures=frozenset({HTTP.name}))
-                 for one in (_ours("redis", "asyncio"), *_REDIS_PEERS, *_FOREIGN_PEERS)
-                 if one.name in {"callboard-redis-asyncio", "taskiq", "saq", "arq", "bullmq"})
-_BARE = tuple(Contender(f"bare-{place}", f"bare limit, {place}", "", "callboard", place, "callboard",
-                        measures=frozenset({"push", "noop"})) for place in ("redis", "redis-everysec", *_STORES[1:]))
-_LIST = Contender("bare-list", "a Redis list and one worker", "list_peer", "callboard", "redis", "callboard",
-                  measures=SHORT)
+_FOUR = Contender(
+    "callboard-four-nodes",
+    "callboard, redis, thread, 4 nodes",
+    _THREAD.module,
+    "callboard",
+    "redis",
+    "callboard",
+    _THREAD.variables,
+    frozenset({"noop"}),
+    nodes=4,
+)
+_APART = Contender(
+    "callboard-leader-apart",
+    "callboard, redis, thread, leader on another node",
+    _THREAD.module,
+    "callboard",
+    "redis",
+    "callboard",
+    _THREAD.variables,
+    frozenset({"idle"}),
+    leader_apart=True,
+)
+_HUNDRED = tuple(
+    replace(
+        one,
+        name=f"{one.name}-http",
+        title=f"{one.title}, 100 at a time",
+        variables=MappingProxyType({**one.variables, "BENCH_SLOTS": "100"}),
+        measures=frozenset({HTTP.name}),
+    )
+    for one in (_ours("redis", "asyncio"), *_REDIS_PEERS, *_FOREIGN_PEERS)
+    if one.name in {"callboard-redis-asyncio", "taskiq", "saq", "arq", "bullmq"}
+)
+_BARE = tuple(
+    Contender(
+        f"bare-{place}",
+        f"bare limit, {place}",
+        "",
+        "callboard",
+        place,
+        "callboard",
+        measures=frozenset({"push", "noop"}),
+    )
+    for place in ("redis", "redis-everysec", *_STORES[1:])
+)
+_LIST = Contender(
+    "bare-list", "a Redis list and one worker", "list_peer", "callboard", "redis", "callboard", measures=SHORT
+)
 """The bare limit of a single push and of idle latency."""
 
 
 def _real(name: str, contender: Contender) -> Contender:
     """The same for the work of realwork.py."""
-    return replace(contender, name=f"real-{name}", measures=frozenset({realwork.MEASURE}),
-                   variables=MappingProxyType({**contender.variables, "BENCH_REAL": "1"}))
+    return replace(
+        contender,
+        name=f"real-{name}",
+        measures=frozenset({realwork.MEASURE}),
+        variables=MappingProxyType({**contender.variables, "BENCH_REAL": "1"}),
+    )
 
 
-_REAL = (*(_real(f"{pool}-{place}", _ours(place, pool)) for place in ("redis", "sqlite", "postgresql")
-           for pool in ("process", "thread")),
-         *(_real(f"thread-{place}", _ours(place, "thread")) for place in ("mariadb", "mysql")),
-         *(_real(f"{name}-{place}", replace(_ours(place, "thread"), title=f"{title}, {place}, thread",
-                                            module=f"{name}_peer"))
-           for name, title in (("capped", "no admission"), ("admitting", "bare admission")) for place in _STORES[:-1]),
-         _real("dbos", _peer("dbos", "DBOS, postgresql", "dbos", "postgresql")),
-         _real("celery", _peer("celery", "Celery, redis, prefork", "celery", "redis", "prefork")))
+_REAL = (
+    *(
+        _real(f"{pool}-{place}", _ours(place, pool))
+        for place in ("redis", "sqlite", "postgresql")
+        for pool in ("process", "thread")
+    ),
+    *(_real(f"thread-{place}", _ours(place, "thread")) for place in ("mariadb", "mysql")),
+    *(
+        _real(
+            f"{name}-{place}", replace(_ours(place, "thread"), title=f"{title}, {place}, thread", module=f"{name}_peer")
+        )
+        for name, title in (("capped", "no admission"), ("admitting", "bare admission"))
+        for place in _STORES[:-1]
+    ),
+    _real("dbos", _peer("dbos", "DBOS, postgresql", "dbos", "postgresql")),
+    _real("celery", _peer("celery", "Celery, redis, prefork", "celery", "redis", "prefork")),
+)
 
 
 def _under_load(name: str, package: str, place: str, title: str) -> tuple[Contender, ...]:
     """Return the contenders for loads.py: beside the server, across a network, and there with many slots."""
-    near = Contender(f"load-{name}", f"{title}, {place}", f"{package}_loads", package, place, package,
-                     MappingProxyType({"BENCH_REAL": "1"}), loads.MEASURES - {"fleet"})
+    near = Contender(
+        f"load-{name}",
+        f"{title}, {place}",
+        f"{package}_loads",
+        package,
+        place,
+        package,
+        MappingProxyType({"BENCH_REAL": "1"}),
+        loads.MEASURES - {"fleet"},
+    )
     far = replace(near, name=f"remote-{name}", title=f"{near.title}, +{loads.RTT_MS} ms", rtt_ms=loads.RTT_MS)
     many = {"BENCH_POOL": "asyncio", "BENCH_SLOTS": str(loads.FLEET_SLOTS)}
-    return near, far, replace(far, name=f"fleet-{name}", title=f"{far.title}, asyncio", measures=frozenset({"fleet"}),
-                              variables=MappingProxyType({**near.variables, **many}))
+    return (
+        near,
+        far,
+        replace(
+            far,
+            name=f"fleet-{name}",
+            title=f"{far.title}, asyncio",
+            measures=frozenset({"fleet"}),
+            variables=MappingProxyType({**near.variables, **many}),
+        ),
+    )
 
 
-_LOADS = tuple(sorted((*_under_load("postgresql", "callboard", "postgresql", "callboard"),
-                       *_under_load("dbos", "dbos", "postgresql", "DBOS"),
-                       *_under_load("mysql", "callboard", "mysql", "callboard"),
-                       *_under_load("redis", "callboard", "redis", "callboard")), key=lambda one: one.rtt_ms))
+_LOADS = tuple(
+    sorted(
+        (
+            *_under_load("postgresql", "callboard", "postgresql", "callboard"),
+            *_under_load("dbos", "dbos", "postgresql", "DBOS"),
+            *_under_load("mysql", "callboard", "mysql", "callboard"),
+            *_under_load("redis", "callboard", "redis", "callboard"),
+        ),
+        key=lambda one: one.rtt_ms,
+    )
+)
 _ASYNC = MappingProxyType({"BENCH_POOL": "asyncio", "BENCH_SLOTS": str(calls.SLOTS)})
-_CALLS = (*(Contender(f"calls-{place}", f"callboard, {place}", "callboard_calls", "callboard", place, "callboard",
-                      _ASYNC, calls.MEASURES) for place in _STORES),
-          Contender("calls-restate", "Restate", "restate_calls", "restate", RESTATE, "restate-sdk",
-                    measures=calls.MEASURES),
-          Contender("calls-dbos", "DBOS, postgresql", "dbos_calls", "dbos", "postgresql", "dbos",
-                    measures=calls.MEASURES))
-_APPS = tuple(Contender(f"app-{name}{suffix}", title + setting, "celery_tasks", package, "redis-everysec", package,
-                        MappingProxyType({"BENCH_ACKS_LATE": late}), frozenset({APP}))
-              for suffix, setting, late in (("", "", ""), ("-late", ", `acks_late`", "1"))
-              for name, title, package in (("node", "callboard", "callboard"), ("worker", "Celery's worker", "celery")))
+_CALLS = (
+    *(
+        Contender(
+            f"calls-{place}",
+            f"callboard, {place}",
+            "callboard_calls",
+            "callboard",
+            place,
+            "callboard",
+            _ASYNC,
+            calls.MEASURES,
+        )
+        for place in _STORES
+    ),
+    Contender("calls-restate", "Restate", "restate_calls", "restate", RESTATE, "restate-sdk", measures=calls.MEASURES),
+    Contender("calls-dbos", "DBOS, postgresql", "dbos_calls", "dbos", "postgresql", "dbos", measures=calls.MEASURES),
+)
+_APPS = tuple(
+    Contender(
+        f"app-{name}{suffix}",
+        title + setting,
+        "celery_tasks",
+        package,
+        "redis-everysec",
+        package,
+        MappingProxyType({"BENCH_ACKS_LATE": late}),
+        frozenset({APP}),
+    )
+    for suffix, setting, late in (("", "", ""), ("-late", ", `acks_late`", "1"))
+    for name, title, package in (("node", "callboard", "callboard"), ("worker", "Celery's worker", "celery"))
+)
 _SLOW = {"arq", "saq", "celery-threads", "rq", "rq-simple"}
 """Never the best at anything on Redis: how it syncs makes no difference to the goals."""
-CONTENDERS = (*_BARE, _LIST, *_OURS, _FOUR, _APART, *_REDIS_PEERS, *_OTHER_PEERS, *_FOREIGN_PEERS, *_HUNDRED, *_REAL,
-              *_LOADS, *_CALLS, *_APPS,
-              *(_everysec(one) for one in (*_OURS[:2], *_REDIS_PEERS) if one.name not in _SLOW))
+CONTENDERS = (
+    *_BARE,
+    _LIST,
+    *_OURS,
+    _FOUR,
+    _APART,
+    *_REDIS_PEERS,
+    *_OTHER_PEERS,
+    *_FOREIGN_PEERS,
+    *_HUNDRED,
+    *_REAL,
+    *_LOADS,
+    *_CALLS,
+    *_APPS,
+    *(_everysec(one) for one in (*_OURS[:2], *_REDIS_PEERS) if one.name not in _SLOW),
+)
 BY_NAME = {one.name: one for one in CONTENDERS}
 SCRIPTS = ("growth", "leader", "startup", "streams", "backlogs", "keys", "sleepers", "api")
 """The scripts that a run includes beside the contenders."""
@@ -202,8 +338,9 @@ def chosen(only: str) -> list[str]:
     """
     every, found = [*SCRIPTS, *BY_NAME], set[str]()
     for part in filter(None, map(str.strip, only.split(","))):
-        named = [part] if part in every else [one.name for one in CONTENDERS
-                                              if part in one.name or part == f"@{one.place}"]
+        named = (
+            [part] if part in every else [one.name for one in CONTENDERS if part in one.name or part == f"@{one.place}"]
+        )
         if not named:
             raise SystemExit(f"--only {part}: no such contender; there are {', '.join(every)}")
         found.update(named)

@@ -32,8 +32,13 @@ import callboard
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-SETTINGS = {"max_connections": "98", "superuser_reserved_connections": "0", "log_statement": "all",
-            "log_parameter_max_length": "0", "log_line_prefix": "%d "}
+SETTINGS = {
+    "max_connections": "98",
+    "superuser_reserved_connections": "0",
+    "log_statement": "all",
+    "log_parameter_max_length": "0",
+    "log_line_prefix": "%d ",
+}
 """A default server has 97 connections for its users. The 98th is the meter's."""
 SETTLE_S = 25.0
 IDLE_S = 20.0
@@ -55,8 +60,10 @@ class Meter:
         with ThreadPoolExecutor(1) as pool:
             done = pool.submit(action)
             while wait([done], 0.2).not_done:
-                connections += self._execute("SELECT count(*) FROM pg_stat_activity WHERE datname = 'callboard' "
-                                             "AND backend_type = 'client backend'").fetchone()
+                connections += self._execute(
+                    "SELECT count(*) FROM pg_stat_activity WHERE datname = 'callboard' "
+                    "AND backend_type = 'client backend'"
+                ).fetchone()
             done.result()
         seconds, statements = time.monotonic() - begun_s, Counter(_STATEMENT.findall(self._log.read_bytes()))
         for text, calls in statements.most_common(20) if self._verbose else ():
@@ -73,10 +80,31 @@ def start_nodes(ending: ExitStack, url: str, count: int) -> Path:
         if time.monotonic() > end_s or any(node.poll() is not None for node in nodes):
             sys.exit(f"the nodes did not start:\n{log.read_text()[-2000:]}")
         if len(nodes) < min(count, ready + 2):
-            nodes.append(ending.enter_context(subprocess.Popen(
-                [sys.executable, "-m", "callboard", "node", "--app", "fleet_app", "--queue", "default:2", "--executor",
-                 "thread", "--log-format", "json", "--node-id", f"n{len(nodes)}"],
-                cwd=Path(__file__).parent, env=os.environ | {"CALLBOARD_STORE": url}, stderr=output)))
+            nodes.append(
+                ending.enter_context(
+                    subprocess.Popen(
+                        [
+                            sys.executable,
+                            "-m",
+                            "callboard",
+                            "node",
+                            "--app",
+                            "fleet_app",
+                            "--queue",
+                            "default:2",
+                            "--executor",
+                            "thread",
+                            "--log-format",
+                            "json",
+                            "--node-id",
+                            f"n{len(nodes)}",
+                        ],
+                        cwd=Path(__file__).parent,
+                        env=os.environ | {"CALLBOARD_STORE": url},
+                        stderr=output,
+                    )
+                )
+            )
             ending.callback(nodes[-1].terminate)
         time.sleep(0.1)
     for node in nodes:  # so that they stop together
@@ -88,9 +116,12 @@ def report(meter: Meter, url: str, nodes: int) -> None:
     """Measure and print. The client counts as being on another machine."""
     statements, seconds, connections = meter.measure(lambda: time.sleep(IDLE_S))
     idle = statements / seconds
-    print(f"idle, the leader included: {idle / nodes:.1f} statements a second and "
-          f"{statistics.mean(connections) / nodes:.2f} connections a node")
+    print(
+        f"idle, the leader included: {idle / nodes:.1f} statements a second and "
+        f"{statistics.mean(connections) / nodes:.2f} connections a node"
+    )
     with patch("socket.gethostname", return_value="elsewhere"), callboard.Client(url) as client:
+
         def net(action: Callable[[], object], times: int) -> int:
             statements, seconds, _ = meter.measure(lambda: [action() for _ in range(times)])
             return round((statements - idle * seconds) / times)
@@ -110,8 +141,10 @@ def report(meter: Meter, url: str, nodes: int) -> None:
             queue.results(ids, timeout=START_S, return_exceptions=True)
 
         _, seconds, connections = meter.measure(drain)
-        print(f"{len(ids)} durable jobs at once: {client.status().jobs.failed_jobs} failed, in {seconds:.0f} s, "
-              f"with up to {max(connections)} connections")
+        print(
+            f"{len(ids)} durable jobs at once: {client.status().jobs.failed_jobs} failed, in {seconds:.0f} s, "
+            f"with up to {max(connections)} connections"
+        )
         for job in queue.jobs(state="failed", limit=5):
             print("   ", job.error)
         queue.close()
@@ -126,15 +159,21 @@ def main() -> None:
     given = parser.parse_args()
     with ExitStack() as ending:
         server = ending.enter_context(servers.postgresql(settings=SETTINGS))
-        meter = Meter(ending.enter_context(psycopg.connect(server.url_of("postgres"), autocommit=True)), server.log,
-                      verbose=given.verbose)
+        meter = Meter(
+            ending.enter_context(psycopg.connect(server.url_of("postgres"), autocommit=True)),
+            server.log,
+            verbose=given.verbose,
+        )
         url = server.url if given.via == "direct" else ending.enter_context(servers.pgbouncer(server)).url
         log = start_nodes(ending, f"{url}?listen_port={server.port}" if given.via == "listen" else url, given.nodes)
         time.sleep(SETTLE_S)
         report(meter, url, given.nodes)
         events = [json.loads(line) for line in log.read_text().splitlines() if line.startswith("{")]
-        troubles = Counter(f"{one['event']} {one.get('reason') or one.get('error', '')}"[:200] for one in events
-                           if one["level"] != "info" or one["event"] == "elector.stepped_down")
+        troubles = Counter(
+            f"{one['event']} {one.get('reason') or one.get('error', '')}"[:200]
+            for one in events
+            if one["level"] != "info" or one["event"] == "elector.stepped_down"
+        )
         for text, times in troubles.most_common(10):
             print(f"{times} x {text}")
         print(f"load average: {os.getloadavg()[0]:.0f}")

@@ -43,8 +43,11 @@ class Place:
         self.client = cleanup.enter_context(callboard.Client(url))
         self.queue = callboard.connect(url)
         command = [sys.executable, "-m", "callboard", "node", "--app", "flowjobs", "--queue", "default:10"]
-        self.node = subprocess.Popen(command, stdout=subprocess.DEVNULL,
-                                     env=os.environ | {"CALLBOARD_STORE": url, "CALLBOARD_LOG_LEVEL": "warning"})
+        self.node = subprocess.Popen(
+            command,
+            stdout=subprocess.DEVNULL,
+            env=os.environ | {"CALLBOARD_STORE": url, "CALLBOARD_LOG_LEVEL": "warning"},
+        )
         cleanup.callback(self.node.wait)
         cleanup.callback(self.node.terminate)
 
@@ -107,8 +110,9 @@ def behind(run: Run, places: list[Place], options: argparse.Namespace) -> list[s
 
 def compared(what: str, before: list[tuple[float, float]], after: list[tuple[float, float]]) -> list[str]:
     """A row: medians and ratios."""
-    (a, cpu_a), (b, cpu_b) = ([statistics.median(values) for values in zip(*rows, strict=True)]
-                              for rows in (before, after))
+    (a, cpu_a), (b, cpu_b) = (
+        [statistics.median(values) for values in zip(*rows, strict=True)] for rows in (before, after)
+    )
     return [what, f"{a:,.0f} us", f"{b:,.0f} us", f"{b / a:.2f}", f"{cpu_b / cpu_a:.2f}"]
 
 
@@ -125,8 +129,13 @@ def flood(run: Run, places: list[Place], options: argparse.Namespace) -> list[st
         pushed_ns = time.monotonic_ns()
         place.queue.push(run.slow.bind(n=number), tenant="other")
         times_s.append((ended(run.marks, number, 1)[0] - pushed_ns) / 1e9 - SLOW_S)
-    return [f"start behind another tenant's {options.flood:,} jobs", "",
-            f"{statistics.median(times_s):.2f} s, at most {max(times_s):.2f}", "", ""]
+    return [
+        f"start behind another tenant's {options.flood:,} jobs",
+        "",
+        f"{statistics.median(times_s):.2f} s, at most {max(times_s):.2f}",
+        "",
+        "",
+    ]
 
 
 SCENARIOS = {"chords": chords, "behind": behind, "flood": flood}

@@ -93,8 +93,11 @@ class _AgainstBest:
         return {self.ours, *(name for name, value in measured.items() if (value <= far if self.less else value >= far))}
 
     def _peers(self, results: Results) -> dict[str, float]:
-        peers = [one.name for one in CONTENDERS
-                 if one.place == self.place and one.environment not in {"callboard", NODE, RUBY}]
+        peers = [
+            one.name
+            for one in CONTENDERS
+            if one.place == self.place and one.environment not in {"callboard", NODE, RUBY}
+        ]
         return {name: value for name in peers if (value := results.median(name, self.measure))}
 
 
@@ -135,8 +138,10 @@ def _against_plain(name: str, what: str) -> _Against:
 
 
 def _count(what: str, load: str, ours: str = "load-postgresql", **most: float) -> list[Goal]:
-    return [Goal(f"{what} on PostgreSQL: {unit}", goal, _Own(ours, f"{load} {unit}"), less=True, unit=unit)
-            for unit, goal in most.items()]
+    return [
+        Goal(f"{what} on PostgreSQL: {unit}", goal, _Own(ours, f"{load} {unit}"), less=True, unit=unit)
+        for unit, goal in most.items()
+    ]
 
 
 _LOAD, _REMOTE, _CALLS = "load-postgresql", "remote-postgresql", "calls-postgresql"
@@ -145,58 +150,127 @@ _POSTGRESQL = "callboard-postgresql-thread"
 _REAL = "real-thread-postgresql"
 GOALS = (
     _redis("drain on Redis, thread, against the fastest peer", 30, "drain noop"),
-    Goal("drain on SQLite, thread, against the fastest peer", 40,
-         _AgainstBest("callboard-sqlite-thread", "sqlite", "drain noop")),
-    Goal("drain on PostgreSQL, thread, against the fastest peer", 30,
-         _AgainstBest(_POSTGRESQL, "postgresql", "drain noop")),
+    Goal(
+        "drain on SQLite, thread, against the fastest peer",
+        40,
+        _AgainstBest("callboard-sqlite-thread", "sqlite", "drain noop"),
+    ),
+    Goal(
+        "drain on PostgreSQL, thread, against the fastest peer",
+        30,
+        _AgainstBest(_POSTGRESQL, "postgresql", "drain noop"),
+    ),
     Goal("drain on PostgreSQL, thread, against graphile-worker", 2, _Against(_POSTGRESQL, "graphile", "drain noop")),
     Goal("drain on Redis, thread, against BullMQ", 10, _Against(THREAD, "bullmq", "drain noop")),
     Goal("drain on Redis, thread, against Sidekiq", 10, _Against(THREAD, "sidekiq", "drain noop")),
     _redis("bulk push on Redis against the bare pipeline", 1, "bulk push", "bare-redis"),
-    *(Goal(f"bulk push on {store} against the bare pipeline", 1,
-           _Against(f"callboard-{store.lower()}-thread", f"bare-{store.lower()}", "bulk push"))
-      for store in ("SQLite", "PostgreSQL", "MariaDB")),
-    Goal("CPU for a job of 10 ms of sleep, thread, against the leanest peer", 0.5,
-         _AgainstBest(THREAD, "redis", "cpu sleep 10 ms", less=True), less=True),
+    *(
+        Goal(
+            f"bulk push on {store} against the bare pipeline",
+            1,
+            _Against(f"callboard-{store.lower()}-thread", f"bare-{store.lower()}", "bulk push"),
+        )
+        for store in ("SQLite", "PostgreSQL", "MariaDB")
+    ),
+    Goal(
+        "CPU for a job of 10 ms of sleep, thread, against the leanest peer",
+        0.5,
+        _AgainstBest(THREAD, "redis", "cpu sleep 10 ms", less=True),
+        less=True,
+    ),
     _redis("single push on Redis against the fastest peer", 1.2, "single push"),
     _redis("idle latency p50 on Redis against the best peer", 0.9, "idle p50", less=True),
     _redis("idle latency p99 on Redis against the best peer", 0.9, "idle p99", less=True),
     Goal("bytes of a waiting job on Redis", 30, _Own(THREAD, "bytes"), less=True, unit="bytes"),
     Goal("bytes of a waiting job on PostgreSQL", 40, _Own(_POSTGRESQL, "bytes"), less=True, unit="bytes"),
     _redis("RSS, thread, against Dramatiq", 0.9, "rss", "dramatiq", less=True),
-    *(Goal(f"jobs with {what} on {store}, thread, against plain ones", 0.5,
-           _against_plain(f"real-thread-{store.lower()}", what),
-           limit=_against_plain(f"real-admitting-{store.lower()}", what))
-      for what in ("tenants", "keys") for store in ("Redis", "SQLite", "PostgreSQL", "MariaDB")),
+    *(
+        Goal(
+            f"jobs with {what} on {store}, thread, against plain ones",
+            0.5,
+            _against_plain(f"real-thread-{store.lower()}", what),
+            limit=_against_plain(f"real-admitting-{store.lower()}", what),
+        )
+        for what in ("tenants", "keys")
+        for store in ("Redis", "SQLite", "PostgreSQL", "MariaDB")
+    ),
     Goal("steps on PostgreSQL, thread, against DBOS", 5, _Against(_REAL, "real-dbos", "real steps")),
     Goal("chains on Redis, thread, against Celery", 10, _Against("real-thread-redis", "real-celery", "real chain")),
-    *(Goal(f"single push on {store} against the fastest peer", 1,
-           _AgainstBest(f"callboard-{store.lower()}-thread", store.lower(), "single push"))
-      for store in ("SQLite", "PostgreSQL")),
-    *(Goal(f"single push with a key on {store} against the fastest peer's without", 1,
-           _AgainstBest(f"real-thread-{store.lower()}", store.lower(), "single push", our_measure="real push keys"))
-      for store in ("Redis", "SQLite", "PostgreSQL")),
+    *(
+        Goal(
+            f"single push on {store} against the fastest peer",
+            1,
+            _AgainstBest(f"callboard-{store.lower()}-thread", store.lower(), "single push"),
+        )
+        for store in ("SQLite", "PostgreSQL")
+    ),
+    *(
+        Goal(
+            f"single push with a key on {store} against the fastest peer's without",
+            1,
+            _AgainstBest(f"real-thread-{store.lower()}", store.lower(), "single push", our_measure="real push keys"),
+        )
+        for store in ("Redis", "SQLite", "PostgreSQL")
+    ),
     Goal("a push on PostgreSQL against DBOS", 1.5, _Against(_REAL, "real-dbos", "real push plain")),
     Goal("a push with a key on PostgreSQL against DBOS", 1.5, _Against(_REAL, "real-dbos", "real push keys")),
-    *(Goal(f"time of a `{what}` on PostgreSQL, thread, against DBOS", 1, _Against(_REAL, "real-dbos", measure),
-           less=True) for what, measure in (("send", "real receive"), ("job.run", "real run"))),
+    *(
+        Goal(
+            f"time of a `{what}` on PostgreSQL, thread, against DBOS",
+            1,
+            _Against(_REAL, "real-dbos", measure),
+            less=True,
+        )
+        for what, measure in (("send", "real receive"), ("job.run", "real run"))
+    ),
     *(goal for key in _KEYS for goal in _count(f"a job with a {key}, idle,", f"arrival {key}", trips=8, commits=4)),
-    *(Goal(f"time to start with a {key}, at 2 ms, against a plain job's", 1.5,
-           _Against(_REMOTE, _REMOTE, f"arrival {key} ms", "arrival plain ms"), less=True) for key in _KEYS),
+    *(
+        Goal(
+            f"time to start with a {key}, at 2 ms, against a plain job's",
+            1.5,
+            _Against(_REMOTE, _REMOTE, f"arrival {key} ms", "arrival plain ms"),
+            less=True,
+        )
+        for key in _KEYS
+    ),
     *_count("a backlog under a limit of one", "backlog one key", trips=4, commits=2),
     *_count("a job with one child", "arrival child", commits=6),
-    *(Goal(f"a backlog with {what} on PostgreSQL, process, against plain jobs", 0.5,
-           _Against(_LOAD, _LOAD, f"backlog {what} rate", "backlog plain rate")) for what in ("keys", "tenants")),
+    *(
+        Goal(
+            f"a backlog with {what} on PostgreSQL, process, against plain jobs",
+            0.5,
+            _Against(_LOAD, _LOAD, f"backlog {what} rate", "backlog plain rate"),
+        )
+        for what in ("keys", "tenants")
+    ),
     Goal("steps on PostgreSQL, process, against DBOS", 8, _Against(_LOAD, "load-dbos", "backlog steps rate")),
-    *(Goal(f"200 slots at 2 ms: {what}", goal, _Own("fleet-postgresql", f"fleet {what} busy"), unit="busy")
-      for what, goal in (("steps", 0.85), ("agent", 0.7))),
-    *(Goal(f"messages into one inbox, {load.title}, against DBOS", 1, _Against(_LOAD, "load-dbos", f"{load.name} rate"))
-      for load in INBOXES[:2]),
-    *(Goal(f"time from a post to its reply, {load.title}, against DBOS", 1,
-           _Against(_LOAD, "load-dbos", f"{load.name} ms"), less=True) for load in REPLIES),
-    *(Goal(f"calls of `{load}`, {MANY} callers, against Restate", goal,
-           _Against(_CALLS, "calls-restate", metric(load, MANY, "rate")))
-      for load, goal in (("plain", 1.5), ("steps", 1), ("entity", 0.8), ("hot", 1), ("child", 0.5), ("fanout", 0.75))),
+    *(
+        Goal(f"200 slots at 2 ms: {what}", goal, _Own("fleet-postgresql", f"fleet {what} busy"), unit="busy")
+        for what, goal in (("steps", 0.85), ("agent", 0.7))
+    ),
+    *(
+        Goal(
+            f"messages into one inbox, {load.title}, against DBOS", 1, _Against(_LOAD, "load-dbos", f"{load.name} rate")
+        )
+        for load in INBOXES[:2]
+    ),
+    *(
+        Goal(
+            f"time from a post to its reply, {load.title}, against DBOS",
+            1,
+            _Against(_LOAD, "load-dbos", f"{load.name} ms"),
+            less=True,
+        )
+        for load in REPLIES
+    ),
+    *(
+        Goal(
+            f"calls of `{load}`, {MANY} callers, against Restate",
+            goal,
+            _Against(_CALLS, "calls-restate", metric(load, MANY, "rate")),
+        )
+        for load, goal in (("plain", 1.5), ("steps", 1), ("entity", 0.8), ("hot", 1), ("child", 0.5), ("fanout", 0.75))
+    ),
     *_count(f"a call of `plain`, {MANY} callers,", f"call plain {MANY}", _CALLS, statements=5, commits=0.5),
     *_count("a call of `child`, one caller,", "call child 1", _CALLS, statements=70, commits=7),
     *_count(f"{GATHER.children:,} gathered children", f"call gather {GATHER.children}", _CALLS, commits=60),
@@ -211,14 +285,27 @@ def table(results: Results) -> str:
 
 def deciding(results: Results) -> frozenset[str]:
     """The contenders whose further values can change whether a goal is met."""
-    return frozenset(name for goal in GOALS for find in (goal.find, goal.limit)
-                     if isinstance(find, _Against | _AgainstBest | _Own) for name in find.deciding(results))
+    return frozenset(
+        name
+        for goal in GOALS
+        for find in (goal.find, goal.limit)
+        if isinstance(find, _Against | _AgainstBest | _Own)
+        for name in find.deciding(results)
+    )
 
 
 def rows(results: Results) -> list[list[str]]:
     """The table's lines."""
-    return [[goal.what, _bound(goal), _format(goal, found := goal.find(results)), goal.verdict(found),
-             *(_format(goal, find(results)) if find else "" for find in (goal.limit, goal.easy))] for goal in GOALS]
+    return [
+        [
+            goal.what,
+            _bound(goal),
+            _format(goal, found := goal.find(results)),
+            goal.verdict(found),
+            *(_format(goal, find(results)) if find else "" for find in (goal.limit, goal.easy)),
+        ]
+        for goal in GOALS
+    ]
 
 
 def _bound(goal: Goal) -> str:

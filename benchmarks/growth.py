@@ -97,7 +97,8 @@ class Place:
         """Take and finish what is assigned."""
         taken = self.store.take(self.session, [self.queue])
         receipt = self.store.finish(
-            self.session, [Outcome(Held(job.ref, job.id, job.token), OutcomeKind.COMPLETED) for job in taken])
+            self.session, [Outcome(Held(job.ref, job.id, job.token), OutcomeKind.COMPLETED) for job in taken]
+        )
         if receipt.applied != len(taken):
             sys.exit(f"not all were finished: {receipt}")
 

@@ -10,23 +10,40 @@ LIMIT_S = 840.0
 """No trial begins that is likely to end later."""
 ENGINES = ("calls-postgresql", "calls-restate", "calls-dbos")
 QUEUES = {
-    "redis": ("callboard-redis-process", "callboard-redis-thread", "dramatiq", "huey-redis", "saq", "celery-prefork",
-              "rq-simple", "bullmq"),
+    "redis": (
+        "callboard-redis-process",
+        "callboard-redis-thread",
+        "dramatiq",
+        "huey-redis",
+        "saq",
+        "celery-prefork",
+        "rq-simple",
+        "bullmq",
+    ),
     "postgresql": ("callboard-postgresql-process", "oban", "procrastinate", "graphile"),
     "sqlite": ("callboard-sqlite-process", "huey-sqlite"),
 }
 APPS = tuple(one.name for one in CONTENDERS if one.group == APP)
-ONCE = frozenset({"callboard-redis-thread", "saq", "celery-prefork", "rq-simple", "bullmq", "procrastinate",
-                  "graphile"})
+ONCE = frozenset(
+    {"callboard-redis-thread", "saq", "celery-prefork", "rq-simple", "bullmq", "procrastinate", "graphile"}
+)
 """Measured in the first turn only: they are seldom or never part of a ratio of rates or times."""
-_LOADS = {"load": frozenset({"backlog plain", "backlog keys", "backlog steps", "reply asleep"}),
-          "remote": frozenset({"backlog steps"})}
+_LOADS = {
+    "load": frozenset({"backlog plain", "backlog keys", "backlog steps", "reply asleep"}),
+    "remote": frozenset({"backlog steps"}),
+}
 PLAN = (
     *(BY_NAME[name] for name in ENGINES),
-    *(replace(BY_NAME[f"{prefix}-{who}"], only_loads=names) for prefix, names in _LOADS.items()
-      for who in ("postgresql", "dbos")),
-    *(replace(BY_NAME[name], measures=SHORT | {"sleep 10 ms"} if place == "redis" else SHORT)
-      for place, names in QUEUES.items() for name in names),
+    *(
+        replace(BY_NAME[f"{prefix}-{who}"], only_loads=names)
+        for prefix, names in _LOADS.items()
+        for who in ("postgresql", "dbos")
+    ),
+    *(
+        replace(BY_NAME[name], measures=SHORT | {"sleep 10 ms"} if place == "redis" else SHORT)
+        for place, names in QUEUES.items()
+        for name in names
+    ),
     *(BY_NAME[name] for name in APPS),
 )
 """In the order of a turn, so the time limit cuts the last ones first."""

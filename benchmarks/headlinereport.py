@@ -18,13 +18,22 @@ if TYPE_CHECKING:
 
 PLOTS = tuple(plot for plot in report.PLOTS if plot[1] in {"drain", "latency", "memory"})
 _STORES = {"redis": "Redis", "postgresql": "PostgreSQL", "sqlite": "SQLite"}
-_QUEUE_COLUMNS = (("empty jobs/s", "drain noop", 0), ("jobs/s of 10 ms", "drain sleep 10 ms", 0),
-                  ("bulk pushes/s", "bulk push", 0), ("single pushes/s", "single push", 0),
-                  ("push to start, p50, ms", "idle p50", 1), ("PSS, MiB", "pss", 0))
-_LOAD_COLUMNS = (("steps/s", "backlog steps rate", 0), ("commits a step", "backlog steps commits", 2),
-                 ("CPU a step, ms", "backlog steps cpu", 1),
-                 ("empty jobs/s", "backlog plain rate", 0), ("with 100 keys", "backlog keys rate", 0),
-                 ("reply, p50, ms", "reply asleep ms", 1))
+_QUEUE_COLUMNS = (
+    ("empty jobs/s", "drain noop", 0),
+    ("jobs/s of 10 ms", "drain sleep 10 ms", 0),
+    ("bulk pushes/s", "bulk push", 0),
+    ("single pushes/s", "single push", 0),
+    ("push to start, p50, ms", "idle p50", 1),
+    ("PSS, MiB", "pss", 0),
+)
+_LOAD_COLUMNS = (
+    ("steps/s", "backlog steps rate", 0),
+    ("commits a step", "backlog steps commits", 2),
+    ("CPU a step, ms", "backlog steps cpu", 1),
+    ("empty jobs/s", "backlog plain rate", 0),
+    ("with 100 keys", "backlog keys rate", 0),
+    ("reply, p50, ms", "reply asleep ms", 1),
+)
 _PAGE = """\
 # Results
 
@@ -99,25 +108,37 @@ def page(results: Results) -> str:
     """Return the page as Markdown."""
     versions = results.about["servers"] | results.about["versions"]
     text = _PAGE.format(
-        summary=summary.table(results), calls_text=report.CALLS_TEXT, calls=_calls(results),
+        summary=summary.table(results),
+        calls_text=report.CALLS_TEXT,
+        calls=_calls(results),
         queues="\n\n".join(_table(results, _STORES[place], names, _QUEUE_COLUMNS) for place, names in QUEUES.items()),
         plots="\n".join(f"![{title}](plots/{file}.svg)" for _, file, title, _ in PLOTS),
-        loads=_table(results, "PostgreSQL", ("load-postgresql", "load-dbos", "remote-postgresql", "remote-dbos"),
-                     _LOAD_COLUMNS),
-        app_text=report.APP_TEXT, app=report.table(results, "", report.APP_HEAD, report.APP_COLUMNS, group=APP),
+        loads=_table(
+            results, "PostgreSQL", ("load-postgresql", "load-dbos", "remote-postgresql", "remote-dbos"), _LOAD_COLUMNS
+        ),
+        app_text=report.APP_TEXT,
+        app=report.table(results, "", report.APP_HEAD, report.APP_COLUMNS, group=APP),
         repetitions=results.about["repetitions"],
-        parts=measure.table(["begun, UTC", "commit", "load at the start", "machine"], [
-            [part["started"], part["commit"], f"{part['load']:.1f}", part["machine"]] for part in results.parts]),
-        versions=", ".join(f"{name} {versions[name]}" for name in sorted(versions.keys() - {"redis-everysec"})))
+        parts=measure.table(
+            ["begun, UTC", "commit", "load at the start", "machine"],
+            [[part["started"], part["commit"], f"{part['load']:.1f}", part["machine"]] for part in results.parts],
+        ),
+        versions=", ".join(f"{name} {versions[name]}" for name in sorted(versions.keys() - {"redis-everysec"})),
+    )
     return "\n".join([text, *report.missing(results)])
 
 
 def _table(results: Results, store: str, names: tuple[str, ...], columns: tuple[tuple[str, str, int], ...]) -> str:
     """Tabulate these contenders, without empty rows and columns."""
     columns = tuple(column for column in columns if any(results.of(name, column[1]) for name in names))
-    rows = [[report.title_of(BY_NAME[name]).replace(f", {store}", "").replace(f", {store.lower()}", ""),
-             *(measure.spread(results.of(name, metric), digits) for _, metric, digits in columns)]
-            for name in names if results.values.get(name)]
+    rows = [
+        [
+            report.title_of(BY_NAME[name]).replace(f", {store}", "").replace(f", {store.lower()}", ""),
+            *(measure.spread(results.of(name, metric), digits) for _, metric, digits in columns),
+        ]
+        for name in names
+        if results.values.get(name)
+    ]
     return measure.table([store, *(column[0] for column in columns)], rows) if rows else f"{store} was not measured."
 
 
@@ -129,9 +150,13 @@ def _calls(results: Results) -> str:
     lone = [_call_row(results, f"`{load.name}`", load, 1, "ms", "rate") for load in calls.LOADS]
     lone.append(_call_row(results, f"{children:,} {calls.GATHER.title}", calls.GATHER, children, "ms", "rate"))
     engines, costs = ["callboard", "Restate", "DBOS"], ["CPU, ms", "statements", "commits"]
-    return "\n\n".join([measure.table([f"{calls.MANY} callers, calls/s", *engines, "p50, ms", *costs], many),
-                        measure.table(["one caller, p50, ms", *engines, "calls/s", *costs], lone),
-                        "The last four columns have callboard / Restate / DBOS. Costs are those of one call."])
+    return "\n\n".join(
+        [
+            measure.table([f"{calls.MANY} callers, calls/s", *engines, "p50, ms", *costs], many),
+            measure.table(["one caller, p50, ms", *engines, "calls/s", *costs], lone),
+            "The last four columns have callboard / Restate / DBOS. Costs are those of one call.",
+        ]
+    )
 
 
 def _call_row(results: Results, title: str, load: calls.Load, count: int, first: str, second: str) -> list[str]:
@@ -140,5 +165,8 @@ def _call_row(results: Results, title: str, load: calls.Load, count: int, first:
         return " / ".join("-" if value is None else f"{value:,.{measure.digits_for([value])}f}" for value in values)
 
     turns = (results.of(name, calls.metric(load.name, count, first)) for name in ENGINES)
-    return [title, *(measure.spread(values, measure.digits_for(values)) for values in turns),
-            *map(medians, (second, "cpu", "statements", "commits"))]
+    return [
+        title,
+        *(measure.spread(values, measure.digits_for(values)) for values in turns),
+        *map(medians, (second, "cpu", "statements", "commits")),
+    ]

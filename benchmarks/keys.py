@@ -35,8 +35,24 @@ def cluster(url: str, slots: int, cleanup: ExitStack) -> callboard.Queue:
     client.limit_key("api", running=LIMIT)
     env = os.environ | {"CALLBOARD_STORE": url, "CALLBOARD_LOG_LEVEL": "error"}
     for name in ("n1", "n2"):
-        node = subprocess.Popen([sys.executable, "-m", "callboard", "node", "--app", "keys", "--node-id", name,
-                                 "--executor", "asyncio", "--queue", f"default:{slots}"], cwd=HERE, env=env)
+        node = subprocess.Popen(
+            [
+                sys.executable,
+                "-m",
+                "callboard",
+                "node",
+                "--app",
+                "keys",
+                "--node-id",
+                name,
+                "--executor",
+                "asyncio",
+                "--queue",
+                f"default:{slots}",
+            ],
+            cwd=HERE,
+            env=env,
+        )
         cleanup.callback(node.wait)
         cleanup.callback(node.terminate)
     while client.status().slots < 2 * slots:
@@ -71,8 +87,10 @@ def main() -> None:
         with ExitStack() as cleanup:
             plain, limited = growth.addresses(kind, cleanup)
             both = (cluster(plain, LIMIT // 2, cleanup), None), (cluster(limited, SLOTS, cleanup), "api")
-            turns = [[jobs_per_s(queue, options.jobs, options.job_ms / 1000, key) for queue, key in both]
-                     for _ in range(options.turns)]
+            turns = [
+                [jobs_per_s(queue, options.jobs, options.job_ms / 1000, key) for queue, key in both]
+                for _ in range(options.turns)
+            ]
         slots, limit = (statistics.median(values) for values in zip(*turns, strict=True))
         rows.append([kind, f"{slots:,.0f}", f"{limit:,.0f}", f"{limit / slots:.2f}"])
     print(table(["jobs a second", f"{LIMIT} slots", f"a limit of {LIMIT}", "ratio"], rows))

@@ -86,8 +86,10 @@ class Crowd:
         self._push({f"q{number:02}": WAITING for number in range(QUEUES)})
 
     def _push(self, wanted: dict[str, int]) -> None:
-        jobs = [NewJob(f"j{self._pushed + at:08}", "work", queue, b"\x81\xa1n\x01") for at, queue in enumerate(
-            queue for queue, count in wanted.items() for _ in range(count))]
+        jobs = [
+            NewJob(f"j{self._pushed + at:08}", "work", queue, b"\x81\xa1n\x01")
+            for at, queue in enumerate(queue for queue, count in wanted.items() for _ in range(count))
+        ]
         self._pushed += len(jobs)
         self.store.push(jobs)
 
@@ -104,8 +106,9 @@ class Crowd:
         went: dict[str, int] = {}
         for session in receipt.assigned:
             taken = self.store.take(session, [share.queue for share in self._pools[session].queues])
-            self.store.finish(session, [Outcome(Held(job.ref, job.id, job.token), OutcomeKind.COMPLETED)
-                                        for job in taken])
+            self.store.finish(
+                session, [Outcome(Held(job.ref, job.id, job.token), OutcomeKind.COMPLETED) for job in taken]
+            )
             for job in taken:
                 went[job.queue] = went.get(job.queue, 0) + 1
         self._push(went)
@@ -141,13 +144,23 @@ def row(crowd: Crowd, nodes: int) -> list[str]:
     rounds = [crowd.round() for _ in range(ROUNDS)]
     survey_s, decision_s, assign_s, server_s, jobs, rate = (
         median(getattr(one, name) for one in rounds)
-        for name in ("survey_s", "decision_s", "assign_s", "server_s", "jobs", "rate"))
+        for name in ("survey_s", "decision_s", "assign_s", "server_s", "jobs", "rate")
+    )
     before_s = crowd.server_s()
     crowd.idle(CALLS)
     call_s, calls = (crowd.server_s() - before_s) / CALLS, nodes * calls_per_s()
-    return [f"{nodes:,}", f"{jobs:,.0f}", f"{decision_s * 1e3:.2f}", f"{jobs / decision_s:,.0f}",
-            f"{survey_s * 1e3:.2f}", f"{assign_s * 1e3:.2f}", f"{rate:,.0f}", f"{server_s * 1e6 / jobs:.1f}",
-            f"{calls:,.0f}", f"{calls * call_s * 100:.1f}"]
+    return [
+        f"{nodes:,}",
+        f"{jobs:,.0f}",
+        f"{decision_s * 1e3:.2f}",
+        f"{jobs / decision_s:,.0f}",
+        f"{survey_s * 1e3:.2f}",
+        f"{assign_s * 1e3:.2f}",
+        f"{rate:,.0f}",
+        f"{server_s * 1e6 / jobs:.1f}",
+        f"{calls:,.0f}",
+        f"{calls * call_s * 100:.1f}",
+    ]
 
 
 def single_job_round(crowd: Crowd) -> str:

@@ -33,8 +33,13 @@ class LoadTrial(Trial):
 
     def run(self) -> None:
         """Measure each load that the contender offers. After a failure, the earlier ones stay in `values`."""
-        methods = {"backlog": self._work_off, "arrival": self._arrive, "inbox": self._post, "reply": self._reply,
-                   "fleet": self._fleet}
+        methods = {
+            "backlog": self._work_off,
+            "arrival": self._arrive,
+            "inbox": self._post,
+            "reply": self._reply,
+            "fleet": self._fleet,
+        }
         with ExitStack() as self._cleanup, self._with_agent():
             offered, self._workers = self._request("offered"), Workers(self._commands, self._variables, self._folder)
             try:
@@ -61,8 +66,9 @@ class LoadTrial(Trial):
         pushes = {"push_calls": WARM_PUSHES} if fleet else {"push_steps": WARM_PUSHES, "push_key": 1, "push_tenant": 1}
         for name in (name for name in pushes if name in offered):
             self._request("prepare", name=name)
-            self._request("shaped", name=name, first=self._reserve(pushes[name]), pushes=pushes[name], units=1,
-                          groups=0)
+            self._request(
+                "shaped", name=name, first=self._reserve(pushes[name]), pushes=pushes[name], units=1, groups=0
+            )
             self._request("until_idle")
 
     def _reserve(self, count: int) -> int:
@@ -76,8 +82,11 @@ class LoadTrial(Trial):
         place = self._contender.place
         commits, cpu_s, requests = self._places.commits(place), self._cpu_s(), requests_to(self._port)
         yield
-        used = {"trips": (requests_to(self._port) - requests).total(), "cpu": (self._cpu_s() - cpu_s) * 1_000,
-                "commits": self._places.commits(place) - commits}
+        used = {
+            "trips": (requests_to(self._port) - requests).total(),
+            "cpu": (self._cpu_s() - cpu_s) * 1_000,
+            "commits": self._places.commits(place) - commits,
+        }
         self.values |= {f"{load.name} {name}": total / (load.count * load.units) for name, total in used.items()}
 
     def _cpu_s(self) -> float:
@@ -90,16 +99,21 @@ class LoadTrial(Trial):
         self._workers.suspend()
         try:
             self._latency.rtt_ms = 0  # these pushes are not measured
-            self._request("shaped", name=load.function, first=first, pushes=load.count, units=load.units,
-                          groups=load.groups)
+            self._request(
+                "shaped", name=load.function, first=first, pushes=load.count, units=load.units, groups=load.groups
+            )
             self._latency.rtt_ms = self._contender.rtt_ms
             if any(self._marks[first : first + count]):
                 raise Failed(f"{load.name}: jobs ran while the workers were stopped")
             with self._metered(load):
                 begun_ns = time.monotonic_ns()
                 self._workers.send_signal(signal.SIGCONT)
-                self._await(self._workers, time.monotonic() + self._size.end_s, Watch(self._marks, first, count).over,
-                            f"{load.name}: not all have run")
+                self._await(
+                    self._workers,
+                    time.monotonic() + self._size.end_s,
+                    Watch(self._marks, first, count).over,
+                    f"{load.name}: not all have run",
+                )
                 self._request("until_idle")
                 ended_ns = time.monotonic_ns()
         finally:
@@ -116,16 +130,26 @@ class LoadTrial(Trial):
 
     def _arrive(self, load: Load) -> None:
         with self._metered(load):
-            times_ms = self._request("arrivals", name=load.function, first=self._reserve(2 * load.count),
-                                     count=load.count, groups=load.groups)
+            times_ms = self._request(
+                "arrivals",
+                name=load.function,
+                first=self._reserve(2 * load.count),
+                count=load.count,
+                groups=load.groups,
+            )
             self._request("until_idle")
         self.values[f"{load.name} ms"] = statistics.median(times_ms)
 
     def _post(self, load: Load) -> None:
         self.values[f"{load.name} rate"] = self._request(
-            "messages", name=load.function, first=self._reserve(2), senders=load.groups,
-            each=max(1, load.count // load.groups))
+            "messages",
+            name=load.function,
+            first=self._reserve(2),
+            senders=load.groups,
+            each=max(1, load.count // load.groups),
+        )
 
     def _reply(self, load: Load) -> None:
         self.values[f"{load.name} ms"] = statistics.median(
-            self._request("replies", count=load.count, pause_s=load.pause_s))
+            self._request("replies", count=load.count, pause_s=load.pause_s)
+        )

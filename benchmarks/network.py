@@ -66,6 +66,7 @@ class Latency:
 
 def requests_to(port: int) -> Counter[str]:
     """Return the packets with data that a local server got on each open connection. Raise Unavailable without `ss`."""
-    lines = venvs.run(["ss", "--tcp", "--info", "--numeric", "--oneline", "state", "established",
-                       "src", f"{HOST}:{port}"])
+    lines = venvs.run(
+        ["ss", "--tcp", "--info", "--numeric", "--oneline", "state", "established", "src", f"{HOST}:{port}"]
+    )
     return Counter({client: int(count) for client, count in re.findall(rf":{port}\s+(\S+).*data_segs_in:(\d+)", lines)})

@@ -23,8 +23,15 @@ __all__ = ["DATABASE", "DISK", "KINDS", "Places", "free_port"]
 KINDS = ("redis", "redis-everysec", "sqlite", "postgresql", "mariadb", "mysql")
 """redis syncs each write to the disk before it answers, as docs/stores.md has it; redis-everysec each second."""
 DATABASE = "bench"
-_OPTIONS = {"postgresql": {"settings": {"shared_preload_libraries": "pg_stat_statements",
-                                        "pg_stat_statements.track": "none", "compute_query_id": "off"}}}
+_OPTIONS = {
+    "postgresql": {
+        "settings": {
+            "shared_preload_libraries": "pg_stat_statements",
+            "pg_stat_statements.track": "none",
+            "compute_query_id": "off",
+        }
+    }
+}
 """Counting statements takes time, so it is off until `start_counters`."""
 
 
@@ -42,8 +49,9 @@ class Places:
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None,
-                 trace: TracebackType | None) -> None:
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
         self._ending.close()
 
     def folder(self) -> Path:
@@ -120,8 +128,12 @@ class Places:
 
 def _bytes_sqlite(path: str) -> int:
     with closing(sqlite3.connect(path)) as database:
-        return int(database.execute("SELECT (page_count - freelist_count) * page_size "
-                                    "FROM pragma_page_count, pragma_freelist_count, pragma_page_size").fetchone()[0])
+        return int(
+            database.execute(
+                "SELECT (page_count - freelist_count) * page_size "
+                "FROM pragma_page_count, pragma_freelist_count, pragma_page_size"
+            ).fetchone()[0]
+        )
 
 
 def _bytes_redis(server: Any) -> int:
@@ -144,7 +156,7 @@ def _bytes_mariadb(server: Any) -> int:
     ours = f"FROM information_schema.tables WHERE table_schema = '{DATABASE}'"
     with _mariadb(server) as connection, connection.cursor() as cursor:
         cursor.execute(f"SELECT table_name {ours}")
-        cursor.execute(f"ANALYZE TABLE {', '.join(f'{DATABASE}.{name}' for name, in cursor.fetchall())}")
+        cursor.execute(f"ANALYZE TABLE {', '.join(f'{DATABASE}.{name}' for (name,) in cursor.fetchall())}")
         cursor.execute(f"SELECT sum(data_length + index_length) {ours}")
         return int(cursor.fetchone()[0])
 
@@ -230,8 +242,9 @@ def _version_postgresql(server: Any) -> str:
 def _mariadb(server: Any) -> Any:
     import pymysql  # noqa: PLC0415 - as above
 
-    return pymysql.connect(host="127.0.0.1", port=server.port, user=server.user, password=server.password,
-                           autocommit=True)
+    return pymysql.connect(
+        host="127.0.0.1", port=server.port, user=server.user, password=server.password, autocommit=True
+    )
 
 
 def _fresh_mariadb(server: Any) -> None:

@@ -27,8 +27,21 @@ if TYPE_CHECKING:
 PEERS = Path(__file__).parent / "peers"
 LAUNCH = Path(__file__).parent.parent / "tests" / "servers" / "launch.py"
 END_S = 15.0
-_PREFIXES = ("CALLBOARD_", "CELERY_", "PROCRASTINATE_", "OBAN_", "BENCH_", "RQ_", "QUEUE_", "DRAMATIQ_", "SIDEKIQ_",
-          "TASKIQ_", "DBOS_", "RESTATE_", "GRANIAN_")
+_PREFIXES = (
+    "CALLBOARD_",
+    "CELERY_",
+    "PROCRASTINATE_",
+    "OBAN_",
+    "BENCH_",
+    "RQ_",
+    "QUEUE_",
+    "DRAMATIQ_",
+    "SIDEKIQ_",
+    "TASKIQ_",
+    "DBOS_",
+    "RESTATE_",
+    "GRANIAN_",
+)
 """Variables of this process that would change a contender's settings."""
 
 
@@ -40,8 +53,14 @@ def environment(contender: Contender, url: str, evidence: Path) -> dict[str, str
     """Return the environment of a contender's processes."""
     kept = {name: value for name, value in os.environ.items() if not name.startswith(_PREFIXES)}
     path = os.pathsep.join([str(PEERS), *filter(None, [kept.pop("PYTHONPATH", "")])])
-    own = {"BENCH_URL": url, VARIABLE: str(evidence), "PYTHONPATH": path, "PYTHONDONTWRITEBYTECODE": "",
-           "CALLBOARD_STORE": url, **contender.variables}
+    own = {
+        "BENCH_URL": url,
+        VARIABLE: str(evidence),
+        "PYTHONPATH": path,
+        "PYTHONDONTWRITEBYTECODE": "",
+        "CALLBOARD_STORE": url,
+        **contender.variables,
+    }
     if contender.environment == NODE:
         own["NODE_PATH"] = str(nodejs.modules())
     return {**kept, **own}
@@ -71,8 +90,15 @@ class Agent:
         self._log = folder / "agent.log"
         agent = PEERS / {"node": "node/agent.cjs", "ruby": "ruby/agent.rb"}.get(program.name, "agent.py")
         with self._log.open("ab") as log:
-            self._process = subprocess.Popen([str(program), str(agent), module], env=variables, cwd=folder,
-                                             stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True)
+            self._process = subprocess.Popen(
+                [str(program), str(agent), module],
+                env=variables,
+                cwd=folder,
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=log,
+                text=True,
+            )
 
     def order(self, do: str, within_s: float, **given: object) -> Any:
         """Have it do something; its answer.
@@ -114,9 +140,17 @@ class Workers:
         self._started: list[subprocess.Popen[bytes]] = []
         with self._log.open("ab") as log:
             for command in commands:
-                self._started.append(subprocess.Popen([*_ending_with_us(), *command], env=variables, cwd=folder,
-                                                      stdin=subprocess.DEVNULL, stdout=log, stderr=log,
-                                                      start_new_session=True))
+                self._started.append(
+                    subprocess.Popen(
+                        [*_ending_with_us(), *command],
+                        env=variables,
+                        cwd=folder,
+                        stdin=subprocess.DEVNULL,
+                        stdout=log,
+                        stderr=log,
+                        start_new_session=True,
+                    )
+                )
 
     def check(self) -> None:
         """Raises Failed when one has ended."""

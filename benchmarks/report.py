@@ -18,17 +18,30 @@ if TYPE_CHECKING:
 
     from results import Results
 
-PLACES = (("redis", "Redis that writes to the disk before it answers"), ("sqlite", "SQLite"),
-          ("postgresql", "PostgreSQL"), ("mariadb", "MariaDB"),
-          ("redis-everysec", "Redis that writes to the disk each second"))
-PLOTS = (("drain noop", "drain", "Drain of no-op jobs", "jobs/s"), ("bulk push", "push", "Bulk push", "jobs/s"),
-         ("idle p50", "latency", "Idle latency, push to start, p50", "ms"),
-         ("pss", "memory", "Memory of the workers (PSS)", "MiB"),
-         ("cpu sleep 10 ms", "cpu", "CPU of the workers for a job of 10 ms of sleep", "ms"))
+PLACES = (
+    ("redis", "Redis that writes to the disk before it answers"),
+    ("sqlite", "SQLite"),
+    ("postgresql", "PostgreSQL"),
+    ("mariadb", "MariaDB"),
+    ("redis-everysec", "Redis that writes to the disk each second"),
+)
+PLOTS = (
+    ("drain noop", "drain", "Drain of no-op jobs", "jobs/s"),
+    ("bulk push", "push", "Bulk push", "jobs/s"),
+    ("idle p50", "latency", "Idle latency, push to start, p50", "ms"),
+    ("pss", "memory", "Memory of the workers (PSS)", "MiB"),
+    ("cpu sleep 10 ms", "cpu", "CPU of the workers for a job of 10 ms of sleep", "ms"),
+)
 NOT_MEASURED = "Not measured in this run."
 _RATES = (("drain noop", 0), ("bulk push", 0), ("single push", 0), ("worker cpu", 3), ("server cpu", 3))
-_RATES_HEAD = ["", "drain, jobs/s", "bulk push, jobs/s", "single push, jobs/s", "workers' CPU, s per 1,000",
-               "server's CPU, s per 1,000"]
+_RATES_HEAD = [
+    "",
+    "drain, jobs/s",
+    "bulk push, jobs/s",
+    "single push, jobs/s",
+    "workers' CPU, s per 1,000",
+    "server's CPU, s per 1,000",
+]
 _IDLE = (("idle p50", 2), ("idle p95", 2), ("idle p99", 2), ("cpu idle", 2), ("rss", 0), ("pss", 0), ("processes", 0))
 _IDLE_HEAD = ["", "p50, ms", "p95, ms", "p99, ms", "workers' CPU, ms per job", "RSS, MiB", "PSS, MiB", "processes"]
 _WORK = (*((f"drain {work.name}", 0) for work in WORKS), ("later", 0))
@@ -43,9 +56,14 @@ jobs 10,000, 1,000 and 100."""
 _CPU_TEXT = """\
 The CPU time of all worker processes for one job, the job's own work included."""
 _REAL_TABLES = (
-    *(([unit, *(shape.title for shape in SHAPES)], tuple((f"{name} {shape.name}", digits) for shape in SHAPES))
-      for unit, name, digits in (("jobs or steps/s", "real", 0), ("ms of CPU for each", "real cpu", 2),
-                                 ("pushes/s", "real push", 1))),
+    *(
+        ([unit, *(shape.title for shape in SHAPES)], tuple((f"{name} {shape.name}", digits) for shape in SHAPES))
+        for unit, name, digits in (
+            ("jobs or steps/s", "real", 0),
+            ("ms of CPU for each", "real cpu", 2),
+            ("pushes/s", "real push", 1),
+        )
+    ),
     (["idle, p50, ms", *WAITS.values()], tuple((f"real {name}", 1) for name in WAITS)),
 )
 _REAL_TEXT = """\
@@ -74,15 +92,36 @@ The work of the sections above, with MySQL's default TLS and synced binary log. 
 _HTTP_TEXT = """\
 Each job calls a server of this machine, which answers after 100 ms. A hundred run at a time, so at most 1,000 jobs/s
 are possible."""
-STREAMS_HEAD = ["", "1 stream: p50, ms", "p99, ms", "100 streams of 10 pieces/s: p50, ms", "p99, ms",
-                "100 streams at full speed, pieces/s", "CPU for 1,000 of those, s"]
-BACKLOGS_HEAD = ["store", "backlog", "one of its jobs: with a tenth of it, us", "with all, us", "ratio",
-                 "a plain job beside it: with a tenth, us", "with all, us", "ratio"]
+STREAMS_HEAD = [
+    "",
+    "1 stream: p50, ms",
+    "p99, ms",
+    "100 streams of 10 pieces/s: p50, ms",
+    "p99, ms",
+    "100 streams at full speed, pieces/s",
+    "CPU for 1,000 of those, s",
+]
+BACKLOGS_HEAD = [
+    "store",
+    "backlog",
+    "one of its jobs: with a tenth of it, us",
+    "with all, us",
+    "ratio",
+    "a plain job beside it: with a tenth, us",
+    "with all, us",
+    "ratio",
+]
 _BACKLOGS_TEXT = """\
 The leader's and a node's store calls for one job, in rounds of 10 or 20 jobs. At a ratio of 1, a job takes no
 longer in a backlog that is ten times as large. The two sizes take turns."""
-SLEEPERS_HEAD = ["store", "sleeping jobs", "idle node with 50, % of a core", "with all", "push to start, all / 50",
-                 "`send` to the next line, all / 50"]
+SLEEPERS_HEAD = [
+    "store",
+    "sleeping jobs",
+    "idle node with 50, % of a core",
+    "with all",
+    "push to start, all / 50",
+    "`send` to the next line, all / 50",
+]
 APP_HEAD = ["runs on", "tasks/s", "CPU a task, ms", "pushes/s", "CPU a push, ms", "PSS, MiB"]
 APP_COLUMNS = (("app rate", 0), ("app cpu", 2), ("app push", 0), ("app push cpu", 2), ("app pss", 0))
 APP_TEXT = """\
@@ -95,21 +134,47 @@ on Granian. DBOS runs inside the caller, without a queue, and has no state by ke
 server. Statements and commits are counted by the database."""
 _CALL_UNITS = ("calls/s", "p50, ms", "CPU, ms", "statements", "commits")
 _SCRIPTS = (
-    ("keys", "A limit beside slots", ["store", "20 slots, jobs/s", "a limit of 20, jobs/s", "ratio"], """\
+    (
+        "keys",
+        "A limit beside slots",
+        ["store", "20 slots, jobs/s", "a limit of 20, jobs/s", "ratio"],
+        """\
 Two nodes run jobs of 80 ms: in turns on 20 slots, and under a
 [limit key](../docs/limits-reference.md#brief-jobs) that lets 20
-run. At a ratio of 1, the limit is fully used."""),
-    ("sleepers", "Jobs that sleep", SLEEPERS_HEAD, """\
+run. At a ratio of 1, the limit is fully used.""",
+    ),
+    (
+        "sleepers",
+        "Jobs that sleep",
+        SLEEPERS_HEAD,
+        """\
 One node with its defaults, first with 50 sleeping durable jobs and then with many. CPU is that of the node's own
-process. The ratios compare medians of 50 latencies."""),
-    ("streams", "Streams", STREAMS_HEAD, """\
+process. The ratios compare medians of 50 latencies.""",
+    ),
+    (
+        "streams",
+        "Streams",
+        STREAMS_HEAD,
+        """\
 Async jobs of one worker process emit small pieces within a step, on PostgreSQL. Another process reads all streams, and
 checks that each is complete and in order. Times are from `emit` to that reader. CPU is that of worker, reader and
 server. DBOS's client listens for notifications, which is not its default. Its write returns after the commit;
-callboard's `emit` returns at once, and a process commits its pieces together."""),
-    ("api", "The HTTP API", ["store", "pushes/s, 1 client", "16 clients", "RSS in MiB, 1 stream", "1,000 streams",
-                             "their CPU when idle", "store connections"],
-     "One `callboard api` server. Each open stream follows another job."),
+callboard's `emit` returns at once, and a process commits its pieces together.""",
+    ),
+    (
+        "api",
+        "The HTTP API",
+        [
+            "store",
+            "pushes/s, 1 client",
+            "16 clients",
+            "RSS in MiB, 1 stream",
+            "1,000 streams",
+            "their CPU when idle",
+            "store connections",
+        ],
+        "One `callboard api` server. Each open stream follows another job.",
+    ),
 )
 _ADMISSION_BASELINES = {"capped_peer", "admitting_peer"}
 _GROWTH_HEAD = ["store", "the big store holds", "small, ms", "big, ms", "big / small", "the same at p95"]
@@ -147,9 +212,18 @@ The cost of one job, tick or node at ten and a hundred times the size, which is 
 size makes no difference."""
 
 
-_LEADER_HEAD = ["nodes", "jobs a round", "decision, ms", "decision, jobs/s", "survey, ms", "assign, ms",
-                "assigned, jobs/s", "Redis's CPU, us a job", "idle nodes: calls/s",
-                "Redis's CPU for them, % of a core"]
+_LEADER_HEAD = [
+    "nodes",
+    "jobs a round",
+    "decision, ms",
+    "decision, jobs/s",
+    "survey, ms",
+    "assign, ms",
+    "assigned, jobs/s",
+    "Redis's CPU, us a job",
+    "idle nodes: calls/s",
+    "Redis's CPU for them, % of a core",
+]
 _LEADER_TEXT = """\
 How many single jobs can one leader assign? Medians on one Redis, with simulated nodes of 10 slots each, for 10 of 100
 queues. [Why there is one leader](../docs/internals/decisions/assigning.md#one-leader)."""
@@ -170,36 +244,97 @@ def write_plots(results: Results, folder: Path, plots: tuple[tuple[str, str, str
 
 def page(results: Results) -> str:
     """The page as Markdown."""
-    parts = ["# Results", "", "## Wins and losses", "", summary.table(results), "",
-             "## Method", "", *_about(results), "", "## No-op jobs", "",
-             *[f"![{title}](plots/{file}.svg)" for _, file, title, _ in PLOTS[:2]], ""]
+    parts = [
+        "# Results",
+        "",
+        "## Wins and losses",
+        "",
+        summary.table(results),
+        "",
+        "## Method",
+        "",
+        *_about(results),
+        "",
+        "## No-op jobs",
+        "",
+        *[f"![{title}](plots/{file}.svg)" for _, file, title, _ in PLOTS[:2]],
+        "",
+    ]
     for place, title in PLACES:
         parts += [f"### {title}", "", table(results, place, _RATES_HEAD, _RATES), ""]
-    parts += ["## Idle: push to start, and memory", "", f"![{PLOTS[2][2]}](plots/latency.svg)",
-              f"![{PLOTS[3][2]}](plots/memory.svg)", "", table(results, "", _IDLE_HEAD, _IDLE), "",
-              "## Other work", "", *_WORK_TEXT.splitlines(), "", table(results, "", _WORK_HEAD, _WORK), "",
-              "### CPU for each job", "", *_CPU_TEXT.splitlines(), "", f"![{PLOTS[4][2]}](plots/cpu.svg)", "",
-              table(results, "", _CPU_HEAD, _CPU), "",
-              "### HTTP calls", "", *_HTTP_TEXT.splitlines(), "", table(results, "", _HTTP_HEAD, _HTTP), "",
-              *_real(results), *_loads(results), *_calls(results), *_scripts(results),
-              "## A Celery app on callboard", "", APP_TEXT, "", *_origin(results, APP),
-              table(results, "", APP_HEAD, APP_COLUMNS, group=APP), "",
-              "## Bytes", "", *_BYTES_TEXT.splitlines(), "", table(results, "", _BYTES_HEAD, _BYTES), "",
-              *_mysql(results), *_own(results), *missing(results), *_commands(results),
-              *_parts(results)]
+    parts += [
+        "## Idle: push to start, and memory",
+        "",
+        f"![{PLOTS[2][2]}](plots/latency.svg)",
+        f"![{PLOTS[3][2]}](plots/memory.svg)",
+        "",
+        table(results, "", _IDLE_HEAD, _IDLE),
+        "",
+        "## Other work",
+        "",
+        *_WORK_TEXT.splitlines(),
+        "",
+        table(results, "", _WORK_HEAD, _WORK),
+        "",
+        "### CPU for each job",
+        "",
+        *_CPU_TEXT.splitlines(),
+        "",
+        f"![{PLOTS[4][2]}](plots/cpu.svg)",
+        "",
+        table(results, "", _CPU_HEAD, _CPU),
+        "",
+        "### HTTP calls",
+        "",
+        *_HTTP_TEXT.splitlines(),
+        "",
+        table(results, "", _HTTP_HEAD, _HTTP),
+        "",
+        *_real(results),
+        *_loads(results),
+        *_calls(results),
+        *_scripts(results),
+        "## A Celery app on callboard",
+        "",
+        APP_TEXT,
+        "",
+        *_origin(results, APP),
+        table(results, "", APP_HEAD, APP_COLUMNS, group=APP),
+        "",
+        "## Bytes",
+        "",
+        *_BYTES_TEXT.splitlines(),
+        "",
+        table(results, "", _BYTES_HEAD, _BYTES),
+        "",
+        *_mysql(results),
+        *_own(results),
+        *missing(results),
+        *_commands(results),
+        *_parts(results),
+    ]
     return "\n".join(parts)
 
 
 def _origin(results: Results, group: str) -> list[str]:
     commit, machine = results.origin(group, "commit"), results.origin(group, "machine")
     other = f" on another machine, so compare within this section only: {machine}"
-    return [f"Measured at commit {commit}{'' if results.origin(MAIN, 'machine') in {'', machine} else other}.",
-            ""] if commit else []
+    return (
+        [f"Measured at commit {commit}{'' if results.origin(MAIN, 'machine') in {'', machine} else other}.", ""]
+        if commit
+        else []
+    )
 
 
 def _mysql(results: Results) -> list[str]:
-    layouts = ((_RATES_HEAD, _RATES), (_IDLE_HEAD, _IDLE), (_WORK_HEAD, _WORK), (_CPU_HEAD, _CPU), *_REAL_TABLES,
-               (_BYTES_HEAD, _BYTES))
+    layouts = (
+        (_RATES_HEAD, _RATES),
+        (_IDLE_HEAD, _IDLE),
+        (_WORK_HEAD, _WORK),
+        (_CPU_HEAD, _CPU),
+        *_REAL_TABLES,
+        (_BYTES_HEAD, _BYTES),
+    )
     tables = [text for layout in layouts if (text := table(results, "", *layout, group=MYSQL)) != NOT_MEASURED]
     return ["## MySQL", "", _MYSQL_TEXT, "", *_origin(results, MYSQL), "\n\n".join(tables) or NOT_MEASURED, ""]
 
@@ -209,12 +344,29 @@ def _real(results: Results) -> list[str]:
     for head, columns in _REAL_TABLES:
         parts += [table(results, "", head, columns), ""]
     shapes = [shape for shape in SHAPES if shape.name in {"plain", "tenants", "keys"}]
-    parts += ["### The cost of admission", "", _ADMISSION_TEXT, "",
-              table(results, "", ["jobs/s", *(shape.title for shape in shapes)],
-                     tuple((f"real {shape.name}", 0) for shape in shapes), baselines=True), ""]
+    parts += [
+        "### The cost of admission",
+        "",
+        _ADMISSION_TEXT,
+        "",
+        table(
+            results,
+            "",
+            ["jobs/s", *(shape.title for shape in shapes)],
+            tuple((f"real {shape.name}", 0) for shape in shapes),
+            baselines=True,
+        ),
+        "",
+    ]
     if results.backlogs:
-        parts += ["### Long backlogs", "", *_BACKLOGS_TEXT.splitlines(), "",
-                  measure.table(BACKLOGS_HEAD, results.backlogs), ""]
+        parts += [
+            "### Long backlogs",
+            "",
+            *_BACKLOGS_TEXT.splitlines(),
+            "",
+            measure.table(BACKLOGS_HEAD, results.backlogs),
+            "",
+        ]
     return parts
 
 
@@ -223,14 +375,26 @@ def _loads(results: Results) -> list[str]:
     for title, text, tables in loadreport.SECTIONS:
         parts += [f"### {title}", "", text, ""]
         for columns, unit, name, digits in tables:
-            parts += [table(results, "", [unit, *(load.title for load in columns)],
-                             tuple((f"{load.name} {name}", digits) for load in columns), group=LOADS), ""]
+            parts += [
+                table(
+                    results,
+                    "",
+                    [unit, *(load.title for load in columns)],
+                    tuple((f"{load.name} {name}", digits) for load in columns),
+                    group=LOADS,
+                ),
+                "",
+            ]
     return parts
 
 
 def _scripts(results: Results) -> list[str]:
-    return [line for name, title, head, text in _SCRIPTS if (rows := getattr(results, name))
-            for line in (f"## {title}", "", text, "", measure.table(head, rows), "")]
+    return [
+        line
+        for name, title, head, text in _SCRIPTS
+        if (rows := getattr(results, name))
+        for line in (f"## {title}", "", text, "", measure.table(head, rows), "")
+    ]
 
 
 def _calls(results: Results) -> list[str]:
@@ -242,8 +406,15 @@ def _calls(results: Results) -> list[str]:
             cells = [results.of(one.name, calls.metric(load.name, count, unit)) for unit in calls.UNITS]
             if any(cells):
                 rows.append([title, title_of(one), *(measure.spread(cell, measure.digits_for(cell)) for cell in cells)])
-    return ["## Call and wait", "", CALLS_TEXT, "", *_origin(results, CALLS),
-            measure.table(["load", "", *_CALL_UNITS], rows) if rows else NOT_MEASURED, ""]
+    return [
+        "## Call and wait",
+        "",
+        CALLS_TEXT,
+        "",
+        *_origin(results, CALLS),
+        measure.table(["load", "", *_CALL_UNITS], rows) if rows else NOT_MEASURED,
+        "",
+    ]
 
 
 def _about(results: Results) -> list[str]:
@@ -253,28 +424,42 @@ def _about(results: Results) -> list[str]:
     fields = {"ended": "(not ended)", "load_end": 0.0, **about, "command": f"`{about['command']}`"}
     fields["machine"] = results.origin(MAIN, "machine") or about["machine"]
     if len(results.parts) > 1:
-        fields |= {key: ", ".join(dict.fromkeys(str(part[key]) for part in results.parts))
-                   for key in ("commit", "seed")}
+        fields |= {
+            key: ", ".join(dict.fromkeys(str(part[key]) for part in results.parts)) for key in ("commit", "seed")
+        }
         fields["command"] = f"[{len(results.parts)} parts](#the-parts-of-this-run)"
     text = _ABOUT.format(
-        **fields, drain_s=about["size"]["drain_s"],
-        pings=about["size"]["pings"], all_versions=versions, all_servers=servers,
-        tables="Everything was measured once." if about["repetitions"] == 1 else
-        f"Tables show the median of up to {about['repetitions']} repetitions and, in brackets, their range. "
-        "A figure without a range was measured once.")
+        **fields,
+        drain_s=about["size"]["drain_s"],
+        pings=about["size"]["pings"],
+        all_versions=versions,
+        all_servers=servers,
+        tables="Everything was measured once."
+        if about["repetitions"] == 1
+        else f"Tables show the median of up to {about['repetitions']} repetitions and, in brackets, their range. "
+        "A figure without a range was measured once.",
+    )
     return text.splitlines()
 
 
-def table(results: Results, place: str, head: list[str], columns: tuple[tuple[str, int], ...], *,
-          group: str = MAIN, baselines: bool = False) -> str:
+def table(
+    results: Results,
+    place: str,
+    head: list[str],
+    columns: tuple[tuple[str, int], ...],
+    *,
+    group: str = MAIN,
+    baselines: bool = False,
+) -> str:
     """Tabulate the contenders that have one of these values, on one store or, if `place` is empty, on all."""
     rows = []
     for one in CONTENDERS:
         if one.group != group or (one.module in _ADMISSION_BASELINES) != baselines:
             continue
         if (not place or one.place == place) and any(results.of(one.name, name) for name, _ in columns):
-            rows.append([title_of(one),
-                         *(measure.spread(results.of(one.name, name), digits) for name, digits in columns)])
+            rows.append(
+                [title_of(one), *(measure.spread(results.of(one.name, name), digits) for name, digits in columns)]
+            )
     return measure.table(head, rows) if rows else NOT_MEASURED
 
 
@@ -284,8 +469,9 @@ def title_of(one: Contender) -> str:
 
 
 def _plot_rows(results: Results, name: str) -> list[plot.Row]:
-    found = [one for one in CONTENDERS
-             if one.group == MAIN and one.place != "redis-everysec" and results.of(one.name, name)]
+    found = [
+        one for one in CONTENDERS if one.group == MAIN and one.place != "redis-everysec" and results.of(one.name, name)
+    ]
     ordered = sorted(found, key=lambda one: -(results.median(one.name, name) or 0.0))
     return [plot.Row(one.title, results.of(one.name, name), _colour(one)) for one in ordered]
 
@@ -301,14 +487,26 @@ def _own(results: Results) -> list[str]:
     parts = []
     if results.startup:
         rows = [[name, measure.spread(values, 2)] for name, values in results.startup.items()]
-        parts += ["## Start and size of callboard", "", measure.table(["", "median (minimum-maximum)"], rows), "",
-                  "The import comes on top of an empty interpreter. A node has 10 slots and has run nothing yet.", ""]
+        parts += [
+            "## Start and size of callboard",
+            "",
+            measure.table(["", "median (minimum-maximum)"], rows),
+            "",
+            "The import comes on top of an empty interpreter. A node has 10 slots and has run nothing yet.",
+            "",
+        ]
     full, tenfold = ([row for row in results.growth if len(row) == len(head)] for head in (_GROWTH_HEAD, TENFOLD_HEAD))
     if full:
         parts += ["## Growth", "", *_GROWTH_TEXT.splitlines(), "", measure.table(_GROWTH_HEAD, full), ""]
     if tenfold:
-        parts += ["## Ten times the usual size", "", *_TENFOLD_TEXT.splitlines(), "",
-                  measure.table(TENFOLD_HEAD, tenfold), ""]
+        parts += [
+            "## Ten times the usual size",
+            "",
+            *_TENFOLD_TEXT.splitlines(),
+            "",
+            measure.table(TENFOLD_HEAD, tenfold),
+            "",
+        ]
     if results.leader:
         parts += ["## One leader", "", *_LEADER_TEXT.splitlines(), "", measure.table(_LEADER_HEAD, results.leader), ""]
     return parts
@@ -316,8 +514,12 @@ def _own(results: Results) -> list[str]:
 
 def missing(results: Results) -> list[str]:
     """Return the section on contenders that failed or were left out, if there are any."""
-    skipped = {name: "the run was stopped early, or left out its measures" for part in results.parts
-               for name in part["names"] if name in BY_NAME and name not in results.values}
+    skipped = {
+        name: "the run was stopped early, or left out its measures"
+        for part in results.parts
+        for name in part["names"]
+        if name in BY_NAME and name not in results.values
+    }
     if not (reasons := skipped | results.failures):
         return []
     rows = [[BY_NAME[name].title if name in BY_NAME else name, why] for name, why in reasons.items()]
@@ -325,8 +527,10 @@ def missing(results: Results) -> list[str]:
 
 
 def _parts(results: Results) -> list[str]:
-    rows = [[part["started"], part["commit"], str(part["seed"]), f"{part['load']:.1f}", f"`{part['command']}`"]
-            for part in results.parts]
+    rows = [
+        [part["started"], part["commit"], str(part["seed"]), f"{part['load']:.1f}", f"`{part['command']}`"]
+        for part in results.parts
+    ]
     lines = ["## The parts of this run", "", *_PARTS_TEXT.splitlines(), "", measure.table(_PARTS_HEAD, rows), ""]
     return lines if len(rows) > 1 else []
 

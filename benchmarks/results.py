@@ -63,19 +63,28 @@ class Results:
         left = [{**part, "names": [name for name in part["names"] if name not in names]} for part in self.parts]
         for part in left:
             if part["machine"] != about["machine"] and groups_of(part["names"]) & groups_of(names):
-                raise SystemExit(f"--add: results in the same tables have machine {part['machine']}, this run has "
-                                 f"{about['machine']}; measure those too, or choose an empty --output")
+                raise SystemExit(
+                    f"--add: results in the same tables have machine {part['machine']}, this run has "
+                    f"{about['machine']}; measure those too, or choose an empty --output"
+                )
         for name in names:
             for kept in (self.values, self.commands, self.failures, self.turns):
                 kept.pop(name, None)
             self.failures.pop(f"{name}.py", None)
         for name in set(SCRIPTS).intersection(names):
             getattr(self, name).clear()
-        self.parts = [*(part for part in left if part["names"]),
-                      {**{key: about[key] for key in _OF_A_PART}, "names": names}]
-        self.about = {**about, "versions": self.about.get("versions", {}), "servers": self.about.get("servers", {}),
-                      "started": self.parts[0]["started"], "load": self.parts[0]["load"],
-                      "repetitions": max(about["repetitions"], self.about.get("repetitions", 1))}
+        self.parts = [
+            *(part for part in left if part["names"]),
+            {**{key: about[key] for key in _OF_A_PART}, "names": names},
+        ]
+        self.about = {
+            **about,
+            "versions": self.about.get("versions", {}),
+            "servers": self.about.get("servers", {}),
+            "started": self.parts[0]["started"],
+            "load": self.parts[0]["load"],
+            "repetitions": max(about["repetitions"], self.about.get("repetitions", 1)),
+        }
 
     def resume(self, about: dict[str, Any], names: list[str]) -> None:
         """Begin a part that keeps all values, and takes the missing turns. Exit if the code or the machine differs."""
@@ -118,5 +127,7 @@ def load(path: Path) -> Results:
 def check_idle(output: Path, load_average: float, cores: int) -> None:
     """Exit if the published results would be measured beside other work."""
     if output.resolve() == Path(__file__).resolve().parent and load_average > cores / 2:
-        raise SystemExit(f"the load is {load_average:.1f} on {cores} cores, and results are recorded only up to "
-                         f"{cores / 2:g}: wait until the machine is idle, or measure for yourself with --output FOLDER")
+        raise SystemExit(
+            f"the load is {load_average:.1f} on {cores} cores, and results are recorded only up to "
+            f"{cores / 2:g}: wait until the machine is idle, or measure for yourself with --output FOLDER"
+        )

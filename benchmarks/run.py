@@ -93,8 +93,12 @@ def _plan(options: argparse.Namespace) -> tuple[list[str], list[contenders.Conte
         names = [name for name in contenders.chosen(options.only) if not (name == "growth" and options.no_growth)]
         scripts = [name for name in names if name in contenders.SCRIPTS]
         chosen = [contenders.BY_NAME[name] for name in names if name not in scripts]
-    others = [replace(one, name=f"{one.name}@{checkout}", python=checkout.absolute() / ".venv/bin/python")
-              for checkout in options.beside for one in chosen if one.title.startswith("callboard")]
+    others = [
+        replace(one, name=f"{one.name}@{checkout}", python=checkout.absolute() / ".venv/bin/python")
+        for checkout in options.beside
+        for one in chosen
+        if one.title.startswith("callboard")
+    ]
     return scripts, [*chosen, *others]
 
 
@@ -121,10 +125,15 @@ def _script_arguments(options: argparse.Namespace) -> dict[str, tuple[str, ...]]
     """Return the arguments of each script that measures a table in a process of its own."""
     quick, repetitions = options.quick, str(options.repetitions)
     stores = ("--stores", "sqlite") if quick else ()
-    return {"growth": QUICK_GROWTH if quick else GROWTH, "leader": (), "streams": ("--repetitions", repetitions),
-            "backlogs": stores, "keys": ("--turns", repetitions, *stores),
-            "sleepers": ("sqlite", "--jobs", "200", "--idle-s", "1") if quick else ("sqlite", "redis"),
-            "api": ("sqlite", "--seconds", "1") if quick else ("sqlite", "redis", "postgresql")}
+    return {
+        "growth": QUICK_GROWTH if quick else GROWTH,
+        "leader": (),
+        "streams": ("--repetitions", repetitions),
+        "backlogs": stores,
+        "keys": ("--turns", repetitions, *stores),
+        "sleepers": ("sqlite", "--jobs", "200", "--idle-s", "1") if quick else ("sqlite", "redis"),
+        "api": ("sqlite", "--seconds", "1") if quick else ("sqlite", "redis", "postgresql"),
+    }
 
 
 def parse(arguments: list[str]) -> argparse.Namespace:
@@ -132,15 +141,28 @@ def parse(arguments: list[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--all", action="store_true", help="all queues, stores, loads and scripts: over an hour")
     parser.add_argument("--quick", action="store_true", help="small sizes, and less reliable figures")
-    parser.add_argument("--beside", type=Path, action="append", default=[], metavar="CHECKOUT",
-                        help="another installed checkout of callboard takes turns with this one")
+    parser.add_argument(
+        "--beside",
+        type=Path,
+        action="append",
+        default=[],
+        metavar="CHECKOUT",
+        help="another installed checkout of callboard takes turns with this one",
+    )
     parser.add_argument("--resume", action="store_true", help="take only the turns that --output lacks")
-    parser.add_argument("--limit-s", type=float, help="begin no trial that is likely to end later: "
-                                                      f"{headline.LIMIT_S:g}, and none with --all or --only")
+    parser.add_argument(
+        "--limit-s",
+        type=float,
+        help=f"begin no trial that is likely to end later: {headline.LIMIT_S:g}, and none with --all or --only",
+    )
     parser.add_argument("--repetitions", type=int, help="3, or 1 if quick")
     parser.add_argument("--drain-s", type=float, help="about how long each drain takes")
-    parser.add_argument("--only", default="", help="contenders, by their names, parts of them or places, and scripts: "
-                                                   "redis-thread,dramatiq,@sqlite,growth,backlogs")
+    parser.add_argument(
+        "--only",
+        default="",
+        help="contenders, by their names, parts of them or places, and scripts: "
+        "redis-thread,dramatiq,@sqlite,growth,backlogs",
+    )
     parser.add_argument("--add", action="store_true", help="keep what --output has of all others")
     parser.add_argument("--measures", default=",".join(sorted(_MEASURES)), help="only these of: %(default)s")
     parser.add_argument("--no-growth", action="store_true", help="leave out growth.py")
@@ -149,8 +171,14 @@ def parse(arguments: list[str]) -> argparse.Namespace:
     parser.add_argument("--report", action="store_true", help="measure nothing: write the pages from results.json")
     options = parser.parse_args(arguments)
     options.matrix = options.all or bool(options.only)
-    changed = (options.matrix or options.quick or options.beside or options.add or options.drain_s
-               or options.measures != parser.get_default("measures"))
+    changed = (
+        options.matrix
+        or options.quick
+        or options.beside
+        or options.add
+        or options.drain_s
+        or options.measures != parser.get_default("measures")
+    )
     options.output = options.output or (HERE.parent / "build" / "bench" if changed else HERE)
     if changed and options.output.resolve() == HERE:
         parser.error("the published figures come from a plain run: choose another --output")
@@ -186,8 +214,10 @@ def _trials(options: argparse.Namespace, chosen: list[contenders.Contender], pla
             outcome = _trial(replace(one, measures=measures), places, options.size, results)
             _save(results, places, options.output / "results.json")
             took_s[one.name] = time.monotonic() - started_s
-            print(f"{turn}: {one.name}: {outcome} ({took_s[one.name]:.0f} s, {time.monotonic() - begun_s:.0f} in all)",
-                  flush=True)
+            print(
+                f"{turn}: {one.name}: {outcome} ({took_s[one.name]:.0f} s, {time.monotonic() - begun_s:.0f} in all)",
+                flush=True,
+            )
         if not options.matrix:
             chosen = [one for one in chosen if one.name.partition("@")[0] not in headline.ONCE]
         elif turn == 1 and (options.add or not options.only):
@@ -219,8 +249,17 @@ def _trial(one: contenders.Contender, places: Places, size: Size, results: Resul
 
 def _summary(one: contenders.Contender, trial: Trial, results: Results) -> str:
     values = trial.values
-    rates = ("drain noop", "bulk push", "drain http", "real plain", "real keys", "backlog plain rate",
-             "backlog steps rate", "app rate", *(calls.metric(load.name, calls.MANY, "rate") for load in calls.LOADS))
+    rates = (
+        "drain noop",
+        "bulk push",
+        "drain http",
+        "real plain",
+        "real keys",
+        "backlog plain rate",
+        "backlog steps rate",
+        "app rate",
+        *(calls.metric(load.name, calls.MANY, "rate") for load in calls.LOADS),
+    )
     parts = [f"{name} {values[name]:,.0f}/s" for name in rates if name in values]
     parts += [f"idle p50 {values['idle p50']:.2f} ms"] if "idle p50" in values else []
     parts += [f"{name} {values[name]:.3f} ms" for name in ("cpu sleep 10 ms",) if name in values]
@@ -266,9 +305,16 @@ def _rows(results: Results, script: str, *arguments: str) -> list[list[str]]:
 
 def _about(options: argparse.Namespace, arguments: list[str]) -> dict[str, object]:
     return {
-        "started": _now(), "command": shlex.join(["python", "benchmarks/run.py", *arguments]), "seed": options.seed,
-        "commit": _commit(), "load": os.getloadavg()[0], "repetitions": options.repetitions, "matrix": options.matrix,
-        "size": asdict(options.size), "machine": _machine(), "cores": os.cpu_count(),
+        "started": _now(),
+        "command": shlex.join(["python", "benchmarks/run.py", *arguments]),
+        "seed": options.seed,
+        "commit": _commit(),
+        "load": os.getloadavg()[0],
+        "repetitions": options.repetitions,
+        "matrix": options.matrix,
+        "size": asdict(options.size),
+        "machine": _machine(),
+        "cores": os.cpu_count(),
     }
 
 
@@ -288,8 +334,10 @@ def _machine() -> str:
     model = models[0] if models else platform.machine()
     memory_gib = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES") / 2**30
     file_system = venvs.run(["df", "--output=fstype", str(DISK)]).split()[-1]
-    return (f"{platform.system()} {platform.release()}, {os.cpu_count()} cores ({model}), {memory_gib:.0f} GiB, "
-            f"Python {platform.python_version()}, data on {file_system}")
+    return (
+        f"{platform.system()} {platform.release()}, {os.cpu_count()} cores ({model}), {memory_gib:.0f} GiB, "
+        f"Python {platform.python_version()}, data on {file_system}"
+    )
 
 
 def _now() -> str:

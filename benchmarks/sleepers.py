@@ -36,6 +36,7 @@ def plain() -> float:
 
 def cpu_percent(pid: int, seconds: float) -> float:
     """Of one core, by all threads of the node's own process."""
+
     def used_s() -> float:
         return sum(int(task.read_text().split()[0]) for task in Path(f"/proc/{pid}/task").glob("*/schedstat")) / 1e9
 
@@ -99,9 +100,13 @@ def main() -> None:
     from report import SLEEPERS_HEAD  # noqa: PLC0415 - as above
 
     with Places() as places:
-        rows = [[store.partition(":")[0],
-                 *measure_store(store if ":" in store else places.fresh(store), given.jobs, given.idle_s)]
-                for store in given.stores]
+        rows = [
+            [
+                store.partition(":")[0],
+                *measure_store(store if ":" in store else places.fresh(store), given.jobs, given.idle_s),
+            ]
+            for store in given.stores
+        ]
     print(table(SLEEPERS_HEAD, rows))
     if given.output:
         (given.output / "sleepers.json").write_text(json.dumps(rows))

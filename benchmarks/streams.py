@@ -34,12 +34,26 @@ def trial(places: Places, contender: str, seconds: float) -> list[float]:
     name, more = CONTENDERS[contender]
     python, folder = str(venvs.python_of(name)), places.folder()
     url = places.fresh("postgresql")
-    env = {**os.environ, **more, "BENCH_URL": url, "CALLBOARD_STORE": url, "CALLBOARD_LOG_LEVEL": "warning",
-           "PYTHONPATH": os.pathsep.join([str(PEERS), str(PEERS.parent)])}
+    env = {
+        **os.environ,
+        **more,
+        "BENCH_URL": url,
+        "CALLBOARD_STORE": url,
+        "CALLBOARD_LOG_LEVEL": "warning",
+        "PYTHONPATH": os.pathsep.join([str(PEERS), str(PEERS.parent)]),
+    }
 
     def run(*arguments: object) -> list:
-        return json.loads(subprocess.run([python, "-m", "streamwork", name, *map(str, arguments)], env=env, cwd=folder,
-                                         stdout=subprocess.PIPE, timeout=_WAIT_S, check=True).stdout)
+        return json.loads(
+            subprocess.run(
+                [python, "-m", "streamwork", name, *map(str, arguments)],
+                env=env,
+                cwd=folder,
+                stdout=subprocess.PIPE,
+                timeout=_WAIT_S,
+                check=True,
+            ).stdout
+        )
 
     with subprocess.Popen([python, *run()], env=env, cwd=folder, stdout=sys.stderr) as worker:
         try:
@@ -61,8 +75,10 @@ def main() -> None:
         for _ in range(options.repetitions):
             for name in random.sample(list(CONTENDERS), len(CONTENDERS)):
                 found[name].append(trial(places, name, options.seconds))
-    rows = [[name, *(measure.spread([one[column] for one in trials], digits) for column, digits in enumerate(_DIGITS))]
-            for name, trials in found.items()]
+    rows = [
+        [name, *(measure.spread([one[column] for one in trials], digits) for column, digits in enumerate(_DIGITS))]
+        for name, trials in found.items()
+    ]
     print(f"{measure.table(STREAMS_HEAD, rows)}\n\nLoad: {load:.1f} at the start, {os.getloadavg()[0]:.1f} at the end.")
     if options.output:
         (options.output / "streams.json").write_text(json.dumps(rows))

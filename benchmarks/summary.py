@@ -58,8 +58,9 @@ def _python_queues(place: str) -> tuple[str, ...]:
 
 
 def _queues(title: str, store: str, name: str, **options: bool) -> Figure:
-    return Figure(f"{title}, {store}", f"callboard-{store.lower()}-process", _python_queues(store.lower()), name,
-                  **options)
+    return Figure(
+        f"{title}, {store}", f"callboard-{store.lower()}-process", _python_queues(store.lower()), name, **options
+    )
 
 
 def _calls(title: str, load: str, count: int = calls.MANY, unit: str = "rate", **options: bool) -> Figure:
@@ -72,11 +73,19 @@ def _dbos(title: str, name: str, prefix: str = "load", **options: bool) -> Figur
 
 FIGURES = (
     _queues("jobs/s of 10 ms", "Redis", "drain sleep 10 ms", readme=True),
-    *(_queues("empty jobs/s, pushed in bulk", store, "drain noop", readme=store == "Redis")
-      for store in ("Redis", "PostgreSQL", "SQLite")),
+    *(
+        _queues("empty jobs/s, pushed in bulk", store, "drain noop", readme=store == "Redis")
+        for store in ("Redis", "PostgreSQL", "SQLite")
+    ),
     # The peers store a row for each job, however it was pushed.
-    Figure("empty jobs/s, pushed singly", "load-postgresql", _python_queues("postgresql"), "backlog plain rate",
-           peer_measure="drain noop", readme=True),
+    Figure(
+        "empty jobs/s, pushed singly",
+        "load-postgresql",
+        _python_queues("postgresql"),
+        "backlog plain rate",
+        peer_measure="drain noop",
+        readme=True,
+    ),
     *(_queues("single pushes/s", store, "single push") for store in ("Redis", "PostgreSQL", "SQLite")),
     *(_queues("ms from push to start", store, "idle p50", less=True) for store in ("Redis", "PostgreSQL")),
     _dbos("durable steps/s", "backlog steps rate", readme=True),
@@ -102,37 +111,57 @@ def compare(results: Results) -> list[Comparison]:
     found = []
     for figure in FIGURES:
         ours, machine = results.median(figure.ours, figure.measure), _machine(results, figure.ours)
-        peers = [(value, peer, name) for peer in figure.peers for name in (figure.measure, figure.peer_measure)
-                 if (value := results.median(peer, name)) and _machine(results, peer) == machine]
+        peers = [
+            (value, peer, name)
+            for peer in figure.peers
+            for name in (figure.measure, figure.peer_measure)
+            if (value := results.median(peer, name)) and _machine(results, peer) == machine
+        ]
         if ours and peers:
             best, peer, name = (min if figure.less else max)(peers)
-            found.append(Comparison(figure, _cell(results, figure.ours, figure.measure),
-                                    f"{_cell(results, peer, name)} ({BY_NAME[peer].title.partition(',')[0]})",
-                                    best / ours if figure.less else ours / best))
+            found.append(
+                Comparison(
+                    figure,
+                    _cell(results, figure.ours, figure.measure),
+                    f"{_cell(results, peer, name)} ({BY_NAME[peer].title.partition(',')[0]})",
+                    best / ours if figure.less else ours / best,
+                )
+            )
     return found
 
 
 def table(results: Results) -> str:
     """Return all comparisons as a Markdown table, from the largest win to the largest loss."""
-    return measure.table(["", "callboard", "best other", "callboard is"], [
-        [one.figure.title, one.ours, one.theirs, _verdict(one)]
-        for one in sorted(compare(results), key=lambda one: -one.advantage)])
+    return measure.table(
+        ["", "callboard", "best other", "callboard is"],
+        [
+            [one.figure.title, one.ours, one.theirs, _verdict(one)]
+            for one in sorted(compare(results), key=lambda one: -one.advantage)
+        ],
+    )
 
 
 def update_readme(text: str, results: Results) -> str:
     """Return the README with its section of figures renewed: the chosen ones, and the largest loss of the others."""
     every = compare(results)
     losses = sorted((one for one in every if one.loses and not one.figure.readme), key=lambda one: one.advantage)
-    rows = [[one.figure.title, f"**{one.ours}**" if one.wins else one.ours,
-             f"**{one.theirs}**" if one.loses else one.theirs]
-            for one in [*(one for one in every if one.figure.readme), *losses[:1]]]
+    rows = [
+        [
+            one.figure.title,
+            f"**{one.ours}**" if one.wins else one.ours,
+            f"**{one.theirs}**" if one.loses else one.theirs,
+        ]
+        for one in [*(one for one in every if one.figure.readme), *losses[:1]]
+    ]
     figures = measure.table(["PostgreSQL, unless named", "callboard", "best other for Python"], rows)
     commits = ", ".join(dict.fromkeys(part["commit"] for part in results.parts))
     single = "; \\* measured once" if "\\*" in figures else ""
     start = text.index("## Figures\n")
-    return (f"{text[:start]}## Figures\n\n{figures}\n\n"
-            f"Medians by `make bench` on {results.about['cores']} cores, at commit {commits}{single}.\n"
-            "[All wins and losses, and the method](benchmarks/RESULTS.md).\n" + text[text.index("\n## ", start):])
+    return (
+        f"{text[:start]}## Figures\n\n{figures}\n\n"
+        f"Medians by `make bench` on {results.about['cores']} cores, at commit {commits}{single}.\n"
+        "[All wins and losses, and the method](benchmarks/RESULTS.md).\n" + text[text.index("\n## ", start) :]
+    )
 
 
 def _machine(results: Results, contender: str) -> str:

@@ -77,8 +77,12 @@ def _led(url: str) -> Generator[tuple[JobStore, Epoch]]:
 
 def _push(store: JobStore, queues: int, count: int) -> None:
     for start in range(0, count, _BATCH):
-        store.push([NewJob(f"j{number:07}", "work", f"q{number % queues:03}", _BODY, delay_s=0.001)
-                    for number in range(start, min(count, start + _BATCH))])
+        store.push(
+            [
+                NewJob(f"j{number:07}", "work", f"q{number % queues:03}", _BODY, delay_s=0.001)
+                for number in range(start, min(count, start + _BATCH))
+            ]
+        )
 
 
 def due_before(url: str, size: int) -> float:
@@ -132,13 +136,26 @@ def ticks(url: str, size: int) -> float:
     """Microseconds of a tick, where so many entries fire in one minute."""
     with _led(url) as (store, epoch):
         now_ms = store.store_now_ms() // _MINUTE_MS * _MINUTE_MS + 1
-        store.sync_schedules("tenfold", [
-            ScheduleRow(f"e{number:05}", "* * * * *", "UTC", "once", 600.0, NewJob("", "work", "q", _BODY),
-                        now_ms - _MINUTE_MS) for number in range(size)])
+        store.sync_schedules(
+            "tenfold",
+            [
+                ScheduleRow(
+                    f"e{number:05}",
+                    "* * * * *",
+                    "UTC",
+                    "once",
+                    600.0,
+                    NewJob("", "work", "q", _BODY),
+                    now_ms - _MINUTE_MS,
+                )
+                for number in range(size)
+            ],
+        )
         started_s = time.perf_counter()
         found = [tick for row in store.schedules() for tick in ticks_of(row, due(row, now_ms))]
-        fired = [done for start in range(0, size, _TICKS)
-                 for done in store.fire_ticks(epoch, found[start : start + _TICKS])]
+        fired = [
+            done for start in range(0, size, _TICKS) for done in store.fire_ticks(epoch, found[start : start + _TICKS])
+        ]
         took_s = time.perf_counter() - started_s
     if sum(fired) != size:
         sys.exit(f"{size} entries were to fire, and {sum(fired)} did")
@@ -147,8 +164,16 @@ def ticks(url: str, size: int) -> float:
 
 @contextmanager
 def _node(url: str, *queues: str) -> Generator[None]:
-    node = ProcessNode(NodeSettings(app=("startup_app",), store=url, executor="thread", log_style="off", pools=(
-        PoolConfig(tuple(map(QueueShare, queues)), 1),)), None)
+    node = ProcessNode(
+        NodeSettings(
+            app=("startup_app",),
+            store=url,
+            executor="thread",
+            log_style="off",
+            pools=(PoolConfig(tuple(map(QueueShare, queues)), 1),),
+        ),
+        None,
+    )
     node.start()
     try:
         yield
@@ -184,8 +209,11 @@ def _connections(url: str) -> int:
 
         with redis.Redis.from_url(url) as own:
             return len(own.client_list()) - 1
-    count = ("SELECT count(*) - 1 FROM pg_stat_activity WHERE datname = %s" if url.startswith("postgresql") else
-             "SELECT count(*) - 1 FROM information_schema.processlist WHERE db = %s")
+    count = (
+        "SELECT count(*) - 1 FROM pg_stat_activity WHERE datname = %s"
+        if url.startswith("postgresql")
+        else "SELECT count(*) - 1 FROM information_schema.processlist WHERE db = %s"
+    )
     with closing(_driver(url)) as own, closing(own.cursor()) as cursor:
         cursor.execute(count, (DATABASE,))
         return int(cursor.fetchone()[0])
@@ -193,22 +221,42 @@ def _connections(url: str) -> int:
 
 def generator(url: str, size: int) -> float:
     """MiB of a program that pushes so many jobs of a generator, without their ids."""
-    done = subprocess.run([sys.executable, "-c", _PUSH_MANY, url, str(size)], cwd=Path(__file__).parent, check=True,
-                          capture_output=True, text=True)
+    done = subprocess.run(
+        [sys.executable, "-c", _PUSH_MANY, url, str(size)],
+        cwd=Path(__file__).parent,
+        check=True,
+        capture_output=True,
+        text=True,
+    )
     return float(done.stdout)
 
 
 _ALL: Final = ("sqlite", "redis", "postgresql", "mariadb")
 WAYS: Final = (
-    Way("delayed jobs of another queue that are due", "until yours is ready, ms", (2_000, 20_000, 200_000), _ALL,
-        due_before),
+    Way(
+        "delayed jobs of another queue that are due",
+        "until yours is ready, ms",
+        (2_000, 20_000, 200_000),
+        _ALL,
+        due_before,
+    ),
     Way(f"queues that {_DUE:,} due jobs are in", "to make one ready, us", (2, 20, 200), _ALL, due_in_queues),
-    Way("pushes before it in one transaction", "a push, ms", (30, 300, 3_000), ("sqlite", "postgresql", "mariadb"),
-        in_one_transaction),
+    Way(
+        "pushes before it in one transaction",
+        "a push, ms",
+        (30, 300, 3_000),
+        ("sqlite", "postgresql", "mariadb"),
+        in_one_transaction,
+    ),
     Way("queues in one pool", "a single job, ms", (10, 100, 1_000), ("sqlite", "redis"), queues_in_a_pool),
     Way("cron entries of one minute", "a tick, us", (100, 1_000, 10_000), _ALL, ticks),
-    Way("jobs of a generator in `push_many`", "the program's memory without the ids, MiB",
-        (10_000, 100_000, 1_000_000), ("sqlite",), generator),
+    Way(
+        "jobs of a generator in `push_many`",
+        "the program's memory without the ids, MiB",
+        (10_000, 100_000, 1_000_000),
+        ("sqlite",),
+        generator,
+    ),
     Way("nodes", "connections of an idle one", (1, 10), ("postgresql", "mariadb", "redis"), connections),
 )
 

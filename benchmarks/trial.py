@@ -133,8 +133,7 @@ class Trial:
             reply = self._request("commands")
             apart, nodes = self._contender.leader_apart, self._contender.nodes
             parts = [reply["leader"], reply["apart"]] if apart else [reply["worker"]] * nodes
-            lines = [" ".join([program.name, *part]).replace(url, "ADDRESS").replace(f"{PEERS}/", "")
-                     for part in parts]
+            lines = [" ".join([program.name, *part]).replace(url, "ADDRESS").replace(f"{PEERS}/", "") for part in parts]
             self.commands = list(dict.fromkeys(lines))
             self._commands = [[str(program), *part] for part in parts]
             yield url
@@ -143,8 +142,9 @@ class Trial:
         wanted, size = self._contender.measures, self._size
         self._probe()
         if "push" in wanted:
-            self._record_rate("single push",
-                              self._request("single", first=self._next, count=size.single, limit_s=size.limit_s))
+            self._record_rate(
+                "single push", self._request("single", first=self._next, count=size.single, limit_s=size.limit_s)
+            )
         if wanted & {"noop", "idle"}:
             self._noop(idle="idle" in wanted, drain="noop" in wanted)
         for work in WORKS:
@@ -153,8 +153,10 @@ class Trial:
         if HTTP.name in wanted:
             self._work(replace(HTTP, given={"port": self._places.http_port()}))
         if "later" in wanted:
-            self._record_rate("later", self._request("later", first=self._next, count=size.later, delay_s=LATER_S,
-                                                     limit_s=size.limit_s))
+            self._record_rate(
+                "later",
+                self._request("later", first=self._next, count=size.later, delay_s=LATER_S, limit_s=size.limit_s),
+            )
 
     def _work(self, work: Work) -> None:
         first, count = self._next, self._jobs(work.most)
@@ -187,19 +189,27 @@ class Trial:
         with _no_other_writer(url):
             workers.suspend()
         try:
-            took_s = self._request("shaped", name=shape.push, first=first, pushes=pushes, units=shape.units,
-                                 groups=shape.groups)
+            took_s = self._request(
+                "shaped", name=shape.push, first=first, pushes=pushes, units=shape.units, groups=shape.groups
+            )
             if any(self._marks[first : first + units]):
                 raise Failed(f"{shape.title}: jobs ran while the workers were stopped")
             before_s, begun_ns = workers.cpu_s() + measure.cpu_s(self._server), time.monotonic_ns()
         finally:
             workers.send_signal(signal.SIGCONT)
-        self._await(workers, time.monotonic() + self._size.end_s, Watch(self._marks, first, units).over,
-                    f"{shape.title}: not all have run")
+        self._await(
+            workers,
+            time.monotonic() + self._size.end_s,
+            Watch(self._marks, first, units).over,
+            f"{shape.title}: not all have run",
+        )
         self._pause.wait(SETTLE_S)  # to store their ends is part of what they cost
         used_s = workers.cpu_s() + measure.cpu_s(self._server) - before_s
-        return {f"real {shape.name}": measure.rate(list(self._marks[first : first + units]), begun_ns),
-                f"real cpu {shape.name}": used_s * 1_000 / units, f"real push {shape.name}": pushes / took_s}
+        return {
+            f"real {shape.name}": measure.rate(list(self._marks[first : first + units]), begun_ns),
+            f"real cpu {shape.name}": used_s * 1_000 / units,
+            f"real push {shape.name}": pushes / took_s,
+        }
 
     def _weigh(self, url: str) -> None:
         """The room that no-op jobs take while they wait, beyond that of the first ones: they make tables and keys."""
@@ -300,8 +310,11 @@ class Trial:
         after = {name: cpu_s() for name, cpu_s in clocks.items()}
         begun_ns = min(self._marks[first : first + count])
         times = [at for at in self._marks[first - earlier : first + count] if at >= begun_ns]
-        used = {name: (after[name] - early_s) * 1_000 / since for name, (early_s, seen_ns) in before.items()
-                if (since := sum(at > seen_ns for at in times))}
+        used = {
+            name: (after[name] - early_s) * 1_000 / since
+            for name, (early_s, seen_ns) in before.items()
+            if (since := sum(at > seen_ns for at in times))
+        }
         return measure.rate(times, work.begun_ns(begun_ns, self._marks[evidence.BEGUN])), used
 
     @property

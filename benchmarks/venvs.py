@@ -21,8 +21,16 @@ OLDEST = {"oban": (3, 12)}
 _NEWER = ("python3.14", "python3.13", "python3.12")
 _INSTALL_S = 600.0
 _OURS = "callboard"
-_COMPILE = ("--quiet", "--generate-hashes", "--strip-extras", "--allow-unsafe", "--no-emit-index-url",
-            "--no-emit-trusted-host", "--no-emit-find-links", "--no-emit-options")
+_COMPILE = (
+    "--quiet",
+    "--generate-hashes",
+    "--strip-extras",
+    "--allow-unsafe",
+    "--no-emit-index-url",
+    "--no-emit-trusted-host",
+    "--no-emit-find-links",
+    "--no-emit-options",
+)
 
 
 class Unavailable(Exception):
@@ -47,8 +55,21 @@ def python_of(name: str) -> Path:
     def install() -> None:
         run([base, "-m", "venv", str(home)])
         # The pins have all that is needed; pip would look for `psycopg[pool]` among them, which stands there as two.
-        run([str(home / "bin" / "python"), "-m", "pip", "--disable-pip-version-check", "--quiet", "--no-input",
-             "install", "--no-deps", "--require-hashes", "-r", str(pins)])
+        run(
+            [
+                str(home / "bin" / "python"),
+                "-m",
+                "pip",
+                "--disable-pip-version-check",
+                "--quiet",
+                "--no-input",
+                "install",
+                "--no-deps",
+                "--require-hashes",
+                "-r",
+                str(pins),
+            ]
+        )
 
     install_once(home, install)
     return home / "bin" / "python"
@@ -114,8 +135,18 @@ def lock() -> None:
                 run([base, "-m", "venv", folder])
                 python = Path(folder, "bin", "python")
                 run([str(python), "-m", "pip", "--quiet", "install", f"pip-tools=={metadata.version('pip-tools')}"])
-            run([str(python), "-m", "piptools", "compile", *_COMPILE, *sys.argv[1:], "--output-file",
-                  *map(os.path.relpath, (source.with_suffix(".txt"), source))])  # the pins say where they come from
+            run(
+                [
+                    str(python),
+                    "-m",
+                    "piptools",
+                    "compile",
+                    *_COMPILE,
+                    *sys.argv[1:],
+                    "--output-file",
+                    *map(os.path.relpath, (source.with_suffix(".txt"), source)),
+                ]
+            )  # the pins say where they come from
 
 
 if __name__ == "__main__":

@@ -24,14 +24,24 @@ from measure import cpu_s, digits_for, percentile, rate, spread, table, tree
 if TYPE_CHECKING:
     from types import ModuleType
 
-FIGURES = {"push, jobs/s": True, "single push, ms": False, "drain, jobs/s": True, "idle p50, ms": False,
-           "idle p95, ms": False, "node CPU, us a job": False, "children CPU, us a job": False,
-           "push and drain, us a job": False}
+FIGURES = {
+    "push, jobs/s": True,
+    "single push, ms": False,
+    "drain, jobs/s": True,
+    "idle p50, ms": False,
+    "idle p95, ms": False,
+    "node CPU, us a job": False,
+    "children CPU, us a job": False,
+    "push and drain, us a job": False,
+}
 """The measures of a turn, and whether more is better."""
 SINGLE, LOST_S = 1_000, 120.0
-WORKS = {"together": "empty jobs of one push_many", "singly": "empty jobs, pushed one by one",
-         "large": "jobs of one push_many with 10 KiB of arguments each",
-         "steps": "durable steps, 50 in a job, which count as its jobs"}
+WORKS = {
+    "together": "empty jobs of one push_many",
+    "singly": "empty jobs, pushed one by one",
+    "large": "jobs of one push_many with 10 KiB of arguments each",
+    "steps": "durable steps, 50 in a job, which count as its jobs",
+}
 
 
 def ended(marks: memoryview, first: int, count: int) -> list[int]:
@@ -69,8 +79,11 @@ def turn(jobs: int, pings: int, work: str) -> dict[str, float]:
     for number in range(SINGLE):
         peer.push("noop", {"n": number})
     single_s = time.perf_counter() - begun_s
-    node = subprocess.Popen([sys.executable, *peer.WORKER], stdout=subprocess.DEVNULL,
-                            env=os.environ | {"CALLBOARD_STORE": peer.URL, "CALLBOARD_LOG_LEVEL": "warning"})
+    node = subprocess.Popen(
+        [sys.executable, *peer.WORKER],
+        stdout=subprocess.DEVNULL,
+        env=os.environ | {"CALLBOARD_STORE": peer.URL, "CALLBOARD_LOG_LEVEL": "warning"},
+    )
     try:
         ended(MARKS, 0, SINGLE)
         idle_ms = []
@@ -93,9 +106,22 @@ def turn(jobs: int, pings: int, work: str) -> dict[str, float]:
     finally:
         node.terminate()
         node.wait()
-    return dict(zip(FIGURES, (jobs / bulk_s, 1000 * single_s / SINGLE, drain, statistics.median(idle_ms),
-                              percentile(idle_ms, 0.95), own_s / jobs * 1e6, children_s / jobs * 1e6,
-                              (bulk_s / jobs + 1 / drain) * 1e6), strict=True))
+    return dict(
+        zip(
+            FIGURES,
+            (
+                jobs / bulk_s,
+                1000 * single_s / SINGLE,
+                drain,
+                statistics.median(idle_ms),
+                percentile(idle_ms, 0.95),
+                own_s / jobs * 1e6,
+                children_s / jobs * 1e6,
+                (bulk_s / jobs + 1 / drain) * 1e6,
+            ),
+            strict=True,
+        )
+    )
 
 
 def own_cpu_s(pid: int) -> float:
@@ -120,10 +146,30 @@ def run(python: str, url: str, executor: str, options: argparse.Namespace, varia
         with marks.open("wb") as file:
             file.truncate(8 * (SINGLE + options.pings + options.jobs))
         output = subprocess.run(
-            [python, __file__, "--turn", "--jobs", str(options.jobs), "--pings", str(options.pings),
-             "--work", options.work, "-"], cwd=folder,
-            env=os.environ | {"PYTHONPATH": f"{peers}:{peers.parent}", "BENCH_URL": url, "BENCH_POOL": executor,
-                              "BENCH_EVIDENCE": str(marks)} | own, stdout=subprocess.PIPE, check=True).stdout
+            [
+                python,
+                __file__,
+                "--turn",
+                "--jobs",
+                str(options.jobs),
+                "--pings",
+                str(options.pings),
+                "--work",
+                options.work,
+                "-",
+            ],
+            cwd=folder,
+            env=os.environ
+            | {
+                "PYTHONPATH": f"{peers}:{peers.parent}",
+                "BENCH_URL": url,
+                "BENCH_POOL": executor,
+                "BENCH_EVIDENCE": str(marks),
+            }
+            | own,
+            stdout=subprocess.PIPE,
+            check=True,
+        ).stdout
     return dict(json.loads(output))
 
 
@@ -137,9 +183,15 @@ def paired_ratio(this: list[float], other: list[float]) -> tuple[float, float, f
 
 def ratios(this: dict[str, list[float]], other: dict[str, list[float]]) -> str:
     """Return a table of the measures that both checkouts have, with the ratio of their medians."""
-    rows = [[name, *(spread(values, digits_for(values)) for values in (other[name], this[name])),
-             f"{statistics.median(this[name]) / before:.2f}"]
-            for name in this if name in other and (before := statistics.median(other[name]))]
+    rows = [
+        [
+            name,
+            *(spread(values, digits_for(values)) for values in (other[name], this[name])),
+            f"{statistics.median(this[name]) / before:.2f}",
+        ]
+        for name in this
+        if name in other and (before := statistics.median(other[name]))
+    ]
     return table(["measure", "other", "this", "this / other"], rows)
 
 
@@ -151,11 +203,20 @@ def main() -> None:
     parser.add_argument("--executors", default="process,thread")
     parser.add_argument("--turns", type=int, default=5)
     parser.add_argument("--jobs", type=int, default=60_000, help="of a drain")
-    parser.add_argument("--work", choices=WORKS, default="together",
-                        help="of a drain: " + "; ".join(f"{name}: {what}" for name, what in WORKS.items()))
+    parser.add_argument(
+        "--work",
+        choices=WORKS,
+        default="together",
+        help="of a drain: " + "; ".join(f"{name}: {what}" for name, what in WORKS.items()),
+    )
     parser.add_argument("--pings", type=int, default=300, help="jobs pushed to an idle node, one at a time")
-    parser.add_argument("--set", action="append", default=[], metavar="NAME=VALUE",
-                        help="a variable for this tree's turns alone: what a setting costs")
+    parser.add_argument(
+        "--set",
+        action="append",
+        default=[],
+        metavar="NAME=VALUE",
+        help="a variable for this tree's turns alone: what a setting costs",
+    )
     parser.add_argument("--turn", action="store_true", help=argparse.SUPPRESS)
     options = parser.parse_args()
     if options.turn:
@@ -175,9 +236,17 @@ def main() -> None:
             for figure, more in FIGURES.items():
                 other, this = ([one[figure] for one in found[who]] for who in ("other", "this"))
                 ratio, low, high = paired_ratio(this, other)
-                rows.append([figure, *(f"{statistics.median(values):,.2f} ({min(values):,.2f}-{max(values):,.2f})"
-                                       for values in (other, this)), f"{ratio:.2f} ({low:.2f}-{high:.2f})",
-                             "level" if low <= 1 <= high else "better" if (ratio > 1) == more else "worse"])
+                rows.append(
+                    [
+                        figure,
+                        *(
+                            f"{statistics.median(values):,.2f} ({min(values):,.2f}-{max(values):,.2f})"
+                            for values in (other, this)
+                        ),
+                        f"{ratio:.2f} ({low:.2f}-{high:.2f})",
+                        "level" if low <= 1 <= high else "better" if (ratio > 1) == more else "worse",
+                    ]
+                )
             print(f"\n{kind}, {executor}, {options.turns} turns\n")
             print(table(["figure", "other", "this", "ratio", ""], rows), flush=True)
 

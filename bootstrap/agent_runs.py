@@ -131,9 +131,11 @@ class AgentRun:
                 return name
             skipped = skipped or name
         if skipped and self._outer is None:  # a step's next attempt may well ask something else
-            self.refuse(f"the agent run {skipped!r} had another prompt when this job last ran, so its stored answers "
-                        "may not fit: take what changes in the prompt from a step, or give the run a `run_name` "
-                        f"({skipped!r} goes on with those answers)")
+            self.refuse(
+                f"the agent run {skipped!r} had another prompt when this job last ran, so its stored answers "
+                "may not fit: take what changes in the prompt from a step, or give the run a `run_name` "
+                f"({skipped!r} goes on with those answers)"
+            )
         history.prompts.put(name, digest)
         return name
 
@@ -168,6 +170,7 @@ class AgentRun:
 
     async def model_step(self, label: str, body: Callable[[], Awaitable[object]], *, continues: bool = False) -> Any:
         """Do as `step` for a model's call. With `continues`, it adds to the response before it."""
+
         async def call() -> object:
             _add_details(kind="model", label=_short(f"{self._agent}, call {name.rpartition(' ')[2]}"))
             try:
@@ -176,9 +179,14 @@ class AgentRun:
                 for part in parts_of(error):
                     attach_advice(part, time.time())
                     if not self._steps.strict and allow_retry_of_account_error(part):
-                        self._steps.add_warning("provider_refused", name, (
-                            "the provider has refused the key, or its quota is used up: further attempts fail until "
-                            "that is mended (with strict=True the job fails at once)"))
+                        self._steps.add_warning(
+                            "provider_refused",
+                            name,
+                            (
+                                "the provider has refused the key, or its quota is used up: further attempts fail "
+                                "until that is mended (with strict=True the job fails at once)"
+                            ),
+                        )
                 raise
 
         if not continues:
@@ -188,8 +196,9 @@ class AgentRun:
         self._response_steps.append(name)
         return response
 
-    async def tool_step(self, label: str, body: Callable[[], Awaitable[object]], context: object, usage: ToolUsage,
-                        remedy: str) -> Any:
+    async def tool_step(
+        self, label: str, body: Callable[[], Awaitable[object]], context: object, usage: ToolUsage, remedy: str
+    ) -> Any:
         """Do as `step` for a tool's call. A replay also restores its usage, and its changes to the context."""
         name, has_run = self._free_name(label), False
         tracker = tracker_of(self._job, context, self._steps.context_trackers)
@@ -212,10 +221,15 @@ class AgentRun:
                 if used is not None:
                     usage.restore(used)
                 if lost := ["too much data"] if changes is None else tracker.restore(changes):
-                    self._steps.warn("context_not_restored", name, (
-                        f"the step {name!r} changed the agent's context (deps), and this replay can't restore "
-                        f"{', '.join(lost[:3])}: build the context within the job, from its arguments and steps, and "
-                        "let tools put only small data into it"))
+                    self._steps.warn(
+                        "context_not_restored",
+                        name,
+                        (
+                            f"the step {name!r} changed the agent's context (deps), and this replay can't restore "
+                            f"{', '.join(lost[:3])}: build the context within the job, from its arguments and steps, "
+                            "and let tools put only small data into it"
+                        ),
+                    )
 
         with tracker.tool_call():
             try:
@@ -273,8 +287,10 @@ class AgentRun:
 
     def refuse_nested_approval(self, tool: str, outer: str) -> NoReturn:
         """Fail the job because a tool asks for approval within a step."""
-        self.refuse(f"the tool {tool!r} needs approval within the step {outer!r}, and a step can't wait: require the "
-                    "approval for the outer tool, or run this agent outside steps and tools")
+        self.refuse(
+            f"the tool {tool!r} needs approval within the step {outer!r}, and a step can't wait: require the "
+            "approval for the outer tool, or run this agent outside steps and tools"
+        )
 
     def was_asked(self, call: ToolCall) -> bool:
         """Return True if an earlier run of the job has asked about this call, and this one has not yet."""
@@ -303,8 +319,9 @@ class AgentRun:
 
     async def _answer(self, event: str, call: ToolCall) -> Verdict:
         question, details = _prompt_of(call)
-        approved = await self._job.areceive(event, self._options.approval_timeout, question=question,
-                                            details=details) is True
+        approved = (
+            await self._job.areceive(event, self._options.approval_timeout, question=question, details=details) is True
+        )
         await self._job.astep(f"{event} answered", self._job.aemit, {"answered": event, "approved": approved})
         reply = self._job.reply(event)
         reason = "" if approved or reply is None else reply.reason
@@ -320,8 +337,9 @@ def _prompt_of(call: ToolCall) -> Prompt:
             prompt = Prompt(question, {**json.loads(call.arguments or "{}", object_hook=hook)})
             prompt.pack()
             return prompt
-    return Prompt(shortened if call.arguments[_TEXT_MAX:] else tool,
-                  {"arguments": storable(call.arguments[:_TEXT_MAX])})
+    return Prompt(
+        shortened if call.arguments[_TEXT_MAX:] else tool, {"arguments": storable(call.arguments[:_TEXT_MAX])}
+    )
 
 
 def record_tool(tool: str, arguments: Mapping[str, object] | str) -> None:
@@ -329,8 +347,11 @@ def record_tool(tool: str, arguments: Mapping[str, object] | str) -> None:
     named: Any = arguments
     with suppress(TypeError, ValueError, RecursionError):  # a model may write anything
         named = json.loads(named)
-    _add_details(kind="tool", label=_short(tool),
-                 arguments=preview_arguments(named if named.__class__ is dict else {"input": named}))
+    _add_details(
+        kind="tool",
+        label=_short(tool),
+        arguments=preview_arguments(named if named.__class__ is dict else {"input": named}),
+    )
 
 
 def record_handled_error(error: Exception) -> None:
@@ -347,8 +368,13 @@ def record_model(name: object) -> None:
 
 def record_usage(usage: Any) -> None:
     """Add the tokens of a usage, as JSON of either library, to the record of the running step."""
-    _add_details(**{name: count for name in ("input_tokens", "output_tokens")
-                    if usage and type(count := usage.get(name)) is int and 0 <= count <= _TOKENS_MAX})
+    _add_details(
+        **{
+            name: count
+            for name in ("input_tokens", "output_tokens")
+            if usage and type(count := usage.get(name)) is int and 0 <= count <= _TOKENS_MAX
+        }
+    )
 
 
 def _add_details(**details: Any) -> None:

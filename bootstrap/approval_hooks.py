@@ -54,6 +54,7 @@ def on_approval(function: Hook | None = None, /, **settings: Unpack[JobSettings]
     Example:
         Decorate `def notify(approval)`, and mail `approval.summary` and `approval.link(by=address)` there.
     """
+
     def decorate(target: Hook) -> Hook:
         definition = _as_job(target, settings)
         hooks.approval[definition.name] = partial(_push, definition)
@@ -85,8 +86,9 @@ def _as_job(function: Any, settings: Mapping[str, Any]) -> JobDefinition:
 def _still_open(job_id: str, event: str, asked_ms: int) -> list[Approval]:
     from callboard.reads.approvals import approvals_of  # noqa: PLC0415 - keeps the app's import fast
 
-    return [one for one in approvals_of(store_of_jobs(), job_id)
-            if (one.name, one.asked_at) == (event, instant(asked_ms))]
+    return [
+        one for one in approvals_of(store_of_jobs(), job_id) if (one.name, one.asked_at) == (event, instant(asked_ms))
+    ]
 
 
 def _push(definition: JobDefinition, asker: JobContext, asked: Asked) -> None:
@@ -95,6 +97,9 @@ def _push(definition: JobDefinition, asker: JobContext, asked: Asked) -> None:
 
     arguments = asked.job_id, asked.name, asked.since_ms
     digest = sha256(ascii((definition.name, *arguments)).encode()).hexdigest()[:32]
-    inherited: dict[str, Any] = {name: value for name in ("tenant", "tags")
-                                 if (value := getattr(asker, name)) and not getattr(definition.options, name)}
+    inherited: dict[str, Any] = {
+        name: value
+        for name in ("tenant", "tags")
+        if (value := getattr(asker, name)) and not getattr(definition.options, name)
+    }
     Queue(store_of_jobs(), "", asker.queue).push(definition.bind(arguments, {}), id=f"approval.{digest}", **inherited)

@@ -38,12 +38,17 @@ PAST: Final = {"fork": "forked", "rerun": "rerun", "cancel": "cancelled"}
 _CAUTIONS: Final = {
     "fork": "A fork has a new id: events must go to that id, and idempotency keys made of the job's id change.",
     "rerun": "The id stays: a service that has seen it as an idempotency key may return its first answer.",
-    "cancel": "Waiting jobs end at once, running ones are stopped, and compensations run."}
+    "cancel": "Waiting jobs end at once, running ones are stopped, and compensations run.",
+}
 _FAILED_CHILDREN: Final = {
     "fork": "The old child stays in the failed list, and a retry of all failed jobs skips it.",
-    "rerun": "The old child is deleted from the failed list, so that no retry does its work twice."}
-_OTHER_STATE: Final = {"fork": "not ended (use rerun)", "rerun": "completed or cancelled (use fork)",
-                       "cancel": "already ended"}
+    "rerun": "The old child is deleted from the failed list, so that no retry does its work twice.",
+}
+_OTHER_STATE: Final = {
+    "fork": "not ended (use rerun)",
+    "rerun": "completed or cancelled (use fork)",
+    "cancel": "already ended",
+}
 _REPEATED: Final = "already forked or rerun"
 _LOG: Final = logging.getLogger("callboard.orders")
 
@@ -75,8 +80,13 @@ def cautions(action: BulkAction, preview: BulkReport) -> list[str]:
     """Return the sentences to read before an action is confirmed."""
     lines = ["What these steps did the first time is not undone."] if preview.steps else []
     if preview.failed_children:
-        lines += [("A failed child starts again from its first step, and repeats those that it had finished. A retry "
-                   "of its parent would continue it."), _FAILED_CHILDREN[action]]
+        lines += [
+            (
+                "A failed child starts again from its first step, and repeats those that it had finished. A retry "
+                "of its parent would continue it."
+            ),
+            _FAILED_CHILDREN[action],
+        ]
     return [*lines, _CAUTIONS[action], *(f"Warning: {warning}." for warning in preview.warnings)]
 
 
@@ -86,8 +96,16 @@ def new_fork_id(job_id: str, seed: str = "") -> str:
     return f"fork-{seed}" if inbox_id == job_id else reader_id(inbox_id, seed)  # a reader's fork is a reader
 
 
-def restart_job(store: JobStore, action: Action, job_id: str, step: str | None, *, fork_id: str | None = None,
-                by: str = "", dry_run: bool = False) -> BulkReport:
+def restart_job(
+    store: JobStore,
+    action: Action,
+    job_id: str,
+    step: str | None,
+    *,
+    fork_id: str | None = None,
+    by: str = "",
+    dry_run: bool = False,
+) -> BulkReport:
     """Fork or rerun one job, even if that was done before. Raises as `Queue.fork`."""
     fork_id = new_fork_id(job_id) if fork_id is None else name_of(fork_id, "id")
     step = None if step is None and action == "fork" else step_name(step)
@@ -138,8 +156,14 @@ class Bulk:
     label: str = ""
     by: str = ""
 
-    def run(self, wanted: JobFilter, *, dry_run: bool = False, report: BulkReport | None = None,
-            on_progress: Callable[[BulkReport], object] | None = None) -> BulkReport:
+    def run(
+        self,
+        wanted: JobFilter,
+        *,
+        dry_run: bool = False,
+        report: BulkReport | None = None,
+        on_progress: Callable[[BulkReport], object] | None = None,
+    ) -> BulkReport:
         """Act on each matching job, oldest first, and report progress after each. A given report is continued.
 
         Raises:

@@ -49,9 +49,14 @@ class HealthChecker:
         default backlog 3
     """
 
-    def __init__(self, queues: Queue | Iterable[Queue] | Mapping[str, Queue], *,
-                 on_alert: Callable[[str, Alert], object], interval: float | timedelta = 300,
-                 thresholds: Thresholds = DEFAULT_THRESHOLDS) -> None:
+    def __init__(
+        self,
+        queues: Queue | Iterable[Queue] | Mapping[str, Queue],
+        *,
+        on_alert: Callable[[str, Alert], object],
+        interval: float | timedelta = 300,
+        thresholds: Thresholds = DEFAULT_THRESHOLDS,
+    ) -> None:
         """Check the arguments; nothing runs yet."""
         self._queues = _by_name(queues)
         self._on_alert = on_alert
@@ -67,8 +72,9 @@ class HealthChecker:
             if self._thread is not None:
                 return
             self._stop = threading.Event()
-            self._thread = threading.Thread(target=self._run, args=(self._stop,), daemon=True,
-                                            name="callboard-healthcheck")
+            self._thread = threading.Thread(
+                target=self._run, args=(self._stop,), daemon=True, name="callboard-healthcheck"
+            )
             self._thread.start()
 
     def stop(self) -> None:
@@ -91,8 +97,10 @@ class HealthChecker:
                     found += [(name, alert) for alert in wait_alerts(waited_s, self._thresholds)]
                 if queue.store not in stores:  # a store's alerts come once, with its first queue
                     stores.append(queue.store)
-                    found += [(name, Alert(one.kind, one.value, one.threshold, "warning", one.text))
-                              for one in read_health(queue.store).warnings()]
+                    found += [
+                        (name, Alert(one.kind, one.value, one.threshold, "warning", one.text))
+                        for one in read_health(queue.store).warnings()
+                    ]
             except QueueError as error:
                 _LOG.warning("queue %s can't be checked: %s", name, error)
         for name, alert in found:
@@ -107,8 +115,9 @@ class HealthChecker:
         self.start()
         return self
 
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None,
-                 traceback: TracebackType | None) -> None:
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
         """Stop the checker."""
         self.stop()
 
@@ -125,8 +134,7 @@ def _alerts(queue: Queue, thresholds: Thresholds) -> tuple[Alert, ...]:
     """
     store = queue.store
     excused = excused_of(openings(store, queue.only))
-    counts = [one._replace(ready=0, delayed=0) if one.queue in excused else one
-              for one in store.job_counts(queue.only)]
+    counts = [one._replace(ready=0, delayed=0) if one.queue in excused else one for one in store.job_counts(queue.only)]
     found = alerts(stats_of(counts), thresholds)
     if all(alert.kind != "backlog" for alert in found) or not any(one.delayed for one in counts):
         return found

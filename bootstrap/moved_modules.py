@@ -18,8 +18,9 @@ def moves() -> dict[str, tuple[str, dict[str, str]]]:
     from callboard.backends.resources import files  # noqa: PLC0415 - only needed for an import that would fail
 
     rows = map(str.split, files("callboard").joinpath("moved_modules.txt").read_text(encoding="utf-8").splitlines())
-    return {f"callboard.{old}": (f"callboard.{new}", dict(pair.split("=") for pair in names))
-            for old, new, *names in rows}
+    return {
+        f"callboard.{old}": (f"callboard.{new}", dict(pair.split("=") for pair in names)) for old, new, *names in rows
+    }
 
 
 class MovedModules:
@@ -37,8 +38,11 @@ class MovedModules:
     def exec_module(self, alias: ModuleType) -> None:
         """Copy the module's names into its alias, and warn."""
         new, names = moves()[alias.__name__]
-        warnings.warn(f"{alias.__name__} has moved to {new}; public names are in `callboard` itself",
-                      DeprecationWarning, stacklevel=2)
+        warnings.warn(
+            f"{alias.__name__} has moved to {new}; public names are in `callboard` itself",
+            DeprecationWarning,
+            stacklevel=2,
+        )
         vars(alias).update({name: value for name, value in vars(import_module(new)).items() if name[:2] != "__"})
         for old, name in names.items():
             module, _, attribute = name.rpartition(":")  # with a module, if it went elsewhere

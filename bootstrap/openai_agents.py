@@ -39,8 +39,9 @@ try:
     from pydantic import PydanticUserError, TypeAdapter
     from pydantic_core import to_jsonable_python
 except ModuleNotFoundError as missing:
-    raise ModuleNotFoundError(not_installed("callboard.openai_agents needs", "openai-agents", "openai-agents").message,
-                              name=missing.name) from None
+    raise ModuleNotFoundError(
+        not_installed("callboard.openai_agents needs", "openai-agents", "openai-agents").message, name=missing.name
+    ) from None
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -53,15 +54,25 @@ if TYPE_CHECKING:
 __all__ = ["CallboardRunner", "RunnerOptions", "may_wait"]
 
 C = TypeVar("C")
-_HOSTED: Final = (agents.FileSearchTool, agents.WebSearchTool, agents.HostedMCPTool, agents.ImageGenerationTool,
-                  agents.CodeInterpreterTool, agents.ToolSearchTool, agents.ProgrammaticToolCallingTool)
+_HOSTED: Final = (
+    agents.FileSearchTool,
+    agents.WebSearchTool,
+    agents.HostedMCPTool,
+    agents.ImageGenerationTool,
+    agents.CodeInterpreterTool,
+    agents.ToolSearchTool,
+    agents.ProgrammaticToolCallingTool,
+)
 """The provider runs these, within the model's step."""
 _CONTENT: Final = (agents.ToolOutputText, agents.ToolOutputImage, agents.ToolOutputFileContent)
 _ORIGINAL: Final = "_callboard_original"
 _MAY_WAIT: Final = "_callboard_may_wait"
 _RAW_USAGE: Final = "_agents_sdk_raw_usage"
-_REJECTIONS: Final = (agents.InputGuardrailTripwireTriggered, agents.OutputGuardrailTripwireTriggered,
-                      agents.ModelBehaviorError)
+_REJECTIONS: Final = (
+    agents.InputGuardrailTripwireTriggered,
+    agents.OutputGuardrailTripwireTriggered,
+    agents.ModelBehaviorError,
+)
 _thread: Final = threading.local()
 
 
@@ -88,9 +99,12 @@ class CallboardRunner:
     """
 
     @classmethod
-    async def run(cls, starting_agent: agents.Agent[C],
-                  input: str | list[agents.TResponseInputItem],  # noqa: A002 - the SDK's name
-                  **options: Unpack[RunnerOptions[C]]) -> agents.RunResult:
+    async def run(
+        cls,
+        starting_agent: agents.Agent[C],
+        input: str | list[agents.TResponseInputItem],  # noqa: A002 - the SDK's name
+        **options: Unpack[RunnerOptions[C]],
+    ) -> agents.RunResult:
         """Run an agent until it has its final output, through all approvals.
 
         Args:
@@ -130,9 +144,12 @@ class CallboardRunner:
             return result
 
     @classmethod
-    def run_sync(cls, starting_agent: agents.Agent[C],
-                 input: str | list[agents.TResponseInputItem],  # noqa: A002 - the SDK's name
-                 **options: Unpack[RunnerOptions[C]]) -> agents.RunResult:
+    def run_sync(
+        cls,
+        starting_agent: agents.Agent[C],
+        input: str | list[agents.TResponseInputItem],  # noqa: A002 - the SDK's name
+        **options: Unpack[RunnerOptions[C]],
+    ) -> agents.RunResult:
         """Do the same as `run` in a job that is not async."""
         if getattr(_thread, "pid", None) != os.getpid():  # it stays open: the SDK's HTTP connections belong to it
             _thread.loop, _thread.pid = asyncio.new_event_loop(), os.getpid()
@@ -147,8 +164,9 @@ class CallboardRunner:
 
 async def _answered(run: AgentRun, result: agents.RunResult) -> agents.RunState[Any]:
     state, items = result.to_state(), result.interruptions
-    answers = await run.approvals([ToolCall(item.qualified_name or "", item.call_id or "", item.arguments or "")
-                                   for item in items])
+    answers = await run.approvals(
+        [ToolCall(item.qualified_name or "", item.call_id or "", item.arguments or "") for item in items]
+    )
     for item, (approved, message) in zip(items, answers, strict=True):
         if approved:
             state.approve(item)
@@ -157,8 +175,9 @@ async def _answered(run: AgentRun, result: agents.RunResult) -> agents.RunState[
     return state
 
 
-def _durable_config(run: AgentRun, given: agents.RunConfig | dict[str, Any] | None,
-                    ending: AsyncExitStack) -> agents.RunConfig:
+def _durable_config(
+    run: AgentRun, given: agents.RunConfig | dict[str, Any] | None, ending: AsyncExitStack
+) -> agents.RunConfig:
     config = copy(given) if isinstance(given, agents.RunConfig) else agents.RunConfig(**given or {})
     if not isinstance(given, agents.RunConfig) and "model_provider" not in (given or {}):
         ending.push_async_callback(config.model_provider.aclose)
@@ -190,8 +209,10 @@ def _durable_agent(run: AgentRun, given: agents.Agent[Any], copies: dict[int, ag
         return wrapped
 
     vars(agent).update({_ORIGINAL: original, "get_all_tools": get_all_tools})
-    agent.handoffs = [durable_handoff(one) if isinstance(one, agents.Handoff) else _durable_agent(run, one, copies)
-                      for one in original.handoffs]
+    agent.handoffs = [
+        durable_handoff(one) if isinstance(one, agents.Handoff) else _durable_agent(run, one, copies)
+        for one in original.handoffs
+    ]
     if isinstance(agent.model, agents.Model):
         agent.model = _Model(run, agent.model)
     return agent
@@ -249,9 +270,16 @@ def _durable_tool(run: AgentRun, tool: agents.Tool) -> agents.Tool:
     async def invoke(context: ToolContext[Any], arguments: str) -> Any:
         label = f"tool {tool.name} {context.tool_call_id}"
         usage = context.usage = _ToolUsage(context.usage)
-        output = _output(tool, await run.tool_step(
-            label, partial(_call_tool, run, tool, context, arguments), context.context, usage,
-            "write `@callboard.openai_agents.may_wait` above the tool"))
+        output = _output(
+            tool,
+            await run.tool_step(
+                label,
+                partial(_call_tool, run, tool, context, arguments),
+                context.context,
+                usage,
+                "write `@callboard.openai_agents.may_wait` above the tool",
+            ),
+        )
         if tool.output_json_schema is not None and isinstance(output, str) and not output.lstrip().startswith("{"):
             vars(context)["_function_tool_default_failure_handled"] = True  # an error's text need not fit the schema
         return output
@@ -293,8 +321,9 @@ def _recording_errors(tool: agents.FunctionTool) -> agents.FunctionTool:
     return recording
 
 
-async def _call_tool(run: AgentRun, tool: agents.FunctionTool, context: ToolContext[Any],
-                     arguments: str) -> dict[str, Any]:
+async def _call_tool(
+    run: AgentRun, tool: agents.FunctionTool, context: ToolContext[Any], arguments: str
+) -> dict[str, Any]:
     """Return a tool's output as JSON, and as the text that the model gets where that differs."""
     record_tool(tool.name, arguments or {})
     output = await invoke_function_tool(function_tool=_recording_errors(tool), context=context, arguments=arguments)
@@ -354,8 +383,13 @@ class _Model(agents.Model):
     def __init__(self, run: AgentRun, model: agents.Model) -> None:
         self._run, self._model = run, model
         # All other hooks, such as default settings and advice on retries, stay the model's own.
-        vars(self).update({name: getattr(model, name) for name, hook in vars(agents.Model).items()
-                           if callable(hook) and name not in ("get_response", "stream_response", "_reports_dispatch")})
+        vars(self).update(
+            {
+                name: getattr(model, name)
+                for name, hook in vars(agents.Model).items()
+                if callable(hook) and name not in ("get_response", "stream_response", "_reports_dispatch")
+            }
+        )
 
     def stream_response(self, *args: Any, **kwargs: Any) -> AsyncIterator[TResponseStreamEvent]:
         return self._model.stream_response(*args, **kwargs)
@@ -369,10 +403,15 @@ class _Model(agents.Model):
             streams = self._run.streams and has_equal_stream(self._model, "get_response", "stream_response")
             response = await (self._streamed if streams else self._whole)(*args, **kwargs)
             record_usage(usage := serialize_usage(response.usage))
-            return {"output": [item.to_dict(mode="json", warnings=False) for item in response.output],
-                    "usage": usage, "response_id": response.response_id,
-                    "request_id": response.request_id, "raw_usage": response.raw_usage, "end_turn": response.end_turn,
-                    "checkpoint_reason": response.checkpoint_reason}
+            return {
+                "output": [item.to_dict(mode="json", warnings=False) for item in response.output],
+                "usage": usage,
+                "response_id": response.response_id,
+                "request_id": response.request_id,
+                "raw_usage": response.raw_usage,
+                "end_turn": response.end_turn,
+                "checkpoint_reason": response.checkpoint_reason,
+            }
 
         stored = await self._run.model_step("model", ask)
         # As lenient as the client that first read it: providers leave fields out.
@@ -381,8 +420,15 @@ class _Model(agents.Model):
 
     async def _whole(self, *args: Any, **kwargs: Any) -> agents.ModelResponse:
         response = await self._model.get_response(*args, **kwargs)
-        await self._run.emit_text("".join(part.text for item in response.output if item.type == "message"
-                                          for part in item.content if part.type == "output_text"))
+        await self._run.emit_text(
+            "".join(
+                part.text
+                for item in response.output
+                if item.type == "message"
+                for part in item.content
+                if part.type == "output_text"
+            )
+        )
         return response
 
     async def _streamed(self, *args: Any, **kwargs: Any) -> agents.ModelResponse:
@@ -393,9 +439,14 @@ class _Model(agents.Model):
             except (BadRequestError, UnprocessableEntityError) as error:
                 if not any(word in f"{error} {error.body}" for word in ("stream_options", "include_usage")):
                     raise
-            self._run.add_warning("usage_refused", "include_usage", (
-                "the provider refuses to report a stream's usage, so each request is repeated without that, and its "
-                "tokens may not be counted: set ModelSettings(include_usage=False)"))
+            self._run.add_warning(
+                "usage_refused",
+                "include_usage",
+                (
+                    "the provider refuses to report a stream's usage, so each request is repeated without that, and "
+                    "its tokens may not be counted: set ModelSettings(include_usage=False)"
+                ),
+            )
         return await self._read_stream(args, kwargs)
 
     async def _read_stream(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> agents.ModelResponse:
@@ -413,8 +464,13 @@ class _Model(agents.Model):
                 response = event.response
                 reported = response.usage.to_dict() if response.usage else None
                 usage = deserialize_usage({**(reported or {}), "requests": 1})
-                final = agents.ModelResponse(response.output or items, usage, normalize_response_id(response.id),
-                                             getattr(response, "_request_id", None), **decision)
+                final = agents.ModelResponse(
+                    response.output or items,
+                    usage,
+                    normalize_response_id(response.id),
+                    getattr(response, "_request_id", None),
+                    **decision,
+                )
                 if settings.preserve_raw_usage:
                     final.raw_usage = getattr(response, _RAW_USAGE, reported)
         if final is None:

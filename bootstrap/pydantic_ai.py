@@ -33,8 +33,9 @@ try:
     from callboard.pydantic_ai_chat import chat_history
     from callboard.pydantic_ai_models import EmittingModel, emitting
 except ModuleNotFoundError as missing:
-    raise ModuleNotFoundError(not_installed("callboard.pydantic_ai needs", "pydantic-ai-slim", "pydantic-ai").message,
-                              name=missing.name) from None
+    raise ModuleNotFoundError(
+        not_installed("callboard.pydantic_ai needs", "pydantic-ai-slim", "pydantic-ai").message, name=missing.name
+    ) from None
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterable, Awaitable, Callable, Mapping
@@ -58,8 +59,9 @@ _USAGE: Final = TypeAdapter(RunUsage)
 
 
 def _not_storable(error: Exception) -> PermanentError:
-    return PermanentError(f"what a tool or model returned can't be stored: {error}; return a value that pydantic can "
-                          "write as JSON")
+    return PermanentError(
+        f"what a tool or model returned can't be stored: {error}; return a value that pydantic can write as JSON"
+    )
 
 
 class _Codec(durable.DurabilityCodec):
@@ -94,12 +96,15 @@ class _Run(AgentRun):
         self.models: dict[str, Model] = {}
         self._run_step = -1
 
-    async def request(self, label: str, body: Callable[[], Awaitable[object]], ctx: RunContext[Any], *,
-                      continues: bool) -> Any:
+    async def request(
+        self, label: str, body: Callable[[], Awaitable[object]], ctx: RunContext[Any], *, continues: bool
+    ) -> Any:
         """Ask the model. The same step again, or feedback that is not a tool's, rejects the response before."""
-        has_feedback = any(part.part_kind.startswith("retry-") and not getattr(part, "tool_name", None)
-                           for message in takewhile(lambda one: one.kind == "request", reversed(ctx.messages))
-                           for part in message.parts)
+        has_feedback = any(
+            part.part_kind.startswith("retry-") and not getattr(part, "tool_name", None)
+            for message in takewhile(lambda one: one.kind == "request", reversed(ctx.messages))
+            for part in message.parts
+        )
         if not continues and (has_feedback or ctx.run_step == self._run_step):
             self.reject_response()
         self._run_step = ctx.run_step
@@ -126,14 +131,26 @@ class CallboardDurability(durable.BaseDurabilityCapability[Any]):
     """
 
     engine_spec = durable.DurabilityEngineSpec(
-        engine_name="callboard", durable_unit_noun="step", durable_container_noun="job", codec=_Codec(),
-        serialization_failure=_not_storable, control_flow_error_types=(Asleep,),
+        engine_name="callboard",
+        durable_unit_noun="step",
+        durable_container_noun="job",
+        codec=_Codec(),
+        serialization_failure=_not_storable,
+        control_flow_error_types=(Asleep,),
         toolset_lifecycles={"function": "enter-always", "mcp": "enter-in-durable-unit", "dynamic": "enter-never"},
-        unsupported_runtime_toolset_kinds=frozenset({"function", "mcp", "dynamic"}))
+        unsupported_runtime_toolset_kinds=frozenset({"function", "mcp", "dynamic"}),
+    )
 
-    def __init__(self, *, approval_timeout: float | timedelta | None = None, model_step: StepOptions | None = None,
-                 stream: bool = True, models: Mapping[str, Model] | None = None,
-                 event_stream_handler: EventStreamHandler[Any] | None = None, name: str | None = None) -> None:
+    def __init__(
+        self,
+        *,
+        approval_timeout: float | timedelta | None = None,
+        model_step: StepOptions | None = None,
+        stream: bool = True,
+        models: Mapping[str, Model] | None = None,
+        event_stream_handler: EventStreamHandler[Any] | None = None,
+        name: str | None = None,
+    ) -> None:
         """Check the options.
 
         Args:
@@ -148,8 +165,9 @@ class CallboardDurability(durable.BaseDurabilityCapability[Any]):
             UnknownOption: `model_step` has an unknown option.
             InvalidArgument: A value is out of range.
         """
-        super().__init__(models=models, name=name,
-                         event_stream_handler=self._handle_events if stream else event_stream_handler)
+        super().__init__(
+            models=models, name=name, event_stream_handler=self._handle_events if stream else event_stream_handler
+        )
         self._options = AgentOptions(approval_timeout, model_step, stream)
         self._handler = event_stream_handler
 
@@ -180,8 +198,12 @@ class CallboardDurability(durable.BaseDurabilityCapability[Any]):
 
     def get_durable_operation_backend(self) -> durable.DurableOperationBackend[Any]:
         """Return the backend that runs operations as steps."""
-        return _Backend(agent_name="", config=durable.RoleBasedOperationConfig(
-            model={}, capability={}, tool={}, event={"inline": self._handler is None}))
+        return _Backend(
+            agent_name="",
+            config=durable.RoleBasedOperationConfig(
+                model={}, capability={}, tool={}, event={"inline": self._handler is None}
+            ),
+        )
 
     def get_wrapper_toolset(self, toolset: AbstractToolset[Any]) -> AbstractToolset[Any] | None:
         """Wrap the toolsets, and refuse those that Pydantic AI would call again in each replay."""
@@ -201,22 +223,34 @@ class CallboardDurability(durable.BaseDurabilityCapability[Any]):
                 run.reject_response()
                 raise
 
-    async def wrap_tool_execute(self, ctx: RunContext[Any], *, call: ToolCallPart, tool_def: ToolDefinition,
-                                args: ValidatedToolArgs, handler: WrapToolExecuteHandler) -> Any:
+    async def wrap_tool_execute(
+        self,
+        ctx: RunContext[Any],
+        *,
+        call: ToolCallPart,
+        tool_def: ToolDefinition,
+        args: ValidatedToolArgs,
+        handler: WrapToolExecuteHandler,
+    ) -> Any:
         """Hold a call that was asked about, even if the rule for approval has changed while the job slept."""
         run = active_run.get()
         if run is not None and not ctx.tool_call_approved and run.was_asked(_tool_call(ctx, call)):
             raise ApprovalRequired
         return await super().wrap_tool_execute(ctx, call=call, tool_def=tool_def, args=args, handler=handler)
 
-    async def handle_deferred_tool_calls(self, ctx: RunContext[Any], *,
-                                         requests: DeferredToolRequests) -> DeferredToolResults | None:
+    async def handle_deferred_tool_calls(
+        self, ctx: RunContext[Any], *, requests: DeferredToolRequests
+    ) -> DeferredToolResults | None:
         """Wait for the approvals that no other capability has answered."""
         if (run := active_run.get()) is None or not (calls := requests.approvals):
             return None
         answers = await run.approvals([_tool_call(ctx, call) for call in calls])
-        return requests.build_results(approvals={call.tool_call_id: ToolDenied(message) if message else approved
-                                                 for call, (approved, message) in zip(calls, answers, strict=True)})
+        return requests.build_results(
+            approvals={
+                call.tool_call_id: ToolDenied(message) if message else approved
+                for call, (approved, message) in zip(calls, answers, strict=True)
+            }
+        )
 
     async def durable_sleep(self, seconds: float) -> None:
         """Sleep between the polls of a model that answers in the background."""
@@ -232,8 +266,12 @@ class CallboardDurability(durable.BaseDurabilityCapability[Any]):
 
 
 def _prompt(ctx: RunContext[Any]) -> str:
-    prompts = (part.content for message in reversed(ctx.messages) for part in reversed(message.parts)
-               if part.part_kind == "user-prompt")
+    prompts = (
+        part.content
+        for message in reversed(ctx.messages)
+        for part in reversed(message.parts)
+        if part.part_kind == "user-prompt"
+    )
     return to_json(next(prompts, None) if ctx.prompt is None else ctx.prompt, bytes_mode="base64").decode()
 
 
@@ -243,8 +281,10 @@ def _tool_call(ctx: RunContext[Any], call: ToolCallPart) -> ToolCall:
 
 def _checked(leaf: AbstractToolset[Any]) -> AbstractToolset[Any]:
     if next(kind for kind in type(leaf).__mro__ if kind.__module__.startswith("pydantic_ai.")) is AbstractToolset:
-        raise PermanentError(f"the tools of {type(leaf).__name__} can't be steps: give the agent "
-                             "`DynamicToolset(lambda ctx: toolset, id=...)` in its place")
+        raise PermanentError(
+            f"the tools of {type(leaf).__name__} can't be steps: give the agent "
+            "`DynamicToolset(lambda ctx: toolset, id=...)` in its place"
+        )
     return leaf
 
 
@@ -291,9 +331,15 @@ class _Backend(durable.JournalCallableOperationBackend[dict[str, bool]]):
     def bind(self, operation: durable.DurableOperation[P, W, R]) -> durable.BoundDurableOperation[P, W, R]:
         return super().bind(replace(operation, cache_identity=_ParamsAsKey()))
 
-    async def execute(self, *, operation_id: durable.DurableOperationId, name: str,
-                      body: Callable[[], Awaitable[object]], cache_key: tuple[object, ...],
-                      config: dict[str, bool]) -> object:
+    async def execute(
+        self,
+        *,
+        operation_id: durable.DurableOperationId,
+        name: str,
+        body: Callable[[], Awaitable[object]],
+        cache_key: tuple[object, ...],
+        config: dict[str, bool],
+    ) -> object:
         if config.get("inline"):
             return await body()
         # A capability may call its operations before the run is entered, and after it.
@@ -301,15 +347,18 @@ class _Backend(durable.JournalCallableOperationBackend[dict[str, bool]]):
         params: Any = cache_key[0]
         suffix = "".join(f" {one}" for one in _call_identity(params))
         if isinstance(operation_id, durable.ToolsetCallToolId):
+
             async def call() -> object:
                 record_tool(params.name, params.tool_args)
                 return await body()
 
             usage = _ToolUsage(params.ctx, call)
-            return await run.tool_step(f"tool{suffix}", usage.count, params.ctx.deps, usage,
-                                       "make the tool async with `durable=False`")
+            return await run.tool_step(
+                f"tool{suffix}", usage.count, params.ctx.deps, usage, "make the tool async with `durable=False`"
+            )
         if not (isinstance(operation_id, durable.ModelRequestId) and isinstance(run, _Run)):
             return await run.step(name.lstrip("_") + suffix, body)
-        stored = await run.request(f"model{suffix}", body, params.run_context,
-                                   continues=params.messages[-1].kind == "response")
+        stored = await run.request(
+            f"model{suffix}", body, params.run_context, continues=params.messages[-1].kind == "response"
+        )
         return stored if operation_id.streaming else stored.get("response", stored)  # an earlier run may have streamed

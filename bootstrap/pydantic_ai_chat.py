@@ -61,13 +61,19 @@ def chat_history(max_bytes: int = 200_000) -> Generator[list[ai.ModelMessage]]:
         finally:
             earlier = {None, *(one.run_id for one in history)}
             turn = [one for one in messages if one.run_id not in earlier]
-            turn = [replace(one, metadata={**(one.metadata or {}), _TURN: turn_id})
-                    for one in (turn if is_finished else _closed(turn))]
+            turn = [
+                replace(one, metadata={**(one.metadata or {}), _TURN: turn_id})
+                for one in (turn if is_finished else _closed(turn))
+            ]
             if fitted := _fitted(turn, max_bytes):
                 entity.keep(_KEY, ModelMessagesTypeAdapter.dump_json(history + fitted))
             elif turn:
-                steps.add_warning("chat_turn_dropped", _KEY, "this turn is not in the chat's history: even when "
-                                  f"shortened, its {len(turn):,} messages are larger than max_bytes={max_bytes}")
+                steps.add_warning(
+                    "chat_turn_dropped",
+                    _KEY,
+                    "this turn is not in the chat's history: even when "
+                    f"shortened, its {len(turn):,} messages are larger than max_bytes={max_bytes}",
+                )
 
 
 def _size_bytes(messages: list[ai.ModelMessage]) -> int:
@@ -82,8 +88,11 @@ def _latest(history: list[ai.ModelMessage], max_bytes: int) -> list[ai.ModelMess
         return history
     for start, message in enumerate(history):
         kinds = {part.part_kind for part in message.parts}
-        if isinstance(message, ai.ModelRequest) and left_bytes <= max_bytes and (
-                kinds & {"user-prompt", "tool-return", "retry-prompt"} == {"user-prompt"}):
+        if (
+            isinstance(message, ai.ModelRequest)
+            and left_bytes <= max_bytes
+            and (kinds & {"user-prompt", "tool-return", "retry-prompt"} == {"user-prompt"})
+        ):
             latest = [replace(message, parts=[*system, *message.parts]), *history[start + 1 :]]
             if _size_bytes(latest) <= max_bytes:
                 return latest

@@ -25,8 +25,12 @@ if TYPE_CHECKING:
 class EmittingModel(WrapperModel):
     """A model whose plain requests emit their text: as it comes, or else once it is whole."""
 
-    async def request(self, messages: list[ModelMessage], model_settings: ModelSettings | None,
-                      model_request_parameters: ModelRequestParameters) -> ModelResponse:
+    async def request(
+        self,
+        messages: list[ModelMessage],
+        model_settings: ModelSettings | None,
+        model_request_parameters: ModelRequestParameters,
+    ) -> ModelResponse:
         """Return the response that the wrapped model would."""
         run, model, request = active_run.get(), self.wrapped, (messages, model_settings, model_request_parameters)
         if run is None or not run.is_in_model_step:
@@ -50,7 +54,8 @@ def _can_stream(model: Model) -> bool:
     if isinstance(model, FallbackModel) or (isinstance(model, FunctionModel) and model.stream_function is None):
         return False
     return has_equal_stream(model, "request", "request_stream") and (
-        not isinstance(model, WrapperModel) or _can_stream(model.wrapped))
+        not isinstance(model, WrapperModel) or _can_stream(model.wrapped)
+    )
 
 
 async def emitting(events: AsyncIterable[AgentStreamEvent]) -> AsyncIterator[AgentStreamEvent]:

@@ -177,8 +177,11 @@ class QueueView:
     def apart(self) -> tuple[str, ...]:
         """Descriptions of the jobs that wait for other steps or for limits."""
         kinds = (self.waits.step, "other steps"), (self.waits.limit, self.waits.limits)
-        return tuple(f"{wait.jobs:,}{' or more' * wait.at_least} wait{'s' * (wait.jobs == 1)} for {what}"
-                     for wait, what in kinds if wait.jobs)
+        return tuple(
+            f"{wait.jobs:,}{' or more' * wait.at_least} wait{'s' * (wait.jobs == 1)} for {what}"
+            for wait, what in kinds
+            if wait.jobs
+        )
 
     @property
     def slots_verdict(self) -> str:
@@ -270,16 +273,25 @@ class Status:
 
 
 def status_of(  # noqa: PLR0913 - one for each read
-    store: str, fence: FenceView, sessions: Sequence[SessionView], counts: Sequence[QueueCounts],
-    running: Sequence[JobRecord], replies: Mapping[str, NodeStatus], unroutable: UnroutableJobs,
-    waiting: Sequence[WaitingCount] = (), *, hours: Mapping[str, Opening] | None = None, leaderless: bool = False,
+    store: str,
+    fence: FenceView,
+    sessions: Sequence[SessionView],
+    counts: Sequence[QueueCounts],
+    running: Sequence[JobRecord],
+    replies: Mapping[str, NodeStatus],
+    unroutable: UnroutableJobs,
+    waiting: Sequence[WaitingCount] = (),
+    *,
+    hours: Mapping[str, Opening] | None = None,
+    leaderless: bool = False,
 ) -> Status:
     """Combine the store's data with the nodes' replies (`replies`, by boot id).
 
     `leaderless` means that the cluster backend reports no leader, though the store may still name the last one.
     """
-    nodes = tuple(_node(view, fence, replies.get(view.info.boot_id))
-                  for view in sorted(sessions, key=lambda view: view.info.node))
+    nodes = tuple(
+        _node(view, fence, replies.get(view.info.boot_id)) for view in sorted(sessions, key=lambda view: view.info.node)
+    )
     stats = stats_of(counts)
     prefetched = _prefetched(running, replies)
     by_queue = {count.queue: count for count in counts}
@@ -295,18 +307,28 @@ def status_of(  # noqa: PLR0913 - one for each read
         store=store,
         leader=leader,
         epoch=fence.epoch,
-        health=judge(stats, stuck=bool(unserved_jobs) or any(not row.nodes for row in unknown)
-                     or _held_up([one for one in counts if one.queue not in excused], nodes)
-                     or any(one.needs_attention for one in unready)
-                     or (bool(nodes) and (leader is None or leaderless))
-                     or any(one.unreadable for one in hours.values())),
+        health=judge(
+            stats,
+            stuck=bool(unserved_jobs)
+            or any(not row.nodes for row in unknown)
+            or _held_up([one for one in counts if one.queue not in excused], nodes)
+            or any(one.needs_attention for one in unready)
+            or (bool(nodes) and (leader is None or leaderless))
+            or any(one.unreadable for one in hours.values()),
+        ),
         slots=sum(node.slots for node in nodes),
         paused=tuple(sorted(count.queue for count in counts if count.paused)),
         jobs=stats,
         nodes=nodes,
-        queues=tuple(_with_waiting(_queue(name, by_queue.get(name), nodes, prefetched, replies),
-                                   waiting_in.get(name), hours.get(name), idle_slots[name])
-                     for name in sorted({*by_queue, *served, *hours})),
+        queues=tuple(
+            _with_waiting(
+                _queue(name, by_queue.get(name), nodes, prefetched, replies),
+                waiting_in.get(name),
+                hours.get(name),
+                idle_slots[name],
+            )
+            for name in sorted({*by_queue, *served, *hours})
+        ),
         running=_running([row for row in running if row.id not in prefetched], replies),
         unserved=unserved_jobs,
         unknown=unknown,
@@ -338,32 +360,53 @@ def _prefetched(rows: Sequence[JobRecord], replies: Mapping[str, NodeStatus]) ->
     """Return the queue, by job id, of jobs that the store counts as running but their nodes have not started."""
     begun = {job[0] for status in replies.values() for job in status.running}
     fully_listed = {status.node for status in replies.values() if len(status.running) < RUNNING_MAX}
-    return {row.id: row.queue for row in rows
-            if row.id not in begun and (row.node in fully_listed or row.started_ms is None)}
+    return {
+        row.id: row.queue
+        for row in rows
+        if row.id not in begun and (row.node in fully_listed or row.started_ms is None)
+    }
 
 
 def _unknown(group: UnroutableGroup, unroutable: UnroutableJobs, sessions: Sequence[SessionView]) -> UnknownView:
     serving = [view for view in sessions if serves(view, group.queue)]
     nodes = sorted(view.info.node for view in serving if takes(unroutable, view.session, group))
     reason = "" if nodes else missing(unroutable, serving, group)
-    return UnknownView(group.name, group.queue, group.jobs, tuple(nodes),
-                       f"{A_FUNCTION}{in_words(group.need)}" if reason == "unfit" else reason)
+    return UnknownView(
+        group.name,
+        group.queue,
+        group.jobs,
+        tuple(nodes),
+        f"{A_FUNCTION}{in_words(group.need)}" if reason == "unfit" else reason,
+    )
 
 
 def _node(view: SessionView, fence: FenceView, replies: NodeStatus | None) -> NodeView:
     info = view.info
     return NodeView(
-        node=info.node, host=info.host, pid=info.pid, version=info.version,
+        node=info.node,
+        host=info.host,
+        pid=info.pid,
+        version=info.version,
         leader=info.boot_id == fence.owner and (replies is None or replies.leading),
-        reachable=replies is not None, draining=view.draining,
-        isolating=view.isolating and view.held == 1, session=view.session,
-        started_ms=info.started_ms, socket=info.socket,
-        pools=tuple(PoolStatus(pool.report.name, {share.queue: share.weight for share in pool.report.queues},
-                               pool.report.slots, pool.held)
-                    for pool in sorted(view.pools, key=lambda pool: pool.report.name)),
+        reachable=replies is not None,
+        draining=view.draining,
+        isolating=view.isolating and view.held == 1,
+        session=view.session,
+        started_ms=info.started_ms,
+        socket=info.socket,
+        pools=tuple(
+            PoolStatus(
+                pool.report.name,
+                {share.queue: share.weight for share in pool.report.queues},
+                pool.report.slots,
+                pool.held,
+            )
+            for pool in sorted(view.pools, key=lambda pool: pool.report.name)
+        ),
         restarts={} if replies is None else dict(sorted(replies.actors.items())),
         scraped=replies is not None and replies.scraped,
-        busy=None if replies is None else _busy(view, replies), usage=None if replies is None else replies.usage,
+        busy=None if replies is None else _busy(view, replies),
+        usage=None if replies is None else replies.usage,
     )
 
 
@@ -379,12 +422,21 @@ def with_warnings(status: Status, store: JobStore) -> Status:
     warnings = tuple(read_health(store).warnings())
     outliers = read_outliers(store, status.epoch, (node.session for node in status.nodes))
     warns = bool(warnings) or any(one.ejected for one in outliers)
-    return replace(status, warnings=warnings, outliers=outliers,
-                   health="warning" if warns and status.health == "healthy" else status.health)
+    return replace(
+        status,
+        warnings=warnings,
+        outliers=outliers,
+        health="warning" if warns and status.health == "healthy" else status.health,
+    )
 
 
-def with_backlogs(status: Status, store: JobStore, counts: Sequence[QueueCounts], history: History | None,
-                  running: Sequence[JobRecord] = ()) -> Status:
+def with_backlogs(
+    status: Status,
+    store: JobStore,
+    counts: Sequence[QueueCounts],
+    history: History | None,
+    running: Sequence[JobRecord] = (),
+) -> Status:
     """Return the status with its summary, and each queue's backlog, trend and slots. Raises StoreUnavailable.
 
     `running` has the jobs that the store counts as running.
@@ -400,9 +452,15 @@ def with_backlogs(status: Status, store: JobStore, counts: Sequence[QueueCounts]
     def with_backlog(queue: QueueView) -> QueueView:
         one = backlogs.get(queue.queue) or Backlog(Waits())
         return replace(
-            queue, waits=one.waits, stopped=one.stopped, grows=one.grows, empty_in_s=one.empty_in_s,
-            waiting=max(queue.waiting, one.waits.step.jobs), in_line=max(queue.in_line, one.waits.limit.jobs),
-            ordered={order.node: order.slots for order in desired if order.queue == queue.queue})
+            queue,
+            waits=one.waits,
+            stopped=one.stopped,
+            grows=one.grows,
+            empty_in_s=one.empty_in_s,
+            waiting=max(queue.waiting, one.waits.step.jobs),
+            in_line=max(queue.in_line, one.waits.limit.jobs),
+            ordered={order.node: order.slots for order in desired if order.queue == queue.queue},
+        )
 
     queues = tuple(map(with_backlog, status.queues))
     at_least = sum(one.timed for one in queues) >= WAITING_MAX
@@ -410,22 +468,37 @@ def with_backlogs(status: Status, store: JobStore, counts: Sequence[QueueCounts]
     status = replace(status, queues=queues, approvals=count_approvals(store), sleeping=Total(sleeping, at_least))
     if status.health == "healthy" and stuck_on_nodes(status, now_ms):
         status = replace(status, health="warning")
-    return replace(status, summary=summary(Situation(
-        len(status.nodes), status.leader is not None, len(status.queues), sum(one.waits.jobs for one in status.queues),
-        status.jobs.failed_jobs, history is not None and is_failing(history), sorted(blocked_queues(status)),
-        [one.queue for one in queues_behind(status, now_ms)], status.approvals,
-        long_waits=long_step_since_ms(status, now_ms) is not None,
-        store_warnings=sum(one.kind != "refused" for one in status.warnings),
-        unready=len({one.node for one in status.unready if one.needs_attention}),
-        ejected=len({one.node for one in status.outliers if one.ejected}),
-        refused=sum(one.value for one in status.warnings if one.kind == "refused"))))
+    return replace(
+        status,
+        summary=summary(
+            Situation(
+                len(status.nodes),
+                status.leader is not None,
+                len(status.queues),
+                sum(one.waits.jobs for one in status.queues),
+                status.jobs.failed_jobs,
+                history is not None and is_failing(history),
+                sorted(blocked_queues(status)),
+                [one.queue for one in queues_behind(status, now_ms)],
+                status.approvals,
+                long_waits=long_step_since_ms(status, now_ms) is not None,
+                store_warnings=sum(one.kind != "refused" for one in status.warnings),
+                unready=len({one.node for one in status.unready if one.needs_attention}),
+                ejected=len({one.node for one in status.outliers if one.ejected}),
+                refused=sum(one.value for one in status.warnings if one.kind == "refused"),
+            )
+        ),
+    )
 
 
 def stuck_of(status: Status) -> list[Stuck]:
     """Return the problems that need an operator."""
     unknown = [Stuck(row.missing, row.queue, row.jobs, row.name) for row in status.unknown if row.missing]
-    unreadable_hours = [Stuck("hours", one.queue, one.ready + one.delayed) for one in status.queues
-                        if one.hours and one.hours.unreadable]
+    unreadable_hours = [
+        Stuck("hours", one.queue, one.ready + one.delayed)
+        for one in status.queues
+        if one.hours and one.hours.unreadable
+    ]
     held = [found for one in status.queues for found in held_up(one.queue, one.waits, one.stopped)]
     paused = {one.queue: one.ready + one.delayed for one in status.queues if one.paused}
     return stuck(paused, status.unserved, [*unknown, *unreadable_hours, *held])
@@ -439,17 +512,27 @@ def blocked_queues(status: Status) -> dict[str, Stuck]:
 def queues_behind(status: Status, now_ms: int) -> list[QueueView]:
     """Return the queues whose jobs wait too long, without those that are blocked or closed."""
     blocked = blocked_queues(status)
-    return [one for one in status.queues
-            if one.waits.due and one.queue not in blocked and not (one.hours and one.hours.excused)
-            and (one.stopped or now_ms - (one.waits.due_since_ms or now_ms) > BEHIND_MS)]
+    return [
+        one
+        for one in status.queues
+        if one.waits.due
+        and one.queue not in blocked
+        and not (one.hours and one.hours.excused)
+        and (one.stopped or now_ms - (one.waits.due_since_ms or now_ms) > BEHIND_MS)
+    ]
 
 
 def stuck_on_nodes(status: Status, now_ms: int) -> list[str]:
     """Describe each queue with a job that a node has long held without starting it, though slots are idle."""
-    return [f"a job of queue {one.queue} has waited on a node for {elapsed(now_ms - since_ms)} while slots are idle; "
-            "`callboard events` may say why, and stopping that node hands it back"
-            for one in status.queues if one.idle_slots and not (one.paused or one.closed)
-            and (since_ms := one.waits.assigned_ms) is not None and now_ms - since_ms > BEHIND_MS]
+    return [
+        f"a job of queue {one.queue} has waited on a node for {elapsed(now_ms - since_ms)} while slots are idle; "
+        "`callboard events` may say why, and stopping that node hands it back"
+        for one in status.queues
+        if one.idle_slots
+        and not (one.paused or one.closed)
+        and (since_ms := one.waits.assigned_ms) is not None
+        and now_ms - since_ms > BEHIND_MS
+    ]
 
 
 def long_step_since_ms(status: Status, now_ms: int) -> int | None:
@@ -459,12 +542,22 @@ def long_step_since_ms(status: Status, now_ms: int) -> int | None:
 
 
 def _with_waiting(queue: QueueView, count: WaitingCount | None, hours: Opening | None, idle_slots: int) -> QueueView:
-    return replace(queue, waiting=count.others if count else 0, in_line=count.lines if count else 0, hours=hours,
-                   idle_slots=idle_slots)
+    return replace(
+        queue,
+        waiting=count.others if count else 0,
+        in_line=count.lines if count else 0,
+        hours=hours,
+        idle_slots=idle_slots,
+    )
 
 
-def _queue(name: str, counts: QueueCounts | None, nodes: Sequence[NodeView], prefetched: Mapping[str, str],
-           replies: Mapping[str, NodeStatus]) -> QueueView:
+def _queue(
+    name: str,
+    counts: QueueCounts | None,
+    nodes: Sequence[NodeView],
+    prefetched: Mapping[str, str],
+    replies: Mapping[str, NodeStatus],
+) -> QueueView:
     """Build a queue's view. Jobs in `prefetched` still wait on their nodes, and count as assigned.
 
     So do jobs beyond the slots, unless nodes report them as running: a scaled-down pool lets its jobs finish.
@@ -472,19 +565,34 @@ def _queue(name: str, counts: QueueCounts | None, nodes: Sequence[NodeView], pre
     slots = sum(pool.slots for node in nodes for pool in node.pools if name in pool.queues)
     if counts is None:
         return QueueView(name, 0, 0, 0, 0, 0, 0, 0, paused=False, slots=slots)
-    running = max(counts.running - sum(queue == name for queue in prefetched.values()),
-                  min(counts.running, _in_own_pools(name, replies)))
+    running = max(
+        counts.running - sum(queue == name for queue in prefetched.values()),
+        min(counts.running, _in_own_pools(name, replies)),
+    )
     if running > slots > 0:
         running = min(running, max(slots, sum(job[2] == name for status in replies.values() for job in status.running)))
     return QueueView(
-        counts.queue, counts.delayed, counts.ready, counts.assigned + counts.running - running, running, counts.failed,
-        counts.completed, counts.cancelled, counts.paused, slots, counts.max_depth)
+        counts.queue,
+        counts.delayed,
+        counts.ready,
+        counts.assigned + counts.running - running,
+        running,
+        counts.failed,
+        counts.completed,
+        counts.cancelled,
+        counts.paused,
+        slots,
+        counts.max_depth,
+    )
 
 
 def _idle_slots(nodes: Sequence[NodeView], replies: Mapping[str, NodeStatus]) -> Counter[str]:
     """Count the idle slots that serve each queue. On a node that did not list its jobs, each held job is busy."""
-    listed = {status.node: Counter(job[2] for job in status.running) for status in replies.values()
-              if len(status.running) < RUNNING_MAX}
+    listed = {
+        status.node: Counter(job[2] for job in status.running)
+        for status in replies.values()
+        if len(status.running) < RUNNING_MAX
+    }
     idle = Counter[str]()
     for node in nodes:
         for pool in () if node.draining else node.pools:
@@ -495,14 +603,22 @@ def _idle_slots(nodes: Sequence[NodeView], replies: Mapping[str, NodeStatus]) ->
 
 def _in_own_pools(queue: str, replies: Mapping[str, NodeStatus]) -> int:
     """Count running jobs in pools that serve only this queue. Ids won't do: short jobs end between the two reads."""
-    return sum(job[2] == pool.name for status in replies.values() for pool in status.pools
-               if [share.queue for share in pool.queues] == [queue] for job in status.running)
+    return sum(
+        job[2] == pool.name
+        for status in replies.values()
+        for pool in status.pools
+        if [share.queue for share in pool.queues] == [queue]
+        for job in status.running
+    )
 
 
 def _running(rows: Sequence[JobRecord], replies: Mapping[str, NodeStatus]) -> tuple[RunningView, ...]:
     """Build the views of the store's running jobs, with pid and seconds if their node reported them."""
-    details = {job_id: (pid or None, round(seconds, 3)) for status in replies.values()
-               for job_id, _, _, pid, seconds in status.running}
+    details = {
+        job_id: (pid or None, round(seconds, 3))
+        for status in replies.values()
+        for job_id, _, _, pid, seconds in status.running
+    }
     views: list[RunningView] = []
     for row in rows[:RUNNING_MAX]:
         pid, seconds = details.get(row.id, (None, None))

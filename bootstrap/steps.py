@@ -16,11 +16,13 @@ R = TypeVar("R")
 
 
 @overload
-def step(function: Callable[Concatenate[Any, P], R], /, *, transaction: Callable[[], object],
-         **options: Unpack[StepOptions]) -> Callable[P, R]: ...
+def step(
+    function: Callable[Concatenate[Any, P], R], /, *, transaction: Callable[[], object], **options: Unpack[StepOptions]
+) -> Callable[P, R]: ...
 @overload
-def step(*, transaction: Callable[[], object],
-         **options: Unpack[StepOptions]) -> Callable[[Callable[Concatenate[Any, P], R]], Callable[P, R]]: ...
+def step(
+    *, transaction: Callable[[], object], **options: Unpack[StepOptions]
+) -> Callable[[Callable[Concatenate[Any, P], R]], Callable[P, R]]: ...
 @overload
 def step(function: F, /, **options: Unpack[StepOptions]) -> F: ...
 @overload
@@ -52,8 +54,10 @@ def step(function: Any = None, /, **options: Any) -> Any:
 
     def decorate(target: Any) -> Any:
         if not callable(target):
-            raise InvalidArgument(f"@callboard.step decorates a function, not {target!r}: give its options by name, "
-                                  "and the step's name to job.step")
+            raise InvalidArgument(
+                f"@callboard.step decorates a function, not {target!r}: give its options by name, "
+                "and the step's name to job.step"
+            )
         if policy.in_transaction:
             from callboard.backends.durable.step_transactions import in_transaction  # noqa: PLC0415 - few have one
 

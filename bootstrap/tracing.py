@@ -24,8 +24,9 @@ try:
     from opentelemetry import metrics, propagate, trace
     from opentelemetry.trace import Link, SpanKind, Status, StatusCode
 except ModuleNotFoundError as missing:  # of the same class: programs catch it to do without tracing
-    raise ModuleNotFoundError(not_installed("callboard.tracing needs", "opentelemetry-api", "tracing").message,
-                              name=missing.name) from None
+    raise ModuleNotFoundError(
+        not_installed("callboard.tracing needs", "opentelemetry-api", "tracing").message, name=missing.name
+    ) from None
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Iterator, Mapping
@@ -65,19 +66,29 @@ class _Instruments:
             meter = metrics.get_meter("callboard", VERSION)
             self._tracer: Tracer = trace.get_tracer("callboard", VERSION)
             self._sending: Histogram = meter.create_histogram(
-                "messaging.client.operation.duration", "s", "Duration of pushes",
-                explicit_bucket_boundaries_advisory=_BUCKETS_S)
+                "messaging.client.operation.duration",
+                "s",
+                "Duration of pushes",
+                explicit_bucket_boundaries_advisory=_BUCKETS_S,
+            )
             self._processing: Histogram = meter.create_histogram(
-                "messaging.process.duration", "s", "Duration of runs of jobs",
-                explicit_bucket_boundaries_advisory=_BUCKETS_S)
+                "messaging.process.duration",
+                "s",
+                "Duration of runs of jobs",
+                explicit_bucket_boundaries_advisory=_BUCKETS_S,
+            )
 
     def send(self, push: Push) -> Iterator[None]:
         """Trace and time a push."""
         self._create_once()
         attributes = _attributes("send", push.queue)
         batch = {"messaging.batch.message_count": push.count} if push.count > 1 else {}  # no series for each size
-        with _measured(self._sending, attributes), self._tracer.start_as_current_span(
-                f"send {push.queue}", kind=SpanKind.PRODUCER, attributes=attributes | batch) as span:
+        with (
+            _measured(self._sending, attributes),
+            self._tracer.start_as_current_span(
+                f"send {push.queue}", kind=SpanKind.PRODUCER, attributes=attributes | batch
+            ) as span,
+        ):
             span.set_attribute("callboard.job.name", ", ".join(push.names[:10]))
             propagate.inject(push.headers)
             yield
@@ -91,11 +102,21 @@ class _Instruments:
         sent = propagate.extract(job.headers)
         pushed = trace.get_current_span(sent).get_span_context()
         span = self._tracer.start_span(
-            f"process {job.queue}", sent if self._parent else None, SpanKind.CONSUMER,
-            {**attributes, "messaging.message.id": job.job_id, "callboard.job.name": job.name,
-             "callboard.job.attempt": job.attempt}, [Link(pushed)] if pushed.is_valid and not self._parent else [])
-        with _measured(self._processing, attributes), trace.use_span(
-                span, end_on_exit=True, record_exception=False, set_status_on_exception=False):
+            f"process {job.queue}",
+            sent if self._parent else None,
+            SpanKind.CONSUMER,
+            {
+                **attributes,
+                "messaging.message.id": job.job_id,
+                "callboard.job.name": job.name,
+                "callboard.job.attempt": job.attempt,
+            },
+            [Link(pushed)] if pushed.is_valid and not self._parent else [],
+        )
+        with (
+            _measured(self._processing, attributes),
+            trace.use_span(span, end_on_exit=True, record_exception=False, set_status_on_exception=False),
+        ):
             set_log_fields({"trace_id": trace.format_trace_id(span.get_span_context().trace_id)})
             try:
                 yield
@@ -111,8 +132,11 @@ class _Instruments:
         """Trace an attempt of a step."""
         self._create_once()
         with self._tracer.start_as_current_span(
-                f"step {name}", attributes={"callboard.step.name": name, "callboard.step.attempt": attempt},
-                record_exception=False, set_status_on_exception=False) as span:
+            f"step {name}",
+            attributes={"callboard.step.name": name, "callboard.step.attempt": attempt},
+            record_exception=False,
+            set_status_on_exception=False,
+        ) as span:
             try:
                 yield
             except BaseException as error:
@@ -149,8 +173,12 @@ def _flush() -> None:
 
 
 def _attributes(operation: str, queue: str) -> dict[str, Any]:
-    return {"messaging.system": "callboard", "messaging.operation.name": operation,
-            "messaging.operation.type": operation, "messaging.destination.name": queue}
+    return {
+        "messaging.system": "callboard",
+        "messaging.operation.name": operation,
+        "messaging.operation.type": operation,
+        "messaging.destination.name": queue,
+    }
 
 
 @contextmanager
@@ -171,8 +199,13 @@ def _describe_call(span: Span, details: CallDetails) -> None:
     """Describe an agent's step. Not as `gen_ai.*`: with the libraries' own spans, tokens would count twice."""
     if details.kind:
         span.update_name(f"{details.kind} {details.label}")
-    span.set_attributes({f"callboard.step.{name}": value for name in ("model", "input_tokens", "output_tokens")
-                         if (value := getattr(details, name))})
+    span.set_attributes(
+        {
+            f"callboard.step.{name}": value
+            for name in ("model", "input_tokens", "output_tokens")
+            if (value := getattr(details, name))
+        }
+    )
 
 
 def _record_error(span: Span, error: BaseException) -> None:

@@ -49,8 +49,9 @@ def reason_of(client: Client, row: JobRecord, history: History | None = None, *,
     """Explain a job's state. See `backlogs_s` for `history`, `WaitContext` for `hints`. Raises StoreUnavailable."""
     store = client.store
     (counts,) = store.counts([row.queue])
-    unroutable = (store.unroutable_jobs() if row.state is JobState.DELAYED and is_unroutable(row.list_name)
-                  else UnroutableJobs())
+    unroutable = (
+        store.unroutable_jobs() if row.state is JobState.DELAYED and is_unroutable(row.list_name) else UnroutableJobs()
+    )
     now_ms = store.store_now_ms()
     ends_s = backlogs_s(store, [counts], now_ms, history).get(row.queue) if row.state is JobState.READY else None
     flow = store.flow(flow_of(row.id)) if row.state is JobState.WAITING else None
@@ -58,13 +59,24 @@ def reason_of(client: Client, row: JobRecord, history: History | None = None, *,
     steps_asleep = sleepers_in(store, row.id, plan.steps) if plan is not None and row.name == FLOW_NAME else ()
     failed_flow = store.job(flow_of(row.id)) if plan is not None and plan.root is Root.FAILED else None
     fence, sessions = store.fence(), client.living()
-    context = WaitContext(now_ms, fence, counts, sessions, unroutable,
-                          outliers=read_outliers(store, fence.epoch, (view.session for view in sessions)),
-                          ends_ms=None if ends_s is None else ends_s * 1000,
-                          plan=plan, waiting=_waiting_job(store, row),
-                          hours=openings(store, [row.queue]).get(row.queue), asleep=_asleep(store, row),
-                          steps_asleep=tuple(steps_asleep), parent=parent_id(store, row.id) or "",
-                          follows=_prefetched_key(store, row), remedy=remedy_of(store, failed_flow or row), hints=hints)
+    context = WaitContext(
+        now_ms,
+        fence,
+        counts,
+        sessions,
+        unroutable,
+        outliers=read_outliers(store, fence.epoch, (view.session for view in sessions)),
+        ends_ms=None if ends_s is None else ends_s * 1000,
+        plan=plan,
+        waiting=_waiting_job(store, row),
+        hours=openings(store, [row.queue]).get(row.queue),
+        asleep=_asleep(store, row),
+        steps_asleep=tuple(steps_asleep),
+        parent=parent_id(store, row.id) or "",
+        follows=_prefetched_key(store, row),
+        remedy=remedy_of(store, failed_flow or row),
+        hints=hints,
+    )
     reason = why(row, context)
     if not (context.remedy and context.remedy.is_refused):
         reason = _with_refused(store, row, context, _with_ending(store, row, reason))
@@ -82,8 +94,11 @@ def reason_of(client: Client, row: JobRecord, history: History | None = None, *,
 
 def _with_refused(store: JobStore, row: JobRecord, context: WaitContext, reason: Reason) -> Reason:
     """Add the refused job that this one waits for: a descendant, a job of its workflow, or its serial key's holder."""
-    awaited = {each.mailbox_id
-               for each in context.asleep.waits if each.what is WaitKind.JOB} if context.asleep else set[str]()
+    awaited = (
+        {each.mailbox_id for each in context.asleep.waits if each.what is WaitKind.JOB}
+        if context.asleep
+        else set[str]()
+    )
     if context.plan is not None and context.asleep is None:
         awaited.add(flow_of(row.id))
     if context.waiting is not None and context.waiting.turn:
@@ -115,8 +130,9 @@ def _asleep(store: JobStore, row: JobRecord) -> Sleeper | None:
         with suppress(CodecError):  # without the payload key, a step's pause is shown as a sleep
             pausing = (step for step in read_steps(store, row.id) if step.attempts and not step.done)
             one = one._replace(attempts={step.name: step.attempts for step in pausing})
-    children = [ChildView(each.mailbox_id, each.name, "waiting") for each in one.waits
-                if each.what is WaitKind.JOB][:NAMED_MAX]
+    children = [ChildView(each.mailbox_id, each.name, "waiting") for each in one.waits if each.what is WaitKind.JOB][
+        :NAMED_MAX
+    ]
     return one._replace(progress={child.id: describe_progress(child) for child in with_progress(store, children)})
 
 
@@ -124,8 +140,9 @@ def _prefetched_key(store: JobStore, row: JobRecord) -> str:
     """Return the key that a prefetched job waits for; empty for any other job."""
     if row.state not in {JobState.READY, JobState.ASSIGNED, JobState.RUNNING}:
         return ""
-    return next((key_to_hand_over(one.key_spec) or "" for one in store.holders([row.id]) if one.position == PREFETCHED),
-                "")
+    return next(
+        (key_to_hand_over(one.key_spec) or "" for one in store.holders([row.id]) if one.position == PREFETCHED), ""
+    )
 
 
 def _turn_before(store: JobStore, row: JobRecord) -> str:
@@ -144,19 +161,36 @@ def _waiting_job(store: JobStore, row: JobRecord) -> WaitingJob | None:
     own = spec_of(first[ahead].key_spec).keys if ahead < len(first) else ()
     key = key_of_list(row.list_name) or ""
     keys = read_keys(store, filter(None, (key, *own)))
-    others = [spec_of(head[0].key_spec or b"").cost(key) for wait_list, head in key_waits(store, key).heads.items()
-              if head and wait_list != row.list_name and key_of_list(wait_list) == key] if key else []
-    return WaitingJob(row.list_name, row.position, list(keys.rows.values()), ahead, own,
-                      _turn_before(store, row) if serial_of_list(row.list_name) else "",
-                      spec_of(row.key_spec or b"").cost(key), spec_of(first[0].key_spec if first else b"").cost(key),
-                      max(others, default=1))
+    others = (
+        [
+            spec_of(head[0].key_spec or b"").cost(key)
+            for wait_list, head in key_waits(store, key).heads.items()
+            if head and wait_list != row.list_name and key_of_list(wait_list) == key
+        ]
+        if key
+        else []
+    )
+    return WaitingJob(
+        row.list_name,
+        row.position,
+        list(keys.rows.values()),
+        ahead,
+        own,
+        _turn_before(store, row) if serial_of_list(row.list_name) else "",
+        spec_of(row.key_spec or b"").cost(key),
+        spec_of(first[0].key_spec if first else b"").cost(key),
+        max(others, default=1),
+    )
 
 
 def _last_step_down(client: Client) -> str:
     """Ask the nodes why a leader last stepped down, such as a store led by another cluster. Only they know."""
     try:
         events = client.events(event="elector.stepped_down", last=1)
-        return "".join(f"{event['node']} was elected, and stepped down at {event['time']}: {event['reason']}"
-                       for event in events if "reason" in event)
+        return "".join(
+            f"{event['node']} was elected, and stepped down at {event['time']}: {event['reason']}"
+            for event in events
+            if "reason" in event
+        )
     except QueueError:  # no node can be reached
         return ""

@@ -17,10 +17,22 @@ if TYPE_CHECKING:
     from callboard.core.ports import JobStore
 
 _USED_BY_JOBS: Final = (
-    "workflows.children", "core.durable.children", "core.durable.sagas",
-    *(f"backends.durable.{name}" for name in (
-        "child_waits", "entity_state", "event_waits", "first_wait", "job_waits", "step_calls", "step_failures",
-        "stream_writer")),
+    "workflows.children",
+    "core.durable.children",
+    "core.durable.sagas",
+    *(
+        f"backends.durable.{name}"
+        for name in (
+            "child_waits",
+            "entity_state",
+            "event_waits",
+            "first_wait",
+            "job_waits",
+            "step_calls",
+            "step_failures",
+            "stream_writer",
+        )
+    ),
 )
 
 
@@ -54,8 +66,12 @@ def _preload() -> None:
     import_module("subprocess")  # steps follow the programs that they start
     if "asyncio" in sys.modules:
         import_module("concurrent.futures.thread")
-        for name in ("durable.async_children", "durable.async_scheduler", "interpreter.async_statements",
-                     "store_threads"):
+        for name in (
+            "durable.async_children",
+            "durable.async_scheduler",
+            "interpreter.async_statements",
+            "store_threads",
+        ):
             import_module(f"callboard.backends.{name}")
     open_for_forks()
 

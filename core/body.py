@@ -96,8 +96,13 @@ def _plain(value: Any) -> Any:
     return list(value) if isinstance(value, tuple) else value  # pyright: ignore[reportUnknownArgumentType, reportUnknownVariableType]
 
 
-def encode_body(job: str, arguments: Mapping[str, Any], more: Mapping[str, Any], annotations: Annotations | None = None,
-                packer: Packer | None = None) -> bytes:
+def encode_body(
+    job: str,
+    arguments: Mapping[str, Any],
+    more: Mapping[str, Any],
+    annotations: Annotations | None = None,
+    packer: Packer | None = None,
+) -> bytes:
     """Encode a job's body.
 
     Args:
@@ -125,8 +130,9 @@ def encode_body(job: str, arguments: Mapping[str, Any], more: Mapping[str, Any],
     return _encode_new(job, arguments, more, annotations, packer)
 
 
-def encode_alike(every: Sequence[dict[str, Any]], more: Mapping[str, Any], annotations: Annotations | None,
-                 packer: Packer) -> list[bytes] | None:
+def encode_alike(
+    every: Sequence[dict[str, Any]], more: Mapping[str, Any], annotations: Annotations | None, packer: Packer
+) -> list[bytes] | None:
     """Encode many bodies as `encode_body` would, without its per-job overhead.
 
     All must have the same argument names and types, in a combination that was validated before. Otherwise return None,
@@ -136,8 +142,9 @@ def encode_alike(every: Sequence[dict[str, Any]], more: Mapping[str, Any], annot
     if annotations is None or (*names, *kinds) not in annotations.alike:
         return None
     # A dict has no duplicate keys, so if all names in sequence repeat the first dict's, every dict has exactly those
-    if (list(chain.from_iterable(every)) != names * len(every)
-            or list(map(type, chain.from_iterable(map(dict[str, Any].values, every)))) != kinds * len(every)):
+    if list(chain.from_iterable(every)) != names * len(every) or list(
+        map(type, chain.from_iterable(map(dict[str, Any].values, every)))
+    ) != kinds * len(every):
         return None
     try:
         before: bytes = packer.pack_map_header(1 + len(more)) + packer.pack("a")
@@ -148,8 +155,9 @@ def encode_alike(every: Sequence[dict[str, Any]], more: Mapping[str, Any], annot
     return bodies if max(map(len, bodies)) <= FRAME_MAX_BYTES else None
 
 
-def _encode_new(job: str, arguments: Mapping[str, Any], more: Mapping[str, Any], annotations: Annotations | None,
-                packer: Packer) -> bytes:
+def _encode_new(
+    job: str, arguments: Mapping[str, Any], more: Mapping[str, Any], annotations: Annotations | None, packer: Packer
+) -> bytes:
     """Validate and encode arguments that can't take the fast path."""
     checked = {} if annotations is None else annotations.checked
     kinds, what = tuple(map(type, arguments.values())), f"the arguments of job {job!r}"
@@ -167,8 +175,14 @@ def _encode_new(job: str, arguments: Mapping[str, Any], more: Mapping[str, Any],
     return data
 
 
-def encode_instance(job: str, arguments: Mapping[str, Any], first: Mapping[str, Any], more: Mapping[str, Any],
-                    annotations: Annotations, packer: Packer | None = None) -> bytes:
+def encode_instance(
+    job: str,
+    arguments: Mapping[str, Any],
+    first: Mapping[str, Any],
+    more: Mapping[str, Any],
+    annotations: Annotations,
+    packer: Packer | None = None,
+) -> bytes:
     """Encode a Job instance whose fields differ from its constructor arguments. The node rebuilds it from both.
 
     `first` has the constructor arguments, which also stand in for fields that can't be serialised. The other arguments
@@ -233,8 +247,11 @@ def _packed_one(job: str, name: str, value: Any, annotation: Any) -> tuple[Any, 
         remedy = f"if it is a file's name, annotate it ({name}: Path) and give a Path"
     else:
         remedy = "use plain data (numbers, strings, bytes, lists, dicts, aware datetimes), or what the job finds it by"
-    raise Unserialisable(f"job {job!r}: {name} can't be sent, a {kind}: {lax if annotation is None else why}; {remedy}",
-                         job=job, cause=why)
+    raise Unserialisable(
+        f"job {job!r}: {name} can't be sent, a {kind}: {lax if annotation is None else why}; {remedy}",
+        job=job,
+        cause=why,
+    )
 
 
 def _unsendable(value: object, *, exact: bool) -> Exception | None:
@@ -313,17 +330,24 @@ def _read_more(found: dict[str, Any], arguments: dict[str, Any]) -> Body:
         return Body(arguments, options)
     by_place, types, zones, first = found.get("c", 0), found.get("y", {}), found.get("z", []), found.get("i")
     unset = found.get("u", _NOTHING)
-    if not (isinstance(by_place, int) and isinstance(types, dict) and isinstance(zones, list)
-            and isinstance(unset, dict)):
+    if not (
+        isinstance(by_place, int) and isinstance(types, dict) and isinstance(zones, list) and isinstance(unset, dict)
+    ):
         raise CodecError("the job's body says how to read its arguments, and that can't be read")
     made_of = None
     if first is not None:
         if not isinstance(first, dict) or not isinstance(first.get("a"), dict):
             raise CodecError("the job's body says what the job was made of, and that can't be read")
         made_of = _read_more({key: first[key] for key in ("y", "u", "z") if key in first}, first["a"])
-    return Body(with_zones(arguments, zones) if zones else arguments, options, by_place,
-                {str(name): str(kind) for name, kind in types.items()}, made_of,
-                inputs_of(found["r"]) if "r" in found else _NO_INPUTS, unset)
+    return Body(
+        with_zones(arguments, zones) if zones else arguments,
+        options,
+        by_place,
+        {str(name): str(kind) for name, kind in types.items()},
+        made_of,
+        inputs_of(found["r"]) if "r" in found else _NO_INPUTS,
+        unset,
+    )
 
 
 def decode_body(body: bytes) -> tuple[dict[str, Any], dict[str, str]]:

@@ -117,8 +117,9 @@ class JobContext(NamedTuple):
         """
         return cast("T", self._steps().call(name, function, args, kwargs))
 
-    def astep(self, name: str, function: Callable[P, Awaitable[T]], /, *args: P.args,
-              **kwargs: P.kwargs) -> Coroutine[Any, Any, T]:
+    def astep(
+        self, name: str, function: Callable[P, Awaitable[T]], /, *args: P.args, **kwargs: P.kwargs
+    ) -> Coroutine[Any, Any, T]:
         """Await a function as a durable step, and store its result without blocking the event loop.
 
         It has the guarantees, limits and exceptions of `step`.
@@ -162,8 +163,15 @@ class JobContext(NamedTuple):
         """
         self._steps().wait("sleep", name, after)
 
-    def receive(self, name: str, timeout: float | timedelta | None = None, default: Any = None, *,
-                question: str | None = None, details: dict[str, Any] | None = None) -> Any:
+    def receive(
+        self,
+        name: str,
+        timeout: float | timedelta | None = None,
+        default: Any = None,
+        *,
+        question: str | None = None,
+        details: dict[str, Any] | None = None,
+    ) -> Any:
         """Wait for an event that `queue.send` sends to this job or its workflow.
 
         Until the event arrives, the job is suspended as in `sleep`, whose exceptions apply too.
@@ -270,8 +278,9 @@ class JobContext(NamedTuple):
         """
         return self._steps().wait("run", name, what, options)
 
-    def wait_first(self, name: str, choices: Mapping[str, Any],
-                   timeout: float | timedelta | None = None) -> tuple[str | None, Any]:
+    def wait_first(
+        self, name: str, choices: Mapping[str, Any], timeout: float | timedelta | None = None
+    ) -> tuple[str | None, Any]:
         """Wait for the first of several events or child jobs, and cancel the other children.
 
         Meanwhile the job is suspended as in `sleep`.
@@ -313,8 +322,15 @@ class JobContext(NamedTuple):
         """
         return self._steps().wait_async("sleep", name, after)
 
-    def areceive(self, name: str, timeout: float | timedelta | None = None, default: Any = None, *,
-                 question: str | None = None, details: dict[str, Any] | None = None) -> Coroutine[Any, Any, Any]:
+    def areceive(
+        self,
+        name: str,
+        timeout: float | timedelta | None = None,
+        default: Any = None,
+        *,
+        question: str | None = None,
+        details: dict[str, Any] | None = None,
+    ) -> Coroutine[Any, Any, Any]:
         """Wait for an event in an async job. See `receive`.
 
         Args:
@@ -329,8 +345,9 @@ class JobContext(NamedTuple):
         """
         return self._steps().wait_async("receive", name, timeout, default, question, details)
 
-    def atake(self, name: str, timeout: float | timedelta | None = None,
-              default: Any = None) -> Coroutine[Any, Any, Any]:
+    def atake(
+        self, name: str, timeout: float | timedelta | None = None, default: Any = None
+    ) -> Coroutine[Any, Any, Any]:
         """Take the next message in an async job. One that is cancelled takes nothing. See `take`.
 
         Args:
@@ -343,8 +360,9 @@ class JobContext(NamedTuple):
         """
         return self._steps().wait_async("take", name, 1, timeout, default)
 
-    def atake_many(self, name: str, count: int,
-                   timeout: float | timedelta | None = None) -> Coroutine[Any, Any, list[Any]]:
+    def atake_many(
+        self, name: str, count: int, timeout: float | timedelta | None = None
+    ) -> Coroutine[Any, Any, list[Any]]:
         """Take several messages in an async job. See `take_many` and `atake`.
 
         Args:
@@ -370,8 +388,9 @@ class JobContext(NamedTuple):
         """
         return self._steps().wait_async("run", name, what, options)
 
-    def await_first(self, name: str, choices: Mapping[str, Any],
-                    timeout: float | timedelta | None = None) -> Coroutine[Any, Any, tuple[str | None, Any]]:
+    def await_first(
+        self, name: str, choices: Mapping[str, Any], timeout: float | timedelta | None = None
+    ) -> Coroutine[Any, Any, tuple[str | None, Any]]:
         """Wait for the first of several events or child jobs in an async job. See `wait_first`.
 
         Args:

@@ -24,8 +24,9 @@ _PART_MIN: Final = 1_500
 
 def error_record(kind: str, message: str, traceback: str = "") -> ErrorRecord:
     """Build an ErrorRecord within the limits, escaping characters that UTF-8 can't encode."""
-    return ErrorRecord(_head(kind, KIND_MAX), _head(message, MESSAGE_MAX),
-                       shorten_traceback(storable(traceback), TRACEBACK_MAX))
+    return ErrorRecord(
+        _head(kind, KIND_MAX), _head(message, MESSAGE_MAX), shorten_traceback(storable(traceback), TRACEBACK_MAX)
+    )
 
 
 def shorten_traceback(text: str, limit: int) -> str:

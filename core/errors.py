@@ -7,8 +7,9 @@ from __future__ import annotations
 
 from typing import ClassVar, Final
 
-CROWDED: Final = ("no more processes or threads are allowed here (see `ulimit -u`, and the limit of the container or "
-                  "service)")
+CROWDED: Final = (
+    "no more processes or threads are allowed here (see `ulimit -u`, and the limit of the container or service)"
+)
 """The explanation that replaces the system's terse error when it refuses a new process or thread."""
 
 
@@ -68,7 +69,12 @@ class AppImportFailed(UsageError):
     """Raised when the module or script that defines the jobs can't be imported. The message ends with the cause."""
 
     def __init__(
-        self, message: str = "", job: object = None, cause: BaseException | None = None, *, kind: str = "",
+        self,
+        message: str = "",
+        job: object = None,
+        cause: BaseException | None = None,
+        *,
+        kind: str = "",
     ) -> None:
         """Also store `kind`, the class name of the import's error, which may be in another process."""
         super().__init__(message, job, cause)

@@ -12,16 +12,27 @@ if TYPE_CHECKING:
 T = TypeVar("T", bound=type)
 
 METHODS: Final = {
-    "advance_gates": "apply_admission", "first_in_line": "waiting_since", "flow_news": "read_feed",
-    "gates": "read_admission", "hear": "subscribe_dispatch", "in_line": "first_waiters", "lines": "read_wait_lists",
-    "look": "poll", "note": "apply_changes", "note_minute": "record_minute", "notes": "read_entries", "ring": "notify",
-    "rings_surely": "notifications_reliable", "shelves": "unroutable_jobs",
+    "advance_gates": "apply_admission",
+    "first_in_line": "waiting_since",
+    "flow_news": "read_feed",
+    "gates": "read_admission",
+    "hear": "subscribe_dispatch",
+    "in_line": "first_waiters",
+    "lines": "read_wait_lists",
+    "look": "poll",
+    "note": "apply_changes",
+    "note_minute": "record_minute",
+    "notes": "read_entries",
+    "ring": "notify",
+    "rings_surely": "notifications_reliable",
+    "shelves": "unroutable_jobs",
 }
 _KEYWORDS: Final = {"fronts": "heads", "heard": "acks", "news_max": "feed_max"}
 
 
 def former_methods(store: T) -> T:
     """Add the former methods to a store or wrapper. Each calls the object's own new one, so none bypasses a wrapper."""
+
     def alias(name: str) -> Callable[..., Any]:
         return _accepting(_KEYWORDS, lambda self, *args, **kwargs: getattr(self, name)(*args, **kwargs))
 
@@ -32,6 +43,7 @@ def former_methods(store: T) -> T:
 
 def former_fields(names: Mapping[str, str], *, keywords: bool = False) -> Callable[[T], T]:
     """Make a record's fields readable by their former names. With `keywords`, a NamedTuple also accepts those."""
+
     def decorate(record: T) -> T:
         for old, new in names.items():
             setattr(record, old, property(attrgetter(new)))

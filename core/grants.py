@@ -112,8 +112,10 @@ class ApiKeys:
         claims = _PREFIXES[type(grant)] + _base64(msgspec.msgpack.encode(fields))
         signed = f"{claims}.{_mac(self._keys[0], claims)}"
         if len(signed) > SIGNED_MAX_CHARS:
-            raise InvalidArgument(f"the token or link would have {len(signed):,} characters, and the limit is "
-                                  f"{SIGNED_MAX_CHARS:,}: replace lists of names by patterns with *")
+            raise InvalidArgument(
+                f"the token or link would have {len(signed):,} characters, and the limit is "
+                f"{SIGNED_MAX_CHARS:,}: replace lists of names by patterns with *"
+            )
         return signed
 
     def verify(self, signed: str, kind: type[G]) -> G | None:

@@ -49,14 +49,27 @@ def document() -> str:
     """Return the page as Markdown."""
     head = ["| state | event | next | charges | token |", "|---|---|---|---|---|"]
     meanings = [f"| {event.name.lower()} | {meaning} |" for event, meaning in _MEANINGS.items()]
-    lines = [_HEAD, "| event | meaning |", "|---|---|", *meanings, "",
-             "```mermaid", "stateDiagram-v2", *_arrows(), "```", "", *head]
+    lines = [
+        _HEAD,
+        "| event | meaning |",
+        "|---|---|",
+        *meanings,
+        "",
+        "```mermaid",
+        "stateDiagram-v2",
+        *_arrows(),
+        "```",
+        "",
+        *head,
+    ]
     for row in rows():
         then = row.then
         charge = "" if then.charge is Charge.NOTHING else then.charge.name.lower()
         hook = ", then failed()" if then.step is Step.FAILED_HOOK else ""
-        lines.append(f"| {_name(row)} | {row.event.name.lower()} | {then.to.name.lower()}{hook} | {charge} | "
-                     f"{then.token.name.lower()} |")
+        lines.append(
+            f"| {_name(row)} | {row.event.name.lower()} | {then.to.name.lower()}{hook} | {charge} | "
+            f"{then.token.name.lower()} |"
+        )
     return "\n".join(lines) + "\n"
 
 
@@ -71,5 +84,7 @@ def _arrows() -> list[str]:
     for row in rows():
         if row.step is Step.HANDLE and row.then.to is not row.state:
             events.setdefault((row.state, row.then.to), []).append(row.event.name.lower())
-    return [f"    {'[*]' if start is None else start.name.lower()} --> {end.name.lower()}: {', '.join(names)}"
-            for (start, end), names in events.items()]
+    return [
+        f"    {'[*]' if start is None else start.name.lower()} --> {end.name.lower()}: {', '.join(names)}"
+        for (start, end), names in events.items()
+    ]

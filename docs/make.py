@@ -25,7 +25,7 @@ def jobs_page() -> str:
     """The page as it is written, with its table of options as it is now."""
     text = (HERE / "jobs-reference.md").read_text()
     start = text.index(OPTIONS_HEAD)
-    return text[:start] + options_table() + text[text.index("\n\n", start) + 1:]
+    return text[:start] + options_table() + text[text.index("\n\n", start) + 1 :]
 
 
 def with_rows(text: str, head: str, rows: list[tuple[str, ...]]) -> str:
@@ -37,9 +37,15 @@ def with_rows(text: str, head: str, rows: list[tuple[str, ...]]) -> str:
 
 def patches_page() -> str:
     """Return the page with the current table of patches."""
-    rows = [(f"`{name}`", patch.purpose, patch.if_disabled,
-             "; ".join(f"`{target.replace(':', '.')}.{'`, `'.join(names)}`" for target, names in patch.targets.items()))
-            for name, patch in PATCHES.items()]
+    rows = [
+        (
+            f"`{name}`",
+            patch.purpose,
+            patch.if_disabled,
+            "; ".join(f"`{target.replace(':', '.')}.{'`, `'.join(names)}`" for target, names in patch.targets.items()),
+        )
+        for name, patch in PATCHES.items()
+    ]
     return with_rows((HERE / "patches.md").read_text(), "| patch | purpose | if disabled | functions |", rows)
 
 
@@ -48,22 +54,32 @@ def warnings_page() -> str:
     text, rules = (HERE / "warnings.md").read_text(), [(f"`{code}`", rule) for code, rule in WARNINGS.items()]
     text = with_rows(text, "| warning | the job |", [(code, rule.refuses) for code, rule in rules if rule.refuses])
     text = with_rows(text, "| warning | cause |", [(code, rule.warns) for code, rule in rules if rule.warns])
-    return with_rows(text, "| a strict job | other jobs get the warning |", [
-        (rule.strict, ", ".join(filter(None, (code, rule.remark)))) for code, rule in rules if rule.strict])
+    return with_rows(
+        text,
+        "| a strict job | other jobs get the warning |",
+        [(rule.strict, ", ".join(filter(None, (code, rule.remark)))) for code, rule in rules if rule.strict],
+    )
 
 
 def tasks_page() -> str:
     """Return the page with the current list of the leader's tasks."""
     owners = {owner.__name__: owner for owner in (Dispatcher, Pruner, Scheduler)}
-    rows = [(f"`{timer.__name__}`", f"`{owner}.{task}`", getattr(owners[owner], task).__doc__)
-            for (owner, timer), tasks in TASKS.items() for task in tasks]
+    rows = [
+        (f"`{timer.__name__}`", f"`{owner}.{task}`", getattr(owners[owner], task).__doc__)
+        for (owner, timer), tasks in TASKS.items()
+        for task in tasks
+    ]
     return with_rows((HERE / "internals/leader-tasks.md").read_text(), "| timer | task | work |", rows)
 
 
 def example_unit() -> str:
     """Return the text of examples/deployment/callboard.service."""
-    return unit("callboard", "/srv/myapp", "/srv/myapp/venv/bin/callboard",
-                ["--app", "myapp.jobs", "--queue", "emails:10", "--queue", "default:4"])
+    return unit(
+        "callboard",
+        "/srv/myapp",
+        "/srv/myapp/venv/bin/callboard",
+        ["--app", "myapp.jobs", "--queue", "emails:10", "--queue", "default:4"],
+    )
 
 
 def example_container() -> str:
@@ -71,10 +87,16 @@ def example_container() -> str:
     return container(["--app", "myapp.jobs", "--queue", "default:4"], wheels=False)
 
 
-PAGES = {"jobs-reference.md": jobs_page, "reference.md": reference_page, "internals/lifecycle.md": document,
-         "patches.md": patches_page, "warnings.md": warnings_page, "internals/leader-tasks.md": tasks_page,
-         "../examples/deployment/callboard.service": example_unit,
-         "../examples/deployment/Containerfile": example_container}
+PAGES = {
+    "jobs-reference.md": jobs_page,
+    "reference.md": reference_page,
+    "internals/lifecycle.md": document,
+    "patches.md": patches_page,
+    "warnings.md": warnings_page,
+    "internals/leader-tasks.md": tasks_page,
+    "../examples/deployment/callboard.service": example_unit,
+    "../examples/deployment/Containerfile": example_container,
+}
 
 
 def main() -> None:

@@ -21,12 +21,16 @@ from typing import NamedTuple
 ROOT = Path(__file__).resolve().parents[1]
 PACKAGES = {"bootstrap": "callboard"} | {name: f"callboard/{name}" for name in ("core", "actors", "backends")}
 PUBLISHED = re.compile(r"docs/(?!internals/).*|examples/.*|benchmarks/.*\.(md|png|svg)|CHANGELOG\.md")
-CODE_OR_LINK = re.compile(r"^```.*?^```|`[^`\n]*`|\[(?P<text>[^][]*)\]\((?!\w+:)(?P<path>[^)#\s]+)(?P<anchor>[^)]*)\)",
-                          re.DOTALL | re.MULTILINE)
+CODE_OR_LINK = re.compile(
+    r"^```.*?^```|`[^`\n]*`|\[(?P<text>[^][]*)\]\((?!\w+:)(?P<path>[^)#\s]+)(?P<anchor>[^)]*)\)",
+    re.DOTALL | re.MULTILINE,
+)
 INDEX_ROW = re.compile(r"^\| \[([^]]+)\]\((\S+\.md)\) \| (.*) \|$", re.MULTILINE)
 API_ROW = re.compile(r"^\| ([^|`]+) \| (`.*) \|$", re.MULTILINE)
-PARTS = {"callboard.Queue": ("pushes", "messages", "control", "results", "views", "__init__"),
-         "callboard.Client": ("base", "pushes", "commands", "monitoring", "nodes", "__init__")}
+PARTS = {
+    "callboard.Queue": ("pushes", "messages", "control", "results", "views", "__init__"),
+    "callboard.Client": ("base", "pushes", "commands", "monitoring", "nodes", "__init__"),
+}
 NOT_SEARCHED = "---\nsearch:\n  exclude: true\n---\n"
 
 
@@ -52,12 +56,18 @@ def write(folder: Path, files: dict[str, bytes]) -> None:
 
 def contents(root: Path) -> dict[str, list[Entry]]:
     """Return the pages of index.md by section, and under "More" those that it lacks."""
-    sections = {part.partition("\n")[0]: [Entry(title, path.removeprefix("../"), summary)
-                                          for title, path, summary in INDEX_ROW.findall(part)]
-                for part in read(root / "docs" / "index.md").split("\n## ")[1:]}
+    sections = {
+        part.partition("\n")[0]: [
+            Entry(title, path.removeprefix("../"), summary) for title, path, summary in INDEX_ROW.findall(part)
+        ]
+        for part in read(root / "docs" / "index.md").split("\n## ")[1:]
+    }
     listed = {"index.md", *(entry.path for entries in sections.values() for entry in entries)}
-    sections["More"] = [Entry(read(page).partition("\n")[0].lstrip("# "), page.name, "")
-                        for page in sorted((root / "docs").glob("*.md")) if page.name not in listed]
+    sections["More"] = [
+        Entry(read(page).partition("\n")[0].lstrip("# "), page.name, "")
+        for page in sorted((root / "docs").glob("*.md"))
+        if page.name not in listed
+    ]
     return {title: entries for title, entries in sections.items() if entries}
 
 
@@ -132,11 +142,15 @@ def directive(name: str) -> str:
     if name not in PARTS:
         return f"\n::: {name}\n"
     kind = name.rpartition(".")[2]
-    classes = [node for part in PARTS[name]
-               for node in ast.parse(read(ROOT / "bootstrap" / kind.lower() / f"{part}.py")).body
-               if isinstance(node, ast.ClassDef) and node.name.startswith(kind)]
-    found = re.findall(r"(?m)^    (?:async )?def ([a-z]\w*)|^ +self\.([a-z]\w*) = ",
-                       "\n".join(map(ast.unparse, classes)))
+    classes = [
+        node
+        for part in PARTS[name]
+        for node in ast.parse(read(ROOT / "bootstrap" / kind.lower() / f"{part}.py")).body
+        if isinstance(node, ast.ClassDef) and node.name.startswith(kind)
+    ]
+    found = re.findall(
+        r"(?m)^    (?:async )?def ([a-z]\w*)|^ +self\.([a-z]\w*) = ", "\n".join(map(ast.unparse, classes))
+    )
     options = {"inherited_members": True, "members": list(dict.fromkeys(map("".join, found)))}
     return f"\n::: {name}\n    options: {json.dumps(options)}\n"
 
@@ -148,8 +162,10 @@ def api_pages(overview: str, by_subject: dict[str, list[str]]) -> dict[str, byte
         names = re.sub(r"`(?!callboard\.)([\w.]+)`", r"[`\1`][callboard.\1]", row[2])
         return f"| [{row[1]}]({api_path(row[1])}) | {names} |"
 
-    pages = {api_path(subject): f"# API: {subject}\n" + "".join(map(directive, names))
-             for subject, names in by_subject.items()}
+    pages = {
+        api_path(subject): f"# API: {subject}\n" + "".join(map(directive, names))
+        for subject, names in by_subject.items()
+    }
     pages["api.md"] = API_ROW.sub(link, overview)
     return {name: text.encode() for name, text in pages.items()}
 
@@ -157,8 +173,13 @@ def api_pages(overview: str, by_subject: dict[str, list[str]]) -> dict[str, byte
 def navigation(sections: dict[str, list[Entry]], by_subject: dict[str, list[str]]) -> list[object]:
     """Return the `nav` of the configuration."""
     api = [{"Overview": "api.md"}, *({subject: api_path(subject)} for subject in by_subject)]
-    return [{"Home": "index.md"}, *({title: [{entry.title: api if entry.path == "api.md" else entry.path}
-                                             for entry in entries]} for title, entries in sections.items())]
+    return [
+        {"Home": "index.md"},
+        *(
+            {title: [{entry.title: api if entry.path == "api.md" else entry.path} for entry in entries]}
+            for title, entries in sections.items()
+        ),
+    ]
 
 
 def llms_txt(root: Path) -> str:
@@ -187,17 +208,26 @@ def lay_out(root: Path, files: dict[str, bytes], folder: Path) -> None:
     write(folder, {"mkdocs.yml": f"{read(root / 'docs' / 'mkdocs.yml')}nav: {nav}\n".encode()})
     for source, package in PACKAGES.items():
         # mkdocstrings shows a doctest as code only under the plural.
-        write(folder / "source" / package, {
-            str(path.relative_to(root / source)): re.sub(rb"(?m)^( *)Example:$", rb"\1Examples:", path.read_bytes())
-            for path in (root / source).rglob("*.py")})
+        write(
+            folder / "source" / package,
+            {
+                str(path.relative_to(root / source)): re.sub(rb"(?m)^( *)Example:$", rb"\1Examples:", path.read_bytes())
+                for path in (root / source).rglob("*.py")
+            },
+        )
 
 
 def run_zensical(folder: Path) -> None:
     """Build the site in a folder, and exit at any warning."""
     tools = Path(sys.executable).parent
     done = subprocess.run(  # noqa: S603 - a tool of this environment
-        [tools / "zensical", "build", "--strict"], cwd=folder, capture_output=True, text=True, check=False,
-        env=os.environ | {"PATH": f"{tools}{os.pathsep}{os.environ['PATH']}"})
+        [tools / "zensical", "build", "--strict"],
+        cwd=folder,
+        capture_output=True,
+        text=True,
+        check=False,
+        env=os.environ | {"PATH": f"{tools}{os.pathsep}{os.environ['PATH']}"},
+    )
     if done.returncode or done.stderr.replace("No issues found", "").strip():  # --strict lets docstrings pass
         warnings = re.sub(r"\x1b\[[\d;]*m", "", done.stderr)
         sys.exit(f"{warnings}The site was not built: mend the pages or docstrings named above.")

@@ -22,14 +22,21 @@ COMMON: Final = {"store", "cluster", "as_json"}
 
 def reference_page() -> str:
     """Return the page as Markdown."""
-    root = click.Context(cli, info_name="callboard", terminal_width=WIDTH, max_content_width=WIDTH,
-                         help_option_names=cli.context_settings["help_option_names"])  # commands cache these
-    commands = "\n".join(f"{'#' * (ctx.command_path.count(' ') + 2)} {ctx.command_path}\n\n{_block(ctx)}"
-                         for ctx in _contexts(root))
+    root = click.Context(
+        cli,
+        info_name="callboard",
+        terminal_width=WIDTH,
+        max_content_width=WIDTH,
+        help_option_names=cli.context_settings["help_option_names"],
+    )  # commands cache these
+    commands = "\n".join(
+        f"{'#' * (ctx.command_path.count(' ') + 2)} {ctx.command_path}\n\n{_block(ctx)}" for ctx in _contexts(root)
+    )
     settings = "\n".join(
         f"| `{setting.name}` | {f'`{setting.flag}`' if setting.flag else '-'} | `{setting.variable}` | "
         f"{setting.meaning.replace('|', chr(92) + '|')} | {f'`{setting.default}`' if setting.default else '-'} |"
-        for setting in SETTINGS.values())
+        for setting in SETTINGS.values()
+    )
     events = "\n".join(f"| `{name}` | {doc.level} | {doc.meaning} |" for name, doc in sorted(EVENTS.items()))
     return _PAGE.format(commands=commands, settings=settings, events=events)
 
@@ -39,14 +46,21 @@ def options_table() -> str:
     rows = "\n".join(
         f"| `{option.name}` | {'yes' if option.of_push else ''} | {'yes' if option.of_job else ''} | "
         f"{option.takes or _TAKES[option.kind]} | {option.default} | {option.meaning}{option.in_code} |"
-        for option in OPTIONS.values())
+        for option in OPTIONS.values()
+    )
     return f"{OPTIONS_HEAD}\n|---|---|---|---|---|---|\n{rows}\n"
 
 
 OPTIONS_HEAD: Final = "| option | of the push | of the job | takes | default | |"
 _TAKES: Final[dict[Kind, str]] = {
-    "name": "string", "key": "string", "seconds": "seconds, `timedelta`", "whole": "number", "flag": "bool",
-    "words": "list of strings", "pairs": "dict of strings", "instant": "aware `datetime`",
+    "name": "string",
+    "key": "string",
+    "seconds": "seconds, `timedelta`",
+    "whole": "number",
+    "flag": "bool",
+    "words": "list of strings",
+    "pairs": "dict of strings",
+    "instant": "aware `datetime`",
     "classes": "an exception class or a tuple of them",
 }
 

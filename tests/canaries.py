@@ -40,7 +40,7 @@ def made() -> str:
 
 def hits(text: str) -> list[str]:
     """Return the text before each secret: enough to find the place, without the secret."""
-    return [text[max(0, at - _SHOWN_BEFORE):at] + "***" for secret in SECRETS if (at := text.find(secret)) >= 0]
+    return [text[max(0, at - _SHOWN_BEFORE) : at] + "***" for secret in SECRETS if (at := text.find(secret)) >= 0]
 
 
 def arguments(pids: Iterable[int]) -> str:

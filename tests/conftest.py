@@ -61,8 +61,11 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, exitstatu
     config = terminalreporter.config
     ran = not hasattr(config, "workerinput") and not config.getoption("collectonly")  # loadedtests.py only collects
     if ran and faultreport.is_whole(exitstatus) and (target := os.environ.get(faultreport.VARIABLE)):
-        outcomes = [faultreport.Outcome(report.nodeid, kind, report.duration, _figures(report))
-                    for kind in ("passed", "failed", "skipped") for report in terminalreporter.stats.get(kind, ())]
+        outcomes = [
+            faultreport.Outcome(report.nodeid, kind, report.duration, _figures(report))
+            for kind in ("passed", "failed", "skipped")
+            for report in terminalreporter.stats.get(kind, ())
+        ]
         took_s = time.time() - _STARTED_S
         (ROOT / target).write_text(faultreport.page(outcomes, _STARTED_S, took_s))
 

@@ -77,8 +77,9 @@ def eventually(predicate: Callable[[], T], deadline_s: float, what: str) -> T:
         time.sleep(max(_POLL_S, min(_REST * (now - asked), _REST_S)))
 
 
-def fire_tick(store: JobStore, epoch: Epoch, schedule: str, last_tick_ms: int, tick_ms: int,
-              jobs: Iterable[NewJob]) -> bool:
+def fire_tick(
+    store: JobStore, epoch: Epoch, schedule: str, last_tick_ms: int, tick_ms: int, jobs: Iterable[NewJob]
+) -> bool:
     """One tick alone."""
     return store.fire_ticks(epoch, [Tick(schedule, last_tick_ms, tick_ms, tuple(jobs))])[0]
 
@@ -132,6 +133,7 @@ def locks_others_out(pid: int) -> bool:
 
 def stop_outside_locks(pid: int) -> None:
     """SIGSTOP a process, at an instant when it keeps nobody out of a SQLite file."""
+
     def stopped() -> bool:
         os.kill(pid, signal.SIGSTOP)
         eventually(lambda: stands_still(pid), _STOP_S, f"{pid} has stopped")

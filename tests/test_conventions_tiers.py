@@ -22,8 +22,9 @@ SHARED = sorted({*STORES, *CLUSTER_BACKENDS} - {"memory", "sealed"})
 def promises():
     """Return the names of each promise's test files; a row without a number belongs to the one above."""
     files, number = {}, ""
-    for first, tests in re.findall(r"^\|([^|]*)\|[^|]*\|([^|]*)\|$", (ROOT / "docs/internals/promises.md").read_text(),
-                                   re.MULTILINE):
+    for first, tests in re.findall(
+        r"^\|([^|]*)\|[^|]*\|([^|]*)\|$", (ROOT / "docs/internals/promises.md").read_text(), re.MULTILINE
+    ):
         number = first.strip() or number
         if re.fullmatch(r"[GS]\d+", number):
             files.setdefault(number, set()).update(re.findall(r"test_\w+\.py", tests))

@@ -15,8 +15,14 @@ from servers.condaforge import conda
 from servers.packages import Missing
 
 VERSIONS = ("3.11", "3.12", "3.13", "3.14", "3.15")
-FOLDERS = ("tests/unit/backends/durable", "tests/unit/backends/executors", "tests/conformance/durable",
-           "tests/integration/durable", "tests/integration/executors", "tests/model")
+FOLDERS = (
+    "tests/unit/backends/durable",
+    "tests/unit/backends/executors",
+    "tests/conformance/durable",
+    "tests/integration/durable",
+    "tests/integration/executors",
+    "tests/model",
+)
 
 
 def install(version: str) -> Path:
@@ -25,10 +31,27 @@ def install(version: str) -> Path:
     python = home / "bin" / "python"
     if not python.exists():
         subprocess.run([conda("python", version, "python")["python"], "-m", "venv", "--without-pip", home], check=True)
-    subprocess.run([uv, "pip", "install", "--quiet", "--python", python, "--require-hashes", "--no-deps",
-                    "-r", "requirements/base.txt", "-r", "requirements/dev.txt"], check=True)
-    subprocess.run([uv, "pip", "install", "--quiet", "--python", python, "--no-deps", "--no-build-isolation",
-                    "--reinstall", "."], check=True)
+    subprocess.run(
+        [
+            uv,
+            "pip",
+            "install",
+            "--quiet",
+            "--python",
+            python,
+            "--require-hashes",
+            "--no-deps",
+            "-r",
+            "requirements/base.txt",
+            "-r",
+            "requirements/dev.txt",
+        ],
+        check=True,
+    )
+    subprocess.run(
+        [uv, "pip", "install", "--quiet", "--python", python, "--no-deps", "--no-build-isolation", "--reinstall", "."],
+        check=True,
+    )
     return python
 
 

@@ -29,40 +29,64 @@ if TYPE_CHECKING:
     from types import FrameType
 
 TARGETS = {
-    "actors/admin/commands.py": "_purge", "actors/leader/inboxes.py": "_decide",
+    "actors/admin/commands.py": "_purge",
+    "actors/leader/inboxes.py": "_decide",
     "bootstrap/pushes/shared_writes.py": "_write_new|_prepare|_store|_own_error",
-    "core/celery_broker/beat.py": ".*", "core/celery_broker/results.py": ".*",
-    "core/celery_broker/revoked.py": "(?!__).*", "core/durable/refusals.py": ".*",
-    "core/durable/approvals.py": "sweep|drops|_of_live_jobs", "core/durable/inbox.py": "purge|clear|delete|close",
+    "core/celery_broker/beat.py": ".*",
+    "core/celery_broker/results.py": ".*",
+    "core/celery_broker/revoked.py": "(?!__).*",
+    "core/durable/refusals.py": ".*",
+    "core/durable/approvals.py": "sweep|drops|_of_live_jobs",
+    "core/durable/inbox.py": "purge|clear|delete|close",
     "core/durable/primitives.py": "_?drop.*|cut|_purge.*",
-    "core/durable/restarts.py": "rerun|_drop.*|_put_history|_roll_back_stream", "core/durable/rewind.py": ".*",
-    "core/durable/state.py": "forget|drops", "core/durable/state_expiry.py": ".*",
-    "core/durable/state_owners.py": "after_save|owners_in", "core/erasure/customer.py": ".*",
-    "core/erasure/keys.py": ".*", "core/erasure/run.py": "_delete|_unindex|_with_ancestors",
-    "core/erasure/search.py": ".*", "core/erasure/traces.py": ".*",
+    "core/durable/restarts.py": "rerun|_drop.*|_put_history|_roll_back_stream",
+    "core/durable/rewind.py": ".*",
+    "core/durable/state.py": "forget|drops",
+    "core/durable/state_expiry.py": ".*",
+    "core/durable/state_owners.py": "after_save|owners_in",
+    "core/erasure/customer.py": ".*",
+    "core/erasure/keys.py": ".*",
+    "core/erasure/run.py": "_delete|_unindex|_with_ancestors",
+    "core/erasure/search.py": ".*",
+    "core/erasure/traces.py": ".*",
     "core/execution/large_results.py": "prune_due|_change|remove_files|result_stays_ms",
     "core/execution/recalls.py": ".*purge.*|_admitted|_on_their_way|_running",
-    "core/scheduling/debounce.py": "purge", "core/storage/prune_scan.py": "begin|choose",
+    "core/scheduling/debounce.py": "purge",
+    "core/storage/prune_scan.py": "begin|choose",
     "core/storage/retention.py": "rule|of|by_queue|state_age_s|pinned_ms|stored_ttl_s",
     "core/storage/stored_retention.py": "settings_in|_rule_in|set_rule",
-    "core/storage/tags.py": "_after_check|_only|.*_without", "core/storage/unused_queues.py": ".*",
+    "core/storage/tags.py": "_after_check|_only|.*_without",
+    "core/storage/unused_queues.py": ".*",
     "core/workflows/rerun.py": "following|states_to_reset|remembering",
-    "backends/store/memory/leader.py": "_?prune", "backends/store/memory/operators.py": "prune_finished|erase|purge",
-    "backends/store/memory/table.py": "erase|prune|sweep", "backends/store/sql/erase.py": ".*",
-    "backends/store/sql/operator.py": "_?purge.*", "backends/store/sql/prune.py": "(?!__).*",
-    "backends/store/redis/operator.py": "erase|_?purge.*", "backends/store/redis/prune.py": "(?!__).*"}
+    "backends/store/memory/leader.py": "_?prune",
+    "backends/store/memory/operators.py": "prune_finished|erase|purge",
+    "backends/store/memory/table.py": "erase|prune|sweep",
+    "backends/store/sql/erase.py": ".*",
+    "backends/store/sql/operator.py": "_?purge.*",
+    "backends/store/sql/prune.py": "(?!__).*",
+    "backends/store/redis/operator.py": "erase|_?purge.*",
+    "backends/store/redis/prune.py": "(?!__).*",
+}
 """The names of the functions to mutate, by file."""
 STORES = {"backends/store/sql": "sqlite", "backends/store/redis": "redis"}
 """The store whose tests run for a folder. All other code is tested in memory."""
-TESTS = ["tests/unit/core/durable/test_rewind.py",
-         "tests/unit/core/storage", "tests/unit/core/workflows", "tests/unit/backends/test_result_files.py",
-         "tests/unit/bootstrap/test_bulk.py", "tests/unit/bootstrap/test_restarted_approvals.py",
-         "tests/unit/backends/durable/test_inbox_waits.py", "tests/conformance",
-         "tests/integration/store/sql/test_sql_completed_bytes.py",
-         "tests/integration/store/redis/test_redis_memory.py"]
-SUBJECTS = re.compile(r"tests/unit|eras|retention|prune|purge|restarts|rerun|fork|inbox|recalls|tags|large|approvals|"
-                      r"store_state\.py|batches_(finish|ids|operators|rows|results)|sql_r|completed_bytes|"
-                      r"redis_memory|kv.*sweep|celery_broker|refusals|shared_writes")
+TESTS = [
+    "tests/unit/core/durable/test_rewind.py",
+    "tests/unit/core/storage",
+    "tests/unit/core/workflows",
+    "tests/unit/backends/test_result_files.py",
+    "tests/unit/bootstrap/test_bulk.py",
+    "tests/unit/bootstrap/test_restarted_approvals.py",
+    "tests/unit/backends/durable/test_inbox_waits.py",
+    "tests/conformance",
+    "tests/integration/store/sql/test_sql_completed_bytes.py",
+    "tests/integration/store/redis/test_redis_memory.py",
+]
+SUBJECTS = re.compile(
+    r"tests/unit|eras|retention|prune|purge|restarts|rerun|fork|inbox|recalls|tags|large|approvals|"
+    r"store_state\.py|batches_(finish|ids|operators|rows|results)|sql_r|completed_bytes|"
+    r"redis_memory|kv.*sweep|celery_broker|refusals|shared_writes"
+)
 SKIPPED_OPERATORS = ("string", "assignment", "number")
 TEST_MAX_S, MUTANT_MAX_S = 2.0, 5
 """In CPU seconds: the dearest test that is used, and the time after which a test counts as hanging."""
@@ -102,8 +126,13 @@ def mutants_of(path: str) -> Iterator[Mutant]:
                     if name == "argument.removal" and new.count("None") > text_of(node).count("None"):
                         continue  # the type checkers catch these
                     start, end = positions[node].start, positions[node].end
-                    changed = [*lines[:start.line - 1], lines[start.line - 1][:start.column], new,
-                               lines[end.line - 1][end.column:], *lines[end.line:]]
+                    changed = [
+                        *lines[: start.line - 1],
+                        lines[start.line - 1][: start.column],
+                        new,
+                        lines[end.line - 1][end.column :],
+                        *lines[end.line :],
+                    ]
                     yield Mutant(range(start.line, end.line + 1), function, " ".join(new.split()), "".join(changed))
 
 
@@ -180,8 +209,12 @@ class Runner:
         self._cost_s[test] = time.process_time() - started_s
 
     def _survives(self, path: str, mutant: Mutant, functions: list[FunctionType]) -> bool:
-        tests = {test for line in mutant.lines for test in self._tests[_installed(path), line]
-                 if self._cost_s[test] < TEST_MAX_S and _runs_on(test, _store_of(path))}
+        tests = {
+            test
+            for line in mutant.lines
+            for test in self._tests[_installed(path), line]
+            if self._cost_s[test] < TEST_MAX_S and _runs_on(test, _store_of(path))
+        }
         codes = {code.co_qualname: code for code in _codes(compile(mutant.source, path, "exec"))}
         if pid := os.fork():
             return os.waitpid(pid, 0)[1] == 0
@@ -203,5 +236,17 @@ class Runner:
 
 if __name__ == "__main__":
     chosen = [path for path in TARGETS if any(word in path for word in sys.argv[1:] or [""])]
-    sys.exit(pytest.main(["-q", "--tb=native", "--timeout=0", "--ignore-glob=*mutants*", "--ignore-glob=*races*",
-                          "--ignore=tests/conformance/cluster", *TESTS], [Runner(chosen)]))
+    sys.exit(
+        pytest.main(
+            [
+                "-q",
+                "--tb=native",
+                "--timeout=0",
+                "--ignore-glob=*mutants*",
+                "--ignore-glob=*races*",
+                "--ignore=tests/conformance/cluster",
+                *TESTS,
+            ],
+            [Runner(chosen)],
+        )
+    )

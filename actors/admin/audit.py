@@ -110,13 +110,22 @@ def record_command(store: JobStore, command: Message, before: Message | None, by
         return
     fields = _fields(command)
     subject = next((str(fields[name]) for name in _SUBJECT_FIELDS if fields.get(name)), "")
-    record(store, Changed(type(command).__name__, subject, printable(by)[:BY_MAX], fields,
-                          None if before is None else _fields(before),
-                          done.count if isinstance(command, _COUNTING) else 1))
+    record(
+        store,
+        Changed(
+            type(command).__name__,
+            subject,
+            printable(by)[:BY_MAX],
+            fields,
+            None if before is None else _fields(before),
+            done.count if isinstance(command, _COUNTING) else 1,
+        ),
+    )
 
 
 def record_entry(store: JobStore, row: ScheduleRow, was: ScheduleRow | None, by: str) -> None:
     """Record that a cron entry was saved, and whether that paused or resumed it. Store errors propagate."""
+
     def fields(one: ScheduleRow) -> dict[str, str]:
         return {"name": one.name, "cron": one.cron, "zone": one.timezone}
 

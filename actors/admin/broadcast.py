@@ -40,7 +40,6 @@ from callboard.core.messages import (
 )
 
 if TYPE_CHECKING:
-
     from callboard.actors.framework.io_thread import IoThread
     from callboard.core.cluster.envelope import Envelope
     from callboard.core.ports import Subscription
@@ -74,7 +73,8 @@ class Broadcasts(Component):
         self._lock = threading.Lock()
         self._waiting = 0
         self._refusals = Refusals(
-            lambda reason, times: self.emit("cluster.message_refused", reason=reason, times=times))
+            lambda reason, times: self.emit("cluster.message_refused", reason=reason, times=times)
+        )
         self._asked: dict[tuple[str, str], float] = {}
         self._members: frozenset[str] = frozenset()
         self._members_s = -MEMBERS_EVERY_S
@@ -237,8 +237,14 @@ class Broadcasts(Component):
         except (PayloadTooLarge, Unserialisable) as error:
             parts = (encode_message(Refused(type(error).__name__, error.message)),)
         for number, part in enumerate(parts):
-            self._send(Kind.REPLY, part, target=envelope.sender, correlation=envelope.correlation, part=number,
-                       parts=len(parts))
+            self._send(
+                Kind.REPLY,
+                part,
+                target=envelope.sender,
+                correlation=envelope.correlation,
+                part=number,
+                parts=len(parts),
+            )
 
     def _send(self, kind: Kind, body: bytes, **fields: Any) -> None:
         try:

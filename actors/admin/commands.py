@@ -73,8 +73,9 @@ _CANCEL_TEXT = {
 }
 
 
-def execute(store: JobStore, message: Message, on_progress: ProgressCallback | None = None,
-            sleep: Sleep | None = None) -> Message:
+def execute(
+    store: JobStore, message: Message, on_progress: ProgressCallback | None = None, sleep: Sleep | None = None
+) -> Message:
     """Execute a command, in any process. Admin commands are stored, so nodes that join later find them.
 
     Args:
@@ -104,14 +105,24 @@ def execute(store: JobStore, message: Message, on_progress: ProgressCallback | N
             result = _cancel(store, job_id)
             return Done(int(result), _CANCEL_TEXT[result])
         case _:
-            done = (_run_bulk(store, message, on_progress, sleep) if isinstance(message, LONG_COMMANDS)
-                    else _set(store, message))
+            done = (
+                _run_bulk(store, message, on_progress, sleep)
+                if isinstance(message, LONG_COMMANDS)
+                else _set(store, message)
+            )
             _announce_refused(store, message)
             return done
 
 
-def obey(store: JobStore, command: Message, by: str, lost: Callable[[QueueError], None],
-         on_progress: ProgressCallback | None = None, *, sleep: Sleep | None = None) -> Message:
+def obey(
+    store: JobStore,
+    command: Message,
+    by: str,
+    lost: Callable[[QueueError], None],
+    on_progress: ProgressCallback | None = None,
+    *,
+    sleep: Sleep | None = None,
+) -> Message:
     """Execute an admin command like `execute`, and record it in the audit log with its author and the old setting.
 
     An error in recording it goes to `lost` and is not raised, because the command has taken effect.
@@ -187,11 +198,19 @@ def _retry_these(store: JobStore, command: RetryJobs) -> Done:
     replaced = successors_of(store, command.job_ids)
     forked = forked_among(store, command.job_ids)
     tokens = zip(command.job_ids, command.tokens or [None] * len(command.job_ids), strict=True)
-    done = store.retry_these({job_id: token for job_id, token in tokens
-                              if job_id not in undone and job_id not in replaced and job_id not in forked})
-    why = {"run again since, or another job holds their unique key": done.kept,
-           "their compensations have begun": len(undone), "newer jobs have replaced them": len(replaced),
-           _FORKED: len(forked)}
+    done = store.retry_these(
+        {
+            job_id: token
+            for job_id, token in tokens
+            if job_id not in undone and job_id not in replaced and job_id not in forked
+        }
+    )
+    why = {
+        "run again since, or another job holds their unique key": done.kept,
+        "their compensations have begun": len(undone),
+        "newer jobs have replaced them": len(replaced),
+        _FORKED: len(forked),
+    }
     return Done(done.jobs, ", or ".join(text for text, jobs in why.items() if jobs))
 
 
@@ -213,8 +232,9 @@ def _stop_key(store: JobStore, command: StopKey, sleep: Sleep | None) -> Done:
     return Done(done.count, ". ".join(filter(None, (done.text, warning))))
 
 
-def _purge(store: JobStore, command: PurgeQueue | PurgeTenant, on_progress: ProgressCallback | None,
-           sleep: Sleep | None) -> Done:
+def _purge(
+    store: JobStore, command: PurgeQueue | PurgeTenant, on_progress: ProgressCallback | None, sleep: Sleep | None
+) -> Done:
     from callboard.core.durable.sagas import announce_purge, has_waiting_compensations  # noqa: PLC0415 - as above
     from callboard.core.execution.recalls import purge  # noqa: PLC0415 - as above
 
@@ -246,8 +266,10 @@ def _run_bulk(store: JobStore, message: Message, on_progress: ProgressCallback |
             wrappers = _failed_wrappers(store, queue, until_ms)
             done = retry_all_failed(store, queue, until_ms, on_progress)
             why = {"another job holds their unique key": done.kept, _FORKED: done.forked}
-            return Done(max(0, done.jobs + done.forked_wrappers - wrappers),
-                        "; ".join(f"{jobs:,} remain failed: {text}" for text, jobs in why.items() if jobs))
+            return Done(
+                max(0, done.jobs + done.forked_wrappers - wrappers),
+                "; ".join(f"{jobs:,} remain failed: {text}" for text, jobs in why.items() if jobs),
+            )
         case _:
             raise InvalidArgument(f"{type(message).__name__} is not a bulk admin command")
 
@@ -319,9 +341,7 @@ class Commands:
         self._bulk_io: IoThread | None = None
         self._closed = threading.Event()
 
-    def carry_out(
-        self, message: Message, *, leading: bool, session: SessionId | None
-    ) -> Message | Future[Message]:
+    def carry_out(self, message: Message, *, leading: bool, session: SessionId | None) -> Message | Future[Message]:
         """Execute a command and return its reply. A QueueError becomes `Refused`.
 
         Bulk commands run one at a time on another thread, so that the Dispatcher keeps leading.
@@ -352,8 +372,11 @@ class Commands:
     def _answer(self, message: Message, sleep: Sleep | None = None) -> Message:
         store, by = self._parts.store, f"a client of {self._parts.info.node}"  # a message names no sender
         try:
-            answer = (obey(store, message, by, self._lost, sleep=sleep) if isinstance(message, ADMIN_COMMANDS)
-                      else execute(store, message))
+            answer = (
+                obey(store, message, by, self._lost, sleep=sleep)
+                if isinstance(message, ADMIN_COMMANDS)
+                else execute(store, message)
+            )
         except QueueError as error:
             return Refused(type(error).__name__, error.message)
         if isinstance(message, RECONCILED):
@@ -366,8 +389,11 @@ class Commands:
     def _status(self, *, leading: bool, session: SessionId | None) -> NodeStatus:
         parts = self._parts
         now_s = parts.clock.boot_s()
-        running = [(job.job_id, job.name, pool.report.name, job.child_pid, max(0.0, now_s - job.started_boot_s))
-                   for _, pool in sorted(parts.pools.copy().items()) for job in pool.executor.running()]
+        running = [
+            (job.job_id, job.name, pool.report.name, job.child_pid, max(0.0, now_s - job.started_boot_s))
+            for _, pool in sorted(parts.pools.copy().items())
+            for job in pool.executor.running()
+        ]
         return NodeStatus(
             node=parts.info.node,
             boot_id=parts.info.boot_id,
@@ -381,6 +407,9 @@ class Commands:
             version=parts.info.version,
             usage=parts.usage(),
             scraped=now_s - parts.scraped_s[0] < SCRAPED_S,
-            unready={pool.report.name: found for pool in list(parts.pools.values())
-                     if pool.report.slots and (found := pool.executor.readiness()).is_notable},
+            unready={
+                pool.report.name: found
+                for pool in list(parts.pools.values())
+                if pool.report.slots and (found := pool.executor.readiness()).is_notable
+            },
         )

@@ -48,8 +48,11 @@ def record_waiting(store: JobStore) -> Sequence[QueueCounts]:
     waits = read_waits(store, counts, folded.now_ms)
     waits = within_hours(waits, openings(store)) if waits else waits
     since_ms = {queue: one.due_since_ms for queue, one in waits.items() if one.due_since_ms is not None}
-    report = MinuteEntry(minute_of(folded.now_ms, round(MINUTE_S * 1000)), "",
-                         leaders_report(as_backlogs(counts, waits), since_ms, folded.now_ms))
+    report = MinuteEntry(
+        minute_of(folded.now_ms, round(MINUTE_S * 1000)),
+        "",
+        leaders_report(as_backlogs(counts, waits), since_ms, folded.now_ms),
+    )
     store.apply_changes([minute_change(report), fold(store, folded)])
     return counts
 
@@ -61,8 +64,9 @@ class PoolMinutes(WorkTally):
         stopwatch: The timer of running and finished jobs.
     """
 
-    def __init__(self, parts: Parts, actor: str, pool: str, held: Mapping[Token, TakenJob],
-                 meter: Meter | None = None) -> None:
+    def __init__(
+        self, parts: Parts, actor: str, pool: str, held: Mapping[Token, TakenJob], meter: Meter | None = None
+    ) -> None:
         """Start the first minute. `held` is a live view of the pool's jobs, and `meter` gets the same waits."""
         super().__init__(names_errors=sealing_of(parts.store) is None)  # minutes are unencrypted, errors secret
         self.stopwatch = Stopwatch(self, held)

@@ -40,7 +40,8 @@ class StatusWriter(Component):
         self._session: SessionId | None = None
         self._subscription: Subscription | None = None
         self._refusals = Refusals(
-            lambda reason, times: self.parts.emit(CLUSTER, "cluster.message_refused", reason=reason, times=times))
+            lambda reason, times: self.parts.emit(CLUSTER, "cluster.message_refused", reason=reason, times=times)
+        )
         self._written_s = -math.inf
         self._is_write_queued = self._is_read_queued = self._is_failing = self._is_closed = False
 

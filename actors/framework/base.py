@@ -201,8 +201,12 @@ class Actor(Receiver, pykka.ThreadingActor):
         except BaseException as error:
             raise ActorCrashError(f"{type(error).__name__}: {error}", cause=error) from error
 
-    def on_failure(self, exception_type: type[BaseException] | None, exception_value: BaseException | None,
-                   traceback: TracebackType | None) -> None:
+    def on_failure(
+        self,
+        exception_type: type[BaseException] | None,
+        exception_value: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
         """Release the actor's resources, and report the crash to the Supervisor."""
         del exception_type, traceback
         text = in_words(exception_value or RuntimeError())[:500]

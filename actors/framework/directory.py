@@ -71,6 +71,7 @@ class Directory:
 
 # Non-blocking requests to actors, with the reply delivered to a callback.
 
+
 class Answer(pykka.ThreadingFuture[Any]):
     """A future that passes its reply to a callback at once, on the actor's thread."""
 

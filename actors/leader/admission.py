@@ -74,8 +74,9 @@ class _Decided(NamedTuple):
 class AdmissionControl:
     """The driver of admission rounds. Used only by the leader's own thread."""
 
-    def __init__(self, store: JobStore, *, prefetches: bool = True,
-                 survey: Callable[[Epoch], Survey] | None = None) -> None:
+    def __init__(
+        self, store: JobStore, *, prefetches: bool = True, survey: Callable[[Epoch], Survey] | None = None
+    ) -> None:
         """Start with no state. `prefetches` is passed to `Admission`; `survey` returns the nodes that may get jobs."""
         self._store = store
         self._read_survey = survey or (lambda epoch: store.survey(epoch, READ_MAX))
@@ -114,23 +115,35 @@ class AdmissionControl:
     def is_due(self, now_ms: int) -> bool:
         """Return whether a round is due even without changes."""
         admission = self._admission
-        return (admission is None or not admission.empty or admission.capacity.stops.any_over(now_ms)
-                or self._counter.is_due(now_ms) or self._keys.is_due(admission, now_ms))
+        return (
+            admission is None
+            or not admission.empty
+            or admission.capacity.stops.any_over(now_ms)
+            or self._counter.is_due(now_ms)
+            or self._keys.is_due(admission, now_ms)
+        )
 
     def heads_wanted(self) -> list[Waiters]:
         """Return the wait lists to read with the change feed. A cluster without keys or tenants reads none."""
         if self._admission is None or not self._is_used:
             return []
         lists = self._admission.waiting.lengths
-        return [Waiters(list_name, HEAD_JOBS) for list_name in ("", *(lists if len(lists) <= HEAD_LISTS_MAX else ()))
-                if list_name != ADMIT_LATER]
+        return [
+            Waiters(list_name, HEAD_JOBS)
+            for list_name in ("", *(lists if len(lists) <= HEAD_LISTS_MAX else ()))
+            if list_name != ADMIT_LATER
+        ]
 
     def can_wait(self, feed: Iterable[JobChange], now_ms: int, until_ms: int) -> bool:
         """Return whether no job would be admitted until then, whether or not these changes are processed."""
         admission = self._admission
-        return (admission is not None and not admission.serial.has_more
-                and all(admission.frees_nothing(one.job_id.removeprefix(LIMITED)) for one in feed)
-                and not admission.has_room(now_ms) and (admission.next_ms(now_ms) or until_ms) >= until_ms)
+        return (
+            admission is not None
+            and not admission.serial.has_more
+            and all(admission.frees_nothing(one.job_id.removeprefix(LIMITED)) for one in feed)
+            and not admission.has_room(now_ms)
+            and (admission.next_ms(now_ms) or until_ms) >= until_ms
+        )
 
     @property
     def queues_awaited(self) -> Collection[str]:
@@ -146,7 +159,8 @@ class AdmissionControl:
             return False
         free = free_slots(survey)
         return any(slots and admission.competes_for(queue) for queue, slots in free.items()) and any(
-            free.get(queue) for queue in survey.ready)
+            free.get(queue) for queue in survey.ready
+        )
 
     def batches_run_s(self, feed: Iterable[JobChange]) -> float | None:
         """Return how long the feed may go unread, if these changes only concern serial batches that go on."""
@@ -157,8 +171,15 @@ class AdmissionControl:
         """See `Admission.plan`."""
         return decide(survey) if self._admission is None else self._admission.plan(survey, decide)
 
-    def advance(self, writer: RoundWriter, feed: Sequence[JobChange], *, more: bool = False,
-                read_ms: int | None = None, heads: Iterable[Sequence[KvEntry]] = ()) -> bool:
+    def advance(
+        self,
+        writer: RoundWriter,
+        feed: Sequence[JobChange],
+        *,
+        more: bool = False,
+        read_ms: int | None = None,
+        heads: Iterable[Sequence[KvEntry]] = (),
+    ) -> bool:
         """Process the changes read at store time `read_ms`, and commit the round. Store errors propagate.
 
         `more` means that further changes wait. `heads` answers `heads_wanted`.
@@ -188,7 +209,8 @@ class AdmissionControl:
             self._carry_out(admission, writer, [*waiting, *reloads] if stopped else waiting, steps)
             return True
         self._keys.load_tickets_of(
-            admission, (one.job_id.removeprefix(LIMITED) for one in feed if _ended_waiting(one, rows)))
+            admission, (one.job_id.removeprefix(LIMITED) for one in feed if _ended_waiting(one, rows))
+        )
         steps = _steps_for_changes(admission, rows, self._current(feed, rows), now_ms)
         steps += [] if more else self._sweep(admission, steps, now_ms)
         steps = self.kept_turns.advance(admission, steps, feed, now_ms)
@@ -206,11 +228,19 @@ class AdmissionControl:
         next_ms = min(filter(None, (admission.next_ms(now_ms), admission.next_check_ms(now_ms))), default=None)
         self.next_s = None if next_ms is None else max(0.0, (next_ms - now_ms) / 1000)
         emptied = len(admission.waiting.lengths) < wait_lists  # an empty list may have used up the turns of others
-        if (self._admission is None or self._suspects or self._delayed or self._keys.unchecked
-                or admission.serial.has_more or self._keys.is_due(admission, now_ms)):
+        if (
+            self._admission is None
+            or self._suspects
+            or self._delayed
+            or self._keys.unchecked
+            or admission.serial.has_more
+            or self._keys.is_due(admission, now_ms)
+        ):
             return True
-        has_requeued = any(step.list_name not in {ADMITTED, GONE} or (
-            step.list_name == ADMITTED and step.position & KEYLESS) for step in steps)
+        has_requeued = any(
+            step.list_name not in {ADMITTED, GONE} or (step.list_name == ADMITTED and step.position & KEYLESS)
+            for step in steps
+        )
         return has_requeued or ((bool(steps) or emptied or admission.has_deferred) and admission.has_room(now_ms))
 
     def _find_free_slots(self, admission: Admission, epoch: Epoch, stalled: Collection[str], now_ms: int) -> None:
@@ -245,8 +275,11 @@ class AdmissionControl:
         """Return the rows of changed admitted jobs and of all prefetched jobs, and the time. Most ends need no read."""
         admission, known, ids = self._admission, dict[str, LimitedRow](), list[str]()
         for one in feed:
-            if (admission is not None and one.state not in LIVE
-                    and (row := admission.plain.get(one.job_id.removeprefix(LIMITED)))):
+            if (
+                admission is not None
+                and one.state not in LIVE
+                and (row := admission.plain.get(one.job_id.removeprefix(LIMITED)))
+            ):
                 known[row.id] = row
             elif one.job_id != LIMITED:
                 ids.append(one.job_id)
@@ -257,10 +290,16 @@ class AdmissionControl:
 
     def _current(self, feed: Sequence[JobChange], rows: Mapping[str, LimitedRow]) -> Sequence[JobChange]:
         """Filter out the changes of purged jobs whose ids now belong to admitted jobs."""
-        purged = [job_id for one in feed
-                  if one.state is JobState.FORGOTTEN and (job_id := one.job_id.removeprefix(LIMITED)) in rows]
-        reused = {LIMITED + job_id for job_id, state in states_of(self._store, purged).items()
-                  if state in LIVE and state is not JobState.WAITING}
+        purged = [
+            job_id
+            for one in feed
+            if one.state is JobState.FORGOTTEN and (job_id := one.job_id.removeprefix(LIMITED)) in rows
+        ]
+        reused = {
+            LIMITED + job_id
+            for job_id, state in states_of(self._store, purged).items()
+            if state in LIVE and state is not JobState.WAITING
+        }
         return [one for one in feed if one.state is not JobState.FORGOTTEN or one.job_id not in reused]
 
     def _requeue(self, admission: Admission, decided: Sequence[AdmissionStep], now_ms: int) -> list[AdmissionStep]:
@@ -283,8 +322,9 @@ class AdmissionControl:
         self._counter.turn(admission, epoch, now_ms)
         return admission
 
-    def _carry_out(self, admission: Admission, writer: RoundWriter, feed: Sequence[JobChange],
-                   steps: Sequence[AdmissionStep]) -> None:
+    def _carry_out(
+        self, admission: Admission, writer: RoundWriter, feed: Sequence[JobChange], steps: Sequence[AdmissionStep]
+    ) -> None:
         """Store the steps, and assign the admitted jobs with them. A conflict forces a reload of the state."""
         spent = admission.capacity.spent()
         if feed or steps or spent:
@@ -292,10 +332,12 @@ class AdmissionControl:
             admitted = [step for step in steps if step.list_name == ADMITTED != step.row.list_name]
             write = RoundWrite(
                 admission_changes(admission.version, [one.n for one in feed], steps, spent),
-                Counter(spec_of(step.row.key_spec).queue for step in admitted), route=admission.plan,
+                Counter(spec_of(step.row.key_spec).queue for step in admitted),
+                route=admission.plan,
                 survey=self._survey,
                 needs_survey=len(admitted) > (0 if admission.serial.waiting or admission.prefetch.keys else 1),
-                permits=tuple((step.row.id, step.row.key_spec) for step in admitted if step.position == FREE))
+                permits=tuple((step.row.id, step.row.key_spec) for step in admitted if step.position == FREE),
+            )
             receipt = admission_receipt(steps, self._answered(writer, write))
             self._counter.count(steps, receipt.moved)
             if receipt.version is None or len(receipt.moved) < len({step.row.id for step in steps}):
@@ -313,8 +355,13 @@ class AdmissionControl:
         self._unanswered = None
         return written
 
-    def _admit(self, admission: Admission, decided: Sequence[AdmissionStep], now_ms: int,
-               known: Mapping[str, tuple[LimitedRow, ...]]) -> list[AdmissionStep]:
+    def _admit(
+        self,
+        admission: Admission,
+        decided: Sequence[AdmissionStep],
+        now_ms: int,
+        known: Mapping[str, tuple[LimitedRow, ...]],
+    ) -> list[AdmissionStep]:
         """Decide on the heads of the wait lists with capacity. This round's steps are not stored yet."""
         steps: list[AdmissionStep] = []
         moved = {step.row.id for step in decided}
@@ -326,26 +373,35 @@ class AdmissionControl:
             steps.extend(new)
 
         for part in _requests(admission.wants(now_ms, self._slots)):
-            is_known = all(list_name in known and (jobs <= HEAD_JOBS or len(known[list_name]) < HEAD_JOBS)
-                           for list_name, jobs in part)
+            is_known = all(
+                list_name in known and (jobs <= HEAD_JOBS or len(known[list_name]) < HEAD_JOBS)
+                for list_name, jobs in part
+            )
             heads = [known[list_name][:jobs] for list_name, jobs in part] if is_known else heads_of(self._store, part)
-            self._keys.load_rows(admission, (row for row in chain(*heads)
-                                             if row.list_name != ADMIT_LATER or row.position <= now_ms), now_ms)
+            self._keys.load_rows(
+                admission,
+                (row for row in chain(*heads) if row.list_name != ADMIT_LATER or row.position <= now_ms),
+                now_ms,
+            )
             for (wait_list, jobs), rows in zip(part, heads, strict=True):
                 if wait_list not in joined:  # otherwise this round adds jobs that the read missed
                     admission.waiting.seen(wait_list, jobs, len(rows))
             lists = zip((wait_list for wait_list, _ in part), heads, strict=True)
             for of_tenants, group in groupby(lists, lambda one: one[0].startswith(TENANT)):
                 if of_tenants:
-                    record(admission.admit_in_turns([[row for row in rows if row.id not in moved]
-                                                     for _, rows in group], now_ms))
+                    record(
+                        admission.admit_in_turns(
+                            [[row for row in rows if row.id not in moved] for _, rows in group], now_ms
+                        )
+                    )
                     continue
                 for wait_list, rows in group:
                     record(self._admit_from(admission, wait_list, rows, _Decided(moved, joined), now_ms))
         return steps
 
-    def _admit_from(self, admission: Admission, wait_list: str, rows: Sequence[LimitedRow], decided: _Decided,
-                    now_ms: int) -> list[AdmissionStep]:
+    def _admit_from(
+        self, admission: Admission, wait_list: str, rows: Sequence[LimitedRow], decided: _Decided, now_ms: int
+    ) -> list[AdmissionStep]:
         """Decide on the head of a wait list other than a tenant's."""
         moved, joined = decided
         if (key := serial_of_list(wait_list)) is not None:
@@ -373,11 +429,14 @@ class AdmissionControl:
             steps += filter(None, (admission.withdraw(row, jobs[row.id], now_ms) for row in part if row.id in jobs))
         return steps
 
-    def _stop(self, admission: Admission, job_ids: set[str], decided: Sequence[AdmissionStep],
-              now_ms: int) -> list[AdmissionStep]:
+    def _stop(
+        self, admission: Admission, job_ids: set[str], decided: Sequence[AdmissionStep], now_ms: int
+    ) -> list[AdmissionStep]:
         """Stop the holders of blocked keys. Ready jobs stay ready meanwhile, because only this thread assigns."""
-        return [admission.stop(row, now_ms, ready=state is JobState.READY)
-                for row, state in self._holders(job_ids - {step.row.id for step in decided})]
+        return [
+            admission.stop(row, now_ms, ready=state is JobState.READY)
+            for row, state in self._holders(job_ids - {step.row.id for step in decided})
+        ]
 
     def _holders(self, job_ids: Iterable[str]) -> Iterator[tuple[LimitedRow, JobState]]:
         """Yield the key holders among these jobs, each with its state."""
@@ -399,8 +458,11 @@ class AdmissionControl:
         The report may only be late, so each suspect is checked again after all pending changes are processed.
         """
         moved = {step.row.id for step in decided}
-        steps = [step for row in _not_running(self._holders(self._suspects - moved))
-                 if (step := admission.on_change(row, JobState.FORGOTTEN, 0, now_ms))]
+        steps = [
+            step
+            for row in _not_running(self._holders(self._suspects - moved))
+            if (step := admission.on_change(row, JobState.FORGOTTEN, 0, now_ms))
+        ]
         self._suspects = set()
         if now_ms - self._checked_ms >= CHECK_S * 1000:
             self._checked_ms = now_ms
@@ -416,8 +478,10 @@ class AdmissionControl:
         ids = [job_id for job_id in dict.fromkeys(self._keys.unchecked[-IDS_MAX:]) if job_id not in admission.inside]
         states = states_of(self._store, ids)
         del self._keys.unchecked[-IDS_MAX:]
-        kept = {job_id + KEPT for job_id in self.kept_turns.keeping(
-            job_id.removesuffix(KEPT) for job_id in ids if job_id.endswith(KEPT))}
+        kept = {
+            job_id + KEPT
+            for job_id in self.kept_turns.keeping(job_id.removesuffix(KEPT) for job_id in ids if job_id.endswith(KEPT))
+        }
         ended = [job_id for job_id in ids if states.get(job_id) not in LIVE and job_id not in kept]
         self._keys.load_tickets_of(admission, ended)
         return [step for job_id in ended if (step := admission.pass_turn(job_id))]
@@ -433,8 +497,11 @@ class AdmissionControl:
     def _still_delayed(self, admission: Admission, now_ms: int) -> list[AdmissionStep]:
         """Release the keys of jobs still in the same delay as at the last sweep: its report may be lost."""
         before, self._delayed = self._delayed, {}
-        return [step for row, due_ms in self._due_times(self._holders(before))
-                if due_ms == before[row.id] and (step := admission.on_change(row, JobState.DELAYED, due_ms, now_ms))]
+        return [
+            step
+            for row, due_ms in self._due_times(self._holders(before))
+            if due_ms == before[row.id] and (step := admission.on_change(row, JobState.DELAYED, due_ms, now_ms))
+        ]
 
     def _due_times(self, holders: Iterable[tuple[LimitedRow, JobState]]) -> Iterator[tuple[LimitedRow, int]]:
         """Yield the delayed holders with their due times. Unroutable jobs have none, and keep their keys."""
@@ -507,14 +574,17 @@ def _ended_waiting(one: JobChange, holders: Mapping[str, LimitedRow]) -> bool:
 
 def _throttled(admission: Admission, rows: Mapping[str, LimitedRow], feed: Sequence[JobChange]) -> set[str]:
     """Record the throttled keys, and return the jobs admitted for them."""
-    throttles = [(rows.get(one.job_id.removeprefix(LIMITED)), one.data) for one in feed
-                 if one.state is JobState.RUNNING]
-    return {job_id for row, data in throttles if row is not None
-            for job_id in admission.throttled(row, int(data or b"0"))}
+    throttles = [
+        (rows.get(one.job_id.removeprefix(LIMITED)), one.data) for one in feed if one.state is JobState.RUNNING
+    ]
+    return {
+        job_id for row, data in throttles if row is not None for job_id in admission.throttled(row, int(data or b"0"))
+    }
 
 
-def _steps_for_changes(admission: Admission, rows: Mapping[str, LimitedRow], feed: Sequence[JobChange],
-                       now_ms: int) -> list[AdmissionStep]:
+def _steps_for_changes(
+    admission: Admission, rows: Mapping[str, LimitedRow], feed: Sequence[JobChange], now_ms: int
+) -> list[AdmissionStep]:
     """Return one step per key holder: for the first change that releases its keys, else for its start."""
     steps: dict[str, AdmissionStep] = {}
     started: dict[str, AdmissionStep] = {}

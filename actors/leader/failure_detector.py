@@ -83,8 +83,9 @@ class FailureDetector:
         return self._absent
 
     def _seen(self, sessions: tuple[SessionView, ...], members: tuple[str, ...] | None) -> Mapping[SessionId, int]:
-        return failure_detector.absences(self._absent or {}, sessions, members, self._parts.info.boot_id,
-                                         self._parts.deposed[0])
+        return failure_detector.absences(
+            self._absent or {}, sessions, members, self._parts.info.boot_id, self._parts.deposed[0]
+        )
 
     def trusted(self, survey: Survey) -> Survey:
         """Return the survey without suspected sessions, and log changes of suspicion."""

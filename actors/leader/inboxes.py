@@ -42,10 +42,19 @@ _ENDED_READER: Final = LIMITED + READER
 
 def inboxes_to_check(found: FlowChanges) -> list[str]:
     """Return the inboxes whose readers have ended, and those whose postponed check is due."""
-    ids = [one.job_id.removeprefix(LIMITED) for one in found.feed
-           if one.job_id.startswith(_ENDED_READER) and one.state not in LIVE]
-    ids += [call.mailbox_id for entry in found.calls if entry.id.startswith(READER) and entry.position <= found.now_ms
-            and (call := call_in(entry)) is not None and not call.name]
+    ids = [
+        one.job_id.removeprefix(LIMITED)
+        for one in found.feed
+        if one.job_id.startswith(_ENDED_READER) and one.state not in LIVE
+    ]
+    ids += [
+        call.mailbox_id
+        for entry in found.calls
+        if entry.id.startswith(READER)
+        and entry.position <= found.now_ms
+        and (call := call_in(entry)) is not None
+        and not call.name
+    ]
     return sorted(set(map(inbox_id_in, ids)))
 
 
@@ -57,18 +66,25 @@ def check_inboxes(store: JobStore, epoch: Epoch, inbox_ids: Sequence[str]) -> tu
     if errors:
         later = [put_call(WakeRequest(reader, ""), _RETRY_MS * bool(error)) for reader, error in errors.items()]
         store.apply_changes([Change(later, notify=[TOPIC])], epoch)
-    return changed, [("dispatcher.reader_delayed", {"job": reader, "error": error})
-                     for reader, error in errors.items() if error]
+    return changed, [
+        ("dispatcher.reader_delayed", {"job": reader, "error": error}) for reader, error in errors.items() if error
+    ]
 
 
 def _decide(store: JobStore, inbox_ids: Sequence[str], errors: dict[str, str]) -> dict[str, Change]:
     """Return the changes by reader. The messages are read last, when their reader can take no more."""
     lists = store.read_entries([InList(INBOX, inbox_id) for inbox_id in inbox_ids]).entries
-    inboxes = {one.head.reader if one.head else one.inbox_id: one for one in map(Inbox, inbox_ids, lists)
-               if one.versions or one.waiter}
+    inboxes = {
+        one.head.reader if one.head else one.inbox_id: one
+        for one in map(Inbox, inbox_ids, lists)
+        if one.versions or one.waiter
+    }
     states = states_of(store, list(inboxes))
-    ended = {reader: one for reader, one in inboxes.items()
-             if states.get(reader) not in (LIVE if one.is_of_key else LIVE | FINISHED)}
+    ended = {
+        reader: one
+        for reader, one in inboxes.items()
+        if states.get(reader) not in (LIVE if one.is_of_key else LIVE | FINISHED)
+    }
     asks = [ask for one in ended.values() for ask in (ask_messages(one.inbox_id, 1), ask_job(one.inbox_id))]
     found, changes = store.read_entries(asks).entries if asks else (), dict[str, Change]()
     for (reader, inbox), oldest, stored in zip(ended.items(), found[::2], found[1::2], strict=True):
@@ -76,15 +92,18 @@ def _decide(store: JobStore, inbox_ids: Sequence[str], errors: dict[str, str]) -
             changes[reader] = inbox.close()
             continue
         try:
-            job = replace(stored_job(stored),
-                          id=reader_id(inbox.inbox_id, f"{reader} {inbox.versions.get(inbox.inbox_id)}"))
+            job = replace(
+                stored_job(stored), id=reader_id(inbox.inbox_id, f"{reader} {inbox.versions.get(inbox.inbox_id)}")
+            )
         except CodecError as error:
             errors[reader] = error.message
         else:
             start = inbox.start_reader(job, oldest[0].id if oldest else "", states.get(reader))
             # Written with each reader, so that it keeps no old payload key in use. A post may have named another job.
-            changes[reader] = start._replace(writes=[*start.writes, put_job(inbox.inbox_id, job)],
-                                             expects=[*start.expects, Expect(MAIL, inbox.inbox_id, stored[0].version)])
+            changes[reader] = start._replace(
+                writes=[*start.writes, put_job(inbox.inbox_id, job)],
+                expects=[*start.expects, Expect(MAIL, inbox.inbox_id, stored[0].version)],
+            )
     tags.index(store, [job for change in changes.values() for job in change.jobs])
     return changes
 
@@ -114,8 +133,9 @@ class InboxSweep:
         """Check a page. Return whether more follow, and whether it had such an inbox. Store errors propagate."""
         found = self._parts.store.read_entries([Scan(INBOX, _BATCH, self._cursor)])
         self._cursor = found.cursor
-        inbox_ids = {one.id.removeprefix(BY_QUEUE) if one.id.startswith(BY_QUEUE) else one.list_name
-                     for one in found.entries[0]}
+        inbox_ids = {
+            one.id.removeprefix(BY_QUEUE) if one.id.startswith(BY_QUEUE) else one.list_name for one in found.entries[0]
+        }
         changed, logged = check_inboxes(self._parts.store, epoch, sorted(inbox_ids))
         for event, fields in logged:
             self._parts.emit(DISPATCHER, event, **fields)

@@ -47,8 +47,9 @@ class KeptTurns:
             self._over.add(job_id)
         (self._replaced.add if is_ending and saga.is_replaced else self._replaced.discard)(job_id)
         self._waiting.pop(job_id, None)
-        started = [job for one in saga.facts.dependents if one.dependent.role is Role.COMPENSATIONS
-                   for job in one.started]
+        started = [
+            job for one in saga.facts.dependents if one.dependent.role is Role.COMPENSATIONS for job in one.started
+        ]
         if is_refused and saga.facts.state is JobState.WAITING:  # its retry gets the turn back
             started.append(job_id)
         if waiting := waiting_for_turns(self._store, started):
@@ -61,14 +62,19 @@ class KeptTurns:
         self._over -= found
         return found
 
-    def advance(self, admission: Admission, steps: Sequence[AdmissionStep], changes: Sequence[JobChange],
-                now_ms: int) -> list[AdmissionStep]:
+    def advance(
+        self, admission: Admission, steps: Sequence[AdmissionStep], changes: Sequence[JobChange], now_ms: int
+    ) -> list[AdmissionStep]:
         """Return a round's steps for ended jobs with their placeholders, and the steps that release or lend turns."""
         completed = {one.job_id for one in changes if one.state is JobState.COMPLETED}
         keeping = self.keeping(step.row.id for step in steps if step.ticket and LIMITED + step.row.id not in completed)
         self._keys.load_tickets_of(admission, (job_id + KEPT for job_id in (*keeping, *self._over)))
-        steps = [step._replace(placeholder=admission.serial.keep_turn(step.ticket))
-                 if step.ticket and step.row.id in keeping else step for step in steps]
+        steps = [
+            step._replace(placeholder=admission.serial.keep_turn(step.ticket))
+            if step.ticket and step.row.id in keeping
+            else step
+            for step in steps
+        ]
         over, self._over = self._over, set()
         steps += [step for job_id in sorted(over) if (step := admission.pass_turn(job_id + KEPT))]
         return steps + self._lend(admission, {step.row.id for step in steps}, now_ms) if self._waiting else steps
@@ -76,8 +82,12 @@ class KeptTurns:
     def _lend(self, admission: Admission, moved: Container[str], now_ms: int) -> list[AdmissionStep]:
         """Give each kept turn to a compensation that waits for it."""
         self._keys.load_serial(admission, (key for waiting in self._waiting.values() for key in waiting.values()))
-        candidates = {job_id: waiting for waiting in self._waiting.values() for job_id, key in waiting.items()
-                      if job_id not in moved and job_id not in admission.inside and self._is_kept(admission, key)}
+        candidates = {
+            job_id: waiting
+            for waiting in self._waiting.values()
+            for job_id, key in waiting.items()
+            if job_id not in moved and job_id not in admission.inside and self._is_kept(admission, key)
+        }
         steps: list[AdmissionStep] = []
         rows = self._rows(list(candidates))
         self._keys.load_rows(admission, rows, now_ms)
@@ -92,5 +102,8 @@ class KeptTurns:
         return first.endswith(KEPT) or (first in self._replaced and first not in admission.inside)
 
     def _rows(self, job_ids: Sequence[str]) -> list[LimitedRow]:
-        return [LimitedRow(job.id, job.list_name, job.position, job.key_spec or b"")
-                for part in in_parts(job_ids) for job in self._store.records(part)]
+        return [
+            LimitedRow(job.id, job.list_name, job.position, job.key_spec or b"")
+            for part in in_parts(job_ids)
+            for job in self._store.records(part)
+        ]

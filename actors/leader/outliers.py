@@ -71,8 +71,13 @@ class OutlierDetector:
         self._from_ms = entries[-1].position if len(entries) == _READ_MAX else found.now_ms - _OVERLAP_MS
         is_inherited = any(one.position != epoch.number for one in stored)
         listed = outliers_in(stored)
-        self._suspects = outliers.judge(self._suspects, self._reports, sessions, now_s, {
-            ((SessionId(one.session), one.pool), one.name) for one in listed if is_inherited and one.ejected})
+        self._suspects = outliers.judge(
+            self._suspects,
+            self._reports,
+            sessions,
+            now_s,
+            {((SessionId(one.session), one.pool), one.name) for one in listed if is_inherited and one.ejected},
+        )
         self._hold(sessions, nodes, now_s)
         self._log_skipped(nodes)
         self._retries = retry_placement.pending(self._reports, now_s)
@@ -99,8 +104,10 @@ class OutlierDetector:
     def _hold(self, sessions: Sequence[SessionView], nodes: dict[SessionId, str], now_s: float) -> None:
         """Adopt the verdicts, and log those that have changed."""
         before, pools = self.held, outliers.open_pools(sessions)
-        self.held = {key: Outlier(key[0], nodes[key[0]], key[1], one.is_ejected, name, one.runs.streak, one.runs.error)
-                     for key, (name, one) in outliers.held_pools(self._suspects).items()}
+        self.held = {
+            key: Outlier(key[0], nodes[key[0]], key[1], one.is_ejected, name, one.runs.streak, one.runs.error)
+            for key, (name, one) in outliers.held_pools(self._suspects).items()
+        }
         self.queues = frozenset(queue for key in self.held for queue in outliers.queues_of(pools[key]))
         self._trial_s = {key: self._trial_s.get(key, now_s + outliers.TRIAL_S[0]) for key in self.held}
         for key, one in self.held.items():
@@ -117,16 +124,24 @@ class OutlierDetector:
         for (key, name), suspect in self._suspects.items():
             if suspect.is_ejected and key not in self.held and (key, name) not in self._skipped:
                 self._skipped.add((key, name))
-                self._parts.emit(DISPATCHER, "dispatcher.ejection_skipped", of_node=nodes[key[0]], pool=key[1],
-                                 name=name, failures=suspect.runs.streak, error_kind=suspect.runs.error)
+                self._parts.emit(
+                    DISPATCHER,
+                    "dispatcher.ejection_skipped",
+                    of_node=nodes[key[0]],
+                    pool=key[1],
+                    name=name,
+                    failures=suspect.runs.streak,
+                    error_kind=suspect.runs.error,
+                )
 
     def _find_due(self, now_s: float) -> None:
         """Record from when each queue has a retry to place."""
         self._retry_s = {}
         for _, retry, _ in self._retries.values():
             if retry.token not in self._placed and now_s < retry.due_s + RETRY_S:
-                self._retry_s[retry.queue] = min(retry.due_s - retry_placement.EARLY_S,
-                                                 self._retry_s.get(retry.queue, math.inf))
+                self._retry_s[retry.queue] = min(
+                    retry.due_s - retry_placement.EARLY_S, self._retry_s.get(retry.queue, math.inf)
+                )
 
     def steers(self) -> bool:
         """Return whether a retry or a trial is due, which only a full round can place."""
@@ -138,9 +153,17 @@ class OutlierDetector:
         now_s = self._parts.clock.boot_s()
         pools = outliers.open_pools(view for view in survey.sessions if view.session not in closed)
         trials = self._due_trials(survey, pools, now_s)
-        queues = sorted({*trials, *(one.queue for one in plan.assignments
-                                    if now_s >= self._retry_s.get(one.queue, math.inf)
-                                    and survey.ready[one.queue] <= retry_placement.READY_MAX)})
+        queues = sorted(
+            {
+                *trials,
+                *(
+                    one.queue
+                    for one in plan.assignments
+                    if now_s >= self._retry_s.get(one.queue, math.inf)
+                    and survey.ready[one.queue] <= retry_placement.READY_MAX
+                ),
+            }
+        )
         if not queues:
             return plan
         heads = self._parts.store.read_wait_lists([ListHead(one, retry_placement.READY_MAX) for one in queues]).heads
@@ -148,7 +171,7 @@ class OutlierDetector:
         for queue, waiters in zip(queues, heads, strict=True):
             trial = self._trial(trials[queue], queue, waiters[0].id, now_s) if queue in trials and waiters else ()
             head = [self._retries.get(digest(one.id)) for one in waiters]
-            plan = retry_placement.steered(plan, queue, head[len(trial):], healthy, now_s)
+            plan = retry_placement.steered(plan, queue, head[len(trial) :], healthy, now_s)
             plan = plan._replace(assignments=trial + plan.assignments)
             planned = sum(one.jobs for one in plan.assignments if one.queue == queue)
             self._placed.update(one.retry.token for one in head[:planned] if one is not None)

@@ -124,8 +124,9 @@ class LargeResults:
     def _sweep_page(self, epoch: Epoch, retention_s: float) -> tuple[bool, bool]:
         over, more, removed = large_results.prune_due(self._parts.store, epoch, retention_s)
         if over or files_of(self._parts.store) is not None:
-            self._removing = threading.Thread(target=self._remove_files, args=(over,), name="large-results",
-                                              daemon=True)
+            self._removing = threading.Thread(
+                target=self._remove_files, args=(over,), name="large-results", daemon=True
+            )
             self._removing.start()
         return more, removed
 
@@ -216,8 +217,11 @@ class Pruner:
         """Delete the entries that end by age. Their writers keep them few, but leave the last ones."""
         if (now_s := self._parts.clock.boot_s()) >= self._aged_at_s:
             self._aged_at_s, now_ms = now_s + _AGED_S, self._parts.store.store_now_ms()
-            sweeps = [Sweep(name, last=now_ms - kind.ttl_ms, prefix=True)
-                      for name, kind in KINDS.items() if kind.ttl_ms is not None]
+            sweeps = [
+                Sweep(name, last=now_ms - kind.ttl_ms, prefix=True)
+                for name, kind in KINDS.items()
+                if kind.ttl_ms is not None
+            ]
             self._parts.store.apply_changes([Change(sweeps)], now.epoch)
         return math.inf
 
@@ -273,8 +277,9 @@ class Pruner:
         removed = self._parts.store.prune(epoch, most, scan)
         check_pruned(self._parts.store, scan.finished.chosen, scan.failed.chosen, epoch)
         now_s, more = clock.boot_s(), scan.more or removed >= most
-        self._batch_size = batch_size.next_size(most, removed, now_s - started_s, config.lease_ttl_s,
-                                                config.assign_batch_max)
+        self._batch_size = batch_size.next_size(
+            most, removed, now_s - started_s, config.lease_ttl_s, config.assign_batch_max
+        )
         self._pruned += removed
         self._tags.pacer.budget.pruned(removed)
         self._large.pacer.budget.pruned(removed)

@@ -196,8 +196,15 @@ class Rounds(Component):
     """
 
     def __init__(
-        self, actor: Actor, health: LeaderHealth, detector: FailureDetector, flows: Flows, *,
-        trusted: Callable[[], bool], poll_again: Callable[[], None], reroute_s: float,
+        self,
+        actor: Actor,
+        health: LeaderHealth,
+        detector: FailureDetector,
+        flows: Flows,
+        *,
+        trusted: Callable[[], bool],
+        poll_again: Callable[[], None],
+        reroute_s: float,
     ) -> None:
         """Keep the callbacks: `trusted` checks the term, and `poll_again` is called when a round sets `due_at_s`."""
         super().__init__(actor)
@@ -378,8 +385,13 @@ class Rounds(Component):
             self.tell(DISPATCHER, Round())
 
     def _plan(self, survey: Survey) -> Plan:
-        plan, self._credits = assignment.plan(survey, self._credits, max_batch=self.assigner.most, now_s=self.now(),
-                                              awaited=self._flows.admission.queues_awaited)
+        plan, self._credits = assignment.plan(
+            survey,
+            self._credits,
+            max_batch=self.assigner.most,
+            now_s=self.now(),
+            awaited=self._flows.admission.queues_awaited,
+        )
         return plan
 
     def _wait(self, epoch: Epoch, ready: int) -> None:
@@ -393,8 +405,11 @@ class Rounds(Component):
             self.tell(DISPATCHER, Round())
 
     def _dispatch_rules(self) -> tuple[DirectDispatch, ...]:
-        return (direct_dispatches(self.state.seen, self.delivery.session, self._unprepared_queues())
-                if self._has_direct_dispatch else ())
+        return (
+            direct_dispatches(self.state.seen, self.delivery.session, self._unprepared_queues())
+            if self._has_direct_dispatch
+            else ()
+        )
 
     def _reroute(self, epoch: Epoch, survey: Survey) -> None:
         """Periodically assign unroutable jobs to nodes that can now run them."""
@@ -403,8 +418,8 @@ class Rounds(Component):
         trusted = self._detector.trusted(survey)
         shared = tuple(view._replace(isolating=False) for view in trusted.sessions)  # `closed` covers isolation
         receipt, again_s = self._rerouter.assign(
-            epoch, survey, trusted._replace(sessions=shared), self._credits.turns.closed, self.now(),
-            self.hours.closed)
+            epoch, survey, trusted._replace(sessions=shared), self._credits.turns.closed, self.now(), self.hours.closed
+        )
         self._health.report_progress()
         if again_s is not None:
             self.later(again_s, Round())

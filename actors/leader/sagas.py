@@ -82,8 +82,9 @@ class _Check:
         """Return the change for a decision that undoes nothing."""
         job_id, decision = self.job_id, self.decision
         if decision.phase in (Phase.END_REFUSAL, Phase.FORGET):
-            return end_refusal(job_id, self.saga.facts.state, self.unchanged,
-                               RETURNED if decision.phase is Phase.FORGET else None)
+            return end_refusal(
+                job_id, self.saga.facts.state, self.unchanged, RETURNED if decision.phase is Phase.FORGET else None
+            )
         if decision.phase is Phase.CLOSE:
             wake = [put_call(WakeRequest(job_id, ""))] if self.saga.is_replaced else []
             return Change([Drop(SAGA, job_id), Sweep(UNDO, job_id), *wake], self.unchanged)
@@ -92,16 +93,18 @@ class _Check:
             writes.append(drop_mark(job_id, Mark.DISCARDS))
         if decision.phase is Phase.KEEP:
             writes.append(put_mark(job_id, Mark.KEPT))
-        return Change(writes, self.unchanged,
-                      moves=[Move(one, Event.CANCEL, stops=True) for one in decision.cancel[:IDS_MAX]])
+        return Change(
+            writes, self.unchanged, moves=[Move(one, Event.CANCEL, stops=True) for one in decision.cancel[:IDS_MAX]]
+        )
 
     def _next_check(self) -> Put:
         """Return the write that schedules the next check, and records an end in case the job is pruned."""
         saga, phase = self.saga, self.decision.phase
         after_ms = sagas.PARKED_MS if phase is Phase.WATCH else _WAIT_MS
         # Nothing announces that a compensation's child needs the turn, or that a child stored by version 1.0 is undone.
-        has_old_child = any(one.dependent.role is Role.BOUND and not one.dependent.number
-                            for one in saga.facts.dependents)
+        has_old_child = any(
+            one.dependent.role is Role.BOUND and not one.dependent.number for one in saga.facts.dependents
+        )
         if phase is Phase.WAIT and (Mark.KEEPS_TURN in saga.facts.marks or self.decision.cancel or has_old_child):
             after_ms = SAGA_CHECK_MS
         if saga.job is not None and saga.facts.is_live:
@@ -127,7 +130,9 @@ class _Check:
         if self.is_undone and saga.facts.state is not JobState.FORGOTTEN:
             change = change._replace(
                 writes=[*change.writes, Put(DATA, undone_id(job_id), self._workflow.encode(), job_id)],
-                expects=[*change.expects, Expect(STEP, job_id, saga.page_version)], owner=job_id)
+                expects=[*change.expects, Expect(STEP, job_id, saga.page_version)],
+                owner=job_id,
+            )
         return store.apply_changes([change], epoch, durable=True).done[0]
 
     def _revocation(self) -> Change:
@@ -138,13 +143,21 @@ class _Check:
 
     def _compensations(self, store: JobStore, flow_id: str) -> Change:
         job_id = self.job_id
-        compensations = [sagas.undo_in(entry)
-                         for entry in store.read_entries([InList(UNDO, job_id, first=1)]).entries[0]]
+        compensations = [
+            sagas.undo_in(entry) for entry in store.read_entries([InList(UNDO, job_id, first=1)]).entries[0]
+        ]
         self._workflow, jobs = flow_id, sagas.workflow_of(flow_id, compensations)
         tags.index(store, jobs)
-        return Change([Sweep(UNDO, job_id), self._next_check(),
-                       *(put_mark(job_id, mark) for mark in Mark if mark in self.saga.facts.marks),
-                       put_dependent(Dependent(flow_id, job_id, Role.COMPENSATIONS))], self.unchanged, jobs=jobs)
+        return Change(
+            [
+                Sweep(UNDO, job_id),
+                self._next_check(),
+                *(put_mark(job_id, mark) for mark in Mark if mark in self.saga.facts.marks),
+                put_dependent(Dependent(flow_id, job_id, Role.COMPENSATIONS)),
+            ],
+            self.unchanged,
+            jobs=jobs,
+        )
 
     def affected(self) -> list[str]:
         """Return the sagas to check next: those that this one waits for or releases, and its parent."""
@@ -157,8 +170,10 @@ class _Check:
 
     def events(self) -> list[Logged]:
         """Return the events to log, once the decision is carried out."""
-        logged = [("dispatcher.compensation_skipped", {"job": child, "parent": self.job_id, "message": _REMEDY})
-                  for child in self.decision.skipped]
+        logged = [
+            ("dispatcher.compensation_skipped", {"job": child, "parent": self.job_id, "message": _REMEDY})
+            for child in self.decision.skipped
+        ]
         if self.decision.phase is Phase.FORGET:
             logged.append(("dispatcher.refused_job_deleted", {"job": self.job_id}))
         if self._workflow:
@@ -166,16 +181,24 @@ class _Check:
         return logged
 
 
-def follow_dependents(store: KvStore, rows: Sequence[FlowRow],
-                      moves: Sequence[FlowMove]) -> tuple[list[FlowMove], list[str]]:
+def follow_dependents(
+    store: KvStore, rows: Sequence[FlowRow], moves: Sequence[FlowMove]
+) -> tuple[list[FlowMove], list[str]]:
     """Return workflow updates that keep the plans of dependents, and the sagas to check after those updates.
 
     Once a workflow is purged or pruned, only its plan leads to its jobs.
     """
-    found = dependents_among(store, [move.flow for move in moves if move.flow.startswith(COMPENSATIONS) or (
-        move.flow.startswith(CHILD) and (move.stop or move.plan is None))])
+    found = dependents_among(
+        store,
+        [
+            move.flow
+            for move in moves
+            if move.flow.startswith(COMPENSATIONS) or (move.flow.startswith(CHILD) and (move.stop or move.plan is None))
+        ],
+    )
     gone = {move.flow for move in moves if move.plan is None and move.flow in found}
     plans = {row.flow: encode_plan(FlowPlan(plan_of(row).steps, Root.GONE)) for row in rows if row.flow in gone}
-    return ([move._replace(plan=plans[move.flow], check_s=CHECK_ENDED_S) if move.flow in gone else move
-             for move in moves],
-            [*(one.owner for one in found.values()), *(job_id for move in moves for job_id in move.cancel)])
+    return (
+        [move._replace(plan=plans[move.flow], check_s=CHECK_ENDED_S) if move.flow in gone else move for move in moves],
+        [*(one.owner for one in found.values()), *(job_id for move in moves for job_id in move.cancel)],
+    )

@@ -11,8 +11,18 @@ TASKS: Final[dict[tuple[str, type], tuple[str, ...]]] = {
     ("Dispatcher", HoursDue): ("read_hours",),
     ("Dispatcher", MinuteDue): ("record_minute",),
     ("Dispatcher", PruneDue): ("prune",),
-    ("Pruner", PruneDue): ("watch_store", "remove_queues", "prune_jobs", "sweep_aged", "expire_states",
-                           "sweep_large_results", "sweep_tags", "sweep_celery", "sweep_inboxes", "sweep_approvals"),
+    ("Pruner", PruneDue): (
+        "watch_store",
+        "remove_queues",
+        "prune_jobs",
+        "sweep_aged",
+        "expire_states",
+        "sweep_large_results",
+        "sweep_tags",
+        "sweep_celery",
+        "sweep_inboxes",
+        "sweep_approvals",
+    ),
     ("Scheduler", PollDue): ("fire_cron", "release_debounced", "settle_replaced"),
 }
 """The methods that a class runs at each of its timers, in order. Each returns the seconds until it is due again."""

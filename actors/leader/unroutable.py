@@ -25,8 +25,12 @@ AGAIN_S: Final = 0.05
 OFFER_S: Final = 60.0
 """Interval for trying a job whose arguments match no registered signature: `**kwargs` may still accept them."""
 _GIVEN_MAX: Final = 1_000
-_MISSING: Final = {"unknown_job": "dispatcher.unknown_job", "unfit": "dispatcher.unknown_job",
-                   "no_key": "dispatcher.no_key", "not_sealed": "dispatcher.not_sealed"}
+_MISSING: Final = {
+    "unknown_job": "dispatcher.unknown_job",
+    "unfit": "dispatcher.unknown_job",
+    "no_key": "dispatcher.no_key",
+    "not_sealed": "dispatcher.not_sealed",
+}
 _SHARE: Final = 10
 """Minimum ratio of interval to duration, so that slow checks take at most a tenth of the leader's time."""
 
@@ -50,8 +54,15 @@ class Rerouter:
         """Return whether a check is due."""
         return now_s >= self._check_at_s
 
-    def assign(self, epoch: Epoch, survey: Survey, trusted: Survey, emptying: frozenset[SessionId], now_s: float,
-               closed: frozenset[str] = frozenset()) -> tuple[AssignReceipt | None, float | None]:
+    def assign(
+        self,
+        epoch: Epoch,
+        survey: Survey,
+        trusted: Survey,
+        emptying: frozenset[SessionId],
+        now_s: float,
+        closed: frozenset[str] = frozenset(),
+    ) -> tuple[AssignReceipt | None, float | None]:
         """Assign the jobs that can now run. Return the receipt, and the seconds to the next check if it is soon.
 
         Costs one read if no jobs wait. Raises like `LeaderStore.assign`.
@@ -67,8 +78,9 @@ class Rerouter:
         found = with_needs(self._parts.store, self._parts.store.unroutable_jobs(), survey.sessions, self._needs)
         self._log_missing(found, survey)
         found = found._replace(groups=tuple(group for group in found.groups if group.queue not in closed))
-        plan, more = unroutable.reroute(found, trusted.sessions, emptying, max_batch=self._assigner.most,
-                                        offered=self._offers(found, now_s))
+        plan, more = unroutable.reroute(
+            found, trusted.sessions, emptying, max_batch=self._assigner.most, offered=self._offers(found, now_s)
+        )
         again_s = self._again_s(found, plan) if more or not plan.empty else None
         took_s = self._parts.clock.boot_s() - now_s
         self._check_at_s = now_s + max(self._pause_s if again_s is None else again_s, _SHARE * took_s)
@@ -82,8 +94,10 @@ class Rerouter:
         """Return the next interval, doubled whenever a group has not shrunk since jobs were assigned from it."""
         jobs = {group.list_name: group.jobs for group in found.groups}
         given = {reroute.list_name: jobs[reroute.list_name] for reroute in plan.reroutes}
-        back = any(self._given.get(wait_list, unroutable.GROUP_COUNT_MAX) <= count < unroutable.GROUP_COUNT_MAX
-                   for wait_list, count in given.items())
+        back = any(
+            self._given.get(wait_list, unroutable.GROUP_COUNT_MAX) <= count < unroutable.GROUP_COUNT_MAX
+            for wait_list, count in given.items()
+        )
         self._wait_s = next_pause_s(self._wait_s, AGAIN_S, self._pause_s) if back else AGAIN_S
         if len(self._given) > _GIVEN_MAX:
             self._given = {}
@@ -94,8 +108,9 @@ class Rerouter:
         """Return the wait lists with unmatched arguments that are due for a try on any node that defines the job."""
         unfit = {group.list_name for group in found.groups if group.need}
         self._offered_s = {wait_list: self._offered_s.get(wait_list, now_s) for wait_list in unfit}
-        offers = frozenset(wait_list
-                           for wait_list, offered_s in self._offered_s.items() if now_s - offered_s >= OFFER_S)
+        offers = frozenset(
+            wait_list for wait_list, offered_s in self._offered_s.items() if now_s - offered_s >= OFFER_S
+        )
         self._offered_s |= dict.fromkeys(offers, now_s)
         return offers
 
@@ -106,13 +121,15 @@ class Rerouter:
             if group.list_name not in self._logged:
                 what = unroutable.missing(found, survey.sessions, group)
                 more = {"needs": f"{A_FUNCTION}{in_words(group.need)}"} if what == "unfit" else {}
-                self._parts.emit(DISPATCHER, _MISSING[what], name=group.name, queue=group.queue,
-                                 jobs=group.jobs, **more)
+                self._parts.emit(
+                    DISPATCHER, _MISSING[what], name=group.name, queue=group.queue, jobs=group.jobs, **more
+                )
         self._logged = frozenset(group.list_name for group in unknown)
 
 
-def with_needs(store: JobStore, found: UnroutableJobs, sessions: Iterable[SessionView],
-               seen: dict[str, str] | None = None) -> UnroutableJobs:
+def with_needs(
+    store: JobStore, found: UnroutableJobs, sessions: Iterable[SessionView], seen: dict[str, str] | None = None
+) -> UnroutableJobs:
     """Add the signature requirement to each group whose arguments no session accepts, by reading one of its jobs.
 
     Args:

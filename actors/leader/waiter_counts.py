@@ -88,7 +88,9 @@ class WaiterCounter:
             self._recounted_ms = now_ms
             admission.waiting.recount(self._store.read_wait_lists([], lengths_of=FOR_ADMISSION).lengths)
         if admission.waiting.lengths != self._written or now_ms - self._written_ms >= _AGAIN_MS:
-            counted = waiter_groups(admission.waiting.lengths,
-                                    self._names), tenants_of(admission.waiting.lengths, self._names)
+            counted = (
+                waiter_groups(admission.waiting.lengths, self._names),
+                tenants_of(admission.waiting.lengths, self._names),
+            )
             self._store.apply_changes([Change([put_counts(*counted, now_ms)])], epoch)
             self._written, self._written_ms = dict(admission.waiting.lengths), now_ms

@@ -65,48 +65,70 @@ def wake(store: FlowStore, writer: RoundWriter, found: FlowChanges, concluded: C
     changes = list(wakeups.values())
     for entry, call in calls:
         jobs = list(map(waiter_of, waits_of[call]))
-        changes += after_call(entry, call, seen, [delayed[job_id] for job_id in jobs if job_id in delayed],
-                              again=stays(jobs, refused, seen))
+        changes += after_call(
+            entry,
+            call,
+            seen,
+            [delayed[job_id] for job_id in jobs if job_id in delayed],
+            again=stays(jobs, refused, seen),
+        )
     writer.add(RoundWrite(tuple(changes), readies_others=bool(delayed)))
 
 
-def _drop_gathered(writer: RoundWriter, waits_of: dict[WakeRequest, list[KvEntry]],
-                   completions: Sequence[WakeRequest]) -> None:
+def _drop_gathered(
+    writer: RoundWriter, waits_of: dict[WakeRequest, list[KvEntry]], completions: Sequence[WakeRequest]
+) -> None:
     """Delete the waits that these completions end without waking their jobs, and remove them from `waits_of`."""
     over = [one for call in completions for one in waits_of[call] if is_gathered(one)]
     if over:
         waits_of.update({call: [one for one in waits_of[call] if not is_gathered(one)] for call in completions})
-        writer.add(RoundWrite(tuple(Change([Drop(AWAITS, one.id)], [Expect(AWAITS, one.id, one.version)])
-                                    for one in over)))
+        writer.add(
+            RoundWrite(tuple(Change([Drop(AWAITS, one.id)], [Expect(AWAITS, one.id, one.version)]) for one in over))
+        )
 
 
 def unawaited(store: FlowStore, children: Sequence[str]) -> set[str]:
     """Return those of these ended children for which no job sleeps. None will: it checks after registering its wait."""
-    return {call.mailbox_id for call, parents in waiters(store, [WakeRequest(child, "") for child in children]).items()
-            if not parents}
+    return {
+        call.mailbox_id
+        for call, parents in waiters(store, [WakeRequest(child, "") for child in children]).items()
+        if not parents
+    }
 
 
 def waiters(store: FlowStore, calls: Sequence[WakeRequest]) -> dict[WakeRequest, list[KvEntry]]:
     """Return the `awaits` entries that each call is meant for."""
     waiting: dict[str, Sequence[KvEntry]] = {}
     for mailbox_ids in in_parts(list(dict.fromkeys(call.mailbox_id for call in calls)), CALLS_MAX):
-        waiting.update(zip(mailbox_ids, store.read_entries([InList(AWAITS, mailbox_id)
-                                                            for mailbox_id in mailbox_ids]).entries, strict=True))
+        waiting.update(
+            zip(
+                mailbox_ids,
+                store.read_entries([InList(AWAITS, mailbox_id) for mailbox_id in mailbox_ids]).entries,
+                strict=True,
+            )
+        )
     return {call: called(call, waiting[call.mailbox_id]) for call in calls}
 
 
 def _calls_after_purge(store: FlowStore, epoch: Epoch, found: FlowChanges) -> list[WakeRequest]:
     """Return calls for the parents of purged children. Their waits went with those, and are written again."""
     gone = {one.job_id for one in found.feed if one.state is JobState.FORGOTTEN}
-    links = parents_of(store, [row.flow for row in found.flows
-                               if row.flow in gone and (not row.version or plan_of(row).root is Root.OPEN)])
+    links = parents_of(
+        store,
+        [row.flow for row in found.flows if row.flow in gone and (not row.version or plan_of(row).root is Root.OPEN)],
+    )
     names = {link.parent: link.name for link in links.values()}
-    parents = [job.id for part in in_parts(list(names)) for job in store.records(part)
-               if job.state is JobState.RUNNING or is_asleep(job)]
+    parents = [
+        job.id
+        for part in in_parts(list(names))
+        for job in store.records(part)
+        if job.state is JobState.RUNNING or is_asleep(job)
+    ]
     if parents:
         waits = [Awaited(WaitKind.JOB, names[job_id], found.now_ms, None, job_id) for job_id in parents]
-        store.apply_changes([Change([put_awaits(one.mailbox_id, one, number=-1)], owner=one.mailbox_id)
-                             for one in waits], epoch)
+        store.apply_changes(
+            [Change([put_awaits(one.mailbox_id, one, number=-1)], owner=one.mailbox_id) for one in waits], epoch
+        )
     return [WakeRequest(job_id, "") for job_id in parents]
 
 

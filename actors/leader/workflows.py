@@ -98,8 +98,14 @@ class Advanced(NamedTuple):
     logged: Sequence[Logged] = ()
 
 
-def advance(store: JobStore, epoch: Epoch, limit: int, again: Collection[str] = (),
-            admission: AdmissionControl | None = None, checks: RoutineChecks | None = None) -> Advanced:
+def advance(
+    store: JobStore,
+    epoch: Epoch,
+    limit: int,
+    again: Collection[str] = (),
+    admission: AdmissionControl | None = None,
+    checks: RoutineChecks | None = None,
+) -> Advanced:
     """Run one round, which costs one read if nothing has changed. Store errors propagate.
 
     Args:
@@ -113,15 +119,34 @@ def advance(store: JobStore, epoch: Epoch, limit: int, again: Collection[str] = 
     return _process(store, epoch, limit, _read(store, epoch, limit, again, admission, checks), admission, checks)
 
 
-def _read(store: JobStore, epoch: Epoch, limit: int, again: Collection[str], admission: AdmissionControl | None,
-          checks: RoutineChecks | None) -> FlowChanges:
-    return store.read_feed(epoch, limit, sorted(again), routine=checks is None or checks.allows_plans(),
-                           heads=() if admission is None else admission.heads_wanted())
+def _read(
+    store: JobStore,
+    epoch: Epoch,
+    limit: int,
+    again: Collection[str],
+    admission: AdmissionControl | None,
+    checks: RoutineChecks | None,
+) -> FlowChanges:
+    return store.read_feed(
+        epoch,
+        limit,
+        sorted(again),
+        routine=checks is None or checks.allows_plans(),
+        heads=() if admission is None else admission.heads_wanted(),
+    )
 
 
-def _process(store: JobStore, epoch: Epoch, limit: int, found: FlowChanges, admission: AdmissionControl | None,
-             checks: RoutineChecks | None, *, assign: Assign | None = None,
-             concluded: Collection[str] = ()) -> Advanced:
+def _process(
+    store: JobStore,
+    epoch: Epoch,
+    limit: int,
+    found: FlowChanges,
+    admission: AdmissionControl | None,
+    checks: RoutineChecks | None,
+    *,
+    assign: Assign | None = None,
+    concluded: Collection[str] = (),
+) -> Advanced:
     """Decide on what a round has read, and store that in one write. With `assign`, it also assigns jobs."""
     writer, logged = RoundWriter(store, epoch, assign), list[Logged]()
     if inbox_ids := inboxes_to_check(found):  # before their ends are acknowledged, and their wake-up requests deleted
@@ -139,12 +164,17 @@ def _process(store: JobStore, epoch: Epoch, limit: int, found: FlowChanges, admi
         logged += check_sagas(store, epoch, None if admission is None else admission.kept_turns)
     due_ms = [*(call.position for call in found.calls[:1]), *([] if found.saga_ms is None else [found.saga_ms])]
     next_s = min(((at_ms - found.now_ms) / 1000 for at_ms in due_ms if at_ms > found.now_ms), default=None)
-    return done._replace(ready=writer.ready, goes_on=goes_on or any(at_ms <= found.now_ms for at_ms in due_ms),
-                         next_s=next_s, logged=logged)
+    return done._replace(
+        ready=writer.ready,
+        goes_on=goes_on or any(at_ms <= found.now_ms for at_ms in due_ms),
+        next_s=next_s,
+        logged=logged,
+    )
 
 
-def _advance_flows(store: JobStore, writer: RoundWriter, limit: int, found: FlowChanges,
-                   checks: RoutineChecks | None) -> Advanced:
+def _advance_flows(
+    store: JobStore, writer: RoundWriter, limit: int, found: FlowChanges, checks: RoutineChecks | None
+) -> Advanced:
     if not found.flows:
         return Advanced(0, frozenset(), goes_on=found.more)
     if drop_earlier_plans(store, writer.epoch, found):
@@ -158,8 +188,12 @@ def _advance_flows(store: JobStore, writer: RoundWriter, limit: int, found: Flow
     if found.saga_ms is not None:
         updates, sagas = follow_dependents(store, found.flows, updates)
     ended = tuple((move.flow, move.end) for move in moves if move.end is not None)
-    writer.add(RoundWrite((*checks_now(store, sagas), *store.flow_changes(updates)),
-                          readies_others=any(move.begin or move.retry or move.rerun for move in updates)))
+    writer.add(
+        RoundWrite(
+            (*checks_now(store, sagas), *store.flow_changes(updates)),
+            readies_others=any(move.begin or move.retry or move.rerun for move in updates),
+        )
+    )
     if checks is not None:
         checks.count(found, updates)
     unfinished = frozenset(move.flow for move in moves if move.check_s == AGAIN_S)
@@ -170,10 +204,16 @@ def _keeping_results(store: JobStore, found: FlowChanges, moves: Sequence[FlowMo
     """Keep the plan and the results of a pruned child for as long as its parent, or a fork of it, may need them."""
     links = parents_of(store, [move.flow for move in moves if move.plan is None])
     states = states_of(store, [link.parent for link in links.values()])
-    plans = {row.flow: row.plan for row in found.flows if row.flow in links and plan_of(row).root is Root.DONE
-             and states.get(links[row.flow].parent) in {*LIVE, JobState.FAILED, JobState.CANCELLED}}
-    return [move._replace(plan=plans[move.flow], check_s=CHECK_ENDED_S) if move.flow in plans else move
-            for move in moves]
+    plans = {
+        row.flow: row.plan
+        for row in found.flows
+        if row.flow in links
+        and plan_of(row).root is Root.DONE
+        and states.get(links[row.flow].parent) in {*LIVE, JobState.FAILED, JobState.CANCELLED}
+    }
+    return [
+        move._replace(plan=plans[move.flow], check_s=CHECK_ENDED_S) if move.flow in plans else move for move in moves
+    ]
 
 
 def settle(store: JobStore, epoch: Epoch, limit: int, admission: AdmissionControl | None = None) -> int:
@@ -220,8 +260,16 @@ class Flows:
         self._defers_until_s = math.inf
         concluded, self._concluded = self._concluded, ()
         self.admission.earlier_survey = survey
-        done = _process(self._parts.store, epoch, limit, found, self.admission, self._checks, assign=self._assign,
-                        concluded=concluded)
+        done = _process(
+            self._parts.store,
+            epoch,
+            limit,
+            found,
+            self.admission,
+            self._checks,
+            assign=self._assign,
+            concluded=concluded,
+        )
         self._again = done.again
         self._gathers_until_s, self.admission.gather_s = self._parts.clock.boot_s() + self.admission.gather_s, 0.0
         for flow, end in done.ended:
@@ -241,8 +289,11 @@ class Flows:
         """Return for how long these changes may wait for others; see `core/leader/deferred_acks.py`."""
         run_s = self.admission.batches_run_s(found.feed) if has_only_feed(found) else None
         ends = [one for one in found.feed if one.job_id.startswith(LIMITED)] if run_s is None else []
-        if ((run_s is None and not may_defer(found, self._concluded)) or inboxes_to_check(found)
-                or not self.admission.can_wait(ends, found.now_ms, found.now_ms + DEFER_MS)):
+        if (
+            (run_s is None and not may_defer(found, self._concluded))
+            or inboxes_to_check(found)
+            or not self.admission.can_wait(ends, found.now_ms, found.now_ms + DEFER_MS)
+        ):
             return 0.0
         now_s = self._parts.clock.boot_s()
         self._defers_until_s = min(self._defers_until_s, now_s + DEFER_MS / 1000)

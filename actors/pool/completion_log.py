@@ -26,8 +26,9 @@ _NO_JOB: Final = "", ""
 class CompletionLog:
     """The logger of outcomes that the store has confirmed."""
 
-    def __init__(self, emit: Callable[..., None], wants_jobs: Callable[[], bool], minutes: WorkTally,
-                 meter: Meter | None = None) -> None:
+    def __init__(
+        self, emit: Callable[..., None], wants_jobs: Callable[[], bool], minutes: WorkTally, meter: Meter | None = None
+    ) -> None:
         """Start with empty counts.
 
         Args:
@@ -43,8 +44,13 @@ class CompletionLog:
         self._wants_jobs = wants_jobs
         self.tally = Tally()
 
-    def ended(self, completed: Sequence[Outcome | Completed], others: Sequence[RunEnd],
-              started_s: Mapping[Token, float], now_s: float) -> None:
+    def ended(
+        self,
+        completed: Sequence[Outcome | Completed],
+        others: Sequence[RunEnd],
+        started_s: Mapping[Token, float],
+        now_s: float,
+    ) -> None:
         """Keep the durations of these runs until the store confirms them. Runs too short to observe get 0."""
         if self._meter is None and not self._wants_jobs():
             return
@@ -81,8 +87,13 @@ class CompletionLog:
         for job_id in receipt.quarantined:
             self._emit("job.quarantined", job=job_id)
 
-    def _count_ranges(self, batch: Sequence[Outcome | Completed], held: HeldJobs, singly: Collection[Token] | None,
-                      completed: dict[JobKey, int]) -> list[Outcome]:
+    def _count_ranges(
+        self,
+        batch: Sequence[Outcome | Completed],
+        held: HeldJobs,
+        singly: Collection[Token] | None,
+        completed: dict[JobKey, int],
+    ) -> list[Outcome]:
         """Count whole ranges (the hot path), and return the rest. `singly` lists jobs to log one by one; None: all."""
         rest: list[Outcome] = []
         for end in batch:
@@ -124,8 +135,16 @@ class CompletionLog:
                     self._meter.add(job, end.counts, ran)
         if job is not None and (detail or end.event in _ALWAYS_LOGGED):
             took = {"duration_s": round(ran[1] - ran[0], 3)} if detail and ran is not None else {}
-            self._emit(end.event, job=job.id, token=list(job.token), queue=job.queue, name=job.name,
-                       attempt=job.attempt, **took, **error)
+            self._emit(
+                end.event,
+                job=job.id,
+                token=list(job.token),
+                queue=job.queue,
+                name=job.name,
+                attempt=job.attempt,
+                **took,
+                **error,
+            )
 
     def _completed(self, by_job: Mapping[JobKey, int]) -> None:
         jobs = sum(by_job.values())
@@ -167,7 +186,8 @@ def _retry_fields(retried: Outcome | None) -> dict[str, str]:
     fields = error_fields(retried.error)
     traceback = fields.pop("traceback", "")
     return {"retried": retried.held.id, "retry_error": ": ".join(fields.values())} | (
-        {"retry_traceback": traceback} if traceback else {})
+        {"retry_traceback": traceback} if traceback else {}
+    )
 
 
 class JobEnd(NamedTuple):

@@ -20,7 +20,10 @@ class CompletionBuffer:
     """A buffer of finished runs and progress reports, which wakes the Worker once per batch."""
 
     def __init__(
-        self, wake: Callable[[], object], wake_progress: Callable[[], object], wake_readiness: Callable[[], object],
+        self,
+        wake: Callable[[], object],
+        wake_progress: Callable[[], object],
+        wake_readiness: Callable[[], object],
         log_event: Callable[[str, int, Token | None, dict[str, Any]], None],
     ) -> None:
         """Start empty. The `wake` functions notify the Worker; `log_event` logs an event."""
@@ -60,8 +63,11 @@ class CompletionBuffer:
         """Log worker process events, and keep each job's latest progress. Called on the executor's thread."""
         for event in events:
             self._log_event(event.event, event.pid, event.token, dict(event.fields))
-        reports = {event.token: progress_of(event.fields) for event in events
-                   if event.event == "job.progress" and event.token is not None}
+        reports = {
+            event.token: progress_of(event.fields)
+            for event in events
+            if event.event == "job.progress" and event.token is not None
+        }
         if not reports:
             return
         with self._lock:

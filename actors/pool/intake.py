@@ -43,7 +43,10 @@ class Fetcher:
     """One Worker's fetches. At most one waits behind the running one, and covers all notifications until it starts."""
 
     def __init__(
-        self, store: JobStore, queues: Sequence[str], answer: Callable[[TakeAnswered], None],
+        self,
+        store: JobStore,
+        queues: Sequence[str],
+        answer: Callable[[TakeAnswered], None],
         start: Callable[[TakenJob], None],
     ) -> None:
         """Keep the callbacks: `answer` replies from the I/O thread; `start` runs a job from the listener thread."""
@@ -190,8 +193,9 @@ class LimitedJobs(Component):
         """Pass the keys of completed runs to prefetched jobs. Any other end may mean that the key must wait."""
         pool = self._pool
         runs = [end.held for end in plain if not isinstance(end, Completed)]
-        runs += [pool.held[end.token].held for end in others
-                 if end.kind is EndKind.COMPLETED and end.token in pool.held]
+        runs += [
+            pool.held[end.token].held for end in others if end.kind is EndKind.COMPLETED and end.token in pool.held
+        ]
         if ranges := pool.starts.completed(runs):
             pool.executor.submit(ranges)
 
@@ -208,7 +212,12 @@ class Intake(Component):
     """The fetching of a pool's jobs, and their reconciliation with the store."""
 
     def __init__(
-        self, actor: Actor, pool: WorkerPool, capacity: PoolCapacity, start_watch: StartWatch, limited: LimitedJobs,
+        self,
+        actor: Actor,
+        pool: WorkerPool,
+        capacity: PoolCapacity,
+        start_watch: StartWatch,
+        limited: LimitedJobs,
     ) -> None:
         """Start without jobs."""
         super().__init__(actor)
@@ -294,8 +303,12 @@ class Intake(Component):
             return
         unknown = self._lacking(message.ranges)
         # The local Dispatcher's delivery of these may still be in flight, and arrive after they have ended.
-        self.healed |= {token for assigned in unknown if assigned.job.token.epoch in self.parts.led
-                         for token in assigned.tokens.each()}
+        self.healed |= {
+            token
+            for assigned in unknown
+            if assigned.job.token.epoch in self.parts.led
+            for token in assigned.tokens.each()
+        }
         if self.unsettled:
             self.unsettled = False
             self._give_up(unknown, OutcomeKind.LOST)
@@ -305,8 +318,9 @@ class Intake(Component):
     def _lacking(self, ranges: Iterable[AssignedRange]) -> list[AssignedRange]:
         return [part for assigned in ranges for part in self._pool.held.lacks(assigned)]
 
-    def _run_jobs(self, session: SessionId, ranges: Iterable[AssignedRange],
-                  permits: Iterable[tuple[str, bytes]] = ()) -> None:
+    def _run_jobs(
+        self, session: SessionId, ranges: Iterable[AssignedRange], permits: Iterable[tuple[str, bytes]] = ()
+    ) -> None:
         pool = self._pool
         if session != pool.session:
             return  # that session has ended, and its jobs were reassigned
@@ -319,8 +333,10 @@ class Intake(Component):
         if pool.stopping:
             self._give_up(fresh, OutcomeKind.HANDED_BACK)
             return
-        fresh = [AssignedRange(self._with_deadline(assigned.job), assigned.bodies) if assigned.job.expires_ms
-                 else assigned for assigned in fresh]
+        fresh = [
+            AssignedRange(self._with_deadline(assigned.job), assigned.bodies) if assigned.job.expires_ms else assigned
+            for assigned in fresh
+        ]
         if any(assigned.job.body.startswith(SEALED) for assigned in fresh):
             fresh = self._without_encrypted(fresh)
         if any(assigned.job.limited for assigned in fresh):
@@ -344,8 +360,9 @@ class Intake(Component):
         missing = {needed(job.body) for job in sealed} - self._missing_keys
         self._missing_keys |= missing
         if missing:  # one event per key; `callboard why` explains single jobs
-            self.emit("worker.no_key", name=sealed[0].name, job=sealed[0].id, jobs=len(sealed),
-                      sealed=missing != {UNSEALED})
+            self.emit(
+                "worker.no_key", name=sealed[0].name, job=sealed[0].id, jobs=len(sealed), sealed=missing != {UNSEALED}
+            )
         self._pool.outbox.add([not_opened(job.held, job) for job in sealed])
         self._pool.flush()
         return [assigned for assigned in ranges if not assigned.job.body.startswith(SEALED)]

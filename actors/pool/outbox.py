@@ -39,9 +39,14 @@ RETRY_S = (0.05, 2.0)
 class Outbox:
     """A Worker's outcomes. A batch stays here until the store confirms it; resending is idempotent."""
 
-    def __init__(self, store: JobStore, answer: Callable[[Finished], None],
-                 draw: Callable[[], float] = random.random, first: Callable[[], None] | None = None,
-                 held: Callable[[Token], TakenJob | None] = lambda _: None) -> None:
+    def __init__(
+        self,
+        store: JobStore,
+        answer: Callable[[Finished], None],
+        draw: Callable[[], float] = random.random,
+        first: Callable[[], None] | None = None,
+        held: Callable[[Token], TakenJob | None] = lambda _: None,
+    ) -> None:
         """Start empty. `answer` replies to the Worker from the I/O thread; `draw` provides jitter.
 
         `first` runs on that thread before each batch. If it raises a store error, the batch is not sent.
@@ -75,8 +80,13 @@ class Outbox:
         """Return whether this is a completion without a result, for which no limit or workflow waits."""
         if isinstance(end, Completed):
             return True
-        return (end.kind is OutcomeKind.COMPLETED and end.result is None and not is_member(end.held.id)
-                and (job := self._held(end.held.token)) is not None and not job.limited)
+        return (
+            end.kind is OutcomeKind.COMPLETED
+            and end.result is None
+            and not is_member(end.held.id)
+            and (job := self._held(end.held.token)) is not None
+            and not job.limited
+        )
 
     @property
     def recounts(self) -> list[tuple[TakenJob, Callable[[TakenJob], Outcome]]]:
@@ -90,8 +100,11 @@ class Outbox:
     def finish(self, session: SessionId, batch: list[Any]) -> FinishReceipt:
         """Send outcomes on the calling thread. Re-evaluated ones are replaced in `batch`."""
         if self._recounts:
-            found = {at: recount for at, one in enumerate(batch)
-                     if not isinstance(one, Completed) and (recount := self._recounts.get(one.held.token))}
+            found = {
+                at: recount
+                for at, one in enumerate(batch)
+                if not isinstance(one, Completed) and (recount := self._recounts.get(one.held.token))
+            }
             for at, job in zip(found, recounted(self._store, [job for job, _ in found.values()]), strict=True):
                 batch[at] = found[at][1](job)._replace(progress=batch[at].progress)
                 self._recounts.pop(job.token, None)
@@ -104,8 +117,13 @@ class Outbox:
 
     def _resolve_conflicts(self, batch: list[Outcome | Completed], stale: set[Held]) -> bool:
         """Replace the outcomes that were refused because their state has changed. Return True if there were any."""
-        replaced = {at: new for at, one in enumerate(batch) if not isinstance(one, Completed) and one.held in stale
-                    and (new := after_conflict(self._store, one)) is not None}
+        replaced = {
+            at: new
+            for at, one in enumerate(batch)
+            if not isinstance(one, Completed)
+            and one.held in stale
+            and (new := after_conflict(self._store, one)) is not None
+        }
         for at, outcome in replaced.items():
             batch[at] = outcome
         return bool(replaced)
@@ -113,8 +131,11 @@ class Outbox:
     def _completed_reruns(self, batch: Sequence[Outcome | Completed]) -> list[TakenJob]:
         """Return the jobs that have completed and may have run before."""
         ends = [one for one in batch if (job := self._held(one.held.token)) is not None and not job.first_run]
-        return [job for one in outcomes_in(ends)
-                if one.kind is OutcomeKind.COMPLETED and (job := self._held(one.held.token)) is not None]
+        return [
+            job
+            for one in outcomes_in(ends)
+            if one.kind is OutcomeKind.COMPLETED and (job := self._held(one.held.token)) is not None
+        ]
 
     @property
     def may_wait(self) -> bool:

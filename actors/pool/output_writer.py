@@ -65,8 +65,9 @@ class OutputWriter:
         self._written_ms = 0
         self._lost, self._why, self._logged_s = 0, "", -_LOG_S
 
-    def add(self, job_id: str, attempt: int, event: str, fields: Mapping[str, object],
-            usage: Usage | None = None) -> None:
+    def add(
+        self, job_id: str, attempt: int, event: str, fields: Mapping[str, object], usage: Usage | None = None
+    ) -> None:
         """Buffer a job's output from a worker process. Called on the executor's thread."""
         with self._lock:
             # Stamp it later than all written lines, so that an equal line is not mistaken for a stored one.
@@ -75,7 +76,8 @@ class OutputWriter:
             if line is None or len(job_id) > LIST_NAME_MAX or not job_id.isprintable():  # untrusted input
                 return
             if self._size_bytes >= WAITING_MAX_BYTES or (
-                    job_id not in self._waiting and len(self._waiting) >= WAITING_MAX):
+                job_id not in self._waiting and len(self._waiting) >= WAITING_MAX
+            ):
                 self._lost, self._why = self._lost + 1, "jobs print faster than their lines are written"
             else:
                 self._hold(job_id, _Waiting([line], size_bytes=line.size_bytes, usage=[usage] if usage else []))
@@ -84,8 +86,11 @@ class OutputWriter:
     def add_usage(self, job_id: str, usage: Usage) -> None:
         """Buffer a run's usage, unless a whole write is waiting already: it must not crowd out printed lines."""
         with self._lock:
-            if len(job_id) <= LIST_NAME_MAX and job_id.isprintable() and (
-                    job_id in self._waiting or len(self._waiting) < JOBS_MAX):
+            if (
+                len(job_id) <= LIST_NAME_MAX
+                and job_id.isprintable()
+                and (job_id in self._waiting or len(self._waiting) < JOBS_MAX)
+            ):
                 self._hold(job_id, _Waiting(usage=[usage]))
                 self._start()
 
@@ -162,8 +167,10 @@ class OutputWriter:
 
     def _write(self, taken: Mapping[str, _Waiting]) -> None:
         try:
-            left = output.keep(self._store, {job_id: output.Printed(one.lines, one.earlier, usage=one.usage)
-                                             for job_id, one in taken.items()})
+            left = output.keep(
+                self._store,
+                {job_id: output.Printed(one.lines, one.earlier, usage=one.usage) for job_id, one in taken.items()},
+            )
         except QueueError as error:
             with self._lock:
                 if self._closing.is_set() or not isinstance(error, Unavailable):

@@ -86,8 +86,11 @@ class JobReports(Component):
         super().__init__(actor)
         self._pool = pool
         self.ends = CompletionBuffer(
-            actor.callback_for(self.name, EndsReady()), actor.callback_for(self.name, ProgressDue()),
-            actor.callback_for(self.name, ReadinessChanged()), self._log_event)
+            actor.callback_for(self.name, EndsReady()),
+            actor.callback_for(self.name, ProgressDue()),
+            actor.callback_for(self.name, ReadinessChanged()),
+            self._log_event,
+        )
         self._reported_s = -PROGRESS_S
         self._reporting = False
         self.output = OutputWriter(self.parts.store, self.parts.clock, self._output_lost)
@@ -105,8 +108,9 @@ class JobReports(Component):
             return
         progress = self.ends.progress()
         held = self._pool.held
-        reports = [Progress(held[token].held, fraction, text)
-                   for token, (fraction, text) in progress.items() if token in held]
+        reports = [
+            Progress(held[token].held, fraction, text) for token, (fraction, text) in progress.items() if token in held
+        ]
         if not reports:
             return
         self._reported_s = self.now()
@@ -128,8 +132,9 @@ class JobReports(Component):
     def _log_event(self, event: str, pid: int, token: Token | None, fields: dict[str, Any]) -> None:
         """Log a worker process's event, and buffer any output. Called on the executor's thread."""
         job = None if token is None else self._pool.begun.get(token) or self._pool.held.get(token)
-        job_fields = {} if job is None else {
-            "name": job.name, "job": job.id, "queue": job.queue, "token": list(job.token)}
+        job_fields = (
+            {} if job is None else {"name": job.name, "job": job.id, "queue": job.queue, "token": list(job.token)}
+        )
         job_id, attempt = fields.pop("of_job", None), fields.pop("of_attempt", None)
         self.emit(event, pid=pid, **job_fields, **fields)
         if not isinstance(job_id, str) or not self.parts.config.keeps_output:

@@ -47,13 +47,17 @@ class RunReporter(Component):
             self._is_lost = False
             self._log.report_lost()
         if self.parts.config.detects_outliers and self._log.tick(
-                {job.name for job in self._pool.executor.running()}, self.now()):
+            {job.name for job in self._pool.executor.running()}, self.now()
+        ):
             self._send()
 
     def _send(self) -> None:
         pool = self._pool
-        if pool.session is not None and pool.io is not None and not (
-                self._waits or pool.stopping or pool.outbox.retry_s):
+        if (
+            pool.session is not None
+            and pool.io is not None
+            and not (self._waits or pool.stopping or pool.outbox.retry_s)
+        ):
             self._waits = True
             change = self._log.report((pool.session, pool.config.name), self.now())
             pool.io.run(lambda: self._write(change))

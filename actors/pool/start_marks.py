@@ -41,8 +41,13 @@ class StartMarks:
         started_s: The start times of the jobs that were running at the last check.
     """
 
-    def __init__(self, store: JobStore, executor: Executor, answer: Callable[[Marked], None],
-                 draw: Callable[[], float] = random.random) -> None:
+    def __init__(
+        self,
+        store: JobStore,
+        executor: Executor,
+        answer: Callable[[Marked], None],
+        draw: Callable[[], float] = random.random,
+    ) -> None:
         """Start empty. `answer` replies to the Worker from the I/O thread; `draw` provides jitter."""
         self._draw = draw
         self._store = store
@@ -124,8 +129,9 @@ class StartMarks:
             return
         refused = {held.token for held in others}
         asked = [held.token for held in careful]
-        self._executor.admit([token for token in asked if token not in refused],
-                             [token for token in asked if token in refused])
+        self._executor.admit(
+            [token for token in asked if token not in refused], [token for token in asked if token in refused]
+        )
         marked = tuple(held.token for held in (*careful, *due) if held.token not in refused)
         self._answer(Marked(marked, tuple(begun & refused)))
 

@@ -41,8 +41,9 @@ _PART: Final = 1_000
 class StartPermits:
     """One Worker's start permits. One store call runs at a time, on the thread that sends outcomes."""
 
-    def __init__(self, store: JobStore, executor: Executor, answer: Callable[[StartsAnswered], None],
-                 wake: Callable[[], None]) -> None:
+    def __init__(
+        self, store: JobStore, executor: Executor, answer: Callable[[StartsAnswered], None], wake: Callable[[], None]
+    ) -> None:
         """Start empty. `answer` replies from the I/O thread; `wake` requests a check from the listener thread."""
         self._wake = wake
         self._store = store
@@ -77,8 +78,11 @@ class StartPermits:
 
     def without_limited(self, ranges: Sequence[AssignedRange]) -> list[AssignedRange]:
         """Hold back the jobs that need a permit, and return the others. A failed() hook needs none."""
-        self._waiting |= {assigned.job.token: assigned for assigned in ranges
-                          if assigned.job.limited and assigned.job.step is Step.HANDLE}
+        self._waiting |= {
+            assigned.job.token: assigned
+            for assigned in ranges
+            if assigned.job.limited and assigned.job.step is Step.HANDLE
+        }
         return [assigned for assigned in ranges if assigned.job.token not in self._waiting]
 
     def permitted(self, key_specs: Mapping[str, bytes], now_s: float) -> list[AssignedRange]:
@@ -146,9 +150,17 @@ class StartPermits:
         except QueueError as error:
             self._answer(StartsAnswered(error=str(error)))
             return
-        self._answer(StartsAnswered(
-            tuple(permits.free), tuple(permits.counted), tuple(permits.refused), tuple(run.token for run in started),
-            holders=tuple(permits.holders), prefetched=tuple(permits.prefetched), serial=tuple(permits.serial)))
+        self._answer(
+            StartsAnswered(
+                tuple(permits.free),
+                tuple(permits.counted),
+                tuple(permits.refused),
+                tuple(run.token for run in started),
+                holders=tuple(permits.holders),
+                prefetched=tuple(permits.prefetched),
+                serial=tuple(permits.serial),
+            )
+        )
 
     def answered(self, message: StartsAnswered, now_s: float) -> tuple[list[AssignedRange], list[TakenJob]]:
         """Process the store's reply. Return the jobs that may start, in arrival order, and the refused ones."""
@@ -160,8 +172,10 @@ class StartPermits:
         self._unreported |= counted
         self._record_keys(message, now_s)
         allowed = {*message.free, *counted}
-        return (self.withdraw([token for token in self._waiting if token in allowed]),
-                [assigned.job for assigned in self.withdraw(message.refused)])
+        return (
+            self.withdraw([token for token in self._waiting if token in allowed]),
+            [assigned.job for assigned in self.withdraw(message.refused)],
+        )
 
     def _record_keys(self, message: StartsAnswered, now_s: float) -> None:
         """Record the keys of jobs that still wait. The others have since taken over a key or been released."""
@@ -180,19 +194,30 @@ class StartPermits:
 
     def completed(self, runs: Iterable[Held]) -> list[AssignedRange]:
         """Hand over these runs' keys, and return the prefetched jobs to start. Call before queuing their outcomes."""
-        handovers = [Handover(run, self._waiting[taker].job.held) for run in runs
-                     if (taker := self._keys.completed(run.token)) is not None]
+        handovers = [
+            Handover(run, self._waiting[taker].job.held)
+            for run in runs
+            if (taker := self._keys.completed(run.token)) is not None
+        ]
         self._handovers += handovers
         return self.withdraw([one.taker.token for one in handovers])
 
-    def confirmed(self, batch: Iterable[Outcome | Completed], receipt: FinishReceipt,
-                  now_s: float) -> list[AssignedRange]:
+    def confirmed(
+        self, batch: Iterable[Outcome | Completed], receipt: FinishReceipt, now_s: float
+    ) -> list[AssignedRange]:
         """Return the followers that have their key's turn now that the store has these outcomes, with its state."""
-        states = {taker: for_follower(end.state, receipt.state_version, now_s) for end in batch
-                  if not isinstance(end, Completed) and end.kind is OutcomeKind.COMPLETED
-                  and end.held not in receipt.stale and (taker := self._turns.completed(end.held.token)) is not None}
-        return [assigned._replace(job=assigned.job._replace(state=states[assigned.job.token]))
-                for assigned in self.withdraw(states)]
+        states = {
+            taker: for_follower(end.state, receipt.state_version, now_s)
+            for end in batch
+            if not isinstance(end, Completed)
+            and end.kind is OutcomeKind.COMPLETED
+            and end.held not in receipt.stale
+            and (taker := self._turns.completed(end.held.token)) is not None
+        }
+        return [
+            assigned._replace(job=assigned.job._replace(state=states[assigned.job.token]))
+            for assigned in self.withdraw(states)
+        ]
 
     def store_handovers(self) -> None:
         """Store the handovers, on the I/O thread, before any outcome. If the store raises, the next call retries."""

@@ -28,7 +28,6 @@ from callboard.core.messages import (
 from callboard.core.records import AssignedRange, PoolReport, SessionId, TakenJob, Token
 
 if TYPE_CHECKING:
-
     from callboard.actors.framework.io_thread import IoThread
     from callboard.core.config import PoolConfig
 
@@ -182,8 +181,12 @@ class PoolCapacity(Component):
         capacity = self._key_waiters.capacity(capacity, self._ready)
         slots = 0 if pool.stopping else self.slots  # so the store knows, even if the node is killed mid-stop
         last = self._reported
-        if not force and last is not None and last.slots == slots and (
-                last.capacity == capacity if limit == 0 else _near(last.capacity, capacity)):
+        if (
+            not force
+            and last is not None
+            and last.slots == slots
+            and (last.capacity == capacity if limit == 0 else _near(last.capacity, capacity))
+        ):
             return
         report = PoolReport(pool.config.name, pool.config.queues, slots, capacity)
         self._reported = report

@@ -45,11 +45,13 @@ class Parts(NamedTuple):
         given = [option for option in _TLS_FILES if tls and option in self.options]
         found: dict[str, str] = {option: self.options.pop(option) for option in given}
         if any("@" in option + value for option, value in self.options.items()):  # it may be the rest of a password
-            raise InvalidArgument(f"the {self.system} address has an @ among its options: in a password, write ? as "
-                                  "%3F")
+            raise InvalidArgument(
+                f"the {self.system} address has an @ among its options: in a password, write ? as %3F"
+            )
         if self.options:
-            raise InvalidArgument(f"the {self.system} address has no option {min(self.options)!r} "
-                                  f"(for {self.scheme}://)")
+            raise InvalidArgument(
+                f"the {self.system} address has no option {min(self.options)!r} (for {self.scheme}://)"
+            )
         return found
 
 
@@ -70,8 +72,9 @@ def split_address(url: str, system: str, ports: dict[str, int], *, most: int) ->
     """
     scheme, slashes, rest = url.partition("://")
     if scheme not in ports or not slashes:
-        raise InvalidArgument(f"the {system} address begins with {' or '.join(f'{one}://' for one in ports)}, not "
-                              f"{scheme[:20]!r}")
+        raise InvalidArgument(
+            f"the {system} address begins with {' or '.join(f'{one}://' for one in ports)}, not {scheme[:20]!r}"
+        )
     place, _, query = rest.partition("?")
     login, at, place = place.rpartition("@")
     hosts, slash, path = place.partition("/")
@@ -79,8 +82,9 @@ def split_address(url: str, system: str, ports: dict[str, int], *, most: int) ->
     if len(named) > most:
         raise InvalidArgument(f"the {system} address names up to {most} servers")
     servers = tuple(_server(one, system, ports[scheme]) for one in (named if hosts else ("localhost",)))
-    return Parts(system, scheme, login if at else None, servers, slash + path,
-                 dict(parse_qsl(query, keep_blank_values=True)))
+    return Parts(
+        system, scheme, login if at else None, servers, slash + path, dict(parse_qsl(query, keep_blank_values=True))
+    )
 
 
 def _server(text: str, system: str, port: int) -> tuple[str, int]:

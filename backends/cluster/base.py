@@ -55,8 +55,9 @@ class ClusterBase(ABC):
 
     def acquire_lock(self, key: str, holder: str, ttl_s: float) -> LockToken | None:
         """Acquire a lock for at most ttl_s. If the holder calls again, the lock is renewed for ttl_s."""
-        return self._acquire_lock(key_of(key), key_of(holder, "lock holder"),
-                                  ttl_of(ttl_s, "the lock's ttl", LOCK_TTL_MAX_S))
+        return self._acquire_lock(
+            key_of(key), key_of(holder, "lock holder"), ttl_of(ttl_s, "the lock's ttl", LOCK_TTL_MAX_S)
+        )
 
     def release_lock(self, token: LockToken) -> bool:
         """Release exactly this lock."""

@@ -46,8 +46,10 @@ def message_of(value: bytes) -> bytes:
         PayloadTooLarge: It is longer.
     """
     if len(value) > BROADCAST_MAX_BYTES:
-        raise PayloadTooLarge(f"a broadcast is at most {BROADCAST_MAX_BYTES:,} bytes, this one has {len(value):,}; "
-                              "put it into the store and broadcast where it is")
+        raise PayloadTooLarge(
+            f"a broadcast is at most {BROADCAST_MAX_BYTES:,} bytes, this one has {len(value):,}; "
+            "put it into the store and broadcast where it is"
+        )
     return bytes(value)
 
 

@@ -184,8 +184,11 @@ class KvCluster(ClusterBase):
     def _resign(self, term: Term) -> None:
         for _ in self._tries():
             read = self._read(THE_TERM, store=self._renewals)
-            if (read.entry is None or not leases.holds(term, read.entry, read.now)
-                    or self._write(leases.resignation(read.entry.version), store=self._renewals)):
+            if (
+                read.entry is None
+                or not leases.holds(term, read.entry, read.now)
+                or self._write(leases.resignation(read.entry.version), store=self._renewals)
+            ):
                 self._ceased_to_lead()
                 return
         raise self._contended()
@@ -309,8 +312,9 @@ class KvCluster(ClusterBase):
     def _read(self, *asks: Ask, count: str = "", store: KvStore | None = None) -> _Read:
         found = self._read_entries([HEAD, *asks], store or self._kv, count)
         wall_ms = time.time_ns() // 1_000_000 if self._machine else found.now_ms
-        return _Read(self._head(found), Now(found.now_ms, self._machine, wall_ms), found.entries[1:],
-                     sum(found.lengths.values()))
+        return _Read(
+            self._head(found), Now(found.now_ms, self._machine, wall_ms), found.entries[1:], sum(found.lengths.values())
+        )
 
     def _read_entries(self, asks: Sequence[Ask], store: KvStore, count: str = "") -> Found:
         self._refuse_if_closed()

@@ -27,7 +27,8 @@ class MemoryCluster(KvCluster):
     def characteristics(self) -> Characteristics:
         """The backend's guarantees and limits."""
         return Characteristics(
-            name="memory", durable="no: it ends with the process", shared="no: one process only", limits=BOUNDS)
+            name="memory", durable="no: it ends with the process", shared="no: one process only", limits=BOUNDS
+        )
 
     def close(self) -> None:
         """Stop the thread. Later calls raise ClusterUnavailable."""

@@ -20,8 +20,11 @@ _LOG: Final = logging.getLogger(__name__)
 
 def pack_info(info: NodeInfo) -> bytes:
     """Encode a NodeInfo that `info_of` has validated."""
-    return encode([info.node, info.boot_id, info.host, info.pid, info.version, info.socket, info.started_ms],
-                  max_bytes=INFO_MAX_BYTES, what="a node's description")
+    return encode(
+        [info.node, info.boot_id, info.host, info.pid, info.version, info.socket, info.started_ms],
+        max_bytes=INFO_MAX_BYTES,
+        what="a node's description",
+    )
 
 
 def unpack_info(data: object) -> NodeInfo | None:

@@ -47,7 +47,12 @@ class SqliteCluster(KvCluster):
     """`callboard.core.ports.ClusterBackend` in a SQLite file, for all processes of one user on one machine."""
 
     def __init__(
-        self, path: str, *, clock: Clock | None = None, timeout_s: float = TIMEOUT_S, machine: str | None = None,
+        self,
+        path: str,
+        *,
+        clock: Clock | None = None,
+        timeout_s: float = TIMEOUT_S,
+        machine: str | None = None,
         prefix: str = PREFIX,
     ) -> None:
         """Open the file; create it where needed.

@@ -51,8 +51,9 @@ async def write_history(state: RunState) -> None:
 class _Batcher:
     """The items of one operation. A batch has those of a turn of the loop, or all that came during the batch before."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, threads: Executor,
-                 operation: Callable[[Sequence[Any]], None]) -> None:
+    def __init__(
+        self, loop: asyncio.AbstractEventLoop, threads: Executor, operation: Callable[[Sequence[Any]], None]
+    ) -> None:
         self.loop, self._threads, self._operation = loop, threads, operation
         self._context = Context()  # it works for no single job
         self._waiting: list[tuple[object, asyncio.Future[None]]] = []

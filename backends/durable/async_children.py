@@ -86,7 +86,8 @@ class AsyncChildren:
         """Push new children together with those of other jobs. Return False if `JobWaits.prepare` has work left."""
         begun = self._history.waits("run")
         if len(waits) > _SHARED_MAX or not all(
-                isinstance(wait, Child) and not wait.has_outcome and not begun.has(wait.name) for wait in waits):
+            isinstance(wait, Child) and not wait.has_outcome and not begun.has(wait.name) for wait in waits
+        ):
             return False
         await try_batched(_push_together, _Push(copy_context(), self._waits, waits))
         if not all(self._history.pushed.has(wait.name) for wait in waits):
@@ -142,16 +143,23 @@ class AsyncChildren:
         """Return when the wait for this child began, or None if the job does not wait for it in its slot."""
         if newest is not self._newest:
             self._newest, self._since_s = newest, None
-            if (newest.pushed_name and not self._state.context.at_most_once and self._may_keep_slot()
-                    and _waiting.parents < max(1, self._state.execution.spare_slots)
-                    and slot_wait_of(newest.pushed_name).is_due()):
+            if (
+                newest.pushed_name
+                and not self._state.context.at_most_once
+                and self._may_keep_slot()
+                and _waiting.parents < max(1, self._state.execution.spare_slots)
+                and slot_wait_of(newest.pushed_name).is_due()
+            ):
                 self._since_s = self._loop.time()
         return self._since_s
 
     def _may_keep_slot(self) -> bool:
         stop = node_signal()
-        return (stop is not None and not stop.seen(0.0)
-                and slot_wait.has_time(self._state.left_s(), self._state.context.timeout_s))
+        return (
+            stop is not None
+            and not stop.seen(0.0)
+            and slot_wait.has_time(self._state.left_s(), self._state.context.timeout_s)
+        )
 
     async def _poll(self, poll: _Poll, wait: slot_wait.SlotWait, since_s: float) -> None:
         """Poll until the job can go on, the scheduler has something else to decide, or the wait is given up."""

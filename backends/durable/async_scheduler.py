@@ -167,9 +167,16 @@ class Scheduler:
         state, main = self._state, self._main
         if self._turns or self._is_advancing or self._timeouts.all or self._closing or self._unwound:
             return False
-        return (main is not None and len(self._names) == 1 and main in self._names and not main.cancelling()
-                and not state.stopped_attempts and state.ending() is None
-                and self._history.calls.get() <= state.calls and is_settled(self._loop))
+        return (
+            main is not None
+            and len(self._names) == 1
+            and main in self._names
+            and not main.cancelling()
+            and not state.stopped_attempts
+            and state.ending() is None
+            and self._history.calls.get() <= state.calls
+            and is_settled(self._loop)
+        )
 
     async def turn(self, wait: Wait, *, is_live: bool = False) -> None:
         """Wait until the job may have the outcome, or a step may begin its next attempt."""
@@ -199,8 +206,12 @@ class Scheduler:
 
     def end_attempt(self, error: BaseException) -> None:
         """Forget the timeout that has ended the attempt, so that it restarts in the next one."""
-        timed_out = any(type(one) is TimeoutError and isinstance(one.__context__, asyncio.CancelledError)
-                        and not self._state.is_failure(one) for one in causes_of(error).values())
+        timed_out = any(
+            type(one) is TimeoutError
+            and isinstance(one.__context__, asyncio.CancelledError)
+            and not self._state.is_failure(one)
+            for one in causes_of(error).values()
+        )
         if timed_out and (key := self._timeouts.last_fired):
             self._history.order.drop(key)
             self._history.deadlines_ms.drop(key)
@@ -217,9 +228,12 @@ class Scheduler:
         self._closing = True
         for task, step in list(self._steps.items()):
             if not task.cancelling() and not step.has_outcome:
-                self._state.warn("step_abandoned", step.name,
-                                 f"the job returned before its step {step.name!r} had ended, so that step is "
-                                 "cancelled: await its task, or cancel it yourself")
+                self._state.warn(
+                    "step_abandoned",
+                    step.name,
+                    f"the job returned before its step {step.name!r} had ended, so that step is "
+                    "cancelled: await its task, or cancel it yourself",
+                )
         if self._children is not None:
             await self._children.write_results()
         if children := [turn.wait for turn in self._turns if turn.wait.primitive == "run" and not turn.is_over]:
@@ -229,21 +243,31 @@ class Scheduler:
         if self._children is not None:
             # A task that has just got its turn has not run yet, so its wait is not among the failed ones.
             granted = [turn.wait for turn in self._turns if turn.is_over and not turn.future.cancelled()]
-            self._report_failed_pushes(self._failed[:failed_before],
-                                       [*self._failed[failed_before:], *granted, *children])
+            self._report_failed_pushes(
+                self._failed[:failed_before], [*self._failed[failed_before:], *granted, *children]
+            )
 
     def _report_failed_pushes(self, before_return: Sequence[Wait], after_return: Sequence[Wait]) -> None:
         """Raise the error of a push that the job could not see. Only warn if it has handled another one."""
         # `gather` raises only its first error, so the job can't catch the others.
-        is_handled = any(self._is_unpushed(wait) and wait.call.error is not None
-                         and not lies_in_task(wait.call.error, wait.call.task) for wait in before_return)
+        is_handled = any(
+            self._is_unpushed(wait)
+            and wait.call.error is not None
+            and not lies_in_task(wait.call.error, wait.call.task)
+            for wait in before_return
+        )
         for child in after_return:
             if child.error is not None and self._is_unpushed(child):
                 if not is_handled:
                     raise child.error
-                self._state.add_warning("push_dropped", child.name, (
-                    f"the child {child.name!r} was not pushed, and the job has seen only another child's error: "
-                    f"{in_words(child.error)}; to get each error, use gather(..., return_exceptions=True)"))
+                self._state.add_warning(
+                    "push_dropped",
+                    child.name,
+                    (
+                        f"the child {child.name!r} was not pushed, and the job has seen only another child's error: "
+                        f"{in_words(child.error)}; to get each error, use gather(..., return_exceptions=True)"
+                    ),
+                )
 
     def _is_unpushed(self, wait: Wait) -> bool:
         return wait.primitive == "run" and not self._history.pushed.has(wait.name)
@@ -350,8 +374,11 @@ class Scheduler:
         if self._state.execution.stopped is not None:  # only cleanup is left, and that has no time to wait
             return False
         now_s = self._loop.time()
-        self._cancelled_s = {step: self._cancelled_s.get(step, now_s) for task, step in self._steps.items()
-                             if task.cancelling() > step.cancels and step.call.inner is not None}
+        self._cancelled_s = {
+            step: self._cancelled_s.get(step, now_s)
+            for task, step in self._steps.items()
+            if task.cancelling() > step.cancels and step.call.inner is not None
+        }
         for step, since_s in self._cancelled_s.items():
             if now_s - since_s <= stops.WAIT_MAX_S:
                 return True
@@ -465,8 +492,11 @@ class Scheduler:
     # Timeouts
 
     def _own_timeouts(self) -> list[Timeout]:
-        return [one for one in self._timeouts.all
-                if one.task is not None and one.task.get_loop() is self._loop and not one.is_over]
+        return [
+            one
+            for one in self._timeouts.all
+            if one.task is not None and one.task.get_loop() is self._loop and not one.is_over
+        ]
 
     def _named_timeouts(self) -> list[Timeout]:
         return [one for one in self._own_timeouts() if one.key]
@@ -526,11 +556,15 @@ class Scheduler:
         self._busy_since = {task: self._busy_since.get(task, now_s) for task in busy}
         left_s, longest_s = self._state.left_s(), max(map(sleep_s, awaited.busy), default=0.0)
         if to_sleep and longest_s >= self._state.context.timeout_s / 2:
-            self._state.refuse(f"asyncio.sleep({longest_s:g}) beside {min(self._names.values())!r} would not outlast "
-                               "the job's sleep: use `await job.asleep(name, seconds)`")
+            self._state.refuse(
+                f"asyncio.sleep({longest_s:g}) beside {min(self._names.values())!r} would not outlast "
+                "the job's sleep: use `await job.asleep(name, seconds)`"
+            )
         # An awaited task gets half of the job's time: it may be a heartbeat that never ends.
-        return any(now_s - since_s < (left_s if task in awaited.busy or awaited.signalled else _BACKGROUND_S)
-                   for task, since_s in self._busy_since.items())
+        return any(
+            now_s - since_s < (left_s if task in awaited.busy or awaited.signalled else _BACKGROUND_S)
+            for task, since_s in self._busy_since.items()
+        )
 
     async def _sleep(self) -> bool:
         """Put the job to sleep if none of its tasks can proceed. Return False if one can."""
@@ -588,6 +622,13 @@ class Scheduler:
         for timeout in self._named_timeouts():
             timeout.until_ms = self._deadline_ms(timeout, now_ms)
             self._history.deadlines_ms.put(timeout.key, timeout.until_ms)
-            deadlines.append(Awaited(WaitKind.TIME, f"timeout of {min(timeout.names)}", now_ms, timeout.until_ms,
-                                     self._state.context.job_id))
+            deadlines.append(
+                Awaited(
+                    WaitKind.TIME,
+                    f"timeout of {min(timeout.names)}",
+                    now_ms,
+                    timeout.until_ms,
+                    self._state.context.job_id,
+                )
+            )
         return deadlines

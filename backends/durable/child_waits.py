@@ -85,8 +85,9 @@ class Child(Checkpoint):
         self.pushed_name = ""
         self._policy = self._options.pop("parent_close_policy", None) or "abandon"
         if self._policy not in _CLOSE_POLICIES:
-            raise InvalidArgument("parent_close_policy is 'abandon', 'cancel' or 'cancel_always', not "
-                                  f"{self._policy!r}")
+            raise InvalidArgument(
+                f"parent_close_policy is 'abandon', 'cancel' or 'cancel_always', not {self._policy!r}"
+            )
         self._is_bound = self._policy != "abandon"
 
     def restore(self) -> None:
@@ -98,8 +99,9 @@ class Child(Checkpoint):
         """See `Wait`."""
         self._choose_id(now_ms)
         try:
-            last_step, jobs = providers.child_workflows().prepare(self.begun.child, self._what, self.state.context,
-                                                                  self._options)
+            last_step, jobs = providers.child_workflows().prepare(
+                self.begun.child, self._what, self.state.context, self._options
+            )
         except (StoreUnavailable, TimeLimitExceeded):
             raise
         except Exception:  # noqa: BLE001 - `begin` raises it again, once the children before this one are pushed
@@ -112,15 +114,17 @@ class Child(Checkpoint):
     def begin(self, now_ms: int) -> None:
         """Push the child."""
         self._choose_id(now_ms)
-        self.pushed_name = providers.child_workflows().push(self.begun.child, self._what, self.state.context,
-                                                            self._options, self._link)
+        self.pushed_name = providers.child_workflows().push(
+            self.begun.child, self._what, self.state.context, self._options, self._link
+        )
         self.history.pushed.put(self.name, self.begun)
         self.is_new = False
 
     def _choose_id(self, now_ms: int) -> None:
         if not self.begun.child:
-            self.begun = Begun(max(now_ms, self.history.now_ms()), None,
-                               providers.child_workflows().new_id(self.state.context))
+            self.begun = Begun(
+                max(now_ms, self.history.now_ms()), None, providers.child_workflows().new_id(self.state.context)
+            )
 
     def _link(self, last_step: str, jobs: Sequence[NewJob]) -> bool:
         """Store the child's id, so that no run pushes a second one. Return True if that write has pushed `jobs`."""
@@ -147,8 +151,10 @@ class Child(Checkpoint):
         names = self.history.waits("run").names()
         # When a push is repeated, the children that began after this one may be there already.
         number = names.index(self.name) + 1 if role is Role.BOUND and not self._is_restarted else len(names)
-        return [put_dependent(Dependent(self.begun.child, self.job_id, role, number, self.state.strict)),
-                *_turn_kept(self.state)]
+        return [
+            put_dependent(Dependent(self.begun.child, self.job_id, role, number, self.state.strict)),
+            *_turn_kept(self.state),
+        ]
 
     def discard(self, seen: PolledOutcomes) -> None:
         """With the next write, cancel the child, and have the leader undo it."""
@@ -156,12 +162,22 @@ class Child(Checkpoint):
         if self.is_new or self._is_discarded:
             return
         if not self.state.strict and child in seen.ended and has_completed_sagas(store_of_jobs(), child):
-            self.state.add_warning("child_not_undone", self.name, (
-                f"the job does not use its child {self.name!r}, which has completed work that stays: with "
-                "strict=True on this job, the child's compensations run"))
-        self.history.discarded.put(self.name, child, *self._dependent(Role.DISCARDED),
-                                   put_mark(self.job_id, Mark.DISCARDS), put_saga(self.job_id, 0),
-                                   Move(child, Event.CANCEL))
+            self.state.add_warning(
+                "child_not_undone",
+                self.name,
+                (
+                    f"the job does not use its child {self.name!r}, which has completed work that stays: with "
+                    "strict=True on this job, the child's compensations run"
+                ),
+            )
+        self.history.discarded.put(
+            self.name,
+            child,
+            *self._dependent(Role.DISCARDED),
+            put_mark(self.job_id, Mark.DISCARDS),
+            put_saga(self.job_id, 0),
+            Move(child, Event.CANCEL),
+        )
 
     @property
     def _is_discarded(self) -> bool:
@@ -202,8 +218,9 @@ class Child(Checkpoint):
     def _has_only_cancelled_jobs(self) -> bool:
         """Return True if none of a failed child's jobs has completed or can be retried."""
         row = store_of_jobs().flow(self.begun.child)
-        return row is not None and not any(step.count(At.DONE, At.FAILED, At.OPEN, At.AGAIN)
-                                           for step in plan_of(row).steps)
+        return row is not None and not any(
+            step.count(At.DONE, At.FAILED, At.OPEN, At.AGAIN) for step in plan_of(row).steps
+        )
 
     def _warn_of_lost_jobs(self) -> None:
         """Report a cancelled job that the retry can't rerun. A new child would repeat the completed ones."""
@@ -211,12 +228,21 @@ class Child(Checkpoint):
         if (row := store.flow(child)) is None:
             return
         mark_cancelled(plan := plan_of(row))
-        cancelled = [step.job_id(child, index) for step in plan.steps if step.cancelled_only
-                     for index in step.positions(At.NEVER)]
+        cancelled = [
+            step.job_id(child, index)
+            for step in plan.steps
+            if step.cancelled_only
+            for index in step.positions(At.NEVER)
+        ]
         if lost := [job_id for job_id, can_rerun in fit_for_rerun(store, cancelled).items() if not can_rerun]:
-            self.state.add_warning("child_not_resumed", self.name, (
-                f"no retry can complete the child {self.name!r}: its job {lost[0]} was purged, was pruned after a "
-                "cancel, or has added jobs; push a new job for the work that is left"))
+            self.state.add_warning(
+                "child_not_resumed",
+                self.name,
+                (
+                    f"no retry can complete the child {self.name!r}: its job {lost[0]} was purged, was pruned after a "
+                    "cancel, or has added jobs; push a new job for the work that is left"
+                ),
+            )
 
     def _is_retried(self) -> bool:
         """Return True if the job has failed permanently since it last saw the child alive."""
@@ -309,28 +335,47 @@ class Child(Checkpoint):
 def leave_children(state: RunState) -> bool:
     """Warn of the bound children that outlive a job which completes. Return True if the leader is to cancel any."""
     history, begun = state.history, state.history.waits("run")
-    names = {child.child: name for name in begun.names()
-             if not (history.knows(name) or history.discarded.has(name)) and (child := begun.get(name)) is not None}
+    names = {
+        child.child: name
+        for name in begun.names()
+        if not (history.knows(name) or history.discarded.has(name)) and (child := begun.get(name)) is not None
+    }
     if not names:
         return False
-    live = [one.dependent for one in read_children(store_of_jobs(), state.context.job_id, names)
-            if one.live and one.dependent.role is Role.BOUND]
+    live = [
+        one.dependent
+        for one in read_children(store_of_jobs(), state.context.job_id, names)
+        if one.live and one.dependent.role is Role.BOUND
+    ]
     if left := [names[one.flow] for one in live if not one.is_cancelled_always]:
         others = f" and {len(left) - 1:,} more" * (len(left) > 1)
-        state.add_warning("child_outlives_parent", left[0], (
-            f"the job has completed before its bound child {left[0]!r}{others}, and such a child goes on: "
-            'parent_close_policy="cancel" covers only a job that does not complete; await the child, or stop it with '
-            'job.run(..., parent_close_policy="cancel_always")'))
+        state.add_warning(
+            "child_outlives_parent",
+            left[0],
+            (
+                f"the job has completed before its bound child {left[0]!r}{others}, and such a child goes on: "
+                'parent_close_policy="cancel" covers only a job that does not complete; await the child, or stop it '
+                'with job.run(..., parent_close_policy="cancel_always")'
+            ),
+        )
     return len(left) < len(live)
 
 
 def failed_for_good(state: RunState, error: BaseException) -> list[str]:
     """Return the children whose error this is. One that is named by the attempt's number is new in each attempt."""
     attempt = {state.context.attempt - 1, state.context.attempt}
-    names = [name for part in parts_of(error) if isinstance(part, JobFailed | ResultLost)
-             for name in state.calls_that_raised(part)]
-    return [name for name in names if attempt.isdisjoint(map(int, re.findall(r"\d+", name)))
-            and (state.history.waits("run").has(name) or state.history.waits("first").has(name))]
+    names = [
+        name
+        for part in parts_of(error)
+        if isinstance(part, JobFailed | ResultLost)
+        for name in state.calls_that_raised(part)
+    ]
+    return [
+        name
+        for name in names
+        if attempt.isdisjoint(map(int, re.findall(r"\d+", name)))
+        and (state.history.waits("run").has(name) or state.history.waits("first").has(name))
+    ]
 
 
 class Compensation(Wait):
@@ -371,13 +416,21 @@ class Compensation(Wait):
     def _register(self, name: str, job: NewJob) -> None:
         state, number = self.state, len(self.history.waits("undo").names()) + 1
         if number > COMPENSATIONS_MAX:
-            state.refuse(f"{self.name!r} is one too many: a job has up to {COMPENSATIONS_MAX} compensations; let one "
-                         "undo several things")
+            state.refuse(
+                f"{self.name!r} is one too many: a job has up to {COMPENSATIONS_MAX} compensations; let one "
+                "undo several things"
+            )
         if state.context.serial and not state.strict and number == 1:
-            state.add_warning("turn_not_kept", self.name, (
-                f"if the job fails, the next one of its serial key starts before the compensation {self.name!r}, "
-                "which may undo that one's work: with strict=True the job keeps the turn until it is undone"))
+            state.add_warning(
+                "turn_not_kept",
+                self.name,
+                (
+                    f"if the job fails, the next one of its serial key starts before the compensation {self.name!r}, "
+                    "which may undo that one's work: with strict=True the job keeps the turn until it is undone"
+                ),
+            )
         state.commit()
-        self.history.waits("undo").put(name, Begun(self.history.now_ms()),
-                                       put_undo(self.job_id, name, number, job), *_turn_kept(state))
+        self.history.waits("undo").put(
+            name, Begun(self.history.now_ms()), put_undo(self.job_id, name, number, job), *_turn_kept(state)
+        )
         state.store_arguments(self.call)

@@ -29,8 +29,9 @@ _SENT_FROM_OUTSIDE: Final[dict[WaitKind, Primitive]] = {WaitKind.EVENT: "event",
 
 def events_and_takes(awaited: Iterable[Awaited]) -> list[Call]:
     """Return the calls among these wake-up conditions that wait for an event or a message."""
-    return list({Call(_SENT_FROM_OUTSIDE[one.what], one.name): None
-                 for one in awaited if one.what in _SENT_FROM_OUTSIDE})
+    return list(
+        {Call(_SENT_FROM_OUTSIDE[one.what], one.name): None for one in awaited if one.what in _SENT_FROM_OUTSIDE}
+    )
 
 
 class _PastWaits(JobWaits):

@@ -16,8 +16,19 @@ if TYPE_CHECKING:
     from callboard.core.context import JobContext
     from callboard.core.durable.job_warnings import WarningCode
 
-__all__ = ["enter_task", "failed_with_child", "leave_task", "prepare_process", "prepare_run", "result_aside",
-           "steps_at_end", "steps_begun", "steps_of_run", "store_of_jobs", "store_warning"]
+__all__ = [
+    "enter_task",
+    "failed_with_child",
+    "leave_task",
+    "prepare_process",
+    "prepare_run",
+    "result_aside",
+    "steps_at_end",
+    "steps_begun",
+    "steps_of_run",
+    "store_of_jobs",
+    "store_warning",
+]
 
 
 def prepare_process() -> None:
@@ -76,5 +87,6 @@ def result_aside(context: JobContext, data: bytes) -> bytes:
     """Store a large result, waiting for an unavailable store, and return its reference. Raises as `store_large`."""
     from callboard.core.execution.large_results import store_large  # noqa: PLC0415 - few results are large
 
-    return steps_of_run(context).with_retries(lambda: store_large(store_of_jobs(), (context.job_id, context.token),
-                                                                  data))
+    return steps_of_run(context).with_retries(
+        lambda: store_large(store_of_jobs(), (context.job_id, context.token), data)
+    )

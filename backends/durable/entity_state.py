@@ -57,9 +57,11 @@ class EntityState:
         if words := tenant_serial_words(definition, body, tenant):
             origin = state.origin_of(tenant, words)
             if state.collides(self._loaded.position, origin):
-                raise PermanentError(f"the state of {self._loaded.key!r} belongs to another tenant, whose arguments "
-                                     f"made the same key: give serial={definition.options.serial!r} a separator that "
-                                     "no argument contains")
+                raise PermanentError(
+                    f"the state of {self._loaded.key!r} belongs to another tenant, whose arguments "
+                    f"made the same key: give serial={definition.options.serial!r} a separator that "
+                    "no argument contains"
+                )
             self._loaded = self._loaded._replace(position=origin)
 
     @property
@@ -145,8 +147,9 @@ def _containers(pending: list[Any]) -> Iterator[int]:
 
 
 @types.coroutine
-def guarded(coroutine: Coroutine[Any, Any, None],
-            guard: Callable[[], AbstractContextManager[None]]) -> Generator[Any, Any]:
+def guarded(
+    coroutine: Coroutine[Any, Any, None], guard: Callable[[], AbstractContextManager[None]]
+) -> Generator[Any, Any]:
     """Await a coroutine, with a guard around each stretch of its code between two waits."""
     resume: Callable[[Any], Any] = coroutine.send
     value: Any = None

@@ -40,9 +40,14 @@ _OBJECTS_MAX: Final = 1_000
 _SECRET: Final = re.compile(r"(?i)password|secret|api.?key|token$|authorization|cookie")
 _SECRET_IN_TEXT: Final = re.compile(r"(?i)password|secret|key|token|authorization|cookie|bearer|://\S*[@?]")
 _BUILTIN_FIELDS: Final = {
-    OSError: ("errno", "strerror", "filename", "filename2"), ImportError: ("name", "path"),
-    UnicodeError: ("encoding", "object", "start", "end", "reason"), SyntaxError: ("msg", "lineno", "offset"),
-    StopIteration: ("value",), AttributeError: ("name",), NameError: ("name",)}
+    OSError: ("errno", "strerror", "filename", "filename2"),
+    ImportError: ("name", "path"),
+    UnicodeError: ("encoding", "object", "start", "end", "reason"),
+    SyntaxError: ("msg", "lineno", "offset"),
+    StopIteration: ("value",),
+    AttributeError: ("name",),
+    NameError: ("name",),
+}
 
 
 def encode_failure(error: BaseException) -> bytes:
@@ -85,14 +90,21 @@ class _Encoder:
 
     def error(self, error: Any, depth: float) -> list[Any]:
         kind = error.__class__
-        fields = {name: value for base in kind.__mro__ for name in _BUILTIN_FIELDS.get(base, ())
-                  if (value := getattr(error, name, None)) is not None} | fields_of(error)
+        fields = {
+            name: value
+            for base in kind.__mro__
+            for name in _BUILTIN_FIELDS.get(base, ())
+            if (value := getattr(error, name, None)) is not None
+        } | fields_of(error)
         if issubclass(kind, BaseExceptionGroup):
             args = [error.message, ["list", *(["error", self.error(part, depth)] for part in error.exceptions)]]
         else:
             args = [self.value(arg, depth) for arg in error.args]
-        stored = {name: self.value(value, depth) for name, value in fields.items()
-                  if name == "__notes__" or not name.startswith("__")}
+        stored = {
+            name: self.value(value, depth)
+            for name, value in fields.items()
+            if name == "__notes__" or not name.startswith("__")
+        }
         more: dict[str, Any] = {}
         if is_validation_error(kind):
             more = {"title": error.title, "errors": ["list", *(self._detail(one, depth) for one in error.errors())]}
@@ -106,8 +118,11 @@ class _Encoder:
     def _detail(self, detail: Mapping[str, Any], depth: float) -> dict[str, Any]:
         """Encode one of pydantic's errors. Its input may be a whole request."""
         is_secret = _SECRET_IN_TEXT.search(f"{detail['loc']} {detail['input']!r}")
-        return {key: _opaque(part) if key == "input" and is_secret else self.value(part, depth)
-                for key, part in detail.items() if key != "url"}
+        return {
+            key: _opaque(part) if key == "input" and is_secret else self.value(part, depth)
+            for key, part in detail.items()
+            if key != "url"
+        }
 
     def value(self, value: object, depth: float) -> Any:
         if not issubclass(type(value), NotStored):
@@ -136,8 +151,9 @@ class _Encoder:
         return self._object(value, depth)
 
     def _fields(self, fields: Mapping[str, Any], depth: float) -> dict[str, Any]:
-        secret = {name for name, part in fields.items()
-                  if part is not None and (name.startswith("_") or _SECRET.search(name))}
+        secret = {
+            name for name, part in fields.items() if part is not None and (name.startswith("_") or _SECRET.search(name))
+        }
         self._secrets += len(secret)
         return {name: _opaque(part) if name in secret else self.value(part, depth) for name, part in fields.items()}
 
@@ -161,8 +177,15 @@ class _Encoder:
         classes = [type(value), *self._owners]
         scopes: dict[str, Any] = {f"{name_of(kind)}.": kind for kind in classes}
         scopes |= {f"{name}:": sys.modules.get(name) for name in [*(one.__module__ for one in classes), *self._modules]}
-        return next((prefix + name for prefix, scope in scopes.items()
-                     for name, one in list(getattr(scope, "__dict__", {}).items()) if one is value), "")
+        return next(
+            (
+                prefix + name
+                for prefix, scope in scopes.items()
+                for name, one in list(getattr(scope, "__dict__", {}).items())
+                if one is value
+            ),
+            "",
+        )
 
 
 def _is_data(kind: type) -> bool:

@@ -15,13 +15,45 @@ if TYPE_CHECKING:
 
 REBUILT: Final = "_callboard_rebuilt"
 """The attribute of the classes that were made for a replay."""
-_ACTIVE: Final = frozenset({"__del__", "__call__", "__getattr__", "__getattribute__", "__enter__", "__aenter__",
-                            "__get__", "__new__", "__next__"})
+_ACTIVE: Final = frozenset(
+    {
+        "__del__",
+        "__call__",
+        "__getattr__",
+        "__getattribute__",
+        "__enter__",
+        "__aenter__",
+        "__get__",
+        "__new__",
+        "__next__",
+    }
+)
 """Special methods of objects that are more than their fields."""
 _OPERATORS: Final = ("add", "sub", "mul", "truediv", "floordiv", "mod", "and", "or", "xor")
-_REFUSED: Final = ("eq", "ne", "lt", "le", "gt", "ge", "hash", "len", "iter", "contains", "getitem", "call", "int",
-                   "float", "index", "abs", "neg", "round", "bytes", "fspath", *_OPERATORS,
-                   *(f"r{name}" for name in _OPERATORS))
+_REFUSED: Final = (
+    "eq",
+    "ne",
+    "lt",
+    "le",
+    "gt",
+    "ge",
+    "hash",
+    "len",
+    "iter",
+    "contains",
+    "getitem",
+    "call",
+    "int",
+    "float",
+    "index",
+    "abs",
+    "neg",
+    "round",
+    "bytes",
+    "fspath",
+    *_OPERATORS,
+    *(f"r{name}" for name in _OPERATORS),
+)
 
 
 class Losses(Protocol):
@@ -82,14 +114,20 @@ def is_record(kind: Any) -> bool:
     """Return True if the fields of an instance are all that there is to it."""
     if is_model(kind):
         return not kind.__private_attributes__
-    return (kind is SimpleNamespace or _is_named_tuple(kind)
-            or not any(_ACTIVE.intersection(vars(base)) for base in kind.__mro__[:-1]))
+    return (
+        kind is SimpleNamespace
+        or _is_named_tuple(kind)
+        or not any(_ACTIVE.intersection(vars(base)) for base in kind.__mro__[:-1])
+    )
 
 
 def is_marker(kind: Any) -> bool:
     """Return True if a class may come back as a value. Stored data must not choose any callable."""
-    return kind.__init__ is object.__init__ if is_record(kind) and not is_dataclass(kind) else (
-        is_dataclass(kind) or issubclass(kind, Exception))
+    return (
+        kind.__init__ is object.__init__
+        if is_record(kind) and not is_dataclass(kind)
+        else (is_dataclass(kind) or issubclass(kind, Exception))
+    )
 
 
 def fields_of(value: Any) -> dict[str, Any]:
@@ -101,8 +139,10 @@ def fields_of(value: Any) -> dict[str, Any]:
         return {**vars(value), **(value.model_extra or {})}
     declared = [vars(base).get("__slots__", ()) for base in kind.__mro__]
     slots: list[str] = [name for names in declared for name in ([names] if isinstance(names, str) else names)]
-    return {**{name: getattr(value, name) for name in slots if not name.startswith("__") and hasattr(value, name)},
-            **getattr(value, "__dict__", {})}
+    return {
+        **{name: getattr(value, name) for name in slots if not name.startswith("__") and hasattr(value, name)},
+        **getattr(value, "__dict__", {}),
+    }
 
 
 def record_of(kind: Any, fields: Mapping[str, Any], given: set[str]) -> object:
@@ -137,8 +177,11 @@ class NotStored:
     def __getattr__(self, name: str) -> Any:
         if name.startswith("__") or (name.startswith("_") and name not in self._facts.get("hidden", ())):
             raise AttributeError(name)
-        if name not in self._facts.get("hidden", [name]) and name_of(kind := self._class()) == self._facts[
-                "classes"][0] and not (hasattr(kind, name) or hasattr(kind, "__getattr__")):
+        if (
+            name not in self._facts.get("hidden", [name])
+            and name_of(kind := self._class()) == self._facts["classes"][0]
+            and not (hasattr(kind, name) or hasattr(kind, "__getattr__"))
+        ):
             raise AttributeError(name)
         return self._refuse()
 
@@ -160,9 +203,17 @@ class NotStored:
 def placeholder(name: str, fields: Mapping[str, Any], facts: Mapping[str, Any], losses: Losses) -> object:
     """Return a `NotStored` that `isinstance` and `match` take for the object."""
     methods = vars(NotStored)
-    kind = type(name, (NotStored,), {
-        REBUILT: True, "_facts": facts, "_losses": losses, "__class__": property(methods["_class"]),
-        **{f"__{special}__": methods["_refuse"] for special in _REFUSED}})
+    kind = type(
+        name,
+        (NotStored,),
+        {
+            REBUILT: True,
+            "_facts": facts,
+            "_losses": losses,
+            "__class__": property(methods["_class"]),
+            **{f"__{special}__": methods["_refuse"] for special in _REFUSED},
+        },
+    )
     made = kind()
     vars(made).update({field: value for field, value in fields.items() if not field.startswith("_")})
     return made

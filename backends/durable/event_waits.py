@@ -35,8 +35,14 @@ class Receive(Wait):
 
     primitive = "event"
 
-    def __init__(self, call: DurableCall, timeout: object = None, default: Any = None, question: object = None,
-                 details: object = None) -> None:
+    def __init__(
+        self,
+        call: DurableCall,
+        timeout: object = None,
+        default: Any = None,
+        question: object = None,
+        details: object = None,
+    ) -> None:
         """Create the wait without reading the store. Raises InvalidArgument."""
         super().__init__(call)
         if (prompt := prompt_of(question, details)) is not None:
@@ -73,8 +79,9 @@ class Receive(Wait):
 
     def _chosen(self, seen: PolledOutcomes) -> KvEntry | None:
         entries = self._entries(seen)
-        answers = {mailbox_id: one
-                   for mailbox_id, entry in entries.items() if not self._is_held(one := answer_in(entry))}
+        answers = {
+            mailbox_id: one for mailbox_id, entry in entries.items() if not self._is_held(one := answer_in(entry))
+        }
         mailbox_id = self._receiver.choose(answers, self.begun.until_ms)
         return None if mailbox_id is None else entries[mailbox_id]
 
@@ -101,8 +108,9 @@ class Receive(Wait):
         for mailbox_id, entry in self._entries(seen).items():
             answer = answer_in(entry)
             if answer.of_child or (self.state.strict and mailbox_id == self.job_id and answer.taker):
-                store_of_jobs().apply_changes([Change([Drop(EVENT, entry.id)], [Expect(EVENT, entry.id, entry.version)],
-                                                      run=self.history.run)])
+                store_of_jobs().apply_changes(
+                    [Change([Drop(EVENT, entry.id)], [Expect(EVENT, entry.id, entry.version)], run=self.history.run)]
+                )
                 seen.read([entry.id])
             elif answer.addressee and self._is_held(answer) and not (answer.taker or self.state.strict):
                 self._check_addressee(answer.addressee, entry, seen)
@@ -143,8 +151,12 @@ class Receive(Wait):
             self.claim(seen)
         self.answer, self._received = answer_in(own), seen.received
         if self.name in seen.received:
-            self.state.warn(REUSED, self.name, f"the event {self.name!r} counts once, and two waits of this job take "
-                                               "it: use the value that the first one returned")
+            self.state.warn(
+                REUSED,
+                self.name,
+                f"the event {self.name!r} counts once, and two waits of this job take "
+                "it: use the value that the first one returned",
+            )
 
     def claim(self, seen: PolledOutcomes) -> None:
         """Try once to make the chosen event, or else the timeout, its outcome."""
@@ -174,13 +186,21 @@ class Receive(Wait):
                 new[source.list_name] = answer._replace(taker=self.job_id)
             if flow not in entries:  # so that a send to the child's id returns False
                 new[flow] = copy
-        writes: list[Put | Drop] = [Drop(EVENT, entries[mailbox_id].id) if one is None
-                                    else events.put_answer(mailbox_id, one) for mailbox_id, one in new.items()]
-        writes += [events.put_call(events.WakeRequest(mailbox_id, self.name)) for mailbox_id, one in new.items()
-                   if one and mailbox_id != self.job_id]
-        expects = [Expect(EVENT, event_id(mailbox_id, self.name),
-                          entries[mailbox_id].version if mailbox_id in entries else ABSENT)
-                   for mailbox_id in new]
+        writes: list[Put | Drop] = [
+            Drop(EVENT, entries[mailbox_id].id) if one is None else events.put_answer(mailbox_id, one)
+            for mailbox_id, one in new.items()
+        ]
+        writes += [
+            events.put_call(events.WakeRequest(mailbox_id, self.name))
+            for mailbox_id, one in new.items()
+            if one and mailbox_id != self.job_id
+        ]
+        expects = [
+            Expect(
+                EVENT, event_id(mailbox_id, self.name), entries[mailbox_id].version if mailbox_id in entries else ABSENT
+            )
+            for mailbox_id in new
+        ]
         return Change(writes, expects, run=self.history.run, notify=[TOPIC] * (len(writes) > len(new)))
 
     def _time_out(self, seen: PolledOutcomes) -> Change:
@@ -192,8 +212,12 @@ class Receive(Wait):
                 parts.append(events.answer(mailbox_id, timeout))
             elif not events.is_awaited(store_of_jobs(), mailbox_id, self.name, seen.now_ms):
                 parts.append(events.answer(mailbox_id, timeout._replace(of_child=True)))
-        return Change([write for part in parts for write in part.writes],
-                      [expect for part in parts for expect in part.expects], run=self.history.run, notify=[TOPIC])
+        return Change(
+            [write for part in parts for write in part.writes],
+            [expect for part in parts for expect in part.expects],
+            run=self.history.run,
+            notify=[TOPIC],
+        )
 
     def value(self) -> Any:
         """See `Wait`."""

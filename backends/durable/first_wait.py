@@ -39,13 +39,18 @@ class First(Checkpoint):
         """Check the choices. Raises InvalidArgument."""
         super().__init__(call)
         if not issubclass(type(choices), Mapping) or not 0 < len(choices) <= CHOICES_MAX:  # pyright: ignore[reportUnnecessaryIsInstance]  # callers pass anything
-            raise InvalidArgument(f"wait_first {self.name!r} takes a dict of 1 to {CHOICES_MAX} events and jobs, such "
-                                  'as {"paid": callboard.event("paid")}')
+            raise InvalidArgument(
+                f"wait_first {self.name!r} takes a dict of 1 to {CHOICES_MAX} events and jobs, such "
+                'as {"paid": callboard.event("paid")}'
+            )
         self._timeout = timeout
         self._choices = {step_name(key): self._choice(key, what) for key, what in choices.items()}
         self._children = [one for one in self._choices.values() if isinstance(one, Child)]
-        call.checksums = {f"{one.name}/{name}": checksum for one in self._choices.values()
-                          for name, checksum in (one.call.checksums or {}).items()}
+        call.checksums = {
+            f"{one.name}/{name}": checksum
+            for one in self._choices.values()
+            for name, checksum in (one.call.checksums or {}).items()
+        }
         self.questions = {name: data for one in self._choices.values() for name, data in one.questions.items()}
         self._is_reviewed = False
         self._received: set[str] = set()
@@ -55,10 +60,14 @@ class First(Checkpoint):
             providers.child_workflows().check(what, "job.wait_first")
             return Child(replace(self.call, name=f"{self.name}/{key}"), what, {"parent_close_policy": "cancel"})
         if what.arguments.get("timeout") is not None:
-            raise InvalidArgument(f"the event {key!r} of wait_first {self.name!r} takes no timeout: give it to "
-                                  "wait_first")
-        return Receive(replace(self.call, name=what.arguments["name"]), question=what.arguments.get("question"),
-                       details=what.arguments.get("details"))
+            raise InvalidArgument(
+                f"the event {key!r} of wait_first {self.name!r} takes no timeout: give it to wait_first"
+            )
+        return Receive(
+            replace(self.call, name=what.arguments["name"]),
+            question=what.arguments.get("question"),
+            details=what.arguments.get("details"),
+        )
 
     def restore(self) -> None:
         """See `Wait`."""
@@ -101,12 +110,20 @@ class First(Checkpoint):
 
     def _skip_received(self, seen: PolledOutcomes) -> None:
         """Leave out the events that an earlier wait has returned."""
-        used = {key: one.name for key, one in self._choices.items()
-                if isinstance(one, Receive) and one.name in seen.received}
+        used = {
+            key: one.name
+            for key, one in self._choices.items()
+            if isinstance(one, Receive) and one.name in seen.received
+        }
         if len(used) == len(self._choices):
-            self.state.warn(REUSED, self.name, (
-                f"wait_first {self.name!r} has nothing to wait for: the job has received "
-                f"{', '.join(map(repr, used.values()))}, and an event counts once; give each answer its own name"))
+            self.state.warn(
+                REUSED,
+                self.name,
+                (
+                    f"wait_first {self.name!r} has nothing to wait for: the job has received "
+                    f"{', '.join(map(repr, used.values()))}, and an event counts once; give each answer its own name"
+                ),
+            )
             used = {}
         self._choices = {key: one for key, one in self._choices.items() if key not in used}
         self.questions = {name: data for name, data in self.questions.items() if name not in used.values()}
@@ -132,8 +149,11 @@ class First(Checkpoint):
 
     def awaited(self) -> list[Awaited]:
         """See `Wait`. The events have no deadline of their own, so they stay open for later waits."""
-        each = [awaited._replace(since_ms=self.begun.since_ms) for one in self._choices.values()
-                for awaited in one.awaited()]
+        each = [
+            awaited._replace(since_ms=self.begun.since_ms)
+            for one in self._choices.values()
+            for awaited in one.awaited()
+        ]
         return each if self.begun.until_ms is None else [*each, *super().awaited()]
 
     def take(self, seen: PolledOutcomes) -> None:

@@ -69,8 +69,13 @@ class RunInbox:
             job = self._record = self._record or job_of(store, self._job_id)
             if tenant_and_keys(job.key_spec)[1] or any(one.ready or one.paused for one in store.counts([job.queue])):
                 return False
-            if any(pool.held >= pool.report.slots for view in store.sessions() if view.info.node == job.node
-                   for pool in view.pools if any(share.queue == job.queue for share in pool.report.queues)):
+            if any(
+                pool.held >= pool.report.slots
+                for view in store.sessions()
+                if view.info.node == job.node
+                for pool in view.pools
+                if any(share.queue == job.queue for share in pool.report.queues)
+            ):
                 return False
             self._spare_until_ns = boot_ns() + _SPARE_NS
         return True
@@ -109,8 +114,9 @@ class RunInbox:
             wake_at = self.stored.posted + count - len(self.messages) if self._become_reader() else 0
             inbox, waiter = self.stored, Waiter(self._job_id, name, wake_at, self._history.awaits_version)
             lock = inbox.lock()
-            if not self._apply(lock, Change([inbox.put(inbox.waiter_id, waiter),
-                                             *(inbox.put(one.id) for one in lock.expects)])):
+            if not self._apply(
+                lock, Change([inbox.put(inbox.waiter_id, waiter), *(inbox.put(one.id) for one in lock.expects)])
+            ):
                 return
             self.read(count)  # it was closed meanwhile
 
@@ -149,8 +155,10 @@ class Take(Checkpoint):
             return
         other, self._inbox.current = self._inbox.current, self
         if other is not None and other.name != self.name and other.name in self.state.names and not other.has_outcome:
-            self.state.refuse(f"{self.name!r} takes from the inbox while {other.name!r} does, so the messages' order "
-                              "would be lost: await or cancel one take before the next, or use take_many")
+            self.state.refuse(
+                f"{self.name!r} takes from the inbox while {other.name!r} does, so the messages' order "
+                "would be lost: await or cancel one take before the next, or use take_many"
+            )
         self.begins_unread = self._is_complete or (self._inbox.is_caught_up and self._timeout is None)
 
     @property
@@ -237,8 +245,9 @@ class Take(Checkpoint):
             self._is_cancelled, taken, self._taken = True, self._taken, ()
             if taken:
                 self._inbox.messages, self._inbox.is_caught_up = (), False
-                self.history.add(self.name, b"",
-                                 *(Put(MAIL, one.id, one.data, one.list_name, one.position) for one in taken))
+                self.history.add(
+                    self.name, b"", *(Put(MAIL, one.id, one.data, one.list_name, one.position) for one in taken)
+                )
 
     def value(self) -> Any:
         """See `Wait`."""

@@ -48,8 +48,10 @@ _LAST_S: Final = 1.0
 """The time allowed for final writes after the job's time limit. It is shorter than the delay before the kill."""
 _UNWIND_S: Final = 0.5
 """The time after a stop at which another thread stores the attempts, since the job may not end before its kill."""
-_STATE_IN_STEP: Final = ("step {!r} uses job.state, and a later run skips the step: give it the values as arguments, "
-                         "and change the state with what it returns")
+_STATE_IN_STEP: Final = (
+    "step {!r} uses job.state, and a later run skips the step: give it the values as arguments, "
+    "and change the state with what it returns"
+)
 
 
 class JobSteps(RunState):
@@ -132,8 +134,9 @@ class JobSteps(RunState):
             self.with_retries(partial(step.take, self._waits.seen))
             return step.result()
 
-    def acall(self, name: str, function: Callable[..., Any], args: Sequence[Any],
-              kwargs: Mapping[str, Any]) -> Coroutine[Any, Any, Any]:
+    def acall(
+        self, name: str, function: Callable[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]
+    ) -> Coroutine[Any, Any, Any]:
         """See `Steps`. Store calls do not block the event loop."""
         from callboard.backends.durable.step_calls import StepCall  # noqa: PLC0415 - see the class
 
@@ -199,9 +202,12 @@ class JobSteps(RunState):
             if not in_loop() and not self.strict and has_store():
                 self.with_retries(self.history.read)  # an earlier run may have warned
             where = "outside a step, so each replay calls it again" if step is None else f"within step {step.name!r}"
-            self.warn("step_options_ignored", function,
-                      f"{function}() has @callboard.step, and is called {where}, without its own attempts, timeout or "
-                      f"exactly-once commit: pass the function itself, as in job.step(name, {function}, ...)")
+            self.warn(
+                "step_options_ignored",
+                function,
+                f"{function}() has @callboard.step, and is called {where}, without its own attempts, timeout or "
+                f"exactly-once commit: pass the function itself, as in job.step(name, {function}, ...)",
+            )
 
     def stored(self, name: str) -> Any:
         """Return what a step returned in an earlier run, as plain data; None if it was not done."""
@@ -257,8 +263,12 @@ class JobSteps(RunState):
         from callboard.backends.durable import child_waits, event_waits, first_wait, waits  # noqa: PLC0415 - likewise
 
         kinds: dict[Verb, Callable[..., Wait]] = {
-            "sleep": waits.Sleep, "receive": event_waits.Receive, "run": child_waits.Child,
-            "wait_first": first_wait.First, "compensate": child_waits.Compensation}
+            "sleep": waits.Sleep,
+            "receive": event_waits.Receive,
+            "run": child_waits.Child,
+            "wait_first": first_wait.First,
+            "compensate": child_waits.Compensation,
+        }
         return kinds[verb](call, *args)
 
     def _own_inbox(self) -> RunInbox:
@@ -271,8 +281,10 @@ class JobSteps(RunState):
     def continue_as_new(self) -> None:
         """See `Steps`."""
         if not self._own_inbox().stored.is_of_key:
-            self.refuse("continue_as_new is for the reader of a serial key's inbox, and this job was pushed: start it "
-                        "with queue.post(function.bind(...), message)")
+            self.refuse(
+                "continue_as_new is for the reader of a serial key's inbox, and this job was pushed: start it "
+                "with queue.post(function.bind(...), message)"
+            )
         if (step := self.running_step()) is not None:
             self.refuse(f"step {step.name!r} calls continue_as_new, and a later run skips the step: call it in the job")
         self._own_inbox().continues = True
@@ -328,8 +340,10 @@ class JobSteps(RunState):
         if self._process != os.getpid():
             raise QueueError("job.publish works in the job's own process, not in a fork: send the value to the job")
         if (step := self.running_step()) is not None:
-            self.refuse(f"step {step.name!r} calls job.publish, and a later run skips the step: publish what it "
-                        "returns, or use job.emit or job.progress within it")
+            self.refuse(
+                f"step {step.name!r} calls job.publish, and a later run skips the step: publish what it "
+                "returns, or use job.emit or job.progress within it"
+            )
         with self.changed:
             if self.values is None:
                 from callboard.backends.durable.value_buffer import ValueBuffer  # noqa: PLC0415 - see the class
@@ -342,8 +356,10 @@ class JobSteps(RunState):
         from callboard.backends.durable.entity_state import EntityState  # noqa: PLC0415 - see the class
 
         if self.context.serial is None:
-            self.refuse('job.state belongs to a serial key, and this job has none: give it one, as in '
-                        '@callboard.job(serial="account:{account}")')
+            self.refuse(
+                "job.state belongs to a serial key, and this job has none: give it one, as in "
+                '@callboard.job(serial="account:{account}")'
+            )
         self.entity = self.entity or EntityState(self.history, self.context.serial, self.context, loaded)
         return self.entity
 
@@ -431,8 +447,12 @@ class JobSteps(RunState):
             self._waits.reset_attempts(self.last_step)
 
     def _check_awaited(self, *, only_dropped: bool) -> None:
-        if self._unawaited and self.ending() is None and self.execution.stopped is None and (
-                call := self._unawaited.first(only_dropped=only_dropped)):
+        if (
+            self._unawaited
+            and self.ending() is None
+            and self.execution.stopped is None
+            and (call := self._unawaited.first(only_dropped=only_dropped))
+        ):
             self.refuse(f"job.{call} was never awaited, and the job went on without it: write `await` before it")
 
     def check(self) -> None:
@@ -616,9 +636,14 @@ class JobSteps(RunState):
         from callboard.backends.durable.child_waits import failed_for_good  # noqa: PLC0415 - see the class
 
         for name in () if self.strict else failed_for_good(self, error)[:1]:
-            self.add_warning("child_not_retried", name, (
-                f"further attempts of the job do not run its failed child {name!r} again, only `callboard failed "
-                "retry` does (with strict=True the job fails at once)"))
+            self.add_warning(
+                "child_not_retried",
+                name,
+                (
+                    f"further attempts of the job do not run its failed child {name!r} again, only `callboard failed "
+                    "retry` does (with strict=True the job fails at once)"
+                ),
+            )
 
     def _write_last(self) -> None:
         self._write_all()

@@ -64,10 +64,15 @@ class JobWaits:
                 continue
             cause = f"the job has stored {stored}, and now calls {new}"
             if shares_outcome:
-                self._state.refuse(f"{cause}, which can't share its outcome: keep the old call until such jobs have "
-                                   "ended, or give the new one another name, under which it runs as a new one")
-            self._state.add_warning("kind_changed", call.name, f"{cause}, which begins as a new one: give it "
-                                                               "another name, or keep the old call")
+                self._state.refuse(
+                    f"{cause}, which can't share its outcome: keep the old call until such jobs have "
+                    "ended, or give the new one another name, under which it runs as a new one"
+                )
+            self._state.add_warning(
+                "kind_changed",
+                call.name,
+                f"{cause}, which begins as a new one: give it another name, or keep the old call",
+            )
 
     def block(self, wait: Wait) -> None:
         """Return if the wait is over, else raise Asleep."""
@@ -94,8 +99,10 @@ class JobWaits:
                     wait.resume()
                 # A job that an earlier version let sleep within a step goes on as it began.
                 if wait.is_new and (outer := wait.call.outer) is not None and not self._slept_within(wait):
-                    self._state.refuse(f"{wait.name!r} would wait within the step {outer.name!r}, which would run "
-                                       f"again from its top: {wait_remedy.get()}")
+                    self._state.refuse(
+                        f"{wait.name!r} would wait within the step {outer.name!r}, which would run "
+                        f"again from its top: {wait_remedy.get()}"
+                    )
                 self._recall_event(wait)
                 if wait.children() or wait.questions:
                     self._state.check_arguments(wait.call, is_approval=bool(wait.questions))
@@ -222,8 +229,10 @@ class JobWaits:
         awaited = [*(one for one in awaited if one.what is not WaitKind.TIME), *timers[:1]]
         others = {(one.what, one.name) for one in awaited if one.what is not WaitKind.JOB}
         if len(others) > events.AWAITED_MAX:
-            self._state.refuse(f"the job waits for more than {events.AWAITED_MAX:,} events at once: post them to its "
-                               "inbox instead, and use job.take_many")
+            self._state.refuse(
+                f"the job waits for more than {events.AWAITED_MAX:,} events at once: post them to its "
+                "inbox instead, and use job.take_many"
+            )
         # Further children don't wake the job: it finds their ends after a short sleep.
         polled = set([one for one in awaited if one.what is WaitKind.JOB][events.AWAITED_MAX - len(others) :])
         self._polls_children = bool(polled)
@@ -241,8 +250,9 @@ class JobWaits:
 
     def fall_asleep(self, awaited: Sequence[Awaited]) -> Sleeping:
         """Have the run end as a sleep, until the nearest deadline."""
-        after_s = min(DELAY_MAX_S if one.until_ms is None else max(0, one.until_ms - self.seen.now_ms) / 1000
-                      for one in awaited)
+        after_s = min(
+            DELAY_MAX_S if one.until_ms is None else max(0, one.until_ms - self.seen.now_ms) / 1000 for one in awaited
+        )
         if self._polls_children or any(one.is_gathered for one in awaited):
             after_s = min(after_s, gathers.SLEEP_MAX_S)
         reason = f"{WORDING[awaited[0].what].reason} {awaited[0].name!r}"
@@ -273,15 +283,27 @@ class JobWaits:
         while True:
             same = [Expect(AWAITS, job_id, self._history.awaits_version)]
             # One change per mailbox, since a child or an ancestor may be gone.
-            written = store.apply_changes([Change(drops, same, run=run), *(
-                Change([events.put_awaits(job_id, one, number, len(awaited))], same, run=run,
-                       owner="" if one.mailbox_id == job_id else one.mailbox_id)
-                for number, one in enumerate(awaited))])
+            written = store.apply_changes(
+                [
+                    Change(drops, same, run=run),
+                    *(
+                        Change(
+                            [events.put_awaits(job_id, one, number, len(awaited))],
+                            same,
+                            run=run,
+                            owner="" if one.mailbox_id == job_id else one.mailbox_id,
+                        )
+                        for number, one in enumerate(awaited)
+                    ),
+                ]
+            )
             if written.done[0]:
                 self._stored_count = len(awaited)
                 self._history.awaits_version = written.version if any(written.done[1:2]) else ABSENT
-                return all(done or one.mailbox_id != self._history.mailbox_ids[-1]
-                           for one, done in zip(awaited, written.done[1:], strict=True))
+                return all(
+                    done or one.mailbox_id != self._history.mailbox_ids[-1]
+                    for one, done in zip(awaited, written.done[1:], strict=True)
+                )
             (stored,) = store.read_entries([ByIds(AWAITS, [job_id])]).entries
             self._history.awaits_version = stored[0].version if stored else ABSENT
             if self._history.awaits_version == same[0].version:

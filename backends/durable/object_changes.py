@@ -28,10 +28,22 @@ _ITEMS_MAX: Final = 10_000
 _DEPTH_MAX: Final = 20
 _DATA_MODULES: Final = ("builtins", "abc", "typing", "pydantic.main")
 _PARSERS: Final[dict[type, Callable[[str], object]]] = {
-    UUID: UUID, Decimal: Decimal, type(Path()): Path, bytes: bytes.fromhex, date: date.fromisoformat,
-    time: time.fromisoformat, datetime: datetime.fromisoformat}
+    UUID: UUID,
+    Decimal: Decimal,
+    type(Path()): Path,
+    bytes: bytes.fromhex,
+    date: date.fromisoformat,
+    time: time.fromisoformat,
+    datetime: datetime.fromisoformat,
+}
 _COLLECTIONS: Final[dict[str, Callable[[Any], object]]] = {
-    "list": list, "tuple": tuple, "set": set, "frozenset": frozenset, "deque": deque, "pairs": dict}
+    "list": list,
+    "tuple": tuple,
+    "set": set,
+    "frozenset": frozenset,
+    "deque": deque,
+    "pairs": dict,
+}
 
 
 class NotRestorable(Exception):
@@ -105,8 +117,11 @@ class Snapshot:
         data = [node.data for node in nodes]
         if issubclass(kind, set | frozenset):
             data.sort(key=json.dumps)
-        return Node(value, ["pairs" if is_dict else kind.__name__, data],
-                    dict(enumerate(nodes)) if issubclass(kind, list) else None)
+        return Node(
+            value,
+            ["pairs" if is_dict else kind.__name__, data],
+            dict(enumerate(nodes)) if issubclass(kind, list) else None,
+        )
 
     def _object(self, value: Any, depth: int) -> Node:
         kind: Any = value.__class__
@@ -118,8 +133,11 @@ class Snapshot:
         fields = {**getattr(value, "__dict__", {}), **{name: getattr(value, name) for name in slots}}
         if hasattr(kind, "model_construct"):
             fields |= {**(value.__pydantic_extra__ or {}), **(value.__pydantic_private__ or {})}
-        parts = {name: self._node(item, depth) for name, item in fields.items()
-                 if not name.startswith("_" if is_service else "__")}
+        parts = {
+            name: self._node(item, depth)
+            for name, item in fields.items()
+            if not name.startswith("_" if is_service else "__")
+        }
         data = ["record", name_of(kind), {name: part.data for name, part in parts.items()}]
         return Node(value, data if _is_record(kind) else ["opaque", kind.__name__], parts, is_service)
 
@@ -140,7 +158,8 @@ def _is_library(kind: type) -> bool:
 def _is_installed(package: str, module: str) -> bool:
     folders = Path(getattr(sys.modules.get(module), "__file__", None) or "").parts
     return package in (*sys.stdlib_module_names, "callboard") or any(
-        name in folders for name in ("site-packages", "dist-packages"))
+        name in folders for name in ("site-packages", "dist-packages")
+    )
 
 
 def changed_paths(before: Node, after: Node, path: KeyPath = ()) -> Iterator[KeyPath]:

@@ -31,16 +31,21 @@ class OpenQuestions:
         """List the questions of these waits, which are not over. Store the new ones, and call the hooks for those."""
         job_id = self._job.job_id
         with self._lock:
-            asked = {Asked(job_id, name, wait.begun.since_ms, wait.begun.until_ms): wait
-                     for wait in waits if wait not in self._closed for name in wait.questions}
+            asked = {
+                Asked(job_id, name, wait.begun.since_ms, wait.begun.until_ms): wait
+                for wait in waits
+                if wait not in self._closed
+                for name in wait.questions
+            }
             if not asked:
                 return
             new = [one for one in asked if self._history.asked.get(one.name) != _mark(one)]
             self._reached.update(one.name for one in asked)
             # Also if nothing is new: the leader has unlisted a job that failed before an operator retried it.
-            self._list(list({one.name: one for one in (*self._listed(), *asked)}.values()),
-                       *(Put(DATA, question_id(job_id, one.name), asked[one].questions[one.name], job_id)
-                         for one in new))
+            self._list(
+                list({one.name: one for one in (*self._listed(), *asked)}.values()),
+                *(Put(DATA, question_id(job_id, one.name), asked[one].questions[one.name], job_id) for one in new),
+            )
         if new:
             self._history.write()
         for one in new:
@@ -70,8 +75,7 @@ class OpenQuestions:
 
     def _list(self, waits: Sequence[Asked], *questions: Put) -> None:
         asking, tenant = Asking(self._history.mailbox_ids, waits), self._job.tenant
-        self._history.asking.set(asking.pack(), *questions,
-                                 *index_writes(asking, tenant.name if tenant else None))
+        self._history.asking.set(asking.pack(), *questions, *index_writes(asking, tenant.name if tenant else None))
 
 
 def _mark(asked: Asked) -> bytes:

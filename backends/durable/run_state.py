@@ -232,8 +232,10 @@ class RunState:
                 self._record_cleanup(name)
             self.check_going()
             if outer is not None and outer.in_transaction:
-                self.refuse(f"{name!r} is within the step {outer.name!r}, which has transaction=, and would stay done "
-                            "after a rollback: call it before or after that step")
+                self.refuse(
+                    f"{name!r} is within the step {outer.name!r}, which has transaction=, and would stay done "
+                    "after a rollback: call it before or after that step"
+                )
             if step_name(name) in self.names:
                 self.refuse(describe_duplicate(name))
             self._undelivered.pop(name, None)
@@ -262,8 +264,9 @@ class RunState:
         from asyncio import current_task  # noqa: PLC0415 - async jobs only
 
         task = current_task() if in_loop() else None
-        self._collected = {call: siblings for call, siblings in self._collected.items()
-                           if task in siblings and task is not call.task}
+        self._collected = {
+            call: siblings for call, siblings in self._collected.items() if task in siblings and task is not call.task
+        }
 
     def release(self, call: DurableCall, error: BaseException | None) -> None:
         """End a call that has raised: the job may try its name again."""
@@ -312,8 +315,9 @@ class RunState:
             if has_store():
                 flags = [] if count else [put_warned(self.context.job_id)]
                 self.history.add(warning.key, warning.message.encode(), *flags)
-        self.execution.log_event("job.warning",
-                                 {"code": warning.code, "subject": warning.name, "message": warning.message})
+        self.execution.log_event(
+            "job.warning", {"code": warning.code, "subject": warning.name, "message": warning.message}
+        )
 
     def load(self) -> None:
         """Read the job's history, once."""
@@ -360,8 +364,12 @@ class RunState:
         elif doubtful:
             self.add_warning("arguments_changed", call.name, _describe_changed(call.name, doubtful))
         elif has_other_names:  # new code does this, and must not fail the jobs that sleep
-            self.add_warning("arguments_changed", call.name, f"{call.name!r} is called with more or fewer arguments "
-                             "than in an earlier run, and keeps its stored outcome: to run it again, rename it")
+            self.add_warning(
+                "arguments_changed",
+                call.name,
+                f"{call.name!r} is called with more or fewer arguments "
+                "than in an earlier run, and keeps its stored outcome: to run it again, rename it",
+            )
 
     def report_arguments(self, name: str, message: str, *, is_fatal: bool) -> None:
         """Warn of a changed argument. If it `is_fatal`, refuse a strict job."""
@@ -470,11 +478,19 @@ class RunState:
         causes, handled = causes_of(error), causes_of(error, implicit=True)
         ended = [call for call in calls if id(call.error) in causes]
         # A step with a policy stores its failure at once; the job has not gone on if it raises from the handler.
-        ended += [call for call in self._unstored if call.name in names and isinstance(call.error, StepFailed)
-                  and id(call.error) in handled]
+        ended += [
+            call
+            for call in self._unstored
+            if call.name in names and isinstance(call.error, StepFailed) and id(call.error) in handled
+        ]
         if not ended:  # the pauses of a retry loop that has given up do not count as progress
-            ended = [call for call in calls if call.number and call is self._failed[call.name][-1]
-                     and history_format.has_only_slept(self.history.names(""), self.history.failures.key(call.key))]
+            ended = [
+                call
+                for call in calls
+                if call.number
+                and call is self._failed[call.name][-1]
+                and history_format.has_only_slept(self.history.names(""), self.history.failures.key(call.key))
+            ]
         ended += self._retried_later(error, [call for call in calls if call not in ended])
         codes = {call.code for call in ended}
         again = {call.name for call in calls if call in self._collected or _is_unseen(call, codes)}
@@ -487,21 +503,34 @@ class RunState:
 
     def _retried_later(self, error: BaseException, calls: Collection[DurableCall]) -> list[DurableCall]:
         """Return the stored failures whose handler asks for a retry, if the job is strict. Otherwise warn."""
-        handled = {key for part in parts_of(error) if isinstance(part, RetryLater) and not self.is_failure(part)
-                   and not part.__suppress_context__ and part.__context__ for key in causes_of(part.__context__)}
+        handled = {
+            key
+            for part in parts_of(error)
+            if isinstance(part, RetryLater)
+            and not self.is_failure(part)
+            and not part.__suppress_context__
+            and part.__context__
+            for key in causes_of(part.__context__)
+        }
         found = [call for call in calls if id(call.error) in handled and self.history.failures.has(call.key)]
         for call in () if self.strict else found:
-            self.add_warning("step_not_retried", call.name,
-                             f"RetryLater does not retry {call.name!r}, since the job went on after its failure: to "
-                             "retry it, write `raise RetryLater(...) from error`, or give the job strict=True")
+            self.add_warning(
+                "step_not_retried",
+                call.name,
+                f"RetryLater does not retry {call.name!r}, since the job went on after its failure: to "
+                "retry it, write `raise RetryLater(...) from error`, or give the job strict=True",
+            )
         return found if self.strict else []
 
     @property
     def replayed_failures(self) -> list[str]:
         """The steps whose stored failure this run has raised again, and later runs will."""
         with self.changed:
-            return [name for name, calls in self._failed.items() if calls[-1].replayed and name not in self.names
-                    and self.history.failures.get(calls[-1].key)]
+            return [
+                name
+                for name, calls in self._failed.items()
+                if calls[-1].replayed and name not in self.names and self.history.failures.get(calls[-1].key)
+            ]
 
     # The store
 
@@ -546,9 +575,11 @@ def _threads_of(_pid: int) -> Executor:
 
 
 def _describe_changed(name: str, arguments: list[str]) -> str:
-    return (f"{name!r} is called with another value for argument {', '.join(arguments[:5])} than in an earlier run, so "
-            "its stored outcome is that of another call: name it after its item instead of an index, and take values "
-            "that change from a step")
+    return (
+        f"{name!r} is called with another value for argument {', '.join(arguments[:5])} than in an earlier run, so "
+        "its stored outcome is that of another call: name it after its item instead of an index, and take values "
+        "that change from a step"
+    )
 
 
 def is_unwinding() -> bool:

@@ -110,5 +110,6 @@ class Attempt:
     @property
     def is_running(self) -> bool:
         """True while its function or its threads run, or a task or subprocess that it was blocked on."""
-        return bool(not self.has_ended or self.helpers or self.programs.are_dying
-                    or any(map(self._awaits, self.running_tasks)))
+        return bool(
+            not self.has_ended or self.helpers or self.programs.are_dying or any(map(self._awaits, self.running_tasks))
+        )

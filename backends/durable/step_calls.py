@@ -72,8 +72,14 @@ class StepCall(Checkpoint):
     cancels = 0
     """The cancels that its task had before the call."""
 
-    def __init__(self, call: DurableCall, function: Callable[..., Any], args: Sequence[Any],
-                 kwargs: Mapping[str, Any], passed: Passed) -> None:
+    def __init__(
+        self,
+        call: DurableCall,
+        function: Callable[..., Any],
+        args: Sequence[Any],
+        kwargs: Mapping[str, Any],
+        passed: Passed,
+    ) -> None:
         """Prepare the step without calling its function."""
         super().__init__(call)
         call.code = getattr(function, "__code__", None)
@@ -143,8 +149,10 @@ class StepCall(Checkpoint):
             if hasattr(value, "__await__"):
                 if hasattr(value, "close"):
                     value.close()
-                self.state.refuse(f"step {self.name!r} has an async function, which has not been run: write `await "
-                                  "job.astep(...)` in an async job")
+                self.state.refuse(
+                    f"step {self.name!r} has an async function, which has not been run: write `await "
+                    "job.astep(...)` in an async job"
+                )
             returned(value)
         stops.wait_for_stopped(self.state, self.call)
 
@@ -297,9 +305,12 @@ class StepCall(Checkpoint):
         if state.execution.extend(timeout_s):
             return timeout_s
         if timeout_s > state.context.timeout_s:
-            state.warn("step_timeout_too_long", self.name,
-                       f"step {self.name!r} has a timeout of {timeout_s:g} s, and its job's timeout of "
-                       f"{state.context.timeout_s:g} s would stop it earlier: raise the job's, or leave it out")
+            state.warn(
+                "step_timeout_too_long",
+                self.name,
+                f"step {self.name!r} has a timeout of {timeout_s:g} s, and its job's timeout of "
+                f"{state.context.timeout_s:g} s would stop it earlier: raise the job's, or leave it out",
+            )
         return 0.0
 
     @contextmanager
@@ -312,8 +323,11 @@ class StepCall(Checkpoint):
         follow_subprocesses()
         follow_process_pools()
         attempt = call.attempt = self._current = Attempt(
-            self.name, partial(self._count_stop, self._tries.attempts + 1), self.state.stopped_attempts,
-            self.state.execution.leftovers)
+            self.name,
+            partial(self._count_stop, self._tries.attempts + 1),
+            self.state.stopped_attempts,
+            self.state.execution.leftovers,
+        )
         siblings: set[Attempt] = call.outer.attempt.inner if call.outer and call.outer.attempt else set()
         call.inner, mark = inner, current_step.set(call)
         try:
@@ -362,14 +376,20 @@ class StepCall(Checkpoint):
 
     def _begin_record(self) -> None:
         if self.state.execution.records_arguments:
-            self.call.details = CallDetails(short_arguments(self._function, self._values,
-                                                            in_transaction=self.call.in_transaction))
+            self.call.details = CallDetails(
+                short_arguments(self._function, self._values, in_transaction=self.call.in_transaction)
+            )
         self._started_ms, self._failure_number = self.history.now_ms(), 0
 
     def _record(self, error: ErrorRecord | None) -> AttemptRecord:
         now_ms, number = self.history.now_ms(), 0 if error is None else next_attempt(self.history, self.name)
-        return AttemptRecord(now_ms, now_ms - self._started_ms, self.call.details, number,
-                             error and bounded_error(self.history, number, error))
+        return AttemptRecord(
+            now_ms,
+            now_ms - self._started_ms,
+            self.call.details,
+            number,
+            error and bounded_error(self.history, number, error),
+        )
 
     def _record_failure(self, error: ErrorRecord) -> None:
         """Record the current attempt as failed. A stop is reported by several threads, and counts once."""
@@ -383,9 +403,16 @@ class StepCall(Checkpoint):
 
     def _log_failure(self, record: AttemptRecord) -> None:
         if record.error is not None and record.error.kind != CANCELLED:
-            self.state.execution.log_event("job.step_failed", {
-                "step": self.name, "step_attempt": record.number, "error": record.error.message,
-                "error_kind": record.error.kind, **({} if self._retry_s is None else {"retry_after_s": self._retry_s})})
+            self.state.execution.log_event(
+                "job.step_failed",
+                {
+                    "step": self.name,
+                    "step_attempt": record.number,
+                    "error": record.error.message,
+                    "error_kind": record.error.kind,
+                    **({} if self._retry_s is None else {"retry_after_s": self._retry_s}),
+                },
+            )
 
     def _described(self, error: BaseException) -> ErrorRecord:
         record = self.state.execution.describe_error(error)
@@ -398,9 +425,12 @@ class StepCall(Checkpoint):
         if attempt.is_interrupted:
             raise StepTimeout
         if attempt.is_overdue and not attempt.timed_out:
-            self.state.add_warning("step_overran", self.name,
-                                   f"step {self.name!r} ran beyond its timeout of {self._timeout_s:g} s, since the "
-                                   "event loop was blocked; its result counts: move blocking calls to a thread")
+            self.state.add_warning(
+                "step_overran",
+                self.name,
+                f"step {self.name!r} ran beyond its timeout of {self._timeout_s:g} s, since the "
+                "event loop was blocked; its result counts: move blocking calls to a thread",
+            )
 
     def _raised(self, attempt: Attempt, raised: BaseException) -> None:
         """Record a failed attempt. Raise what is no failure of this step: a stop, a cancel or a sleep."""
@@ -474,8 +504,11 @@ class StepCall(Checkpoint):
         if self._policy is None or isinstance(decisive(error, ()), StaleToken):
             self.error = error
             return
-        record = error_record("Timeout" if isinstance(error, StepTimeout) else type(error).__name__, str(error),
-                              "".join(traceback.format_exception(error))[-_TRACEBACK_MAX:])
+        record = error_record(
+            "Timeout" if isinstance(error, StepTimeout) else type(error).__name__,
+            str(error),
+            "".join(traceback.format_exception(error))[-_TRACEBACK_MAX:],
+        )
         attempts, message = self._tries.attempts + 1, record.message[:_MESSAGE_MAX]
         self._tries = Tries(attempts, 0, (record.kind, message))
         self._retry_s = self._policy.pause_s(error, attempts, random.random())  # noqa: S311 - jitter
@@ -487,9 +520,13 @@ class StepCall(Checkpoint):
 
     def _give_up(self, record: ErrorRecord, cause: Exception | None) -> None:
         attempts = self._tries.attempts
-        self.error = StepFailed(f"step {self.name!r} failed after {attempts} attempt{'s' * (attempts > 1)}: "
-                                f"{record.kind}: {record.message}", self.job_id, kind=record.kind,
-                                traceback=record.traceback)
+        self.error = StepFailed(
+            f"step {self.name!r} failed after {attempts} attempt{'s' * (attempts > 1)}: "
+            f"{record.kind}: {record.message}",
+            self.job_id,
+            kind=record.kind,
+            traceback=record.traceback,
+        )
         self.error.__cause__ = cause
         self.state.store_failure(self.call, self.error)
 

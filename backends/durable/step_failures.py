@@ -82,16 +82,21 @@ def decode_failure(step: str, data: bytes, run: Replay | None = None) -> Excepti
     try:
         rebuilt = decoder.error(decode(data))
     except Exception as error:
-        raise PermanentError(f"step {step!r} failed in an earlier run, and its error can't be raised again ({error}): "
-                             "catch the error within the step, or use @callboard.step", cause=error) from error
+        raise PermanentError(
+            f"step {step!r} failed in an earlier run, and its error can't be raised again ({error}): "
+            "catch the error within the step, or use @callboard.step",
+            cause=error,
+        ) from error
     decoder.run = run  # only now: the rebuilding tries placeholders, too
     if decoder.lost:
         decoder.warn(decoder.lost)
     for part in parts_of(rebuilt):
         if run is not None and id(part) in decoder.stand_ins:
             name, is_gone = decoder.stand_ins[id(part)]
-            message = (f"step {step!r} failed with {name.replace(':', '.')} in an earlier run, and that class is gone, "
-                       "so no `except` that names it matches: keep it importable under that name, and import it")
+            message = (
+                f"step {step!r} failed with {name.replace(':', '.')} in an earlier run, and that class is gone, "
+                "so no `except` that names it matches: keep it importable under that name, and import it"
+            )
             run.expect_handler(part, message)
             if is_gone:
                 run.warn("error_incomplete", step, message)
@@ -109,8 +114,10 @@ class _Decoder:
         """By the id of each error whose class is not loaded: its name, and whether its module has lost it."""
 
     def _message(self, what: str) -> str:
-        return (f"the error of step {self._step!r} is raised again from the store, where {what}: catch the error "
-                "within the step, and return what the job needs")
+        return (
+            f"the error of step {self._step!r} is raised again from the store, where {what}: catch the error "
+            "within the step, and return what the job needs"
+        )
 
     def refuse(self, what: str) -> NoReturn:
         if self.run is not None and not self.run.is_over:
@@ -164,6 +171,7 @@ class _Decoder:
         make = partial(_instance, args=list(map(self._value, args)), fields=self._value(fields))
         error = make(kind)
         if text_of(error) != text:
+
             def message(_self: object) -> str:
                 if len(text) >= TEXT_MAX:
                     self.warn(f"its text is cut to {TEXT_MAX:,} characters")
@@ -191,8 +199,11 @@ def _named(tag: str, name: str, member: Any, bits: int | None = None) -> object:
 
 def _subclass(name: str, bases: Sequence[type], **methods: object) -> type:
     module, _, qualname = name.partition(":")
-    return type(qualname.rpartition(".")[2], tuple(bases),
-                {"__module__": module, "__qualname__": qualname, REBUILT: True, **methods})
+    return type(
+        qualname.rpartition(".")[2],
+        tuple(bases),
+        {"__module__": module, "__qualname__": qualname, REBUILT: True, **methods},
+    )
 
 
 def _class_of(names: Sequence[str]) -> type:
@@ -202,8 +213,9 @@ def _class_of(names: Sequence[str]) -> type:
         return named
     if isinstance(named, type) and issubclass(named, Exception) and name_of(named) != names[0]:
         return named  # it has moved, and its old module imports it
-    loaded = sorted((kind for kind in subclasses(Exception) if name_of(kind) in names),
-                    key=lambda kind: names.index(name_of(kind)))
+    loaded = sorted(
+        (kind for kind in subclasses(Exception) if name_of(kind) in names), key=lambda kind: names.index(name_of(kind))
+    )
     fitting = [kind for kind in loaded if set(class_names(kind)) <= set(names)]
     # A class with other bases is a namesake, unless it is the only one: then new code has changed them.
     found = [kind for kind in loaded if kind in fitting or name_of(kind) not in map(name_of, fitting)]
@@ -225,8 +237,7 @@ def _validation_error(kind: Any, title: str, details: Sequence[Any]) -> Exceptio
 
 
 def _instance(kind: Any, args: Sequence[Any], fields: Mapping[str, Any]) -> Exception:
-    new: Callable[..., Exception] = next(
-        base.__new__ for base in kind.__mro__ if not hasattr(base.__new__, "__code__"))
+    new: Callable[..., Exception] = next(base.__new__ for base in kind.__mro__ if not hasattr(base.__new__, "__code__"))
     error = new(kind, *args) if issubclass(kind, BaseExceptionGroup) else new(kind)
     vars(BaseException)["args"].__set__(error, tuple(args))
     for name, value in fields.items():

@@ -225,9 +225,13 @@ class StepHistory(History):
     def _entries(self, store: JobStore) -> Sequence[Sequence[KvEntry]]:
         """Return the job's pages, waits, saga, other data and first events, and record the store's time."""
         job_id = self._job_id
-        asks: list[Ask] = [InList(STEP, job_id), ByIds(AWAITS, [job_id]), ByIds(SAGA, [job_id]),
-                           ByIds(DATA, [undone_id(job_id), stream_id(job_id)]),
-                           InList(EVENT, self.mailbox_ids[0], _FIRST_EVENTS)]
+        asks: list[Ask] = [
+            InList(STEP, job_id),
+            ByIds(AWAITS, [job_id]),
+            ByIds(SAGA, [job_id]),
+            ByIds(DATA, [undone_id(job_id), stream_id(job_id)]),
+            InList(EVENT, self.mailbox_ids[0], _FIRST_EVENTS),
+        ]
         if self.starts_empty and (times := _recent_time(store)):
             self.read_ms, self._read_ns = times
             return [()] * len(asks)
@@ -392,32 +396,41 @@ class StepHistory(History):
             self._new = {name: data for name, data in self._new.items() if new.get(name) is not data}
             del self._with[: len(also)]
 
-    def _write_pages(self, new: dict[str, bytes], also: Sequence[Put | Drop | Move],
-                     pieces: Change | None = None) -> int | None:
+    def _write_pages(
+        self, new: dict[str, bytes], also: Sequence[Put | Drop | Move], pieces: Change | None = None
+    ) -> int | None:
         """Return the new version, or None if the write was refused."""
         write = self._page_write(new, also, pieces)
         return self._take_written(write, self._commit(write.changes))
 
-    def _page_write(self, new: dict[str, bytes], also: Sequence[Put | Drop | Move],
-                    pieces: Change | None = None) -> PageWrite:
+    def _page_write(
+        self, new: dict[str, bytes], also: Sequence[Put | Drop | Move], pieces: Change | None = None
+    ) -> PageWrite:
         """Return a write over the last page as this run knows it, so that a copy which arrives late changes nothing."""
         job_id, last, pages = self._job_id, len(self._pages) - 1, with_entries(self._pages, new, self._all_read_small)
         puts: list[Put | Drop] = [
             put_steps(job_id, None if page is self._pages[-1] else pack_steps(page, next(reversed(new))), number)
-            for number, page in enumerate(pages, last)]
+            for number, page in enumerate(pages, last)
+        ]
         change = Change(puts, [Expect(STEP, page_id(job_id, last), self._version)], run=self.run)
         begins_saga = False
         if also:
             puts = [*puts, *(one for one in also if not isinstance(one, Move))]
             if begins_saga := not self.is_saga and any(put.kind == UNDO for put in puts):
                 puts.append(put_saga(job_id, SAGA_CHECK_MS, b""))
-            change = change._replace(writes=puts, moves=tuple(one for one in also if isinstance(one, Move)),
-                                     notify=(TOPIC,) if any(put.kind == SAGA for put in puts) else ())
+            change = change._replace(
+                writes=puts,
+                moves=tuple(one for one in also if isinstance(one, Move)),
+                notify=(TOPIC,) if any(put.kind == SAGA for put in puts) else (),
+            )
             if any(name.startswith(self.published.key()) for name in new):
                 change = change._replace(notify=[*change.notify, f"job-{job_id}"])
         if pieces is not None:
-            change = change._replace(writes=[*puts, *pieces.writes], expects=[*change.expects, *pieces.expects],
-                                     notify=[*change.notify, *pieces.notify])
+            change = change._replace(
+                writes=[*puts, *pieces.writes],
+                expects=[*change.expects, *pieces.expects],
+                notify=[*change.notify, *pieces.notify],
+            )
         return PageWrite((change, self._unwatched), new, pages, begins_saga, pieces is not None)
 
     def _take_written(self, write: PageWrite, written: WriteResult) -> int | None:
@@ -437,7 +450,8 @@ class StepHistory(History):
 
     def _all_read_small(self) -> bool:
         self._saw_old_node = self._saw_old_node or not all(
-            reads_small_pages(view.info.version) for view in store_of_jobs().sessions())
+            reads_small_pages(view.info.version) for view in store_of_jobs().sessions()
+        )
         return not self._saw_old_node
 
     def notify_leader(self, *, returned: bool, at_once: bool = False) -> None:

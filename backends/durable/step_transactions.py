@@ -33,8 +33,9 @@ if TYPE_CHECKING:
     from callboard.backends.durable.run_state import DurableCall
     from callboard.backends.store.sql.store import SqlStore
 
-_EARLY: Final = ("has committed before it returned, so a retry writes those rows again: leave the commit to the "
-                 "step's end")
+_EARLY: Final = (
+    "has committed before it returned, so a retry writes those rows again: leave the commit to the step's end"
+)
 _SIGNAL_S: Final = 0.5
 """The time that the node gets to send the signal of a job's timeout."""
 _current: Final[ContextVar[Transaction | None]] = ContextVar("callboard_transaction", default=None)
@@ -99,8 +100,9 @@ class Transaction:
     def enter(self) -> None:
         """Refuse a second transaction in this attempt: it would commit without the result."""
         if self._is_entered:
-            self.refuse("a decorator calls it a second time after an error: remove that, and use the step's "
-                        "max_attempts")
+            self.refuse(
+                "a decorator calls it a second time after an error: remove that, and use the step's max_attempts"
+            )
         self._is_entered = True
 
     def check_start(self) -> None:
@@ -141,9 +143,14 @@ class Transaction:
     def warn_of_write(self, database: str) -> None:
         """Report a write that does not commit with the step's result."""
         name = self._call.name
-        self._call.state.warn("write_outside_transaction", name, (
-            f"step {name!r} writes to {database!r} on a connection that does not store its result, so a crash can "
-            "repeat or lose that write: give it a step of its own"))
+        self._call.state.warn(
+            "write_outside_transaction",
+            name,
+            (
+                f"step {name!r} writes to {database!r} on a connection that does not store its result, so a crash can "
+                "repeat or lose that write: give it a step of its own"
+            ),
+        )
 
     def set_result(self, value: object) -> None:
         """Encode the function's result. Raises PermanentError if it can't be stored."""
@@ -155,8 +162,10 @@ class Transaction:
         except InvalidArgument as error:
             raise PermanentError(f"{error.message}; its transaction is rolled back", cause=error) from error
         if len(data) > RESULT_MAX_BYTES:
-            raise PermanentError(f"step {name!r} returned {len(data):,} bytes, and with transaction= the limit is "
-                                 f"{RESULT_MAX_BYTES:,}: return an id; its transaction is rolled back")
+            raise PermanentError(
+                f"step {name!r} returned {len(data):,} bytes, and with transaction= the limit is "
+                f"{RESULT_MAX_BYTES:,}: return an id; its transaction is rolled back"
+            )
         self._result = data
 
     def add_result(self, connection: object) -> None:
@@ -185,8 +194,12 @@ class Transaction:
 
     def job_limit(self) -> AbstractContextManager[None]:
         """Return a block whose SQLite statement ends at the job's timeout: no signal handler runs during one."""
-        if (self.is_stand_in or self._call.is_cleanup or threading.current_thread() is not threading.main_thread()
-                or self._store.characteristics.name != "sqlite"):
+        if (
+            self.is_stand_in
+            or self._call.is_cleanup
+            or threading.current_thread() is not threading.main_thread()
+            or self._store.characteristics.name != "sqlite"
+        ):
             return nullcontext()
         threads, leftovers = [threading.get_ident()], self._call.state.execution.leftovers
         after_s = max(0.0, self._call.state.left_s()) + _SIGNAL_S
@@ -230,10 +243,14 @@ class Transaction:
         if self._error is not None:
             raise self._error
         if not self._is_committing:
-            self.refuse("a decorator has skipped it or swallowed its error: put @callboard.step above other "
-                        "decorators, and give an async step async ones")
-        return self.refuse("the store can't see its result: the transaction has to commit when its block ends (as that "
-                           "of engine.begin does), be within no other one, and be in the store's database")
+            self.refuse(
+                "a decorator has skipped it or swallowed its error: put @callboard.step above other "
+                "decorators, and give an async step async ones"
+            )
+        return self.refuse(
+            "the store can't see its result: the transaction has to commit when its block ends (as that "
+            "of engine.begin does), be within no other one, and be in the store's database"
+        )
 
     def _report_after_commit(self, error: Exception) -> None:
         """Report an error that can't fail the step: a retry or a fallback would run beside its rows."""
@@ -241,11 +258,18 @@ class Transaction:
         frame = traceback.extract_tb(error.__traceback__)[-1]
         cause = f"{type(error).__name__}: {error} ({frame.filename}:{frame.lineno})"
         if is_from_commit_hook(error):
-            state.warn("error_after_commit", name, f"step {name!r} has committed, but a callback after the commit "
-                       f"failed; it is not retried, and later ones were skipped: {cause}")
+            state.warn(
+                "error_after_commit",
+                name,
+                f"step {name!r} has committed, but a callback after the commit "
+                f"failed; it is not retried, and later ones were skipped: {cause}",
+            )
         else:
-            state.add_warning("error_after_commit", name, f"step {name!r} has committed, although the end of its "
-                              f"transaction raised {cause}")
+            state.add_warning(
+                "error_after_commit",
+                name,
+                f"step {name!r} has committed, although the end of its transaction raised {cause}",
+            )
 
     def _read(self) -> None:
         (entries,) = self._store.read_entries([ByIds(STEP, [self._result_id])]).entries
@@ -313,8 +337,10 @@ def _taken() -> Generator[Transaction | None]:
 
 def _checked(manager: Any, method: str) -> Any:
     if not hasattr(manager, method):
-        raise PermanentError(f"transaction= returned a {type(manager).__name__}: a plain step needs a context manager "
-                             "(engine.begin), and an async step an async one (async_engine.begin)")
+        raise PermanentError(
+            f"transaction= returned a {type(manager).__name__}: a plain step needs a context manager "
+            "(engine.begin), and an async step an async one (async_engine.begin)"
+        )
     return manager
 
 

@@ -22,7 +22,11 @@ _NONE: Final = encode_result(None)
 """The result of most steps that run for their effect."""
 _LABEL: Final = "value with UUIDs, dates or times"
 _PARSERS: Final[dict[str, Callable[[str], object]]] = {
-    "UUID": UUID, "datetime": datetime.fromisoformat, "date": date.fromisoformat, "time": time.fromisoformat}
+    "UUID": UUID,
+    "datetime": datetime.fromisoformat,
+    "date": date.fromisoformat,
+    "time": time.fromisoformat,
+}
 _CONTAINERS: Final[dict[str, Callable[[Any], object]]] = {"list": list, "tuple": tuple}
 
 

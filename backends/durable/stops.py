@@ -55,17 +55,23 @@ def admit(call: DurableCall) -> None:
         return
     state = call.state
     if is_unwinding() and not state.history.knows(call.name):
-        state.add_warning("step_skipped", call.name, (
-            f"{call.name!r} was skipped in the handler of a cancel, timeout or snooze: if it is cleanup, end that "
-            "block with `raise`, or use job.compensate"))
+        state.add_warning(
+            "step_skipped",
+            call.name,
+            (
+                f"{call.name!r} was skipped in the handler of a cancel, timeout or snooze: if it is cleanup, end that "
+                "block with `raise`, or use job.compensate"
+            ),
+        )
     raise_stop(state, error, has_run=False)
 
 
 def stop_from(call: DurableCall, error: Exception) -> NoReturn:
     """Stop the run, since a snooze or the job's timeout has come out of this call."""
     execution = call.state.execution
-    if execution.stopped is None or (isinstance(execution.stopped, Snooze) and decisive(
-            ExceptionGroup("", [execution.stopped, error]), ()) is error):
+    if execution.stopped is None or (
+        isinstance(execution.stopped, Snooze) and decisive(ExceptionGroup("", [execution.stopped, error]), ()) is error
+    ):
         execution.stopped = error
     for outer in call.outer_calls:
         if outer.attempt is not None:
@@ -116,9 +122,12 @@ def _report_left(state: RunState, attempt: Attempt) -> None:
 def report_running(state: RunState, step: str) -> None:
     """Warn that the job no longer waits for a stopped step, or fail a strict job."""
     state.execution.leftovers.reason = "a thread or task of a stopped step"
-    state.warn("step_still_running", step,
-               f"a thread or task of step {step!r} still runs {WAIT_MAX_S:g} s after the step was stopped, and may "
-               "take effect after its retry, fallback or compensation: give its blocking calls a timeout of their own")
+    state.warn(
+        "step_still_running",
+        step,
+        f"a thread or task of step {step!r} still runs {WAIT_MAX_S:g} s after the step was stopped, and may "
+        "take effect after its retry, fallback or compensation: give its blocking calls a timeout of their own",
+    )
 
 
 def report_stuck(state: RunState, stopped_ns: int) -> bool:
@@ -128,9 +137,14 @@ def report_stuck(state: RunState, stopped_ns: int) -> bool:
             break
         time.sleep(_POLL_S)
     for attempt in running:
-        state.add_warning("step_still_running", attempt.name, (
-            f"step {attempt.name!r} still runs {_STUCK_S:g} s after its job was stopped; if it is killed or given up, "
-            "what it has begun may take effect after a retry or compensation: give its blocking calls a timeout"))
+        state.add_warning(
+            "step_still_running",
+            attempt.name,
+            (
+                f"step {attempt.name!r} still runs {_STUCK_S:g} s after its job was stopped; if it is killed or given "
+                "up, what it has begun may take effect after a retry or compensation: give its blocking calls a timeout"
+            ),
+        )
     return bool(running)
 
 

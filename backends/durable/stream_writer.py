@@ -62,8 +62,9 @@ class StreamWriter:
         error: The error that prevents further writes.
     """
 
-    def __init__(self, store: JobStore, history: StepHistory,
-                 warn: Callable[[WarningCode, str, str], None] | None) -> None:
+    def __init__(
+        self, store: JobStore, history: StepHistory, warn: Callable[[WarningCode, str, str], None] | None
+    ) -> None:
         """Set up the buffer without reading the store. `warn` reports a replay that changes the order."""
         self.store = store
         self.writing = threading.Lock()
@@ -216,16 +217,18 @@ class StreamWriter:
         head, self._version = _head_and_version(history.stream_head)
         rollbacks = [Entry(step, None) for step in head.open_steps if step is not None and not history.is_stored(step)]
         if None in head.open_steps and any(map(is_result, history.names(""))):
-            self._replay = StreamReplay([*read_entries(self.store, history.run[0], head), *rollbacks],
-                                        STREAM_MAX_BYTES // 2 - head.size_bytes)
+            self._replay = StreamReplay(
+                [*read_entries(self.store, history.run[0], head), *rollbacks], STREAM_MAX_BYTES // 2 - head.size_bytes
+            )
         with self._lock:
             self._entries[:0] = rollbacks if self._replay.expected else [Entry(step, None) for step in head.open_steps]
             self._first = head
         return head
 
     def _count_buffer(self) -> None:
-        self._buffered_bytes = (sum(len(chunk.data) for chunk in self._chunks[self._stored :])
-                                + sum(entry.size_bytes for entry in self._entries if isinstance(entry, Entry)))
+        self._buffered_bytes = sum(len(chunk.data) for chunk in self._chunks[self._stored :]) + sum(
+            entry.size_bytes for entry in self._entries if isinstance(entry, Entry)
+        )
 
     @property
     def has_chunks(self) -> bool:

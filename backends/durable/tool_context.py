@@ -51,10 +51,17 @@ class ContextTracker:
             base, now = self._base, Snapshot(self._context, self._packages).root
             self._changed |= dict.fromkeys(changed_paths(base, now))  # a later tool may have undone the earlier ones
             self._sequence += 1
-            return [{"sequence": self._sequence, "path": path, "before": base.at(path).digest,
-                     "after": now.at(path).data,
-                     "in_place": base.at(path).value is now.at(path).value and hasattr(now.at(path).value, "clear")}
-                    for path in self._changed if not any(outer in self._changed for outer in _above(path))]
+            return [
+                {
+                    "sequence": self._sequence,
+                    "path": path,
+                    "before": base.at(path).digest,
+                    "after": now.at(path).data,
+                    "in_place": base.at(path).value is now.at(path).value and hasattr(now.at(path).value, "clear"),
+                }
+                for path in self._changed
+                if not any(outer in self._changed for outer in _above(path))
+            ]
 
     def restore(self, changes: Sequence[dict[str, Any]]) -> list[str]:
         """Make stored changes, and describe those that can't be made."""

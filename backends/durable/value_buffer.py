@@ -43,8 +43,10 @@ class ValueBuffer:
         data = encode_result(value, f"the published value {value_name(name)!r}")
         with self._lock:
             if name not in self._names and len(self._names) >= NAMES_MAX:
-                raise PermanentError(f"{name!r} is one too many: a job publishes up to {NAMES_MAX:,} names; publish "
-                                     "under the same names again, or continue in a new job")
+                raise PermanentError(
+                    f"{name!r} is one too many: a job publishes up to {NAMES_MAX:,} names; publish "
+                    "under the same names again, or continue in a new job"
+                )
             self._names.add(name)
             self._buffered[name] = data
 

@@ -68,8 +68,9 @@ class PolledOutcomes:
         for child in children:
             self.results.pop(child, None)
         self.results.update(small_results(store, records.values()))
-        self.ended.update((child, record) for child in children
-                          if (record := records.get(child)) is None or record.state not in LIVE)
+        self.ended.update(
+            (child, record) for child in children if (record := records.get(child)) is None or record.state not in LIVE
+        )
 
 
 class Wait:

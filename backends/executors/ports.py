@@ -39,13 +39,20 @@ class ChildWorkflows(Protocol):
         """Return True for a single job, and False for a workflow."""
         ...
 
-    def prepare(self, child_id: str, what: object, parent: JobContext,
-                options: Mapping[str, Any]) -> tuple[str, Sequence[NewJob]]:
+    def prepare(
+        self, child_id: str, what: object, parent: JobContext, options: Mapping[str, Any]
+    ) -> tuple[str, Sequence[NewJob]]:
         """Return the name of a child's last step, and its root and other jobs; no jobs if it needs `push`."""
         ...
 
-    def push(self, child_id: str, what: object, parent: JobContext, options: Mapping[str, Any],
-             link: Callable[[str, Sequence[NewJob]], bool]) -> str:
+    def push(
+        self,
+        child_id: str,
+        what: object,
+        parent: JobContext,
+        options: Mapping[str, Any],
+        link: Callable[[str, Sequence[NewJob]], bool],
+    ) -> str:
         """Push a child unless it exists, and return the name of its first job, if it has any.
 
         `link` is called first, with the name of its last step and any jobs that it may push. It returns True if it did.

@@ -124,8 +124,13 @@ class SharedState:
     def extensions_s(self, slots: int) -> dict[int, float]:
         """Return what `extend` has given to jobs in the first `slots` slots, by their indices."""
         table = self.words[FIRST_SLOT : FIRST_SLOT + SLOT_WORDS * slots]
-        return {index: max(0, extra_ms) / 1000 for index, extra_ms in zip(
-            table[EXTENDED::SLOT_WORDS].tolist(), table[EXTRA::SLOT_WORDS].tolist(), strict=True) if index}
+        return {
+            index: max(0, extra_ms) / 1000
+            for index, extra_ms in zip(
+                table[EXTENDED::SLOT_WORDS].tolist(), table[EXTRA::SLOT_WORDS].tolist(), strict=True
+            )
+            if index
+        }
 
     def keep_result(self, index: int, duration_s: float, result: bytes) -> None:
         """Write a job's cell, before its state says so."""

@@ -49,9 +49,15 @@ class OwnUsage:
         """Report a run that has ended, if it was long."""
         if now_ns - started_ns >= _LONG_S * NS:
             offset, (epoch, seq) = index - batch.first, batch.job.token
-            self._channel.log_event(EVENT, Token(epoch, seq + offset), {
-                "of_job": id_after(batch.job.id, offset), "cpu_ms": _own_cpu_ms() - self._words[CPU_BEFORE],
-                "peak_bytes": process_usage(os.getpid())[1]})
+            self._channel.log_event(
+                EVENT,
+                Token(epoch, seq + offset),
+                {
+                    "of_job": id_after(batch.job.id, offset),
+                    "cpu_ms": _own_cpu_ms() - self._words[CPU_BEFORE],
+                    "peak_bytes": process_usage(os.getpid())[1],
+                },
+            )
         self.restart(now_ns)
 
 
@@ -75,8 +81,9 @@ class UsageWatch:
 
     def read(self, pid: int, runs: Sequence[tuple[Span, float]], now_s: float, *, is_shared: bool) -> list[ChildEvent]:
         """Read the long runs, and return the reports that are due."""
-        long = {span.token: span for span, start_s in runs
-                if now_s - start_s >= (_LONG_SHARED_S if is_shared else _LONG_S)}
+        long = {
+            span.token: span for span, start_s in runs if now_s - start_s >= (_LONG_SHARED_S if is_shared else _LONG_S)
+        }
         if long or is_shared:
             self.due_s = now_s + _LONG_S
         if not long:

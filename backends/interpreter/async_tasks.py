@@ -26,8 +26,10 @@ _TICKS_MAX: Final = 100
 """The maximum loop iterations in which the job's tasks can react to one outcome."""
 _UNINDEXED_MAX: Final = 16
 _CONTEXT: Final = attrgetter("_context")
-_GATHERERS: Final = (("asyncio.tasks", "gather.<locals>._done_callback"),
-                     ("asyncio.taskgroups", "TaskGroup._on_task_done"))
+_GATHERERS: Final = (
+    ("asyncio.tasks", "gather.<locals>._done_callback"),
+    ("asyncio.taskgroups", "TaskGroup._on_task_done"),
+)
 _SIGNALS: Final = ("asyncio.locks", "asyncio.queues")
 _SOCKET_CALLS: Final = ("receive", "send")
 """AnyIO's sockets wait on an asyncio.Event."""
@@ -127,11 +129,14 @@ def watch_cancel(task: Any, awaited: list[Task]) -> Callable[[], object]:
 
 def siblings_of(task: Task, known: Iterable[Collection[object]]) -> Collection[object]:
     """Return a task, and the job's others that run the same function and do not await it. Known siblings are reused."""
+
     def code_of(one: Task) -> object:
         return getattr(one.get_coro(), "cr_code", one)
 
-    return next((siblings for siblings in known if task in siblings), None) or {task, *(
-        one for one in job_tasks() if code_of(one) is code_of(task) and task not in reach([one], {}).tasks)}
+    return next((siblings for siblings in known if task in siblings), None) or {
+        task,
+        *(one for one in job_tasks() if code_of(one) is code_of(task) and task not in reach([one], {}).tasks),
+    }
 
 
 def gatherer_of(task: Any, code: object) -> object:
@@ -239,7 +244,9 @@ def unwind(tasks: Iterable[Task], error: Callable[[], BaseException]) -> None:
             mute_error(future)
         places = [function_of(frame) for frame in _frames(task)[:1]]
         takes_error = hasattr(waiter, "_children") or places in (
-            [("asyncio.tasks", "_wait")], [("asyncio.tasks", "wait_for")])
+            [("asyncio.tasks", "_wait")],
+            [("asyncio.tasks", "wait_for")],
+        )
         if takes_error and waiter is not None and not waiter.done():
             waiter.set_exception(error())
         else:

@@ -20,8 +20,15 @@ if TYPE_CHECKING:
     from callboard.core.context import JobContext
 
 _ANYIO: Final = "CancelScope._timeout"
-_CALLBACKS: Final = frozenset({"Timeout._on_timeout", "_release_waiter", "as_completed.<locals>._on_timeout",
-                               "_AsCompletedIterator._handle_timeout", _ANYIO})
+_CALLBACKS: Final = frozenset(
+    {
+        "Timeout._on_timeout",
+        "_release_waiter",
+        "as_completed.<locals>._on_timeout",
+        "_AsCompletedIterator._handle_timeout",
+        _ANYIO,
+    }
+)
 
 main_task: ContextVar[Task[Any] | None] = ContextVar("callboard_main_task", default=None)
 """The task that awaits the job's function."""
@@ -42,8 +49,9 @@ class Timeout:
         self._owner, self._callback, self._args = owner, callback, args
         self.due_s = due_s
         scope = self._scope = getattr(callback, "__self__", None)  # anybody may reschedule it
-        self.task: Task[Any] | None = (getattr(scope, "_task", None) or getattr(scope, "_host_task", None)
-                                       or sys.modules["asyncio"].current_task())
+        self.task: Task[Any] | None = (
+            getattr(scope, "_task", None) or getattr(scope, "_host_task", None) or sys.modules["asyncio"].current_task()
+        )
         self.handle: Any = None
         self.key = ""
         self.names: set[str] = set()

@@ -25,8 +25,11 @@ def is_cleanup(code: CodeType, offset: int) -> bool:
     instructions = list(dis.get_instructions(code))
     current = next((one for one in reversed(instructions) if one.offset <= offset), instructions[0])
     # The compiler copies a `finally` block for each way out, and only the copy for exceptions raises again.
-    return any(_reraises(instructions, index) for index, one in enumerate(instructions)
-               if (one.opname, one.positions) == (current.opname, current.positions))
+    return any(
+        _reraises(instructions, index)
+        for index, one in enumerate(instructions)
+        if (one.opname, one.positions) == (current.opname, current.positions)
+    )
 
 
 def _reraises(instructions: Sequence[dis.Instruction], start: int) -> bool:
@@ -53,4 +56,5 @@ def _reraises(instructions: Sequence[dis.Instruction], start: int) -> bool:
 def _is_handled_error(instructions: Sequence[dis.Instruction], load: dis.Instruction) -> bool:
     """Return True if this loads the variable of an `except ... as`, for a `raise` or its `from`."""
     return load.opname.startswith(("LOAD_FAST", "LOAD_DEREF")) and any(
-        one.opname in ("DELETE_FAST", "DELETE_DEREF") and one.argval == load.argval for one in instructions)
+        one.opname in ("DELETE_FAST", "DELETE_DEREF") and one.argval == load.argval for one in instructions
+    )

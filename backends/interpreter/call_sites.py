@@ -95,8 +95,9 @@ class Unawaited:
         """True if one of them is a wait."""
         return any(is_wait for _, _, is_wait in list(self._calls.values()))
 
-    def add(self, key: object, call: str, coroutine: Coroutine[Any, Any, Any], *,
-            is_wait: bool = False) -> Coroutine[Any, Any, Any]:
+    def add(
+        self, key: object, call: str, coroutine: Coroutine[Any, Any, Any], *, is_wait: bool = False
+    ) -> Coroutine[Any, Any, Any]:
         """Keep a coroutine until `started`, and return it. Unlike a step, a wait must start even if it is cancelled."""
         self._calls[key] = call, coroutine, is_wait
         return coroutine

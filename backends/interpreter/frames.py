@@ -48,8 +48,11 @@ def call_site() -> str:
 
 def is_locking(frame: FrameType | None) -> bool:
     """Return True if an exception that is raised in this frame would leave a `threading.Condition` locked."""
-    return frame is not None and module_of(frame) == "threading" and frame.f_code.co_qualname in (
-        "Condition.__enter__", "Condition.__exit__")
+    return (
+        frame is not None
+        and module_of(frame) == "threading"
+        and frame.f_code.co_qualname in ("Condition.__enter__", "Condition.__exit__")
+    )
 
 
 def _frames(error: BaseException | None) -> Iterator[FrameType]:
@@ -76,9 +79,14 @@ def lies_in_pool(error: BaseException) -> bool:
 
 def is_from_commit_hook(error: BaseException) -> bool:
     """Return True if Django's `on_commit` or SQLAlchemy's `after_commit` raised, and not the commit itself."""
-    return any(frame.f_code.co_name == "run_and_clear_commit_hooks" or (
-        module_of(frame) == "sqlalchemy.event.attr"
-        and getattr(frame.f_locals.get("self"), "name", "") == "after_commit") for frame in _frames(error))
+    return any(
+        frame.f_code.co_name == "run_and_clear_commit_hooks"
+        or (
+            module_of(frame) == "sqlalchemy.event.attr"
+            and getattr(frame.f_locals.get("self"), "name", "") == "after_commit"
+        )
+        for frame in _frames(error)
+    )
 
 
 def close_abandoned(error: BaseException) -> None:

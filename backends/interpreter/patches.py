@@ -21,45 +21,78 @@ class Patch(NamedTuple):
 
 
 LASTING: Final = (
-    "chroot", "nice", "setpriority", "setuid", "setgid", "seteuid", "setegid", "setreuid", "setregid", "setresuid",
-    "setresgid", "setgroups", "initgroups", "unshare",
+    "chroot",
+    "nice",
+    "setpriority",
+    "setuid",
+    "setgid",
+    "seteuid",
+    "setegid",
+    "setreuid",
+    "setregid",
+    "setresuid",
+    "setresgid",
+    "setgroups",
+    "initgroups",
+    "unshare",
 )
 """Functions of `os` whose effects may be irreversible. A process that calls one is replaced."""
 PATCHES: Final = {
     "process_state": Patch(
         "Undoes a job's changes to its process, or replaces the process if they are irreversible.",
         "Later jobs inherit the changed directory, variables, signal handlers and so on.",
-        {"os": ("chdir", "fchdir", "umask", "putenv", "unsetenv", *LASTING), "resource": ("setrlimit",),
-         "signal": ("alarm", "setitimer", "signal"), "socket": ("setdefaulttimeout",), "locale": ("setlocale",),
-         "random": ("seed",), "numpy.random": ("seed",), "asyncio": ("set_event_loop_policy",),
-         "asyncio.events": ("set_event_loop_policy",)}),
+        {
+            "os": ("chdir", "fchdir", "umask", "putenv", "unsetenv", *LASTING),
+            "resource": ("setrlimit",),
+            "signal": ("alarm", "setitimer", "signal"),
+            "socket": ("setdefaulttimeout",),
+            "locale": ("setlocale",),
+            "random": ("seed",),
+            "numpy.random": ("seed",),
+            "asyncio": ("set_event_loop_policy",),
+            "asyncio.events": ("set_event_loop_policy",),
+        },
+    ),
     "sleep": Patch(
         "Lets a timeout or a cancel interrupt a sleep in a slot's thread, and on Windows.",
-        "Such a job sleeps to the end, unless its worker process is killed first.", {"time": ("sleep",)}),
+        "Such a job sleeps to the end, unless its worker process is killed first.",
+        {"time": ("sleep",)},
+    ),
     "threads": Patch(
         "Passes the current job and step to the threads that a job uses.",
         "A thread needs `contextvars.copy_context().run` to know them, and a stopped step does not wait for it. "
         "Its stack counts as an allocation.",
-        {"threading:Thread": ("start",), "concurrent.futures.thread:ThreadPoolExecutor": ("submit",),
-         "multiprocessing.pool:ThreadPool": ("apply_async", "_map_async", "imap", "imap_unordered"),
-         "anyio._backends._asyncio:AsyncIOBackend": ("run_sync_in_worker_thread",)}),
+        {
+            "threading:Thread": ("start",),
+            "concurrent.futures.thread:ThreadPoolExecutor": ("submit",),
+            "multiprocessing.pool:ThreadPool": ("apply_async", "_map_async", "imap", "imap_unordered"),
+            "anyio._backends._asyncio:AsyncIOBackend": ("run_sync_in_worker_thread",),
+        },
+    ),
     "process_pools": Patch(
         "Makes a stopped step wait for the work that it gave to a process pool.",
         "The step's next attempt may overlap that work.",
-        {"concurrent.futures.process:ProcessPoolExecutor": ("submit",)}),
+        {"concurrent.futures.process:ProcessPoolExecutor": ("submit",)},
+    ),
     "subprocesses": Patch(
         "Records which job and step have started a program, and wait for it.",
         "A timeout may leave a program running, with no warning. In a shared process its output may miss its job. "
         "It inherits the limit on allocations.",
-        {"subprocess:Popen": ("__init__", "wait", "communicate"),
-         "asyncio.subprocess:Process": ("wait", "communicate")}),
+        {
+            "subprocess:Popen": ("__init__", "wait", "communicate"),
+            "asyncio.subprocess:Process": ("wait", "communicate"),
+        },
+    ),
     "async_timeouts": Patch(
         "Stores the deadline of an asyncio or AnyIO timeout around a step or a wait, on any class of event loop.",
         "Such a timeout starts again in each run, and wakes no sleeping job. Use the wait's own `timeout`.",
-        {"asyncio:BaseEventLoop": ("call_at",), "uvloop:Loop": ("call_at", "call_later")}),
+        {"asyncio:BaseEventLoop": ("call_at",), "uvloop:Loop": ("call_at", "call_later")},
+    ),
     "async_drivers": Patch(
-        "Cancels the running SQL statement of a stopped async step.", "The statement runs on, and keeps its locks.",
-        {"aiomysql:Connection": ("query",), "aiosqlite:Connection": ("_execute",)}),
+        "Cancels the running SQL statement of a stopped async step.",
+        "The statement runs on, and keeps its locks.",
+        {"aiomysql:Connection": ("query",), "aiosqlite:Connection": ("_execute",)},
+    ),
 }
 _enabled: Final = {target: names for patch in PATCHES.values() for target, names in patch.targets.items()}
 _installed: Final[dict[tuple[object, str], tuple[object, object]]] = {}

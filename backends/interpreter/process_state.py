@@ -76,8 +76,9 @@ class ProcessState:
             self.watch_calls(os, name, _variable, by_argument=True, unless=is_importing)  # a module is imported once
         if "setitimer" in _calls:
             self.watch_calls(signal, "alarm", lambda *_: lambda: _calls["setitimer"](_calls["ITIMER_REAL"], 0))
-            self.watch_calls(signal, "setitimer", lambda which, *_: lambda: _calls["setitimer"](which, 0),
-                             by_argument=True)
+            self.watch_calls(
+                signal, "setitimer", lambda which, *_: lambda: _calls["setitimer"](which, 0), by_argument=True
+            )
         self.watch_calls(signal, "signal", _handler, by_argument=True)
         self.watch_calls(socket, "setdefaulttimeout", _timeout)
         with suppress(ImportError):  # Windows has none
@@ -98,8 +99,15 @@ class ProcessState:
                 if self._is_watching:  # a job has imported it, and may have used it
                     undo()
 
-    def watch_calls(self, module: Any, name: str, before: Callable[..., Undo | None], *,
-                    by_argument: bool = False, unless: Callable[[], bool] = lambda: False) -> None:
+    def watch_calls(
+        self,
+        module: Any,
+        name: str,
+        before: Callable[..., Undo | None],
+        *,
+        by_argument: bool = False,
+        unless: Callable[[], bool] = lambda: False,
+    ) -> None:
         """Wrap one function. `before` captures the state and returns an undo function, or None if there is none."""
         function = getattr(module, name, None)
         if function is None:  # not on this system
@@ -286,10 +294,15 @@ def _watch_asyncio(here: ProcessState, module: Any) -> Undo:
 
 
 _LATE: Final[dict[str, Callable[[ProcessState, Any], Undo]]] = {
-    "locale": _watch_locale, "random": _watch_random, "numpy.random": _watch_random, "asyncio": _watch_asyncio}
+    "locale": _watch_locale,
+    "random": _watch_random,
+    "numpy.random": _watch_random,
+    "asyncio": _watch_asyncio,
+}
 
 
 # Event loops that a job leaves in its thread, where the next one would find them.
+
 
 class _Baseline(threading.local):
     """The loops that the app's start has left in this thread: one that counts as running, and the current one."""
@@ -346,7 +359,8 @@ def any_left() -> bool:
     try:
         policy = events._event_loop_policy  # noqa: SLF001 - the public ways make a policy or a loop
         return events._get_running_loop() is not None or (  # noqa: SLF001 - the public ways make a policy or a loop
-            policy is not None and (policy._local._loop is not None or policy._local._set_called))  # noqa: SLF001 - the public ways make a policy or a loop
+            policy is not None and (policy._local._loop is not None or policy._local._set_called)  # noqa: SLF001 - the public ways make a policy or a loop
+        )
     except AttributeError:  # it is being imported, or the policy is a custom one: do the full check
         return True
 

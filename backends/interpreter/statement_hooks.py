@@ -103,6 +103,7 @@ class DriverHooks:
 
     def before_call(self, method: Callable[..., Any], index: int) -> Callable[..., Any]:
         """Wrap a method that has a statement as its argument of this index, or none."""
+
         def call(*args: Any, **kwargs: Any) -> Any:
             if self._transaction.needs_lock and all(map(_is_query, args[index : index + 1])):
                 self._lock()
@@ -112,6 +113,7 @@ class DriverHooks:
 
     def before_block(self, method: Callable[..., Any]) -> Callable[..., Any]:
         """Wrap a method that returns a context manager."""
+
         @contextmanager
         def block(*args: Any, **kwargs: Any) -> Generator[Any]:
             self._lock()
@@ -156,6 +158,7 @@ class AsyncDriverHooks:
 
     def before_call(self, method: Callable[..., Any], index: int) -> Callable[..., Any]:
         """See `DriverHooks`."""
+
         async def call(*args: Any, **kwargs: Any) -> Any:
             is_ours = self._driver == "aiomysql" and self._mutex.locked()  # tasks can't share its connections
             if self._transaction.needs_lock and not is_ours and all(map(_is_query, args[index : index + 1])):
@@ -166,6 +169,7 @@ class AsyncDriverHooks:
 
     def before_block(self, method: Callable[..., Any]) -> Callable[..., Any]:
         """See `DriverHooks`."""
+
         @asynccontextmanager
         async def block(*args: Any, **kwargs: Any) -> AsyncGenerator[Any]:
             await self._lock()
@@ -286,8 +290,9 @@ def _unscoped(connection: Any) -> Any:
     return connection() if hasattr(connection, "session_factory") else connection
 
 
-def install(transaction: StepTransaction, connection: Any, until_return: ExitStack,
-            until_end: ExitStack) -> Callable[[], None]:
+def install(
+    transaction: StepTransaction, connection: Any, until_return: ExitStack, until_end: ExitStack
+) -> Callable[[], None]:
     """Hook into a connection, and return the function that writes the result.
 
     Args:
@@ -305,8 +310,9 @@ def install(transaction: StepTransaction, connection: Any, until_return: ExitSta
     return driver_hooks.finish
 
 
-async def install_async(transaction: StepTransaction, connection: Any, until_return: ExitStack,
-                        until_end: ExitStack) -> Callable[[], Any]:
+async def install_async(
+    transaction: StepTransaction, connection: Any, until_return: ExitStack, until_end: ExitStack
+) -> Callable[[], Any]:
     """Do as `install` for an async connection. The returned function is async."""
     from callboard.backends.interpreter.async_statements import follow_async_drivers  # noqa: PLC0415 - async only
 

@@ -103,8 +103,12 @@ def is_database_error(error: BaseException) -> bool:
 
 def replaces_interruption(error: BaseException) -> bool:
     """Return True if interrupted code has raised this without handling the interruption, as DuckDB does."""
-    return (isinstance(error, Exception) and not isinstance(error, QueueError | TimeLimitExceeded)
-            and error.__context__ is None and error.__cause__ is None)
+    return (
+        isinstance(error, Exception)
+        and not isinstance(error, QueueError | TimeLimitExceeded)
+        and error.__context__ is None
+        and error.__cause__ is None
+    )
 
 
 def limit_behind(error: BaseException) -> BaseException:
@@ -136,11 +140,15 @@ def _threads_of(token: Token, *, helpers: bool = True) -> dict[int, list[FrameTy
 
 def stacks_of(threads: Collection[int]) -> dict[int, list[FrameType]]:
     """Return these threads' frames within their innermost step. The connections of the job around it are not its."""
+
     def is_within(frame: FrameType) -> bool:
         return not module_of(frame).endswith(".durable.step_calls")
 
-    return {ident: list(takewhile(is_within, (one for one, _ in walk_stack(frame))))
-            for ident, frame in _current_frames().items() if ident in threads}
+    return {
+        ident: list(takewhile(is_within, (one for one, _ in walk_stack(frame))))
+        for ident, frame in _current_frames().items()
+        if ident in threads
+    }
 
 
 def _waits_of(token: Token, *, helpers: bool = False) -> _Waits:

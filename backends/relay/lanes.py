@@ -36,8 +36,13 @@ class StoreCall:
 class Lane:
     """Store calls of one kind, in order of arrival. It has no thread: the first caller of a group makes its call."""
 
-    def __init__(self, width: int, stall_s: float, run_group: Callable[[list[Any]], Sequence[Any]] | None = None,
-                 group_max: int = 1) -> None:
+    def __init__(
+        self,
+        width: int,
+        stall_s: float,
+        run_group: Callable[[list[Any]], Sequence[Any]] | None = None,
+        group_max: int = 1,
+    ) -> None:
         """Create an empty lane.
 
         Args:
@@ -78,7 +83,8 @@ class Lane:
                 raise ConnectionAbortedError
             raise StoreUnavailable(
                 f"job store: the calls of this node's other jobs have had no answer for {self._stall_s:g} s, "
-                "and take the connections that connections_max allows; nothing was sent")
+                "and take the connections that connections_max allows; nothing was sent"
+            )
 
     def _lead(self, first: StoreCall) -> None:
         group = [first] if first.items is None else self._gather(first)

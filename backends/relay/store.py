@@ -155,11 +155,17 @@ class RelayStore(Composed):
         """See `JobStore`."""
         return cast("Found", self._call("read_entries", asks, epoch, feed_max=feed_max, lengths_of=lengths_of))
 
-    def apply_changes(self, changes: Sequence[Change], epoch: Epoch | None = None, *,
-                      durable: bool = False) -> WriteResult:
+    def apply_changes(
+        self, changes: Sequence[Change], epoch: Epoch | None = None, *, durable: bool = False
+    ) -> WriteResult:
         """See `JobStore`."""
-        if (durable and epoch is None and _within.get() is not self and (request := commit_request(changes))
-                and (reply := _exchange(self._commit_sockets, request, "apply_changes")) is not None):
+        if (
+            durable
+            and epoch is None
+            and _within.get() is not self
+            and (request := commit_request(changes))
+            and (reply := _exchange(self._commit_sockets, request, "apply_changes")) is not None
+        ):
             error, written = decode_commit_reply(reply)
             if error:
                 raise decode_error(*decode(error))
@@ -239,8 +245,12 @@ class RelayStore(Composed):
             connection.close()
             if not self._has_warned:
                 self._has_warned = True
-                _LOG.warning("this worker process can't reach its node at %s, and so opens store connections beyond "
-                             "connections_max: %s", self._path, error)
+                _LOG.warning(
+                    "this worker process can't reach its node at %s, and so opens store connections beyond "
+                    "connections_max: %s",
+                    self._path,
+                    error,
+                )
             raise ConnectionRefusedError(str(error)) from error
         _limit_waits(connection.sock)
         return connection

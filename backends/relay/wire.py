@@ -25,10 +25,24 @@ if TYPE_CHECKING:
     import socket
     from collections.abc import Callable, Sequence
 
-READS: Final = frozenset({
-    "counts", "fence", "in_order", "job", "job_states", "jobs", "read_entries", "read_wait_lists", "records",
-    "sessions", "unroutable_jobs", "waiting", "workflows", "job_counts",
-})
+READS: Final = frozenset(
+    {
+        "counts",
+        "fence",
+        "in_order",
+        "job",
+        "job_states",
+        "jobs",
+        "read_entries",
+        "read_wait_lists",
+        "records",
+        "sessions",
+        "unroutable_jobs",
+        "waiting",
+        "workflows",
+        "job_counts",
+    }
+)
 WRITES: Final = frozenset({"apply_changes", "await_end", "cancel", "push", "retry_failed", "retry_these", "set_queue"})
 """The store operations that a node makes for its jobs."""
 REQUEST_MAX_BYTES: Final = 16 << 20
@@ -39,10 +53,19 @@ _RECORD: Final = 0
 """The only key of a map that stands for a record. Other maps have strings as keys."""
 
 _ERRORS: Final[dict[str, type[QueueError]]] = {
-    kind.__name__: kind for kind in (*vars(errors).values(), StoreClosed)
-    if isinstance(kind, type) and issubclass(kind, QueueError)}
+    kind.__name__: kind
+    for kind in (*vars(errors).values(), StoreClosed)
+    if isinstance(kind, type) and issubclass(kind, QueueError)
+}
 _PLAIN: Final[dict[type, Callable[[Any], object]]] = {
-    str: str.__str__, int: int, float: float, bytes: bytes, dict: dict, list: list, tuple: list}
+    str: str.__str__,
+    int: int,
+    float: float,
+    bytes: bytes,
+    dict: dict,
+    list: list,
+    tuple: list,
+}
 """Conversions for subclasses, such as a StrEnum that names a queue."""
 
 
@@ -63,9 +86,16 @@ def _forms(kind: Any) -> tuple[Callable[[Any], object], Callable[[Any], object]]
     return None
 
 
-_CLASSES: Final[list[Any]] = [Event, frozenset, *(
-    one for module in (values, batches, jobs, nodes, operators, wait_lists, workflows) for one in vars(module).values()
-    if isinstance(one, type) and one.__module__ == module.__name__)]
+_CLASSES: Final[list[Any]] = [
+    Event,
+    frozenset,
+    *(
+        one
+        for module in (values, batches, jobs, nodes, operators, wait_lists, workflows)
+        for one in vars(module).values()
+        if isinstance(one, type) and one.__module__ == module.__name__
+    ),
+]
 _SPLIT: Final = {kind: forms[0] for kind in _CLASSES if (forms := _forms(kind))}
 _BUILD: Final = {kind.__name__: forms[1] for kind in _CLASSES if (forms := _forms(kind))}
 
@@ -106,8 +136,14 @@ def frame(*parts: object) -> bytes:
 def decode(body: bytes | memoryview) -> Any:
     """Decode a frame's body, with tuples for lists. Raises CodecError."""
     try:
-        return unpackb(body, use_list=False, strict_map_key=False, object_hook=_record,
-                       unicode_errors="surrogatepass", max_ext_len=0)
+        return unpackb(
+            body,
+            use_list=False,
+            strict_map_key=False,
+            object_hook=_record,
+            unicode_errors="surrogatepass",
+            max_ext_len=0,
+        )
     except (KeyError, TypeError, ValueError, msgpack.UnpackException) as error:
         raise CodecError(f"not a frame of the store relay: {type(error).__name__}", cause=error) from error
 
@@ -169,7 +205,8 @@ def decode_error(name: str, message: str, subject: object) -> QueueError:
 # A connection for shared commits has one form of request and reply, which msgspec encodes and validates in C.
 
 _COMMIT: Final = msgspec.msgpack.Decoder(
-    list[tuple[list[Put], list[Drop], list[Expect], tuple[str, Token] | None, tuple[str, ...], str]])
+    list[tuple[list[Put], list[Drop], list[Expect], tuple[str, Token] | None, tuple[str, ...], str]]
+)
 decode_commit_reply: Final = msgspec.msgpack.Decoder(tuple[bytes, WriteResult | None]).decode
 """Return a reply's encoded error and its result. It has neither if the write was declined."""
 DECLINED: Final = framed(msgspec.msgpack.encode((b"", None)))
@@ -201,8 +238,10 @@ def _commit_fields(change: Change) -> tuple[object, ...]:
 def decode_commit(body: memoryview) -> list[Change] | None:
     """Return the changes of a `commit_request`, or None if a value has another type. Raises CodecError."""
     try:
-        return [Change([*puts, *drops], expects, run=run, notify=notify, owner=owner)
-                for puts, drops, expects, run, notify, owner in _COMMIT.decode(body)]
+        return [
+            Change([*puts, *drops], expects, run=run, notify=notify, owner=owner)
+            for puts, drops, expects, run, notify, owner in _COMMIT.decode(body)
+        ]
     except msgspec.ValidationError:
         return None
     except (msgspec.DecodeError, UnicodeError) as error:

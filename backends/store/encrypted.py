@@ -72,19 +72,87 @@ _KINDS: Final = frozenset({*OF_USERS, DEBOUNCED})
 """The kinds of key-value entries whose data is encrypted."""
 _NAMED: Final = b"name"
 """The prefix of name-bound salts. One random salt in four billion has it too."""
-_FORWARDED: Final = frozenset({
-    "adopt", "advance_flows", "apply_admission", "beat", "begin_term", "cancel", "characteristics", "close",
-    "close_session", "closed", "counts", "desired", "due_times", "end_session", "fence", "first_waiters", "flow",
-    "flows", "forget_failed", "holders", "is_behind_pooler", "is_stand_in", "job_states", "key_limits", "lift_desired",
-    "listen", "make_room", "mark_started", "minutes", "notifications_reliable", "notify", "open_session", "poll",
-    "promote_due", "prune", "prune_finished", "purge", "read_admission", "read_feed", "read_wait_lists",
-    "reading_within", "record_minute", "remove_schedule", "report", "report_progress", "result_files",
-    "retry_all_failed", "retry_failed", "retry_these", "sessions", "set_aging", "set_desired", "set_draining",
-    "set_key", "set_limits", "set_paused", "set_queue", "set_schedule_paused", "state_within", "store_now_ms", "survey",
-    "throttle", "transaction_id", "unroutable_jobs", "waiting", "waiting_since", "erase", "tombstones", "job_counts",
-    "drop_queue", "server_load", "count_span", "pool", "flow_changes", "grow_sparingly", "name",
-    "with_own_connection",  # only for the cluster's leases, which hold nothing of jobs
-})
+_FORWARDED: Final = frozenset(
+    {
+        "adopt",
+        "advance_flows",
+        "apply_admission",
+        "beat",
+        "begin_term",
+        "cancel",
+        "characteristics",
+        "close",
+        "close_session",
+        "closed",
+        "counts",
+        "desired",
+        "due_times",
+        "end_session",
+        "fence",
+        "first_waiters",
+        "flow",
+        "flows",
+        "forget_failed",
+        "holders",
+        "is_behind_pooler",
+        "is_stand_in",
+        "job_states",
+        "key_limits",
+        "lift_desired",
+        "listen",
+        "make_room",
+        "mark_started",
+        "minutes",
+        "notifications_reliable",
+        "notify",
+        "open_session",
+        "poll",
+        "promote_due",
+        "prune",
+        "prune_finished",
+        "purge",
+        "read_admission",
+        "read_feed",
+        "read_wait_lists",
+        "reading_within",
+        "record_minute",
+        "remove_schedule",
+        "report",
+        "report_progress",
+        "result_files",
+        "retry_all_failed",
+        "retry_failed",
+        "retry_these",
+        "sessions",
+        "set_aging",
+        "set_desired",
+        "set_draining",
+        "set_key",
+        "set_limits",
+        "set_paused",
+        "set_queue",
+        "set_schedule_paused",
+        "state_within",
+        "store_now_ms",
+        "survey",
+        "throttle",
+        "transaction_id",
+        "unroutable_jobs",
+        "waiting",
+        "waiting_since",
+        "erase",
+        "tombstones",
+        "job_counts",
+        "drop_queue",
+        "server_load",
+        "count_span",
+        "pool",
+        "flow_changes",
+        "grow_sparingly",
+        "name",
+        "with_own_connection",  # only for the cluster's leases, which hold nothing of jobs
+    }
+)
 """The store's attributes that need no encryption."""
 
 
@@ -174,14 +242,17 @@ class Encryptor:
         if not data.startswith(SEALED):
             if self._plain:
                 return data
-            raise OtherKey(f"the {what} of job {owner!r} are not encrypted, but this process has a payload key; "
-                           "until old jobs have finished, let CALLBOARD_PAYLOAD_KEY end with ,plain")
+            raise OtherKey(
+                f"the {what} of job {owner!r} are not encrypted, but this process has a payload key; "
+                "until old jobs have finished, let CALLBOARD_PAYLOAD_KEY end with ,plain"
+            )
         key = self._keys.get(data[len(SEALED) : len(SEALED) + _KEY_ID])
         if key is None:
             raise OtherKey(f"the {what} of job {owner!r} are encrypted with another payload key than this process has")
         try:
-            return bytes(self._of(key, data[_HEAD - _SALT : _HEAD]).decrypt(
-                _NONCE, data[_HEAD:], f"{what}\0{owner}".encode()))
+            return bytes(
+                self._of(key, data[_HEAD - _SALT : _HEAD]).decrypt(_NONCE, data[_HEAD:], f"{what}\0{owner}".encode())
+            )
         except (self._invalid, ValueError) as error:  # ValueError: truncated
             raise CodecError(f"the {what} of job {owner!r} were changed, or copied from elsewhere") from error
 
@@ -220,8 +291,10 @@ class _Encrypted:
 
     def __getattr__(self, name: str) -> Any:
         if name not in _FORWARDED:
-            raise AttributeError(f"an encrypted store has no attribute {name!r}: a new store method must be wrapped or "
-                                 f"listed in {__name__}")
+            raise AttributeError(
+                f"an encrypted store has no attribute {name!r}: a new store method must be wrapped or "
+                f"listed in {__name__}"
+            )
         return getattr(self._inner, name)
 
     # Producers and schedules
@@ -252,8 +325,10 @@ class _Encrypted:
     def _schedule(self, row: ScheduleRow) -> ScheduleRow:
         try:
             body = self.sealing.open_body(row.job.body, row.job.name, "schedule", row.name)
-            steps = tuple(replace(one, body=self.sealing.open_body(one.body, one.name, "schedule", _owner(row, one)))
-                          for one in row.steps)
+            steps = tuple(
+                replace(one, body=self.sealing.open_body(one.body, one.name, "schedule", _owner(row, one)))
+                for one in row.steps
+            )
             return row._replace(job=replace(row.job, body=body), steps=steps)
         except CodecError as error:
             return row if row.unreadable else row._replace(unreadable=error.message)
@@ -267,30 +342,38 @@ class _Encrypted:
     def _encrypted_row(self, row: ScheduleRow) -> ScheduleRow:
         """Encrypt a schedule deterministically, so that an unchanged one is not rewritten."""
         seal = self.sealing.seal_body
-        return row._replace(job=replace(row.job, body=seal(row.job, "schedule", row.name)),
-                            steps=tuple(replace(one, body=seal(one, "schedule", _owner(row, one)))
-                                        for one in row.steps))
+        return row._replace(
+            job=replace(row.job, body=seal(row.job, "schedule", row.name)),
+            steps=tuple(replace(one, body=seal(one, "schedule", _owner(row, one))) for one in row.steps),
+        )
 
     # Workflows
 
-    def add_steps(self, job_id: str, token: Token, jobs: Sequence[NewJob], data: bytes, *,
-                  fresh: bool = False) -> bool:
+    def add_steps(self, job_id: str, token: Token, jobs: Sequence[NewJob], data: bytes, *, fresh: bool = False) -> bool:
         return self._inner.add_steps(job_id, token, [self._job(job) for job in jobs], data, fresh=fresh)
 
     def step_results(self, step_id: str) -> Mapping[int, bytes]:
         found = self._inner.step_results(step_id)
-        return {position: data and self.sealing.open(data, "result", id_in_step(step_id, position))
-                for position, data in found.items()}
+        return {
+            position: data and self.sealing.open(data, "result", id_in_step(step_id, position))
+            for position, data in found.items()
+        }
 
     # Key-value entries
 
-    def apply_changes(self, changes: Sequence[Change], epoch: Epoch | None = None, *,
-                      durable: bool = False) -> WriteResult:
+    def apply_changes(
+        self, changes: Sequence[Change], epoch: Epoch | None = None, *, durable: bool = False
+    ) -> WriteResult:
         return self._inner.apply_changes(self._changes(changes), epoch, durable=durable)
 
     def _changes(self, changes: Sequence[Change]) -> list[Change]:
-        return [change._replace(writes=[self._put(one) if isinstance(one, Put) else one for one in change.writes],
-                                jobs=self._jobs(change.jobs)) for change in changes]
+        return [
+            change._replace(
+                writes=[self._put(one) if isinstance(one, Put) else one for one in change.writes],
+                jobs=self._jobs(change.jobs),
+            )
+            for change in changes
+        ]
 
     def _put(self, put: Put) -> Put:
         if put.kind not in _KINDS or not isinstance(put.data, bytes):
@@ -301,9 +384,12 @@ class _Encrypted:
         self, asks: Sequence[Ask], epoch: Epoch | None = None, *, feed_max: int = 0, lengths_of: str = ""
     ) -> Found:
         found = self._inner.read_entries(asks, epoch, feed_max=feed_max, lengths_of=lengths_of)
-        return found._replace(entries=tuple(
-            tuple(self._entry(ask.kind, one) for one in some) if ask.kind in _KINDS else some
-            for ask, some in zip(asks, found.entries, strict=True)))
+        return found._replace(
+            entries=tuple(
+                tuple(self._entry(ask.kind, one) for one in some) if ask.kind in _KINDS else some
+                for ask, some in zip(asks, found.entries, strict=True)
+            )
+        )
 
     def _entry(self, kind: str, entry: KvEntry) -> KvEntry:
         """Decrypt an entry. If that fails, substitute a marker whose decoding reports that it is encrypted."""
@@ -357,12 +443,21 @@ class _Encrypted:
         if isinstance(outcome, Completed) or (outcome.error is None and outcome.result is None and not outcome.state):
             return outcome
         if (state := outcome.state) is not None:
-            outcome = outcome._replace(state=state._replace(writes=tuple(
-                one._replace(data=self.sealing.seal(one.data, _purpose(one.kind), one.id))
-                if one.kind in _KINDS and one.data is not None else one for one in state.writes)))
+            outcome = outcome._replace(
+                state=state._replace(
+                    writes=tuple(
+                        one._replace(data=self.sealing.seal(one.data, _purpose(one.kind), one.id))
+                        if one.kind in _KINDS and one.data is not None
+                        else one
+                        for one in state.writes
+                    )
+                )
+            )
         seal = partial(self.sealing.seal, owner=outcome.held.id)
-        return outcome._replace(error=None if outcome.error is None else seal(outcome.error, "error"),
-                                result=None if outcome.result is None else seal(outcome.result, "result"))
+        return outcome._replace(
+            error=None if outcome.error is None else seal(outcome.error, "error"),
+            result=None if outcome.result is None else seal(outcome.result, "result"),
+        )
 
     # Reading
 
@@ -389,10 +484,13 @@ class _Encrypted:
         history = tuple(run._replace(error=self._readable(run.error, "error", job_id)) for run in record.history)
         open_body = partial(self.sealing.open_body, record.body, record.stored_name, "arguments", job_id)
         return record._replace(
-            body=self._decrypted_or(open_body, record.body), history=history,
+            body=self._decrypted_or(open_body, record.body),
+            history=history,
             error=self._readable(record.error, "error", job_id),
-            result=None if result is None else self._decrypted_or(
-                partial(self.sealing.open, result, "result", job_id), result))
+            result=None
+            if result is None
+            else self._decrypted_or(partial(self.sealing.open, result, "result", job_id), result),
+        )
 
     def job(self, job_id: str) -> JobRecord | None:
         found = self._inner.job(job_id)
@@ -422,9 +520,7 @@ class _Encrypted:
         found = self._inner.remembered(job_id, page)
         return None if found is None else self.sealing.open(found, "steps", page_id(job_id, page))
 
-    def in_order(
-        self, state: JobState, queue: str | None, limit: int, after: PageMark | None = None
-    ) -> JobsInOrder:
+    def in_order(self, state: JobState, queue: str | None, limit: int, after: PageMark | None = None) -> JobsInOrder:
         page = self._inner.in_order(state, queue, limit, after)
         return page._replace(jobs=tuple(map(self._record, page.jobs)))
 

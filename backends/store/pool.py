@@ -154,8 +154,14 @@ class Pool(PoolBase[C]):
     threads are served in order; otherwise a thread that returns immediately would overtake them.
     """
 
-    def __init__(self, name: str, connect: Callable[[], C], wait_s: float, most: int = CONNECTIONS_MAX,
-                 is_full: Callable[[Exception], bool] = lambda _error: False) -> None:
+    def __init__(
+        self,
+        name: str,
+        connect: Callable[[], C],
+        wait_s: float,
+        most: int = CONNECTIONS_MAX,
+        is_full: Callable[[Exception], bool] = lambda _error: False,
+    ) -> None:
         """Create an empty pool.
 
         Args:

@@ -39,9 +39,11 @@ ORDERED: Final = ENDED | {JobState.WAITING, JobState.DELAYED, JobState.READY}
 
 def name_taken(node: str, pid: int, host: str, ttl_s: float) -> Conflict:
     """Return the error for a name in use by a live node, which the other arguments describe."""
-    return Conflict(f"a node named {node} is alive already (pid {pid} on {host or 'an unnamed host'}); give this one "
-                    f"another name, or wait until the leader has ended that session ({ttl_s:g} s after its last "
-                    "heartbeat)")
+    return Conflict(
+        f"a node named {node} is alive already (pid {pid} on {host or 'an unnamed host'}); give this one "
+        f"another name, or wait until the leader has ended that session ({ttl_s:g} s after its last "
+        "heartbeat)"
+    )
 
 
 def session_ended(session: int) -> SessionEnded:
@@ -56,8 +58,10 @@ def stale_epoch(number: int, owner: str) -> StaleEpoch:
 
 def other_cluster(claim: TermClaim, cluster_id: str, backend: str) -> TermRefused:
     """Return the error for a term from a cluster that does not own the store."""
-    return TermRefused(f"the store belongs to cluster {cluster_id} on {backend}, not to {claim.cluster_id} on "
-                       f"{claim.backend}; `callboard cluster adopt` transfers it")
+    return TermRefused(
+        f"the store belongs to cluster {cluster_id} on {backend}, not to {claim.cluster_id} on "
+        f"{claim.backend}; `callboard cluster adopt` transfers it"
+    )
 
 
 def older_term(claim: TermClaim, number: int, owner: str) -> TermRefused:
@@ -92,8 +96,11 @@ def not_fresh() -> Conflict:
 
 def push_unknown(why: str, jobs: Sequence[NewJob], cause: BaseException) -> PushOutcomeUnknown:
     """Return the error for a push that was sent and got no answer."""
-    return PushOutcomeUnknown(f"{why}; whether the push was carried out is unknown: push again under the same ids, "
-                              "which makes no duplicates", tuple(ids_in(jobs)), cause=cause)
+    return PushOutcomeUnknown(
+        f"{why}; whether the push was carried out is unknown: push again under the same ids, which makes no duplicates",
+        tuple(ids_in(jobs)),
+        cause=cause,
+    )
 
 
 def check_order(state: JobState, queue: str | None, limit: int) -> None:
@@ -133,28 +140,35 @@ def pool_view(report: PoolReport, held: Mapping[str, int]) -> PoolView:
 
 def spoiled(what: str) -> StoreError:
     """Return the error for corrupt store metadata, on which all operations depend."""
-    return StoreError(f"the job store's own record says {what}, which callboard never writes: another program changed "
-                      "it, or the disk is failing; restore the store from a copy")
+    return StoreError(
+        f"the job store's own record says {what}, which callboard never writes: another program changed "
+        "it, or the disk is failing; restore the store from a copy"
+    )
 
 
 def too_old(name: str, *, begun: bool) -> SchemaTooOld:
     """Return the error for an old store format. `begun` means that a migration is incomplete."""
     if begun:
         return SchemaTooOld(f"job store {name}: it is half migrated; wait for `callboard migrate`, or run it again")
-    return SchemaTooOld(f"job store {name}: it has the format of an older version; stop all nodes, take a backup, and "
-                        "run `callboard migrate`")
+    return SchemaTooOld(
+        f"job store {name}: it has the format of an older version; stop all nodes, take a backup, and "
+        "run `callboard migrate`"
+    )
 
 
 def never_released(name: str, version: int) -> StoreError:
     """Return the error for a format that only unreleased builds wrote."""
-    return StoreError(f"job store {name}: it has schema version {version}, which was never released and can't be "
-                      "migrated; let the build that wrote it finish its jobs, and begin with an empty store")
+    return StoreError(
+        f"job store {name}: it has schema version {version}, which was never released and can't be "
+        "migrated; let the build that wrote it finish its jobs, and begin with an empty store"
+    )
 
 
 def too_new(name: str, has: int, known: int) -> SchemaTooNew:
     """Return the error for an incompatible format of a newer version."""
-    return SchemaTooNew(f"job store {name}: has schema version {has}, this callboard knows {known}; upgrade callboard "
-                        "on this machine")
+    return SchemaTooNew(
+        f"job store {name}: has schema version {has}, this callboard knows {known}; upgrade callboard on this machine"
+    )
 
 
 def unreadable_version(name: str) -> StoreError:
@@ -164,8 +178,11 @@ def unreadable_version(name: str) -> StoreError:
 
 def may_not_create(name: str, cause: BaseException) -> StoreError:
     """Return the error for missing tables that the database user may not create."""
-    return StoreError(f"job store {name}: its tables are missing, and this user may not make them; run `callboard "
-                      "migrate` as a user who may", cause=cause)
+    return StoreError(
+        f"job store {name}: its tables are missing, and this user may not make them; run `callboard "
+        "migrate` as a user who may",
+        cause=cause,
+    )
 
 
 class HalfCopied(StoreError):
@@ -183,5 +200,11 @@ class StoreClosed(StoreUnavailable):
 
 def steps_hint(*, has_steps: bool) -> str:
     """Return the end of a QueueFull's message, for a queue that may never empty by itself."""
-    return (". It holds workflow steps that wait for others: those of failed workflows count until you retry or forget "
-            "the workflow (`callboard failed`)") if has_steps else ""
+    return (
+        (
+            ". It holds workflow steps that wait for others: those of failed workflows count until you retry or forget "
+            "the workflow (`callboard failed`)"
+        )
+        if has_steps
+        else ""
+    )

@@ -35,8 +35,13 @@ boot_ns: Final[Callable[[], int]] = partial(time.clock_gettime_ns, time.CLOCK_MO
 class _Usage(ctypes.Structure):
     """struct rusage_info_v0. The two instants are in ticks since the boot; `ended` is 0 while the process lives."""
 
-    _fields_ = (("uuid", ctypes.c_uint8 * 16), ("others", ctypes.c_uint64 * 7), ("footprint", ctypes.c_uint64),
-                ("started", ctypes.c_uint64), ("ended", ctypes.c_uint64))
+    _fields_ = (
+        ("uuid", ctypes.c_uint8 * 16),
+        ("others", ctypes.c_uint64 * 7),
+        ("footprint", ctypes.c_uint64),
+        ("started", ctypes.c_uint64),
+        ("ended", ctypes.c_uint64),
+    )
 
 
 def _usage(pid: int) -> _Usage | None:

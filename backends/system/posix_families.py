@@ -59,8 +59,12 @@ class Families:
     def _start_guard(self) -> None:
         self.close()
         self._guard = subprocess.Popen(  # noqa: S603 - our own interpreter, our own file
-            [sys.executable, "-I", "-S", posix_guard.__file__], stdin=subprocess.PIPE,
-            stdout=subprocess.DEVNULL, start_new_session=True, bufsize=0)
+            [sys.executable, "-I", "-S", posix_guard.__file__],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.DEVNULL,
+            start_new_session=True,
+            bufsize=0,
+        )
         for pid, mark in self._living.items():
             self._send_to_guard(pid, mark)
 
@@ -82,8 +86,14 @@ class Family:
         self.mark = secrets.token_hex(8)
         self.inherited: tuple[int | bytes, int | str] = (sock.fileno(), memory)
         self.process = subprocess.Popen(  # noqa: S603 - our own interpreter, our own module
-            [sys.executable, "-P", "-m", module], stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE,
-            env={**environment, posix_guard.MARK: self.mark}, pass_fds=(sock.fileno(), memory), start_new_session=True)
+            [sys.executable, "-P", "-m", module],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            env={**environment, posix_guard.MARK: self.mark},
+            pass_fds=(sock.fileno(), memory),
+            start_new_session=True,
+        )
 
     def limit_memory(self, max_bytes: int) -> None:
         """Do nothing: the node polls instead."""

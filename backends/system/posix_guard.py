@@ -38,8 +38,13 @@ def kill_marked(marks: Collection[str]) -> list[str]:
     left: list[str] = []
     for _ in range(_SCANS_MAX):
         try:
-            shown = subprocess.run(_PS, stdin=subprocess.DEVNULL, capture_output=True, check=False,  # noqa: S603 - ours
-                                   timeout=_PS_S).stdout
+            shown = subprocess.run(  # noqa: S603 - ours
+                _PS,
+                stdin=subprocess.DEVNULL,
+                capture_output=True,
+                check=False,
+                timeout=_PS_S,
+            ).stdout
         except (OSError, subprocess.TimeoutExpired) as error:
             return [*left, f"programs that jobs have started may still run: {error}"]
         marked = [line.split(None, 1)[0] for line in shown.splitlines() if any(sign in line for sign in signs)]

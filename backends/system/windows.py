@@ -52,29 +52,43 @@ boot_ns: Final[Callable[[], int]] = time.perf_counter_ns
 class _Times(ctypes.Structure):
     """SYSTEM_TIMEOFDAY_INFORMATION. Setting the clock moves `boot` and `boot_moved` by the same amount."""
 
-    _fields_ = (("boot", ctypes.c_int64), ("others", ctypes.c_int64 * 3), ("boot_moved", ctypes.c_int64),
-                ("slept", ctypes.c_int64))
+    _fields_ = (
+        ("boot", ctypes.c_int64),
+        ("others", ctypes.c_int64 * 3),
+        ("boot_moved", ctypes.c_int64),
+        ("slept", ctypes.c_int64),
+    )
 
 
 class _Memory(ctypes.Structure):
     """MEMORYSTATUSEX."""
 
-    _fields_ = (("length", ctypes.c_uint32), ("load", ctypes.c_uint32), ("total", ctypes.c_uint64),
-                ("others", ctypes.c_uint64 * 6))
+    _fields_ = (
+        ("length", ctypes.c_uint32),
+        ("load", ctypes.c_uint32),
+        ("total", ctypes.c_uint64),
+        ("others", ctypes.c_uint64 * 6),
+    )
 
 
 class _Counters(ctypes.Structure):
     """PROCESS_MEMORY_COUNTERS."""
 
-    _fields_ = (("size", ctypes.c_uint32), ("faults", ctypes.c_uint32), ("peak", ctypes.c_size_t),
-                ("resident", ctypes.c_size_t), ("others", ctypes.c_size_t * 6))
+    _fields_ = (
+        ("size", ctypes.c_uint32),
+        ("faults", ctypes.c_uint32),
+        ("peak", ctypes.c_size_t),
+        ("resident", ctypes.c_size_t),
+        ("others", ctypes.c_size_t * 6),
+    )
 
 
 def boot_id() -> str:
     """Return an id made of this boot's original time, or an empty string if unavailable."""
     times = _Times()
-    failed = ctypes.WinDLL("ntdll").NtQuerySystemInformation(_TIME_OF_DAY, ctypes.byref(times), ctypes.sizeof(times),
-                                                             None)
+    failed = ctypes.WinDLL("ntdll").NtQuerySystemInformation(
+        _TIME_OF_DAY, ctypes.byref(times), ctypes.sizeof(times), None
+    )
     return "" if failed else f"windows-{times.boot - times.boot_moved}"
 
 

@@ -27,15 +27,25 @@ _MAY_LIMIT_AND_END: Final = 0x100 | 0x1
 class _Basics(ctypes.Structure):
     """JOBOBJECT_BASIC_LIMIT_INFORMATION."""
 
-    _fields_ = (("times", ctypes.c_int64 * 2), ("flags", ctypes.c_uint32), ("working_set", ctypes.c_size_t * 2),
-                ("processes", ctypes.c_uint32), ("affinity", ctypes.c_size_t), ("classes", ctypes.c_uint32 * 2))
+    _fields_ = (
+        ("times", ctypes.c_int64 * 2),
+        ("flags", ctypes.c_uint32),
+        ("working_set", ctypes.c_size_t * 2),
+        ("processes", ctypes.c_uint32),
+        ("affinity", ctypes.c_size_t),
+        ("classes", ctypes.c_uint32 * 2),
+    )
 
 
 class _Limits(ctypes.Structure):
     """JOBOBJECT_EXTENDED_LIMIT_INFORMATION."""
 
-    _fields_ = (("basics", _Basics), ("io", ctypes.c_uint64 * 6), ("process_bytes", ctypes.c_size_t),
-                ("others", ctypes.c_size_t * 3))
+    _fields_ = (
+        ("basics", _Basics),
+        ("io", ctypes.c_uint64 * 6),
+        ("process_bytes", ctypes.c_size_t),
+        ("others", ctypes.c_size_t * 3),
+    )
 
 
 class Families:
@@ -66,8 +76,13 @@ class Family:
         python = real_python()
         of_venv = {} if python == sys.executable else {"__PYVENV_LAUNCHER__": sys.executable}  # as that python.exe does
         self.process = subprocess.Popen(  # noqa: S603 - our own interpreter, our own module
-            [python, "-P", "-m", module], stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE,
-            env={**environment, **of_venv}, creationflags=subprocess.CREATE_NO_WINDOW)  # Ctrl-C can't reach it
+            [python, "-P", "-m", module],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            env={**environment, **of_venv},
+            creationflags=subprocess.CREATE_NO_WINDOW,
+        )  # Ctrl-C can't reach it
         self._job = ctypes.c_void_p(KERNEL.CreateJobObjectW(None, None))
         try:
             self._limit(0)

@@ -33,8 +33,9 @@ _PATIENCE_MS: Final = 10_000
 _API: Final = ctypes.WinDLL("advapi32", use_last_error=True)
 _API.RegisterServiceCtrlHandlerExW.restype = ctypes.c_void_p
 _Main: Final = ctypes.WINFUNCTYPE(None, ctypes.c_uint32, ctypes.c_void_p)
-_Handler: Final = ctypes.WINFUNCTYPE(ctypes.c_uint32, ctypes.c_uint32, ctypes.c_uint32, ctypes.c_void_p,
-                                     ctypes.c_void_p)
+_Handler: Final = ctypes.WINFUNCTYPE(
+    ctypes.c_uint32, ctypes.c_uint32, ctypes.c_uint32, ctypes.c_void_p, ctypes.c_void_p
+)
 
 
 class _Entry(ctypes.Structure):
@@ -75,9 +76,17 @@ class _Service:
         self._set_status(_STOPPED, code)
 
     def _run(self) -> int:
-        with Path(self._log).open("ab") as log, subprocess.Popen(  # noqa: S603 - what an administrator has installed
-                self._command, cwd=self._folder, stdin=subprocess.PIPE, stdout=log, stderr=log,
-                creationflags=subprocess.CREATE_NO_WINDOW) as node:
+        with (
+            Path(self._log).open("ab") as log,
+            subprocess.Popen(  # noqa: S603 - what an administrator has installed
+                self._command,
+                cwd=self._folder,
+                stdin=subprocess.PIPE,
+                stdout=log,
+                stderr=log,
+                creationflags=subprocess.CREATE_NO_WINDOW,
+            ) as node,
+        ):
             self._set_status(_RUNNING)
             while not self._stop.wait(_BEAT_S):
                 if node.poll() is not None:

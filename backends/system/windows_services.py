@@ -31,8 +31,12 @@ _DENIED, _NO_SUCH, _STOPS_ALREADY, _NOT_RUNNING, _GOING, _EXISTS = 5, 1060, 1061
 class _Actions(ctypes.Structure):
     """SERVICE_FAILURE_ACTIONSW; each action is its kind and its delay."""
 
-    _fields_ = (("forget_s", ctypes.c_uint32), ("unused", ctypes.c_void_p * 2), ("count", ctypes.c_uint32),
-                ("actions", ctypes.POINTER(ctypes.c_uint32)))
+    _fields_ = (
+        ("forget_s", ctypes.c_uint32),
+        ("unused", ctypes.c_void_p * 2),
+        ("count", ctypes.c_uint32),
+        ("actions", ctypes.POINTER(ctypes.c_uint32)),
+    )
 
 
 def install(name: str, folder: Path, log: Path, command: Sequence[str]) -> str:
@@ -50,9 +54,27 @@ def install(name: str, folder: Path, log: Path, command: Sequence[str]) -> str:
     account = user_name(user_id())
     numbers = [number for delay_ms in _RESTART_AFTER_MS for number in (_RESTART, delay_ms)]
     actions = _Actions(forget_s=3_600, count=len(_RESTART_AFTER_MS), actions=(ctypes.c_uint32 * len(numbers))(*numbers))
-    with _manager(name) as manager, _handle(name, _API.CreateServiceW(
-            manager, name, f"{name} (callboard node)", _MAY_ALL, _OWN_PROCESS, _WITH_THE_MACHINE, _LOG_FAILURE, line,
-            None, None, None, account, None)) as service:
+    with (
+        _manager(name) as manager,
+        _handle(
+            name,
+            _API.CreateServiceW(
+                manager,
+                name,
+                f"{name} (callboard node)",
+                _MAY_ALL,
+                _OWN_PROCESS,
+                _WITH_THE_MACHINE,
+                _LOG_FAILURE,
+                line,
+                None,
+                None,
+                None,
+                account,
+                None,
+            ),
+        ) as service,
+    ):
         if not _API.ChangeServiceConfig2W(service, _FAILURE_ACTIONS, ctypes.byref(actions)):
             error = _refusal(name)
             _API.DeleteService(service)

@@ -153,8 +153,10 @@ class Agent:
         context = multiprocessing.get_context("forkserver")
         context.set_forkserver_preload([self._peer.__name__])
         barrier = context.Barrier(senders + 1, timeout=MESSAGES_S)
-        processes = [context.Process(target=_send, args=(self._peer.post, job_id, sender, each, barrier), daemon=True)
-                     for sender in range(senders)]
+        processes = [
+            context.Process(target=_send, args=(self._peer.post, job_id, sender, each, barrier), daemon=True)
+            for sender in range(senders)
+        ]
         for process in processes:
             process.start()
         barrier.wait()

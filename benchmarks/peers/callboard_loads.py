@@ -40,8 +40,9 @@ def _reads(n: int, count: int) -> None:
 @callboard.job
 def _reads_batches(n: int, count: int) -> None:
     job = callboard.current_job()
-    work.read(n, (message for at in range(0, count, 100)
-                  for message in job.take_many(f"messages {at}", min(100, count - at))))
+    work.read(
+        n, (message for at in range(0, count, 100) for message in job.take_many(f"messages {at}", min(100, count - at)))
+    )
 
 
 @callboard.job

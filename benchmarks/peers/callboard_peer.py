@@ -27,6 +27,7 @@ APART = [*WORKER, "--role", "worker"]
 opened: list[callboard.Queue] = []
 
 if trace := os.environ.get("BENCH_TRACEPARENT"):
+
     @callboard.around_push
     def traced(push: callboard.Push) -> Iterator[None]:
         """A header for each push."""

@@ -24,8 +24,17 @@ async def talk(start_file: str, pause_s: float, seconds: float) -> None:
 def setup() -> list[str]:
     """Make the tables, and return the worker's command."""
     migrate_store(os.environ["BENCH_URL"])
-    return ["-m", "callboard", "node", "--app", __name__, "--executor", "asyncio", "--queue",
-            f"default:{streamwork.STREAMS}"]
+    return [
+        "-m",
+        "callboard",
+        "node",
+        "--app",
+        __name__,
+        "--executor",
+        "asyncio",
+        "--queue",
+        f"default:{streamwork.STREAMS}",
+    ]
 
 
 async def push(start_file: str, pause_s: float, seconds: float) -> str:

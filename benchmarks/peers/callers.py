@@ -18,8 +18,9 @@ async def increment(n: int) -> int:
     return n + 1
 
 
-async def measure(peer: Any, function: str, *, callers: int, duration_s: float, children: int,
-                  one_key: bool) -> dict[str, float]:
+async def measure(
+    peer: Any, function: str, *, callers: int, duration_s: float, children: int, one_key: bool
+) -> dict[str, float]:
     """Begin calls for this long, at least one for each caller, and wait for all. Raise ValueError at a wrong result."""
     call, numbers, prefix = getattr(peer, function), itertools.count(1), uuid.uuid4().hex
     times_s: list[float] = []

@@ -15,8 +15,17 @@ app = Celery("bench", broker=os.environ["BENCH_URL"], backend=os.environ["BENCH_
 app.conf.update(task_ignore_result=True, broker_connection_retry_on_startup=True)
 TASKS = {name: app.task(body, name=name) for name, body in work.PLAIN.items()}
 COUNTED = app.task(work.noop, name="counted", ignore_result=False)
-WORKER = ["-m", "celery", "-A", "celery_peer", "worker", "--pool", os.environ.get("BENCH_POOL", "prefork"),
-          "--concurrency", "10"]
+WORKER = [
+    "-m",
+    "celery",
+    "-A",
+    "celery_peer",
+    "worker",
+    "--pool",
+    os.environ.get("BENCH_POOL", "prefork"),
+    "--concurrency",
+    "10",
+]
 
 
 def push(name: str, arguments: work.Arguments) -> None:

@@ -41,8 +41,9 @@ def _replies(count: int) -> None:
 
 
 def _launch() -> None:
-    DBOS(config={"name": "bench", "system_database_url": URL, "log_level": "WARNING",
-                 "notification_coalesce_sec": 0.001})
+    DBOS(
+        config={"name": "bench", "system_database_url": URL, "log_level": "WARNING", "notification_coalesce_sec": 0.001}
+    )
     DBOS.launch()
 
 
@@ -61,9 +62,14 @@ def serve() -> None:
 
 async def prepare(name: str) -> None:
     """Set the queue up for the jobs of this function. The worker reads that at its next poll."""
-    await asyncio.to_thread(client().register_queue, "plain", application_name="bench",
-                            worker_concurrency=int(work.SLOTS), polling_interval_sec=_POLLS_S.get(name, POLL_S),
-                            partition_concurrency=1 if name == "push_key" else None)
+    await asyncio.to_thread(
+        client().register_queue,
+        "plain",
+        application_name="bench",
+        worker_concurrency=int(work.SLOTS),
+        polling_interval_sec=_POLLS_S.get(name, POLL_S),
+        partition_concurrency=1 if name == "push_key" else None,
+    )
 
 
 def is_idle() -> bool:

@@ -12,8 +12,11 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
 URL = os.environ["BENCH_URL"]
-huey = (SqliteHuey("bench", filename=URL.removeprefix("sqlite:///"), results=False) if URL.startswith("sqlite")
-        else RedisHuey("bench", url=URL, results=False))
+huey = (
+    SqliteHuey("bench", filename=URL.removeprefix("sqlite:///"), results=False)
+    if URL.startswith("sqlite")
+    else RedisHuey("bench", url=URL, results=False)
+)
 TASKS = {name: huey.task()(body) for name, body in work.PLAIN.items()}
 WORKER = ["-m", "huey.bin.huey_consumer", "huey_peer.huey", "-w", "10", "-k", "thread", "-q"]
 

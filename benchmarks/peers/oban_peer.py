@@ -16,8 +16,19 @@ if TYPE_CHECKING:
 
 TOGETHER = 500
 URL = os.environ["BENCH_URL"]
-WORKER = ["-m", "oban", "start", "--dsn", URL, "--queues", "default:10", "--cron-modules", "oban_peer",
-          "--log-level", "WARNING"]
+WORKER = [
+    "-m",
+    "oban",
+    "start",
+    "--dsn",
+    URL,
+    "--queues",
+    "default:10",
+    "--cron-modules",
+    "oban_peer",
+    "--log-level",
+    "WARNING",
+]
 _open: list[Any] = []
 
 

@@ -12,8 +12,20 @@ import restate
 from callers import STEPS, increment
 
 URL = os.environ["BENCH_URL"]
-WORKER = ["-m", "granian", "--interface", "asgi", "--http", "2", "--no-ws", "--host", "127.0.0.1",
-          "--workers-kill-timeout", "1", "restate_calls:app"]
+WORKER = [
+    "-m",
+    "granian",
+    "--interface",
+    "asgi",
+    "--http",
+    "2",
+    "--no-ws",
+    "--host",
+    "127.0.0.1",
+    "--workers-kill-timeout",
+    "1",
+    "restate_calls:app",
+]
 READY_S = 40.0
 _service, _totals = restate.Service("bench"), restate.VirtualObject("totals")
 
@@ -61,8 +73,9 @@ async def _post(url: str, body: object) -> object:
         return await response.json(content_type=None)
 
 
-call_plain, call_steps, call_child, call_fanout = (partial(_post, f"{URL}/bench/{handler}")
-                                                   for handler in ("echo", "steps", "parent", "fanout"))
+call_plain, call_steps, call_child, call_fanout = (
+    partial(_post, f"{URL}/bench/{handler}") for handler in ("echo", "steps", "parent", "fanout")
+)
 
 
 async def call_add(key: str) -> object:
@@ -75,8 +88,10 @@ async def prepare(_name: str) -> None:
     end_s = time.monotonic() + READY_S
     while True:
         try:
-            await _post(f"{os.environ['BENCH_ADMIN_URL']}/deployments",
-                        {"uri": f"http://127.0.0.1:{os.environ['GRANIAN_PORT']}"})
+            await _post(
+                f"{os.environ['BENCH_ADMIN_URL']}/deployments",
+                {"uri": f"http://127.0.0.1:{os.environ['GRANIAN_PORT']}"},
+            )
             await call_plain(1)
         except aiohttp.ClientError:
             if time.monotonic() > end_s:

@@ -17,8 +17,20 @@ if TYPE_CHECKING:
 TOGETHER = 500
 NOT_KEPT = 0
 queue = Queue("bench", connection=Redis.from_url(os.environ["BENCH_URL"]))
-WORKER = ["-m", "rq.cli", "worker-pool", "bench", "--num-workers", "10", "--url", os.environ["BENCH_URL"],
-          "--worker-class", os.environ.get("BENCH_POOL", "rq.Worker"), "--logging-level", "WARNING"]
+WORKER = [
+    "-m",
+    "rq.cli",
+    "worker-pool",
+    "bench",
+    "--num-workers",
+    "10",
+    "--url",
+    os.environ["BENCH_URL"],
+    "--worker-class",
+    os.environ.get("BENCH_POOL", "rq.Worker"),
+    "--logging-level",
+    "WARNING",
+]
 
 
 def push(name: str, arguments: work.Arguments) -> None:
@@ -30,9 +42,9 @@ def push_many(name: str, every: Iterable[work.Arguments]) -> None:
     """500 in a pipeline."""
     waiting = iter(every)
     while part := list(islice(waiting, TOGETHER)):
-        queue.enqueue_many([
-            Queue.prepare_data(work.PLAIN[name], kwargs=arguments, result_ttl=NOT_KEPT) for arguments in part
-        ])
+        queue.enqueue_many(
+            [Queue.prepare_data(work.PLAIN[name], kwargs=arguments, result_ttl=NOT_KEPT) for arguments in part]
+        )
 
 
 def later(numbers: Iterable[int], delay_s: float) -> None:

@@ -62,8 +62,11 @@ async def read(peer: Any, streams: int, pause_s: float, seconds: float) -> tuple
         before_s = used_s()
         await asyncio.to_thread(start_file.touch)
     cpu_s = used_s() - before_s
-    return ([(read_ns - at_ns) / 1e6 for at_ns, read_ns in spans], len(spans) * 1e9 / (spans[-1][1] - min(spans)[0]),
-            1000 * cpu_s / len(spans))
+    return (
+        [(read_ns - at_ns) / 1e6 for at_ns, read_ns in spans],
+        len(spans) * 1e9 / (spans[-1][1] - min(spans)[0]),
+        1000 * cpu_s / len(spans),
+    )
 
 
 async def figures(peer: Any, seconds: float) -> list[float]:

@@ -21,6 +21,7 @@ schedules = ListRedisScheduleSource(os.environ["BENCH_URL"])
 
 def _task(name: str, body: Callable[..., Awaitable[None] | None]) -> object:
     """A coroutine function: what taskiq does best (others go to a pool of threads)."""
+
     async def task(**arguments: Any) -> None:
         made = body(**arguments)
         if made is not None:
@@ -30,8 +31,18 @@ def _task(name: str, body: Callable[..., Awaitable[None] | None]) -> object:
 
 
 TASKS = {name: _task(name, body) for name, body in work.ASYNC.items()}
-WORKER = ["-m", "taskiq", "worker", "taskiq_peer:broker", "--workers", "1", "--max-async-tasks", work.SLOTS,
-          "--log-level", "WARNING"]
+WORKER = [
+    "-m",
+    "taskiq",
+    "worker",
+    "taskiq_peer:broker",
+    "--workers",
+    "1",
+    "--max-async-tasks",
+    work.SLOTS,
+    "--log-level",
+    "WARNING",
+]
 _open = False
 
 

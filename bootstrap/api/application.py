@@ -34,8 +34,12 @@ if TYPE_CHECKING:
 
     from callboard.core.grants import Grant
 
-_HEADERS: Final = ((b"cache-control", b"no-store"), (b"referrer-policy", b"no-referrer"),
-                   (b"x-content-type-options", b"nosniff"), (b"content-security-policy", POLICY.encode()))
+_HEADERS: Final = (
+    (b"cache-control", b"no-store"),
+    (b"referrer-policy", b"no-referrer"),
+    (b"x-content-type-options", b"nosniff"),
+    (b"content-security-policy", POLICY.encode()),
+)
 _ORIGIN: Final = re.compile(r"[a-z][a-z0-9+.-]*://[a-z0-9_.:\[\]-]+")
 _LIMIT_MAX: Final = 1_000_000
 _ROUTE_MAX_SEGMENTS: Final = 5
@@ -59,8 +63,11 @@ _STATUS: Final = _Route(handlers.status, "read")
 _JOB: Final = {"GET": _STATUS, "HEAD": _STATUS}
 _LINK: Final = {**_JOB, "POST": _Route(handlers.answer, "question")}
 _EVENT: Final = {"POST": _Route(handlers.send, "send")}
-_NAMED: Final = {"events": _EVENT, "approvals": {"POST": _Route(handlers.decide, "send")},
-                 "values": {"GET": _Route(handlers.published_value, "read")}}
+_NAMED: Final = {
+    "events": _EVENT,
+    "approvals": {"POST": _Route(handlers.decide, "send")},
+    "values": {"GET": _Route(handlers.published_value, "read")},
+}
 _BELOW_JOB: Final = {
     "result": {"GET": _Route(handlers.result, "read")},
     "stream": {"GET": _Route(sse.stream, "read")},
@@ -71,9 +78,17 @@ _BELOW_JOB: Final = {
 }
 
 
-def api(store: str = DEFAULT_STORE, cluster: str | None = None, *, jobs: Iterable[object] | None = None,
-        origins: Iterable[str] = (), rate_per_s: int = RATE_PER_S, streams_max: int = STREAMS_MAX,
-        cluster_key: str | None = None, shared_keys: Iterable[str] = ()) -> Api:
+def api(
+    store: str = DEFAULT_STORE,
+    cluster: str | None = None,
+    *,
+    jobs: Iterable[object] | None = None,
+    origins: Iterable[str] = (),
+    rate_per_s: int = RATE_PER_S,
+    streams_max: int = STREAMS_MAX,
+    cluster_key: str | None = None,
+    shared_keys: Iterable[str] = (),
+) -> Api:
     """Return the HTTP API as an ASGI application, to mount or to serve. It needs `CALLBOARD_API_KEY`.
 
     Args:
@@ -97,28 +112,51 @@ def api(store: str = DEFAULT_STORE, cluster: str | None = None, *, jobs: Iterabl
         Mount it in FastAPI or Starlette: `app.mount("/api", callboard.web.api(jobs=[send_receipt]))`.
     """
     named = None if isinstance(store, Unnamed) else Client(store, cluster, cluster_key=cluster_key)
-    return Api(lambda: named or Client(store, cluster, cluster_key=cluster_key), jobs, origins, rate_per_s,
-               streams_max, shared_keys)
+    return Api(
+        lambda: named or Client(store, cluster, cluster_key=cluster_key),
+        jobs,
+        origins,
+        rate_per_s,
+        streams_max,
+        shared_keys,
+    )
 
 
 class Api:
     """The HTTP API of one store."""
 
-    def __init__(self, client: Callable[[], Client], jobs: Iterable[object] | None, origins: Iterable[str],
-                 rate_per_s: int, streams_max: int, shared_keys: Iterable[str] = ()) -> None:
+    def __init__(
+        self,
+        client: Callable[[], Client],
+        jobs: Iterable[object] | None,
+        origins: Iterable[str],
+        rate_per_s: int,
+        streams_max: int,
+        shared_keys: Iterable[str] = (),
+    ) -> None:
         """Check the settings, as `api` describes them."""
         self._keys = api_keys()
         base_url()
         allowed = several(origins, "origins")
         for origin in allowed:
             if not _ORIGIN.fullmatch(origin):
-                raise InvalidArgument("an origin is a scheme and a host in lower case, without a path or a wildcard, "
-                                      f"such as https://shop.example.org, not {origin[:100]!r}")
+                raise InvalidArgument(
+                    "an origin is a scheme and a host in lower case, without a path or a wildcard, "
+                    f"such as https://shop.example.org, not {origin[:100]!r}"
+                )
         quotas = Quotas(whole(rate_per_s, "the rate", 1, _LIMIT_MAX), whole(streams_max, "streams_max", 1, _LIMIT_MAX))
         self._service = Service(client, Offers(jobs), quotas, KeyScopes(several(shared_keys, "shared_keys")))
-        self._app: ASGIApp = self._serve if not allowed else CORSMiddleware(
-            self._serve, allow_origins=allowed, allow_methods=("GET", "POST"), expose_headers=("Retry-After",),
-            allow_headers=("*",))  # tracing and HTTP libraries add their own
+        self._app: ASGIApp = (
+            self._serve
+            if not allowed
+            else CORSMiddleware(
+                self._serve,
+                allow_origins=allowed,
+                allow_methods=("GET", "POST"),
+                expose_headers=("Retry-After",),
+                allow_headers=("*",),
+            )
+        )  # tracing and HTTP libraries add their own
         mask_credentials_in_logs()
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
@@ -156,8 +194,9 @@ class Api:
 
     async def _dispatch(self, request: Request, path: _Path) -> ASGIApp:
         if not path.routes:
-            raise Refusal(404, "NoSuchRoute", "no such route: /v1/openapi.json lists them; write a slash in an id or "
-                                              "name as %2F")
+            raise Refusal(
+                404, "NoSuchRoute", "no such route: /v1/openapi.json lists them; write a slash in an id or name as %2F"
+            )
         method = "POST" if path.routes is _EVENT and is_probe(request) else request.method
         if (route := path.routes.get(method)) is None:
             methods = ", ".join(path.routes)
@@ -176,13 +215,18 @@ class Api:
     def _authenticate(self, request: Request, link: str) -> Grant:
         if link:
             if (found := self._keys.verify(link, Link)) is None:
-                raise Refusal(401, "InvalidLink", "this link is not valid: check that it is complete, or ask for a new "
-                                                  "one")
+                raise Refusal(
+                    401, "InvalidLink", "this link is not valid: check that it is complete, or ask for a new one"
+                )
             return found
         scheme, _, signed = request.headers.get("authorization", "").partition(" ")
         if scheme.lower() != "bearer" or (token := self._keys.verify(signed.strip(), ApiToken)) is None:
-            raise Refusal(401, "InvalidToken", "send `Authorization: Bearer TOKEN`, with a token that `callboard api "
-                                               "token` made with this server's key")
+            raise Refusal(
+                401,
+                "InvalidToken",
+                "send `Authorization: Bearer TOKEN`, with a token that `callboard api "
+                "token` made with this server's key",
+            )
         return token
 
 

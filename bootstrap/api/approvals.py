@@ -29,8 +29,9 @@ def visible(grant: Grant, found: Iterable[Approval]) -> list[Approval]:
     """Keep those within the grant. A link sees only what it may answer: its reader may be the job's end user."""
     if isinstance(grant, Link):
         return [one for one in found if matches(one.name, grant.send)]
-    return [one for one in found
-            if grant.covers(one.job_name, one.tenant) and (grant.read or matches(one.name, grant.send))]
+    return [
+        one for one in found if grant.covers(one.job_name, one.tenant) and (grant.read or matches(one.name, grant.send))
+    ]
 
 
 def of_job(call: ApiCall) -> list[Approval]:
@@ -42,14 +43,32 @@ def of_job(call: ApiCall) -> list[Approval]:
 def is_closed(call: ApiCall, job: JobRecord) -> bool:
     """Return True if a live job no longer asks the link's question. An answer would count for its next one, unseen."""
     store = call.service.client.store
-    return (job.state in LIVE and bool(entries_by_id(store, DATA, [question_id(job.id, call.event)]))
-            and not read_question(store, job.id, call.event).waiters and not of_job(call))
+    return (
+        job.state in LIVE
+        and bool(entries_by_id(store, DATA, [question_id(job.id, call.event)]))
+        and not read_question(store, job.id, call.event).waiters
+        and not of_job(call)
+    )
 
 
 def as_page(found: Iterable[Approval], after: int | None = None) -> ApprovalPage:
     """Return the body of a list."""
-    return ApprovalPage([OpenApproval(one.job_id, one.job_name, one.tenant, one.name, one.question or one.summary,
-                                      masked(one.details), one.asked_at, one.expires_at) for one in found], after)
+    return ApprovalPage(
+        [
+            OpenApproval(
+                one.job_id,
+                one.job_name,
+                one.tenant,
+                one.name,
+                one.question or one.summary,
+                masked(one.details),
+                one.asked_at,
+                one.expires_at,
+            )
+            for one in found
+        ],
+        after,
+    )
 
 
 def answer(call: ApiCall, approval: Approval, *, approved: bool, reason: str, user: str = "") -> bool:

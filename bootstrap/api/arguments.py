@@ -65,10 +65,15 @@ def _typed_items(given: Raw, kind: inspect.Type) -> Iterator[tuple[Raw, inspect.
             pass
 
 
-def _unknown_members(members: dict[str, Raw], kind: inspect.DataclassType | inspect.TypedDictType | inspect.StructType,
-                     path: str) -> Iterator[FieldError]:
-    if (isinstance(kind, inspect.StructType) and kind.tag_field is not None and kind.tag_field in members
-            and msgspec.json.decode(members.pop(kind.tag_field)) != kind.tag):
+def _unknown_members(
+    members: dict[str, Raw], kind: inspect.DataclassType | inspect.TypedDictType | inspect.StructType, path: str
+) -> Iterator[FieldError]:
+    if (
+        isinstance(kind, inspect.StructType)
+        and kind.tag_field is not None
+        and kind.tag_field in members
+        and msgspec.json.decode(members.pop(kind.tag_field)) != kind.tag
+    ):
         return
     types = {field.encode_name: field.type for field in kind.fields}
     for name, member in members.items():
@@ -106,8 +111,12 @@ def _omitted(value: Any, attributes: Mapping[str, str], members: Collection[str]
         omitted = set(attributes.values()) - value.model_fields_set
     else:
         omitted = {one.name for one in fields(value) if getattr(value, one.name, None) is one.default}
-    return {_folded(spelling): name for name, attribute in attributes.items()
-            if attribute in omitted and name not in members for spelling in (name, attribute)}
+    return {
+        _folded(spelling): name
+        for name, attribute in attributes.items()
+        if attribute in omitted and name not in members
+        for spelling in (name, attribute)
+    }
 
 
 def _folded(name: str) -> str:
@@ -231,18 +240,23 @@ def _weights(kind: Any) -> Weights:
     nodes = list(_nodes(schema, {}))
     named = {name: one for node in nodes for name, one in node.get("$defs", {}).items()}
     items = [node.get(key) for node in nodes for key in ("items", "additionalProperties")]
-    defaults = max((len(node.get("properties", ())) - len(node.get("required", ()))
-                    for node in _nodes(items, dict(named))), default=0)
+    defaults = max(
+        (len(node.get("properties", ())) - len(node.get("required", ())) for node in _nodes(items, dict(named))),
+        default=0,
+    )
     base = _MODEL_WEIGHTS if (has_models := any(map(is_model, custom))) else Weights()
     repeated = list(_nodes(items, dict(named), fields=False))
     converts = any("format" in node or "pattern" in node for node in repeated)
-    has_roots = any("title" in node and node.keys().isdisjoint(("properties", "enum", "prefixItems"))
-                    for node in repeated)
+    has_roots = any(
+        "title" in node and node.keys().isdisjoint(("properties", "enum", "prefixItems")) for node in repeated
+    )
     forbids = has_models and any(node.get("additionalProperties") is False for node in nodes)
-    return Weights(base.object_bytes + defaults * _DEFAULT_BYTES,
-                   base.array_bytes + any("uniqueItems" in node for node in nodes) * _SET_BYTES,
-                   base.member_bytes + forbids * _ERROR_BYTES,
-                   base.value_bytes + converts * _FORMAT_BYTES + has_roots * base.object_bytes)
+    return Weights(
+        base.object_bytes + defaults * _DEFAULT_BYTES,
+        base.array_bytes + any("uniqueItems" in node for node in nodes) * _SET_BYTES,
+        base.member_bytes + forbids * _ERROR_BYTES,
+        base.value_bytes + converts * _FORMAT_BYTES + has_roots * base.object_bytes,
+    )
 
 
 def _nodes(schema: object, unvisited: dict[str, Any], *, fields: bool = True) -> Iterator[dict[str, Any]]:

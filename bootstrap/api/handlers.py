@@ -69,6 +69,7 @@ def _in_thread(handler: Callable[[ApiCall], Response]) -> Callable[[ApiCall], Aw
 
 def _in_thread_with_body(handler: Callable[[ApiCall, bytes], Response]) -> Callable[[ApiCall], Awaitable[Response]]:
     """Run a blocking handler in one of the store's threads, once the request's body has arrived."""
+
     async def handle(call: ApiCall) -> Response:
         return await call.service.run(partial(handler, call, await read_body(call.request)))
 
@@ -133,8 +134,9 @@ async def result(call: ApiCall) -> Response:
     query = _query(call, _ResultQuery)
     if query.step is not None and isinstance(call.grant, Link):  # steps hold what a job's end user must not see
         raise Refusal(403, "Forbidden", "the result of a step needs a token: for a link, let the job emit the value")
-    return await _awaited(call, "step", query.wait,
-                          lambda: call.service.client.queue.aresult(call.job_id, query.wait, step=query.step))
+    return await _awaited(
+        call, "step", query.wait, lambda: call.service.client.queue.aresult(call.job_id, query.wait, step=query.step)
+    )
 
 
 async def published_value(call: ApiCall) -> Response:
@@ -142,8 +144,9 @@ async def published_value(call: ApiCall) -> Response:
     wait_s = _query(call, _ResultQuery).wait
     if len(call.event) > NAME_MAX or not call.event.isprintable():
         raise invalid(FieldError("name", f"a value's name has 1 to {NAME_MAX} printable characters"))
-    return await _awaited(call, "value", wait_s,
-                          lambda: call.service.client.queue.aquery(call.job_id, call.event, wait_s))
+    return await _awaited(
+        call, "value", wait_s, lambda: call.service.client.queue.aquery(call.job_id, call.event, wait_s)
+    )
 
 
 async def _awaited(call: ApiCall, what: str, wait_s: float, read: Callable[[], Coroutine[Any, Any, Any]]) -> Response:
@@ -157,11 +160,20 @@ async def _awaited(call: ApiCall, what: str, wait_s: float, read: Callable[[], C
     except ResultTimeout:
         return json_response(await current_state(call), 202)
     except JobFailed as error:  # its message may hold anything that the job knew
-        raise Refusal(409, "JobFailed", "the job failed or was cancelled: `callboard job` shows an operator why",
-                      state=(await current_state(call)).state, kind=error.kind) from error
+        raise Refusal(
+            409,
+            "JobFailed",
+            "the job failed or was cancelled: `callboard job` shows an operator why",
+            state=(await current_state(call)).state,
+            kind=error.kind,
+        ) from error
     except NotFound as error:
-        raise Refusal(404, f"NoSuch{what.title()}", f"the job has no {what} of this name, and will get none",
-                      state=(await current_state(call)).state) from error
+        raise Refusal(
+            404,
+            f"NoSuch{what.title()}",
+            f"the job has no {what} of this name, and will get none",
+            state=(await current_state(call)).state,
+        ) from error
     except ResultLost as error:
         LOG.info("no result for %s: %r", call.grant.by, error.message)
         raise await call.service.run(partial(_result_lost, call)) from error
@@ -195,8 +207,9 @@ def _send(call: ApiCall, value: Any, reason: str = "") -> bool:
     if job.list_name == debounce.WAIT_LIST:
         raise Refusal(409, "Conflict", "the job is still being debounced: send the event once it is due")
     try:
-        accepted = events.send(queue.store, job.id, call.event, value, None, _reach(call, job),
-                               reply=checked_reply(call.grant.by, reason))
+        accepted = events.send(
+            queue.store, job.id, call.event, value, None, _reach(call, job), reply=checked_reply(call.grant.by, reason)
+        )
     except NotFound as error:
         question = read_question(queue.store, job.id, call.event)
         if question.is_shared_free and not question.is_answered:
@@ -229,8 +242,9 @@ def post(call: ApiCall, data: bytes) -> Response:
     if job.list_name == debounce.WAIT_LIST:
         raise Refusal(409, "Conflict", "the job is still being debounced: post the message once it is due")
     try:
-        reader = queue.post(job.id, event_value(headers.get("content-type", ""), data),
-                            id=headers.get("idempotency-key"))
+        reader = queue.post(
+            job.id, event_value(headers.get("content-type", ""), data), id=headers.get("idempotency-key")
+        )
     except NotFound as error:
         raise Refusal(410, "JobEnded", "the job has ended, and takes no more messages") from error
     except QueueFull as error:
@@ -276,8 +290,11 @@ def decide(call: ApiCall, data: bytes) -> Response:
     named = [one for one in approvals.of_job(call) if one.name == call.event]
     if len(chosen := [one for one in named if one.job_id == call.job_id] or named) > 1:
         raise Refusal(409, "Conflict", "several jobs ask under this name: answer each under its own id")
-    return json_response(Sent(any(approvals.answer(call, one, approved=body.approved, reason=body.reason, user=body.by)
-                                  for one in chosen)))
+    return json_response(
+        Sent(
+            any(approvals.answer(call, one, approved=body.approved, reason=body.reason, user=body.by) for one in chosen)
+        )
+    )
 
 
 @_in_thread
@@ -310,16 +327,20 @@ def _is_awaited(call: ApiCall, job: JobRecord) -> bool:
         # The deadline of a `wait_first` is a wait of its own.
         now_ms, sleepers = store.store_now_ms(), (sleeper_of(store, one) for one in store.records(waiters[:10]))
         return any(one is None or not one.is_due(now_ms) for one in sleepers)
-    return (job.name != FLOW_NAME and not events.may_have_asked(store, job.id, call.event)
-            and not children_of(store, job.id, 1))
+    return (
+        job.name != FLOW_NAME
+        and not events.may_have_asked(store, job.id, call.event)
+        and not children_of(store, job.id, 1)
+    )
 
 
 @_in_thread_with_body
 def answer(call: ApiCall, data: bytes) -> Response:
     """Send the answer of a link's form as true or false."""
     fields = parse_qs(data[:_FORM_MAX_BYTES].decode(errors="replace"))
-    word, key, reason = ("".join(fields.get(name, ())).replace("\r\n", "\n")
-                         for name in ("answer", "approval", "reason"))
+    word, key, reason = (
+        "".join(fields.get(name, ())).replace("\r\n", "\n") for name in ("answer", "approval", "reason")
+    )
     if not (key or call.event):
         raise Refusal(403, "Forbidden", "this request needs a link that may send exactly one event, or its page's form")
     if word not in ("yes", "no"):
@@ -327,8 +348,11 @@ def answer(call: ApiCall, data: bytes) -> Response:
     if len(reason) > REASON_MAX:
         raise invalid(FieldError("reason", f"a reason has up to {REASON_MAX} characters"))
     if key:
-        accepted = any(approvals.answer(call, one, approved=word == "yes", reason=reason)
-                       for one in approvals.of_job(call) if key_of(one) == key)
+        accepted = any(
+            approvals.answer(call, one, approved=word == "yes", reason=reason)
+            for one in approvals.of_job(call)
+            if key_of(one) == key
+        )
     elif approvals.is_closed(call, job := _job(call)):
         accepted = False
     else:

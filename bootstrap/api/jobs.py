@@ -61,22 +61,34 @@ def status_of(store: JobStore, job: JobRecord) -> JobStatus:
     view = view_of(with_causes(store, [job])[0])
     flow = store.flow(job.id) if job.name == FLOW_NAME and job.state is JobState.WAITING else None
     sleepers = [sleeper_of(store, job)] if flow is None else sleepers_in(store, job.id, plan_of(flow).steps)
-    return JobStatus(job.id, job.name, view.state, view.attempts, view.progress and Progress(*view.progress),
-                     _waits(one for sleeper in sleepers if sleeper is not None for one in sleeper.waits),
-                     Failure(view.error_kind) if view.error_kind else None,
-                     Times(view.pushed_at, view.due_at, view.started_at, view.finished_at),
-                     read_inbox(store, job).count)
+    return JobStatus(
+        job.id,
+        job.name,
+        view.state,
+        view.attempts,
+        view.progress and Progress(*view.progress),
+        _waits(one for sleeper in sleepers if sleeper is not None for one in sleeper.waits),
+        Failure(view.error_kind) if view.error_kind else None,
+        Times(view.pushed_at, view.due_at, view.started_at, view.finished_at),
+        read_inbox(store, job).count,
+    )
 
 
 def read_waits(store: JobStore, job_ids: Sequence[str]) -> dict[str, list[Wait]]:
     """Return the waits of those jobs that are asleep, by batched reads."""
-    found = {job_id: waits for part in in_parts(job_ids)
-             for job_id, waits in all_awaited_by(store, part, _WAITS_MAX).items()}
-    return {job_id: _waits(found[job_id]) for job_id, state in states_of(store, list(found)).items()
-            if state in (JobState.DELAYED, JobState.WAITING)}
+    found = {
+        job_id: waits for part in in_parts(job_ids) for job_id, waits in all_awaited_by(store, part, _WAITS_MAX).items()
+    }
+    return {
+        job_id: _waits(found[job_id])
+        for job_id, state in states_of(store, list(found)).items()
+        if state in (JobState.DELAYED, JobState.WAITING)
+    }
 
 
 def _waits(awaited: Iterable[Awaited]) -> list[Wait]:
-    waits = (Wait(WORDING[one.what].api_kind, one.name, None if one.until_ms is None else instant(one.until_ms))
-             for one in awaited)
+    waits = (
+        Wait(WORDING[one.what].api_kind, one.name, None if one.until_ms is None else instant(one.until_ms))
+        for one in awaited
+    )
     return list(dict.fromkeys(waits))[:_WAITS_MAX]

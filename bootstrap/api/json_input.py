@@ -42,9 +42,13 @@ def decoded_bytes(data: bytes, weights: Weights) -> int:
 def check_decoded_size(size_bytes: int) -> None:
     """Raise Refusal if an estimate is over the limit."""
     if size_bytes > DECODED_MAX_BYTES:
-        raise Refusal(413, "PayloadTooLarge", f"the body has too many values: they would take about "
-                      f"{size_bytes / (1 << 20):.1f} MiB in memory, and the limit is {DECODED_MAX_BYTES >> 20}; send "
-                      "them in several parts, or pass a reference")
+        raise Refusal(
+            413,
+            "PayloadTooLarge",
+            f"the body has too many values: they would take about "
+            f"{size_bytes / (1 << 20):.1f} MiB in memory, and the limit is {DECODED_MAX_BYTES >> 20}; send "
+            "them in several parts, or pass a reference",
+        )
 
 
 def parse_json(body: bytes) -> Any:

@@ -39,15 +39,22 @@ async def read_body(request: Request) -> bytes:
                 body += part
                 _check_size(len(body))
     except TimeoutError:
-        raise Refusal(408, "RequestTimeout", f"the body did not arrive within {BODY_TIMEOUT_S:g} seconds: send it "
-                                             "again", {"Connection": "close"}) from None
+        raise Refusal(
+            408,
+            "RequestTimeout",
+            f"the body did not arrive within {BODY_TIMEOUT_S:g} seconds: send it again",
+            {"Connection": "close"},
+        ) from None
     return bytes(body).removeprefix(BOM_UTF8)
 
 
 def _check_size(size_bytes: float) -> None:
     if size_bytes > BODY_MAX_BYTES:
-        raise Refusal(413, "PayloadTooLarge", f"the body exceeds {BODY_MAX_BYTES:,} bytes: store the data elsewhere "
-                                              "and pass a reference")
+        raise Refusal(
+            413,
+            "PayloadTooLarge",
+            f"the body exceeds {BODY_MAX_BYTES:,} bytes: store the data elsewhere and pass a reference",
+        )
 
 
 def _holder(grant: Grant) -> object:
@@ -84,12 +91,16 @@ class Quotas:
         """Count a stream or a waiting request while it is open. Raises Refusal over a limit."""
         holder = _holder(grant)
         if self.open >= self._streams_max:
-            raise Refusal(503, "TooManyStreams", f"this server has its {self._streams_max:,} streams and waiting "
-                                                 "requests open: try again later")
+            raise Refusal(
+                503,
+                "TooManyStreams",
+                f"this server has its {self._streams_max:,} streams and waiting requests open: try again later",
+            )
         most = LINK_STREAMS_MAX if isinstance(grant, Link) else grant.tenant and TENANT_STREAMS_MAX
         if most and self._streams[holder] >= most:
-            raise Refusal(429, "TooManyStreams", f"{grant.by} may have {most} streams and waiting requests open: close "
-                                                 "one")
+            raise Refusal(
+                429, "TooManyStreams", f"{grant.by} may have {most} streams and waiting requests open: close one"
+            )
         self.open += 1
         self._streams[holder] += 1
         try:

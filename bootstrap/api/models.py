@@ -41,8 +41,12 @@ def validate_model(kind: Any, data: bytes) -> Any:
         if error.error_count() > _ERRORS_MAX:
             fields = [FieldError("", f"{error.error_count():,} fields are invalid: send a part to see which")]
         else:
-            fields = [FieldError("".join(f"[{part}]" if isinstance(part, int) else f".{part}" for part in one["loc"]),
-                                 one["msg"]) for one in error.errors(include_url=False, include_input=False)]
+            fields = [
+                FieldError(
+                    "".join(f"[{part}]" if isinstance(part, int) else f".{part}" for part in one["loc"]), one["msg"]
+                )
+                for one in error.errors(include_url=False, include_input=False)
+            ]
     raise InvalidModel(fields)
 
 
@@ -55,8 +59,9 @@ def _validate_large(kind: Any, data: bytes) -> Any:
 
 
 def _has_overrides(kind: Any) -> bool:
-    return is_model(kind) and (kind.__pydantic_custom_init__
-                               or not kind.model_validate_json.__module__.startswith("pydantic."))
+    return is_model(kind) and (
+        kind.__pydantic_custom_init__ or not kind.model_validate_json.__module__.startswith("pydantic.")
+    )
 
 
 class _ValidatorSwitch:
@@ -99,6 +104,8 @@ def _with_fail_fast(schema: Any, classes: set[Any]) -> Any:
     kind = members.get("type")
     if getattr(members.get("cls"), "__pydantic_complete__", False):
         classes.add(members["cls"])
-    copy = {name: one if name in ("default", "metadata") and isinstance(kind, str) else _with_fail_fast(one, classes)
-            for name, one in members.items()}
+    copy = {
+        name: one if name in ("default", "metadata") and isinstance(kind, str) else _with_fail_fast(one, classes)
+        for name, one in members.items()
+    }
     return {**copy, "fail_fast": True} if kind in _COLLECTIONS else copy

@@ -37,8 +37,10 @@ class Offer:
         """Read the job's annotations. Raises InvalidJob if it can't be offered."""
         self.definition, self.spec = definition, definition.spec()
         if _is_internal(definition):
-            raise InvalidJob(f"job {definition.name!r} can't be pushed by HTTP: it is a Celery or Django task, or "
-                             "callboard's own; offer a @callboard.job that calls it")
+            raise InvalidJob(
+                f"job {definition.name!r} can't be pushed by HTTP: it is a Celery or Django task, or "
+                "callboard's own; offer a @callboard.job that calls it"
+            )
         self.types: dict[str, list[Any]] = {}
         self._arguments: dict[str, Argument] = {}
         for name in self.spec.fields:
@@ -47,13 +49,16 @@ class Offer:
             if kinds := _root_model(name, annotation) if wrapped else _alternatives(annotation):
                 self.types[name], self._arguments[name] = kinds, Argument(name, kinds, wrapped=wrapped)
             elif name in self.spec.required:
-                raise InvalidJob(f"job {definition.name!r} can't be pushed by HTTP: its argument {name} is a "
-                                 f"{label(annotation)}, which has no JSON schema; change its type or give it a default")
+                raise InvalidJob(
+                    f"job {definition.name!r} can't be pushed by HTTP: its argument {name} is a "
+                    f"{label(annotation)}, which has no JSON schema; change its type or give it a default"
+                )
 
     def bind(self, given: Mapping[str, msgspec.Raw]) -> BoundJob:
         """Return the job with these arguments, converted to their annotated types. Raises Refusal."""
-        wrong = [FieldError(f"args.{name}", "this argument is required") for name in self.spec.required
-                 if name not in given]
+        wrong = [
+            FieldError(f"args.{name}", "this argument is required") for name in self.spec.required if name not in given
+        ]
         unknown = f"no such argument; the job takes {', '.join(self.types) or 'none'}"
         wrong += islice((FieldError(f"args.{name}", unknown) for name in given if name not in self.types), FIELDS_MAX)
         texts = {name: bytes(given[name]) for name in self.types if name in given}
@@ -94,9 +99,13 @@ class Offers:
 
     def of(self, token: ApiToken) -> list[Offer]:
         """Return the jobs that a token may push."""
-        return [offer for name in registry.names()
-                if token.may_push(name) and isinstance(offer := self._find(name), Offer)
-                and (token.tenant is None or offer.spec.options.tenant is not None)]
+        return [
+            offer
+            for name in registry.names()
+            if token.may_push(name)
+            and isinstance(offer := self._find(name), Offer)
+            and (token.tenant is None or offer.spec.options.tenant is not None)
+        ]
 
     def _find(self, name: str) -> Offer | str | None:
         """Return the offer, or the reason why the job has none, or None for an unknown name."""

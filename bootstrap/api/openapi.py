@@ -49,8 +49,10 @@ _ERRORS: Final = {
     503: "The store is unavailable, or the server is full or stopping.",
 }
 _EVENT_BODY: Final = "Any value of up to 64 KiB. Forms, XML and text are accepted too, and no body means null."
-_EVENTS: Final = ("Server-sent events with JSON data. Unnamed events are pieces, `{step, value}`. The others are "
-                  "`rollback` `{step}`, `waiting` (a Wait), `reset`, `problem` (a Problem) and `end` `{state}`.")
+_EVENTS: Final = (
+    "Server-sent events with JSON data. Unnamed events are pieces, `{step, value}`. The others are "
+    "`rollback` `{step}`, `waiting` (a Wait), `reset`, `problem` (a Problem) and `end` `{state}`."
+)
 
 
 async def serve(call: ApiCall) -> Response:
@@ -62,23 +64,52 @@ async def serve(call: ApiCall) -> Response:
 
 def document(offers: Sequence[Offer], server: str) -> Json:
     """Return the document of a server that offers these jobs."""
-    own = (bodies.Push, bodies.Pushed, bodies.JobStatus, bodies.JobResult, bodies.CurrentState, bodies.Sent, bodies.Why,
-           bodies.ApprovalPage, bodies.Decision, bodies.Posted, bodies.Problem)
+    own = (
+        bodies.Push,
+        bodies.Pushed,
+        bodies.JobStatus,
+        bodies.JobResult,
+        bodies.CurrentState,
+        bodies.Sent,
+        bodies.Why,
+        bodies.ApprovalPage,
+        bodies.Decision,
+        bodies.Posted,
+        bodies.Problem,
+    )
     schemas = msgspec.json.schema_components(own, ref_template=_REF + "{name}")[1]
     pushes = _push_schemas(offers, schemas.pop("Push"), schemas)
     paths = {"/v1/jobs": {"post": _push_operation(pushes)}} if pushes else {}
     for suffix, (method, operation) in _job_operations().items():
         paths["/v1/jobs/{id}" + suffix] = {method: _with_path_parameter(operation, "id", "The job's id.")}
     paths |= _link_paths()
-    first = _parameter("from", "query", "The last page's `next`.",
-                       {"type": "integer", "minimum": 0, "maximum": NUMBER_MAX})
-    paths["/v1/approvals"] = {"get": _operation("listApprovals", "List the open approvals that the token covers", {
-        200: _json(bodies.ApprovalPage, "A page.")}, (403, 422), parameters=[first])}
-    paths["/v1/openapi.json"] = {"get": _operation("getOpenApi", "Get this document", {
-        200: {"description": "The document.", "content": {"application/json": {"schema": {"type": "object"}}}}})}
-    return {"openapi": "3.1.0", "info": {"title": "callboard", "version": VERSION}, "servers": [{"url": server}],
-            "security": [{"token": []}], "paths": paths,
-            "components": {"schemas": schemas, "securitySchemes": {"token": {"type": "http", "scheme": "bearer"}}}}
+    first = _parameter(
+        "from", "query", "The last page's `next`.", {"type": "integer", "minimum": 0, "maximum": NUMBER_MAX}
+    )
+    paths["/v1/approvals"] = {
+        "get": _operation(
+            "listApprovals",
+            "List the open approvals that the token covers",
+            {200: _json(bodies.ApprovalPage, "A page.")},
+            (403, 422),
+            parameters=[first],
+        )
+    }
+    paths["/v1/openapi.json"] = {
+        "get": _operation(
+            "getOpenApi",
+            "Get this document",
+            {200: {"description": "The document.", "content": {"application/json": {"schema": {"type": "object"}}}}},
+        )
+    }
+    return {
+        "openapi": "3.1.0",
+        "info": {"title": "callboard", "version": VERSION},
+        "servers": [{"url": server}],
+        "security": [{"token": []}],
+        "paths": paths,
+        "components": {"schemas": schemas, "securitySchemes": {"token": {"type": "http", "scheme": "bearer"}}},
+    }
 
 
 def _push_schemas(offers: Sequence[Offer], push: Json, schemas: Json) -> dict[str, str]:
@@ -98,14 +129,24 @@ def _push_schemas(offers: Sequence[Offer], push: Json, schemas: Json) -> dict[st
     each, references = iter(found), dict[str, str]()
     for offer in offers:
         spec = offer.spec
-        fields = {name: next(each) if len(alternatives) == 1 else {"anyOf": [next(each) for _ in alternatives]}
-                  for name, alternatives in offer.types.items()}
-        args = {"type": "object" if spec.required else ["object", "null"], "properties": fields,
-                "required": spec.required, "additionalProperties": False}
+        fields = {
+            name: next(each) if len(alternatives) == 1 else {"anyOf": [next(each) for _ in alternatives]}
+            for name, alternatives in offer.types.items()
+        }
+        args = {
+            "type": "object" if spec.required else ["object", "null"],
+            "properties": fields,
+            "required": spec.required,
+            "additionalProperties": False,
+        }
         name = _free_name(f"Push.{spec.name}", schemas)
-        schemas[name] = {**push, "title": name, "description": spec.doc,
-                         "required": ["job", "args"] if spec.required else ["job"],
-                         "properties": {**push["properties"], "job": {**_TEXT, "const": spec.name}, "args": args}}
+        schemas[name] = {
+            **push,
+            "title": name,
+            "description": spec.doc,
+            "required": ["job", "args"] if spec.required else ["job"],
+            "properties": {**push["properties"], "job": {**_TEXT, "const": spec.name}, "args": args},
+        }
         references[spec.name] = _REF + name
     return references
 
@@ -143,71 +184,164 @@ def _operation(name: str, summary: str, answers: dict[int, Json], errors: Sequen
 
 
 def _push_operation(pushes: dict[str, str]) -> Json:
-    key = _parameter("Idempotency-Key", "header", "Repeating a push with this key makes no second job. Not with `id`.",
-                     {**_NAME, "maxLength": KEY_MAX_CHARS})
-    links = {"links": {operation["operationId"]: {"operationId": operation["operationId"],
-                                                  "parameters": {"id": "$response.body#/id"}}
-                       for _, operation in _job_operations().values()}}
-    schema = {"oneOf": [{"$ref": one} for one in pushes.values()],
-              "discriminator": {"propertyName": "job", "mapping": pushes}}
-    return _operation("pushJob", "Enqueue a job",
-                      {200: _json(bodies.Pushed, "The job existed."), 201: _json(bodies.Pushed, "Enqueued.") | links},
-                      (*_BODY_ERRORS, 403, 409), parameters=[key], requestBody=_body(schema))
+    key = _parameter(
+        "Idempotency-Key",
+        "header",
+        "Repeating a push with this key makes no second job. Not with `id`.",
+        {**_NAME, "maxLength": KEY_MAX_CHARS},
+    )
+    links = {
+        "links": {
+            operation["operationId"]: {
+                "operationId": operation["operationId"],
+                "parameters": {"id": "$response.body#/id"},
+            }
+            for _, operation in _job_operations().values()
+        }
+    }
+    schema = {
+        "oneOf": [{"$ref": one} for one in pushes.values()],
+        "discriminator": {"propertyName": "job", "mapping": pushes},
+    }
+    return _operation(
+        "pushJob",
+        "Enqueue a job",
+        {200: _json(bodies.Pushed, "The job existed."), 201: _json(bodies.Pushed, "Enqueued.") | links},
+        (*_BODY_ERRORS, 403, 409),
+        parameters=[key],
+        requestBody=_body(schema),
+    )
 
 
 def _job_operations() -> dict[str, tuple[str, Json]]:
-    wait = _parameter("wait", "query", "Seconds to wait; 0 unless given.",
-                      {"type": "number", "minimum": 0, "maximum": WAIT_MAX_S})
+    wait = _parameter(
+        "wait", "query", "Seconds to wait; 0 unless given.", {"type": "number", "minimum": 0, "maximum": WAIT_MAX_S}
+    )
     return {
         "": ("get", _operation("getJob", "Get a job", {200: _json(bodies.JobStatus, "The job.")}, (403, 404))),
-        "/result": ("get", _operation(
-            "getResult", "Get the result of a job or step",
-            {200: _json(bodies.JobResult, "The result."), 202: _json(bodies.CurrentState, "Not yet: ask again.")},
-            (403, 404, 409, 410, 422), parameters=[wait, _parameter("step", "query", "Tokens only.", _NAME)])),
-        "/values/{name}": ("get", _operation(
-            "getValue", "Get a value that a job has published",
-            {200: _json(bodies.JobResult, "The latest value."), 202: _json(bodies.CurrentState, "Not yet: ask again.")},
-            (403, 404, 409, 422), parameters=[_parameter("name", "path", "The value's name.", _NAME), wait])),
-        "/stream": ("get", _operation(
-            "getStream", "Follow a job's stream",
-            {200: {"description": _EVENTS, "content": {EVENT_STREAM: {}}}, 204: {"description": "After `end`."}},
-            (403, 404, 422), parameters=[_parameter("after", "query", "The id of the last event received.", _TEXT),
-                                         _parameter("Last-Event-ID", "header", "Overrides `after`.", _TEXT)])),
-        "/events/{name}": ("post", _operation(
-            "sendEvent", "Send an event to a job", {200: _json(bodies.Sent, "Whether this answer holds.")},
-            (*_BODY_ERRORS, 403, 404, 409, 410), parameters=[_parameter("name", "path", "The event's name.", _NAME)],
-            requestBody=_body({"description": _EVENT_BODY}) | {"required": False})),
-        "/messages": ("post", _operation(
-            "postMessage", "Add a message to a job's inbox", {200: _json(bodies.Posted, "It is stored.")},
-            (*_BODY_ERRORS, 403, 404, 409, 410), requestBody=_body({"description": _EVENT_BODY}) | {"required": False},
-            parameters=[_parameter("Idempotency-Key", "header", "For a day, a repeat adds nothing.", _NAME)])),
-        "/approvals": ("get", _operation(
-            "getApprovals", "List a job's open approvals", {200: _json(bodies.ApprovalPage, "With its descendants'.")},
-            (403, 404))),
-        "/approvals/{name}": ("post", _operation(
-            "answerApproval", "Answer an open approval", {200: _json(bodies.Sent, "Whether this answer holds.")},
-            (*_BODY_ERRORS, 403, 404, 409), parameters=[_parameter("name", "path", "The event's name.", _NAME)],
-            requestBody=_body({"$ref": _REF + "Decision"}))),
-        "/cancel": ("post", _operation(
-            "cancelJob", "Cancel a job", {202: _json(bodies.CurrentState, "A running job stops soon.")}, (403, 404))),
-        "/why": ("get", _operation(
-            "getWhy", "Explain a job's state", {200: _json(bodies.Why, "The reason.")}, (403, 404))),
+        "/result": (
+            "get",
+            _operation(
+                "getResult",
+                "Get the result of a job or step",
+                {200: _json(bodies.JobResult, "The result."), 202: _json(bodies.CurrentState, "Not yet: ask again.")},
+                (403, 404, 409, 410, 422),
+                parameters=[wait, _parameter("step", "query", "Tokens only.", _NAME)],
+            ),
+        ),
+        "/values/{name}": (
+            "get",
+            _operation(
+                "getValue",
+                "Get a value that a job has published",
+                {
+                    200: _json(bodies.JobResult, "The latest value."),
+                    202: _json(bodies.CurrentState, "Not yet: ask again."),
+                },
+                (403, 404, 409, 422),
+                parameters=[_parameter("name", "path", "The value's name.", _NAME), wait],
+            ),
+        ),
+        "/stream": (
+            "get",
+            _operation(
+                "getStream",
+                "Follow a job's stream",
+                {200: {"description": _EVENTS, "content": {EVENT_STREAM: {}}}, 204: {"description": "After `end`."}},
+                (403, 404, 422),
+                parameters=[
+                    _parameter("after", "query", "The id of the last event received.", _TEXT),
+                    _parameter("Last-Event-ID", "header", "Overrides `after`.", _TEXT),
+                ],
+            ),
+        ),
+        "/events/{name}": (
+            "post",
+            _operation(
+                "sendEvent",
+                "Send an event to a job",
+                {200: _json(bodies.Sent, "Whether this answer holds.")},
+                (*_BODY_ERRORS, 403, 404, 409, 410),
+                parameters=[_parameter("name", "path", "The event's name.", _NAME)],
+                requestBody=_body({"description": _EVENT_BODY}) | {"required": False},
+            ),
+        ),
+        "/messages": (
+            "post",
+            _operation(
+                "postMessage",
+                "Add a message to a job's inbox",
+                {200: _json(bodies.Posted, "It is stored.")},
+                (*_BODY_ERRORS, 403, 404, 409, 410),
+                requestBody=_body({"description": _EVENT_BODY}) | {"required": False},
+                parameters=[_parameter("Idempotency-Key", "header", "For a day, a repeat adds nothing.", _NAME)],
+            ),
+        ),
+        "/approvals": (
+            "get",
+            _operation(
+                "getApprovals",
+                "List a job's open approvals",
+                {200: _json(bodies.ApprovalPage, "With its descendants'.")},
+                (403, 404),
+            ),
+        ),
+        "/approvals/{name}": (
+            "post",
+            _operation(
+                "answerApproval",
+                "Answer an open approval",
+                {200: _json(bodies.Sent, "Whether this answer holds.")},
+                (*_BODY_ERRORS, 403, 404, 409),
+                parameters=[_parameter("name", "path", "The event's name.", _NAME)],
+                requestBody=_body({"$ref": _REF + "Decision"}),
+            ),
+        ),
+        "/cancel": (
+            "post",
+            _operation(
+                "cancelJob", "Cancel a job", {202: _json(bodies.CurrentState, "A running job stops soon.")}, (403, 404)
+            ),
+        ),
+        "/why": (
+            "get",
+            _operation("getWhy", "Explain a job's state", {200: _json(bodies.Why, "The reason.")}, (403, 404)),
+        ),
     }
 
 
 def _link_paths() -> Json:
     def by_link(operation: Json) -> Json:
-        return {**_with_path_parameter(operation, "link", "The last segment of a signed link."), "security": [],
-                "operationId": operation["operationId"] + "ByLink"}
+        return {
+            **_with_path_parameter(operation, "link", "The last segment of a signed link."),
+            "security": [],
+            "operationId": operation["operationId"] + "ByLink",
+        }
 
-    paths = {"/v1/links/{link}" + suffix: {method: by_link(operation)}
-             for suffix, (method, operation) in _job_operations().items() if suffix != "/why"}
-    form = {"type": "object", "required": ["answer"], "properties": {
-        "answer": {**_TEXT, "enum": ["yes", "no"]}, "approval": _TEXT, "reason": {**_TEXT, "maxLength": REASON_MAX}}}
+    paths = {
+        "/v1/links/{link}" + suffix: {method: by_link(operation)}
+        for suffix, (method, operation) in _job_operations().items()
+        if suffix != "/why"
+    }
+    form = {
+        "type": "object",
+        "required": ["answer"],
+        "properties": {
+            "answer": {**_TEXT, "enum": ["yes", "no"]},
+            "approval": _TEXT,
+            "reason": {**_TEXT, "maxLength": REASON_MAX},
+        },
+    }
     root = paths["/v1/links/{link}"]
-    root["post"] = by_link(_operation(
-        "answer", "Answer the link's event from its page", {200: {"description": "A page.", "content": {}}},
-        (403, 404, 408, 409, 410, 413, 422), requestBody=_body(form, "application/x-www-form-urlencoded")))
+    root["post"] = by_link(
+        _operation(
+            "answer",
+            "Answer the link's event from its page",
+            {200: {"description": "A page.", "content": {}}},
+            (403, 404, 408, 409, 410, 413, 422),
+            requestBody=_body(form, "application/x-www-form-urlencoded"),
+        )
+    )
     root["get"]["responses"]["410"] = root["post"]["responses"]["410"]
     for operation in root.values():
         for response in operation["responses"].values():

@@ -29,12 +29,14 @@ _NAMED_FIELD: Final = re.compile(r"Object (?:missing required|contains unknown) 
 class Refusal(Exception):
     """An error response."""
 
-    def __init__(self, status: int, error: str, detail: str, headers: Mapping[str, str] | None = None,
-                 **members: Any) -> None:
+    def __init__(
+        self, status: int, error: str, detail: str, headers: Mapping[str, str] | None = None, **members: Any
+    ) -> None:
         """Build the problem; `members` are its optional ones."""
         super().__init__(detail)
-        self.problem = Problem("about:blank", HTTPStatus(status).phrase, status, error, detail[:_DETAIL_MAX_CHARS],
-                               **members)
+        self.problem = Problem(
+            "about:blank", HTTPStatus(status).phrase, status, error, detail[:_DETAIL_MAX_CHARS], **members
+        )
         self.headers = dict(headers or {})
         if status in TEMPORARY:
             self.headers["Retry-After"] = "1"
@@ -48,8 +50,9 @@ class Refusal(Exception):
 
 def no_such_job() -> Refusal:
     """Return the one refusal for unknown jobs and for other people's, so that callers can't tell them apart."""
-    return Refusal(404, "NotFound", "no such job: it was never pushed, was removed, or is not covered by this token "
-                                    "or link")
+    return Refusal(
+        404, "NotFound", "no such job: it was never pushed, was removed, or is not covered by this token or link"
+    )
 
 
 def invalid(*fields: FieldError) -> Refusal:
@@ -98,6 +101,10 @@ def _server_error(error: Exception) -> Refusal:
         return Refusal(500, "InternalError", "the request failed: the server's log has the cause")
     _warn(name, error.message, int(time.monotonic()))
     if isinstance(error, errors.PushOutcomeUnknown):
-        return Refusal(503, name, "the job may have been written: repeat the request with the same Idempotency-Key, "
-                                  "or else with this id", id=error.job_id)
+        return Refusal(
+            503,
+            name,
+            "the job may have been written: repeat the request with the same Idempotency-Key, or else with this id",
+            id=error.job_id,
+        )
     return Refusal(503, name, "the job store can't serve this request: try again; the server's log has the cause")

@@ -40,8 +40,11 @@ def push_job(service: Service, token: ApiToken, job: BoundJob, body: Push, idemp
         nonlocal created
         new = queue.prepare(job, given)
         if not token.covers(new.name, tenant_of(new)):
-            raise Refusal(403, "Forbidden", f"this token may only push jobs whose option `tenant` is {token.tenant!r} "
-                                            "with the given arguments")
+            raise Refusal(
+                403,
+                "Forbidden",
+                f"this token may only push jobs whose option `tenant` is {token.tenant!r} with the given arguments",
+            )
         new = service.scopes.confine(token, job.definition, new, body.tags or ())
         job_id, created = _write(queue.store, token, new, request_id, has_id="id" in given)
         return [job_id]
@@ -92,6 +95,7 @@ def _write(store: JobStore, token: ApiToken, new: NewJob, request_id: str | None
 
 def _check_holder(store: JobStore, token: ApiToken, new: NewJob, holder_id: str) -> None:
     holder = find_job(store, holder_id)
-    if holder is not None and (not token.covers(holder.name, tenant_of(holder))
-                               or (holder.id == new.id and holder.name != new.name)):
+    if holder is not None and (
+        not token.covers(holder.name, tenant_of(holder)) or (holder.id == new.id and holder.name != new.name)
+    ):
         raise Refusal(409, "Conflict", "a job of another name or tenant has this id or unique key: use another one")

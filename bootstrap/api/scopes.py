@@ -32,8 +32,10 @@ if TYPE_CHECKING:
     from callboard.core.ports import JobStore
     from callboard.core.records import NewJob
 
-_RESERVED_ID: Final = re.compile(rf"cron:|cron-digest:|undo\.|{re.escape(CHILD)}|key-[0-9a-f]{{32}}\Z"
-                                 r"|edited-[0-9a-f]{24}\Z")
+_RESERVED_ID: Final = re.compile(
+    rf"cron:|cron-digest:|undo\.|{re.escape(CHILD)}|key-[0-9a-f]{{32}}\Z"
+    r"|edited-[0-9a-f]{24}\Z"
+)
 _UUID_5: Final = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-5[0-9a-f]{3}-[0-9a-f]{4}-[0-9a-f]{12}")
 
 
@@ -81,8 +83,11 @@ class KeyScopes:
                 job = _with_unique(job, scoped_key(str(job.unique), token))
                 self._warn_scoped(own)
             elif own.kind == "unique" and own.shared and token.tenant and is_delayed:
-                raise Refusal(403, "Forbidden", "all tenants share this job's unique key, so a delay would block the "
-                                                "others: push it without one")
+                raise Refusal(
+                    403,
+                    "Forbidden",
+                    "all tenants share this job's unique key, so a delay would block the others: push it without one",
+                )
         return job
 
     def _patterns(self) -> list[KeyPattern]:
@@ -93,9 +98,13 @@ class KeyScopes:
     def _warn_scoped(self, own: KeyPattern) -> None:
         if own.job not in self._warned:
             self._warned.add(own.job)
-            LOG.warning("job %s: a key made by unique=%r could be another tenant's or job's, so the token got a key of "
-                        "its own, which pushes from Python don't share: give the pattern a prefix, the tenant's "
-                        "argument, and a separator that no other argument contains", own.job, own.text)
+            LOG.warning(
+                "job %s: a key made by unique=%r could be another tenant's or job's, so the token got a key of "
+                "its own, which pushes from Python don't share: give the pattern a prefix, the tenant's "
+                "argument, and a separator that no other argument contains",
+                own.job,
+                own.text,
+            )
 
 
 def _with_unique(job: NewJob, key: str) -> NewJob:

@@ -67,8 +67,13 @@ class _EventStream:
         with call.service.quotas.stream(call.grant):
             streamed[call.job_id] += 1
             try:
-                await send({"type": "http.response.start", "status": 200,
-                            "headers": [(b"content-type", EVENT_STREAM.encode()), (b"x-accel-buffering", b"no")]})
+                await send(
+                    {
+                        "type": "http.response.start",
+                        "status": 200,
+                        "headers": [(b"content-type", EVENT_STREAM.encode()), (b"x-accel-buffering", b"no")],
+                    }
+                )
                 # With an id from the start, every reconnect has a Last-Event-ID.
                 await self._write(send, _RETRY + (b"id: start\n\n" if self._after == _START else b"\n"))
                 await self._write(send, await self._follow(send), more=False)
@@ -122,7 +127,11 @@ class _EventStream:
                 await send({"type": "http.response.body", "body": data, "more_body": more})
         except OSError as error:
             if isinstance(error, TimeoutError):
-                LOG.warning("closed a stream of job %s: %s read nothing for %g s", self._call.job_id,
-                            self._call.grant.by, SEND_TIMEOUT_S)
+                LOG.warning(
+                    "closed a stream of job %s: %s read nothing for %g s",
+                    self._call.job_id,
+                    self._call.grant.by,
+                    SEND_TIMEOUT_S,
+                )
             raise ClientDisconnect from error
         await asyncio.sleep(0)  # a long backlog must not starve other requests, nor hide that the client has left

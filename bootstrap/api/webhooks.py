@@ -27,8 +27,12 @@ _PART_HEAD_MAX_BYTES: Final = 2_000
 _CHARSETS: Final = ("utf-8", "utf8", "us-ascii", "iso-8859-1", "windows-1252")
 _CHARSET_FIELD: Final = re.compile(rb"(?:^|&)charset=(windows-1252|iso-8859-1)(?:&|$)", re.IGNORECASE)
 _JSON: Final = re.compile(rb'\s*+(?:[\[{"]|(?:true|false|null|-?(?:0|[1-9]\d*+)(?:\.\d++)?(?:[eE][-+]?\d++)?)\s*+\Z)')
-_PING_HEADERS: Final = {"x-github-event": "ping", "x-event-key": "diagnostics:ping", "x-goog-resource-state": "sync",
-                        "twitch-eventsub-message-type": "revocation"}
+_PING_HEADERS: Final = {
+    "x-github-event": "ping",
+    "x-event-key": "diagnostics:ping",
+    "x-goog-resource-state": "sync",
+    "twitch-eventsub-message-type": "revocation",
+}
 
 
 def event_value(content_type: str, body: bytes) -> Any:
@@ -103,8 +107,12 @@ def ping_response(request: Request, value: object) -> Response | None:
         case [{"eventType": "Microsoft.EventGrid.SubscriptionValidationEvent", "data": {"validationCode": str(code)}}]:
             return JSONResponse({"accepted": False, "validationResponse": code})
         case {"event": "endpoint.url_validation"} | {"Type": "SubscriptionConfirmation", "SubscribeURL": _}:
-            raise Refusal(422, "UnsupportedHandshake", "this verification needs your secret or a call to the provider: "
-                          "receive the webhook in your own application, and pass it on with queue.send")
+            raise Refusal(
+                422,
+                "UnsupportedHandshake",
+                "this verification needs your secret or a call to the provider: "
+                "receive the webhook in your own application, and pass it on with queue.send",
+            )
         case {"ssl_check": "1"} | {"zen": _, "hook_id": _} | {"type": "v2.core.event_destination.ping"}:
             is_ping = True  # Slack, GitHub, Stripe
         case {"events": []} if "x-hook-signature" in request.headers:
@@ -120,7 +128,9 @@ def _challenge(request: Request, value: object) -> str | None:
     """Return the text that Slack, Twitch, Meta or Microsoft Graph expects back."""
     match value:
         case {"type": "url_verification", "challenge": str(text)} | {
-                "subscription": {"status": "webhook_callback_verification_pending"}, "challenge": str(text)}:
+            "subscription": {"status": "webhook_callback_verification_pending"},
+            "challenge": str(text),
+        }:
             return text
         case _:
             return request.query_params.get("hub.challenge" if request.method == "GET" else "validationToken")

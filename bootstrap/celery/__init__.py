@@ -25,7 +25,23 @@ from callboard.celery.canvas import (
 from callboard.celery.current import current_app, current_task
 from callboard.celery.missing import explain_what_is_missing
 
-__all__ = ["Celery", "Signature", "Task", "chain", "chord", "chunks", "current_app", "current_task", "group",
-           "maybe_signature", "shared_task", "signature", "subtask", "uuid", "xmap", "xstarmap"]
+__all__ = [
+    "Celery",
+    "Signature",
+    "Task",
+    "chain",
+    "chord",
+    "chunks",
+    "current_app",
+    "current_task",
+    "group",
+    "maybe_signature",
+    "shared_task",
+    "signature",
+    "subtask",
+    "uuid",
+    "xmap",
+    "xstarmap",
+]
 
 explain_what_is_missing()

@@ -53,8 +53,13 @@ def declare_entries(app: Any) -> None:
 def _declare(app: Any, name: str, entry: Mapping[str, Any]) -> None:
     when, zone = maybe_schedule(entry["schedule"]), zone_name(app.conf)
     task = entry["task"]
-    call = signature(getattr(task, "name", task), entry.get("args") or (), entry.get("kwargs") or {}, app=app,
-                     options=entry.get("options") or {})
+    call = signature(
+        getattr(task, "name", task),
+        entry.get("args") or (),
+        entry.get("kwargs") or {},
+        app=app,
+        options=entry.get("options") or {},
+    )
 
     def push() -> None:
         """Push the task of a beat entry."""
@@ -70,8 +75,12 @@ def _declare(app: Any, name: str, entry: Mapping[str, Any]) -> None:
 
     push.__module__, push.__qualname__ = MODULE, name
     options = routed(app.conf.task_routes, call.task, call.args, call.kwargs, call.options, None)
-    job(name=job_name(name), cron=cron_of(when, zone, app.conf.beat_cron_starting_deadline),
-        queue=queue_of(options, app.conf.task_default_queue, app.conf.task_queues), result_ttl=0)(push)
+    job(
+        name=job_name(name),
+        cron=cron_of(when, zone, app.conf.beat_cron_starting_deadline),
+        queue=queue_of(options, app.conf.task_default_queue, app.conf.task_queues),
+        result_ttl=0,
+    )(push)
 
 
 def cron_of(when: schedule | crontab, zone: str, deadline_s: float | None) -> Cron:

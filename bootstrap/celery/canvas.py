@@ -49,9 +49,18 @@ class Signature(dict[str, Any]):
 
     _kinds: ClassVar[dict[str, type[Signature]]] = {}
 
-    def __init__(self, task: Any = None, args: Iterable[Any] | None = None, kwargs: Mapping[str, Any] | None = None,
-                 options: Mapping[str, Any] | None = None, type: Any = None, subtask_type: str | None = None,  # noqa: A002 - Celery's name
-                 immutable: bool = False, app: Any = None, **more: Any) -> None:  # noqa: FBT001, FBT002 - Celery's signature
+    def __init__(
+        self,
+        task: Any = None,
+        args: Iterable[Any] | None = None,
+        kwargs: Mapping[str, Any] | None = None,
+        options: Mapping[str, Any] | None = None,
+        type: Any = None,  # noqa: A002 - Celery's name
+        subtask_type: str | None = None,
+        immutable: bool = False,  # noqa: FBT001, FBT002 - Celery's signature
+        app: Any = None,
+        **more: Any,
+    ) -> None:
         """Store the call as a dict."""
         del type
         self._app = app
@@ -62,8 +71,14 @@ class Signature(dict[str, Any]):
         if task is not None and not isinstance(task, str):
             self._task = task
             task = task.name
-        super().__init__(task=task, args=tuple(args or ()), kwargs=dict(kwargs or {}),
-                         options={**(options or {}), **more}, subtask_type=subtask_type, immutable=immutable)
+        super().__init__(
+            task=task,
+            args=tuple(args or ()),
+            kwargs=dict(kwargs or {}),
+            options={**(options or {}), **more},
+            subtask_type=subtask_type,
+            immutable=immutable,
+        )
 
     def __init_subclass__(cls, kind: str = "", **kwargs: Any) -> None:
         """Register a subclass under `kind`, its `subtask_type`."""
@@ -78,8 +93,9 @@ class Signature(dict[str, Any]):
             raise InvalidTaskError(f"a signature must name its task: {given!r}"[:300])
         kind = cls._kinds.get(str(given.get("subtask_type")), Signature)
         found = dict.__new__(kind)
-        Signature.__init__(found, {"args": (), "kwargs": {}, "options": {}, "subtask_type": None, "immutable": False,
-                                   **given}, app=app)
+        Signature.__init__(
+            found, {"args": (), "kwargs": {}, "options": {}, "subtask_type": None, "immutable": False, **given}, app=app
+        )
         found["args"] = tuple(found["args"])
         found._read()  # noqa: SLF001 - the same class
         return found
@@ -157,8 +173,9 @@ class Signature(dict[str, Any]):
 
     # Operations
 
-    def merged(self, args: Any = (), kwargs: Any = None, options: Any = None) -> tuple[tuple[Any, ...], dict[str, Any],
-                                                                                       dict[str, Any]]:
+    def merged(
+        self, args: Any = (), kwargs: Any = None, options: Any = None
+    ) -> tuple[tuple[Any, ...], dict[str, Any], dict[str, Any]]:
         """Return the signature's args, kwargs and options, merged with those of a call."""
         together = {**self.options, **(options or {})}
         if self.immutable:
@@ -333,8 +350,9 @@ class _chain(_Composite):  # noqa: N801 - Celery's name
     def __init__(self, *tasks: Any, **options: Any) -> None:
         """Keep the tasks as given, without forming chords."""
         app = options.pop("app", None)
-        Signature.__init__(self, "celery.chain", (), {"tasks": _parts(tasks, app)}, options, subtask_type="chain",
-                           app=app)
+        Signature.__init__(
+            self, "celery.chain", (), {"tasks": _parts(tasks, app)}, options, subtask_type="chain", app=app
+        )
 
     def steps(self) -> list[Any]:
         """Return copies of the parts, with the chain's links. Empty parts are dropped, unless all are empty."""
@@ -436,8 +454,9 @@ class group(_Composite, kind="group"):  # noqa: N801 - Celery's name
         """Run the tasks synchronously, and return their `GroupResult`."""
         options = {**self.options, **_without_none(options)}
         shared = {name: value for name, value in options.items() if name not in _NOT_OF_STEPS}
-        return GroupResult(options.get("task_id") or uuid(),
-                           [one.apply(*self.given(args, kwargs), **shared) for one in self.members()])
+        return GroupResult(
+            options.get("task_id") or uuid(), [one.apply(*self.given(args, kwargs), **shared) for one in self.members()]
+        )
 
     def freeze(self, _id: str | None = None, **_: Any) -> Any:
         """Assign ids to all tasks, and return their `GroupResult`."""
@@ -475,12 +494,26 @@ class group(_Composite, kind="group"):  # noqa: N801 - Celery's name
 class chord(_Composite, kind="chord"):  # noqa: N801 - Celery's name
     """A group (the header), and a body that runs with the list of its results once all have succeeded."""
 
-    def __init__(self, header: Any, body: Any = None, task: str = "celery.chord", args: Any = (), kwargs: Any = None,
-                 app: Any = None, **options: Any) -> None:
+    def __init__(
+        self,
+        header: Any,
+        body: Any = None,
+        task: str = "celery.chord",
+        args: Any = (),
+        kwargs: Any = None,
+        app: Any = None,
+        **options: Any,
+    ) -> None:
         """Create a chord, for `chord(header)(body)` or `chord(header, body)`."""
         head = header if isinstance(header, group) else group([one.clone() for one in _parts((header,), app)], app=app)
-        super().__init__(task, args, {**(kwargs or {}), "header": head, "body": signature(body, app=app)}, options,
-                         subtask_type="chord", app=app)
+        super().__init__(
+            task,
+            args,
+            {**(kwargs or {}), "header": head, "body": signature(body, app=app)},
+            options,
+            subtask_type="chord",
+            app=app,
+        )
 
     @property
     def tasks(self) -> Any:
@@ -502,8 +535,11 @@ class chord(_Composite, kind="chord"):  # noqa: N801 - Celery's name
 
     def _read(self) -> None:
         header = signature(self.kwargs["header"], app=self._app)
-        self["kwargs"] = {**self.kwargs, "body": signature(self.body, app=self._app, clone=True),
-                          "header": header.clone() if isinstance(header, group) else group(header, app=self._app)}
+        self["kwargs"] = {
+            **self.kwargs,
+            "body": signature(self.body, app=self._app, clone=True),
+            "header": header.clone() if isinstance(header, group) else group(header, app=self._app),
+        }
 
     def __call__(self, body: Any = None, **options: Any) -> Any:
         """Enqueue the chord, with this body if given."""
@@ -516,8 +552,10 @@ class chord(_Composite, kind="chord"):  # noqa: N801 - Celery's name
         """Run the chord synchronously, and return the body's result object."""
         done = self.kwargs["header"].apply(*self.given(args, kwargs))
         whole = self.clone(**_without_none(options))
-        result = whole.linked_body().apply((done.get(disable_sync_subtasks=False),), **{
-            name: value for name, value in whole.options.items() if name not in ("link", "link_error")})
+        result = whole.linked_body().apply(
+            (done.get(disable_sync_subtasks=False),),
+            **{name: value for name, value in whole.options.items() if name not in ("link", "link_error")},
+        )
         first_of(result).parent = done
         return result
 
@@ -568,8 +606,15 @@ class _Map(Signature):
         """Store the task and the items of `it` as the job's arguments."""
         app = options.pop("app", None)
         kind = type(self).__name__.removeprefix("x")
-        super().__init__(f"celery.{kind}", (), {"task": signature(task, app=app), "it": list(it)}, options,
-                         subtask_type=f"x{kind}", immutable=True, app=app)
+        super().__init__(
+            f"celery.{kind}",
+            (),
+            {"task": signature(task, app=app), "it": list(it)},
+            options,
+            subtask_type=f"x{kind}",
+            immutable=True,
+            app=app,
+        )
 
     def __repr__(self) -> str:
         stars = "*" if isinstance(self, xstarmap) else ""
@@ -590,14 +635,22 @@ class chunks(Signature, kind="chunks"):  # noqa: N801 - Celery's name
     def __init__(self, task: Any, it: Iterable[Any], n: int, **options: Any) -> None:
         """Store the task, the argument lists in `it`, and the chunk size `n`."""
         app = options.pop("app", None)
-        super().__init__("celery.chunks", (), {"task": signature(task, app=app), "it": list(it), "n": n}, options,
-                         subtask_type="chunks", immutable=True, app=app)
+        super().__init__(
+            "celery.chunks",
+            (),
+            {"task": signature(task, app=app), "it": list(it), "n": n},
+            options,
+            subtask_type="chunks",
+            immutable=True,
+            app=app,
+        )
 
     def group(self) -> group:
         """Return the group with one job per chunk."""
         task, items, size = (self.kwargs[name] for name in ("task", "it", "n"))
-        return group([xstarmap(task, items[at : at + size], app=self._app) for at in range(0, len(items), size)],
-                     app=self._app)
+        return group(
+            [xstarmap(task, items[at : at + size], app=self._app) for at in range(0, len(items), size)], app=self._app
+        )
 
     def apply_async(self, args: Any = None, kwargs: Any = None, route_name: Any = None, **options: Any) -> Any:
         """Enqueue the chunks and return their `GroupResult`."""
@@ -710,5 +763,17 @@ def _unchained(sig: Any) -> list[Any]:
     return steps
 
 
-__all__ = ["EagerResult", "Signature", "chain", "chord", "chunks", "group", "maybe_signature", "signature", "subtask",
-           "uuid", "xmap", "xstarmap"]
+__all__ = [
+    "EagerResult",
+    "Signature",
+    "chain",
+    "chord",
+    "chunks",
+    "group",
+    "maybe_signature",
+    "signature",
+    "subtask",
+    "uuid",
+    "xmap",
+    "xstarmap",
+]

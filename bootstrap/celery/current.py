@@ -77,7 +77,7 @@ def pop_request(task: Any) -> None:
     running = _running.get()
     for position in reversed(range(len(running))):
         if running[position][0] is task:
-            _running.set(running[:position] + running[position + 1:])
+            _running.set(running[:position] + running[position + 1 :])
             return
 
 
@@ -127,5 +127,7 @@ def check_may_wait(*, disabled: bool) -> None:
         request = running_request()
         allowed = request is None or request.is_eager
     if disabled and not allowed:
-        raise RuntimeError("a task must not wait for another one with get(): if that needs its slot, neither ends; "
-                           "link the two, or use allow_join_result()")
+        raise RuntimeError(
+            "a task must not wait for another one with get(): if that needs its slot, neither ends; "
+            "link the two, or use allow_join_result()"
+        )

@@ -21,10 +21,14 @@ def as_data(error: BaseException) -> dict[str, Any]:
     Unserialisable arguments become text, and unserialisable attributes None.
     """
     args: Any = OSError.__reduce__(error)[1] if isinstance(error, OSError) else error.args  # with the file's name
-    return {"exc_type": type(error).__qualname__, "exc_module": type(error).__module__,
-            "exc_message": [plain_or(one, quoted) for one in args],
-            "exc_attributes": {name: plain_or(value, lambda _: None) for name, value in vars(error).items()
-                               if not name.startswith("__")}}
+    return {
+        "exc_type": type(error).__qualname__,
+        "exc_module": type(error).__module__,
+        "exc_message": [plain_or(one, quoted) for one in args],
+        "exc_attributes": {
+            name: plain_or(value, lambda _: None) for name, value in vars(error).items() if not name.startswith("__")
+        },
+    }
 
 
 def from_data(data: object) -> Exception | None:
@@ -61,8 +65,11 @@ def subclasses(kind: type[Exception]) -> Iterator[type[Exception]]:
 
 def _search(module: str, path: str) -> type[Exception] | None:
     """Find a class that has no import path: one defined in a function, or in a script, which a node renames."""
-    found = {one for one in subclasses(Exception)
-             if one.__qualname__ == path and _module(str(one.__module__)) == _module(module)}
+    found = {
+        one
+        for one in subclasses(Exception)
+        if one.__qualname__ == path and _module(str(one.__module__)) == _module(module)
+    }
     return found.pop() if len(found) == 1 else None
 
 
@@ -85,11 +92,20 @@ def _find(module: str, path: str) -> type[Exception] | None:
 
 def _made(kind: type[Exception], args: list[Any], attributes: dict[str, Any]) -> Exception:
     """Create an exception with only its built-in base's constructor, which fills fields such as `errno`."""
-    base: Any = next(one for one in kind.__mro__ if one.__module__ == "builtins"
-                     and isinstance(one.__new__, BuiltinFunctionType)
-                     and isinstance(one.__init__, WrapperDescriptorType))  # type: ignore[misc]
+    base: Any = next(
+        one
+        for one in kind.__mro__
+        if one.__module__ == "builtins"
+        and isinstance(one.__new__, BuiltinFunctionType)
+        and isinstance(one.__init__, WrapperDescriptorType)  # type: ignore[misc]
+    )
     error: Exception = base.__new__(kind, *args)
     base.__init__(error, *args)
-    vars(error).update({name: value for name, value in attributes.items()
-                        if not name.startswith("__") and not callable(getattr(kind, name, None))})
+    vars(error).update(
+        {
+            name: value
+            for name, value in attributes.items()
+            if not name.startswith("__") and not callable(getattr(kind, name, None))
+        }
+    )
     return error

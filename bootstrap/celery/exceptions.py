@@ -12,11 +12,37 @@ if TYPE_CHECKING:
     from datetime import datetime
 
 __all__ = [
-    "AlreadyRegistered", "BackendError", "BackendGetMetaError", "BackendStoreError", "CeleryError", "CeleryWarning",
-    "ChordError", "EncodeError", "Ignore", "ImproperlyConfigured", "IncompleteStream", "InvalidTaskError",
-    "MaxRetriesExceededError", "NotKept", "NotRegistered", "OperationalError", "QueueNotFound", "Reject", "Retry",
-    "SecurityError", "SoftTimeLimitExceeded", "TaskError", "TaskPredicate", "TaskRevokedError", "Terminated",
-    "TimeLimitExceeded", "TimeoutError", "Unsupported", "WorkerLostError", "WorkerShutdown", "WorkerTerminate",
+    "AlreadyRegistered",
+    "BackendError",
+    "BackendGetMetaError",
+    "BackendStoreError",
+    "CeleryError",
+    "CeleryWarning",
+    "ChordError",
+    "EncodeError",
+    "Ignore",
+    "ImproperlyConfigured",
+    "IncompleteStream",
+    "InvalidTaskError",
+    "MaxRetriesExceededError",
+    "NotKept",
+    "NotRegistered",
+    "OperationalError",
+    "QueueNotFound",
+    "Reject",
+    "Retry",
+    "SecurityError",
+    "SoftTimeLimitExceeded",
+    "TaskError",
+    "TaskPredicate",
+    "TaskRevokedError",
+    "Terminated",
+    "TimeLimitExceeded",
+    "TimeoutError",
+    "Unsupported",
+    "WorkerLostError",
+    "WorkerShutdown",
+    "WorkerTerminate",
 ]
 
 OperationalError = StoreUnavailable
@@ -78,8 +104,15 @@ class Retry(TaskPredicate):
         sig: For an eager task, the signature that runs next.
     """
 
-    def __init__(self, message: str | None = None, exc: BaseException | str | None = None,
-                 when: float | datetime | None = None, *, is_eager: bool = False, sig: Any = None) -> None:
+    def __init__(
+        self,
+        message: str | None = None,
+        exc: BaseException | str | None = None,
+        when: float | datetime | None = None,
+        *,
+        is_eager: bool = False,
+        sig: Any = None,
+    ) -> None:
         """Keep the retry's cause and time."""
         super().__init__(message, exc, when)
         self.message = message

@@ -76,8 +76,16 @@ def plan_in(queue: Queue, flow_id: str) -> FlowPlan | None:
 
 def first_failed(plan: FlowPlan, flow_id: str, steps: Collection[str]) -> str | None:
     """Return the id of the first job of these steps that ended without a result."""
-    return next((step.job_id(flow_id, position) for at in (At.FAILED, At.NEVER) for step in plan.steps
-                 if step.family in steps for position in step.positions(at)), None)
+    return next(
+        (
+            step.job_id(flow_id, position)
+            for at in (At.FAILED, At.NEVER)
+            for step in plan.steps
+            if step.family in steps
+            for position in step.positions(at)
+        ),
+        None,
+    )
 
 
 def _held_up_by(queue: Queue, job_id: str) -> str | None:

@@ -43,11 +43,13 @@ _WHY: Final = {
     "task": _SHARED,
     "utils": "it is an internal helper of Celery: use Python's library, or write the few lines in your project",
     "utils.time": "it is an internal helper of Celery: use datetime and zoneinfo; for exponential "
-                  "backoff, retry_backoff",
+    "backoff, retry_backoff",
     "worker": f"{_NODES}: a task's on_failure and on_retry, and the signals, report its outcome",
 }
-_ELSE: Final = ("callboard does not support this part of Celery: do without it; the manual's migration guide says what "
-                "works, and `callboard celery check` finds each such use")
+_ELSE: Final = (
+    "callboard does not support this part of Celery: do without it; the manual's migration guide says what "
+    "works, and `callboard celery check` finds each such use"
+)
 
 
 def why_missing(name: str) -> str:

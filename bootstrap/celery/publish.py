@@ -34,8 +34,18 @@ if TYPE_CHECKING:
     from callboard.core.definitions.definition import BoundJob
     from callboard.workflows import Workflow
 
-_OF_REQUEST: Final = ("retries", "priority", "shadow", "group_id", "group_index", "root_id", "parent_id", "argsrepr",
-                      "kwargsrepr", "replaced_task_nesting")
+_OF_REQUEST: Final = (
+    "retries",
+    "priority",
+    "shadow",
+    "group_id",
+    "group_index",
+    "root_id",
+    "parent_id",
+    "argsrepr",
+    "kwargsrepr",
+    "replaced_task_nesting",
+)
 """Options that the task finds in its request."""
 _OF_NODES: Final = ("time_limit", "soft_time_limit", "ignore_result")
 """Task options that also apply to calls by name."""
@@ -67,8 +77,9 @@ def publish(app: Any, task: Any, name: str, args: Any, kwargs: Any, options: Map
     return str(call.job.arguments["more"].get("id", call.options["id"]))
 
 
-def prepared(app: Any, task: Any, name: str, args: Any, kwargs: Any, options: Mapping[str, Any], *,
-             takes: Any = None) -> TaskCall:
+def prepared(
+    app: Any, task: Any, name: str, args: Any, kwargs: Any, options: Mapping[str, Any], *, takes: Any = None
+) -> TaskCall:
     """Prepare a task call for pushing.
 
     Args:
@@ -88,41 +99,73 @@ def prepared(app: Any, task: Any, name: str, args: Any, kwargs: Any, options: Ma
     conf, known = app.conf, app.tasks.get(name) if task is None else task
     options = routed(conf.task_routes, name, args, kwargs, options, task)
     if known is not None:
-        options = {**{key: known.setting(key) for key in _OF_NODES}, **{
-            key: value for key, value in options.items() if value is not None}}
+        options = {
+            **{key: known.setting(key) for key in _OF_NODES},
+            **{key: value for key, value in options.items() if value is not None},
+        }
     task_id = str(options.get("task_id") or uuid())
     queue, times = queue_of(options, conf.task_default_queue, conf.task_queues), _times(options)
-    headers = {"id": task_id, "task": name, "lang": "py", "root_id": options.get("root_id") or task_id,
-               "parent_id": options.get("parent_id"), "group": options.get("group_id"), "eta": times.fields.get("eta"),
-               "expires": times.fields.get("expires"), "retries": options.get("retries") or 0}
+    headers = {
+        "id": task_id,
+        "task": name,
+        "lang": "py",
+        "root_id": options.get("root_id") or task_id,
+        "parent_id": options.get("parent_id"),
+        "group": options.get("group_id"),
+        "eta": times.fields.get("eta"),
+        "expires": times.fields.get("expires"),
+        "retries": options.get("retries") or 0,
+    }
     ours = set(headers)
     headers.update(options.get("headers") or {})
     body = (args, kwargs, {"callbacks": options.get("link"), "errbacks": options.get("link_error")})
     signal_args = {"body": body, "exchange": "", "routing_key": queue or conf.task_default_queue, "headers": headers}
-    signals.before_task_publish.send(name, **signal_args, properties={"correlation_id": task_id}, declare=[],
-                                     retry_policy=options.get("retry_policy"))
+    signals.before_task_publish.send(
+        name,
+        **signal_args,
+        properties={"correlation_id": task_id},
+        declare=[],
+        retry_policy=options.get("retry_policy"),
+    )
     rate, job_id = None if known is None else rate_key(known), job_id_of(task_id)
-    more = _more(options, {
-        "headers": {key: value for key, value in headers.items() if key not in ours}, "takes": takes, **times.fields,
-        "rate": rate and rate.name, "by_name": known is None, "id": job_id != task_id and task_id,
-        "track_started": known is not None and known.setting("track_started")})
+    more = _more(
+        options,
+        {
+            "headers": {key: value for key, value in headers.items() if key not in ours},
+            "takes": takes,
+            **times.fields,
+            "rate": rate and rate.name,
+            "by_name": known is None,
+            "id": job_id != task_id and task_id,
+            "track_started": known is not None and known.setting("track_started"),
+        },
+    )
     if rate is not None:
         ensure_limit_at_push(rate)
     pushed = {"id": job_id, "queue": queue, "limit": rate and rate.name, **times.pushed, **_push_options(conf, options)}
-    return TaskCall(bound(name, args, kwargs, more), {key: value for key, value in pushed.items() if value is not None},
-                    lambda: signals.after_task_publish.send(name, **signal_args))
+    return TaskCall(
+        bound(name, args, kwargs, more),
+        {key: value for key, value in pushed.items() if value is not None},
+        lambda: signals.after_task_publish.send(name, **signal_args),
+    )
 
 
 def _more(options: Mapping[str, Any], others: Mapping[str, Any]) -> dict[str, Any]:
     """Return the data sent to the task beside its arguments, leaving out unset values."""
     limits = [_seconds(options.get("time_limit")), _seconds(options.get("soft_time_limit"))]
     fields = {
-        "origin": f"gen{os.getpid()}@{platform.node()}", "callbacks": listed(options.get("link")),
-        "errbacks": listed(options.get("link_error")), "timelimit": any(limits) and limits,
+        "origin": f"gen{os.getpid()}@{platform.node()}",
+        "callbacks": listed(options.get("link")),
+        "errbacks": listed(options.get("link_error")),
+        "timelimit": any(limits) and limits,
         "ignore_result": bool(options.get("ignore_result")),
-        "properties": {key: options[key] for key in PROPERTIES if options.get(key) is not None}, **others}
-    return {**{key: value for key, value in fields.items() if value},
-            **{key: options[key] for key in _OF_REQUEST if options.get(key) is not None}}
+        "properties": {key: options[key] for key in PROPERTIES if options.get(key) is not None},
+        **others,
+    }
+    return {
+        **{key: value for key, value in fields.items() if value},
+        **{key: options[key] for key in _OF_REQUEST if options.get(key) is not None},
+    }
 
 
 def _seconds(limit: Any) -> float | None:
@@ -141,8 +184,11 @@ def _push_options(conf: Any, options: Mapping[str, Any]) -> dict[str, Any]:
     if isinstance(priority, int) and priority > PRIORITY_MAX:
         warnings.warn(f"priority={priority} counts as {PRIORITY_MAX}, the highest one", NotKept, stacklevel=2)
         priority = PRIORITY_MAX
-    return {"priority": priority, "timeout": _seconds(options.get("time_limit")),
-            "result_ttl": 0 if options.get("ignore_result") else _result_ttl(conf.result_expires)}
+    return {
+        "priority": priority,
+        "timeout": _seconds(options.get("time_limit")),
+        "result_ttl": 0 if options.get("ignore_result") else _result_ttl(conf.result_expires),
+    }
 
 
 def _result_ttl(expires: float | timedelta | None) -> float | timedelta:

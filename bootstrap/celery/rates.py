@@ -55,8 +55,9 @@ def rate_of(given: object) -> float:
         rate = float(number) / _UNITS_S[unit or "s"]
         if rate == 0 or 1 / DELAY_MAX_S <= rate <= _RATE_MAX:
             return rate
-    raise ValueError(f"rate_limit={given!r} is not a valid rate: write tasks per second, or as in '10/s', '100/m' "
-                     "or '5/h'")
+    raise ValueError(
+        f"rate_limit={given!r} is not a valid rate: write tasks per second, or as in '10/s', '100/m' or '5/h'"
+    )
 
 
 def rate_key(task: Any) -> RateKey | None:
@@ -66,7 +67,7 @@ def rate_key(task: Any) -> RateKey | None:
         return None
     name = f"rate:{rate * 60:g}/m:{task.name}"
     if len(name) > KEY_MAX:
-        name = f"{name[:KEY_MAX - 17]}:{digest(name)}"
+        name = f"{name[: KEY_MAX - 17]}:{digest(name)}"
     jobs = math.ceil(rate * _PERIOD_S)
     return RateKey(name, KeyLimit(None, jobs, jobs / rate))
 

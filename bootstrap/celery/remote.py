@@ -27,8 +27,12 @@ if TYPE_CHECKING:
 
 IGNORED: Final = {"__type__": "ignored", "__value__": ""}
 """The result of a task that raised Ignore. Its last custom state applies."""
-_NODE_ERRORS: Final = {"ChildDied": WorkerLostError, "NodeLost": WorkerLostError, "Interrupted": WorkerLostError,
-                       "Timeout": TimeLimitExceeded}
+_NODE_ERRORS: Final = {
+    "ChildDied": WorkerLostError,
+    "NodeLost": WorkerLostError,
+    "Interrupted": WorkerLostError,
+    "Timeout": TimeLimitExceeded,
+}
 
 
 class Meta(NamedTuple):
@@ -80,20 +84,25 @@ def _returned(queue: Queue, record: JobRecord, view: JobView) -> Meta:
     return Meta(states.PENDING if gone else states.SUCCESS, original(view.result), None, view)
 
 
-def _unreturned(queue: Queue, record: JobRecord, view: JobView, stored: result_meta.StoredStatus, *,
-                tracks_start: bool) -> Meta:
+def _unreturned(
+    queue: Queue, record: JobRecord, view: JobView, stored: result_meta.StoredStatus, *, tracks_start: bool
+) -> Meta:
     if view.state == "cancelled":
         why = "expired" if view.error_kind == "Expired" else "revoked"
         return Meta(states.REVOKED, TaskRevokedError(why), None, view)
     if view.state in ("running", "assigned"):
         more: Any = view.arguments.get("more")
         started = tracks_start or (isinstance(more, dict) and "track_started" in more)
-        return _custom_state(view, stored.state) or _custom_meta(stored.state, view) or Meta(
-            states.STARTED if started else states.PENDING, None, None, view)
+        return (
+            _custom_state(view, stored.state)
+            or _custom_meta(stored.state, view)
+            or Meta(states.STARTED if started else states.PENDING, None, None, view)
+        )
     # A failed job's hook is a separate run, so the exception is matched by attempt.
     fits = stored.error.get("of") == [record.attempts, view.error_kind]
-    if view.state != "failed" and (view.error_kind != RetryLater.__name__
-                                   or (not fits and was_requeued(queue.store, record))):
+    if view.state != "failed" and (
+        view.error_kind != RetryLater.__name__ or (not fits and was_requeued(queue.store, record))
+    ):
         return _custom_meta(stored.state, view) or Meta(states.PENDING, None, None, view)
     error = (from_data(stored.error) if fits else None) or exception_of(view.error_kind, view.error, view.traceback)
     ended = states.REVOKED if fits and stored.error.get("revoked") else states.FAILURE

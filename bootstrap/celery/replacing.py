@@ -85,8 +85,13 @@ class _Replaced(Context):
 
 
 def _in_place(task: Any, request: Context, sig: Any) -> Any:
-    options = {"task_id": request.id, "parent_id": request.id, "root_id": request.root_id, "group_id": request.group,
-               "group_index": request.group_index}
+    options = {
+        "task_id": request.id,
+        "parent_id": request.id,
+        "root_id": request.root_id,
+        "group_id": request.group,
+        "group_index": request.group_index,
+    }
     more = {"replaced_task_nesting": request.replaced_task_nesting + 1}
     try:
         value = _run(_ChildWorkflow(task.app, sig, options, more))
@@ -185,8 +190,9 @@ def add_to_chord(task: Any, sig: Any, *, lazy: bool) -> Any:
     task_id = request.id_of(f"add_to_chord:{number}")  # the same at each attempt, so that it is added once
     options = {"parent_id": request.id, "root_id": request.root_id, "group_id": request.group}
     context = current_job()
-    context.workflow.add(request.chord["step"], [Added(sig=plain(added), task_id=task_id, options=options)],
-                         queue=context.queue)
+    context.workflow.add(
+        request.chord["step"], [Added(sig=plain(added), task_id=task_id, options=options)], queue=context.queue
+    )
     found = task.app.AsyncResult(added.id or task_id)
     found.promised = True
     return found

@@ -58,8 +58,14 @@ class AsyncResult:
         parent: The result of the preceding task.
     """
 
-    def __init__(self, id: Any, backend: Any = None, task_name: str | None = None, app: Any = None,  # noqa: A002 - Celery's name
-                 parent: Any = None) -> None:
+    def __init__(
+        self,
+        id: Any,  # noqa: A002 - Celery's name
+        backend: Any = None,
+        task_name: str | None = None,
+        app: Any = None,
+        parent: Any = None,
+    ) -> None:
         """Create the handle without reading the store."""
         if id is None and type(self) is AsyncResult:
             raise ValueError(f"AsyncResult needs a task's id, not {id!r}")
@@ -113,8 +119,15 @@ class AsyncResult:
         while self._then:
             self._then.pop(0)(self)
 
-    def get(self, timeout: float | None = None, propagate: bool = True, *_: Any,  # noqa: FBT001, FBT002 - Celery's signature
-            callback: Callable[..., Any] | None = None, disable_sync_subtasks: bool = True, **__: Any) -> Any:
+    def get(
+        self,
+        timeout: float | None = None,
+        propagate: bool = True,  # noqa: FBT001, FBT002 - Celery's signature
+        *_: Any,
+        callback: Callable[..., Any] | None = None,
+        disable_sync_subtasks: bool = True,
+        **__: Any,
+    ) -> Any:
         """Wait for the task and return its result. Celery's other arguments are ignored.
 
         Args:
@@ -358,8 +371,14 @@ def failure_of(failed: JobFailed) -> BaseException:
 class EagerResult(AsyncResult):
     """The result of a task that ran here: `task.apply()`, or with `task_always_eager`."""
 
-    def __init__(self, id: str | None, ret_value: Any, state: str, traceback: str | None = None,  # noqa: A002 - Celery's name
-                 name: str | None = None) -> None:
+    def __init__(
+        self,
+        id: str | None,  # noqa: A002 - Celery's name
+        ret_value: Any,
+        state: str,
+        traceback: str | None = None,
+        name: str | None = None,
+    ) -> None:
         """Keep the task's outcome."""
         super().__init__(id, task_name=name)
         self._meta = Meta(state, ret_value, traceback)
@@ -368,8 +387,14 @@ class EagerResult(AsyncResult):
         """Return True: the task has already run."""
         return True
 
-    def get(self, timeout: float | None = None, propagate: bool = True, *_: Any,  # noqa: FBT001, FBT002 - Celery's signature
-            disable_sync_subtasks: bool = True, **__: Any) -> Any:
+    def get(
+        self,
+        timeout: float | None = None,
+        propagate: bool = True,  # noqa: FBT001, FBT002 - Celery's signature
+        *_: Any,
+        disable_sync_subtasks: bool = True,
+        **__: Any,
+    ) -> Any:
         """Return the task's result or raise its exception. Within a task, raises as `AsyncResult.get`."""
         del timeout
         check_may_wait(disabled=disable_sync_subtasks)
@@ -423,13 +448,23 @@ class ResultSet:
         except ValueError:
             raise KeyError(result) from None
 
-    def get(self, timeout: float | None = None, propagate: bool = True, *_: Any,  # noqa: FBT001, FBT002 - Celery's signature
-            **more: Any) -> list[Any]:
+    def get(
+        self,
+        timeout: float | None = None,
+        propagate: bool = True,  # noqa: FBT001, FBT002 - Celery's signature
+        *_: Any,
+        **more: Any,
+    ) -> list[Any]:
         """Wait for all results and return them in order. `timeout` is the total seconds. Raises as AsyncResult.get."""
         deadline_s = None if timeout is None else time.monotonic() + timeout
-        return [one.get(timeout=None if deadline_s is None else max(deadline_s - time.monotonic(), 0),
-                        propagate=propagate, **more)
-                for one in self.results]
+        return [
+            one.get(
+                timeout=None if deadline_s is None else max(deadline_s - time.monotonic(), 0),
+                propagate=propagate,
+                **more,
+            )
+            for one in self.results
+        ]
 
     join = get
     join_native = get
@@ -565,8 +600,12 @@ def result_from_tuple(r: Any, app: Any = None) -> Any:
         case AsyncResult() | ResultSet():
             return r
         case [[str() | None as own, parent], list() | tuple() as results]:
-            return GroupResult(own, [result_from_tuple(one, app) for one in results],
-                               result_from_tuple(parent, app) if parent else None, app=app)
+            return GroupResult(
+                own,
+                [result_from_tuple(one, app) for one in results],
+                result_from_tuple(parent, app) if parent else None,
+                app=app,
+            )
         case [[str(own), parent], None]:
             return AsyncResult(own, app=app, parent=result_from_tuple(parent, app) if parent else None)
         case [str(own), None]:

@@ -56,8 +56,10 @@ def _packed(what: str, name: str, value: Any) -> bytes:
 def save(store: JobStore, owner: str, what: str, values: Mapping[str, Any], *, durable: bool = True) -> bool:
     """Store named values for as long as a job exists. Return False if it does not. Raises PayloadTooLarge."""
     puts = [Put(DATA, _id(what, name), _packed(what, name, value), owner, _POSITION) for name, value in values.items()]
-    return all(store.apply_changes([Change(puts[at : at + _AT_ONCE], owner=owner)], durable=durable).done[0]
-               for at in range(0, len(puts), _AT_ONCE))
+    return all(
+        store.apply_changes([Change(puts[at : at + _AT_ONCE], owner=owner)], durable=durable).done[0]
+        for at in range(0, len(puts), _AT_ONCE)
+    )
 
 
 def load(store: JobStore, what: str, name: str) -> Any:
@@ -66,8 +68,10 @@ def load(store: JobStore, what: str, name: str) -> Any:
     try:
         return json.loads(zlib.decompressobj().decompress(found[0].data, _TEXT_MAX_BYTES)) if found else None
     except (zlib.error, ValueError, RecursionError) as error:
-        raise CodecError(f"the stored {what} of {name} can't be read: another program has written it, or it is "
-                         "encrypted with another payload key") from error
+        raise CodecError(
+            f"the stored {what} of {name} can't be read: another program has written it, or it is "
+            "encrypted with another payload key"
+        ) from error
 
 
 def drop(store: JobStore, what: str, name: str) -> None:
@@ -105,9 +109,12 @@ def load_status(store: JobStore, job_id: str) -> StoredStatus:
     """Read a job's exception and state in one call."""
     ids = [_id(what, job_id) for what in (ERROR, STATE)]
     try:
-        found = {entry.id: decode(entry.data, max_bytes=MAX_BYTES)
-                 for entry in store.read_entries([ByIds(DATA, ids)]).entries[0]}
+        found = {
+            entry.id: decode(entry.data, max_bytes=MAX_BYTES)
+            for entry in store.read_entries([ByIds(DATA, ids)]).entries[0]
+        }
     except CodecError:  # encrypted or foreign: fall back to the job's own record
         found = {}
-    return StoredStatus(*(cast("dict[str, Any]", one) if isinstance(one := found.get(name), dict) else {}
-                          for name in ids))
+    return StoredStatus(
+        *(cast("dict[str, Any]", one) if isinstance(one := found.get(name), dict) else {} for name in ids)
+    )

@@ -63,8 +63,9 @@ def _router(route: Any) -> Callable[..., Any]:
     try:
         return partial(_look_up, dict([route] if _is_pair(route) else route))
     except (TypeError, ValueError) as error:
-        raise ImproperlyConfigured(f"task_routes has {route!r}, which is not a dict, list of pairs "
-                                   "or router") from error
+        raise ImproperlyConfigured(
+            f"task_routes has {route!r}, which is not a dict, list of pairs or router"
+        ) from error
 
 
 @cache
@@ -109,8 +110,10 @@ def queue_of(options: Mapping[str, Any], default: str, queues: Any = None) -> st
     if not queue and (exchange or key):
         bound = sorted({binding.queue for binding in _bindings(queues) if binding.takes(exchange, key)})
         if len(bound) > 1:
-            raise Unsupported(f"exchange={exchange!r} and routing_key={key!r} lead to {', '.join(bound)}, and a task "
-                              "waits in one queue: name it")
+            raise Unsupported(
+                f"exchange={exchange!r} and routing_key={key!r} lead to {', '.join(bound)}, and a task "
+                "waits in one queue: name it"
+            )
         queue = bound[0] if bound else key
         if not queue:
             raise Unsupported(f"exchange={options['exchange']!r} leads to none of task_queues: name a queue")
@@ -158,8 +161,9 @@ def _bindings(queues: Any) -> Iterator[_Binding]:
     named = given.items() if hasattr(given, "items") else ((_name(queue), queue) for queue in given)
     for name, queue in named:
         for one in _part(queue, "bindings") or [queue]:
-            yield _Binding(name, _name(_part(one, "exchange")),
-                           _part(one, "routing_key") or _part(one, "binding_key") or "")
+            yield _Binding(
+                name, _name(_part(one, "exchange")), _part(one, "routing_key") or _part(one, "binding_key") or ""
+            )
 
 
 def _part(thing: Any, name: str) -> Any:

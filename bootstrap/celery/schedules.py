@@ -29,8 +29,13 @@ class _Field(NamedTuple):
     names: tuple[str, ...] = ()
 
 
-_FIELDS: Final = (_Field("minute", 0, 59), _Field("hour", 0, 23), _Field("day_of_month", 1, 31),
-                  _Field("month_of_year", 1, 12, _MONTHS), _Field("day_of_week", 0, 6, _DAYS))
+_FIELDS: Final = (
+    _Field("minute", 0, 59),
+    _Field("hour", 0, 23),
+    _Field("day_of_month", 1, 31),
+    _Field("month_of_year", 1, 12, _MONTHS),
+    _Field("day_of_week", 0, 6, _DAYS),
+)
 
 
 class schedule:  # noqa: N801 - Celery's name
@@ -40,8 +45,13 @@ class schedule:  # noqa: N801 - Celery's name
         InvalidSchedule: The interval is shorter than a second.
     """
 
-    def __init__(self, run_every: float | timedelta | None = None, relative: bool = False,  # noqa: FBT001, FBT002 - Celery's signature
-                 nowfun: Any = None, app: Any = None) -> None:
+    def __init__(
+        self,
+        run_every: float | timedelta | None = None,
+        relative: bool = False,  # noqa: FBT001, FBT002 - Celery's signature
+        nowfun: Any = None,
+        app: Any = None,
+    ) -> None:
         """Validate the interval. `relative` is ignored: counting from 1970 already aligns it with the clock."""
         del relative, nowfun, app
         every = run_every if isinstance(run_every, timedelta) else timedelta(seconds=run_every or 0)
@@ -49,8 +59,11 @@ class schedule:  # noqa: N801 - Celery's name
             raise InvalidSchedule(f"a beat entry can be due every second, not every {every.total_seconds():g} s")
         self.run_every = every
         if every.microseconds:
-            warnings.warn(f"a beat entry is due in whole seconds: every {self.every_s} s, not "
-                          f"{every.total_seconds():g}", NotKept, stacklevel=2)
+            warnings.warn(
+                f"a beat entry is due in whole seconds: every {self.every_s} s, not {every.total_seconds():g}",
+                NotKept,
+                stacklevel=2,
+            )
 
     @property
     def every_s(self) -> int:
@@ -91,12 +104,24 @@ class crontab:  # noqa: N801 - Celery's name
         InvalidSchedule: A field can't be parsed.
     """
 
-    def __init__(self, minute: Any = "*", hour: Any = "*", day_of_week: Any = "*", day_of_month: Any = "*",
-                 month_of_year: Any = "*", nowfun: Any = None, **_: Any) -> None:
+    def __init__(
+        self,
+        minute: Any = "*",
+        hour: Any = "*",
+        day_of_week: Any = "*",
+        day_of_month: Any = "*",
+        month_of_year: Any = "*",
+        nowfun: Any = None,
+        **_: Any,
+    ) -> None:
         """Parse the fields, and keep their original values."""
         if nowfun is not None:
-            warnings.warn("crontab(nowfun=...) is ignored: all entries use the app's timezone; for another one "
-                          "use callboard.job(cron=callboard.Cron(expression, timezone=...))", NotKept, stacklevel=2)
+            warnings.warn(
+                "crontab(nowfun=...) is ignored: all entries use the app's timezone; for another one "
+                "use callboard.job(cron=callboard.Cron(expression, timezone=...))",
+                NotKept,
+                stacklevel=2,
+            )
         self._orig_minute = minute
         self._orig_hour = hour
         self._orig_day_of_week = day_of_week
@@ -105,7 +130,8 @@ class crontab:  # noqa: N801 - Celery's name
         given = (minute, hour, day_of_month, month_of_year, day_of_week)
         self._lines = tuple(_line(field, one) for field, one in zip(_FIELDS, given, strict=True))
         self.minute, self.hour, self.day_of_month, self.month_of_year, self.day_of_week = (
-            _values(field, one) for field, one in zip(_FIELDS, given, strict=True))
+            _values(field, one) for field, one in zip(_FIELDS, given, strict=True)
+        )
 
     @classmethod
     def from_string(cls, line: str) -> crontab:
@@ -162,8 +188,10 @@ def maybe_schedule(when: Any, *_: Any, **__: Any) -> Any:
         return schedule(when)
     if isinstance(when, (schedule, crontab)):
         if hasattr(when, "is_due"):
-            raise Unsupported(f"{type(when).__name__}.is_due is not supported, because nodes use cron expressions: let "
-                              "the task decide whether it has something to do")
+            raise Unsupported(
+                f"{type(when).__name__}.is_due is not supported, because nodes use cron expressions: let "
+                "the task decide whether it has something to do"
+            )
         return when
     raise InvalidSchedule(f"a beat entry's schedule is seconds, a timedelta, crontab() or schedule(), not {when!r}")
 
@@ -202,11 +230,12 @@ def _part(field: _Field, part: str) -> Iterable[int]:
     else:
         low = _number(field, first)
         high = low if last is None and step is None else field.high if last is None else _number(field, last)
-        values = list(range(low, high + 1)) if low <= high else [
-            *range(low, field.high + 1), *range(field.low, high + 1)]
+        values = (
+            list(range(low, high + 1)) if low <= high else [*range(low, field.high + 1), *range(field.low, high + 1)]
+        )
     if step is not None and int(step) == 0:
         raise InvalidSchedule(f"crontab({field.name}={part!r}) has a step of 0")
-    return values[::int(step or 1)]
+    return values[:: int(step or 1)]
 
 
 def _number(field: _Field, text: str) -> int:

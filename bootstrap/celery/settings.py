@@ -56,43 +56,91 @@ _LINE: Final = "[%(asctime)s: %(levelname)s/%(processName)s]"
 
 # Packages read these, so they are Celery's values, also of settings that callboard has no use for.
 DEFAULTS: Final[dict[str, Any]] = {
-    **dict.fromkeys(_NONE.split()), **dict.fromkeys(_OFF.split(), False), **dict.fromkeys(_ON.split(), True),
-    "accept_content": ("json",), "imports": (), "include": (),
-    "beat_max_loop_interval": 0, "beat_schedule": {}, "beat_schedule_filename": "celerybeat-schedule",
-    "beat_scheduler": "celery.beat:PersistentScheduler", "beat_sync_every": 0,
-    "broker_connection_max_retries": 100, "broker_connection_timeout": 4, "broker_heartbeat": 120,
-    "broker_heartbeat_checkrate": 3.0, "broker_native_delayed_delivery_queue_type": "quorum", "broker_pool_limit": 10,
+    **dict.fromkeys(_NONE.split()),
+    **dict.fromkeys(_OFF.split(), False),
+    **dict.fromkeys(_ON.split(), True),
+    "accept_content": ("json",),
+    "imports": (),
+    "include": (),
+    "beat_max_loop_interval": 0,
+    "beat_schedule": {},
+    "beat_schedule_filename": "celerybeat-schedule",
+    "beat_scheduler": "celery.beat:PersistentScheduler",
+    "beat_sync_every": 0,
+    "broker_connection_max_retries": 100,
+    "broker_connection_timeout": 4,
+    "broker_heartbeat": 120,
+    "broker_heartbeat_checkrate": 3.0,
+    "broker_native_delayed_delivery_queue_type": "quorum",
+    "broker_pool_limit": 10,
     "broker_transport_options": {},
-    "control_exchange": "celery", "control_queue_expires": 10.0, "control_queue_ttl": 300.0,
-    "event_exchange": "celeryev", "event_queue_expires": 60.0, "event_queue_prefix": "celeryev", "event_queue_ttl": 5.0,
+    "control_exchange": "celery",
+    "control_queue_expires": 10.0,
+    "control_queue_ttl": 300.0,
+    "event_exchange": "celeryev",
+    "event_queue_expires": 60.0,
+    "event_queue_prefix": "celeryev",
+    "event_queue_ttl": 5.0,
     "event_serializer": "json",
-    "result_backend_base_sleep_between_retries_ms": 10, "result_backend_max_retries": math.inf,
-    "result_backend_max_sleep_between_retries_ms": 10_000, "result_backend_transport_options": {},
-    "result_cache_max": -1, "result_chord_join_timeout": 3.0, "result_chord_retry_interval": 1.0,
-    "result_exchange": "celeryresults", "result_exchange_type": "direct", "result_expires": timedelta(days=1),
+    "result_backend_base_sleep_between_retries_ms": 10,
+    "result_backend_max_retries": math.inf,
+    "result_backend_max_sleep_between_retries_ms": 10_000,
+    "result_backend_transport_options": {},
+    "result_cache_max": -1,
+    "result_chord_join_timeout": 3.0,
+    "result_chord_retry_interval": 1.0,
+    "result_exchange": "celeryresults",
+    "result_exchange_type": "direct",
+    "result_expires": timedelta(days=1),
     "result_serializer": "json",
     "security_digest": "sha256",
-    "task_create_missing_queue_type": "classic", "task_default_delivery_mode": 2,
-    "task_default_exchange_type": "direct", "task_default_queue": "celery", "task_default_queue_type": "classic",
-    "task_protocol": 2, "task_repr_maxlevels": 3, "task_serializer": "json",
+    "task_create_missing_queue_type": "classic",
+    "task_default_delivery_mode": 2,
+    "task_default_exchange_type": "direct",
+    "task_default_queue": "celery",
+    "task_default_queue_type": "classic",
+    "task_protocol": 2,
+    "task_repr_maxlevels": 3,
+    "task_serializer": "json",
     "task_publish_retry_policy": {"max_retries": 3, "interval_start": 0, "interval_step": 0.2, "interval_max": 1},
-    "worker_autoscaler": "celery.worker.autoscale:Autoscaler", "worker_consumer": "celery.worker.consumer:Consumer",
-    "worker_log_format": f"{_LINE} %(message)s", "worker_lost_wait": 10.0, "worker_pool": "prefork",
-    "worker_pool_start_method": "fork", "worker_prefetch_multiplier": 4, "worker_proc_alive_timeout": 4.0,
-    "worker_redirect_stdouts_level": "WARNING", "worker_soft_shutdown_timeout": 0.0,
-    "worker_task_log_format": f"{_LINE} %(task_name)s[%(task_id)s]: %(message)s", "worker_timer_precision": 1.0,
+    "worker_autoscaler": "celery.worker.autoscale:Autoscaler",
+    "worker_consumer": "celery.worker.consumer:Consumer",
+    "worker_log_format": f"{_LINE} %(message)s",
+    "worker_lost_wait": 10.0,
+    "worker_pool": "prefork",
+    "worker_pool_start_method": "fork",
+    "worker_prefetch_multiplier": 4,
+    "worker_proc_alive_timeout": 4.0,
+    "worker_redirect_stdouts_level": "WARNING",
+    "worker_soft_shutdown_timeout": 0.0,
+    "worker_task_log_format": f"{_LINE} %(task_name)s[%(task_id)s]: %(message)s",
+    "worker_timer_precision": 1.0,
     # Result backends
-    "azureblockblob_base_path": "", "azureblockblob_connection_timeout": 20, "azureblockblob_container_name": "celery",
-    "azureblockblob_read_timeout": 120, "azureblockblob_retry_increment_base": 2,
-    "azureblockblob_retry_initial_backoff_sec": 2, "azureblockblob_retry_max_attempts": 3, "cache_backend_options": {},
-    "cassandra_options": {}, "cosmosdbsql_collection_name": "celerycol", "cosmosdbsql_consistency_level": "Session",
-    "cosmosdbsql_database_name": "celerydb", "cosmosdbsql_max_retry_attempts": 9, "cosmosdbsql_max_retry_wait_time": 30,
-    "database_engine_options": {"pool_pre_ping": True, "pool_recycle": 3600}, "gcs_base_path": "", "gcs_ttl": 0,
+    "azureblockblob_base_path": "",
+    "azureblockblob_connection_timeout": 20,
+    "azureblockblob_container_name": "celery",
+    "azureblockblob_read_timeout": 120,
+    "azureblockblob_retry_increment_base": 2,
+    "azureblockblob_retry_initial_backoff_sec": 2,
+    "azureblockblob_retry_max_attempts": 3,
+    "cache_backend_options": {},
+    "cassandra_options": {},
+    "cosmosdbsql_collection_name": "celerycol",
+    "cosmosdbsql_consistency_level": "Session",
+    "cosmosdbsql_database_name": "celerydb",
+    "cosmosdbsql_max_retry_attempts": 9,
+    "cosmosdbsql_max_retry_wait_time": 30,
+    "database_engine_options": {"pool_pre_ping": True, "pool_recycle": 3600},
+    "gcs_base_path": "",
+    "gcs_ttl": 0,
     "redis_socket_timeout": 120.0,
 }
 STAND_INS: Final = {
-    "timezone": "TIME_ZONE", "task_default_exchange": "task_default_queue",
-    "task_default_routing_key": "task_default_queue", "broker_read_url": "broker_url", "broker_write_url": "broker_url",
+    "timezone": "TIME_ZONE",
+    "task_default_exchange": "task_default_queue",
+    "task_default_routing_key": "task_default_queue",
+    "broker_read_url": "broker_url",
+    "broker_write_url": "broker_url",
 }
 """Settings that fall back to another one while unset. TIME_ZONE is Django's."""
 OF_ENVIRONMENT: Final = frozenset({"broker_url", "broker_read_url", "broker_write_url", "result_backend"})
@@ -113,73 +161,136 @@ class Setting(NamedTuple):
     note: str = ""
 
 
-RUNS_AGAIN: Final = ("a task whose node dies runs again all the same; if it must never start twice, run Celery itself "
-                     "(callboard node --celery)")
+RUNS_AGAIN: Final = (
+    "a task whose node dies runs again all the same; if it must never start twice, run Celery itself "
+    "(callboard node --celery)"
+)
 """The difference for a project that switches `acks_late` off."""
 HIGHER_FIRST: Final = "higher priorities go first, as with RabbitMQ; reverse numbers that were chosen for Redis"
 _STORE: Final = "jobs and results are in callboard's store (--store, CALLBOARD_STORE)"
 _NODE: Final = "it is a setting of callboard's nodes"
 _LOGS: Final = "nodes have logs of their own (--log-format, --log-file)"
 _KEY: Final = "callboard encrypts and signs with its own keys: see its manual, Security"
-_SERVICES: Final = ("arangodb", "azureblockblob", "cache", "cassandra", "cosmosdbsql", "couchbase", "database",
-                    "dynamodb", "elasticsearch", "gcs", "mongodb", "redis", "s3")
+_SERVICES: Final = (
+    "arangodb",
+    "azureblockblob",
+    "cache",
+    "cassandra",
+    "cosmosdbsql",
+    "couchbase",
+    "database",
+    "dynamodb",
+    "elasticsearch",
+    "gcs",
+    "mongodb",
+    "redis",
+    "s3",
+)
 """Result backends: these read further settings than Celery lists."""
 _UNLISTED: Final = frozenset({"result_backend_thread_safe"})
 """Settings of Celery's manual that have no default in its `conf`."""
 _FAMILIES: Final = frozenset({"beat", "broker", "celerybeat", "celeryd", "result", "task", "worker"})
 """Prefixes that mark a name as meant for Celery, even if it has no such setting."""
 
-SETTINGS: Final = {setting.name: setting for setting in (
-    *(Setting(name, "works") for name in (
-        "enable_utc", "timezone", "imports", "include", "beat_schedule", "beat_cron_starting_deadline",
-        "result_expires", "task_always_eager", "task_eager_propagates", "task_annotations", "task_routes",
-        "task_queues", "task_default_priority", "task_default_rate_limit", "task_ignore_result", "task_serializer",
-        "task_time_limit", "task_soft_time_limit", "task_track_started", "task_publish_retry",
-        "task_publish_retry_policy", "worker_disable_rate_limits")),
-    Setting("task_default_queue", "works", "the queue `celery` is callboard's `default`"),
-    Setting("worker_concurrency", "works", "the slots of a node that has no --queue"),
-    Setting("worker_max_tasks_per_child", "works", "for a node that has no --recycle-jobs"),
-    *(Setting(name, "moot", "plain data is all that is sent and accepted") for name in (
-        "accept_content", "result_accept_content", "result_serializer", "event_serializer")),
-    Setting("beat_scheduler", "refused", "a custom scheduler, such as that of django-celery-beat, does not run: "
-            "write the entries into beat_schedule, or add them with callboard.Scheduler"),
-    Setting("beat_*", "moot", "nodes fire the entries"),
-    Setting("broker_transport_options", "refused", "this applies only to a broker: remove it"),
-    Setting("broker_*", "moot", _STORE),
-    Setting("result_extended", "moot", "a job has its name and arguments anyway"),
-    Setting("result_backend_transport_options", "refused", "this applies only to a result backend: remove it"),
-    Setting("result_failure_expires", "differs", "failed tasks are retained (callboard failed list)"),
-    Setting("result_*", "moot", _STORE),
-    Setting("task_store_eager_result", "differs", "eager results are not stored"),
-    Setting("task_create_missing_queues", "differs", "a push to any queue is accepted, also to one that is "
-                                                     "not declared"),
-    Setting("task_queue_max_priority", "moot", "priorities go from -100 to 100"),
-    Setting("task_inherit_parent_priority", "differs", "a priority is not inherited"),
-    Setting("task_store_errors_even_if_ignored", "moot", "errors are always stored"),
-    Setting("task_acks_late", "moot", "a task whose node dies runs again anyway"),
-    Setting("task_acks_on_failure_or_timeout", "moot", "failed tasks are retained (callboard failed list)"),
-    *(Setting(f"task_{name}_on_worker_lost", "works") for name in ("reject", "retry")),
-    *(Setting(f"task_{name}", "moot", _STORE) for name in (
-        "compression", "create_missing_queue_type", "create_missing_queue_exchange_type", "default_delivery_mode",
-        "default_exchange", "default_exchange_type", "default_queue_type", "default_routing_key", "protocol",
-        "remote_tracebacks", "repr_maxlevels", "send_sent_event", "acks_on_failure", "acks_on_timeout",
-        "allow_error_cb_on_chord_header")),
-    Setting("event_*", "moot", "nodes have events of their own (callboard events)"),
-    Setting("worker_prefetch_multiplier", "moot", "nodes size their prefetch themselves"),
-    Setting("worker_max_memory_per_child", "moot", f"{_NODE}: --recycle-rss-mb"),
-    Setting("worker_pool", "moot", f"{_NODE}: --executor"),
-    Setting("worker_direct", "differs", "a node has no queue of its own unless it is given one: --queue NAME"),
-    *(Setting(f"worker_{name}", "differs", "a node does not use Celery's worker classes")
-      for name in ("agent", "autoscaler", "consumer", "timer")),
-    Setting("worker_hijack_root_logger", "moot", _LOGS),
-    Setting("worker_log_*", "moot", _LOGS),
-    Setting("worker_task_log_*", "moot", _LOGS),
-    Setting("worker_redirect_*", "moot", _LOGS),
-    Setting("worker_*", "moot", _NODE),
-    Setting("security_*", "refused", _KEY),
-    Setting("control_*", "moot", "callboard has commands of its own (callboard --help)"),
-    *(Setting(f"{service}_*", "moot", _STORE) for service in _SERVICES),
-)}
+SETTINGS: Final = {
+    setting.name: setting
+    for setting in (
+        *(
+            Setting(name, "works")
+            for name in (
+                "enable_utc",
+                "timezone",
+                "imports",
+                "include",
+                "beat_schedule",
+                "beat_cron_starting_deadline",
+                "result_expires",
+                "task_always_eager",
+                "task_eager_propagates",
+                "task_annotations",
+                "task_routes",
+                "task_queues",
+                "task_default_priority",
+                "task_default_rate_limit",
+                "task_ignore_result",
+                "task_serializer",
+                "task_time_limit",
+                "task_soft_time_limit",
+                "task_track_started",
+                "task_publish_retry",
+                "task_publish_retry_policy",
+                "worker_disable_rate_limits",
+            )
+        ),
+        Setting("task_default_queue", "works", "the queue `celery` is callboard's `default`"),
+        Setting("worker_concurrency", "works", "the slots of a node that has no --queue"),
+        Setting("worker_max_tasks_per_child", "works", "for a node that has no --recycle-jobs"),
+        *(
+            Setting(name, "moot", "plain data is all that is sent and accepted")
+            for name in ("accept_content", "result_accept_content", "result_serializer", "event_serializer")
+        ),
+        Setting(
+            "beat_scheduler",
+            "refused",
+            "a custom scheduler, such as that of django-celery-beat, does not run: "
+            "write the entries into beat_schedule, or add them with callboard.Scheduler",
+        ),
+        Setting("beat_*", "moot", "nodes fire the entries"),
+        Setting("broker_transport_options", "refused", "this applies only to a broker: remove it"),
+        Setting("broker_*", "moot", _STORE),
+        Setting("result_extended", "moot", "a job has its name and arguments anyway"),
+        Setting("result_backend_transport_options", "refused", "this applies only to a result backend: remove it"),
+        Setting("result_failure_expires", "differs", "failed tasks are retained (callboard failed list)"),
+        Setting("result_*", "moot", _STORE),
+        Setting("task_store_eager_result", "differs", "eager results are not stored"),
+        Setting(
+            "task_create_missing_queues", "differs", "a push to any queue is accepted, also to one that is not declared"
+        ),
+        Setting("task_queue_max_priority", "moot", "priorities go from -100 to 100"),
+        Setting("task_inherit_parent_priority", "differs", "a priority is not inherited"),
+        Setting("task_store_errors_even_if_ignored", "moot", "errors are always stored"),
+        Setting("task_acks_late", "moot", "a task whose node dies runs again anyway"),
+        Setting("task_acks_on_failure_or_timeout", "moot", "failed tasks are retained (callboard failed list)"),
+        *(Setting(f"task_{name}_on_worker_lost", "works") for name in ("reject", "retry")),
+        *(
+            Setting(f"task_{name}", "moot", _STORE)
+            for name in (
+                "compression",
+                "create_missing_queue_type",
+                "create_missing_queue_exchange_type",
+                "default_delivery_mode",
+                "default_exchange",
+                "default_exchange_type",
+                "default_queue_type",
+                "default_routing_key",
+                "protocol",
+                "remote_tracebacks",
+                "repr_maxlevels",
+                "send_sent_event",
+                "acks_on_failure",
+                "acks_on_timeout",
+                "allow_error_cb_on_chord_header",
+            )
+        ),
+        Setting("event_*", "moot", "nodes have events of their own (callboard events)"),
+        Setting("worker_prefetch_multiplier", "moot", "nodes size their prefetch themselves"),
+        Setting("worker_max_memory_per_child", "moot", f"{_NODE}: --recycle-rss-mb"),
+        Setting("worker_pool", "moot", f"{_NODE}: --executor"),
+        Setting("worker_direct", "differs", "a node has no queue of its own unless it is given one: --queue NAME"),
+        *(
+            Setting(f"worker_{name}", "differs", "a node does not use Celery's worker classes")
+            for name in ("agent", "autoscaler", "consumer", "timer")
+        ),
+        Setting("worker_hijack_root_logger", "moot", _LOGS),
+        Setting("worker_log_*", "moot", _LOGS),
+        Setting("worker_task_log_*", "moot", _LOGS),
+        Setting("worker_redirect_*", "moot", _LOGS),
+        Setting("worker_*", "moot", _NODE),
+        Setting("security_*", "refused", _KEY),
+        Setting("control_*", "moot", "callboard has commands of its own (callboard --help)"),
+        *(Setting(f"{service}_*", "moot", _STORE) for service in _SERVICES),
+    )
+}
 _OLD_NAMES: Final = {  # Celery 3 names that the prefix rules do not cover
     "celery_eager_propagates_exceptions": "task_eager_propagates",
     "celery_task_result_expires": "result_expires",
@@ -195,12 +306,37 @@ _OLD_NAMES: Final = {  # Celery 3 names that the prefix rules do not cover
 _PREFIXES: Final = (("celerybeat_", ("beat_",)), ("celeryd_", ("worker_", "")), ("celery_", ("", "task_", "worker_")))
 """Celery 3's prefixes, each with its possible current prefixes."""
 _SERIALIZERS: Final = frozenset({"task_serializer", "result_serializer", "event_serializer"})
-_OF_CONNECTIONS: Final = frozenset({
-    "visibility_timeout", "max_retries", "interval_start", "interval_step", "interval_max", "errback",
-    "max_connections", "socket_timeout", "socket_connect_timeout", "socket_keepalive", "socket_keepalive_options",
-    "retry_on_timeout", "health_check_interval", "confirm_publish", "polling_interval", "wait_time_seconds",
-    "fanout_prefix", "fanout_patterns", "retry_policy", "client_properties", "confirm_timeout",
-    "master_name", "sentinel_kwargs", "min_other_sentinels", "global_keyprefix", "region", "result_chord_ordered"})
+_OF_CONNECTIONS: Final = frozenset(
+    {
+        "visibility_timeout",
+        "max_retries",
+        "interval_start",
+        "interval_step",
+        "interval_max",
+        "errback",
+        "max_connections",
+        "socket_timeout",
+        "socket_connect_timeout",
+        "socket_keepalive",
+        "socket_keepalive_options",
+        "retry_on_timeout",
+        "health_check_interval",
+        "confirm_publish",
+        "polling_interval",
+        "wait_time_seconds",
+        "fanout_prefix",
+        "fanout_patterns",
+        "retry_policy",
+        "client_properties",
+        "confirm_timeout",
+        "master_name",
+        "sentinel_kwargs",
+        "min_other_sentinels",
+        "global_keyprefix",
+        "region",
+        "result_chord_ordered",
+    }
+)
 """Broker connection options. They do not affect tasks, and are ignored."""
 _REFUSED: Final = frozenset({"pickle", "application/x-python-serialize"})
 _SECRET: Final = re.compile(r"api|token|key|secret|pass|signature|database|auth", re.IGNORECASE)
@@ -214,8 +350,12 @@ def setting_of(name: str) -> Setting | None:
         names = (name, *("_".join(parts[:size]) + "_*" for size in range(len(parts) - 1, 0, -1)))
         return next((SETTINGS[one] for one in names if one in SETTINGS), None)
     if parts[0] in _FAMILIES and len(parts) > 1:
-        return Setting(name, "differs", f"callboard knows no such setting{did_you_mean(name, DEFAULTS)}, so it has an "
-                                        "effect only where the project or a package reads it")
+        return Setting(
+            name,
+            "differs",
+            f"callboard knows no such setting{did_you_mean(name, DEFAULTS)}, so it has an "
+            "effect only where the project or a package reads it",
+        )
     return None
 
 
@@ -227,8 +367,12 @@ def name_now(name: str, namespace: str | None = None) -> str:
 
 
 def _from_old_name(lower: str) -> str | None:
-    names = (new + lower.removeprefix(old) for old, new_prefixes in _PREFIXES if lower.startswith(old)
-             for new in new_prefixes)
+    names = (
+        new + lower.removeprefix(old)
+        for old, new_prefixes in _PREFIXES
+        if lower.startswith(old)
+        for new in new_prefixes
+    )
     return _OLD_NAMES.get(lower) or next((name for name in names if name in DEFAULTS), None)
 
 
@@ -246,10 +390,15 @@ def is_setting(name: str, namespace: str | None) -> bool:
 def problem_of(name: str, value: object) -> str:
     """Return the reason why this value of a setting is unsupported, or "" if it is supported."""
     if name in _SERIALIZERS and isinstance(value, str) and value.lower() in _REFUSED:
-        return (f"{name}={value!r} is not supported, because data from a store is never unpickled: send plain data, "
-                "with 'json'")
-    if name == "task_queues" and isinstance(value, (list, tuple, set)) and any(
-            type(queue).__name__ == "Broadcast" for queue in value):  # pyright: ignore[reportUnknownVariableType, reportUnknownArgumentType]
+        return (
+            f"{name}={value!r} is not supported, because data from a store is never unpickled: send plain data, "
+            "with 'json'"
+        )
+    if (
+        name == "task_queues"
+        and isinstance(value, (list, tuple, set))
+        and any(type(queue).__name__ == "Broadcast" for queue in value)
+    ):  # pyright: ignore[reportUnknownVariableType, reportUnknownArgumentType]
         return "task_queues is not supported: there is no Broadcast: give each node a queue, and push to each"
     setting = setting_of(name)
     if setting is None or setting.treatment != "refused" or not value or value == DEFAULTS.get(name):
@@ -282,14 +431,17 @@ class Settings(MutableMapping[str, Any]):
         first_asked: Called once, before the first value is returned.
     """
 
-    def __init__(self, load: Callable[[], Mapping[str, Any]] | None = None,
-                 first_asked: Callable[[], object] | None = None) -> None:
+    def __init__(
+        self, load: Callable[[], Mapping[str, Any]] | None = None, first_asked: Callable[[], object] | None = None
+    ) -> None:
         """Create the mapping without loading settings."""
-        vars(self).update(_load=load, _first_asked=first_asked, _own={}, _loaded={}, _others=None, _defaults={},
-                          _loading=set())
+        vars(self).update(
+            _load=load, _first_asked=first_asked, _own={}, _loaded={}, _others=None, _defaults={}, _loading=set()
+        )
 
-    def load_from(self, load: Callable[[], Mapping[str, Any]] | None,
-                  others: Callable[[str], Any] | None = None) -> None:
+    def load_from(
+        self, load: Callable[[], Mapping[str, Any]] | None, others: Callable[[str], Any] | None = None
+    ) -> None:
         """Set the source to load at the next access. Directly assigned settings override it.
 
         Args:
@@ -363,8 +515,9 @@ class Settings(MutableMapping[str, Any]):
 
     def add_defaults(self, settings: Mapping[str, Any]) -> None:
         """Add defaults for settings that the project does not set."""
-        vars(self)["_defaults"].update({name_now(name): _checked(name_now(name), value)
-                                        for name, value in settings.items()})
+        vars(self)["_defaults"].update(
+            {name_now(name): _checked(name_now(name), value) for name, value in settings.items()}
+        )
 
     def set_by_project(self) -> dict[str, Any]:
         """Return the settings that the project has set, without Celery's defaults."""
@@ -455,5 +608,8 @@ def read(source: Any, name: str) -> Any:
 def settings_of(source: Any, namespace: str | None) -> dict[str, Any]:
     """Return the source's Celery settings under their current names."""
     names = list(cast("Mapping[str, Any]", source)) if isinstance(source, Mapping) else dir(source)
-    return {name_now(name, namespace): read(source, name) for name in names
-            if not name.startswith("_") and is_setting(name, namespace)}
+    return {
+        name_now(name, namespace): read(source, name)
+        for name in names
+        if not name.startswith("_") and is_setting(name, namespace)
+    }

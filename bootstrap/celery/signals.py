@@ -21,13 +21,41 @@ if TYPE_CHECKING:
     Receiver = Callable[..., Any]
 
 __all__ = [
-    "Signal", "after_setup_logger", "after_setup_task_logger", "after_task_publish", "beat_embedded_init", "beat_init",
-    "before_task_publish", "celeryd_after_setup", "celeryd_init", "eventlet_pool_apply", "eventlet_pool_postshutdown",
-    "eventlet_pool_preshutdown", "eventlet_pool_started", "heartbeat_sent", "import_modules", "setup_logging",
-    "task_failure", "task_internal_error", "task_postrun", "task_prerun", "task_received", "task_rejected",
-    "task_retry", "task_revoked", "task_sent", "task_success", "task_unknown", "user_preload_options",
-    "worker_before_create_process", "worker_init", "worker_process_init", "worker_process_shutdown", "worker_ready",
-    "worker_shutdown", "worker_shutting_down",
+    "Signal",
+    "after_setup_logger",
+    "after_setup_task_logger",
+    "after_task_publish",
+    "beat_embedded_init",
+    "beat_init",
+    "before_task_publish",
+    "celeryd_after_setup",
+    "celeryd_init",
+    "eventlet_pool_apply",
+    "eventlet_pool_postshutdown",
+    "eventlet_pool_preshutdown",
+    "eventlet_pool_started",
+    "heartbeat_sent",
+    "import_modules",
+    "setup_logging",
+    "task_failure",
+    "task_internal_error",
+    "task_postrun",
+    "task_prerun",
+    "task_received",
+    "task_rejected",
+    "task_retry",
+    "task_revoked",
+    "task_sent",
+    "task_success",
+    "task_unknown",
+    "user_preload_options",
+    "worker_before_create_process",
+    "worker_init",
+    "worker_process_init",
+    "worker_process_shutdown",
+    "worker_ready",
+    "worker_shutdown",
+    "worker_shutting_down",
 ]
 
 _LOG: Final = logging.getLogger("callboard.celery")
@@ -55,8 +83,14 @@ class Signal:
         """The connected receivers."""
         return [receiver for find, _ in self._receivers.values() if (receiver := find()) is not None]
 
-    def connect(self, receiver: Receiver | None = None, sender: object = None, weak: bool = True,  # noqa: FBT001, FBT002 - Celery's signature
-                dispatch_uid: object = None, **_: Any) -> Any:
+    def connect(
+        self,
+        receiver: Receiver | None = None,
+        sender: object = None,
+        weak: bool = True,  # noqa: FBT001, FBT002 - Celery's signature
+        dispatch_uid: object = None,
+        **_: Any,
+    ) -> Any:
         """Connect a receiver: `@signal.connect`, or `signal.connect(function)`.
 
         Args:
@@ -65,6 +99,7 @@ class Signal:
             weak: Hold it by a weak reference (the default).
             dispatch_uid: A key that prevents duplicate connections.
         """
+
         def connect(function: Receiver) -> Receiver:
             if self.unsent:
                 warnings.warn(f"the signal {self.name} is never sent: {self.unsent}", NotKept, stacklevel=3)
@@ -74,8 +109,9 @@ class Signal:
 
         return connect if receiver is None else connect(receiver)
 
-    def disconnect(self, receiver: Receiver | None = None, sender: object = None, dispatch_uid: object = None,
-                   **_: Any) -> bool:
+    def disconnect(
+        self, receiver: Receiver | None = None, sender: object = None, dispatch_uid: object = None, **_: Any
+    ) -> bool:
         """Disconnect a receiver, and return True if it was connected."""
         key = (dispatch_uid or _identity(receiver), id(sender))
         return self._receivers.pop(key, None) is not None

@@ -25,7 +25,11 @@ if TYPE_CHECKING:
 
 _MARK: Final = frozenset({"__type__", "__value__"})
 _NAMES: Final[dict[type, str]] = {  # datetime before its base class, date
-    datetime: "datetime", date: "date", time: "time", Decimal: "decimal", uuid.UUID: "uuid",
+    datetime: "datetime",
+    date: "date",
+    time: "time",
+    Decimal: "decimal",
+    uuid.UUID: "uuid",
 }
 _ROW: Final = "django-row"
 
@@ -38,8 +42,13 @@ def _row_of(text: str) -> Any:
 
 
 _DECODERS: Final[dict[str, Callable[[str], Any]]] = {
-    "datetime": datetime.fromisoformat, "date": date.fromisoformat, "time": time.fromisoformat, "decimal": Decimal,
-    "uuid": uuid.UUID, _ROW: _row_of, "int": partial(int, base=16),
+    "datetime": datetime.fromisoformat,
+    "date": date.fromisoformat,
+    "time": time.fromisoformat,
+    "decimal": Decimal,
+    "uuid": uuid.UUID,
+    _ROW: _row_of,
+    "int": partial(int, base=16),
 }
 
 
@@ -85,8 +94,10 @@ def _of_django(value: Any) -> Any:
         return {"__type__": _ROW, "__value__": f"{value._meta.label_lower}:{value.pk}"}  # noqa: SLF001 - Django documents it
     if type(value).__module__ == "django.utils.functional":
         return str(value)
-    raise EncodeError(f"{type(value).__name__} is not plain data, and can't be sent to a node: {quoted(value)}; send "
-                      "what it is made of, such as an id")
+    raise EncodeError(
+        f"{type(value).__name__} is not plain data, and can't be sent to a node: {quoted(value)}; send "
+        "what it is made of, such as an id"
+    )
 
 
 def _key(key: object) -> str:

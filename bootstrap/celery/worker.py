@@ -111,8 +111,10 @@ def _warn_of_unread(app: Any) -> None:
     if unread := sorted(name for name in app.conf.set_by_project() if setting_of(name) is None):
         _LOG.warning("callboard does not read these settings, which are not Celery settings: %s", ", ".join(unread))
     if "ddtrace" in sys.modules:
-        _LOG.warning("ddtrace looks for apps of Celery's own class, so it does not trace these tasks: use "
-                     "callboard.tracing, whose spans are OpenTelemetry's")
+        _LOG.warning(
+            "ddtrace looks for apps of Celery's own class, so it does not trace these tasks: use "
+            "callboard.tracing, whose spans are OpenTelemetry's"
+        )
 
 
 def _set_up_logs() -> None:

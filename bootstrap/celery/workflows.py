@@ -125,8 +125,12 @@ class Flow:
     def pushed(self) -> None:
         """Store the mapping from task ids to jobs, and send the publish signals."""
         if self._jobs and not save(default_queue().store, self._id, TASK, self._jobs):
-            warnings.warn(f"the ids of the tasks of {self._id} can't be stored, as the store does not have it: push it "
-                          "outside of a transaction, or once that is committed", NotKept, stacklevel=4)
+            warnings.warn(
+                f"the ids of the tasks of {self._id} can't be stored, as the store does not have it: push it "
+                "outside of a transaction, or once that is committed",
+                NotKept,
+                stacklevel=4,
+            )
         for call in self._calls:
             call.after_publish()
 
@@ -154,8 +158,11 @@ class Flow:
         parts: list[_Part] = []
         for step in steps:
             options = _only(sig.options, _OF_LAST) if step is steps[-1] else {}
-            parts.append(self.add(step, parts[-1], _NOTHING, options) if parts else
-                         self.add(step, before, given, {**_without(sig.options, _OF_WHOLE), **options}))
+            parts.append(
+                self.add(step, parts[-1], _NOTHING, options)
+                if parts
+                else self.add(step, before, given, {**_without(sig.options, _OF_WHOLE), **options})
+            )
         return parts[-1]._replace(errbacks=parts[0].errbacks)
 
     def _chord(self, sig: Any, before: _Part | None, given: Given) -> _Part:
@@ -165,8 +172,14 @@ class Flow:
         watched = self._names[first:]
         part = self.add(body, header, _NOTHING, {**_without(shared, _OF_START), **_only(sig.options, _OF_LAST)})
         if part.errbacks:
-            self.workflow.add(self._unused_name("errbacks"), ChordErrors(steps=watched, tasks=plain(part.errbacks)),
-                              after=flat(header.steps), always=True, queue=self.queue, result_ttl=0)
+            self.workflow.add(
+                self._unused_name("errbacks"),
+                ChordErrors(steps=watched, tasks=plain(part.errbacks)),
+                after=flat(header.steps),
+                always=True,
+                queue=self.queue,
+                result_ttl=0,
+            )
         return part
 
     def _group(self, sig: Any, before: _Part | None, given: Given) -> _Part:
@@ -184,8 +197,9 @@ class Flow:
         follows = {**parts[-1].family, **_only(parts[0].family, ("root_id",))}
         return _Part([part.steps for part in parts], found, follows, [one for part in parts for one in part.errbacks])
 
-    def _step(self, tasks: Sequence[tuple[Any, Mapping[str, Any]]], before: _Part | None, given: Given, *,
-              many: bool) -> _Part:
+    def _step(
+        self, tasks: Sequence[tuple[Any, Mapping[str, Any]]], before: _Part | None, given: Given, *, many: bool
+    ) -> _Part:
         """Add one step of tasks with the same dependencies, each with its push options."""
         name = self._unused_name(tasks[0][0].task.rpartition(".")[2] if tasks else "none")
         parent, follows = (None, {}) if before is None else (before.result, before.family)
@@ -211,8 +225,12 @@ class Flow:
                 errbacks.append({"id": task_id, "task": task.task, "root_id": merged["root_id"], "errbacks": linked})
         self.workflow.add(name, jobs if many else jobs[0], after=flat(before.steps) if before else ())
         self._names.append(name)
-        return _Part(name, GroupResult(None, results, parent=parent) if many else results[0],
-                     {"parent_id": results[-1].id, "root_id": root_id} if results else follows, errbacks)
+        return _Part(
+            name,
+            GroupResult(None, results, parent=parent) if many else results[0],
+            {"parent_id": results[-1].id, "root_id": root_id} if results else follows,
+            errbacks,
+        )
 
     def _call(self, task: Any, before: _Part | None, given: Given, options: Mapping[str, Any], job_id: str) -> TaskCall:
         """Build one task's job, with its options merged into its definition."""

@@ -33,5 +33,7 @@ def _of_machine() -> str:
         return named
     if time.timezone == 0 and not time.daylight:
         return "UTC"
-    raise ImproperlyConfigured("enable_utc=False asks for this machine's time zone, whose name can't be found: set "
-                               "timezone, as in timezone='Europe/Berlin'")
+    raise ImproperlyConfigured(
+        "enable_utc=False asks for this machine's time zone, whose name can't be found: set "
+        "timezone, as in timezone='Europe/Berlin'"
+    )

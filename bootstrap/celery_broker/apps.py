@@ -21,8 +21,14 @@ if TYPE_CHECKING:
 
 URL: Final = "callboard://"
 _VERSION_MIN: Final = (5, 5)
-_UNSENT_SIGNALS: Final = ("worker_shutting_down", "worker_shutdown", "worker_before_create_process", "heartbeat_sent",
-                          "task_unknown", "task_rejected")
+_UNSENT_SIGNALS: Final = (
+    "worker_shutting_down",
+    "worker_shutdown",
+    "worker_before_create_process",
+    "heartbeat_sent",
+    "task_unknown",
+    "task_rejected",
+)
 
 
 def load_app(name: str) -> Any:
@@ -31,8 +37,10 @@ def load_app(name: str) -> Any:
         raise InvalidArgument(f"--celery needs Celery 5.5 or later, not {celery.__version__}")
     app = find_app(name)
     if not isinstance(app, celery.Celery):
-        raise InvalidArgument(f"--celery {name} is a {qualname(app)}, not a celery.Celery: name the app, as in "
-                              "proj.celery:app. For an app of callboard.celery, use --app")
+        raise InvalidArgument(
+            f"--celery {name} is a {qualname(app)}, not a celery.Celery: name the app, as in "
+            "proj.celery:app. For an app of callboard.celery, use --app"
+        )
     app.set_current()
     app.set_default()
     return app
@@ -52,14 +60,19 @@ def options_of(task: Any, *, reruns_all: bool, high_first: bool) -> TaskOptions:
         at_most_once=not (task.acks_late or reruns_all),
         time_limit_s=float(task.time_limit or conf.task_time_limit or 0),
         rate=0.0 if conf.worker_disable_rate_limits else float(rate(task.rate_limit)),
-        high_first=high_first, positional=positional_names(task.run))
+        high_first=high_first,
+        positional=positional_names(task.run),
+    )
 
 
 def bindings_of(app: Any) -> list[Binding]:
     """Return the bindings of an app's queues."""
-    return [Binding(one.exchange.name, one.exchange.type, one.routing_key or "", queue.name)
-            for queue in app.amqp.queues.values() for one in (queue, *queue.bindings)
-            if one.exchange and one.exchange.name]
+    return [
+        Binding(one.exchange.name, one.exchange.type, one.routing_key or "", queue.name)
+        for queue in app.amqp.queues.values()
+        for one in (queue, *queue.bindings)
+        if one.exchange and one.exchange.name
+    ]
 
 
 def check_supported(app: Any) -> None:
@@ -123,6 +136,7 @@ def without_effect(app: Any, *, high_first: bool) -> Iterator[str]:
             yield f"the signal {name} has receivers, but is never sent"
     for name in own_commands():
         yield f"the remote control command {name} is not supported: no node runs it"
-    if not high_first and any(queue.max_priority or "x-max-priority" in (queue.queue_arguments or ())
-                              for queue in app.amqp.queues.values()):
+    if not high_first and any(
+        queue.max_priority or "x-max-priority" in (queue.queue_arguments or ()) for queue in app.amqp.queues.values()
+    ):
         yield "x-max-priority is set, but priority 0 runs first: for RabbitMQ's order use --celery-priority high-first"

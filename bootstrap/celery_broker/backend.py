@@ -94,8 +94,9 @@ class Backend(KeyValueStoreBackend):
         """Delete a value."""
         results.delete_result(self.store, _id_of(key))
 
-    def _store_result(self, task_id: object, result: Any, state: str, traceback: Any = None, request: Any = None,
-                      **_: Any) -> Any:
+    def _store_result(
+        self, task_id: object, result: Any, state: str, traceback: Any = None, request: Any = None, **_: Any
+    ) -> Any:
         meta = {**result_meta(self, result, state, traceback, request), "task_id": bytes_to_str(task_id)}
         self.set(task_id, self.encode(meta), is_final=state == states.SUCCESS)
         return result
@@ -105,8 +106,10 @@ class Backend(KeyValueStoreBackend):
 
     def _read(self, task_ids: list[str]) -> dict[str, dict[str, Any]]:
         """Return the tasks' records. One whose job an operator has cancelled is revoked."""
-        metas = {task_id: self.decode_result(data) if data else {"status": states.PENDING, "result": None}
-                 for task_id, data in zip(task_ids, self.mget(task_ids), strict=True)}
+        metas = {
+            task_id: self.decode_result(data) if data else {"status": states.PENDING, "result": None}
+            for task_id, data in zip(task_ids, self.mget(task_ids), strict=True)
+        }
         unready = {_id_of(one): one for one, meta in metas.items() if meta["status"] not in states.READY_STATES}
         for job_id, state in self.store.job_states(list(unready)[:_STATES_MAX]).items() if unready else ():
             if state in FINISHED and self._last_state(job_id, state) is JobState.CANCELLED:
@@ -117,9 +120,17 @@ class Backend(KeyValueStoreBackend):
         later, _ = tags.read(self.store, job_id, tags.Mark(), 1)
         return self.store.job_states(later).get(later[0]) if later else first_state
 
-    def get_many(self, task_ids: Iterable[str], timeout: float | None = None, interval: float | None = None,
-                 on_message: Any = None, on_interval: Any = None, max_iterations: int | None = None,
-                 READY_STATES: Any = states.READY_STATES, **_: Any) -> Iterator[tuple[str, dict[str, Any]]]:  # noqa: N803 - Celery's name
+    def get_many(
+        self,
+        task_ids: Iterable[str],
+        timeout: float | None = None,
+        interval: float | None = None,
+        on_message: Any = None,
+        on_interval: Any = None,
+        max_iterations: int | None = None,
+        READY_STATES: Any = states.READY_STATES,  # noqa: N803 - Celery's name
+        **_: Any,
+    ) -> Iterator[tuple[str, dict[str, Any]]]:
         """Yield each task's record when it is ready. A notification ends the wait, and a poll backs that up."""
         deadline_s = math.inf if timeout is None else time.monotonic() + timeout
         reported = dict.fromkeys(task_ids, repr({"status": states.PENDING, "result": None}))
@@ -162,8 +173,9 @@ class Backend(KeyValueStoreBackend):
 
     def set_chord_size(self, group_id: str, chord_size: int) -> None:
         """Record the header's size. Celery does so before it sends the last task."""
-        self._write(lambda store: results.update_chord(store, _id_of(group_id),
-                                                       lambda chord: chord._replace(size=chord_size)))
+        self._write(
+            lambda store: results.update_chord(store, _id_of(group_id), lambda chord: chord._replace(size=chord_size))
+        )
 
     def add_to_chord(self, chord_id: str, result: Any) -> None:
         """Make a chord wait for one more task."""

@@ -126,8 +126,11 @@ def main() -> None:
     app.log.setup(options.log_level.upper())
     socket.setdefaulttimeout(_SOCKET_TIMEOUT_S)
     try:
-        service = beat.Service(app, schedule_filename=str(Path(folder, "schedule")),
-                               scheduler_cls=options.scheduler or app.conf.beat_scheduler)
+        service = beat.Service(
+            app,
+            schedule_filename=str(Path(folder, "schedule")),
+            scheduler_cls=options.scheduler or app.conf.beat_scheduler,
+        )
         ticks = Ticks(service.scheduler, Term(*term))
         signals.beat_init.send(sender=service)
         ticks.restore()

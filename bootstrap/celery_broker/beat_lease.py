@@ -26,8 +26,9 @@ if TYPE_CHECKING:
     from callboard.core.celery_broker.beat import Term
     from callboard.runtime.node import Node
 
-_MAIN: Final = ("import json, sys; sys.path[:] = json.loads(sys.argv.pop()); "
-                "from callboard.celery_broker.beat import main; main()")
+_MAIN: Final = (
+    "import json, sys; sys.path[:] = json.loads(sys.argv.pop()); from callboard.celery_broker.beat import main; main()"
+)
 _STOP_S: Final = 5.0
 _LINE_MAX_BYTES: Final = 4_000
 
@@ -79,8 +80,13 @@ class _Candidate:
         secrets = job_secrets({**environment(), **variables}, settings.job_secrets)
         hide(env := {**os.environ, **variables}, secrets)
         process = subprocess.Popen(  # noqa: S603 - this interpreter
-            [sys.executable, "-P", "-u", "-c", _MAIN, json.dumps(sys.path)], env=env, start_new_session=True,
-            stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+            [sys.executable, "-P", "-u", "-c", _MAIN, json.dumps(sys.path)],
+            env=env,
+            start_new_session=True,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+        )
         assert process.stdin is not None and process.stdout is not None  # noqa: S101, PT018 - for type checkers
         self._emit("node.beat_started", app=self._app, pid=process.pid)
         reader = started(partial(self._log_output, process.stdout), "callboard-beat-output")

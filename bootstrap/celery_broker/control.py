@@ -43,8 +43,20 @@ if TYPE_CHECKING:
 
 _LOG: Final = logging.getLogger("callboard.celery_broker")
 _PAGE: Final = 500
-_COMMANDS: Final = ("ping", "stats", "clock", "active", "reserved", "scheduled", "query_task", "revoked", "revoke",
-                    "terminate", "revoke_by_stamped_headers", "rate_limit")
+_COMMANDS: Final = (
+    "ping",
+    "stats",
+    "clock",
+    "active",
+    "reserved",
+    "scheduled",
+    "query_task",
+    "revoked",
+    "revoke",
+    "terminate",
+    "revoke_by_stamped_headers",
+    "rate_limit",
+)
 _FACTS: Final = ("registered", "active_queues")
 _INSTEAD: Final = {
     "add_consumer": "start a node with --queue, or use `callboard resume`",
@@ -72,8 +84,11 @@ def answer(queue: Queue, command: dict[str, Any]) -> list[dict[str, object]]:
     reply = getattr(commands, method)(**command["arguments"]) if method in _COMMANDS else partial(_fact, method)
     if not command.get("reply_to"):
         return []
-    return [{name: reply(view, facts)} for view, facts in commands.nodes
-            if _is_addressed(name := hostname_of(view.info.node), command)]
+    return [
+        {name: reply(view, facts)}
+        for view, facts in commands.nodes
+        if _is_addressed(name := hostname_of(view.info.node), command)
+    ]
 
 
 def purge(queue: Queue, name: str) -> int:
@@ -123,10 +138,14 @@ class Commands:
         """Describe a node. It counts no tasks by name, so `total` is empty."""
         now_ms = self._store.store_now_ms()
         return lambda view, _: {
-            "pid": view.info.pid, "uptime": (now_ms - view.info.started_ms) // 1000, "clock": str(view.counter),
-            "total": {}, "broker": {"transport": "callboard"},
+            "pid": view.info.pid,
+            "uptime": (now_ms - view.info.started_ms) // 1000,
+            "clock": str(view.counter),
+            "total": {},
+            "broker": {"transport": "callboard"},
             "prefetch_count": sum(pool.report.capacity for pool in view.pools),
-            "pool": {"implementation": "callboard", "max-concurrency": sum(pool.report.slots for pool in view.pools)}}
+            "pool": {"implementation": "callboard", "max-concurrency": sum(pool.report.slots for pool in view.pools)},
+        }
 
     def active(self, *, safe: bool = False, **_: Any) -> Reply:
         """List the tasks that have started."""
@@ -135,22 +154,30 @@ class Commands:
 
     def reserved(self, *, safe: bool = False, **_: Any) -> Reply:
         """List the tasks that a node has prefetched."""
-        tasks = [task for task in self._in_states(JobState.RUNNING, JobState.ASSIGNED)
-                 if _state_of(task[0]) == "reserved"]
+        tasks = [
+            task for task in self._in_states(JobState.RUNNING, JobState.ASSIGNED) if _state_of(task[0]) == "reserved"
+        ]
         return lambda view, _: [_info(view, *task, safe=safe) for task in self._of_node(view, tasks)]
 
     def scheduled(self, *, safe: bool = False, **_: Any) -> Reply:
         """List the tasks that wait for their ETA."""
         tasks = [task for task in self._in_states(JobState.DELAYED, JobState.WAITING) if task[1].headers["eta"]]
-        return lambda view, _: [{"eta": message.headers["eta"], "priority": message.properties.get("priority"),
-                                 "request": _info(view, job, message, safe=safe)}
-                                for job, message in self._of_node(view, tasks)]
+        return lambda view, _: [
+            {
+                "eta": message.headers["eta"],
+                "priority": message.properties.get("priority"),
+                "request": _info(view, job, message, safe=safe),
+            }
+            for job, message in self._of_node(view, tasks)
+        ]
 
     def query_task(self, ids: Any, **_: Any) -> Reply:
         """Describe the tasks with these ids that have not ended."""
         tasks = [task for task_id in maybe_list(ids) for task in self._with_id(task_id)]
-        return lambda view, _: {message.task_id: [_state_of(job), _info(view, job, message, safe=False)]
-                                for job, message in self._of_node(view, tasks)}
+        return lambda view, _: {
+            message.task_id: [_state_of(job), _info(view, job, message, safe=False)]
+            for job, message in self._of_node(view, tasks)
+        }
 
     def revoked(self, **_: Any) -> Reply:
         """List the revoked ids."""
@@ -210,15 +237,26 @@ class Commands:
         return list(_live_tasks(self._store.records(list({first, *later}))))
 
     def _in_states(self, *wanted: JobState) -> list[Task]:
-        return [task for state in wanted for page, _ in scan_newest(self._store, state, None, _PAGE, None)
-                for task in _live_tasks(page)]
+        return [
+            task
+            for state in wanted
+            for page, _ in scan_newest(self._store, state, None, _PAGE, None)
+            for task in _live_tasks(page)
+        ]
 
     def _of_node(self, view: SessionView, tasks: Iterable[Task]) -> list[Task]:
         """Return a node's tasks. One that no node holds counts for the first that serves its queue."""
-        first = {share.queue: one.info.node for one, _ in reversed(self.nodes)
-                 for pool in one.pools for share in pool.report.queues}
-        return [(job, message) for job, message in tasks
-                if view.info.node == (job.node if job.state in HELD else first.get(job.queue))]
+        first = {
+            share.queue: one.info.node
+            for one, _ in reversed(self.nodes)
+            for pool in one.pools
+            for share in pool.report.queues
+        }
+        return [
+            (job, message)
+            for job, message in tasks
+            if view.info.node == (job.node if job.state in HELD else first.get(job.queue))
+        ]
 
 
 def _live_tasks(jobs: Iterable[JobRecord]) -> Iterator[Task]:
@@ -230,8 +268,11 @@ def _live_tasks(jobs: Iterable[JobRecord]) -> Iterator[Task]:
 def _mark_revoked(task_id: str, task: str) -> None:
     """Store the state REVOKED now, since it may be long until a node has a free slot."""
     app = local_app(task)
-    if app is not None and not isinstance(app.backend, DisabledBackend) and (
-            app.backend.get_state(task_id) in (states.PENDING, states.RETRY)):
+    if (
+        app is not None
+        and not isinstance(app.backend, DisabledBackend)
+        and (app.backend.get_state(task_id) in (states.PENDING, states.RETRY))
+    ):
         app.backend.mark_as_revoked(task_id, "revoked")
 
 
@@ -248,9 +289,18 @@ def _info(view: SessionView, job: JobRecord, message: Message, *, safe: bool) ->
     plain = {} if safe else read_body(job.body).arguments
     headers, is_active = message.headers, _state_of(job) == "active"
     return {
-        "id": message.task_id, "name": headers["shadow"] or message.task, "type": message.task,
-        "args": plain.get("args", headers["argsrepr"]), "kwargs": plain.get("kwargs", headers["kwargsrepr"]),
-        "hostname": hostname_of(view.info.node), "worker_pid": None, "acknowledged": is_active and job.at_most_once,
+        "id": message.task_id,
+        "name": headers["shadow"] or message.task,
+        "type": message.task,
+        "args": plain.get("args", headers["argsrepr"]),
+        "kwargs": plain.get("kwargs", headers["kwargsrepr"]),
+        "hostname": hostname_of(view.info.node),
+        "worker_pid": None,
+        "acknowledged": is_active and job.at_most_once,
         "time_start": job.started_ms / 1000 if is_active and job.started_ms else None,
-        "delivery_info": {"priority": message.properties.get("priority"), "redelivered": job.losses > 0,
-                          **message.properties.get("delivery_info", {})}}
+        "delivery_info": {
+            "priority": message.properties.get("priority"),
+            "redelivered": job.losses > 0,
+            **message.properties.get("delivery_info", {}),
+        },
+    }

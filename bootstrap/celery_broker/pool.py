@@ -122,7 +122,8 @@ class TaskJob(Job, abstract=True):
     def _message(self, context: JobContext) -> Message:
         rest = self.celery or {  # from `callboard push`
             "headers": {"task": self.task.name, "id": context.job_id, "argsrepr": None, "kwargsrepr": None},
-            "properties": {"delivery_info": {"exchange": "", "routing_key": unescape(context.queue)}}}
+            "properties": {"delivery_info": {"exchange": "", "routing_key": unescape(context.queue)}},
+        }
         message = decode_message({"args": self.args, "kwargs": self.kwargs, "celery": rest})
         message.headers["task"] = self.task.name  # the tracer goes by this name
         return message.redelivered() if context.losses else message
@@ -134,8 +135,11 @@ class TaskJob(Job, abstract=True):
         own, rate = self.task_options, self.task_options.rate
         with suppress(StoreUnavailable):  # only `app.control.rate_limit` makes the two differ
             rate = self.process.publisher.options(message.task).rate
-        if (context.at_most_once == own.at_most_once and context.timeout_s == own.timeout_s(message)
-                and (not rate or "rate_limit" in context.headers)):
+        if (
+            context.at_most_once == own.at_most_once
+            and context.timeout_s == own.timeout_s(message)
+            and (not rate or "rate_limit" in context.headers)
+        ):
             return None
         return own._replace(rate=rate)
 
@@ -149,8 +153,13 @@ class Delivery:
         self._error: BaseException | None = None
         self._requeued_id = ""
         try:
-            self.request = job.request_class(to_kombu(message, job.process.accept), app=self._worker.app,
-                                             task=job.task, hostname=self._worker.hostname, on_reject=self._reject)
+            self.request = job.request_class(
+                to_kombu(message, job.process.accept),
+                app=self._worker.app,
+                task=job.task,
+                hostname=self._worker.hostname,
+                on_reject=self._reject,
+            )
         except Exception as error:
             job.task.backend.mark_as_failure(message.task_id, error)
             raise
@@ -164,8 +173,13 @@ class Delivery:
         if request.revoked():
             raise Discard
         if _LOG.isEnabledFor(logging.INFO):
-            data = {"id": request.id, "name": request.name, "args": request.argsrepr, "kwargs": request.kwargsrepr,
-                    "eta": request.eta}
+            data = {
+                "id": request.id,
+                "name": request.name,
+                "args": request.argsrepr,
+                "kwargs": request.kwargsrepr,
+                "eta": request.eta,
+            }
             _LOG.info(LOG_RECEIVED, data, extra={"data": data})
         if signals.task_received.receivers:
             signals.task_received.send(sender=self._worker.consumer, request=request)
@@ -183,8 +197,18 @@ class Delivery:
         run_parts(context).run.sent_retry = self._sent_retry()
         return self._outcome()
 
-    def apply_async(self, trace: Any, args: Any, *, accept_callback: Any, timeout_callback: Any, callback: Any,
-                    error_callback: Any, soft_timeout: float | None = None, **_: Any) -> None:
+    def apply_async(
+        self,
+        trace: Any,
+        args: Any,
+        *,
+        accept_callback: Any,
+        timeout_callback: Any,
+        callback: Any,
+        error_callback: Any,
+        soft_timeout: float | None = None,
+        **_: Any,
+    ) -> None:
         """Call the tracer in this thread, and report to the request. The hard time limit is the job's."""
         soft_s = soft_timeout or self._worker.soft_time_limit
 
@@ -254,9 +278,20 @@ def _delay_s(when: datetime | float | None) -> float:
 
 def define_job(name: str, task: Any, options: TaskOptions) -> None:
     """Register a task's job."""
-    type("TaskJob", (TaskJob,), {
-        "job_name": name, "__qualname__": name, "__module__": type(task).__module__, "__doc__": task.__doc__ or " ",
-        "job_positional": tuple(options.positional), "task": task, "task_options": options,
-        "request_class": symbol_by_name(task.Request), "at_most_once": options.at_most_once,
-        "timeout": min(options.time_limit_s or DELAY_MAX_S, DELAY_MAX_S),
-        "queue": escape(task.app.conf.task_default_queue)})
+    type(
+        "TaskJob",
+        (TaskJob,),
+        {
+            "job_name": name,
+            "__qualname__": name,
+            "__module__": type(task).__module__,
+            "__doc__": task.__doc__ or " ",
+            "job_positional": tuple(options.positional),
+            "task": task,
+            "task_options": options,
+            "request_class": symbol_by_name(task.Request),
+            "at_most_once": options.at_most_once,
+            "timeout": min(options.time_limit_s or DELAY_MAX_S, DELAY_MAX_S),
+            "queue": escape(task.app.conf.task_default_queue),
+        },
+    )

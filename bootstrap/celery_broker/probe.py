@@ -28,8 +28,11 @@ def read_settings(name: str) -> tuple[dict[str, str], dict[str, str]]:
     if conf.worker_max_memory_per_child:
         settings["recycle_rss_mb"] = str(max(1, int(conf.worker_max_memory_per_child) // _KIB_PER_MIB))
     module = name.partition(":")[0]
-    return settings, {"name": app.main or "celery", "pool": str(conf.worker_pool),
-                      "module": module if module in sys.modules else module.rpartition(".")[0]}
+    return settings, {
+        "name": app.main or "celery",
+        "pool": str(conf.worker_pool),
+        "module": module if module in sys.modules else module.rpartition(".")[0],
+    }
 
 
 def set_up_django() -> bool:

@@ -41,7 +41,7 @@ class QueueLists:
     def lrange(self, name: str, start: int, end: int) -> list[bytes]:
         """Return messages as kombu stores them in Redis. `end` is included."""
         needed = -start if start < 0 and end < 0 else None
-        return list(islice(self._messages(name), needed))[::-1][start:end + 1 or None]
+        return list(islice(self._messages(name), needed))[::-1][start : end + 1 or None]
 
     def _messages(self, name: str) -> Iterator[bytes]:
         after = None
@@ -49,14 +49,20 @@ class QueueLists:
             page = self._store.in_order(JobState.READY, escape(name), _PAGE, after)
             for message in map(message_of, page.jobs):
                 if message is not None and not message.revoked:
-                    yield json.dumps({
-                        "body": base64.b64encode(message.body).decode(), "content-type": message.content_type,
-                        "content-encoding": message.content_encoding, "headers": message.headers,
-                        "properties": {**message.properties, "body_encoding": "base64"},
-                        "created": message.sent_s}).encode()
+                    yield json.dumps(
+                        {
+                            "body": base64.b64encode(message.body).decode(),
+                            "content-type": message.content_type,
+                            "content-encoding": message.content_encoding,
+                            "headers": message.headers,
+                            "properties": {**message.properties, "body_encoding": "base64"},
+                            "created": message.sent_s,
+                        }
+                    ).encode()
             if (after := page.next) is None:
                 return
 
     def __getattr__(self, name: str) -> NoReturn:
-        raise AttributeError(f"the broker is callboard, not Redis: its client has no {name}, only ping, llen, lindex "
-                             "and lrange")
+        raise AttributeError(
+            f"the broker is callboard, not Redis: its client has no {name}, only ping, llen, lindex and lrange"
+        )

@@ -70,8 +70,10 @@ class Import(Transfer):
         """Move these queues, or else those of the app and its nodes. Raises Conflict if no node runs."""
         super().__init__(app, connection, store)
         if not self._nodes:  # also keeps the tasks out of a store that was named by mistake
-            raise Conflict("no node runs a Celery app on this store: start `callboard node --celery APP` first, which "
-                           "publishes the tasks' options")
+            raise Conflict(
+                "no node runs a Celery app on this store: start `callboard node --celery APP` first, which "
+                "publishes the tasks' options"
+            )
         served = {queue["name"] for facts in self._nodes.values() for queue in facts["active_queues"]}
         self._queues, self._are_named = sorted(set(queues) or {*app.amqp.queues, *served}), bool(queues)
         self._is_redis = connection.transport.driver_type == "redis"
@@ -89,8 +91,10 @@ class Import(Transfer):
     def restore_unacked(self) -> None:
         """Return what killed workers held to Redis's queues; RabbitMQ does so itself. Raises Conflict."""
         if self.workers:
-            raise Conflict(f"--unacked would take tasks that {', '.join(self.workers)} still holds, and they would run "
-                           "twice: stop all workers first")
+            raise Conflict(
+                f"--unacked would take tasks that {', '.join(self.workers)} still holds, and they would run "
+                "twice: stop all workers first"
+            )
         if self._is_redis:
             for tag in self._unacked():
                 self._channel.qos.restore_by_tag(tag)
@@ -138,8 +142,13 @@ class Import(Transfer):
             elif self._store.job(job_id_of(received.headers["id"])):
                 tag = os.urandom(8).hex()  # the same call was sent twice
         route = {name: received.delivery_info.get(name) for name in ("exchange", "routing_key")}
-        return from_kombu(received.body, received.content_type, received.content_encoding, _headers(received),
-                          {**_properties(received), "delivery_info": route, "delivery_tag": tag})
+        return from_kombu(
+            received.body,
+            received.content_type,
+            received.content_encoding,
+            _headers(received),
+            {**_properties(received), "delivery_info": route, "delivery_tag": tag},
+        )
 
     def _count_the_rest(self) -> None:
         if not self._is_redis:
@@ -174,8 +183,11 @@ class Import(Transfer):
         with self._unprefixed() as client:
             keys = [bytes_to_str(key) for key in client.scan_iter(f"{start}*", count=1000, _type="set")]
         exchanges = {key.removeprefix(start) for key in keys if not key.endswith(".pidbox")}
-        return {binding[-1] for exchange in exchanges - {self._app.conf.event_exchange}
-                for binding in self._channel.get_table(exchange)}
+        return {
+            binding[-1]
+            for exchange in exchanges - {self._app.conf.event_exchange}
+            for binding in self._channel.get_table(exchange)
+        }
 
     def _unprefixed(self) -> Any:
         """Return a plain client: which commands kombu's adds `global_keyprefix` to depends on its version."""
@@ -190,14 +202,22 @@ class Export(Transfer):
     def __init__(self, app: Any, connection: Any, store: JobStore, queues: Sequence[str]) -> None:
         """Move these queues, or else all. Raises Conflict if a node could start one of their tasks."""
         super().__init__(app, connection, store)
-        if nodes := [node for node, facts in self._nodes.items()
-                     if not queues or any(queue["name"] in queues for queue in facts["active_queues"])]:
+        if nodes := [
+            node
+            for node, facts in self._nodes.items()
+            if not queues or any(queue["name"] in queues for queue in facts["active_queues"])
+        ]:
             raise Conflict(f"a task could run twice while these nodes run: {', '.join(nodes)}. Stop them first")
         known = {one.queue for one in store.counts()}
         if unknown := [queue for queue in queues if escape(queue) not in known]:
             raise InvalidArgument(f"the store has no queue {unknown[0]!r}")
-        found = {job.id: job.ref for queue in map(escape, queues or map(unescape, known)) for state in _IN_ORDER
-                 for page, _ in scan_newest(store, state, queue, _PAGE, None) for job in page}
+        found = {
+            job.id: job.ref
+            for queue in map(escape, queues or map(unescape, known))
+            for state in _IN_ORDER
+            for page, _ in scan_newest(store, state, queue, _PAGE, None)
+            for job in page
+        }
         self._job_ids = sorted(found, key=found.__getitem__)
         self._producer = kombu.Producer(self._channel)
         self.total = len(found)
@@ -220,8 +240,14 @@ class Export(Transfer):
         else:
             queue, sent = unescape(job.queue), to_kombu(message, None)
             self._producer.publish(
-                sent.body, routing_key=queue, declare=[self._app.amqp.queues[queue]], content_type=sent.content_type,
-                content_encoding=sent.content_encoding, headers=_headers(sent), **_properties(sent))
+                sent.body,
+                routing_key=queue,
+                declare=[self._app.amqp.queues[queue]],
+                content_type=sent.content_type,
+                content_encoding=sent.content_encoding,
+                headers=_headers(sent),
+                **_properties(sent),
+            )
             self._store.apply_changes([Change(moves=[Move(job.id, Event.PURGE)])], durable=True)
             self.moved[queue] += 1
 

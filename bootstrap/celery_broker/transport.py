@@ -30,12 +30,17 @@ _replies: Final[dict[str, deque[dict[str, Any]]]] = {}
 """Replies to this process's commands, by queue. Celery sends on one connection and receives on another."""
 
 
-def from_kombu(body: str | bytes, content_type: str, content_encoding: str, headers: dict[str, Any],
-               properties: dict[str, Any]) -> Message:
+def from_kombu(
+    body: str | bytes, content_type: str, content_encoding: str, headers: dict[str, Any], properties: dict[str, Any]
+) -> Message:
     """Return a message to store. Headers and properties may have the types that kombu's Redis transport takes."""
     with suppress(TypeError, ValueError, OverflowError):  # a quicker copy, if all is plain data
-        return Message(str_to_bytes(body), content_type, content_encoding,
-                       *msgpack.unpackb(msgpack.Packer(**SMALL).pack([headers, properties]), max_bin_len=0))
+        return Message(
+            str_to_bytes(body),
+            content_type,
+            content_encoding,
+            *msgpack.unpackb(msgpack.Packer(**SMALL).pack([headers, properties]), max_bin_len=0),
+        )
     text = kombu_json.dumps([headers, properties])
     headers, properties = json.loads(text)
     for name in headers.keys() & {"argsrepr", "kwargsrepr"} if "\\ud" in text else ():  # msgpack refuses surrogates
@@ -48,8 +53,16 @@ def to_kombu(message: Message, accept: set[str] | None) -> Any:
     headers, properties = message.headers, message.properties
     if message.has_types:
         headers, properties = kombu_json.loads(json.dumps([headers, properties]))
-    return kombu.Message(message.body, message.delivery_tag, message.content_type, message.content_encoding,
-                         properties.get("delivery_info"), properties, headers, accept=accept)
+    return kombu.Message(
+        message.body,
+        message.delivery_tag,
+        message.content_type,
+        message.content_encoding,
+        properties.get("delivery_info"),
+        properties,
+        headers,
+        accept=accept,
+    )
 
 
 def check_url(url: str | None) -> None:
@@ -80,15 +93,18 @@ class Channel(virtual.Channel):
             if "delivery_tag" not in properties:  # kombu retries with the same dict
                 properties["delivery_tag"] = new_delivery_tag(str(headers["id"]))
             properties["delivery_info"] = {"exchange": exchange, "routing_key": routing_key}
-            task = from_kombu(message["body"], message["content-type"], message["content-encoding"], headers,
-                              properties)
+            task = from_kombu(
+                message["body"], message["content-type"], message["content-encoding"], headers, properties
+            )
             for queue in self._route(exchange, routing_key) if exchange else (routing_key,):
                 self._publisher.publish(queue, task)
         elif exchange.endswith(_CONTROL):
             self._command(message)
         elif routing_key != "task.sent":  # nodes warn of task_send_sent_event
-            raise InvalidArgument(f"{URL} carries only Celery's tasks of task_protocol 2, and the message to "
-                                  f"{exchange or routing_key!r} is none: give other messages a broker of their own")
+            raise InvalidArgument(
+                f"{URL} carries only Celery's tasks of task_protocol 2, and the message to "
+                f"{exchange or routing_key!r} is none: give other messages a broker of their own"
+            )
 
     def _route(self, exchange: str, routing_key: str) -> list[str]:
         """Return the queues that this connection, the app or a node has bound."""
@@ -102,8 +118,10 @@ class Channel(virtual.Channel):
                 table = [kind.prepare_bind(one.queue, exchange, one.routing_key, None)]
                 queues |= kind.lookup(table, exchange, routing_key, None)
         if not queues:
-            raise InvalidArgument(f"no queue is bound to the exchange {exchange!r} with the routing key "
-                                  f"{routing_key!r}, so the task would be lost: add one to task_queues")
+            raise InvalidArgument(
+                f"no queue is bound to the exchange {exchange!r} with the routing key "
+                f"{routing_key!r}, so the task would be lost: add one to task_queues"
+            )
         return sorted(queues)
 
     def _command(self, message: dict[str, Any]) -> None:
@@ -114,8 +132,10 @@ class Channel(virtual.Channel):
         for reply in answer(self.queue, command):
             content_type, encoding, body = dumps(reply, registry.type_to_name[kind])
             _replies.setdefault("{routing_key}.{exchange}".format(**command["reply_to"]), deque()).append(
-                self.prepare_message(body, 0, content_type, encoding, {"ticket": command["ticket"]},
-                                     {"delivery_tag": command["ticket"]}))
+                self.prepare_message(
+                    body, 0, content_type, encoding, {"ticket": command["ticket"]}, {"delivery_tag": command["ticket"]}
+                )
+            )
 
     def basic_consume(self, queue: str, no_ack: object, callback: Any, consumer_tag: str, **_: Any) -> None:
         """Receive the replies to a command. Raises InvalidArgument for any other queue."""
@@ -139,8 +159,10 @@ class Channel(virtual.Channel):
 
     def _get(self, queue: str, timeout: object = None) -> None:
         del timeout
-        raise InvalidArgument(f"{queue!r} can't be consumed from {URL}: run `callboard node --celery APP` in place of "
-                              "`celery worker`, and the dashboard in place of Flower")
+        raise InvalidArgument(
+            f"{queue!r} can't be consumed from {URL}: run `callboard node --celery APP` in place of "
+            "`celery worker`, and the dashboard in place of Flower"
+        )
 
     def _size(self, queue: str) -> int:
         return 0 if queue.endswith(_CONTROL) else self.client.llen(queue)

@@ -24,9 +24,16 @@ _options: Final = NodeOptions.inherited()
 _app: Final = apps.load_app(_options.app)
 _tasks: Final[dict[str, catalog.TaskOptions]] = {}
 _worker: Final = _app.Worker(
-    hostname=hostname_of(_options.node), pool_cls="prefork", concurrency=_options.slots, use_eventloop=False,
+    hostname=hostname_of(_options.node),
+    pool_cls="prefork",
+    concurrency=_options.slots,
+    use_eventloop=False,
     queues=[name for name in _options.queues if name in _app.amqp.queues or _app.conf.task_create_missing_queues],
-    loglevel=_options.log_level.upper(), quiet=True, without_gossip=True, without_mingle=True)
+    loglevel=_options.log_level.upper(),
+    quiet=True,
+    without_gossip=True,
+    without_mingle=True,
+)
 signals.celeryd_after_setup.send(sender=_worker.hostname, instance=_worker, conf=_app.conf)
 
 
@@ -49,9 +56,12 @@ def start_worker() -> None:
         consumer.connection = _app.connection_for_read()
         consumer.task_consumer = _app.amqp.TaskConsumer(consumer.connection, auto_declare=False)
         state = AttributeDict(app=_app, consumer=consumer)
-        facts = {"registered": control.registered(state), "active_queues": control.active_queues(state),
-                 "commands": apps.own_commands(),
-                 "warnings": [*apps.without_effect(_app, high_first=_options.high_first)]}
+        facts = {
+            "registered": control.registered(state),
+            "active_queues": control.active_queues(state),
+            "commands": apps.own_commands(),
+            "warnings": [*apps.without_effect(_app, high_first=_options.high_first)],
+        }
         plain = json.loads(json.dumps(facts, default=repr))
         if catalog.register_node(queue.store, _options.node, _options.started_ms, plain):
             catalog.write_options(queue.store, _tasks)

@@ -52,10 +52,13 @@ def adopt(*, yes: bool, as_json: bool, **flags: Any) -> None:
     same = bool(fence.epoch) and before == now  # still sent: it admits terms of a backend that was reset
     if not yes and not same:
         known = f"{before['backend']} {before['cluster_id']}" if fence.epoch else "no backend yet"
-        click.confirm(f"The store takes leaders from {known}. Switch to {name} {cluster_id} at {mask_url(url)} from "
-                      "now on?",
-                      abort=True, err=True)
+        click.confirm(
+            f"The store takes leaders from {known}. Switch to {name} {cluster_id} at {mask_url(url)} from now on?",
+            abort=True,
+            err=True,
+        )
     client.order(AdoptCluster(cluster_id, name))
     since = "as before" if same else "from now on"
-    echo_done(f"the store takes leaders from {name} "
-              f"{cluster_id} {since}", {"before": before, "now": now}, as_json=as_json)
+    echo_done(
+        f"the store takes leaders from {name} {cluster_id} {since}", {"before": before, "now": now}, as_json=as_json
+    )

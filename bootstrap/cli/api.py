@@ -63,8 +63,14 @@ def _serve(config: Config) -> None:
     logging.getLogger("callboard.api").setLevel(logging.INFO)
     client, rate, streams = client_of(config, create=True), config.get("api_rate"), config.get("api_streams_max")
     streams = STREAMS_MAX if streams is None else streams
-    app = Api(lambda: client, config.get("api_jobs") or None, config.get("api_origins") or (),
-              RATE_PER_S if rate is None else rate, streams, config.get("api_shared_keys") or ())
+    app = Api(
+        lambda: client,
+        config.get("api_jobs") or None,
+        config.get("api_origins") or (),
+        RATE_PER_S if rate is None else rate,
+        streams,
+        config.get("api_shared_keys") or (),
+    )
     client.store.store_now_ms()  # a wrong address fails the start, not the first request
     raise_file_limit()  # each stream has a socket, and the usual limit is 1,024
     server = WebServer(app, config.get("api_address") or "127.0.0.1:8766")
@@ -86,8 +92,13 @@ def _serve(config: Config) -> None:
 @api.command("token", epilog=EXIT_CODES)
 @click.option("--name", default="default", show_default=True, help="Its name in the audit trail, and for `revoke`.")
 @click.option("--push", multiple=True, metavar="JOB", help="It may push jobs of this name. May be repeated.")
-@click.option("--job", "jobs", multiple=True, metavar="JOB",
-              help="It also covers jobs of this name, but may not push them. May be repeated.")
+@click.option(
+    "--job",
+    "jobs",
+    multiple=True,
+    metavar="JOB",
+    help="It also covers jobs of this name, but may not push them. May be repeated.",
+)
 @click.option("--read", is_flag=True, help="It may read the state, results and stream of its jobs.")
 @click.option("--send", multiple=True, metavar="EVENT", help="It may send this event to its jobs. May be repeated.")
 @click.option("--cancel", is_flag=True, help="It may cancel its jobs.")

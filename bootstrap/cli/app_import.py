@@ -14,6 +14,7 @@ from callboard.core.errors import AppImportFailed
 TRACE_CHARS: Final = 4_000
 """The maximum length of a traceback that is shown."""
 
+
 def import_jobs(app: tuple[str, ...]) -> None:
     """Import the modules that define the jobs, with their output sent to standard error. Raises AppImportFailed."""
     with redirect_stdout(sys.stderr):
@@ -25,6 +26,9 @@ def import_jobs(app: tuple[str, ...]) -> None:
             raise
         except BaseException as error:
             trace = shorten_traceback("".join(traceback.format_exception(error)), TRACE_CHARS)
-            raise AppImportFailed(f"the app {' '.join(app)} can't be imported: {type(error).__name__}: "
-                                  f"{' '.join(str(error).split())}\n{trace}",
-                                  cause=error, kind=type(error).__name__) from error
+            raise AppImportFailed(
+                f"the app {' '.join(app)} can't be imported: {type(error).__name__}: "
+                f"{' '.join(str(error).split())}\n{trace}",
+                cause=error,
+                kind=type(error).__name__,
+            ) from error

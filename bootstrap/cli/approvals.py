@@ -54,18 +54,26 @@ def _as_dict(approval: Approval) -> dict[str, Any]:
 def _describe(approval: Approval) -> str:
     asked, expires = (at and instant(round(at.timestamp() * 1000)) for at in (approval.asked_at, approval.expires_at))
     tenant = "" if approval.tenant is None else f", tenant {approval.tenant}"
-    return "\n".join([
-        printable(approval.question or approval.summary),
-        *(indent(f"{name}: {text}", "    ") for name, text in detail_texts(approval.details)),
-        printable(f"  job {approval.job_id} ({approval.job_name}{tenant}), event {approval.name!r}"),
-        f"  asked {asked}, {f'open until {expires}' if expires else 'without a deadline'}"])
+    return "\n".join(
+        [
+            printable(approval.question or approval.summary),
+            *(indent(f"{name}: {text}", "    ") for name, text in detail_texts(approval.details)),
+            printable(f"  job {approval.job_id} ({approval.job_name}{tenant}), event {approval.name!r}"),
+            f"  asked {asked}, {f'open until {expires}' if expires else 'without a deadline'}",
+        ]
+    )
 
 
 def _answer_command(verb: str, done: str, *, value: bool) -> click.Command:
-    @click.command(verb, epilog=f"{EXIT_CODES} {ANSWERED}: no such approval is open.", help=(
-        f"Answer an open approval with {str(value).lower()}. Your user name is recorded.\n\n"
-        f"\b\n  callboard {verb} order:17 --reason 'checked by phone'\n\n"
-        "EVENT is needed if the job has several. `callboard approvals` lists them."))
+    @click.command(
+        verb,
+        epilog=f"{EXIT_CODES} {ANSWERED}: no such approval is open.",
+        help=(
+            f"Answer an open approval with {str(value).lower()}. Your user name is recorded.\n\n"
+            f"\b\n  callboard {verb} order:17 --reason 'checked by phone'\n\n"
+            "EVENT is needed if the job has several. `callboard approvals` lists them."
+        ),
+    )
     @click.argument("job_id", metavar="ID")
     @click.argument("event", required=False)
     @click.option("--reason", default="", help="Why; it is stored with the answer.")
@@ -74,11 +82,16 @@ def _answer_command(verb: str, done: str, *, value: bool) -> click.Command:
         queue = client_of(Config(flags)).queue
         found = [one for one in queue.approvals(job_id) if event in (None, one.name)]
         if len(found) > 1 and (event is None or len(found := [one for one in found if one.job_id == job_id]) != 1):
-            raise InvalidArgument(f"{job_id} has several open approvals: give the job and the event of one, as "
-                                  "`callboard approvals` shows them")
+            raise InvalidArgument(
+                f"{job_id} has several open approvals: give the job and the event of one, as "
+                "`callboard approvals` shows them"
+            )
         sent = bool(found) and queue.answer(found[0], value, by=this_user(), reason=reason)
-        text = f"{done}: {found[0].summary}" if sent else (
-            f"not sent: {job_id} has no such open approval; `callboard approvals` lists those that are")
+        text = (
+            f"{done}: {found[0].summary}"
+            if sent
+            else (f"not sent: {job_id} has no such open approval; `callboard approvals` lists those that are")
+        )
         echo_done(printable(text), {"sent": sent, "approval": _as_dict(found[0]) if found else None}, as_json=as_json)
         return 0 if sent else ANSWERED
 

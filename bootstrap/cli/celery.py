@@ -23,7 +23,8 @@ if TYPE_CHECKING:
 _CAVEAT: Final = (
     "The code was read, not run: tasks that are made dynamically and installed packages were not seen. With "
     "callboard.celery, any task whose node dies runs again. To keep Celery's behaviour and change no file, run Celery "
-    "itself on callboard: `callboard node --celery APP`. This check does not apply to that.")
+    "itself on callboard: `callboard node --celery APP`. This check does not apply to that."
+)
 
 
 @click.group("celery", cls=SubGroup, commands=[import_tasks, export_tasks], epilog=EXIT_CODES)
@@ -57,15 +58,23 @@ def check(path: str, *, as_json: bool) -> int:
     tasks, found, unread = check_path(Path(path))
     refused = with_problems(tasks, found)
     if as_json:
-        echo_json({"tasks": len(tasks), "tasks_with_problems": [f"{one.path}:{one.line} {one.name}" for one in refused],
-                   "findings": [one._asdict() for one in found if one.treatment != "works"], "unread": unread})
+        echo_json(
+            {
+                "tasks": len(tasks),
+                "tasks_with_problems": [f"{one.path}:{one.line} {one.name}" for one in refused],
+                "findings": [one._asdict() for one in found if one.treatment != "works"],
+                "unread": unread,
+            }
+        )
     else:
         for name, why in unread.items():
             hint(printable(f"{name} can't be read, and is left out: {why}"))
         files = len({one.path for one in tasks})
         places = len({(one.path, one.line) for one in found if one.treatment == "refused"})
-        echo(f"Found {count(len(tasks), 'task')} in {count(files, 'file')}, and {count(places, 'place')} that "
-             "callboard.celery does not support.")
+        echo(
+            f"Found {count(len(tasks), 'task')} in {count(files, 'file')}, and {count(places, 'place')} that "
+            "callboard.celery does not support."
+        )
         _echo_all(found)
         echo()
         echo(wrapped(_CAVEAT, room(), 0))

@@ -27,8 +27,10 @@ if TYPE_CHECKING:
 
     from callboard.core.definitions.job_spec import JobSpec
 
-_PROBE: Final = ("import json, sys; sys.path[:], *asked = json.loads(sys.argv[1]); "
-                 "from callboard.cli.celery_apps import answer; answer(*asked)")
+_PROBE: Final = (
+    "import json, sys; sys.path[:], *asked = json.loads(sys.argv[1]); "
+    "from callboard.cli.celery_apps import answer; answer(*asked)"
+)
 _BUILTIN_TASK: Final = "celery.starmap"
 _STORE: Final = SETTINGS["store"]
 
@@ -64,11 +66,15 @@ def with_app_settings(flags: Mapping[str, Any], app_settings: AppSettings, warn:
     """Return the settings, with the app's where no other source has one."""
     if remark := disagreement(Config(flags), app_settings.django.get(_STORE.variable)):
         warn(remark)
-    os.environ.update({name: value for name, value in app_settings.django.items()
-                       if name != _STORE.variable or not flags.get("store")})
+    os.environ.update(
+        {
+            name: value
+            for name, value in app_settings.django.items()
+            if name != _STORE.variable or not flags.get("store")
+        }
+    )
     config = Config(flags)
-    return Config(
-        {**flags, **{name: value for name, value in app_settings.app.items() if config.get(name) is None}})
+    return Config({**flags, **{name: value for name, value in app_settings.app.items() if config.get(name) is None}})
 
 
 def disagreement(config: Config, django_url: str | None) -> str:
@@ -85,8 +91,10 @@ def disagreement(config: Config, django_url: str | None) -> str:
 def tell_if_overlooked(config: Config, specs: Iterable[JobSpec], warn: Callable[[str], None]) -> None:
     """Warn if a started node has Celery tasks although its app was not consulted for settings."""
     if any(spec.name == _BUILTIN_TASK for spec in specs) and None in (config.get("queues"), config.get("store")):
-        warn("none of the modules of --app has the Celery app, so this node does not use its task_default_queue and "
-             "task_queues, nor Django's store: name that module too, as in --app proj.celery")
+        warn(
+            "none of the modules of --app has the Celery app, so this node does not use its task_default_queue and "
+            "task_queues, nor Django's store: name that module too, as in --app proj.celery"
+        )
 
 
 def speaks_of_celery(modules: Iterable[str]) -> bool:
@@ -107,7 +115,7 @@ def _files(name: str) -> Iterator[Path]:
         return
     for folder in ("", *sys.path, *_installed_in(parts[0])):
         yield Path(folder, *parts[:-1], f"{parts[-1]}.py")
-        yield from (Path(folder, *parts[:size + 1], "__init__.py") for size in range(len(parts)))
+        yield from (Path(folder, *parts[: size + 1], "__init__.py") for size in range(len(parts)))
 
 
 def _installed_in(package: str) -> list[str]:
@@ -124,7 +132,8 @@ def ask_app(config: Config, *, make_tables: bool) -> AppSettings:
     app: Sequence[str] = [celery] if celery else config.get("app")
     command = [sys.executable, "-P", "-c", _PROBE, json.dumps([sys.path, app, make_tables, celery])]
     with subprocess.Popen(  # noqa: S603 - this interpreter, and the node's own app
-            command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as process:
+        command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL
+    ) as process:
         try:
             line = process.stdout.readline() if process.stdout else b""  # the app's subprocesses may hold the pipe
         finally:
@@ -152,8 +161,11 @@ def answer(app: Sequence[str], make_tables: bool, celery: str | None) -> NoRetur
         elif "callboard.celery" in sys.modules:
             found |= import_module("callboard.celery.node_settings").app_settings(make_tables=make_tables)
     except BaseException as error:  # noqa: BLE001 - from user code; the node reports it
-        found = {"error": f"{type(error).__name__}: {error}\n{traceback.format_exc()}", "kind": type(error).__name__,
-                 "message": str(error)}
+        found = {
+            "error": f"{type(error).__name__}: {error}\n{traceback.format_exc()}",
+            "kind": type(error).__name__,
+            "message": str(error),
+        }
     out.write(f"{json.dumps(found)}\n")
     out.flush()
     os._exit(0)

@@ -36,27 +36,40 @@ class CeleryNode:
         given = Config(flags)
         found, modules = ask_app(given, make_tables=not flags.get("store")), given.get("app") or ()
         if found.celery["pool"] not in ("prefork", "processes", "solo", "threads") and not given.get("executor"):
-            raise InvalidArgument(f"worker_pool={found.celery['pool']} is not supported: choose --executor thread or "
-                                  "--executor process")
+            raise InvalidArgument(
+                f"worker_pool={found.celery['pool']} is not supported: choose --executor thread or --executor process"
+            )
         config = with_app_settings({**flags, "app": (found.celery["module"], _WORKER, *modules)}, found, warn)
         settings = config.node_settings()
         self.config, self.settings = config, replace(settings, node=settings.config().node)
         self._name = found.celery["name"]
         self._options = NodeOptions(
-            app=config.get("celery"), modules=modules, node=self.settings.node, started_ms=time.time_ns() // 1_000_000,
+            app=config.get("celery"),
+            modules=modules,
+            node=self.settings.node,
+            started_ms=time.time_ns() // 1_000_000,
             queues=[unescape(share.queue) for pool in config.pools for share in pool.queues],
-            slots=sum(pool.slots for pool in config.pools), reruns_all=config.get("celery_rerun") == "all",
+            slots=sum(pool.slots for pool in config.pools),
+            reruns_all=config.get("celery_rerun") == "all",
             high_first=config.get("celery_priority") == "high-first",
-            log_level=config.get("celery_log_level") or "warning", beat=beat, scheduler=config.get("beat_scheduler"))
+            log_level=config.get("celery_log_level") or "warning",
+            beat=beat,
+            scheduler=config.get("beat_scheduler"),
+        )
         self._options.export()
 
     def beside(self, node: Node) -> AbstractContextManager[None]:
         """Log how the node treats the app, and join the election for beat."""
         options = self._options
         node.log.emit(
-            "node", "node.celery", app=self._name, hostname=hostname_of(options.node),
+            "node",
+            "node.celery",
+            app=self._name,
+            hostname=hostname_of(options.node),
             priority="high-first, as on RabbitMQ" if options.high_first else "low-first, as on Redis",
-            rerun="all" if options.reruns_all else "acks-late", beat=options.beat)
+            rerun="all" if options.reruns_all else "acks-late",
+            beat=options.beat,
+        )
         for facts in read_nodes(node.parts.store, [options.node]).values():
             for text in facts.get("warnings", ()):
                 node.log.emit("node", "node.celery_unsupported", text=text)

@@ -25,21 +25,37 @@ if TYPE_CHECKING:
 
 _SCHEMES: Final = ("redis", "rediss", "redis+socket", "sentinel", "amqp", "amqps", "pyamqp")
 _broker_option: Final = click.option(
-    "--broker", required=True, envvar="OLD_BROKER_URL", metavar="URL",
-    help="The Redis or RabbitMQ, as in broker_url. Default: OLD_BROKER_URL, which keeps its password out of `ps`.")
+    "--broker",
+    required=True,
+    envvar="OLD_BROKER_URL",
+    metavar="URL",
+    help="The Redis or RabbitMQ, as in broker_url. Default: OLD_BROKER_URL, which keeps its password out of `ps`.",
+)
 
 
 @click.command("import", epilog=EXIT_CODES)
 @setting_options("celery", "store")
 @_broker_option
-@click.option("--queue", "names", multiple=True, metavar="NAME",
-              help="A queue to move; can be repeated. Default: those of the app and of its nodes.")
+@click.option(
+    "--queue",
+    "names",
+    multiple=True,
+    metavar="NAME",
+    help="A queue to move; can be repeated. Default: those of the app and of its nodes.",
+)
 @click.option("--unacked", is_flag=True, help="Also take what killed workers held in Redis. No worker may run.")
-@click.option("--timeout", "timeout_s", type=click.IntRange(1), default=3, metavar="SECONDS",
-              help="How long to wait for replies from Celery's workers. Default: 3.")
+@click.option(
+    "--timeout",
+    "timeout_s",
+    type=click.IntRange(1),
+    default=3,
+    metavar="SECONDS",
+    help="How long to wait for replies from Celery's workers. Default: 3.",
+)
 @json_option
-def import_tasks(*, broker: str, names: Sequence[str], unacked: bool, timeout_s: int, as_json: bool,
-                 **flags: Any) -> int:
+def import_tasks(
+    *, broker: str, names: Sequence[str], unacked: bool, timeout_s: int, as_json: bool, **flags: Any
+) -> int:
     """Move waiting tasks from Redis or RabbitMQ to the store.
 
     \b
@@ -57,8 +73,11 @@ def import_tasks(*, broker: str, names: Sequence[str], unacked: bool, timeout_s:
             transfer.restore_unacked()
         code = _run_transfer(transfer, {"workers": transfer.workers}, as_json=as_json)
     if transfer.workers:
-        hint(printable(f"Workers keep their ETA and prefetched tasks. Stop {', '.join(transfer.workers)}, and run this "
-                       "again."))
+        hint(
+            printable(
+                f"Workers keep their ETA and prefetched tasks. Stop {', '.join(transfer.workers)}, and run this again."
+            )
+        )
     return code
 
 
@@ -89,8 +108,10 @@ def _opened(flags: Mapping[str, Any], broker: str) -> Generator[tuple[Any, Any, 
     if not config.get("celery"):
         raise InvalidArgument("name the app, as for `celery -A`: --celery proj.celery")
     if broker.partition("://")[0] not in _SCHEMES:
-        raise InvalidArgument("--broker must be a Redis or a RabbitMQ, such as redis://localhost:6379/0. For others, "
-                              "let their workers empty the queues")
+        raise InvalidArgument(
+            "--broker must be a Redis or a RabbitMQ, such as redis://localhost:6379/0. For others, "
+            "let their workers empty the queues"
+        )
     if find_spec("celery") is None:
         raise not_installed("this needs", "celery", "celery")
     from callboard.backends.executors.app import import_app  # noqa: PLC0415 - `--help` needs none of it
@@ -121,16 +142,22 @@ def _opened(flags: Mapping[str, Any], broker: str) -> Generator[tuple[Any, Any, 
 
 def _run_transfer(transfer: Transfer, more: Mapping[str, object], *, as_json: bool) -> int:
     """Run a transfer and report it. SIGINT and SIGTERM stop it between two tasks."""
-    with (stop_event("SIGINT", "SIGTERM") as stopping, progress("Moving", transfer.total) as advance,
-          closing(transfer.run()) as moves):
+    with (
+        stop_event("SIGINT", "SIGTERM") as stopping,
+        progress("Moving", transfer.total) as advance,
+        closing(transfer.run()) as moves,
+    ):
         for _ in moves:
             advance(1)
             if stopping.is_set():
                 hint("Interrupted. Run this again to move the rest.")
                 break
-    lines = [f"Moved {count(transfer.moved.total(), 'task')}.",
-             *(f"  {queue}: {number:,}" for queue, number in sorted(transfer.moved.items())),
-             *(f"Left {count(number, 'message')}: {reason}." for reason, number in transfer.left.items())]
-    echo_done("\n".join(map(printable, lines)), {"moved": transfer.moved, "left": transfer.left, **more},
-              as_json=as_json)
+    lines = [
+        f"Moved {count(transfer.moved.total(), 'task')}.",
+        *(f"  {queue}: {number:,}" for queue, number in sorted(transfer.moved.items())),
+        *(f"Left {count(number, 'message')}: {reason}." for reason, number in transfer.left.items()),
+    ]
+    echo_done(
+        "\n".join(map(printable, lines)), {"moved": transfer.moved, "left": transfer.left, **more}, as_json=as_json
+    )
     return int(bool(transfer.left) or stopping.is_set())

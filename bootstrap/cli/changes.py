@@ -14,8 +14,13 @@ from callboard.core.text.printable import count, span
 
 
 @click.command("changes", epilog=EXIT_CODES)
-@click.option("--since", type=Seconds(0.0), default=KEPT_MS / 1000, metavar="SECONDS",
-              help="Only changes within this period, such as 2h. Default: all that are retained (one week).")
+@click.option(
+    "--since",
+    type=Seconds(0.0),
+    default=KEPT_MS / 1000,
+    metavar="SECONDS",
+    help="Only changes within this period, such as 2h. Default: all that are retained (one week).",
+)
 @click.option("--about", metavar="NAME", help="Only admin commands about this queue, key, node or cron entry.")
 @common_options
 def changes(since: float, about: str | None, *, as_json: bool, **flags: Any) -> None:
@@ -43,6 +48,16 @@ def changes(since: float, about: str | None, *, as_json: bool, **flags: Any) -> 
 
 
 def _to_dict(one: Changed) -> dict[str, Any]:
-    return {"at_ms": one.at_ms, "at": moment(one.at_ms), "what": one.what, "about": one.about or None,
-            "by": one.by or None, "fields": one.fields, "before": one.before, "before_since_ms": one.since_ms,
-            "number": one.number, "nodes": one.nodes, "text": words_of(one).text}
+    return {
+        "at_ms": one.at_ms,
+        "at": moment(one.at_ms),
+        "what": one.what,
+        "about": one.about or None,
+        "by": one.by or None,
+        "fields": one.fields,
+        "before": one.before,
+        "before_since_ms": one.since_ms,
+        "number": one.number,
+        "nodes": one.nodes,
+        "text": words_of(one).text,
+    }

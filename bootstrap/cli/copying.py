@@ -55,20 +55,28 @@ def copy(target_url: str | None, *, as_json: bool, **flags: Any) -> None:
     copied = copy_between(source, target, hint, progress if sys.stderr.isatty() else _logged_progress)
     _audit(target, "CopyStore", mask_url(source))
     if target.startswith("redis") and copied.jobs[JobState.FAILED] > REDIS_RETENTION.failed_max:
-        hint(f"Redis keeps {REDIS_RETENTION.failed_max:,} failed jobs by default, and its first leader prunes the "
-             "rest: to keep them, set `callboard retention --failed-max` there before you start a node")
-    jobs = {state.name.lower(): count for state, count in sorted(copied.jobs.items())
-            if state is not JobState.FORGOTTEN}
-    lines = [f"copied {mask_url(source)} to {mask_url(target)}, and verified it",
-             f"  jobs: {', '.join(f'{count:,} {state}' for state, count in jobs.items()) or 'none'}",
-             f"  entries of steps, state, settings and history: {copied.entries.total():,}"]
+        hint(
+            f"Redis keeps {REDIS_RETENTION.failed_max:,} failed jobs by default, and its first leader prunes the "
+            "rest: to keep them, set `callboard retention --failed-max` there before you start a node"
+        )
+    jobs = {
+        state.name.lower(): count for state, count in sorted(copied.jobs.items()) if state is not JobState.FORGOTTEN
+    }
+    lines = [
+        f"copied {mask_url(source)} to {mask_url(target)}, and verified it",
+        f"  jobs: {', '.join(f'{count:,} {state}' for state, count in jobs.items()) or 'none'}",
+        f"  entries of steps, state, settings and history: {copied.entries.total():,}",
+    ]
     if any(copied.jobs[state] for state in HELD):
         lines.append("  the first leader releases the jobs that killed nodes held")
     if copied.entries[LARGE]:
         lines.append("  files in CALLBOARD_RESULTS still belong to the source: see `callboard adopt-files --help`")
     lines.append("start nodes on one of the two stores only, or these jobs run twice")
-    echo_done("\n".join(lines), {"store": mask_url(source), "target": mask_url(target), "jobs": jobs,
-                                 "entries": dict(copied.entries)}, as_json=as_json)
+    echo_done(
+        "\n".join(lines),
+        {"store": mask_url(source), "target": mask_url(target), "jobs": jobs, "entries": dict(copied.entries)},
+        as_json=as_json,
+    )
 
 
 @click.command("adopt-files", epilog=EXIT_CODES)
@@ -95,8 +103,10 @@ def adopt_files(*, yes: bool, as_json: bool, **flags: Any) -> None:
 
 def _target(argument: str | None) -> str:
     if argument and has_secret(bare_address(argument)):
-        raise InvalidArgument("TARGET_URL carries a password, which every user of this machine can read in the list of "
-                              f"processes: use {TARGET_ADDRESS}, or {TARGET_ADDRESS}_FILE")
+        raise InvalidArgument(
+            "TARGET_URL carries a password, which every user of this machine can read in the list of "
+            f"processes: use {TARGET_ADDRESS}, or {TARGET_ADDRESS}_FILE"
+        )
     if not (address := argument or address_of_environment(TARGET_ADDRESS)):
         raise InvalidArgument(f"name the target: give TARGET_URL, or set {TARGET_ADDRESS} or {TARGET_ADDRESS}_FILE")
     return canonical_url(address)

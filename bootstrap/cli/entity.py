@@ -32,15 +32,24 @@ def entity(key: str, *, as_json: bool, **flags: Any) -> None:
     store = client_of(Config(flags)).store
     found = read_entity(store, key)
     if as_json:
-        echo_json({"key": key, **found._asdict(), "state": shown_value(found.state),
-                   "turn": next(map(to_dict, found.turn), None), "waiting": list(map(to_dict, found.waiting)),
-                   "recent": list(map(to_dict, found.recent))})
+        echo_json(
+            {
+                "key": key,
+                **found._asdict(),
+                "state": shown_value(found.state),
+                "turn": next(map(to_dict, found.turn), None),
+                "waiting": list(map(to_dict, found.waiting)),
+                "recent": list(map(to_dict, found.recent)),
+            }
+        )
         return
     echo(printable(f"state: {found.unreadable or first_line(json_text(shown_value(found.state)), _STATE_MAX)}"))
     now_ms = store.store_now_ms()
-    rows = [(role, job.id, job.name, job.state.name.lower(), ago(now_ms, job.pushed_ms), ago(now_ms, job.finished_ms))
-            for role, jobs in (("has it", found.turn), ("waits", found.waiting), ("over", found.recent))
-            for job in jobs]
+    rows = [
+        (role, job.id, job.name, job.state.name.lower(), ago(now_ms, job.pushed_ms), ago(now_ms, job.finished_ms))
+        for role, jobs in (("has it", found.turn), ("waits", found.waiting), ("over", found.recent))
+        for job in jobs
+    ]
     if rows:
         echo()
         table(("TURN", "ID", "NAME", "STATE", "PUSHED", "ENDED"), rows, cut={"NAME": 12}, spare=("ENDED", "PUSHED"))

@@ -29,10 +29,17 @@ _ENDED = {"completed", "failed", "cancelled"}
 @click.option("--tag", metavar="TAG", help="The jobs with this tag.")
 @click.option("--serial", metavar="KEY", help="The jobs with this serial key.")
 @click.option("--job", "jobs", metavar="ID", multiple=True, help="Also this job or workflow. May be repeated.")
-@click.option("--key", "keys", metavar="KEY", multiple=True,
-              help="Also this key's state, limits and statistics. May be repeated.")
-@click.option("--timeout", type=float, default=30.0, show_default=True, metavar="SECONDS",
-              help="How long to wait for running jobs to stop.")
+@click.option(
+    "--key", "keys", metavar="KEY", multiple=True, help="Also this key's state, limits and statistics. May be repeated."
+)
+@click.option(
+    "--timeout",
+    type=float,
+    default=30.0,
+    show_default=True,
+    metavar="SECONDS",
+    help="How long to wait for running jobs to stop.",
+)
 @click.option("--dry-run", is_flag=True, help="Only show what would be removed.")
 @yes_option
 @common_options
@@ -60,8 +67,10 @@ def erase(*, dry_run: bool, yes: bool, as_json: bool, **flags: Any) -> int:
 
 def _describe(report: EraseReport, *, dry_run: bool) -> str:
     states = ", ".join(f"{jobs:,} {state}" for state, jobs in report.jobs.items())
-    lines = [f"{'would erase' if dry_run else 'erased'} {count(sum(report.jobs.values()), 'job')}"
-             + (states and f": {states}")]
+    lines = [
+        f"{'would erase' if dry_run else 'erased'} {count(sum(report.jobs.values()), 'job')}"
+        + (states and f": {states}")
+    ]
     if report.files:
         lines.append(f"  {count(report.files, 'file')}")
     lines += _listed("  states", report.states) + _listed("  limits and statistics of keys", report.keys)

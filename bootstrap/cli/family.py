@@ -51,19 +51,36 @@ def print_family(store: JobStore, job: JobRecord) -> None:
 def to_dict(store: JobStore, job: JobRecord) -> dict[str, Any]:
     """Return a job's parent and all its waits and children as plain data for JSON."""
     asleep = sleeper_of(store, job)
-    waits = [{"what": one.what.name.lower(), "name": one.name, "id": one.mailbox_id, "since_ms": one.since_ms,
-              "until_ms": one.until_ms} for one in (asleep.waits if asleep else ())]
+    waits = [
+        {
+            "what": one.what.name.lower(),
+            "name": one.name,
+            "id": one.mailbox_id,
+            "since_ms": one.since_ms,
+            "until_ms": one.until_ms,
+        }
+        for one in (asleep.waits if asleep else ())
+    ]
     inbox = read_inbox(store, job, 100)
-    return {"parent": parent_id(store, job.id), "children": [asdict(one) for one in read_children(store, job.id)[0]],
-            "inbox": asdict(inbox) | {"messages": list(map(shown_value, inbox.messages))},
-            "awaits": waits, "compensations": remedy_of(store, job).undo or None,
-            **{key: other or None for key, other in lineage_of(store, job.id)._asdict().items()}}
+    return {
+        "parent": parent_id(store, job.id),
+        "children": [asdict(one) for one in read_children(store, job.id)[0]],
+        "inbox": asdict(inbox) | {"messages": list(map(shown_value, inbox.messages))},
+        "awaits": waits,
+        "compensations": remedy_of(store, job).undo or None,
+        **{key: other or None for key, other in lineage_of(store, job.id)._asdict().items()},
+    }
 
 
 def hint_parents(store: JobStore, jobs: Sequence[JobRecord]) -> None:
     """Name the parents that have failed with these jobs: a child's retry alone leaves them failed."""
-    parents = {one.retry.id for job_id, one in remedies(store, jobs).items()
-               if one.retry.id != job_id and not one.compensated}
+    parents = {
+        one.retry.id for job_id, one in remedies(store, jobs).items() if one.retry.id != job_id and not one.compensated
+    }
     for parent in sorted(parents):
-        hint(printable(f"note: job {parent} failed with its child: `callboard failed retry {parent}` retries it, and "
-                       "its failed children"))
+        hint(
+            printable(
+                f"note: job {parent} failed with its child: `callboard failed retry {parent}` retries it, and "
+                "its failed children"
+            )
+        )

@@ -59,32 +59,68 @@ def _record_lines(view: StepView, *, traceback: bool) -> Iterator[str]:
         yield printable(f"attempt {error.attempt}: {error.kind}: {first_line(error.message, _VALUE_MAX)}")
         if traceback and error.traceback:
             yield printable_lines(error.traceback.rstrip())
-    parts = ["" if view.duration_s is None else f"took {span(view.duration_s * 1000)}", view.model,
-             describe_tokens(view.input_tokens, view.output_tokens),
-             f"returned {json_text(view.preview(_VALUE_MAX))}" if view.done else ""]
+    parts = [
+        "" if view.duration_s is None else f"took {span(view.duration_s * 1000)}",
+        view.model,
+        describe_tokens(view.input_tokens, view.output_tokens),
+        f"returned {json_text(view.preview(_VALUE_MAX))}" if view.done else "",
+    ]
     if any(parts):
         yield printable("; ".join(filter(None, parts)))
 
 
 def record_dict(view: StepView) -> dict[str, Any]:
     """Convert the record of a durable function's step to plain data for JSON."""
-    names = ("kind", "label", "started_ms", "finished_ms", "duration_s", "arguments", "child", "model", "input_tokens",
-             "output_tokens", "large_result_bytes", "question", "answered_by", "reason")
-    return {**{name: getattr(view, name) for name in names}, "result": view.preview(),
-            "errors": [error._asdict() for error in view.errors]}
+    names = (
+        "kind",
+        "label",
+        "started_ms",
+        "finished_ms",
+        "duration_s",
+        "arguments",
+        "child",
+        "model",
+        "input_tokens",
+        "output_tokens",
+        "large_result_bytes",
+        "question",
+        "answered_by",
+        "reason",
+    )
+    return {
+        **{name: getattr(view, name) for name in names},
+        "result": view.preview(),
+        "errors": [error._asdict() for error in view.errors],
+    }
 
 
 def to_dict(run: RunView) -> dict[str, Any]:
     """Convert a history to plain data for JSON."""
     history, (input_tokens, output_tokens) = run.history, run.tokens
-    return {"history": [_entry_dict(entry) for entry in history.entries], "left_out": list(history.left_out),
-            "warnings": [warning._asdict() for warning in history.warnings],
-            "input_tokens": input_tokens, "output_tokens": output_tokens}
+    return {
+        "history": [_entry_dict(entry) for entry in history.entries],
+        "left_out": list(history.left_out),
+        "warnings": [warning._asdict() for warning in history.warnings],
+        "input_tokens": input_tokens,
+        "output_tokens": output_tokens,
+    }
 
 
 def _entry_dict(entry: Entry) -> dict[str, Any]:
     kind, error = entry.error or (None, None)
-    return {"at_ms": entry.at_ms, "at": None if entry.at_ms is None else moment(entry.at_ms), "what": entry.what,
-            "name": entry.name, "state": entry.state, "until_ms": entry.until_ms, "run_id": entry.child or None,
-            "value": shown_value(entry.value), "failed_attempts": entry.attempts, "error_kind": kind, "error": error,
-            "winner": entry.winner or None, "by": entry.reply.by or None, "reason": entry.reply.reason or None}
+    return {
+        "at_ms": entry.at_ms,
+        "at": None if entry.at_ms is None else moment(entry.at_ms),
+        "what": entry.what,
+        "name": entry.name,
+        "state": entry.state,
+        "until_ms": entry.until_ms,
+        "run_id": entry.child or None,
+        "value": shown_value(entry.value),
+        "failed_attempts": entry.attempts,
+        "error_kind": kind,
+        "error": error,
+        "winner": entry.winner or None,
+        "by": entry.reply.by or None,
+        "reason": entry.reply.reason or None,
+    }

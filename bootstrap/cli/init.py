@@ -28,8 +28,11 @@ if TYPE_CHECKING:
 @click.command("init", epilog=EXIT_CODES)
 @click.argument("folder", default=".", metavar="[FOLDER]")
 @click.option("--module", default="jobs", show_default=True, metavar="NAME", help="The module of jobs to write.")
-@click.option("--compose", is_flag=True, help="Write files for containers, instead of a unit for systemd: nodes, and a "
-                                              "PostgreSQL that keeps their jobs.")
+@click.option(
+    "--compose",
+    is_flag=True,
+    help="Write files for containers, instead of a unit for systemd: nodes, and a PostgreSQL that keeps their jobs.",
+)
 @json_option
 def init(folder: str, *, module: str, compose: bool, as_json: bool) -> None:
     """Create starter files: jobs, settings and deployment.
@@ -41,8 +44,9 @@ def init(folder: str, *, module: str, compose: bool, as_json: bool) -> None:
     A file that is there already stays as it is.
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
     if not module.isidentifier() or module in sys.stdlib_module_names:
-        raise InvalidArgument(f"--module {module!r}: it has to be a name that Python can import, and not one of "
-                              "Python's own modules")
+        raise InvalidArgument(
+            f"--module {module!r}: it has to be a name that Python can import, and not one of Python's own modules"
+        )
     path = Path(folder).absolute()
     path.mkdir(parents=True, exist_ok=True)
     files = _Files(path)
@@ -59,8 +63,9 @@ def init(folder: str, *, module: str, compose: bool, as_json: bool) -> None:
         _write_compose(files, options)
     elif LINUX:
         owner = user_name(path.stat().st_uid)  # a node writes there
-        files.write("callboard.service",
-                    lambda: starters.unit(owner, _for_systemd(path), _program(), options, _reads(path)))
+        files.write(
+            "callboard.service", lambda: starters.unit(owner, _for_systemd(path), _program(), options, _reads(path))
+        )
     if as_json:
         echo_json({"folder": str(path), "wrote": files.wrote, "kept": files.kept})
         return
@@ -131,8 +136,9 @@ def _write_compose(files: _Files, options: Sequence[str]) -> None:
 
 def _for_systemd(folder: Path) -> str:
     if not str(folder).isprintable():
-        raise InvalidArgument(f"systemd can't take the folder's name {str(folder)!r}: it has characters that are not "
-                              "printable")
+        raise InvalidArgument(
+            f"systemd can't take the folder's name {str(folder)!r}: it has characters that are not printable"
+        )
     return str(folder)
 
 
@@ -156,13 +162,17 @@ def _echo_next(path: Path, options: Sequence[str], *, compose: bool) -> None:
     app = "".join(f" {word}" for word in options)
     lines = [] if path == Path.cwd() else [(f"cd {_quoted(str(path))}", "")]
     if compose:
-        lines += [("docker compose up --build --detach", "nodes, and their database"),
-                  ("docker compose exec node callboard push greet --arg name=Ada", ""),
-                  ("docker compose exec node callboard events", "the job's output")]
+        lines += [
+            ("docker compose up --build --detach", "nodes, and their database"),
+            ("docker compose exec node callboard push greet --arg name=Ada", ""),
+            ("docker compose exec node callboard events", "the job's output"),
+        ]
     else:
-        lines += [(f"callboard node{app}", "runs jobs until Ctrl-C; --reload restarts it when you save a file"),
-                  (f"callboard push greet --arg name=Ada{app}", "in another terminal"),
-                  ("callboard events", "the job's output")]
+        lines += [
+            (f"callboard node{app}", "runs jobs until Ctrl-C; --reload restarts it when you save a file"),
+            (f"callboard push greet --arg name=Ada{app}", "in another terminal"),
+            ("callboard events", "the job's output"),
+        ]
         if WINDOWS:
             lines.append(("callboard service install", "to start a node at boot"))
     width = max(len(command) for command, _ in lines)

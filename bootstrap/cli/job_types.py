@@ -62,11 +62,26 @@ def _echo_types(period: Period, types: list[JobType]) -> None:
         echo(printable(f"{headline} in the last {period.scale.name}"))
         echo()
     numbers = ("TIME", "A MINUTE", "95 OF 100", "FAILED")
-    table(("JOB", *numbers, "COMPARED", "ERROR", "QUEUES"), [
-        (one.name or _OTHERS, percent(one.share) if one.share else "", figure(one.a_minute), quicker_than(one.runs),
-         percent(one.runs.failed_share) if one.runs.raised else "", one.verdict.text, one.runs.chief_error,
-         ", ".join(one.queues)) for one in types
-    ], right=numbers, cut={"JOB": 20, "ERROR": 16, "QUEUES": 12}, below=("COMPARED",), spare=("ERROR", "QUEUES"))
+    table(
+        ("JOB", *numbers, "COMPARED", "ERROR", "QUEUES"),
+        [
+            (
+                one.name or _OTHERS,
+                percent(one.share) if one.share else "",
+                figure(one.a_minute),
+                quicker_than(one.runs),
+                percent(one.runs.failed_share) if one.runs.raised else "",
+                one.verdict.text,
+                one.runs.chief_error,
+                ", ".join(one.queues),
+            )
+            for one in types
+        ],
+        right=numbers,
+        cut={"JOB": 20, "ERROR": 16, "QUEUES": 12},
+        below=("COMPARED",),
+        spare=("ERROR", "QUEUES"),
+    )
 
 
 def _echo_keys(period: Period) -> None:
@@ -74,29 +89,55 @@ def _echo_keys(period: Period) -> None:
     if total.keys:
         echo()
         numbers = ("BEGAN", "A MINUTE", "MOST WAITING")
-        table(("KEY", *numbers), [
-            (key or _OTHERS, use.began, figure(total.a_minute(use.began)), use.waiting)
-            for key, use in sorted(total.keys.items(), key=lambda row: (row[0] == OTHERS, -sum(row[1]), row[0]))
-        ], right=numbers, cut={"KEY": 20})
+        table(
+            ("KEY", *numbers),
+            [
+                (key or _OTHERS, use.began, figure(total.a_minute(use.began)), use.waiting)
+                for key, use in sorted(total.keys.items(), key=lambda row: (row[0] == OTHERS, -sum(row[1]), row[0]))
+            ],
+            right=numbers,
+            cut={"KEY": 20},
+        )
 
 
 def _to_dict(period: Period, types: list[JobType]) -> dict[str, Any]:
     """Convert the report to plain data for JSON. A null name stands for all that are not tracked separately."""
     return {
-        "span": period.scale.name, "since": instant(period.first * MINUTE_MS),
-        "until": instant((period.last + 1) * MINUTE_MS), "minutes": period.total.minutes,
-        "compared_with": period.scale.before, "minutes_before": period.total_before.minutes,
-        "jobs": [{"name": one.name or None, "queues": list(one.queues), "share": round(one.share, 4),
-                  "a_minute": round(one.a_minute, 3), **_runs_dict(one.runs), "before": _runs_dict(one.before),
-                  "compared": one.verdict.text or None, "worse": one.verdict.worse} for one in types],
-        "keys": [{"key": key or None, "began": use.began, "most_waiting": use.waiting}
-                 for key, use in sorted(period.total.keys.items())],
+        "span": period.scale.name,
+        "since": instant(period.first * MINUTE_MS),
+        "until": instant((period.last + 1) * MINUTE_MS),
+        "minutes": period.total.minutes,
+        "compared_with": period.scale.before,
+        "minutes_before": period.total_before.minutes,
+        "jobs": [
+            {
+                "name": one.name or None,
+                "queues": list(one.queues),
+                "share": round(one.share, 4),
+                "a_minute": round(one.a_minute, 3),
+                **_runs_dict(one.runs),
+                "before": _runs_dict(one.before),
+                "compared": one.verdict.text or None,
+                "worse": one.verdict.worse,
+            }
+            for one in types
+        ],
+        "keys": [
+            {"key": key or None, "began": use.began, "most_waiting": use.waiting}
+            for key, use in sorted(period.total.keys.items())
+        ],
         "left_out": list(period.left_out),
     }
 
 
 def _runs_dict(runs: Runs) -> dict[str, Any]:
     p95_s = runs.p95_s
-    return {"completed": runs.completed, "failed": runs.failed, "retried": runs.retried, "lost": runs.lost,
-            "took_s": round(runs.took_s, 3), "p95_s": None if p95_s is None else round(p95_s, 3),
-            "errors": {kind or _OTHERS: number for kind, number in runs.errors.items()}}
+    return {
+        "completed": runs.completed,
+        "failed": runs.failed,
+        "retried": runs.retried,
+        "lost": runs.lost,
+        "took_s": round(runs.took_s, 3),
+        "p95_s": None if p95_s is None else round(p95_s, 3),
+        "errors": {kind or _OTHERS: number for kind, number in runs.errors.items()},
+    }

@@ -68,10 +68,21 @@ def _echo_keys(views: Sequence[KeyView], now_ms: int) -> None:
     if not views:
         hint('no key is in use; a job has one by limit="stripe"')
         return
-    table(["KEY", "WAITING", "SINCE", "RUNNING", "LIMIT", "CALLED BY"], [
-        [one.name, f"{one.waiting:,}", ago(now_ms, one.since_ms) or "-",
-         f"{one.running:,}" + (f" (cost {one.cost:,})" if one.cost else ""), one.numbers,
-         ", ".join(one.callers) or "-"] for one in views], cut={"CALLED BY": 20})
+    table(
+        ["KEY", "WAITING", "SINCE", "RUNNING", "LIMIT", "CALLED BY"],
+        [
+            [
+                one.name,
+                f"{one.waiting:,}",
+                ago(now_ms, one.since_ms) or "-",
+                f"{one.running:,}" + (f" (cost {one.cost:,})" if one.cost else ""),
+                one.numbers,
+                ", ".join(one.callers) or "-",
+            ]
+            for one in views
+        ],
+        cut={"CALLED BY": 20},
+    )
     for one in views:
         if one.stop is not None:
             echo(f"{printable(one.name)} is {describe_stop(one.stop, now_ms)}")
@@ -80,28 +91,44 @@ def _echo_keys(views: Sequence[KeyView], now_ms: int) -> None:
 def _echo_tenants(tenants: Sequence[TenantWait], *, apart: bool) -> None:
     if apart:
         echo()
-    table(["TENANT", "WAITING", "FOR"], [
-        [one.name or "(all others)", f"{one.jobs:,}",
-         ", ".join(part.what + f" ({part.jobs:,})" * (len(one.parts) > 1) for part in one.parts) or "-"]
-        for one in tenants], cut={"FOR": 20})
+    table(
+        ["TENANT", "WAITING", "FOR"],
+        [
+            [
+                one.name or "(all others)",
+                f"{one.jobs:,}",
+                ", ".join(part.what + f" ({part.jobs:,})" * (len(one.parts) > 1) for part in one.parts) or "-",
+            ]
+            for one in tenants
+        ],
+        cut={"FOR": 20},
+    )
 
 
 def _tenant_dict(one: TenantWait) -> dict[str, Any]:
-    return {"tenant": one.name or None, "waiting": one.jobs,
-            "for": [{"key": part.key or None, "queue": part.queue or None, "waiting": part.jobs} for part in one.parts]}
+    return {
+        "tenant": one.name or None,
+        "waiting": one.jobs,
+        "for": [{"key": part.key or None, "queue": part.queue or None, "waiting": part.jobs} for part in one.parts],
+    }
 
 
 @key.command("stop", epilog=EXIT_CODES)
 @click.argument("name", metavar="KEY")
-@click.option("--for", "for_s", type=Seconds(0.001), metavar="TIME", help="Start again after this duration: 90s, "
-                                                                          "30m, 2h.")
-@click.option("--until", metavar="WHEN", help="Start again at this time: 2030-01-31T14:30+01:00. Without an offset it "
-              "is UTC, with a warning.")
+@click.option(
+    "--for", "for_s", type=Seconds(0.001), metavar="TIME", help="Start again after this duration: 90s, 30m, 2h."
+)
+@click.option(
+    "--until",
+    metavar="WHEN",
+    help="Start again at this time: 2030-01-31T14:30+01:00. Without an offset it is UTC, with a warning.",
+)
 @click.option("--reason", default="", metavar="TEXT", help="The reason, which is shown with the stop.")
 @click.option("--replace", is_flag=True, help="Also replace a stop of this key that ends later, or has no end.")
 @common_options
-def stop(name: str, *, for_s: float | None, until: str | None, reason: str, replace: bool, as_json: bool,
-         **flags: Any) -> None:
+def stop(
+    name: str, *, for_s: float | None, until: str | None, reason: str, replace: bool, as_json: bool, **flags: Any
+) -> None:
     """Start no more jobs of a key, in any queue. Running jobs continue, others wait, and the key keeps its limits.
 
     \b
@@ -128,8 +155,9 @@ def _parse_until(text: str) -> datetime:
     try:
         found = datetime.fromisoformat(text)
     except ValueError:
-        raise click.BadParameter(f"{text!r} is not a date and time: write 2030-01-31T14:30+01:00, or use --for 30m",
-                                 param_hint="--until") from None
+        raise click.BadParameter(
+            f"{text!r} is not a date and time: write 2030-01-31T14:30+01:00, or use --for 30m", param_hint="--until"
+        ) from None
     if found.tzinfo is not None:
         return found
     utc = found.replace(tzinfo=UTC)
@@ -137,8 +165,11 @@ def _parse_until(text: str) -> datetime:
         local = found.astimezone()
     except (OverflowError, ValueError, OSError):  # a year that this system has no zone for; `stop_key` refuses it
         return utc
-    remedy = (f"for this machine's time, run it again with --until {local.isoformat()}" if local != utc else
-              f"add an offset to choose one, as in {utc.isoformat()}")
+    remedy = (
+        f"for this machine's time, run it again with --until {local.isoformat()}"
+        if local != utc
+        else f"add an offset to choose one, as in {utc.isoformat()}"
+    )
     hint(printable(f"warning: {text!r} has no time zone, and is read as UTC; {remedy}"))
     return utc
 
@@ -157,17 +188,32 @@ def start(name: str, *, as_json: bool, **flags: Any) -> None:
     if done.text:
         text = f"{name} has no stop of its own now; {done.text}"
     else:
-        text = f"{name} starts again" if done.count else (
-            f"{name} was not stopped{did_you_mean(name, list(client.stopped_keys()))}")
+        text = (
+            f"{name} starts again"
+            if done.count
+            else (f"{name} was not stopped{did_you_mean(name, list(client.stopped_keys()))}")
+        )
     echo_done(printable(text), {"key": name, "had_stop": bool(done.count), "stopped": bool(done.text)}, as_json=as_json)
 
 
 def _key_dict(one: KeyView) -> dict[str, Any]:
-    return {"key": one.name, "waiting": one.waiting, "since": instant(one.since_ms) or None, "running": one.running,
-            "limit": one.limit and one.limit._asdict(), "called_by": list(one.callers), "stop": _stop_dict(one.stop),
-            **({} if one.cost is None else {"cost": one.cost})}
+    return {
+        "key": one.name,
+        "waiting": one.waiting,
+        "since": instant(one.since_ms) or None,
+        "running": one.running,
+        "limit": one.limit and one.limit._asdict(),
+        "called_by": list(one.callers),
+        "stop": _stop_dict(one.stop),
+        **({} if one.cost is None else {"cost": one.cost}),
+    }
 
 
 def _stop_dict(one: KeyStop | None) -> dict[str, Any] | None:
-    return one and {"key": one.key, "until": instant(one.until_ms) or None, "reason": one.reason, "by": one.by,
-                    "since": instant(one.since_ms)}
+    return one and {
+        "key": one.key,
+        "until": instant(one.until_ms) or None,
+        "reason": one.reason,
+        "by": one.by,
+        "since": instant(one.since_ms),
+    }

@@ -47,15 +47,34 @@ if TYPE_CHECKING:
 @debug_options
 @click.option("--check", is_flag=True, help="Run no step, and report whether the job could go on with this code.")
 @click.option("--all", "every", is_flag=True, help="With --check: all unfinished jobs that meet the conditions below.")
-@click.option("--strict", "is_strict", is_flag=True,
-              help="With --check: also exit with 1 if this code does not reach a name that a job has stored.")
-@click.option("--accept", "accepted", metavar="NAME", multiple=True,
-              help="With --check: a stored name that need not be reached, or a pattern such as 'pay *'. Repeatable.")
+@click.option(
+    "--strict",
+    "is_strict",
+    is_flag=True,
+    help="With --check: also exit with 1 if this code does not reach a name that a job has stored.",
+)
+@click.option(
+    "--accept",
+    "accepted",
+    metavar="NAME",
+    multiple=True,
+    help="With --check: a stored name that need not be reached, or a pattern such as 'pay *'. Repeatable.",
+)
 @filter_options
 @setting_options("app")
 @common_options
-def replay(job_id: str | None, *, check: bool, every: bool, is_strict: bool, accepted: tuple[str, ...], debug: bool,
-           trace: bool, as_json: bool, **flags: Any) -> int:
+def replay(
+    job_id: str | None,
+    *,
+    check: bool,
+    every: bool,
+    is_strict: bool,
+    accepted: tuple[str, ...],
+    debug: bool,
+    trace: bool,
+    as_json: bool,
+    **flags: Any,
+) -> int:
     """Run a stored job here, or check new code against all. Writes nothing.
 
     \b
@@ -87,8 +106,9 @@ def replay(job_id: str | None, *, check: bool, every: bool, is_strict: bool, acc
     log.setLevel(logging.ERROR)
     if job_id is not None and not check:
         return _replay_one(config, app, job_id, debug=debug, trace=trace, as_json=as_json)
-    return replay_check.check(config, app, conditions if every else {"ids": [job_id]}, is_strict=is_strict,
-                              accepted=accepted, as_json=as_json)
+    return replay_check.check(
+        config, app, conditions if every else {"ids": [job_id]}, is_strict=is_strict, accepted=accepted, as_json=as_json
+    )
 
 
 def _replay_one(config: Config, app: tuple[str, ...], job_id: str, *, debug: bool, trace: bool, as_json: bool) -> int:
@@ -103,10 +123,20 @@ def _replay_one(config: Config, app: tuple[str, ...], job_id: str, *, debug: boo
             result, error, waits = _run(row, definition)
     if as_json:
         described = None if error is None else describe(error)
-        echo_json({"id": row.id, "name": row.name, "completed": error is None and not waits, "result": result,
-                   "error_kind": described and described.kind, "error": described and described.message,
-                   "pushed": [_pushed(job) for job in left.pushed], "steps": left.steps, "waits": waits or None,
-                   "sent": [{"id": mailbox_id, "name": name} for mailbox_id, name in left.sent]})
+        echo_json(
+            {
+                "id": row.id,
+                "name": row.name,
+                "completed": error is None and not waits,
+                "result": result,
+                "error_kind": described and described.kind,
+                "error": described and described.message,
+                "pushed": [_pushed(job) for job in left.pushed],
+                "steps": left.steps,
+                "waits": waits or None,
+                "sent": [{"id": mailbox_id, "name": name} for mailbox_id, name in left.sent],
+            }
+        )
     elif result is not None:
         click.echo(repr(result))
     if error is not None:
@@ -121,14 +151,21 @@ def _row(store: JobStore, job_id: str) -> JobRecord:
     if row is None:
         raise unknown(job_id)
     if row.list_name == debounce.WAIT_LIST:
-        raise NotFound(f"job {job_id} is still being debounced, so its arguments may change: replay it once it is due, "
-                       f"which `callboard why {job_id}` shows", job_id)
+        raise NotFound(
+            f"job {job_id} is still being debounced, so its arguments may change: replay it once it is due, "
+            f"which `callboard why {job_id}` shows",
+            job_id,
+        )
     if row.name == FLOW_NAME:
-        raise UsageError(f"job {job_id} is a workflow, which runs nothing itself: replay one of its steps, which "
-                         f"`callboard job {job_id}` names")
+        raise UsageError(
+            f"job {job_id} is a workflow, which runs nothing itself: replay one of its steps, which "
+            f"`callboard job {job_id}` names"
+        )
     if not row.body:
-        raise NotFound(f"the arguments of job {job_id} are not kept any more: it has ended, and the store needed the "
-                       "memory", job_id)
+        raise NotFound(
+            f"the arguments of job {job_id} are not kept any more: it has ended, and the store needed the memory",
+            job_id,
+        )
     try:
         return with_open_body(store, row)
     except Unsealed as error:
@@ -147,6 +184,7 @@ def _warn_if_active(row: JobRecord) -> None:
 
 def _run(row: JobRecord, definition: JobDefinition) -> tuple[Any, BaseException | None, str]:
     """Run the job. Return its result, its exception, and a description of what it would wait for."""
+
     def progress(_token: object, fields: dict[str, Any]) -> None:
         share = "" if fields["fraction"] is None else f"{fields['fraction']:.0%} "
         hint(printable(f"progress: {share}{fields['message']}"))

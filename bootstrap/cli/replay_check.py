@@ -26,18 +26,31 @@ if TYPE_CHECKING:
     from callboard.testing.deploy_check import Cause, CheckReport
 
 _WORDS: Final[dict[Verdict, str]] = {
-    "fails": "would fail", "hangs": "would hang", "not_undone": "could not be undone",
-    "unrunnable": "can't run on this code", "unreadable": "can't be read", "warns": "would go on with a warning",
-    "unreached": "with stored names that are not reached", "partial": "checked only in part",
-    "running": "running and not replayed"}
+    "fails": "would fail",
+    "hangs": "would hang",
+    "not_undone": "could not be undone",
+    "unrunnable": "can't run on this code",
+    "unreadable": "can't be read",
+    "warns": "would go on with a warning",
+    "unreached": "with stored names that are not reached",
+    "partial": "checked only in part",
+    "running": "running and not replayed",
+}
 _CAUSES_MAX: Final = 20
 _IDS_MAX: Final = 3
 _NAMES_MAX: Final = 10
 _MESSAGE_MAX: Final = 600
 
 
-def check(config: Config, app: tuple[str, ...], conditions: Mapping[str, Any], *, is_strict: bool,
-          accepted: Sequence[str], as_json: bool) -> int:
+def check(
+    config: Config,
+    app: tuple[str, ...],
+    conditions: Mapping[str, Any],
+    *,
+    is_strict: bool,
+    accepted: Sequence[str],
+    as_json: bool,
+) -> int:
     """Check the matching jobs against the app, print the causes, and return the exit code."""
     left = Left(lambda _line: None)
     with put_between(lambda store: unwritten(store, left)):
@@ -55,9 +68,17 @@ def check(config: Config, app: tuple[str, ...], conditions: Mapping[str, Any], *
     report = checker.report
     causes = sorted(report.causes.values(), key=lambda one: (list(_WORDS).index(one.finding.verdict), -len(one.ids)))
     if as_json:
-        echo_json({"jobs": report.jobs, "replayed": report.replayed, "failing": len(report.failing),
-                   "causes": [{"name": one.name, **one.finding._asdict(), "names": list(one.names), "ids": one.ids}
-                              for one in causes]})
+        echo_json(
+            {
+                "jobs": report.jobs,
+                "replayed": report.replayed,
+                "failing": len(report.failing),
+                "causes": [
+                    {"name": one.name, **one.finding._asdict(), "names": list(one.names), "ids": one.ids}
+                    for one in causes
+                ],
+            }
+        )
     else:
         _echo_report(report, causes)
     return 1 if report.failing else 0
@@ -78,5 +99,9 @@ def _echo_report(report: CheckReport, causes: list[Cause]) -> None:
     echo(f"{count(report.jobs, 'job')}, {report.replayed:,} replayed: {'; '.join(totals) or 'none would fail'}")
     names = list({repr(name): None for cause in causes if cause.finding.verdict != "hangs" for name in cause.names})
     if report.is_strict and names:
-        echo(printable(f"not reached: {first_names(names, _NAMES_MAX)}; --strict fails for each stored name that "
-                       "--accept NAME does not allow"))
+        echo(
+            printable(
+                f"not reached: {first_names(names, _NAMES_MAX)}; --strict fails for each stored name that "
+                "--accept NAME does not allow"
+            )
+        )

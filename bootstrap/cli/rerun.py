@@ -25,9 +25,14 @@ _EPILOG: Final = f"{EXIT_CODES} 1 also: one of several jobs was refused."
 
 def _restart_options(function: F) -> F:
     for decorate in (
-        common_options, bulk_options,
-        click.option("--label", default="", metavar="TEXT",
-                     help="With --all: a new label allows a second repair from the same step."),
+        common_options,
+        bulk_options,
+        click.option(
+            "--label",
+            default="",
+            metavar="TEXT",
+            help="With --all: a new label allows a second repair from the same step.",
+        ),
         click.option("--from", "from_step", metavar="STEP", help="The step to start from. Default with --all: --step."),
         click.argument("start", metavar="[STEP]", required=False),
         click.argument("flow", metavar="[ID]", required=False),
@@ -73,8 +78,9 @@ def rerun(**flags: Any) -> int:
 
 
 def _restart(action: Action, flags: dict[str, Any]) -> int:
-    job_id, start, from_step, label, fork_id = (flags.pop(key, None)
-                                                for key in ("flow", "start", "from_step", "label", "fork_id"))
+    job_id, start, from_step, label, fork_id = (
+        flags.pop(key, None) for key in ("flow", "start", "from_step", "label", "fork_id")
+    )
     conditions, modes = pop_conditions(flags), {key: flags.pop(key) for key in ("dry_run", "yes", "as_json")}
     check_selection(conditions, every=flags.pop("every"), has_id=job_id is not None)
     if fork_id if job_id is None else label:
@@ -88,21 +94,38 @@ def _restart(action: Action, flags: dict[str, Any]) -> int:
     return 0
 
 
-def _restart_one(action: Action, job_id: str, step: str | None, fork_id: str | None, flags: dict[str, Any], *,
-                 dry_run: bool, yes: bool, as_json: bool) -> None:
+def _restart_one(
+    action: Action,
+    job_id: str,
+    step: str | None,
+    fork_id: str | None,
+    flags: dict[str, Any],
+    *,
+    dry_run: bool,
+    yes: bool,
+    as_json: bool,
+) -> None:
     queue = client_of(Config(flags)).queue
     if action == "rerun" and step is not None and not is_plain_job(queue.store, lookup_id(job_id)):
         if dry_run:
             raise click.UsageError(printable(f"--dry-run is for durable jobs, and none has the id {job_id}"))
         queue.rerun(job_id, step)
-        echo_done(printable(f"step {step} of {job_id} will run again, with the steps that depend on it; "
-                            f"`callboard job {shlex.quote(job_id)}` shows their progress"),
-                  {"id": job_id, "step": step}, as_json=as_json)
+        echo_done(
+            printable(
+                f"step {step} of {job_id} will run again, with the steps that depend on it; "
+                f"`callboard job {shlex.quote(job_id)}` shows their progress"
+            ),
+            {"id": job_id, "step": step},
+            as_json=as_json,
+        )
         return
     report = restart_job(queue.store, action, lookup_id(job_id), step, fork_id=fork_id, dry_run=True)
     text = f"{job_id}: nothing was changed"
     if confirm(action, report, dry_run=dry_run, yes=yes, as_json=as_json):
         report = restart_job(queue.store, action, job_id, step, fork_id=fork_id)
         text = f"{job_id}: forked as {report.done[job_id]}" if action == "fork" else f"{job_id}: runs again from {step}"
-    echo_done(printable(text), {"id": None if dry_run else report.done[job_id], "step": step,
-                                **plan_dict(report, dry_run=dry_run)}, as_json=as_json)
+    echo_done(
+        printable(text),
+        {"id": None if dry_run else report.done[job_id], "step": step, **plan_dict(report, dry_run=dry_run)},
+        as_json=as_json,
+    )

@@ -56,8 +56,9 @@ def _age_s(text: str) -> float:
 @click.option("--dry-run", is_flag=True, help="Only show what would be deleted.")
 @yes_option
 @common_options
-def retention(queue: str | None, key: str | None, *, reset: bool, dry_run: bool, yes: bool, as_json: bool,
-              **flags: Any) -> None:
+def retention(
+    queue: str | None, key: str | None, *, reset: bool, dry_run: bool, yes: bool, as_json: bool, **flags: Any
+) -> None:
     """Show or set how long ended jobs are kept. It applies to the store, one queue, or entity states.
 
     \b
@@ -117,13 +118,25 @@ def _show(client: Client, only: str | None, *, as_json: bool) -> None:
     queues = {name: client.retention(name) for name in ([only] if only else sorted(settings.queues)) if name != STORE}
     keys = {key: rule.state_s for key, rule in sorted(settings.keys.items())}
     if as_json:
-        echo_json({"store": whole._asdict(), "queues": {name: one._asdict() for name, one in queues.items()},
-                   "keys": keys})
+        echo_json(
+            {"store": whole._asdict(), "queues": {name: one._asdict() for name, one in queues.items()}, "keys": keys}
+        )
         return
-    table(("QUEUE", "COMPLETED", "MAX", "MIN AGE", "FAILED", "FAILED MAX"),
-          [(name, age_text(one.completed_s), one.completed_max or 0, age_text(one.completed_min_age_s),
-            age_text(one.failed_s), one.failed_max or 0)
-           for name, one in {**queues, "(default)": whole}.items()], right=("MAX", "FAILED MAX"))
+    table(
+        ("QUEUE", "COMPLETED", "MAX", "MIN AGE", "FAILED", "FAILED MAX"),
+        [
+            (
+                name,
+                age_text(one.completed_s),
+                one.completed_max or 0,
+                age_text(one.completed_min_age_s),
+                age_text(one.failed_s),
+                one.failed_max or 0,
+            )
+            for name, one in {**queues, "(default)": whole}.items()
+        ],
+        right=("MAX", "FAILED MAX"),
+    )
     echo(f"\nids of ended jobs: {age_text(whole.ids_s)}")
     echo(f"entity state: {age_text(whole.state_s)}")
     for key, state_s in keys.items():

@@ -25,14 +25,20 @@ if TYPE_CHECKING:
 
 @click.command("run", epilog=EXIT_CODES)
 @click.argument("name")
-@click.option("--arg", "texts", multiple=True, metavar="NAME=TEXT", help="An argument, read as the job's "
-              "annotation says. May be repeated.")
+@click.option(
+    "--arg",
+    "texts",
+    multiple=True,
+    metavar="NAME=TEXT",
+    help="An argument, read as the job's annotation says. May be repeated.",
+)
 @click.option("--arg-json", "jsons", multiple=True, metavar="NAME=JSON", help="An argument, as JSON. May be repeated.")
 @debug_options
 @setting_options("app")
 @common_options
-def run(name: str, *, texts: tuple[str, ...], jsons: tuple[str, ...], debug: bool, trace: bool, as_json: bool,
-        **flags: Any) -> int:
+def run(
+    name: str, *, texts: tuple[str, ...], jsons: tuple[str, ...], debug: bool, trace: bool, as_json: bool, **flags: Any
+) -> int:
     """Run a job once in this process and print its result.
 
     \b

@@ -49,8 +49,9 @@ def filter_options(function: F) -> F:
 
 def bulk_options(function: F) -> F:
     """Add --dry-run, --yes, and --all with its conditions."""
-    function = click.option("--all", "every", is_flag=True,
-                            help="All jobs that meet the conditions below.")(filter_options(function))
+    function = click.option("--all", "every", is_flag=True, help="All jobs that meet the conditions below.")(
+        filter_options(function)
+    )
     function = yes_option(function)
     return click.option("--dry-run", is_flag=True, help="Only show what would happen.")(function)
 
@@ -74,8 +75,11 @@ def filter_for_reading(conditions: Mapping[str, Any], store: JobStore) -> JobFil
 
 def as_typed(conditions: Mapping[str, Any]) -> str:
     """Return the options for these conditions, each followed by a space."""
-    return "".join(f"{_OPTIONS[key][0]} {shlex.quote(one)} " for key, value in conditions.items()
-                   for one in (value if key == "ids" else [value]))
+    return "".join(
+        f"{_OPTIONS[key][0]} {shlex.quote(one)} "
+        for key, value in conditions.items()
+        for one in (value if key == "ids" else [value])
+    )
 
 
 def check_selection(conditions: Mapping[str, Any], *, every: bool, has_id: bool) -> None:
@@ -86,8 +90,17 @@ def check_selection(conditions: Mapping[str, Any], *, every: bool, has_id: bool)
         raise click.UsageError(f"{_OPTIONS[next(iter(conditions))][0]} goes with --all")
 
 
-def run_on_all(action: BulkAction, conditions: Mapping[str, Any], flags: Mapping[str, Any], *, step: str | None = None,
-               label: str = "", dry_run: bool, yes: bool, as_json: bool) -> int:
+def run_on_all(
+    action: BulkAction,
+    conditions: Mapping[str, Any],
+    flags: Mapping[str, Any],
+    *,
+    step: str | None = None,
+    label: str = "",
+    dry_run: bool,
+    yes: bool,
+    as_json: bool,
+) -> int:
     """Act on the matching jobs that a preview has found, and return the exit code."""
     from callboard.bulk import PAST, Bulk  # noqa: PLC0415 - as above
     from callboard.core.monitoring.job_filter import filter_of  # noqa: PLC0415 - as in options.client_of
@@ -102,19 +115,34 @@ def run_on_all(action: BulkAction, conditions: Mapping[str, Any], flags: Mapping
         report.skipped, report.refused = preview.skipped | report.skipped, preview.refused | report.refused
     for message in list(report.refused.values())[:_SHOWN_MAX]:
         hint(printable(message))
-    parts = [f"{count(len(report.done), 'job')} {'would be ' * dry_run}{PAST[action]}",
-             *(f"{jobs:,} {reason}" for reason, jobs in Counter(report.skipped.values()).items())]
+    parts = [
+        f"{count(len(report.done), 'job')} {'would be ' * dry_run}{PAST[action]}",
+        *(f"{jobs:,} {reason}" for reason, jobs in Counter(report.skipped.values()).items()),
+    ]
     if report.refused:
         parts.append(f"{len(report.refused):,} refused (--json lists all)")
-    echo_done("; ".join(parts), {"done": report.done, "skipped": report.skipped, "refused": report.refused,
-                                 **plan_dict(report, dry_run=dry_run)}, as_json=as_json)
+    echo_done(
+        "; ".join(parts),
+        {
+            "done": report.done,
+            "skipped": report.skipped,
+            "refused": report.refused,
+            **plan_dict(report, dry_run=dry_run),
+        },
+        as_json=as_json,
+    )
     return int(bool(report.refused))
 
 
 def plan_dict(report: BulkReport, *, dry_run: bool) -> dict[str, Any]:
     """Return what a report says about steps, for JSON."""
-    return {"steps": dict(report.steps), "kept": dict(report.kept), "warnings": list(report.warnings),
-            "failed_children": report.failed_children, "dry_run": dry_run}
+    return {
+        "steps": dict(report.steps),
+        "kept": dict(report.kept),
+        "warnings": list(report.warnings),
+        "failed_children": report.failed_children,
+        "dry_run": dry_run,
+    }
 
 
 def confirm(action: BulkAction, preview: BulkReport, *, dry_run: bool, yes: bool, as_json: bool) -> bool:
@@ -123,8 +151,11 @@ def confirm(action: BulkAction, preview: BulkReport, *, dry_run: bool, yes: bool
 
     jobs, asks = len(preview.done), not (yes or dry_run) and sys.stdin.isatty()
     if jobs and action != "cancel" and (asks or not as_json):
-        for line in (f"kept:       {_names(preview.kept, jobs)}", f"runs again: {_names(preview.steps, jobs)}",
-                     *cautions(action, preview)):
+        for line in (
+            f"kept:       {_names(preview.kept, jobs)}",
+            f"runs again: {_names(preview.steps, jobs)}",
+            *cautions(action, preview),
+        ):
             (hint if asks else echo)(printable(line))
     if jobs and asks:
         click.confirm(f"{action.capitalize()} {count(jobs, 'job')}?", abort=True, err=True)

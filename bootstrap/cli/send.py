@@ -40,9 +40,14 @@ def send(job_id: str, name: str, value: str, *, exclusive: bool, reason: str, as
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
     given = _parse_value(value)
     sent = send_event(client_of(Config(flags)).queue, job_id, name, given, exclusive=exclusive, reason=reason)
-    text = f"sent the event {name} to {job_id}" if sent else (
-        f"not sent: {job_id} had its answer to {name} already, an earlier one or the end of its timeout; "
-        f"`callboard job {shlex.quote(job_id)}` shows it")
+    text = (
+        f"sent the event {name} to {job_id}"
+        if sent
+        else (
+            f"not sent: {job_id} had its answer to {name} already, an earlier one or the end of its timeout; "
+            f"`callboard job {shlex.quote(job_id)}` shows it"
+        )
+    )
     echo_done(printable(text), {"id": job_id, "name": name, "sent": sent}, as_json=as_json)
     return 0 if sent else ANSWERED
 
@@ -71,8 +76,11 @@ def _parse_value(text: str) -> Any:
         return json.loads(text, parse_constant=_reject_constant)
     except (ValueError, RecursionError) as error:
         why = error if isinstance(error, ValueError) else "it is nested too deeply"
-        raise InvalidArgument(f"the value {text[:60]!r} is not valid JSON: {why}. Write true, false, a number, or a "
-                              "text with quotes of its own, as in '\"yes\"'", cause=error) from error
+        raise InvalidArgument(
+            f"the value {text[:60]!r} is not valid JSON: {why}. Write true, false, a number, or a "
+            "text with quotes of its own, as in '\"yes\"'",
+            cause=error,
+        ) from error
 
 
 def _reject_constant(word: str) -> NoReturn:

@@ -27,8 +27,9 @@ def _checked(_ctx: click.Context, _option: click.Parameter, name: str) -> str:
     return name
 
 
-_name_option: Final = click.option("--name", default="callboard", show_default=True, metavar="NAME", callback=_checked,
-                                   help="The service's name.")
+_name_option: Final = click.option(
+    "--name", default="callboard", show_default=True, metavar="NAME", callback=_checked, help="The service's name."
+)
 
 
 @click.group("service", cls=SubGroup, epilog=EXIT_CODES)
@@ -54,8 +55,10 @@ def install(name: str) -> None:
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
     here, folder = services(), Path.cwd()
     if not read_settings(folder, SETTINGS).values.get("app"):
-        raise UsageError(f"a service has neither your flags nor this terminal's variables: name the app in {OWN_FILE}, "
-                         'as app = ["jobs"]; `callboard init` writes that file')
+        raise UsageError(
+            f"a service has neither your flags nor this terminal's variables: name the app in {OWN_FILE}, "
+            'as app = ["jobs"]; `callboard init` writes that file'
+        )
     log = folder / f"{name}.log"
     account = here.install(name, folder, log, [sys.executable, "-m", "callboard.runtime.watched"])
     echo(printable(f"The service {name} runs a node in {folder}, as {account}, and logs to {log.name}."))

@@ -7,10 +7,35 @@ from typing import Final
 
 import click
 
-SELECTING: Final = frozenset({
-    "--state", "--queue", "--name", "--version", "--tag", "--tenant", "--serial", "--key", "--job", "--node-id",
-    "--since", "--until", "--step", "--step-state", "--result", "--from", "--about", "--actor", "--event",
-    "--completed", "--completed-max", "--completed-min-age", "--failed", "--failed-max", "--ids"})
+SELECTING: Final = frozenset(
+    {
+        "--state",
+        "--queue",
+        "--name",
+        "--version",
+        "--tag",
+        "--tenant",
+        "--serial",
+        "--key",
+        "--job",
+        "--node-id",
+        "--since",
+        "--until",
+        "--step",
+        "--step-state",
+        "--result",
+        "--from",
+        "--about",
+        "--actor",
+        "--event",
+        "--completed",
+        "--completed-max",
+        "--completed-min-age",
+        "--failed",
+        "--failed-max",
+        "--ids",
+    }
+)
 _CONFIGURING: Final = frozenset({"push", "node", "doctor", "web", "api", "service"})
 """The commands in which such options set a value, and a later one overrides an earlier one."""
 _READING: Final = frozenset({"approvals", "changes", "events", "jobs", "list"})

@@ -169,8 +169,13 @@ def unit(user: str, folder: str, program: str, options: Sequence[str] = (), read
         reads: Other absolute paths that the node needs. One in a home folder turns ProtectHome off.
     """
     at_home = any(f"{path}/".startswith(_HOMES) for path in (folder, *reads))
-    return _UNIT.substitute(user=user, folder=folder.replace("%", "%%"), program=program,
-                            options="".join(f"{word} " for word in options), protect_home="no" if at_home else "yes")
+    return _UNIT.substitute(
+        user=user,
+        folder=folder.replace("%", "%%"),
+        program=program,
+        options="".join(f"{word} " for word in options),
+        protect_home="no" if at_home else "yes",
+    )
 
 
 def container(options: Sequence[str] = (), *, wheels: bool) -> str:
@@ -180,5 +185,7 @@ def container(options: Sequence[str] = (), *, wheels: bool) -> str:
         options: As for `unit`.
         wheels: Install callboard from the folder `wheels`.
     """
-    return _CONTAINER.substitute(options="".join(f'"{word}", ' for word in options),
-                                 requirements=(_BY_WHEEL if wheels else _BY_ADDRESS) + _INSTALL)
+    return _CONTAINER.substitute(
+        options="".join(f'"{word}", ' for word in options),
+        requirements=(_BY_WHEEL if wheels else _BY_ADDRESS) + _INSTALL,
+    )

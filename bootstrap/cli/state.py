@@ -62,8 +62,10 @@ def list_states(prefix: str, *, as_json: bool, **flags: Any) -> None:
     \b
       callboard state list account:
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
-    rows = sorted((entry.id, _size_bytes(entry.id, entry.data))
-                  for entry in states.all_states(client_of(Config(flags)).store, prefix))
+    rows = sorted(
+        (entry.id, _size_bytes(entry.id, entry.data))
+        for entry in states.all_states(client_of(Config(flags)).store, prefix)
+    )
     if as_json:
         echo_json([{"key": key, "size_bytes": size} for key, size in rows])
     elif rows:

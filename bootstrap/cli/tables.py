@@ -24,9 +24,16 @@ def room() -> int:
     return max(_WIDTH_MIN, shutil.get_terminal_size().columns)
 
 
-def fitted(head: Sequence[str], rows: Iterable[Sequence[object]], columns: int, *, right: Sequence[str] = (),
-           cut: Mapping[str, int] | None = None, below: Sequence[str] = (),
-           spare: Sequence[str] = ()) -> tuple[list[str], list[str]]:
+def fitted(
+    head: Sequence[str],
+    rows: Iterable[Sequence[object]],
+    columns: int,
+    *,
+    right: Sequence[str] = (),
+    cut: Mapping[str, int] | None = None,
+    below: Sequence[str] = (),
+    spare: Sequence[str] = (),
+) -> tuple[list[str], list[str]]:
     """Lay out a table within a width, and return the lines of its heading and of its rows.
 
     Args:

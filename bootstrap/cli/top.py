@@ -14,8 +14,9 @@ from callboard.core.errors import UsageError
 
 
 @click.command("top", epilog=EXIT_CODES)
-@click.option("--every", type=Seconds(0.2), metavar="SECONDS", default=2.0, show_default=True,
-              help="The refresh interval.")
+@click.option(
+    "--every", type=Seconds(0.2), metavar="SECONDS", default=2.0, show_default=True, help="The refresh interval."
+)
 @store_options
 def top(*, every: float, **flags: Any) -> None:
     """Watch, pause, scale and retry queues in a terminal.

@@ -44,8 +44,9 @@ _NUMBER_WIDTHS: Final = (9, 7, 9, 5)
 _NEXT_WIDTH: Final = 16
 _CHART_MIN: Final = 5
 """The minutes in the smallest chart. If they don't fit, no chart is drawn."""
-_STYLE: Final = Style.from_dict({
-    "head": "bold", "dim": "ansibrightblack", "want": "ansired", "chosen": "reverse", "said": "ansigreen bold"})
+_STYLE: Final = Style.from_dict(
+    {"head": "bold", "dim": "ansibrightblack", "want": "ansired", "chosen": "reverse", "said": "ansigreen bold"}
+)
 
 
 class Place(NamedTuple):
@@ -65,8 +66,10 @@ def screen(snapshot: Snapshot, place: Place, message: str) -> Text:
     """Render the whole screen. `message` is the last command's outcome, or a question."""
     first = printable(snapshot.status.summary)
     second = printable(under(snapshot.status) + details(snapshot, lambda minutes: _at(snapshot, minutes)))
-    head: Text = [("class:head", f"{fitted(first, place.columns)}\n"),
-                  ("class:dim", f"{fitted(second, place.columns)}\n")]
+    head: Text = [
+        ("class:head", f"{fitted(first, place.columns)}\n"),
+        ("class:dim", f"{fitted(second, place.columns)}\n"),
+    ]
     problems = _problems(snapshot, place.rows // 5)
     head += [("class:want", f"{fitted(printable(problem), place.columns)}\n") for problem in problems]
     room = max(1, place.rows - len(head) - 4)
@@ -84,8 +87,9 @@ def _problems(snapshot: Snapshot, room: int) -> list[str]:
     total = len(urgent) + len(stuck)
     most = max(0, room - (total > room))
     problems = [*urgent, *(f"{one.what}: {one.text}" for one in most_telling(stuck, max(0, most - len(urgent))))][:most]
-    return ([*problems, f"{total - most:,} {'more ' * (most > 0)}wait for a person"] if total > most and room
-            else problems)
+    return (
+        [*problems, f"{total - most:,} {'more ' * (most > 0)}wait for a person"] if total > most and room else problems
+    )
 
 
 def _window(snapshot: Snapshot, chosen: str, room: int) -> Sequence[QueueView]:
@@ -98,13 +102,23 @@ def _window(snapshot: Snapshot, chosen: str, room: int) -> Sequence[QueueView]:
 
 def _row(snapshot: Snapshot, queue: QueueView, held: Stuck | None, place: Place) -> tuple[str, str]:
     line = snapshot.history.queue(queue.queue)
-    forecast = outlook(snapshot, queue, held, lambda minutes: _at(snapshot, minutes)) or "; ".join(queue.apart) or (
-        f"{queue.timed:,} delayed" if queue.timed else "")
+    forecast = (
+        outlook(snapshot, queue, held, lambda minutes: _at(snapshot, minutes))
+        or "; ".join(queue.apart)
+        or (f"{queue.timed:,} delayed" if queue.timed else "")
+    )
     if queue.failed:
         forecast = f"{forecast}, {queue.failed:,} failed".removeprefix(", ")
-    text = _line(printable(queue.queue), waiting_text(queue), snapshot.age(queue.waits.since_ms),
-                 queue.busy if queue.slots else "", rate_text(line.completed), _chart(line.completed, place.columns),
-                 printable(forecast), place.columns)
+    text = _line(
+        printable(queue.queue),
+        waiting_text(queue),
+        snapshot.age(queue.waits.since_ms),
+        queue.busy if queue.slots else "",
+        rate_text(line.completed),
+        _chart(line.completed, place.columns),
+        printable(forecast),
+        place.columns,
+    )
     return ("class:chosen" if queue.queue == place.chosen else "class:want" if held else ""), f"{text}\n"
 
 
@@ -124,7 +138,7 @@ def _chart_width(columns: int) -> int:
 
 def _chart(values: Sequence[int], columns: int) -> str:
     """Draw a sparkline of the last minutes, the newest on the right."""
-    shown = values[-_chart_width(columns):] if _chart_width(columns) else []
+    shown = values[-_chart_width(columns) :] if _chart_width(columns) else []
     most = max([*shown, 1])
     return "".join(_BLOCKS[-(-value * (len(_BLOCKS) - 1) // most)] for value in shown)
 
@@ -152,7 +166,8 @@ class Top:
         self._is_closed = False
         control = FormattedTextControl(self._draw)
         self._app: Application[None] = Application(
-            Layout(Window(control, wrap_lines=False)), _STYLE, key_bindings=self._keys(), full_screen=True, **terminal)
+            Layout(Window(control, wrap_lines=False)), _STYLE, key_bindings=self._keys(), full_screen=True, **terminal
+        )
 
     def run(self) -> None:
         """Run until the user quits. Raises StoreUnavailable if the first read fails."""
@@ -190,8 +205,11 @@ class Top:
         keys = KeyBindings()
         moves = {"up": -1, "k": -1, "down": 1, "j": 1}
         commands: dict[str, Callable[[QueueView], None]] = {
-            "p": self._pause, "+": lambda queue: self._scale(queue, 1), "-": lambda queue: self._scale(queue, -1),
-            "r": self._retry}
+            "p": self._pause,
+            "+": lambda queue: self._scale(queue, 1),
+            "-": lambda queue: self._scale(queue, -1),
+            "r": self._retry,
+        }
 
         @keys.add("<any>")
         def press(event: KeyPressEvent) -> None:
@@ -222,12 +240,15 @@ class Top:
             self._chosen = names[min(max(names.index(self._chosen) + by, 0), len(names) - 1)]
 
     def _pause(self, queue: QueueView) -> None:
-        self._send(SetPaused(queue.queue, paused=not queue.paused),
-                   lambda _: f"{queue.queue} {'goes on' if queue.paused else 'is paused'}")
+        self._send(
+            SetPaused(queue.queue, paused=not queue.paused),
+            lambda _: f"{queue.queue} {'goes on' if queue.paused else 'is paused'}",
+        )
 
     def _scale(self, queue: QueueView, by: int) -> None:
-        slots = [pool.slots for node in self._snapshot.status.nodes for pool in node.pools
-                 if queue.queue in pool.queues]
+        slots = [
+            pool.slots for node in self._snapshot.status.nodes for pool in node.pools if queue.queue in pool.queues
+        ]
         if not slots:
             self._message = f"no node serves {queue.queue}"
             return
@@ -246,6 +267,7 @@ class Top:
 
     def _send(self, command: Message, describe: Callable[[Done], str]) -> None:
         """Run an admin command on another thread, since it may block on the store."""
+
         def run_command() -> None:
             try:
                 self._message = describe(self._client.order(command))

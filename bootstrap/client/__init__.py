@@ -42,8 +42,9 @@ _LOG: Final = logging.getLogger("callboard.orders")
 _MEMORY: Final = "memory://"
 
 
-def send_event(queue: Queue, job_id: str, name: str, value: object, by: str = "", *, exclusive: bool = False,
-               reason: str = "") -> bool:
+def send_event(
+    queue: Queue, job_id: str, name: str, value: object, by: str = "", *, exclusive: bool = False, reason: str = ""
+) -> bool:
     """Send an event as `Queue.send` does, and log the sender."""
     sent = queue.send(job_id, name, value, exclusive=exclusive, by=by or this_user(), reason=reason)
     if sent:
@@ -82,8 +83,9 @@ class Client(ClientPushes, ClientCommands, ClientMonitoring):
         ('emails',)
     """
 
-    def __init__(self, store: str = DEFAULT_STORE, cluster: str | None = None, *, cluster_key: str | None = None,
-                 by: str = "") -> None:
+    def __init__(
+        self, store: str = DEFAULT_STORE, cluster: str | None = None, *, cluster_key: str | None = None, by: str = ""
+    ) -> None:
         """Validate the addresses. The store and the cluster backend are opened on first use."""
         self._given = self._initial = checked_addresses(store, cluster)
         self._keys = ClusterKeys.of(secret_of_environment(CLUSTER_KEY) if cluster_key is None else cluster_key)
@@ -108,8 +110,9 @@ class Client(ClientPushes, ClientCommands, ClientMonitoring):
         """Return the client."""
         return self
 
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None,
-                 trace: TracebackType | None) -> None:
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
         """Close the client."""
         self.close()
 
@@ -171,11 +174,15 @@ class DispatcherHandle:
                 last = error
         if isinstance(message, PushJobs) and message.jobs and last is not None:
             raise may_be_pushed(last, tuple(job.id for job in message.jobs)) from last
-        raise Unavailable(f"no node of {mask_url(self._client.url)} can be asked"
-                          f"{'' if last is None else f': {last.message}'}", cause=last)
+        raise Unavailable(
+            f"no node of {mask_url(self._client.url)} can be asked{'' if last is None else f': {last.message}'}",
+            cause=last,
+        )
 
     def _check(self, message: Message) -> None:
         if not isinstance(message, CLIENT_MESSAGES):
-            raise InvalidArgument(f"{type(message).__name__} is not a message for a dispatcher; callboard.messages has "
-                                  f"{', '.join(kind.__name__ for kind in CLIENT_MESSAGES)}")
+            raise InvalidArgument(
+                f"{type(message).__name__} is not a message for a dispatcher; callboard.messages has "
+                f"{', '.join(kind.__name__ for kind in CLIENT_MESSAGES)}"
+            )
         check_command(message)

@@ -10,7 +10,6 @@ from callboard.connections import connect, default_address, default_source, queu
 from callboard.control.broadcast_client import BroadcastClient
 
 if TYPE_CHECKING:
-
     import threading
 
     from callboard.core.cluster.envelope import ClusterKeys

@@ -156,8 +156,11 @@ class ClientCommands(ClientNodes):
             InvalidArgument: `total` is negative, or a node's share exceeds 1,000.
         """
         whole(total, "slots", 0, SLOTS_MAX * NODES_MAX)
-        serving = [view.info.node for view in self.store.sessions() if not view.draining
-                   and any(share.queue == queue for pool in view.pools for share in pool.report.queues)]
+        serving = [
+            view.info.node
+            for view in self.store.sessions()
+            if not view.draining and any(share.queue == queue for pool in view.pools for share in pool.report.queues)
+        ]
         if not serving:
             raise NotFound(f"no live node serves queue {queue!r}: there is nobody to divide {total} slots among")
         overrides = shares(total, serving)
@@ -235,10 +238,18 @@ class ClientCommands(ClientNodes):
         return opening_hours.openings(self.store, [name_of(queue, "queue")]).get(queue)
 
     def set_retention(  # noqa: PLR0913 - one for each value
-        self, queue: str | None = None, *, completed: float | timedelta | None = None, completed_max: int | None = None,
-        completed_min_age: float | timedelta | None = None, failed: float | timedelta | None = None,
-        failed_max: int | None = None, ids: float | timedelta | None = None, state: float | timedelta | None = None,
-        key: str | None = None, reset: bool = False,
+        self,
+        queue: str | None = None,
+        *,
+        completed: float | timedelta | None = None,
+        completed_max: int | None = None,
+        completed_min_age: float | timedelta | None = None,
+        failed: float | timedelta | None = None,
+        failed_max: int | None = None,
+        ids: float | timedelta | None = None,
+        state: float | timedelta | None = None,
+        key: str | None = None,
+        reset: bool = False,
     ) -> None:
         """Set how long ended jobs and entity states are kept. Values that are not given stay as they are.
 
@@ -265,15 +276,26 @@ class ClientCommands(ClientNodes):
             >>> client.retention("payments").completed_max
             1000000
         """
-        ages = {"completed": completed, "completed_min_age": completed_min_age, "failed": failed, "ids": ids,
-                "state": state}
-        given: dict[str, Any] = {"completed_max": completed_max, "failed_max": failed_max,
-                                 **{f"{name}_s": seconds(age, name) for name, age in ages.items() if age is not None}}
+        ages = {
+            "completed": completed,
+            "completed_min_age": completed_min_age,
+            "failed": failed,
+            "ids": ids,
+            "state": state,
+        }
+        given: dict[str, Any] = {
+            "completed_max": completed_max,
+            "failed_max": failed_max,
+            **{f"{name}_s": seconds(age, name) for name, age in ages.items() if age is not None},
+        }
         rule = read_settings(self.store).merged(queue, key, given, reset=reset)
         self.order(SetRetention(queue, key, *rule))
         if old := [view.info.node for view in self.store.sessions() if view.info.version.startswith(("0.", "1.0."))]:
-            warnings.warn(f"node {old[0]} is older than 1.1.0: while it leads, it prunes by the default retention, "
-                          "and deletes jobs that a longer one would keep; upgrade it", stacklevel=2)
+            warnings.warn(
+                f"node {old[0]} is older than 1.1.0: while it leads, it prunes by the default retention, "
+                "and deletes jobs that a longer one would keep; upgrade it",
+                stacklevel=2,
+            )
 
     def retention(self, queue: str | None = None) -> RetentionRule:
         """Return the retention that is in force, with inherited and default values.
@@ -281,11 +303,13 @@ class ClientCommands(ClientNodes):
         Args:
             queue: The queue's name. Defaults to the store, whose retention applies to queues without their own.
         """
-        return read_settings(self.store).in_force(self.store.characteristics.name,
-                                                  STORE if queue is None else name_of(queue, "queue"))
+        return read_settings(self.store).in_force(
+            self.store.characteristics.name, STORE if queue is None else name_of(queue, "queue")
+        )
 
-    def limit_key(self, key: str, *, running: int | None = None, rate: int | None = None,
-                  per: float | timedelta = 1.0) -> None:
+    def limit_key(
+        self, key: str, *, running: int | None = None, rate: int | None = None, per: float | timedelta = 1.0
+    ) -> None:
         """Set the cluster-wide concurrency limit and rate limit for jobs with `limit=key`.
 
         Without `running` and `rate`, the key's limits are removed. A key with no limits runs one job at a time.
@@ -305,8 +329,9 @@ class ClientCommands(ClientNodes):
         """
         self.order(SetKeyLimit(key, running, rate, seconds(per, "per", above_zero=True)))
 
-    def stop_key(self, key: str, *, until: float | timedelta | datetime | None = None, reason: str = "",
-                 replace: bool = False) -> None:
+    def stop_key(
+        self, key: str, *, until: float | timedelta | datetime | None = None, reason: str = "", replace: bool = False
+    ) -> None:
         """Keep jobs with `limit=key` from starting, in all queues. Running jobs continue, and the key's limits stay.
 
         This replaces an earlier stop of the same key, unless that ends later: then it stays, and the logger
@@ -389,9 +414,17 @@ class ClientCommands(ClientNodes):
         """
         return self.order(PurgeQueue(queue) if tenant is None else PurgeTenant(queue, tenant), told=told).count
 
-    def erase(self, *, tenant: str | None = None, tag: str | None = None, serial: str | None = None,
-              jobs: Sequence[str] = (), keys: Sequence[str] = (), timeout: float | timedelta = 30.0,
-              dry_run: bool = False) -> EraseReport:
+    def erase(
+        self,
+        *,
+        tenant: str | None = None,
+        tag: str | None = None,
+        serial: str | None = None,
+        jobs: Sequence[str] = (),
+        keys: Sequence[str] = (),
+        timeout: float | timedelta = 30.0,
+        dry_run: bool = False,
+    ) -> EraseReport:
         """Delete all data of one customer, given by exactly one of `tenant`, `tag` and `serial`.
 
         Jobs go in every state, with their children, compensations, steps, streams, events, states and files. Live jobs
@@ -419,8 +452,13 @@ class ClientCommands(ClientNodes):
         """
         from callboard.control import erasure  # noqa: PLC0415 - keeps a producer's import fast
 
-        return erasure.erase(self.store, erasure.customer_of(tenant, tag, serial, jobs, keys), self._by or this_user(),
-                             seconds(timeout, "timeout"), dry_run=dry_run)
+        return erasure.erase(
+            self.store,
+            erasure.customer_of(tenant, tag, serial, jobs, keys),
+            self._by or this_user(),
+            seconds(timeout, "timeout"),
+            dry_run=dry_run,
+        )
 
     def drain(self, node: str, *, draining: bool = True) -> None:
         """Stop assigning jobs to a node. This also applies to a node that restarts under the same name.

@@ -56,16 +56,29 @@ class ClientMonitoring(ClientNodes):
         sessions, known = self._live()
         stored = self._fresh_statuses(sessions, known)
         others = [view for view in sessions if view.info.boot_id not in stored]
-        answers = {boot_id: answer for boot_id, answer in self._ask_each(others, AskStatus(), known).items()
-                   if isinstance(answer, NodeStatus) and answer.boot_id == boot_id}
+        answers = {
+            boot_id: answer
+            for boot_id, answer in self._ask_each(others, AskStatus(), known).items()
+            if isinstance(answer, NodeStatus) and answer.boot_id == boot_id
+        }
         leaderless = not (answers or stored) and self._is_leaderless()
         sessions = _unresponsive(sessions) if leaderless else sessions
         counts, unroutable = store.job_counts(), with_needs(store, store.unroutable_jobs(), sessions)
         fence = store.fence()
         running = store.jobs(JobState.RUNNING, None, RUNNING_MAX) if any(one.running for one in counts) else ()
         answers |= {boot_id: one.current(fence, running) for boot_id, one in stored.items()}
-        found = status_of(mask_url(self.url), fence, sessions, counts, running, answers, unroutable,
-                          count_waiting(store, counts), hours=opening_hours.openings(store), leaderless=leaderless)
+        found = status_of(
+            mask_url(self.url),
+            fence,
+            sessions,
+            counts,
+            running,
+            answers,
+            unroutable,
+            count_waiting(store, counts),
+            hours=opening_hours.openings(store),
+            leaderless=leaderless,
+        )
         if found.nodes and found.leader is None:
             with suppress(QueueError):  # the cluster backend is unavailable, which the nodes report
                 found = replace(found, trouble=self.trouble())
@@ -104,8 +117,17 @@ class ClientMonitoring(ClientNodes):
             return self._broadcasts.is_leaderless(self.store.fence().cluster_id)
         return False
 
-    def events(self, *, follow: bool = False, actor: str = "", job: str = "", event: str = "", level: str = "debug",
-               last: int = 100, missing: event_stream.Missing | None = None) -> Iterator[dict[str, Any]]:
+    def events(
+        self,
+        *,
+        follow: bool = False,
+        actor: str = "",
+        job: str = "",
+        event: str = "",
+        level: str = "debug",
+        last: int = 100,
+        missing: event_stream.Missing | None = None,
+    ) -> Iterator[dict[str, Any]]:
         """Iterate over the log events of all nodes, starting with the retained ones in time order.
 
         Nodes on other machines are polled once a second.

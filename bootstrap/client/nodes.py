@@ -42,8 +42,9 @@ class ClientNodes(ClientBase):
         """
         return nearby(self.store, views, self._broadcasts)
 
-    def _ask_each(self, views: Sequence[SessionView], message: Message,
-                  known: Discovery | None = None) -> dict[str, Message]:
+    def _ask_each(
+        self, views: Sequence[SessionView], message: Message, known: Discovery | None = None
+    ) -> dict[str, Message]:
         """Return the nodes' replies by boot id. Local nodes are asked by socket."""
         if self._tested is not None:
             return {}

@@ -50,11 +50,22 @@ class ClientPushes(ClientNodes):
         queue = self.queue
         if not isinstance(job, (BoundJob, Job)):
             return queue.push(job, **options)
-        return within_hooks(lambda: [bound_job(job).definition], queue.name, options,
-                            lambda given: [self._push(queue.prepare(job, given))])[0]
+        return within_hooks(
+            lambda: [bound_job(job).definition],
+            queue.name,
+            options,
+            lambda given: [self._push(queue.prepare(job, given))],
+        )[0]
 
-    def push_named(self, name: str, arguments: Mapping[str, Any], *, texts: Mapping[str, str] = MappingProxyType({}),
-                   original: Body | None = None, **options: Any) -> str:
+    def push_named(
+        self,
+        name: str,
+        arguments: Mapping[str, Any],
+        *,
+        texts: Mapping[str, str] = MappingProxyType({}),
+        original: Body | None = None,
+        **options: Any,
+    ) -> str:
         """Enqueue a job by name. This process or a live node must define the job.
 
         Args:
@@ -103,8 +114,11 @@ class ClientPushes(ClientNodes):
                 suggestion = suggestion or answer.near
         if asked:
             raise UnknownJob(f"no job is named {name!r}{suggestion} on the {asked} node(s) that answered", job=name)
-        raise UnknownJob(f"can't find the job {name!r}{suggestion}: no node of {mask_url(self.url)} answers; "
-                         "name the module that defines it (--app), or start a node", job=name)
+        raise UnknownJob(
+            f"can't find the job {name!r}{suggestion}: no node of {mask_url(self.url)} answers; "
+            "name the module that defines it (--app), or start a node",
+            job=name,
+        )
 
     def _push(self, job: NewJob) -> str:
         """Write the job straight to the store: that needs no node, and can't reach a node of another store."""

@@ -20,14 +20,24 @@ if TYPE_CHECKING:
 Service = Literal["memory", "sqlite", "redis", "postgresql", "mariadb", "etcd", "consul", "zookeeper"]
 
 SERVICES: Final[dict[str, Service]] = {
-    "memory": "memory", "sqlite": "sqlite",
-    "redis": "redis", "rediss": "redis", "unix": "redis", "redis+unix": "redis",
-    "redis+sentinel": "redis", "rediss+sentinel": "redis",
-    "postgresql": "postgresql", "postgres": "postgresql",
-    "mariadb": "mariadb", "mysql": "mariadb",
-    "etcd": "etcd", "etcds": "etcd",
-    "consul": "consul", "consuls": "consul",
-    "zookeeper": "zookeeper", "zookeepers": "zookeeper",
+    "memory": "memory",
+    "sqlite": "sqlite",
+    "redis": "redis",
+    "rediss": "redis",
+    "unix": "redis",
+    "redis+unix": "redis",
+    "redis+sentinel": "redis",
+    "rediss+sentinel": "redis",
+    "postgresql": "postgresql",
+    "postgres": "postgresql",
+    "mariadb": "mariadb",
+    "mysql": "mariadb",
+    "etcd": "etcd",
+    "etcds": "etcd",
+    "consul": "consul",
+    "consuls": "consul",
+    "zookeeper": "zookeeper",
+    "zookeepers": "zookeeper",
 }
 """The service for each URL scheme."""
 _WITHOUT_JOBS: Final = ("etcd", "consul", "zookeeper")
@@ -42,8 +52,14 @@ NODE_STORE: Final = "CALLBOARD_NODE_STORE"
 TABLE: Final = "jobs"
 """The default of `?table=` and QUEUE_DATABASE_TABLE. It selects the tables callboard_*."""
 _TABLE: Final = re.compile(r"[a-z_][a-z0-9_]{0,30}")
-_SQLITE_UNUSED: Final = ("timeout", "check_same_thread", "detect_types", "isolation_level", "cached_statements",
-                         "cache")
+_SQLITE_UNUSED: Final = (
+    "timeout",
+    "check_same_thread",
+    "detect_types",
+    "isolation_level",
+    "cached_statements",
+    "cache",
+)
 """Options that tune SQLAlchemy's connections."""
 _FILE_URI: Final = re.compile(r"file(?::|%3A)(?://(?:localhost)?(?=/))?(?:/(?=[A-Za-z]:))?(.+)")
 _HOST: Final = r"(?:\[[^\]]*\]|[^:,\[\]]*)(?::[0-9]*)?"
@@ -53,22 +69,96 @@ _MASK: Final = "***"
 _SCHEME: Final = re.compile(r"[\w.+-]*")
 _PLACE: Final = re.compile(r"[\w.+/-]*(?::[0-9]{1,5}(?:/[\w.+/-]*)?)?")
 """A file, or a host with its port."""
-_SHOWN: Final = frozenset({
-    "name", "db", "table", "schema", "ca", "cert", "key", "dc", "auth", "ssl_ca", "ssl_cert", "ssl_key", "ssl_mode",
-    "socket", "ssl-mode", "ssl-ca", "ssl_capath", "ssl_cipher", "ssl_verify_cert", "ssl_verify_identity",
-    "ssl_check_hostname", "ssl_cert_reqs", "ssl_ca_certs", "unix_socket", "charset", "auth_plugin",
-    # libpq's
-    "service", "servicefile", "user", "passfile", "channel_binding", "connect_timeout", "dbname", "host", "hostaddr",
-    "port", "client_encoding", "options", "application_name", "fallback_application_name", "keepalives",
-    "keepalives_idle", "keepalives_interval", "keepalives_count", "tcp_user_timeout", "sslmode", "sslnegotiation",
-    "sslcompression", "sslcert", "sslkey", "sslcertmode", "sslrootcert", "sslcrl", "sslcrldir", "sslsni",
-    "requirepeer", "require_auth", "min_protocol_version", "max_protocol_version", "ssl_min_protocol_version",
-    "ssl_max_protocol_version", "gssencmode", "krbsrvname", "gsslib", "gssdelegation", "replication",
-    "target_session_attrs", "load_balance_hosts",
-})
+_SHOWN: Final = frozenset(
+    {
+        "name",
+        "db",
+        "table",
+        "schema",
+        "ca",
+        "cert",
+        "key",
+        "dc",
+        "auth",
+        "ssl_ca",
+        "ssl_cert",
+        "ssl_key",
+        "ssl_mode",
+        "socket",
+        "ssl-mode",
+        "ssl-ca",
+        "ssl_capath",
+        "ssl_cipher",
+        "ssl_verify_cert",
+        "ssl_verify_identity",
+        "ssl_check_hostname",
+        "ssl_cert_reqs",
+        "ssl_ca_certs",
+        "unix_socket",
+        "charset",
+        "auth_plugin",
+        # libpq's
+        "service",
+        "servicefile",
+        "user",
+        "passfile",
+        "channel_binding",
+        "connect_timeout",
+        "dbname",
+        "host",
+        "hostaddr",
+        "port",
+        "client_encoding",
+        "options",
+        "application_name",
+        "fallback_application_name",
+        "keepalives",
+        "keepalives_idle",
+        "keepalives_interval",
+        "keepalives_count",
+        "tcp_user_timeout",
+        "sslmode",
+        "sslnegotiation",
+        "sslcompression",
+        "sslcert",
+        "sslkey",
+        "sslcertmode",
+        "sslrootcert",
+        "sslcrl",
+        "sslcrldir",
+        "sslsni",
+        "requirepeer",
+        "require_auth",
+        "min_protocol_version",
+        "max_protocol_version",
+        "ssl_min_protocol_version",
+        "ssl_max_protocol_version",
+        "gssencmode",
+        "krbsrvname",
+        "gsslib",
+        "gssdelegation",
+        "replication",
+        "target_session_attrs",
+        "load_balance_hosts",
+    }
+)
 """Query options that are not masked. Any other could be a misspelt password option."""
-_LOCATING: Final = frozenset({"name", "db", "table", "schema", "socket", "unix_socket", "service", "dbname", "host",
-                              "hostaddr", "port", "options"})
+_LOCATING: Final = frozenset(
+    {
+        "name",
+        "db",
+        "table",
+        "schema",
+        "socket",
+        "unix_socket",
+        "service",
+        "dbname",
+        "host",
+        "hostaddr",
+        "port",
+        "options",
+    }
+)
 """Query options that may select another store."""
 _SECRETS: Final = ("password", "passwd", "sslpassword", "token", "secret")
 _SECRET: Final = re.compile("pass|pw|token|secret|auth")
@@ -121,9 +211,10 @@ def _before_host(rest: str) -> tuple[str, str]:
     head, seen = rest.partition("?")[0], rest
     if "@" in head or _HOSTS.fullmatch(head.partition("/")[0]):  # a known option's value may also contain an @
         seen = _OPTION.sub(
-            lambda found: found[0].replace("@", " ") if found[1] in _SHOWN or _is_secret(found[1]) else found[0], rest)
+            lambda found: found[0].replace("@", " ") if found[1] in _SHOWN or _is_secret(found[1]) else found[0], rest
+        )
     end = seen.rfind("@")
-    return (rest[:end], rest[end + 1:]) if end >= 0 else ("", rest)
+    return (rest[:end], rest[end + 1 :]) if end >= 0 else ("", rest)
 
 
 @lru_cache(maxsize=16)  # a job asks at each of its calls to the store
@@ -141,21 +232,27 @@ def service_of(url: str, what: Literal["store", "cluster"]) -> Service:
     if scheme in known:
         login = _before_host(rest)[0]
         if login.endswith(_MASK):
-            raise InvalidArgument(f"this {scheme}:// address has {_MASK} in place of its password, as jobs find it in "
-                                  "their environment: their subprocesses get the full address if the node's setting "
-                                  "job_secrets names the variable; from SQLAlchemy, take "
-                                  "url.render_as_string(hide_password=False)")
+            raise InvalidArgument(
+                f"this {scheme}:// address has {_MASK} in place of its password, as jobs find it in "
+                "their environment: their subprocesses get the full address if the node's setting "
+                "job_secrets names the variable; from SQLAlchemy, take "
+                "url.render_as_string(hide_password=False)"
+            )
         if any(mark in login for mark in _ENDS_LOGIN):
-            raise InvalidArgument(f"the user or password in a {scheme}:// address has a / ? # or @ in it: write them "
-                                  "as %2F %3F %23 %40")
+            raise InvalidArgument(
+                f"the user or password in a {scheme}:// address has a / ? # or @ in it: write them as %2F %3F %23 %40"
+            )
         return SERVICES[scheme]
     if scheme in SERVICES:
-        raise UnknownOption(f"{scheme}:// keeps no jobs: give it as the cluster's address, beside a store's such as "
-                            "sqlite:///FILE")
+        raise UnknownOption(
+            f"{scheme}:// keeps no jobs: give it as the cluster's address, beside a store's such as sqlite:///FILE"
+        )
     near = " (did you mean 'mysql'?)" if scheme.startswith("mysql") else did_you_mean(scheme, known)
     services = ", etcd://, consul://, zookeeper://" if what == "cluster" else ""
-    raise UnknownOption(f"{mask_url(url)!r} is not a {what} address{near}; use sqlite:///FILE, postgresql://, "
-                        f"mariadb://, mysql://, redis://{services} or memory://")
+    raise UnknownOption(
+        f"{mask_url(url)!r} is not a {what} address{near}; use sqlite:///FILE, postgresql://, "
+        f"mariadb://, mysql://, redis://{services} or memory://"
+    )
 
 
 def check_memory(store: str, cluster: str) -> None:
@@ -176,10 +273,14 @@ def sqlite_path(url: str) -> str:
     address, _, query = split_table(url)[0].partition("?")
     path = address.removeprefix("sqlite://").removeprefix("/")
     if ":memory:" in path or "mode=memory" in query:
-        raise UnknownOption(f"{mask_url(url)!r}: an in-memory SQLite database is private to one connection; for jobs "
-                            "in the memory of this process use memory://")
+        raise UnknownOption(
+            f"{mask_url(url)!r}: an in-memory SQLite database is private to one connection; for jobs "
+            "in the memory of this process use memory://"
+        )
     if not path or not url.startswith("sqlite:///"):
-        raise UnknownOption(f"{mask_url(url)!r} names no file: use sqlite:///relative.db or sqlite:////absolute/path.db")
+        raise UnknownOption(
+            f"{mask_url(url)!r} names no file: use sqlite:///relative.db or sqlite:////absolute/path.db"
+        )
     for option in filter(None, query.split("&")):
         name, _, value = option.partition("=")
         if name in _SQLITE_UNUSED or option in {"mode=rwc", "mode=rw"}:
@@ -209,8 +310,10 @@ def split_table(url: str) -> tuple[str, str]:
     if not found:
         return url, TABLE
     if len(found) > 1 or not _TABLE.fullmatch(found[0]):
-        raise UnknownOption(f"table={'&table='.join(found)} can't begin the names of tables: use up to 31 of a-z, 0-9 "
-                            "and _, with no digit at the beginning")
+        raise UnknownOption(
+            f"table={'&table='.join(found)} can't begin the names of tables: use up to 31 of a-z, 0-9 "
+            "and _, with no digit at the beginning"
+        )
     left = "&".join(part for part in parts if not part.startswith("table="))
     return f"{address}?{left}" if left else address, found[0]
 

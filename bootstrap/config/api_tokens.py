@@ -31,8 +31,10 @@ def now_ms() -> int:
 def api_keys() -> ApiKeys:
     """Return the environment's keys. Raises UsageError."""
     if not (key := secret_of_environment(API_KEY)):
-        raise UsageError(f"the HTTP API, its tokens and its links need a key: set {API_KEY} or {API_KEY}_FILE; make "
-                         "one with `python -c 'import secrets; print(secrets.token_hex(32))'`")
+        raise UsageError(
+            f"the HTTP API, its tokens and its links need a key: set {API_KEY} or {API_KEY}_FILE; make "
+            "one with `python -c 'import secrets; print(secrets.token_hex(32))'`"
+        )
     return ApiKeys(key)
 
 
@@ -45,37 +47,65 @@ def base_url() -> str | None:
     return url.rstrip("/")
 
 
-def make_token(name: str, *, push: Iterable[str] = (), jobs: Iterable[str] = (), read: bool = False,  # noqa: PLR0913 - one for each flag
-               send: Iterable[str] = (), cancel: bool = False, tenant: str | None = None,
-               expires_s: float = TOKEN_TTL_S, ids: Iterable[str] = ()) -> str:
+def make_token(  # noqa: PLR0913 - one for each flag
+    name: str,
+    *,
+    push: Iterable[str] = (),
+    jobs: Iterable[str] = (),
+    read: bool = False,
+    send: Iterable[str] = (),
+    cancel: bool = False,
+    tenant: str | None = None,
+    expires_s: float = TOKEN_TTL_S,
+    ids: Iterable[str] = (),
+) -> str:
     """Return a signed token, as `callboard api token` prints it. Raises UsageError."""
     issued_ms = now_ms()
-    token = ApiToken(issued_ms, issued_ms + round(seconds(expires_s, "--expires") * 1000), read,
-                     _patterns(send, "--send"), cancel, name_of(name, "a token's name"), _patterns(push, "--push"),
-                     _patterns(jobs, "--job"), None if tenant is None else text(tenant, "--tenant", KEY_MAX),
-                     _patterns(ids, "--id"))
+    token = ApiToken(
+        issued_ms,
+        issued_ms + round(seconds(expires_s, "--expires") * 1000),
+        read,
+        _patterns(send, "--send"),
+        cancel,
+        name_of(name, "a token's name"),
+        _patterns(push, "--push"),
+        _patterns(jobs, "--job"),
+        None if tenant is None else text(tenant, "--tenant", KEY_MAX),
+        _patterns(ids, "--id"),
+    )
     if token.ids and tenant is not None:
         raise InvalidArgument("a tenant's token chooses no ids: leave out --id or --tenant")
     if not token.push and not (token.jobs and (read or token.send or cancel)):
-        raise InvalidArgument("this token would permit nothing: give --push NAME, or --job NAME with --read, --send "
-                              "or --cancel")
+        raise InvalidArgument(
+            "this token would permit nothing: give --push NAME, or --job NAME with --read, --send or --cancel"
+        )
     return api_keys().sign(token)
 
 
-def make_link(job_id: str, *, read: bool, send: str | Iterable[str] | None, cancel: bool,
-              expires: float | timedelta, by: str = "") -> str:
+def make_link(
+    job_id: str, *, read: bool, send: str | Iterable[str] | None, cancel: bool, expires: float | timedelta, by: str = ""
+) -> str:
     """Return a signed URL for one job. See `Queue.link`."""
     issued_ms, expires_s = now_ms(), seconds(expires, "expires")
     if not 0 < expires_s <= LINK_MAX_S:
         raise InvalidArgument(f"expires must be over 0 and at most {LINK_MAX_S:,} seconds (30 days), not {expires!r}")
-    link = Link(issued_ms, issued_ms + round(expires_s * 1000), flag(read, "read"), _patterns(send, "send"),
-                flag(cancel, "cancel"), text(job_id, "a job's id", LIST_NAME_MAX), text(by, "by") if by else "")
+    link = Link(
+        issued_ms,
+        issued_ms + round(expires_s * 1000),
+        flag(read, "read"),
+        _patterns(send, "send"),
+        flag(cancel, "cancel"),
+        text(job_id, "a job's id", LIST_NAME_MAX),
+        text(by, "by") if by else "",
+    )
     if not (read or link.send or cancel):
         raise InvalidArgument("this link would permit nothing: give read=True, send=NAME or cancel=True")
     signed, base = api_keys().sign(link), base_url()
     if base is None:
-        raise UsageError(f"a link needs the address at which its users reach the HTTP API: set {API_URL}, for example "
-                         "to https://example.org/api or http://127.0.0.1:8766")
+        raise UsageError(
+            f"a link needs the address at which its users reach the HTTP API: set {API_URL}, for example "
+            "to https://example.org/api or http://127.0.0.1:8766"
+        )
     return f"{base}/v1/links/{signed}"
 
 

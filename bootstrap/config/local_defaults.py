@@ -25,9 +25,12 @@ def default_store() -> str:
         return found
     file = Path(DEFAULT_STORE.removeprefix("sqlite:///")).absolute()
     if not file.exists():
-        _LOG.warning("no store is named, so jobs are kept in the new file %s, which nodes and programs in other "
-                     "folders do not see: callboard.configure(), %s or callboard.toml name another", file,
-                     STORE_ADDRESS)
+        _LOG.warning(
+            "no store is named, so jobs are kept in the new file %s, which nodes and programs in other "
+            "folders do not see: callboard.configure(), %s or callboard.toml name another",
+            file,
+            STORE_ADDRESS,
+        )
     return DEFAULT_STORE
 
 

@@ -100,8 +100,10 @@ class BroadcastClient:
         """
         answer = self._ask((boot_id,), boot_id, message, timeout_s).get(boot_id)
         if answer is None:
-            raise Unavailable(f"no answer came through {mask_url(self._url)} within {timeout_s:g} s: the node may be "
-                              "gone, or use another cluster backend (--cluster) or key (CALLBOARD_CLUSTER_KEY)")
+            raise Unavailable(
+                f"no answer came through {mask_url(self._url)} within {timeout_s:g} s: the node may be "
+                "gone, or use another cluster backend (--cluster) or key (CALLBOARD_CLUSTER_KEY)"
+            )
         if isinstance(answer, Refused):
             raise error_of(answer)
         return answer
@@ -125,8 +127,11 @@ class BroadcastClient:
         with self._sending:
             backend, _ = self._open()
             term = backend.leader()
-            return None if term is None else (
-                term, next((info for info in backend.nodes() if info.boot_id == term.owner), None))
+            return (
+                None
+                if term is None
+                else (term, next((info for info in backend.nodes() if info.boot_id == term.owner), None))
+            )
 
     def close(self) -> None:
         """Close the backend, except the memory backend, which is shared. Idempotent."""
@@ -143,11 +148,13 @@ class BroadcastClient:
         with self._changed:
             self._asked[correlation] = asked
         try:
-            self._send(Kind.REQUEST, body, target=target, correlation=correlation,
-                       timeout_s=min(timeout_s, TIMEOUT_MAX_S))
+            self._send(
+                Kind.REQUEST, body, target=target, correlation=correlation, timeout_s=min(timeout_s, TIMEOUT_MAX_S)
+            )
             with self._changed:
-                self._changed.wait_for(lambda: len(asked.answers) == len(asked.targets),
-                                       max(0.0, deadline_s - time.monotonic()))
+                self._changed.wait_for(
+                    lambda: len(asked.answers) == len(asked.targets), max(0.0, deadline_s - time.monotonic())
+                )
                 return dict(asked.answers)
         finally:
             with self._changed:
@@ -193,8 +200,9 @@ class BroadcastClient:
 class RemoteEvents:
     """A source of a node's events, polled page by page. It has the same interface for them as `SocketClient`."""
 
-    def __init__(self, ask: Callable[[Message, float], Message], boot_id: str,
-                 sealing: KeyFingerprints | None = None) -> None:
+    def __init__(
+        self, ask: Callable[[Message, float], Message], boot_id: str, sealing: KeyFingerprints | None = None
+    ) -> None:
         """Prepare the source. `ask` takes a timeout. `sealing` decrypts job output if the nodes have a payload key."""
         self._sealing = sealing
         self._ask = ask

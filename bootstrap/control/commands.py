@@ -92,16 +92,28 @@ class AdminCommands:
         return bool(reachable)
 
 
-def carry_out(store: JobStore, command: Message, on_progress: ProgressCallback | None = None, *, by: str = "",
-              sleep: Sleep | None = None) -> Done:
+def carry_out(
+    store: JobStore,
+    command: Message,
+    on_progress: ProgressCallback | None = None,
+    *,
+    by: str = "",
+    sleep: Sleep | None = None,
+) -> Done:
     """Apply a command and record the change. Arguments as for `AdminCommands.give`; `sleep` as for `execute`."""
-    answer = (obey(store, command, by or this_user(), _lost, on_progress, sleep=sleep)
-              if isinstance(command, ADMIN_COMMANDS) else None)
+    answer = (
+        obey(store, command, by or this_user(), _lost, on_progress, sleep=sleep)
+        if isinstance(command, ADMIN_COMMANDS)
+        else None
+    )
     if not isinstance(answer, Done):
-        raise InvalidArgument(f"{type(command).__name__} is not an admin command; expected one of "
-                              f"{', '.join(kind.__name__ for kind in ADMIN_COMMANDS)}")
+        raise InvalidArgument(
+            f"{type(command).__name__} is not an admin command; expected one of "
+            f"{', '.join(kind.__name__ for kind in ADMIN_COMMANDS)}"
+        )
     recalls = isinstance(command, (PurgeQueue, PurgeTenant, SetPaused)) or (
-        isinstance(command, StopKey) and command.stopped)
+        isinstance(command, StopKey) and command.stopped
+    )
     if answer.text and recalls:
         _LOG.warning("%s", answer.text)  # their callers get only a number, or nothing
     return answer

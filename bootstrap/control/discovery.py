@@ -122,8 +122,13 @@ def nearby(store: JobStore, views: Sequence[SessionView], broadcasts: BroadcastC
     return Discovery(frozenset(ours), frozenset(strangers), frozenset(silent))
 
 
-def _beat_far(store: JobStore, views: Sequence[SessionView], broadcasts: BroadcastClient, seen: dict[str, int | None],
-              silent: set[str]) -> None:
+def _beat_far(
+    store: JobStore,
+    views: Sequence[SessionView],
+    broadcasts: BroadcastClient,
+    seen: dict[str, int | None],
+    silent: set[str],
+) -> None:
     """Broadcast a heartbeat request, and record which of these nodes' counters advance in this store."""
     left = {view.info.boot_id: view.counter for view in views}
     end_s = time.monotonic() + BEAT_S
@@ -141,8 +146,9 @@ def _beat_far(store: JobStore, views: Sequence[SessionView], broadcasts: Broadca
     silent.update(left)
 
 
-def _beat(store: JobStore, views: Sequence[SessionView], seen: dict[str, int | None],
-          silent: set[str]) -> list[SessionView]:
+def _beat(
+    store: JobStore, views: Sequence[SessionView], seen: dict[str, int | None], silent: set[str]
+) -> list[SessionView]:
     """Request heartbeats by socket, update `seen` and `silent`, and return the nodes whose counters did not move."""
     if not views:
         return []

@@ -35,9 +35,13 @@ def customer_of(tenant: object, tag: object, serial: object, jobs: Sequence[str]
     if isinstance(jobs, str) or isinstance(keys, str):
         raise InvalidArgument("erase takes jobs and keys as lists of strings")
     name = stored_tag(given[0])  # a pattern shortens tenants and serial keys in the same way
-    return Customer(name if tenant else "", name if tag else "", name if serial else "",
-                    frozenset(text(one, "a job's id", ID_MAX) for one in jobs),
-                    frozenset(text(one, "a key", ID_MAX) for one in keys))
+    return Customer(
+        name if tenant else "",
+        name if tag else "",
+        name if serial else "",
+        frozenset(text(one, "a job's id", ID_MAX) for one in jobs),
+        frozenset(text(one, "a key", ID_MAX) for one in keys),
+    )
 
 
 def erase(store: JobStore, customer: Customer, by: str, timeout_s: float, *, dry_run: bool) -> EraseReport:

@@ -47,8 +47,9 @@ class Source(Protocol):
         ...
 
 
-def kept(sessions: Sequence[SessionView], wanted: FollowEvents, connect: Callable[[SessionView], Source],
-         missing: Missing) -> list[dict[str, Any]]:
+def kept(
+    sessions: Sequence[SessionView], wanted: FollowEvents, connect: Callable[[SessionView], Source], missing: Missing
+) -> list[dict[str, Any]]:
     """Return the nodes' latest retained events in time order. All nodes are asked in parallel, with one deadline.
 
     Raises:
@@ -98,16 +99,27 @@ def lines_of(received: EventLine | KeptSent, node: str) -> list[dict[str, Any]]:
         line = None
     if not isinstance(line, dict):
         line = {"level": "error", "event": "control.unreadable", "actor": "control", "node": node}
-    lost: dict[str, Any] = {"time": line.get("time", ""), "level": "warning", "event": "control.lines_lost",
-                            "actor": "control", "node": node, "lines": received.lost}
+    lost: dict[str, Any] = {
+        "time": line.get("time", ""),
+        "level": "warning",
+        "event": "control.lines_lost",
+        "actor": "control",
+        "node": node,
+        "lines": received.lost,
+    }
     return [lost, line] if received.lost else [line]
 
 
 class Following:
     """A live event stream from all nodes. Each node has a thread, which ends when its connection is closed."""
 
-    def __init__(self, find: Callable[[], Sequence[SessionView]], wanted: FollowEvents,
-                 connect: Callable[[SessionView], Source], missing: Missing) -> None:
+    def __init__(
+        self,
+        find: Callable[[], Sequence[SessionView]],
+        wanted: FollowEvents,
+        connect: Callable[[SessionView], Source],
+        missing: Missing,
+    ) -> None:
         """Prepare the stream. `find` is polled for live nodes, and `connect` opens a source for one."""
         self._find = find
         self._connect = connect
@@ -180,8 +192,12 @@ class Following:
             except QueueError:  # starting or stopping: tried again at the next poll
                 continue
             self._clients[boot_id], self._names[boot_id] = client, view.info.node
-            thread = threading.Thread(target=self._read, args=(boot_id, view.info.node, client), daemon=True,
-                                      name=f"callboard-events-{view.info.node}")
+            thread = threading.Thread(
+                target=self._read,
+                args=(boot_id, view.info.node, client),
+                daemon=True,
+                name=f"callboard-events-{view.info.node}",
+            )
             self._threads.append(thread)
             thread.start()
 

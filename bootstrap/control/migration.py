@@ -36,8 +36,9 @@ class Migrated(NamedTuple):
     report: Report | None
 
 
-def migrate_all(store: str, cluster: str | None, on_progress: Callable[[str], None],
-                bar: Bar | None = None) -> list[Migrated]:
+def migrate_all(
+    store: str, cluster: str | None, on_progress: Callable[[str], None], bar: Bar | None = None
+) -> list[Migrated]:
     """Migrate the store and any separate cluster database, or create their tables.
 
     Args:

@@ -25,8 +25,9 @@ _POLL_MIN_S: Final = 0.02
 _POLL_MAX_S: Final = 0.3
 
 
-def ask_each(store: JobStore, keys: ClusterKeys, views: Sequence[SessionView], message: Message,
-             timeout_s: float) -> dict[str, Message]:
+def ask_each(
+    store: JobStore, keys: ClusterKeys, views: Sequence[SessionView], message: Message, timeout_s: float
+) -> dict[str, Message]:
     """Return the replies that came in time, by boot id. Raises the store's errors."""
     asked = {secrets.token_hex(12): view for view in views}
     store.apply_changes([asking({request_id: view.session for request_id, view in asked.items()}, message, keys)])

@@ -75,8 +75,9 @@ class Candidacy:
     While a callback runs, the leader counts as stalled and its term is not renewed.
     """
 
-    def __init__(self, terms: LockTerms, owner: str, ttl_s: float, callback: Callable[[Term | None], None],
-                 clock: Clock) -> None:
+    def __init__(
+        self, terms: LockTerms, owner: str, ttl_s: float, callback: Callable[[Term | None], None], clock: Clock
+    ) -> None:
         """Prepare the candidacy without campaigning. Raises InvalidArgument if ttl_s is out of range."""
         self._terms = terms
         self._callback = callback

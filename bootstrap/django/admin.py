@@ -70,11 +70,18 @@ class JobAdmin(StoreAdmin):
             self.message_user(request, error.message, messages.ERROR)
         jobs = [self._view(record, request.user) for record in records]
         newer = {name: value for name, value in asked.items() if value and name != "before"}
-        return self.answer(request, "list", jobs=jobs, asked=asked, states=STATES, newer=newer, following=following,
-                           **(extra_context or {}))
+        return self.answer(
+            request,
+            "list",
+            jobs=jobs,
+            asked=asked,
+            states=STATES,
+            newer=newer,
+            following=following,
+            **(extra_context or {}),
+        )
 
-    def change_view(self, request: Any, object_id: str, form_url: str = "",
-                    extra_context: Any = None) -> Any:
+    def change_view(self, request: Any, object_id: str, form_url: str = "", extra_context: Any = None) -> Any:
         """Show one job."""
         del form_url
         need(allowed=self.has_view_permission(request))

@@ -36,8 +36,15 @@ class StoreAdmin(admin.ModelAdmin):
 
     def role_of(self, user: Any) -> str | None:
         """Return the user's role for this model, or None if they have no permission."""
-        return next((role for permission, role in _ROLES if permission in self.opts.default_permissions
-                     and user.has_perm(f"callboard.{permission}_{self.opts.model_name}")), None)
+        return next(
+            (
+                role
+                for permission, role in _ROLES
+                if permission in self.opts.default_permissions
+                and user.has_perm(f"callboard.{permission}_{self.opts.model_name}")
+            ),
+            None,
+        )
 
     def sees_arguments(self, user: Any) -> bool:
         """Return True if the user may see job arguments, by the setting WEB_ARGUMENTS as on the dashboard."""
@@ -60,20 +67,32 @@ class StoreAdmin(admin.ModelAdmin):
 
     def url(self, page: str, *args: str) -> str:
         """Return the URL of one of this admin's pages."""
-        return str(reverse(f"admin:callboard_{self.opts.model_name}_{page}", args=args,
-                           current_app=self.admin_site.name))
+        return str(
+            reverse(f"admin:callboard_{self.opts.model_name}_{page}", args=args, current_app=self.admin_site.name)
+        )
 
     def answer(self, request: Any, template: str, title: str | None = None, **context: Any) -> Any:
         """Render a page with the admin's layout. No title means the list page."""
         site = request.current_app = self.admin_site.name
         names = capfirst(self.opts.verbose_name_plural)
-        above = [(gettext("Home"), reverse("admin:index", current_app=site)),
-                 (self.opts.app_config.verbose_name, reverse("admin:app_list", args=["callboard"], current_app=site))]
+        above = [
+            (gettext("Home"), reverse("admin:index", current_app=site)),
+            (self.opts.app_config.verbose_name, reverse("admin:app_list", args=["callboard"], current_app=site)),
+        ]
         if title is not None:
             above.append((names, self.url("changelist")))
-        return TemplateResponse(request, f"callboard/{template}.html", {
-            **self.admin_site.each_context(request), "opts": self.opts, "listed": _VERSION >= (6, 1),
-            "title": title or names, "crumbs": [*above, (title or names, "")], **context})
+        return TemplateResponse(
+            request,
+            f"callboard/{template}.html",
+            {
+                **self.admin_site.each_context(request),
+                "opts": self.opts,
+                "listed": _VERSION >= (6, 1),
+                "title": title or names,
+                "crumbs": [*above, (title or names, "")],
+                **context,
+            },
+        )
 
 
 def need(*, allowed: bool) -> None:

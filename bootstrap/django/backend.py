@@ -89,10 +89,16 @@ class TaskBackend(BaseTaskBackend):
         results = [self._result(task, args, kwargs, now) for args, kwargs in calls]
         options = self.push_options(task, now)
         keyed = "unique" in kind.options or options.get("unique") is not None  # then ids tell which of them are new
-        ids = callboard.driver().push_many([kind(args=one.args, kwargs=one.kwargs) for one in results],
-                                           ids=[one.id for one in results] if keyed else None, **options)
-        new = {found: changed(result, id=found) for result, found in zip(results, ids, strict=True)
-               if not keyed or found == result.id}
+        ids = callboard.driver().push_many(
+            [kind(args=one.args, kwargs=one.kwargs) for one in results],
+            ids=[one.id for one in results] if keyed else None,
+            **options,
+        )
+        new = {
+            found: changed(result, id=found)
+            for result, found in zip(results, ids, strict=True)
+            if not keyed or found == result.id
+        }
         for result in new.values():
             signals.task_enqueued.send(type(self), task_result=result)
         with after_push(ids):
@@ -121,9 +127,19 @@ class TaskBackend(BaseTaskBackend):
         context = (None,) if task.takes_context else ()
         inspect.signature(task.func).bind(*context, *args, **kwargs)
         return TaskResult(
-            task=task, id=new_job_id(), status=base.TaskResultStatus.READY, enqueued_at=now, started_at=None,
-            last_attempted_at=None, finished_at=None, args=as_json(args), kwargs=as_json(kwargs), backend=self.alias,
-            errors=[], worker_ids=[])
+            task=task,
+            id=new_job_id(),
+            status=base.TaskResultStatus.READY,
+            enqueued_at=now,
+            started_at=None,
+            last_attempted_at=None,
+            finished_at=None,
+            args=as_json(args),
+            kwargs=as_json(kwargs),
+            backend=self.alias,
+            errors=[],
+            worker_ids=[],
+        )
 
     def get_result(self, result_id: str) -> Any:
         """Read a task's current `TaskResult` from the store.
@@ -147,8 +163,12 @@ class TaskBackend(BaseTaskBackend):
 
         found = list(super().check(**kwargs))
         try:
-            parse_options(self.options, allowed=[name for name in OPTIONS if name in PUSH_OPTIONS],
-                          what=f'TASKS["{self.alias}"]["OPTIONS"]', is_definition=True)
+            parse_options(
+                self.options,
+                allowed=[name for name in OPTIONS if name in PUSH_OPTIONS],
+                what=f'TASKS["{self.alias}"]["OPTIONS"]',
+                is_definition=True,
+            )
         except UsageError as error:
             found.append(checks.Error(error.message, id="callboard.E003"))
         return found

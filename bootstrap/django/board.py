@@ -35,10 +35,17 @@ def answer(request: Any, root: str, role: str) -> HttpResponse:
     """
     headers = [(name.lower().encode("latin-1"), value.encode("latin-1")) for name, value in request.headers.items()]
     scope = {
-        "type": "http", "asgi": {"version": "3.0"}, "http_version": "1.1", "method": request.method,
-        "scheme": request.scheme, "path": request.path, "raw_path": request.path.encode(), "root_path": root,
+        "type": "http",
+        "asgi": {"version": "3.0"},
+        "http_version": "1.1",
+        "method": request.method,
+        "scheme": request.scheme,
+        "path": request.path,
+        "raw_path": request.path.encode(),
+        "root_path": root,
         "query_string": request.META.get("QUERY_STRING", "").encode("latin-1"),
-        "headers": headers, _PERSON: (request.user.get_username(), role),
+        "headers": headers,
+        _PERSON: (request.user.get_username(), role),
         ARRIVAL: RequestOrigin(root, hosts=_hosts(request)),
     }
     return async_to_sync(_ask)(scope, request.body)
@@ -75,9 +82,16 @@ async def _ask(scope: dict[str, Any], body: bytes) -> HttpResponse:
 def _board() -> Starlette:
     """Build the dashboard application, once per process."""
     given = conf.given()
-    return callboard.web.app(conf.store().url, given.get("cluster"), login=_login, cluster_key=given.get("cluster_key"),
-                             arguments=given.get("web_arguments", "read"), masks=given.get("web_masks", ()),
-                             name=given.get("web_name"), colour=given.get("web_colour"))
+    return callboard.web.app(
+        conf.store().url,
+        given.get("cluster"),
+        login=_login,
+        cluster_key=given.get("cluster_key"),
+        arguments=given.get("web_arguments", "read"),
+        masks=given.get("web_masks", ()),
+        name=given.get("web_name"),
+        colour=given.get("web_colour"),
+    )
 
 
 def _login(request: Request) -> tuple[str, str]:

@@ -51,5 +51,7 @@ def _pair(call: Any) -> tuple[Sequence[Any], Mapping[str, Any]]:
         return (), dict(call)
     if isinstance(call, (tuple, list)):
         return tuple(call), {}
-    raise TypeError(f"enqueue_many takes a tuple or a dict of arguments for each call, not {type(call).__name__}: "
-                    "write [(one,) for one in ...]")
+    raise TypeError(
+        f"enqueue_many takes a tuple or a dict of arguments for each call, not {type(call).__name__}: "
+        "write [(one,) for one in ...]"
+    )

@@ -47,8 +47,11 @@ def _of_sqlite(store: conf.Store) -> list[Any]:
         return []
     if connections[store.alias].settings_dict["OPTIONS"].get("transaction_mode"):
         return []
-    return [checks.Warning(
-        f"Jobs are kept in the SQLite file of the database {store.alias!r}, and its transactions begin without a lock: "
-        'a request that reads before it writes can fail with "database is locked" while jobs run.',
-        hint=f'Set "OPTIONS": {{"transaction_mode": "IMMEDIATE"}} in DATABASES["{store.alias}"].',
-        id="callboard.W001")]
+    return [
+        checks.Warning(
+            f"Jobs are kept in the SQLite file of the database {store.alias!r}, and its transactions begin without a "
+            'lock: a request that reads before it writes can fail with "database is locked" while jobs run.',
+            hint=f'Set "OPTIONS": {{"transaction_mode": "IMMEDIATE"}} in DATABASES["{store.alias}"].',
+            id="callboard.W001",
+        )
+    ]

@@ -26,8 +26,11 @@ if TYPE_CHECKING:
 NODE_APP: Final = "callboard.django.node"
 """The module that nodes import: it sets up Django, and imports each app's tasks."""
 _NAME: Final = "CALLBOARD"
-_KNOWN: Final = {name.upper(): setting for name, setting in SETTINGS.items()
-                 if name not in ("store_file", "cluster_file", "cluster_key_file")}
+_KNOWN: Final = {
+    name.upper(): setting
+    for name, setting in SETTINGS.items()
+    if name not in ("store_file", "cluster_file", "cluster_key_file")
+}
 """The known settings. The *_FILE ones are left out, since settings.py can read a file itself."""
 
 
@@ -59,8 +62,10 @@ def given() -> dict[str, Any]:
     values: dict[str, Any] = {}
     for key, value in found.items():
         if key not in _KNOWN:
-            raise UnknownOption(f"{_NAME} in settings.py has an unknown setting {key!r}{did_you_mean(key, _KNOWN)}; "
-                                f"there are {', '.join(_KNOWN)}")
+            raise UnknownOption(
+                f"{_NAME} in settings.py has an unknown setting {key!r}{did_you_mean(key, _KNOWN)}; "
+                f"there are {', '.join(_KNOWN)}"
+            )
         values[_KNOWN[key].name] = parse_value(_KNOWN[key], value, f"{_NAME} of settings.py")
     return values
 
@@ -76,8 +81,10 @@ def store() -> Store:
         url = canonical_url(named)
         return Store(url, _alias_of(url))
     if named not in connections.settings:
-        raise UnknownOption(f'{_NAME}["STORE"] in settings.py is {named!r}, neither an address nor one of DATABASES'
-                            f"{did_you_mean(named, connections.settings)}")
+        raise UnknownOption(
+            f'{_NAME}["STORE"] in settings.py is {named!r}, neither an address nor one of DATABASES'
+            f"{did_you_mean(named, connections.settings)}"
+        )
     return Store(canonical_url(address_of(named)), named)
 
 
@@ -111,8 +118,11 @@ def variables(environ: Mapping[str, str]) -> dict[str, str]:
     found = {SETTINGS[name].variable: _text(value) for name, value in values.items() if value is not None}
     app = SETTINGS["app"].variable
     found[app] = f"{NODE_APP} {environ.get(app) or found.get(app, '')}".strip()
-    return {name: value for name, value in found.items()
-            if name == app or not (environ.get(name) or environ.get(f"{name}_FILE"))}
+    return {
+        name: value
+        for name, value in found.items()
+        if name == app or not (environ.get(name) or environ.get(f"{name}_FILE"))
+    }
 
 
 def _queues_of_tasks() -> tuple[str, ...] | None:

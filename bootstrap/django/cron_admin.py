@@ -51,8 +51,15 @@ PREFIX: Final = "admin:"
 _NAME_MAX: Final = 100
 _AREA: Final = {"rows": 2, "class": "vLargeTextField"}
 _ACTIONS: Final = {"run": gettext_lazy("Run now"), "off": gettext_lazy("Switch off"), "on": gettext_lazy("Switch on")}
-_HEADS: Final = (gettext_lazy("name"), gettext_lazy("job"), gettext_lazy("Cron expression"), gettext_lazy("active"),
-                 gettext_lazy("Last run"), gettext_lazy("Next run"), gettext_lazy("Made in"))
+_HEADS: Final = (
+    gettext_lazy("name"),
+    gettext_lazy("job"),
+    gettext_lazy("Cron expression"),
+    gettext_lazy("active"),
+    gettext_lazy("Last run"),
+    gettext_lazy("Next run"),
+    gettext_lazy("Made in"),
+)
 
 
 @contextmanager
@@ -97,20 +104,38 @@ class EntryForm(forms.Form):
 
     name = forms.SlugField(label=capfirst(gettext_lazy("name")), max_length=_NAME_MAX)
     job = forms.ChoiceField(label=capfirst(gettext_lazy("job")))
-    cron = forms.CharField(label=gettext_lazy("Cron expression"), max_length=LINE_MAX, help_text=gettext_lazy(
-        "Minute, hour, day of month, month, day of week: 0 9 * * MON-FRI. Or @daily, or @every 90m."))
-    timezone = forms.CharField(label=gettext_lazy("Time zone"), max_length=_NAME_MAX,
-                               initial=lambda: settings.TIME_ZONE or "UTC")
+    cron = forms.CharField(
+        label=gettext_lazy("Cron expression"),
+        max_length=LINE_MAX,
+        help_text=gettext_lazy(
+            "Minute, hour, day of month, month, day of week: 0 9 * * MON-FRI. Or @daily, or @every 90m."
+        ),
+    )
+    timezone = forms.CharField(
+        label=gettext_lazy("Time zone"), max_length=_NAME_MAX, initial=lambda: settings.TIME_ZONE or "UTC"
+    )
     args = _Json(list, '[1, "a"]', gettext_lazy("Arguments"))
     kwargs = _Json(dict, '{"days": 30}', gettext_lazy("Keyword arguments"))
     queue = forms.CharField(label=gettext_lazy("Queue"), required=False, help_text=gettext_lazy("Default: the job's."))
-    missed = forms.ChoiceField(label=gettext_lazy("If no node ran at the time"), initial="once", choices=[
-        ("once", gettext_lazy("run once, up to a day late")), ("all", gettext_lazy("make up for all runs of a day")),
-        ("skip", gettext_lazy("skip it"))])
+    missed = forms.ChoiceField(
+        label=gettext_lazy("If no node ran at the time"),
+        initial="once",
+        choices=[
+            ("once", gettext_lazy("run once, up to a day late")),
+            ("all", gettext_lazy("make up for all runs of a day")),
+            ("skip", gettext_lazy("skip it")),
+        ],
+    )
     enabled = forms.BooleanField(label=capfirst(gettext_lazy("active")), required=False, initial=True)
 
-    def __init__(self, data: Any, jobs: Sequence[str], taken: Collection[str] = (),
-                 initial: dict[str, Any] | None = None, unmasked: CronCall | None = None) -> None:
+    def __init__(
+        self,
+        data: Any,
+        jobs: Sequence[str],
+        taken: Collection[str] = (),
+        initial: dict[str, Any] | None = None,
+        unmasked: CronCall | None = None,
+    ) -> None:
         """Create the form for a new entry or, with `initial`, for an existing one whose name is fixed.
 
         Args:
@@ -129,8 +154,10 @@ class EntryForm(forms.Form):
         """Add the prefix to the name, and check that it is free."""
         name = f"{PREFIX}{self.cleaned_data['name']}"
         if name in self._taken:
-            raise forms.ValidationError(gettext("%(model_name)s with this %(field_label)s already exists.") % {
-                "model_name": capfirst(gettext("cron entry")), "field_label": self.fields["name"].label})
+            raise forms.ValidationError(
+                gettext("%(model_name)s with this %(field_label)s already exists.")
+                % {"model_name": capfirst(gettext("cron entry")), "field_label": self.fields["name"].label}
+            )
         return name
 
     def clean_cron(self) -> str:
@@ -160,8 +187,16 @@ class EntryForm(forms.Form):
             check_steps(parse(fields["cron"], fields["timezone"]))
             job = self._job_for(CronCall(fields["job"], fields["args"], fields["kwargs"], fields["queue"]))
         self.row = ScheduleRow(
-            fields["name"], fields["cron"], fields["timezone"], fields["missed"], DEFAULT_WINDOW_S[fields["missed"]],
-            replace(job, id=fields["name"]), 0, program=PROGRAM, paused=not fields["enabled"])
+            fields["name"],
+            fields["cron"],
+            fields["timezone"],
+            fields["missed"],
+            DEFAULT_WINDOW_S[fields["missed"]],
+            replace(job, id=fields["name"]),
+            0,
+            program=PROGRAM,
+            paused=not fields["enabled"],
+        )
 
     def _job_for(self, call: CronCall) -> NewJob:
         """Return the entry's job, with the stored secrets where the form still has MASK."""
@@ -202,8 +237,9 @@ def _with_secrets(typed: Any, shown: Any, stored: Any) -> Any:
 
 def _has_moved(typed: list[Any], shown: list[Any]) -> bool:
     """Return whether entries of a list were reordered, so that one would get the secret of another."""
-    return any(new != old and isinstance(new, dict | list) and new in shown
-               for new, old in zip(typed, shown, strict=True))
+    return any(
+        new != old and isinstance(new, dict | list) and new in shown for new, old in zip(typed, shown, strict=True)
+    )
 
 
 def is_from_admin(row: ScheduleRow) -> bool:
@@ -213,8 +249,14 @@ def is_from_admin(row: ScheduleRow) -> bool:
 
 def initial_of(row: ScheduleRow, call: CronCall) -> dict[str, Any]:
     """Return the form's initial values for an entry."""
-    return {"name": row.name.removeprefix(PREFIX), "cron": row.cron, "timezone": row.timezone, "missed": row.missed,
-            "enabled": not row.paused, **call._asdict()}
+    return {
+        "name": row.name.removeprefix(PREFIX),
+        "cron": row.cron,
+        "timezone": row.timezone,
+        "missed": row.missed,
+        "enabled": not row.paused,
+        **call._asdict(),
+    }
 
 
 class Shown(NamedTuple):
@@ -271,8 +313,10 @@ def _row(object_id: str) -> ScheduleRow:
     name = unquote(object_id)
     for row in callboard.driver().store.schedules([name]):
         return row
-    raise NotFound(gettext("%(name)s with ID “%(key)s” doesn’t exist. Perhaps it was deleted?")  # noqa: RUF001 - Django's
-                   % {"name": gettext("cron entry"), "key": name})
+    raise NotFound(
+        gettext("%(name)s with ID “%(key)s” doesn’t exist. Perhaps it was deleted?")  # noqa: RUF001 - Django's
+        % {"name": gettext("cron entry"), "key": name}
+    )
 
 
 def _write(row: ScheduleRow, by: str) -> None:
@@ -293,15 +337,21 @@ class CronEntryAdmin(StoreAdmin):
 
     def get_urls(self) -> list[Any]:
         """Return the URLs, under the names that the admin's own pages link to."""
-        views = (("", self.changelist_view, "changelist"), ("add/", self.add_view, "add"),
-                 ("act/", require_POST(self.action_view), "act"),
-                 ("<path:object_id>/change/", self.change_view, "change"),
-                 ("<path:object_id>/delete/", self.delete_view, "delete"))
-        return [path(route, self.guarded(self._showing_errors(view)), name=f"callboard_cronentry_{name}")
-                for route, view, name in views]
+        views = (
+            ("", self.changelist_view, "changelist"),
+            ("add/", self.add_view, "add"),
+            ("act/", require_POST(self.action_view), "act"),
+            ("<path:object_id>/change/", self.change_view, "change"),
+            ("<path:object_id>/delete/", self.delete_view, "delete"),
+        )
+        return [
+            path(route, self.guarded(self._showing_errors(view)), name=f"callboard_cronentry_{name}")
+            for route, view, name in views
+        ]
 
     def _showing_errors(self, view: Callable[..., Any]) -> Callable[..., Any]:
         """Wrap a view so that store errors and outages appear as a message above the list."""
+
         @wraps(view)
         def wrapper(request: Any, **named: str) -> Any:
             try:
@@ -322,13 +372,21 @@ class CronEntryAdmin(StoreAdmin):
         try:
             store, jobs = callboard.driver().store, set(callable_names())
             now_ms = store.store_now_ms()
-            entries = [(self._redacted(request, _shown(row, jobs, now_ms)), self.url("change", quote(row.name)))
-                       for row in store.schedules()]
+            entries = [
+                (self._redacted(request, _shown(row, jobs, now_ms)), self.url("change", quote(row.name)))
+                for row in store.schedules()
+            ]
         except QueueError as error:
             self.message_user(request, error.message, messages.ERROR)
-        return self.answer(request, "entries", entries=entries, heads=_HEADS, may_add=self.has_add_permission(request),
-                           actions=list(_ACTIONS.items()) if self.has_change_permission(request) else [],
-                           **(extra_context or {}))
+        return self.answer(
+            request,
+            "entries",
+            entries=entries,
+            heads=_HEADS,
+            may_add=self.has_add_permission(request),
+            actions=list(_ACTIONS.items()) if self.has_change_permission(request) else [],
+            **(extra_context or {}),
+        )
 
     def _redacted(self, request: Any, shown: Shown) -> Shown:
         """Hide arguments, and errors that may quote them, from users who may not see them."""
@@ -344,8 +402,12 @@ class CronEntryAdmin(StoreAdmin):
         form = EntryForm(request.POST if request.method == "POST" else None, callable_names(), taken)
         if self._saved(request, form):
             self.log_addition(request, CronEntry(form.row.name), [{"added": {}}])
-            return self._back(request, gettext("The {name} “{obj}” was added successfully.").format(
-                name=self.opts.verbose_name, obj=form.row.name))
+            return self._back(
+                request,
+                gettext("The {name} “{obj}” was added successfully.").format(
+                    name=self.opts.verbose_name, obj=form.row.name
+                ),
+            )
         return self._form(request, gettext("Add %s") % self.opts.verbose_name, form, **(extra_context or {}))
 
     def change_view(self, request: Any, object_id: str, form_url: str = "", extra_context: Any = None) -> Any:
@@ -354,18 +416,29 @@ class CronEntryAdmin(StoreAdmin):
         need(allowed=self.has_view_permission(request))
         row, jobs = _row(object_id), callable_names()
         shown = self._redacted(request, _shown(row, jobs, callboard.driver().store.store_now_ms()))
-        context = {"entry": shown, "actions": list(_ACTIONS.items()) if self.has_change_permission(request) else [],
-                   "deleting": shown.own and self.has_delete_permission(request) and self.url("delete", object_id),
-                   **(extra_context or {})}
+        context = {
+            "entry": shown,
+            "actions": list(_ACTIONS.items()) if self.has_change_permission(request) else [],
+            "deleting": shown.own and self.has_delete_permission(request) and self.url("delete", object_id),
+            **(extra_context or {}),
+        }
         if not (shown.own and self.has_change_permission(request) and self.sees_arguments(request.user)):
             need(allowed=request.method != "POST")
             return self.answer(request, "entry", row.name, **context)
-        form = EntryForm(request.POST if request.method == "POST" else None, jobs, initial=initial_of(row, shown.call),
-                         unmasked=shown.unmasked)
+        form = EntryForm(
+            request.POST if request.method == "POST" else None,
+            jobs,
+            initial=initial_of(row, shown.call),
+            unmasked=shown.unmasked,
+        )
         if self._saved(request, form):
             self.log_change(request, CronEntry(row.name), self.construct_change_message(request, form, None))
-            return self._back(request, gettext("The {name} “{obj}” was changed successfully.").format(
-                name=self.opts.verbose_name, obj=row.name))
+            return self._back(
+                request,
+                gettext("The {name} “{obj}” was changed successfully.").format(
+                    name=self.opts.verbose_name, obj=row.name
+                ),
+            )
         return self._form(request, gettext("Change %s") % self.opts.verbose_name, form, **context)
 
     @staticmethod
@@ -380,23 +453,37 @@ class CronEntryAdmin(StoreAdmin):
         return not form.errors
 
     def _form(self, request: Any, title: str, form: EntryForm, **context: Any) -> Any:
-        return self.answer(request, "entry", title, form=form,
-                           fieldsets=AdminForm(form, [(None, {"fields": list(form.fields)})], {}), **context)
+        return self.answer(
+            request,
+            "entry",
+            title,
+            form=form,
+            fieldsets=AdminForm(form, [(None, {"fields": list(form.fields)})], {}),
+            **context,
+        )
 
     def delete_view(self, request: Any, object_id: str, extra_context: Any = None) -> Any:
         """Ask for confirmation, then remove an entry that was made in the admin."""
         need(allowed=self.has_delete_permission(request))
         row = _row(object_id)
         if not is_from_admin(row):
-            raise InvalidArgument(gettext("A program writes %s, and would bring it back: switch it off.")
-                                  % row.name)
+            raise InvalidArgument(gettext("A program writes %s, and would bring it back: switch it off.") % row.name)
         if request.method != "POST":
-            return self.answer(request, "entry_delete", gettext("Delete"), name=row.name,
-                               back=self.url("change", object_id), **(extra_context or {}))
+            return self.answer(
+                request,
+                "entry_delete",
+                gettext("Delete"),
+                name=row.name,
+                back=self.url("change", object_id),
+                **(extra_context or {}),
+            )
         carry_out(callboard.driver().store, RemoveSchedule(row.name), by=request.user.get_username())
         self.log_deletions(request, [CronEntry(row.name)])
-        return self._back(request, gettext("The %(name)s “%(obj)s” was deleted successfully.") % {
-            "name": self.opts.verbose_name, "obj": row.name})
+        return self._back(
+            request,
+            gettext("The %(name)s “%(obj)s” was deleted successfully.")
+            % {"name": self.opts.verbose_name, "obj": row.name},
+        )
 
     def action_view(self, request: Any) -> Any:
         """Run, pause or resume the selected entries."""
@@ -405,8 +492,11 @@ class CronEntryAdmin(StoreAdmin):
         if action not in _ACTIONS:
             return self._back(request, gettext("No action selected."), messages.WARNING)
         if not names:
-            return self._back(request, gettext("Items must be selected in order to perform actions on them. No items "
-                                               "have been changed."), messages.WARNING)
+            return self._back(
+                request,
+                gettext("Items must be selected in order to perform actions on them. No items have been changed."),
+                messages.WARNING,
+            )
         for row in [_row(quote(name)) for name in dict.fromkeys(names)]:
             self._apply(request, action, row)
         return HttpResponseRedirect(self.url("changelist"))
@@ -425,5 +515,11 @@ class CronEntryAdmin(StoreAdmin):
         self.log_change(request, CronEntry(row.name), text)
         self.message_user(request, text, messages.SUCCESS)
         if action == "off" and not is_from_admin(row):
-            self.message_user(request, gettext("It stays off through deploys, unless the code gives it another name or "
-                                               "cron expression: that makes a new entry."), messages.WARNING)
+            self.message_user(
+                request,
+                gettext(
+                    "It stays off through deploys, unless the code gives it another name or "
+                    "cron expression: that makes a new entry."
+                ),
+                messages.WARNING,
+            )

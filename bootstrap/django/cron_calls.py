@@ -74,8 +74,9 @@ def job_for(call: CronCall) -> NewJob:
     if (task := _django_task(call.job)) is not None:
         _check_fits(call, task.func, *((None,) if task.takes_context else ()))
         options = task.get_backend().push_options(task, None)
-        return _job(call.job, {"args": call.args, "kwargs": call.kwargs},
-                    {**options, "queue": call.queue or options["queue"]})
+        return _job(
+            call.job, {"args": call.args, "kwargs": call.kwargs}, {**options, "queue": call.queue or options["queue"]}
+        )
     if call.args:
         raise InvalidArgument(f"job {call.job!r} takes its arguments by name: give them as keyword arguments")
     return _job(call.job, call.kwargs, {"queue": call.queue} if call.queue else {})
@@ -103,8 +104,11 @@ def _of_celery(app: Any, call: CronCall) -> NewJob:
     _check_fits(call, task.run)
     given = {"queue": queue} if (queue := call.queue or getattr(task, "queue", None)) else {}
     options = routed(app.conf.task_routes, call.job, call.args, call.kwargs, given, task)
-    return _job(_CELERY_JOB, {"task": call.job, "args": call.args, "kwargs": call.kwargs, "queue": call.queue},
-                {"queue": queue_of(options, app.conf.task_default_queue, app.conf.task_queues)})
+    return _job(
+        _CELERY_JOB,
+        {"task": call.job, "args": call.args, "kwargs": call.kwargs, "queue": call.queue},
+        {"queue": queue_of(options, app.conf.task_default_queue, app.conf.task_queues)},
+    )
 
 
 def _job(name: str, arguments: Mapping[str, Any], options: Mapping[str, Any]) -> NewJob:

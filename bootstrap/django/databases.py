@@ -22,10 +22,18 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Iterator
 
 _LOG: Final = logging.getLogger("callboard.django.mysql_settings")
-_ALIASES: Final = {"passwd": "password", "db": "database", "unix_socket": "socket", "skip_ssl": "ssl_disabled",
-                   "disable_ssl": "ssl_disabled"}
-_OF_SSL: Final = {"verify_mode": "ssl_verify_cert", "ssl_mode": "ssl_mode", **{
-    key: f"ssl_{key}" for key in ("ca", "capath", "cert", "key", "password", "cipher", "check_hostname")}}
+_ALIASES: Final = {
+    "passwd": "password",
+    "db": "database",
+    "unix_socket": "socket",
+    "skip_ssl": "ssl_disabled",
+    "disable_ssl": "ssl_disabled",
+}
+_OF_SSL: Final = {
+    "verify_mode": "ssl_verify_cert",
+    "ssl_mode": "ssl_mode",
+    **{key: f"ssl_{key}" for key in ("ca", "capath", "cert", "key", "password", "cipher", "check_hostname")},
+}
 """The keys of the `ssl` dict. Drivers take any other only as a request for TLS."""
 _FLAT: Final = ("ssl_ca", "ssl_cert", "ssl_key", "ssl_verify_cert", "ssl_verify_identity")
 """PyMySQL uses these instead of the `ssl` dict if one is true."""
@@ -35,11 +43,17 @@ _INCLUDES_MAX: Final = 10
 _VALUE: Final = re.compile(r"""(["'])((?:\\.|(?!\1)[^\\])*)\1\s*(?:#.*)?|([^#]*).*""")
 _ESCAPES: Final = {"b": "\b", "t": "\t", "n": "\n", "r": "\r", "s": " ", "\\": "\\", '"': '"', "'": "'"}
 connections: Any = db.connections
-_SECURITY: Final = re.compile(r"ssl|tls|gss|krb|kerberos|auth|cert|key|passw|crypt|cipher|secur|token|requir|bind_a|"
-                              r"channel_binding|conninfo|dsn|option_files", re.IGNORECASE)
+_SECURITY: Final = re.compile(
+    r"ssl|tls|gss|krb|kerberos|auth|cert|key|passw|crypt|cipher|secur|token|requir|bind_a|"
+    r"channel_binding|conninfo|dsn|option_files",
+    re.IGNORECASE,
+)
 """Names of options that bear on security. Each goes into the address or is refused; others tune Django's sessions."""
-_RESTRICTION: Final = re.compile(r"\b(?:SET\s+ROLE|PRAGMA\s+(?:\w+\.)?(?:(?:hex|text)?key|query_only)|READ\s+ONLY|"
-                                 r"(?:tx|transaction)_read_only)\b(?!\s*=\s*(?:0|off|false)\b)", re.IGNORECASE)
+_RESTRICTION: Final = re.compile(
+    r"\b(?:SET\s+ROLE|PRAGMA\s+(?:\w+\.)?(?:(?:hex|text)?key|query_only)|READ\s+ONLY|"
+    r"(?:tx|transaction)_read_only)\b(?!\s*=\s*(?:0|off|false)\b)",
+    re.IGNORECASE,
+)
 """Statements of an `init_command` that bear on security."""
 _MYSQL_PARTS: Final = ("user", "password", "host", "port", "database")
 
@@ -75,8 +89,10 @@ def _tls_options(ssl: Any, *, pymysql: bool) -> dict[str, Any]:
     if ssl is True:
         return {"ssl": True}
     if not isinstance(ssl, Mapping):
-        raise UsageError(f'"ssl" is a {type(ssl).__name__}, which can\'t be passed on to nodes: use "ssl_ca", '
-                         '"ssl_cert", "ssl_key" and "ssl_verify_identity"')
+        raise UsageError(
+            f'"ssl" is a {type(ssl).__name__}, which can\'t be passed on to nodes: use "ssl_ca", '
+            '"ssl_cert", "ssl_key" and "ssl_verify_identity"'
+        )
     found = _named({name: ssl.get(key) for key, name in _OF_SSL.items()})
     if isinstance(verify := found.get("ssl_verify_cert"), int):  # such as ssl.CERT_REQUIRED
         found["ssl_verify_cert"] = verify = bool(verify)
@@ -116,8 +132,10 @@ def _read_as_pymysql(path: Path, group: str) -> dict[str, str]:
     except configparser.Error:
         raise ValueError(path) from None
     options: dict[str, str | None] = dict(parser.items(group)) if parser.has_section(group) else {}
-    return {_option_name(name): "true" if value is None else re.sub(r"""^(["'])(.*)\1$""", r"\2", value)
-            for name, value in options.items()}
+    return {
+        _option_name(name): "true" if value is None else re.sub(r"""^(["'])(.*)\1$""", r"\2", value)
+        for name, value in options.items()
+    }
 
 
 def _read_as_mysql(path: Path, groups: Collection[str], depth: int) -> Iterator[tuple[str, str]]:
@@ -150,16 +168,21 @@ def address_of(alias: str) -> str:
     connection = connections[alias]
     address = {"sqlite": _sqlite, "postgresql": _postgresql, "mysql": _mysql}.get(connection.vendor)
     if address is None:
-        raise UsageError(f"the database {alias!r} is on {connection.display_name}, which can't hold jobs: name another "
-                         'store in settings.py, such as CALLBOARD = {"STORE": "redis://..."}')
+        raise UsageError(
+            f"the database {alias!r} is on {connection.display_name}, which can't hold jobs: name another "
+            'store in settings.py, such as CALLBOARD = {"STORE": "redis://..."}'
+        )
     if connection.vendor == "sqlite" and connection.is_in_memory_db():
-        raise UsageError(f"the database {alias!r} is in memory, where no node finds its jobs: name a file, "
-                         "or another store")
+        raise UsageError(
+            f"the database {alias!r} is in memory, where no node finds its jobs: name a file, or another store"
+        )
     try:
         return address(connection)
     except UsageError as error:
-        raise UsageError(f'callboard can\'t connect as DATABASES["{alias}"] says: {error.message}. Change that, or '
-                         'give the store its own address in CALLBOARD["STORE"]') from error
+        raise UsageError(
+            f'callboard can\'t connect as DATABASES["{alias}"] says: {error.message}. Change that, or '
+            'give the store its own address in CALLBOARD["STORE"]'
+        ) from error
 
 
 def _sqlite(connection: Any) -> str:
@@ -194,8 +217,11 @@ def _mysql(connection: Any) -> str:
     parts = {name: found.pop(name) for name in _MYSQL_PARTS if name in found}
     if "port" in parts:
         parts.setdefault("host", "localhost")
-    options = {name: str(value).lower() if name == "ssl_mode" else str(value) for name, value in found.items()
-               if name == "socket" or _SECURITY.search(name)}
+    options = {
+        name: str(value).lower() if name == "ssl_mode" else str(value)
+        for name, value in found.items()
+        if name == "socket" or _SECURITY.search(name)
+    }
     # An address in CALLBOARD["STORE"] is compared with this one as text, so the order is fixed.
     options = {name: options[name] for name in ("socket", "ssl_mode", *sorted(options)) if name in options}
     parse_options(list(options.items()), "MySQL")  # so that `manage.py check` reports a refusal

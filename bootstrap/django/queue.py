@@ -82,8 +82,14 @@ class DjangoQueue(Queue):
         """See Queue."""
         return super().push(job, connection=self._within(connection), **options)
 
-    def push_many(self, jobs: Iterable[Job | BoundJob], *, ids: Iterable[str] | None = None, connection: object = None,
-                  **options: Any) -> list[str]:
+    def push_many(
+        self,
+        jobs: Iterable[Job | BoundJob],
+        *,
+        ids: Iterable[str] | None = None,
+        connection: object = None,
+        **options: Any,
+    ) -> list[str]:
         """See Queue."""
         return super().push_many(jobs, ids=ids, connection=self._within(connection), **options)
 
@@ -115,15 +121,22 @@ class DjangoQueue(Queue):
             return await super().apush(job, connection=connection, **options)
         return await sync_to_async(self.push)(job, **options)
 
-    async def alater(self, delay: float | timedelta | datetime, job: Job | BoundJob, *, connection: object = None,
-                     **options: Any) -> str:
+    async def alater(
+        self, delay: float | timedelta | datetime, job: Job | BoundJob, *, connection: object = None, **options: Any
+    ) -> str:
         """As apush."""
         if connection is not None or not await _in_transaction():
             return await super().alater(delay, job, connection=connection, **options)
         return await sync_to_async(self.later)(delay, job, **options)
 
-    async def apush_many(self, jobs: Iterable[Job | BoundJob], *, ids: Iterable[str] | None = None,
-                         connection: object = None, **options: Any) -> list[str]:
+    async def apush_many(
+        self,
+        jobs: Iterable[Job | BoundJob],
+        *,
+        ids: Iterable[str] | None = None,
+        connection: object = None,
+        **options: Any,
+    ) -> list[str]:
         """As apush."""
         if connection is not None or not await _in_transaction():
             return await super().apush_many(jobs, ids=ids, connection=connection, **options)

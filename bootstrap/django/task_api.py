@@ -19,5 +19,6 @@ _exceptions: Any = import_module(f"{_PACKAGE}.exceptions")
 TaskResultDoesNotExist: Any = _exceptions.TaskResultDoesNotExist
 InvalidTask: Any = getattr(_exceptions, "InvalidTask", None) or _exceptions.InvalidTaskError
 """Named InvalidTaskError in django-tasks up to 0.12."""
-normalize_json: Any = import_module("django.utils.json" if _PACKAGE == "django.tasks" else "django_tasks.utils"
-                                    ).normalize_json
+normalize_json: Any = import_module(
+    "django.utils.json" if _PACKAGE == "django.tasks" else "django_tasks.utils"
+).normalize_json

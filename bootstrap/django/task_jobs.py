@@ -33,8 +33,9 @@ RESULT_TTL_S: Final = as_default_ttl(366 * 86_400.0)
 """Longer than jobs are retained, so that a TaskResult never lacks its return value."""
 
 
-Task: Any = make_dataclass("Task", [(name, Any, None) for name in OPTIONS], bases=(base.Task,), frozen=True, slots=True,
-                           kw_only=True)
+Task: Any = make_dataclass(
+    "Task", [(name, Any, None) for name in OPTIONS], bases=(base.Task,), frozen=True, slots=True, kw_only=True
+)
 """A task with callboard's options: `@task(max_attempts=5)`, from Django 6.1 on, and with django-tasks."""
 Task.__module__ = __name__
 
@@ -70,8 +71,11 @@ class TaskJob(Job, abstract=True):
     def failed(self, error: Exception) -> Any:
         """Send `task_finished` after a permanent failure, even if the task's process was killed."""
         context = self.context
-        result = changed(task_of(self.task, context.queue, context.headers).get_backend().get_result(context.job_id),
-                         status=base.TaskResultStatus.FAILED, finished_at=timezone.now())
+        result = changed(
+            task_of(self.task, context.queue, context.headers).get_backend().get_result(context.job_id),
+            status=base.TaskResultStatus.FAILED,
+            finished_at=timezone.now(),
+        )
         if traceback := getattr(error, "traceback", ""):
             error.add_note(traceback)
         try:
@@ -87,9 +91,19 @@ class TaskJob(Job, abstract=True):
             return changed(task.get_backend().get_result(context.job_id), status=base.TaskResultStatus.RUNNING)
         now = timezone.now()
         return TaskResult(
-            task=task, id=context.job_id, status=base.TaskResultStatus.RUNNING, started_at=now, last_attempted_at=now,
-            enqueued_at=enqueued_at(context.headers, now), finished_at=None, args=self.args,
-            kwargs=self.kwargs, backend=task.backend, errors=[], worker_ids=[default_node_name()])
+            task=task,
+            id=context.job_id,
+            status=base.TaskResultStatus.RUNNING,
+            started_at=now,
+            last_attempted_at=now,
+            enqueued_at=enqueued_at(context.headers, now),
+            finished_at=None,
+            args=self.args,
+            kwargs=self.kwargs,
+            backend=task.backend,
+            errors=[],
+            worker_ids=[default_node_name()],
+        )
 
     def _arguments(self, result: Any) -> list[Any]:
         return [base.TaskContext(task_result=result), *self.args] if self.task.takes_context else self.args
@@ -136,11 +150,22 @@ def job_of(task: Any) -> type[TaskJob]:
         own["retry_after"] = lambda _, attempt: after(attempt)
     try:
         own["permanent"] = (NotJson, *exception_classes(options.get("permanent", ())))
-        made = type(task.name, (kind,), {
-            "__module__": task.func.__module__, "__qualname__": task.func.__qualname__, "__doc__": task.func.__doc__,
-            "job_name": task.module_path, "task": task, "options": options, "result_ttl": RESULT_TTL_S,
-            "inner_call": InnerCall(task.func, int(task.takes_context)),
-            "job_positional": positional_names(task.func, int(task.takes_context)), **own})
+        made = type(
+            task.name,
+            (kind,),
+            {
+                "__module__": task.func.__module__,
+                "__qualname__": task.func.__qualname__,
+                "__doc__": task.func.__doc__,
+                "job_name": task.module_path,
+                "task": task,
+                "options": options,
+                "result_ttl": RESULT_TTL_S,
+                "inner_call": InnerCall(task.func, int(task.takes_context)),
+                "job_positional": positional_names(task.func, int(task.takes_context)),
+                **own,
+            },
+        )
     except UsageError as error:
         raise InvalidTask(f"{task.module_path}: {error.message}") from error
     _made[task.module_path] = made

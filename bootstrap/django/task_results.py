@@ -31,8 +31,10 @@ if TYPE_CHECKING:
 BACKEND, ENQUEUED_AT, PRIORITY, RUN_AFTER = "task-backend", "task-enqueued-at", "task-priority", "task-run-after"
 """Headers of a task's job, for its TaskResult."""
 _STATUS: Final = {
-    JobState.RUNNING: base.TaskResultStatus.RUNNING, JobState.COMPLETED: base.TaskResultStatus.SUCCESSFUL,
-    JobState.FAILED: base.TaskResultStatus.FAILED, JobState.CANCELLED: base.TaskResultStatus.FAILED,
+    JobState.RUNNING: base.TaskResultStatus.RUNNING,
+    JobState.COMPLETED: base.TaskResultStatus.SUCCESSFUL,
+    JobState.FAILED: base.TaskResultStatus.FAILED,
+    JobState.CANCELLED: base.TaskResultStatus.FAILED,
 }
 """All other states are READY, including the wait for a retry."""
 _TO_HOOK: Final = (Event.FAIL_TO_HOOK.value, Event.LOSE_ONCE_TO_HOOK.value)
@@ -64,8 +66,13 @@ def changed(result: Any, **fields: Any) -> Any:
 def task_of(task: Any, queue: str, headers: Mapping[str, str]) -> Any:
     """Return the task with the options it was enqueued with."""
     text = headers.get(RUN_AFTER)
-    return replace(task, priority=int(headers.get(PRIORITY, 0)), queue_name=queue,  # using() keeps what is None
-                   backend=headers.get(BACKEND, task.backend), run_after=text and datetime.fromisoformat(text))
+    return replace(
+        task,
+        priority=int(headers.get(PRIORITY, 0)),
+        queue_name=queue,  # using() keeps what is None
+        backend=headers.get(BACKEND, task.backend),
+        run_after=text and datetime.fromisoformat(text),
+    )
 
 
 def enqueued_at(headers: Mapping[str, str], otherwise: datetime) -> datetime:
@@ -83,11 +90,19 @@ def result_from(store: JobStore, record: JobRecord, task: Any) -> TaskResult:
     started = [max(begun, _at(run.at_ms)) for run in runs]
     task = task_of(task, record.queue, headers)
     result = TaskResult(
-        task=task, id=record.id, status=_STATUS.get(record.state, base.TaskResultStatus.READY), enqueued_at=begun,
-        started_at=started[0] if started else None, last_attempted_at=started[-1] if started else None,
+        task=task,
+        id=record.id,
+        status=_STATUS.get(record.state, base.TaskResultStatus.READY),
+        enqueued_at=begun,
+        started_at=started[0] if started else None,
+        last_attempted_at=started[-1] if started else None,
         finished_at=None if record.finished_ms is None else max([*started, _at(record.finished_ms)]),
-        args=body.arguments.get("args", []), kwargs=body.arguments.get("kwargs", {}), backend=task.backend,
-        errors=[_error(run.error) for run in runs if run.error is not None], worker_ids=[run.node for run in runs])
+        args=body.arguments.get("args", []),
+        kwargs=body.arguments.get("kwargs", {}),
+        backend=task.backend,
+        errors=[_error(run.error) for run in runs if run.error is not None],
+        worker_ids=[run.node for run in runs],
+    )
     if record.state is JobState.COMPLETED:
         changed(result, _return_value=_returned(store, record))
     elif record.state in _STATUS and record.finished_ms is not None and not result.errors:
@@ -132,8 +147,9 @@ def _error(data: bytes | None) -> Any:
         return base.TaskError(exception_class_path=_OURS, traceback="the task was cancelled\n")
     if (error := read_error(data)) is UNREADABLE:
         return base.TaskError(exception_class_path=_OURS, traceback=f"{error.message}\n")
-    return base.TaskError(exception_class_path=class_path(error),
-                          traceback=error.traceback or f"{error.kind}: {error.message}\n")
+    return base.TaskError(
+        exception_class_path=class_path(error), traceback=error.traceback or f"{error.kind}: {error.message}\n"
+    )
 
 
 def class_path(error: ErrorRecord) -> str:

@@ -43,12 +43,44 @@ if TYPE_CHECKING:
     from callboard.core.ports import JobStore
     from callboard.core.records import Epoch, JobRecord, NewJob, ScheduleRow, SessionView, Token
 
-READS: Final = frozenset({
-    "await_end", "body_to_run", "characteristics", "close", "counts", "desired", "due_times", "fence", "first_waiters",
-    "flow", "flows", "holders", "in_order", "job", "jobs", "key_limits", "listen", "minutes", "notifications_reliable",
-    "opens", "read_wait_lists", "records", "remembered", "schedules", "sealing", "step_results", "store_now_ms",
-    "unroutable_jobs", "waiting", "waiting_since", "workflows", "server_load", "count_span", "job_counts",
-})
+READS: Final = frozenset(
+    {
+        "await_end",
+        "body_to_run",
+        "characteristics",
+        "close",
+        "counts",
+        "desired",
+        "due_times",
+        "fence",
+        "first_waiters",
+        "flow",
+        "flows",
+        "holders",
+        "in_order",
+        "job",
+        "jobs",
+        "key_limits",
+        "listen",
+        "minutes",
+        "notifications_reliable",
+        "opens",
+        "read_wait_lists",
+        "records",
+        "remembered",
+        "schedules",
+        "sealing",
+        "step_results",
+        "store_now_ms",
+        "unroutable_jobs",
+        "waiting",
+        "waiting_since",
+        "workflows",
+        "server_load",
+        "count_span",
+        "job_counts",
+    }
+)
 """The attributes that are passed through to the store."""
 
 
@@ -66,8 +98,11 @@ def _is_post(change: Change) -> bool:
 
 def events_in(change: Change) -> list[tuple[str, Answer]]:
     """Return the events that a change writes, each with its recipient's id."""
-    return [(one.list_name, answer_in(KvEntry(one.id, ABSENT, one.list_name, one.position, one.data)))
-            for one in change.writes if isinstance(one, Put) and one.kind == EVENT and isinstance(one.data, bytes)]
+    return [
+        (one.list_name, answer_in(KvEntry(one.id, ABSENT, one.list_name, one.position, one.data)))
+        for one in change.writes
+        if isinstance(one, Put) and one.kind == EVENT and isinstance(one.data, bytes)
+    ]
 
 
 class KvOverlay:
@@ -82,8 +117,10 @@ class KvOverlay:
         """Return True if a change's expected versions match. Its run is not checked: a replay has none."""
         asks = [ByIds(one.kind, [one.id]) for one in change.expects]
         found = self.over(asks, self._store.read_entries(asks)).entries if asks else ()
-        return all(one.version == (there[0].version if there else ABSENT)
-                   for one, there in zip(change.expects, found, strict=True))
+        return all(
+            one.version == (there[0].version if there else ABSENT)
+            for one, there in zip(change.expects, found, strict=True)
+        )
 
     def hold(self, change: Change, now_ms: int) -> None:
         """Apply a change to the overlay."""
@@ -96,8 +133,11 @@ class KvOverlay:
 
     def over(self, asks: Sequence[Ask], found: Found) -> Found:
         """Merge the overlay into the result of a store read."""
-        return found._replace(entries=tuple(self._merged(ask, entries, found.now_ms)
-                                            for ask, entries in zip(asks, found.entries, strict=True)))
+        return found._replace(
+            entries=tuple(
+                self._merged(ask, entries, found.now_ms) for ask, entries in zip(asks, found.entries, strict=True)
+            )
+        )
 
     def _merged(self, ask: Ask, stored: tuple[KvEntry, ...], now_ms: int) -> tuple[KvEntry, ...]:
         if isinstance(ask, Waiters):
@@ -203,8 +243,7 @@ class _ReadOnlyStore:
             self._left.report(f"not pushed: {job.name} to {job.queue} ({job.id}){why}")
         return PushReceipt(tuple(job.id for job in jobs), len(new), notified=False)
 
-    def add_steps(self, job_id: str, token: Token, jobs: Sequence[NewJob], data: bytes, *,
-                  fresh: bool = False) -> bool:
+    def add_steps(self, job_id: str, token: Token, jobs: Sequence[NewJob], data: bytes, *, fresh: bool = False) -> bool:
         del job_id, token, data, fresh
         self.push(jobs)
         return True
@@ -219,8 +258,9 @@ class _ReadOnlyStore:
     def _refuse_pushed(self, job_ids: Sequence[str]) -> None:
         for job in self._left.pushed:
             if job.id in job_ids:
-                raise NotFound(f"job {job.id} ({job.name}) was pushed by a replay, which pushes nothing: it never runs",
-                               job.id)
+                raise NotFound(
+                    f"job {job.id} ({job.name}) was pushed by a replay, which pushes nothing: it never runs", job.id
+                )
 
     def job(self, job_id: str) -> JobRecord | None:
         self._refuse_pushed([job_id])
@@ -241,17 +281,20 @@ class _ReadOnlyStore:
 
     # Sleeps, events and large results
 
-    def read_entries(self, asks: Sequence[Ask], epoch: Epoch | None = None, *, feed_max: int = 0,
-                     lengths_of: str = "") -> Found:
+    def read_entries(
+        self, asks: Sequence[Ask], epoch: Epoch | None = None, *, feed_max: int = 0, lengths_of: str = ""
+    ) -> Found:
         found = self._inner.read_entries(asks, epoch, feed_max=feed_max, lengths_of=lengths_of)
-        for page in (entry for ask, entries in zip(asks, found.entries, strict=True) if ask.kind == STEP
-                     for entry in entries):
+        for page in (
+            entry for ask, entries in zip(asks, found.entries, strict=True) if ask.kind == STEP for entry in entries
+        ):
             self._report_stored(page)
             self._entries.hold(Change([Drop(DATA, undone_id(page.list_name))]), 0)  # a compensated job can be replayed
         return self._entries.over(asks, found._replace(now_ms=self._left.now_ms or found.now_ms))
 
-    def apply_changes(self, changes: Sequence[Change], epoch: Epoch | None = None, *,
-                      durable: bool = False) -> WriteResult:
+    def apply_changes(
+        self, changes: Sequence[Change], epoch: Epoch | None = None, *, durable: bool = False
+    ) -> WriteResult:
         del epoch, durable
         if any(write.kind == REPLACING for change in changes for write in change.writes):
             self.push([job for change in changes for job in change.jobs])

@@ -92,16 +92,21 @@ def reporting_written(written: Sequence[str]) -> Generator[None]:
     except BaseException as error:
         if not written:
             raise
-        note = (f"push_many had written at least its first {len(written):,} jobs, which stay; with ids=[...] it is "
-                "safe to repeat")
+        note = (
+            f"push_many had written at least its first {len(written):,} jobs, which stay; with ids=[...] it is "
+            "safe to repeat"
+        )
         if not isinstance(error, StoreUnavailable):
             error.add_note(note)
             raise
         ids = tuple(written)
-        if isinstance(error, PushOutcomeUnknown) and error.job_ids != ids[-len(error.job_ids):]:  # else from a hook
+        if isinstance(error, PushOutcomeUnknown) and error.job_ids != ids[-len(error.job_ids) :]:  # else from a hook
             ids += error.job_ids
-        unknown = PushOutcomeUnknown(f"{error.message}; the first {len(ids):,} jobs may have been pushed, with the ids "
-                                     "in this error's job_ids", ids, error)
+        unknown = PushOutcomeUnknown(
+            f"{error.message}; the first {len(ids):,} jobs may have been pushed, with the ids in this error's job_ids",
+            ids,
+            error,
+        )
         unknown.add_note(note)
         raise unknown from error
 
@@ -128,8 +133,14 @@ class Batches:
         delays_s: The delays of the jobs read so far.
     """
 
-    def __init__(self, jobs: Iterable[object], ids: Iterable[str] | None, bound: Callable[[object], BoundJob],
-                 template: Callable[[JobDefinition], JobTemplate], since: Callable[[], int] | None = None) -> None:
+    def __init__(
+        self,
+        jobs: Iterable[object],
+        ids: Iterable[str] | None,
+        bound: Callable[[object], BoundJob],
+        template: Callable[[JobDefinition], JobTemplate],
+        since: Callable[[], int] | None = None,
+    ) -> None:
         """Start reading and validating the jobs.
 
         Args:
@@ -202,16 +213,24 @@ class Batches:
         Call it between two batches, since the program's generator may use the store too. Raises as Queue.push, and
         whatever the generator raises.
         """
-        while self._more and (self._whole or len(self._ahead) < _AHEAD_MIN or (
-                len(self._ahead) < AHEAD_MAX // BATCH and self._ahead_bytes < AHEAD_MAX_BYTES)):
+        while self._more and (
+            self._whole
+            or len(self._ahead) < _AHEAD_MIN
+            or (len(self._ahead) < AHEAD_MAX // BATCH and self._ahead_bytes < AHEAD_MAX_BYTES)
+        ):
             jobs = list(islice(self._jobs, BATCH))
             self._more = len(jobs) == BATCH
             ids = self._ids.take(len(jobs), last=not self._more)
             if jobs:
                 templates, bodies = self._check(jobs)
                 sizes_bytes = list(map(len, bodies))
-                counts = [1] * len(jobs) if ids is not None else cut_into_batches(
-                    [template if template.batchable else None for template in templates], sizes_bytes)
+                counts = (
+                    [1] * len(jobs)
+                    if ids is not None
+                    else cut_into_batches(
+                        [template if template.batchable else None for template in templates], sizes_bytes
+                    )
+                )
                 self._ahead.append(_Checked(ids, templates, bodies, counts))
                 self._ahead_bytes += sum(sizes_bytes)
         if self._now_ms is not None:
@@ -233,8 +252,11 @@ class Batches:
             if found[0].debounce_s is not None:
                 raise refuse_debounced(definition.name, "in push_many", "push each by itself")
             if found[0].replaces:
-                raise InvalidArgument(f"job {definition.name!r} has Unique(replace=True), which does not work in "
-                                      "push_many: push each by itself", job=definition.name)
+                raise InvalidArgument(
+                    f"job {definition.name!r} has Unique(replace=True), which does not work in "
+                    "push_many: push each by itself",
+                    job=definition.name,
+                )
             self.delays_s.add(found[0].delay_s)
         return found[0]
 
@@ -249,8 +271,12 @@ class Batches:
             raise StopIteration
         batches = [self._ahead.popleft()]
         # Leave one for a store that reads ahead: the generator may only run while the store is idle.
-        while (len(batches) < self._joined_max and len(self._ahead) > int(self._more)
-               and batches[0].is_one_batch and self._ahead[0].is_one_batch):
+        while (
+            len(batches) < self._joined_max
+            and len(self._ahead) > int(self._more)
+            and batches[0].is_one_batch
+            and self._ahead[0].is_one_batch
+        ):
             batches.append(self._ahead.popleft())
         self._unwritten.append(batches)
         ids, templates, bodies, counts = batches[0]

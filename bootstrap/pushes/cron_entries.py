@@ -16,8 +16,9 @@ if TYPE_CHECKING:
     from callboard.core.records import NewJob
 
 
-def sync_entries(store: JobStore, program: str, rows: Sequence[ScheduleRow],
-                 stored: Mapping[str, ScheduleRow]) -> tuple[str, ...]:
+def sync_entries(
+    store: JobStore, program: str, rows: Sequence[ScheduleRow], stored: Mapping[str, ScheduleRow]
+) -> tuple[str, ...]:
     """Replace a program's entries with `rows`, and return the names of those removed.
 
     `stored` has all entries now in the store, by name.
@@ -52,5 +53,4 @@ def push_due(store: JobStore, rows: Sequence[ScheduleRow], stored: Iterable[Sche
 
 def rows_of(specs: Iterable[JobSpec]) -> list[ScheduleRow]:
     """Return the cron entries declared on an app's jobs."""
-    return [ScheduleRow(*entry, job_of_spec(spec, {}, {"id": entry.name}), 0)
-            for spec in specs for entry in spec.cron]
+    return [ScheduleRow(*entry, job_of_spec(spec, {}, {"id": entry.name}), 0) for spec in specs for entry in spec.cron]

@@ -29,8 +29,16 @@ if TYPE_CHECKING:
     from callboard.core.records import JobRecord
 
 
-def send(store: JobStore, job_id: str, name: str, value: object, connection: object,
-         reach: Reach = Reach.SHARED, *, reply: Reply = NO_REPLY) -> bool:
+def send(
+    store: JobStore,
+    job_id: str,
+    name: str,
+    value: object,
+    connection: object,
+    reach: Reach = Reach.SHARED,
+    *,
+    reply: Reply = NO_REPLY,
+) -> bool:
     """See `Queue.send`."""
     if connection is None and not is_member(job_id) and _send_and_wake(store, job_id, name, value, reply):
         return True
@@ -38,16 +46,24 @@ def send(store: JobStore, job_id: str, name: str, value: object, connection: obj
     if job is not None and job.list_name == debounce.WAIT_LIST:  # leaders drop the events of a job that has no row
         left_ms = job.due_ms - store.store_now_ms()
         due = f"in {span(left_ms)}" if left_ms > 0 else "now, and waits for a leader to enqueue it"
-        raise NotFound(f"the event {name!r} was not sent: job {job.id} is still being debounced, and takes events once "
-                       f"it is enqueued. It is due {due}; send the event after that", job.id)
+        raise NotFound(
+            f"the event {name!r} was not sent: job {job.id} is still being debounced, and takes events once "
+            f"it is enqueued. It is due {due}; send the event after that",
+            job.id,
+        )
     if job is not None and job.body.startswith(SEALED):  # the first event wins: a later one could not repair it
-        raise UsageError(f"the event {name!r} was not sent, as job {flow_of(job_id)} could not read it: this process "
-                         "does not have the payload key that the job was pushed with, or has one and the job has none "
-                         "(CALLBOARD_PAYLOAD_KEY)")
+        raise UsageError(
+            f"the event {name!r} was not sent, as job {flow_of(job_id)} could not read it: this process "
+            "does not have the payload key that the job was pushed with, or has one and the job has none "
+            "(CALLBOARD_PAYLOAD_KEY)"
+        )
     if is_member(job_id) and _has_old_nodes(store):
         if reach is Reach.EXCLUSIVE:
-            raise Conflict(f"the event {name!r} was not sent: a node of version 1.0 or earlier would not find an event "
-                           "for one job of a workflow; upgrade all nodes, or send it to the workflow", job=job_id)
+            raise Conflict(
+                f"the event {name!r} was not sent: a node of version 1.0 or earlier would not find an event "
+                "for one job of a workflow; upgrade all nodes, or send it to the workflow",
+                job=job_id,
+            )
         reach = Reach.WORKFLOW
     return events.send(store, job_id, name, value, connection, reach, reply=reply)
 
@@ -82,8 +98,9 @@ def _send_and_wake(store: JobStore, job_id: str, name: str, value: object, reply
     """
     if getattr(store, "is_stand_in", False):
         return False
-    found = store.read_entries([ByIds(AWAITS, [job_id]), ByIds(STEP, [page_id(job_id, 0)]), ByIds(HOLDS, [job_id]),
-                                ask_links(job_id, 1)])
+    found = store.read_entries(
+        [ByIds(AWAITS, [job_id]), ByIds(STEP, [page_id(job_id, 0)]), ByIds(HOLDS, [job_id]), ask_links(job_id, 1)]
+    )
     awaits, pages, holds, children = found.entries
     if not (awaits and pages) or holds or children or pages[0].data.startswith(SEALED):
         return False
@@ -107,7 +124,10 @@ def _job_of_mailbox(store: JobStore, mailbox_id: str) -> JobRecord | None:
     row = store.flow(mailbox_id) if job is not None and job.name == FLOW_NAME else None
     if row is None:
         return job
-    ids = (step.job_id(mailbox_id, position) for step in plan_of(row).steps
-           for position in step.positions(At.OPEN, At.AGAIN, At.WAITS))
+    ids = (
+        step.job_id(mailbox_id, position)
+        for step in plan_of(row).steps
+        for position in step.positions(At.OPEN, At.AGAIN, At.WAITS)
+    )
     first = next(ids, None)
     return None if first is None else store.job(first)

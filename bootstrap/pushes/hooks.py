@@ -16,8 +16,12 @@ if TYPE_CHECKING:
     from callboard.core.definitions.job_spec import JobSpec
 
 
-def within_hooks(definitions: Callable[[], Sequence[JobDefinition | JobSpec]], queue: str, options: Mapping[str, Any],
-                 write: Callable[[Mapping[str, Any]], Sequence[str]]) -> Sequence[str]:
+def within_hooks(
+    definitions: Callable[[], Sequence[JobDefinition | JobSpec]],
+    queue: str,
+    options: Mapping[str, Any],
+    write: Callable[[Mapping[str, Any]], Sequence[str]],
+) -> Sequence[str]:
     """Run a push inside the `around_push` hooks, and return the job ids.
 
     Args:
@@ -31,8 +35,12 @@ def within_hooks(definitions: Callable[[], Sequence[JobDefinition | JobSpec]], q
     jobs = definitions()
     named = options.get("queue") or next((job.options.queue for job in jobs), None) or queue
     given = options.get("headers")
-    push = Push(tuple(dict.fromkeys(job.name for job in jobs)), str(named), len(jobs),
-                {} if given is None else dict(headers_of(given) or {}))
+    push = Push(
+        tuple(dict.fromkeys(job.name for job in jobs)),
+        str(named),
+        len(jobs),
+        {} if given is None else dict(headers_of(given) or {}),
+    )
     written: list[str] = []
     with after_push(written), ExitStack() as stack:  # a hook may use the store as it exits
         for hook in hooks.around_push:

@@ -68,9 +68,15 @@ def _timestamp_hex() -> str:
     return (time.time_ns() // 1_000_000).to_bytes(6).hex()  # twice as fast as a format string
 
 
-def job_of_spec(spec: JobSpec, arguments: Mapping[str, Any], given: Mapping[str, Any],
-                texts: Mapping[str, str] = MappingProxyType({}), definition: JobDefinition | None = None,
-                *, original: Body | None = None) -> NewJob:
+def job_of_spec(
+    spec: JobSpec,
+    arguments: Mapping[str, Any],
+    given: Mapping[str, Any],
+    texts: Mapping[str, str] = MappingProxyType({}),
+    definition: JobDefinition | None = None,
+    *,
+    original: Body | None = None,
+) -> NewJob:
     """Validate a job against a node's spec and build its record, as `Queue.prepare` does with a definition.
 
     Args:
@@ -104,8 +110,11 @@ def job_of_spec(spec: JobSpec, arguments: Mapping[str, Any], given: Mapping[str,
         defaults = spec.key_defaults if definition is None else key_defaults(definition)
         options = filled(spec.name, patterns, Body(found), defaults, spec.positional).over(options)
     template = JobTemplate(spec.name, options, "default", has_failed_hook=spec.has_failed_hook)
-    how = {"y": kinds, "c": original.by_place,
-           "u": {name: tree for name, tree in original.unset.items() if name in kept}}
+    how = {
+        "y": kinds,
+        "c": original.by_place,
+        "u": {name: tree for name, tree in original.unset.items() if name in kept},
+    }
     more = {**carried(options), **{key: value for key, value in how.items() if value}}
     body = encode_body(spec.name, found, more)
     if definition is not None:
@@ -137,8 +146,13 @@ class Debounced(NewJob):
     debounce_s: float
 
 
-def push_debounced(store: JobStore, job: Debounced, *, request_id: str | None = None,
-                   before_replace: Callable[[str], None] | None = None) -> str:
+def push_debounced(
+    store: JobStore,
+    job: Debounced,
+    *,
+    request_id: str | None = None,
+    before_replace: Callable[[str], None] | None = None,
+) -> str:
     """Record the job as the latest push for its key, and return the id that these pushes share."""
     from callboard.core.scheduling.debounce import push  # noqa: PLC0415 - only needed for such jobs
 
@@ -164,8 +178,15 @@ _spare_packers: Final[list[Packer]] = []
 class JobTemplate:
     """The fields shared by all jobs with the same name and options, computed once for any number of pushes."""
 
-    def __init__(self, name: str, options: JobOptions, queue: str, *, has_failed_hook: bool,
-                 annotations: Annotations | None = None) -> None:
+    def __init__(
+        self,
+        name: str,
+        options: JobOptions,
+        queue: str,
+        *,
+        has_failed_hook: bool,
+        annotations: Annotations | None = None,
+    ) -> None:
         """Take merged, validated options, the fallback `queue`, and the `annotations` of the job's code."""
         unique = options.unique
         self._name = name
@@ -189,9 +210,20 @@ class JobTemplate:
             bool(options.at_most_once),
             options.expires_s,
             stored_ttl_s(options.result_ttl_s),
-            None if options.limit is None and options.tenant is None and options.serial is None else pack_key_spec(
-                KeySpec(self._queue, options.limit or (), options.tenant, options.priority or 0, _may_wait(options),
-                        options.serial or "", "", merge_costs(options.costs) if options.costs else ())),
+            None
+            if options.limit is None and options.tenant is None and options.serial is None
+            else pack_key_spec(
+                KeySpec(
+                    self._queue,
+                    options.limit or (),
+                    options.tenant,
+                    options.priority or 0,
+                    _may_wait(options),
+                    options.serial or "",
+                    "",
+                    merge_costs(options.costs) if options.costs else (),
+                )
+            ),
             False,
             options.eta_ms,
             self.replaces,
@@ -271,6 +303,8 @@ def id_of(given: object) -> str:
     if not isinstance(given, str):
         raise InvalidArgument(f"id must be a string, not {type(given).__name__}: give str(...) of a UUID or a number")
     if MEMBER in given:
-        raise InvalidArgument(f"id must be without {MEMBER!r}, which marks the ids of child jobs and of a workflow's "
-                              f'jobs, not {quoted(given)}: to make an id from a job_id, use job_id.replace("~", "+")')
+        raise InvalidArgument(
+            f"id must be without {MEMBER!r}, which marks the ids of child jobs and of a workflow's "
+            f'jobs, not {quoted(given)}: to make an id from a job_id, use job_id.replace("~", "+")'
+        )
     return name_of(given, "id")

@@ -25,11 +25,17 @@ if TYPE_CHECKING:
 class KeyedTemplate(JobTemplate):
     """A template that derives a separate template for each job."""
 
-    def __init__(self, definition: JobDefinition, options: JobOptions, patterns: JobOptions, queue: str,
-                 scope: str | None = None) -> None:
+    def __init__(
+        self, definition: JobDefinition, options: JobOptions, patterns: JobOptions, queue: str, scope: str | None = None
+    ) -> None:
         """Keep the merged options, the `patterns` among them that arguments fill in, and the pushing job's scope."""
-        super().__init__(definition.name, options, queue, has_failed_hook=definition.has_failed_hook,
-                         annotations=definition.annotations)
+        super().__init__(
+            definition.name,
+            options,
+            queue,
+            has_failed_hook=definition.has_failed_hook,
+            annotations=definition.annotations,
+        )
         self._only_tags = replace(patterns, tags=None) == JobOptions()
         self._has_failed_hook = definition.has_failed_hook
         self._options = options
@@ -51,8 +57,9 @@ class KeyedTemplate(JobTemplate):
         """Encode each job's body. Raises InvalidArgument."""
         return [self.body(job, packer) for job in jobs]
 
-    def body(self, job: BoundJob, packer: Packer | None = None,
-             also: Mapping[str, Any] = MappingProxyType({})) -> bytes:
+    def body(
+        self, job: BoundJob, packer: Packer | None = None, also: Mapping[str, Any] = MappingProxyType({})
+    ) -> bytes:
         """Encode one job's body with its own keys. Raises InvalidArgument."""
         return self._own(super().body(job, packer, also)).body(job, packer, also)
 
@@ -69,5 +76,6 @@ class KeyedTemplate(JobTemplate):
         options = filled(*source).over(self._options)
         if self._scope is not None:
             options = self._scope.confine(options, key_words(*source))
-        return JobTemplate(self._name, options, self._queue, has_failed_hook=self._has_failed_hook,
-                           annotations=self._annotations)
+        return JobTemplate(
+            self._name, options, self._queue, has_failed_hook=self._has_failed_hook, annotations=self._annotations
+        )

@@ -36,8 +36,10 @@ if TYPE_CHECKING:
     from callboard.core.records import JobRecord, NewJob
 
 _EXPIRED_MAX: Final = 20
-_OTHER_KEY: Final = ("the message was not posted, as its job could not read it: this process has another payload key "
-                     "than the job was pushed with, or only one of the two has a key (CALLBOARD_PAYLOAD_KEY)")
+_OTHER_KEY: Final = (
+    "the message was not posted, as its job could not read it: this process has another payload key "
+    "than the job was pushed with, or only one of the two has a key (CALLBOARD_PAYLOAD_KEY)"
+)
 
 
 class _Sender(threading.local):
@@ -63,23 +65,30 @@ def post(store: JobStore, to: str | NewJob, value: object, post_id: str | None) 
 
 def _inbox_id_of_reader(job: NewJob) -> str:
     if (key := serial_key(job.key_spec)) is None:
-        raise InvalidArgument(f"job {job.name!r} has no serial key for an inbox to belong to: give it one, as in "
-                              '@callboard.job(serial="cart:{user}"), or push it and post to its id')
+        raise InvalidArgument(
+            f"job {job.name!r} has no serial key for an inbox to belong to: give it one, as in "
+            '@callboard.job(serial="cart:{user}"), or push it and post to its id'
+        )
     if job.unique is not None or job.at_most_once:
-        raise InvalidArgument(f"job {job.name!r} can't read a key's inbox with unique= or at_most_once=: a key has one "
-                              "reader anyway, which runs again after each wait; leave the option out")
+        raise InvalidArgument(
+            f"job {job.name!r} can't read a key's inbox with unique= or at_most_once=: a key has one "
+            "reader anyway, which runs again after each wait; leave the option out"
+        )
     return inboxes.inbox_id_of_key(key)
 
 
 def _check_tenant(head: Head | None, to: str | NewJob) -> None:
     if head and not isinstance(to, str) and tenant_and_keys(head.key_spec)[0] != tenant_and_keys(to.key_spec)[0]:
-        raise Conflict(f"the message was not posted: another tenant's job reads the inbox of "
-                       f"{serial_key(to.key_spec)!r}; make the tenant a part of the key")
+        raise Conflict(
+            f"the message was not posted: another tenant's job reads the inbox of "
+            f"{serial_key(to.key_spec)!r}; make the tenant a part of the key"
+        )
 
 
 def _joined(change: Change, more: Change) -> Change:
-    return more._replace(writes=[*change.writes, *more.writes], expects=[*change.expects, *more.expects],
-                         notify=change.notify)
+    return more._replace(
+        writes=[*change.writes, *more.writes], expects=[*change.expects, *more.expects], notify=change.notify
+    )
 
 
 class _Post:
@@ -123,8 +132,13 @@ class _Post:
         for entry_id in request:
             origin = reader if inbox.is_of_key else head.first_message
             put = Put(REQUEST, entry_id, origin.encode(), position=found.now_ms + REQUEST_TTL_MS)
-            change = _joined(change, Change([*(Sweep(REQUEST, last=one.position) for one in expired[-1:]), put],
-                                            [Expect(REQUEST, entry_id, earlier[0].version if earlier else ABSENT)]))
+            change = _joined(
+                change,
+                Change(
+                    [*(Sweep(REQUEST, last=one.position) for one in expired[-1:]), put],
+                    [Expect(REQUEST, entry_id, earlier[0].version if earlier else ABSENT)],
+                ),
+            )
         seen = WakeSnapshot(found.now_ms, {} if state is None else {head.reader: state}, ())
         return reader if self._write(_joined(change, more), waiter, seen) else ""
 
@@ -140,8 +154,9 @@ class _Post:
     def _shard(self, inbox: Inbox) -> int:
         """Return the thread's shard. If another post came first there, move to one that was idle meanwhile."""
         if self._counts is not None:
-            idle = [n
-                    for n in range(SHARDS) if inbox.counts.get(own := f"{inbox.inbox_id} {n}") == self._counts.get(own)]
+            idle = [
+                n for n in range(SHARDS) if inbox.counts.get(own := f"{inbox.inbox_id} {n}") == self._counts.get(own)
+            ]
             _sender.shard = _sender.shard if _sender.shard in idle else secrets.choice(idle or range(SHARDS))
         return _sender.shard
 
@@ -149,8 +164,11 @@ class _Post:
         """Return the change that makes a job its inbox's reader, unless another one is live."""
         job = self._live_job(job_id)
         self._inbox_id = inbox_id = inboxes.inbox_id_of(job_id, serial_key(job.key_spec))
-        return Change() if state in LIVE else inbox.open(job_id, None if inbox_id == job_id else job_like(job),
-                                                         self._nonce)
+        return (
+            Change()
+            if state in LIVE
+            else inbox.open(job_id, None if inbox_id == job_id else job_like(job), self._nonce)
+        )
 
     def _live_job(self, job_id: str) -> JobRecord:
         job = find_job(self._store, job_id) or job_of(self._store, job_id)  # the latter raises NotFound
@@ -163,8 +181,9 @@ class _Post:
             raise UsageError(_OTHER_KEY)
         return job
 
-    def _for_key(self, inbox: Inbox, job: NewJob, state: JobState | None, stored: Sequence[KvEntry],
-                 message_id: str) -> Change:
+    def _for_key(
+        self, inbox: Inbox, job: NewJob, state: JobState | None, stored: Sequence[KvEntry], message_id: str
+    ) -> Change:
         """Return the change that stores the next reader, and pushes it unless the last one is live."""
         inbox_id, put = inbox.inbox_id, put_job(inbox.inbox_id, job)
         if state in LIVE:
@@ -180,14 +199,20 @@ class _Post:
             (oldest,) = self._store.read_entries([ask_messages(inbox.inbox_id, 1)]).entries
             inbox.floor = max(inbox.floor, oldest[0].position - 1 if oldest else inbox.posted)
         if inbox.posted - inbox.floor >= inboxes.MESSAGES_MAX:
-            raise QueueFull(f"the message was not posted: {inboxes.MESSAGES_MAX:,} wait for job {reader}; post again "
-                            "when it has taken some (`callboard why` says what it is doing)", reader)
+            raise QueueFull(
+                f"the message was not posted: {inboxes.MESSAGES_MAX:,} wait for job {reader}; post again "
+                "when it has taken some (`callboard why` says what it is doing)",
+                reader,
+            )
 
     def _write(self, change: Change, waiter: Waiter | None, seen: WakeSnapshot) -> bool:
         """Write the post. A job that is fully asleep is woken in the same transaction, without the leader."""
         changes = [change]
-        if waiter is not None and not getattr(self._store, "is_stand_in", False) and (
-                wake := wake_up(KvEntry(waiter.job_id, waiter.awaits_version, "", 0, b""), seen)):
+        if (
+            waiter is not None
+            and not getattr(self._store, "is_stand_in", False)
+            and (wake := wake_up(KvEntry(waiter.job_id, waiter.awaits_version, "", 0, b""), seen))
+        ):
             unless_admitted = [*change.expects, Expect(HOLDS, waiter.job_id, ABSENT)]
             changes.append(_joined(Change([Drop(*waiter.request()[:2])], unless_admitted), wake))
         is_posted, *is_woken = self._store.apply_changes(changes, durable=True).done

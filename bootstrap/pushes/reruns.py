@@ -57,15 +57,22 @@ def rerun(store: JobStore, flow_id: str, step: str) -> None:
         names = [one.family for one in plan.steps]
         raise NotFound(f"workflow {flow_id} has no step {step!r}{did_you_mean(step, names)}", flow_id)
     drops = list(_drops(store, flow_id, _ended_jobs(store, flow_id, steps)))
-    change = Change(drops, moves=[Move(flow_id, Event.RESUME)], feed_items=[(flow_id, JobState.RUNNING, step.encode())],
-                    owner=flow_id)
+    change = Change(
+        drops,
+        moves=[Move(flow_id, Event.RESUME)],
+        feed_items=[(flow_id, JobState.RUNNING, step.encode())],
+        owner=flow_id,
+    )
     if not store.apply_changes([change], durable=True).done[0]:
         raise _unknown(flow_id)
 
 
 def _unknown(flow_id: str) -> NotFound:
-    return NotFound(f"no job and no workflow with steps has the id {flow_id!r}: it was never pushed here, or was "
-                    "pruned, purged or forgotten", flow_id)
+    return NotFound(
+        f"no job and no workflow with steps has the id {flow_id!r}: it was never pushed here, or was "
+        "pruned, purged or forgotten",
+        flow_id,
+    )
 
 
 def _ended_jobs(store: JobStore, flow_id: str, steps: Sequence[StepPlan]) -> list[str]:
@@ -77,8 +84,9 @@ def _ended_jobs(store: JobStore, flow_id: str, steps: Sequence[StepPlan]) -> lis
         return ids
     if store.job_states([other]).get(other, JobState.FORGOTTEN) is JobState.FORGOTTEN:
         raise NotFound(f"job {other} is not kept any more, and can't be rerun: push the workflow again", other)
-    raise Conflict(f"job {other} would be rerun, and is under way: wait for it, or `callboard cancel {other}` "
-                   "first", job=other)
+    raise Conflict(
+        f"job {other} would be rerun, and is under way: wait for it, or `callboard cancel {other}` first", job=other
+    )
 
 
 def _drops(store: JobStore, flow_id: str, job_ids: Sequence[str]) -> Iterator[Drop]:
@@ -86,10 +94,14 @@ def _drops(store: JobStore, flow_id: str, job_ids: Sequence[str]) -> Iterator[Dr
     for job_id in stored.remembering(store, job_ids):
         entries = load_history(store, job_id)
         if stored.has_added(entries):
-            raise Conflict(f"job {job_id} has added jobs to the workflow, and would add them again: rerun what it has "
-                           "added, or push the workflow again", job=job_id)
+            raise Conflict(
+                f"job {job_id} has added jobs to the workflow, and would add them again: rerun what it has "
+                "added, or push the workflow again",
+                job=job_id,
+            )
         yield from (Drop(AWAITS, job_id), *approvals.drops(job_id), *drop_values(job_id, entries))
         history = History(entries)
         events = {*history.waits("event").names(), *history.asked.names()}
-        yield from (Drop(EVENT, event_id(mailbox_id, name)) for name in sorted(events)
-                    for mailbox_id in (flow_id, job_id))
+        yield from (
+            Drop(EVENT, event_id(mailbox_id, name)) for name in sorted(events) for mailbox_id in (flow_id, job_id)
+        )

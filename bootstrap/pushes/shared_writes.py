@@ -136,8 +136,9 @@ class SharedWrites:
         finally:
             self._callers.discard(caller)
 
-    async def apush(self, store: JobStore, prepare: Callable[[], NewJob],
-                    finish: Callable[[NewJob, PushReceipt | None], str]) -> str:
+    async def apush(
+        self, store: JobStore, prepare: Callable[[], NewJob], finish: Callable[[NewJob, PushReceipt | None], str]
+    ) -> str:
         """Push a job and return its id, without holding a thread while it waits for a write.
 
         Args:

@@ -46,8 +46,11 @@ def _check_holder(holder: JobRecord, name: str) -> None:
         return
     with suppress(CodecError):  # an unreadable job is the application's own
         if (by := read_body(holder.body).options.get("headers", {}).get("pushed_by", "")).startswith("token "):
-            raise Conflict(f"{name} was not pushed: {by} has given the id {holder.id!r} to a job named {holder.name}; "
-                           "use another id, and limit that token's ids with `callboard api token --id`", holder.id)
+            raise Conflict(
+                f"{name} was not pushed: {by} has given the id {holder.id!r} to a job named {holder.name}; "
+                "use another id, and limit that token's ids with `callboard api token --id`",
+                holder.id,
+            )
 
 
 def report_duplicates(store: JobStore, jobs: Sequence[NewJob], stored_ids: Sequence[str]) -> None:
@@ -70,8 +73,12 @@ def report_duplicates(store: JobStore, jobs: Sequence[NewJob], stored_ids: Seque
 
     what = "unique key" if own_id in holders else "id"
     holder = "this job itself" if own_id == caller.job_id else f"job {own_id}, which this job is a part of"
-    steps_of_run(caller).warn("push_dropped", what, f"a push created no job, because its {what} is held by {holder}: "
-                              f"give the next job its own {what}, such as one with the month in it")
+    steps_of_run(caller).warn(
+        "push_dropped",
+        what,
+        f"a push created no job, because its {what} is held by {holder}: "
+        f"give the next job its own {what}, such as one with the month in it",
+    )
 
 
 def _root_of(store: JobStore, job_id: str) -> str:

@@ -43,8 +43,12 @@ class TenantScope:
         def of_job(job: JobDefinition) -> list[KeyPattern]:
             return patterns_of(job, [key for key in keys_in(job.options) if _digest(key) in digests])
 
-        self._own = [one for one in of_job(definition) if (not one.shared or one.kind == "replace")
-                     and getattr(patterns, "unique" if one.kind in UNIQUE_KINDS else one.kind)]
+        self._own = [
+            one
+            for one in of_job(definition)
+            if (not one.shared or one.kind == "replace")
+            and getattr(patterns, "unique" if one.kind in UNIQUE_KINDS else one.kind)
+        ]
         self._all = [one for name in registry.names() for one in of_job(registry.get(name))] if self._own else []
 
     def confine(self, options: JobOptions, words: Mapping[str, str]) -> JobOptions:
@@ -58,8 +62,10 @@ class TenantScope:
             if owns_key(token, own, fill(own.text, words), [own, *self._all]):
                 continue
             if options.unique is None or own.kind not in UNIQUE_KINDS:
-                raise PermanentError(f"job {own.job!r} can't be pushed on behalf of a tenant's token: its "
-                                     f"{refusal_reason(token, own)}, or give {own.kind}= with the push")
+                raise PermanentError(
+                    f"job {own.job!r} can't be pushed on behalf of a tenant's token: its "
+                    f"{refusal_reason(token, own)}, or give {own.kind}= with the push"
+                )
             options = replace(options, unique=replace(options.unique, key=scoped_key(options.unique.key, token)))
             _warn_scoped(own.job, own.text)
         return options
@@ -69,4 +75,7 @@ class TenantScope:
 def _warn_scoped(job: str, pattern: str) -> None:
     logging.getLogger(__name__).warning(
         "job %s: a key made by unique=%r could be another tenant's, so pushes on behalf of a tenant's token get a key "
-        "of their own: add the tenant's argument to the pattern, or give unique= with the push", job, pattern)
+        "of their own: add the tenant's argument to the pattern, or give unique= with the push",
+        job,
+        pattern,
+    )

@@ -78,10 +78,17 @@ class Queue(QueueMessages, QueueControl, QueueResults, QueueViews):
         49
     """
 
-    def __init__(self, store: JobStore, url: str, name: str = DEFAULT_QUEUE, *, whole: bool = True,
-                 forget: Callable[[JobStore], None] = _nobody,
-                 order: Callable[[JobStore, str, Message], Done] = _order_here,
-                 release: Callable[[JobStore], bool] = _not_ours) -> None:
+    def __init__(
+        self,
+        store: JobStore,
+        url: str,
+        name: str = DEFAULT_QUEUE,
+        *,
+        whole: bool = True,
+        forget: Callable[[JobStore], None] = _nobody,
+        order: Callable[[JobStore, str, Message], Done] = _order_here,
+        release: Callable[[JobStore], bool] = _not_ours,
+    ) -> None:
         """Wrap an open store. Use `connect` or `driver` to get a queue from an address."""
         self.store = store
         self.url = url
@@ -111,8 +118,9 @@ class Queue(QueueMessages, QueueControl, QueueResults, QueueViews):
             >>> queue.job(queue.named("emails").push(send_receipt.bind(17))).queue
             'emails'
         """
-        return Queue(self.store, self.url, name, whole=False, forget=self._forget, order=self._order,
-                     release=self._release)
+        return Queue(
+            self.store, self.url, name, whole=False, forget=self._forget, order=self._order, release=self._release
+        )
 
     @property
     def failed(self) -> FailedList:
@@ -147,8 +155,9 @@ class Queue(QueueMessages, QueueControl, QueueResults, QueueViews):
         """Return the queue, for `with callboard.connect(url) as queue:`."""
         return self
 
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None,
-                 trace: TracebackType | None) -> None:
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
         """Close the connections that `connect` opened, unless another caller of `connect` still shares them."""
         if self._release(self.store):
             self.close()
@@ -159,8 +168,9 @@ class Queue(QueueMessages, QueueControl, QueueResults, QueueViews):
 
         return await to_thread(self.__enter__)
 
-    async def __aexit__(self, kind: type[BaseException] | None, error: BaseException | None,
-                        trace: TracebackType | None) -> None:
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
         """Leave the block as `with` does, without blocking the event loop."""
         from asyncio import to_thread  # noqa: PLC0415 - keeps a producer's import fast
 

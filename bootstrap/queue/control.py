@@ -121,9 +121,15 @@ class QueueControl(QueueBase):
         """
         return await self._beside(None, lambda _: self.fork(job_id, step, id=id))
 
-    def fork_all(self, *, from_step: str | None = None, label: str = "", dry_run: bool = False,
-                 on_progress: Callable[[BulkReport], object] | None = None,
-                 **conditions: Unpack[Conditions]) -> BulkReport:
+    def fork_all(
+        self,
+        *,
+        from_step: str | None = None,
+        label: str = "",
+        dry_run: bool = False,
+        on_progress: Callable[[BulkReport], object] | None = None,
+        **conditions: Unpack[Conditions],
+    ) -> BulkReport:
         """Fork all matching jobs that have ended, and return a report. A repeated call does nothing twice.
 
         It skips a job that has a fork, or came from a fork or rerun with the same step and label.
@@ -140,9 +146,15 @@ class QueueControl(QueueBase):
         """
         return self._bulk("fork", conditions, on_progress, from_step, label, dry_run=dry_run)
 
-    def rerun_all(self, *, from_step: str | None = None, label: str = "", dry_run: bool = False,
-                  on_progress: Callable[[BulkReport], object] | None = None,
-                  **conditions: Unpack[Conditions]) -> BulkReport:
+    def rerun_all(
+        self,
+        *,
+        from_step: str | None = None,
+        label: str = "",
+        dry_run: bool = False,
+        on_progress: Callable[[BulkReport], object] | None = None,
+        **conditions: Unpack[Conditions],
+    ) -> BulkReport:
         """Rerun all matching jobs that sleep, wait or have failed. Skips, returns and raises as `fork_all`.
 
         Args:
@@ -154,8 +166,13 @@ class QueueControl(QueueBase):
         """
         return self._bulk("rerun", conditions, on_progress, from_step, label, dry_run=dry_run)
 
-    def cancel_all(self, *, dry_run: bool = False, on_progress: Callable[[BulkReport], object] | None = None,
-                   **conditions: Unpack[Conditions]) -> BulkReport:
+    def cancel_all(
+        self,
+        *,
+        dry_run: bool = False,
+        on_progress: Callable[[BulkReport], object] | None = None,
+        **conditions: Unpack[Conditions],
+    ) -> BulkReport:
         """Cancel all matching jobs that have not ended, except compensations. Returns and raises as `fork_all`.
 
         Args:
@@ -189,8 +206,16 @@ class QueueControl(QueueBase):
         """
         return await self._beside(None, lambda _: self.cancel_all(**arguments))
 
-    def _bulk(self, action: BulkAction, conditions: Conditions, on_progress: Callable[[BulkReport], object] | None,
-              step: str | None = None, label: str = "", *, dry_run: bool) -> BulkReport:
+    def _bulk(
+        self,
+        action: BulkAction,
+        conditions: Conditions,
+        on_progress: Callable[[BulkReport], object] | None,
+        step: str | None = None,
+        label: str = "",
+        *,
+        dry_run: bool,
+    ) -> BulkReport:
         from callboard.bulk import Bulk  # noqa: PLC0415 - keeps a producer's import fast
 
         bulk = Bulk(self.store, action, self.cancel, step, label)

@@ -26,8 +26,17 @@ if TYPE_CHECKING:
 class QueueMessages(QueuePushes):
     """Events, inboxes, approvals and signed links."""
 
-    def send(self, job_id: str, name: str, value: object = True, *, connection: object = None,  # noqa: FBT002 - a value
-             exclusive: bool = False, by: str = "", reason: str = "") -> bool:
+    def send(
+        self,
+        job_id: str,
+        name: str,
+        value: object = True,  # noqa: FBT002 - a value
+        *,
+        connection: object = None,
+        exclusive: bool = False,
+        by: str = "",
+        reason: str = "",
+    ) -> bool:
         """Send an event (a signal) to a job or workflow, which gets it from `receive`, now or later.
 
         It is durable when this returns or, with `connection`, when you commit.
@@ -59,14 +68,32 @@ class QueueMessages(QueuePushes):
         from callboard.pushes.events import send  # noqa: PLC0415 - keeps a producer's import fast
 
         if connection is not None and not isinstance(self.store, JoiningStore):
-            raise InvalidArgument(f"{mask_url(self.url)} can't take part in a transaction of yours: "
-                                  "send(connection=) is for stores on SQL")
+            raise InvalidArgument(
+                f"{mask_url(self.url)} can't take part in a transaction of yours: "
+                "send(connection=) is for stores on SQL"
+            )
         with self._reading_within(connection):
-            return send(self.store, lookup_id(job_id), name, value, connection,
-                        Reach.EXCLUSIVE if exclusive else Reach.SHARED, reply=checked_reply(by, reason))
+            return send(
+                self.store,
+                lookup_id(job_id),
+                name,
+                value,
+                connection,
+                Reach.EXCLUSIVE if exclusive else Reach.SHARED,
+                reply=checked_reply(by, reason),
+            )
 
-    async def asend(self, job_id: str, name: str, value: object = True, *, connection: object = None,  # noqa: FBT002 - as above
-                    exclusive: bool = False, by: str = "", reason: str = "") -> bool:
+    async def asend(
+        self,
+        job_id: str,
+        name: str,
+        value: object = True,  # noqa: FBT002 - as above
+        *,
+        connection: object = None,
+        exclusive: bool = False,
+        by: str = "",
+        reason: str = "",
+    ) -> bool:
         """Send an event without blocking the event loop. Returns and raises as `send`.
 
         Args:
@@ -78,11 +105,19 @@ class QueueMessages(QueuePushes):
             by: As for `send`.
             reason: As for `send`.
         """
-        return await self._beside(connection, lambda given: self.send(job_id, name, value, connection=given,
-                                                                      exclusive=exclusive, by=by, reason=reason))
+        return await self._beside(
+            connection,
+            lambda given: self.send(job_id, name, value, connection=given, exclusive=exclusive, by=by, reason=reason),
+        )
 
-    def post(self, to: str | Job | BoundJob, value: object, *, id: str | None = None,  # noqa: A002 - as in a push
-             connection: None = None) -> str:
+    def post(
+        self,
+        to: str | Job | BoundJob,
+        value: object,
+        *,
+        id: str | None = None,  # noqa: A002 - as in a push
+        connection: None = None,
+    ) -> str:
         """Add a message to an inbox, from which a job gets it with `take`. It is durable when this returns.
 
         Args:
@@ -109,11 +144,21 @@ class QueueMessages(QueuePushes):
             raise InvalidArgument("a post can't join a transaction: push a job with connection=, and let it post")
         if isinstance(to, str):
             return post(self.store, lookup_id(to), value, id)
-        return within_hooks(lambda: [bound_job(to).definition], self.name, {},
-                            lambda given: [post(self.store, self.prepare(to, given), value, id)])[0]
+        return within_hooks(
+            lambda: [bound_job(to).definition],
+            self.name,
+            {},
+            lambda given: [post(self.store, self.prepare(to, given), value, id)],
+        )[0]
 
-    async def apost(self, to: str | Job | BoundJob, value: object, *, id: str | None = None,  # noqa: A002 - as above
-                    connection: None = None) -> str:
+    async def apost(
+        self,
+        to: str | Job | BoundJob,
+        value: object,
+        *,
+        id: str | None = None,  # noqa: A002 - as above
+        connection: None = None,
+    ) -> str:
         """Post a message without blocking the event loop. Returns and raises as `post`.
 
         Args:
@@ -141,8 +186,9 @@ class QueueMessages(QueuePushes):
             raise unknown(job_id)
         return read_inbox(self.store, job, whole(limit, "limit", 1, 20_000))
 
-    def approvals(self, job_id: str | None = None, *, tenant: str | None = None,
-                  limit: int | None = None) -> list[Approval]:
+    def approvals(
+        self, job_id: str | None = None, *, tenant: str | None = None, limit: int | None = None
+    ) -> list[Approval]:
         """Return the questions that wait for an answer in any queue, oldest first.
 
         Args:
@@ -157,8 +203,9 @@ class QueueMessages(QueuePushes):
 
         return list_approvals(self.store, job_id, tenant, limit)
 
-    async def aapprovals(self, job_id: str | None = None, *, tenant: str | None = None,
-                         limit: int | None = None) -> list[Approval]:
+    async def aapprovals(
+        self, job_id: str | None = None, *, tenant: str | None = None, limit: int | None = None
+    ) -> list[Approval]:
         """Return the open approvals without blocking the event loop. See `approvals`.
 
         Args:
@@ -183,8 +230,9 @@ class QueueMessages(QueuePushes):
         from callboard.reads.approvals import is_open  # noqa: PLC0415 - keeps a producer's import fast
 
         try:
-            return is_open(self.store, approval) and self.send(approval.job_id, approval.name, value, exclusive=True,
-                                                               by=by, reason=reason)
+            return is_open(self.store, approval) and self.send(
+                approval.job_id, approval.name, value, exclusive=True, by=by, reason=reason
+            )
         except NotFound:  # it has just ended
             return False
 
@@ -199,8 +247,16 @@ class QueueMessages(QueuePushes):
         """
         return await self._threads().run(partial(self.answer, approval, value, by=by, reason=reason))
 
-    def link(self, job_id: str, *, read: bool = True, send: str | Iterable[str] | None = None, cancel: bool = False,
-             expires: float | timedelta = 900, by: str = "") -> str:
+    def link(
+        self,
+        job_id: str,
+        *,
+        read: bool = True,
+        send: str | Iterable[str] | None = None,
+        cancel: bool = False,
+        expires: float | timedelta = 900,
+        by: str = "",
+    ) -> str:
         """Return a signed URL of the HTTP API for one job or workflow. Whoever has it can use it until it expires.
 
         It needs `CALLBOARD_API_KEY` and `CALLBOARD_API_URL`. It does not read the store, so it never blocks.

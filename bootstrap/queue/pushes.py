@@ -58,8 +58,9 @@ class QueuePushes(QueueBase):
 
     _templates: dict[object, tuple[JobDefinition, JobTemplate]]
 
-    def push(self, job: Job | BoundJob | JobsTogether, *, connection: object = None,
-             **options: Unpack[PushOptions]) -> str:
+    def push(
+        self, job: Job | BoundJob | JobsTogether, *, connection: object = None, **options: Unpack[PushOptions]
+    ) -> str:
         """Enqueue a job and return its id. It is durable when this returns or, with `connection`, when you commit.
 
         Options override those of the job's class or decorator. Durations are seconds or a timedelta. A Workflow takes
@@ -105,8 +106,12 @@ class QueuePushes(QueueBase):
         if not isinstance(job, (BoundJob, Job)) and isinstance(job, JobsTogether):  # pyright: ignore[reportUnnecessaryIsInstance]  # callers pass anything
             return self._push_flow(job, options, connection)
         if hooks.around_push:
-            return within_hooks(lambda: [bound_job(job).definition], self.name, options,
-                                lambda given: [self._write_one(self.prepare(job, given, connection), connection)])[0]
+            return within_hooks(
+                lambda: [bound_job(job).definition],
+                self.name,
+                options,
+                lambda given: [self._write_one(self.prepare(job, given, connection), connection)],
+            )[0]
         new = self.prepare(job, options, connection)
         return self._write_one(new, connection) if type(new) is Debounced else self._write((new,), connection)[0]
 
@@ -119,8 +124,12 @@ class QueuePushes(QueueBase):
 
     def _push_flow(self, flow: JobsTogether, options: Mapping[str, Any], connection: object) -> str:
         flow_id, options = id_of(options.get("id")), due_in(options, self._clock(connection))
-        return within_hooks(lambda: flow.definitions, self.name, options,
-                            lambda given: self._write_flow(flow.jobs(flow_id, self.name, given), connection))[0]
+        return within_hooks(
+            lambda: flow.definitions,
+            self.name,
+            options,
+            lambda given: self._write_flow(flow.jobs(flow_id, self.name, given), connection),
+        )[0]
 
     def _write_flow(self, jobs: Sequence[NewJob], connection: object) -> tuple[str, ...]:
         try:
@@ -150,8 +159,14 @@ class QueuePushes(QueueBase):
         when: dict[str, Any] = {"eta" if isinstance(delay, datetime) else "delay": delay}
         return self.push(job, **when, **options)
 
-    def push_many(self, jobs: Iterable[Job | BoundJob], *, ids: Iterable[str] | None = None, connection: object = None,
-                  **options: Any) -> list[str]:
+    def push_many(
+        self,
+        jobs: Iterable[Job | BoundJob],
+        *,
+        ids: Iterable[str] | None = None,
+        connection: object = None,
+        **options: Any,
+    ) -> list[str]:
         """Enqueue many jobs, in atomic batches of 500. Also raises as `push`.
 
         Args:
@@ -182,16 +197,31 @@ class QueuePushes(QueueBase):
                 self._write_many(jobs, ids, options, connection, written)
                 return written
             for some, each in as_pushes(jobs, ids):
-                within_hooks(partial(_definitions, some), self.name, options,
-                             partial(self._write_many, some, each, connection=connection, written=written))
+                within_hooks(
+                    partial(_definitions, some),
+                    self.name,
+                    options,
+                    partial(self._write_many, some, each, connection=connection, written=written),
+                )
         return written
 
-    def _write_many(self, jobs: Iterable[object], ids: Iterable[str] | None, options: Mapping[str, Any],
-                    connection: object, written: list[str]) -> list[str]:
+    def _write_many(
+        self,
+        jobs: Iterable[object],
+        ids: Iterable[str] | None,
+        options: Mapping[str, Any],
+        connection: object,
+        written: list[str],
+    ) -> list[str]:
         """Write the jobs and return their ids. Each batch's ids are added to `written` once it is stored."""
         given = due_in(options, self._clock(connection))
-        batches = Batches(jobs, ids, bound_job, lambda definition: template_of(definition, given, self.name),
-                          None if given is options else self._clock(connection))
+        batches = Batches(
+            jobs,
+            ids,
+            bound_job,
+            lambda definition: template_of(definition, given, self.name),
+            None if given is options else self._clock(connection),
+        )
         store = self.store
         # A job's duplicates are checked on an idle store.
         checked = job_here() is not None and (ids is not None or batches.has_unique)
@@ -224,11 +254,16 @@ class QueuePushes(QueueBase):
 
     def _write_within(self, jobs: Sequence[NewJob], firsts: Sequence[NewJob], connection: object) -> PushReceipt:
         if firsts[0].replaces:
-            raise InvalidArgument("Unique(replace=True) does not work in a transaction (connection=), since no "
-                                  "rollback could undo its cancel: push after the commit", job=firsts[0].name)
+            raise InvalidArgument(
+                "Unique(replace=True) does not work in a transaction (connection=), since no "
+                "rollback could undo its cancel: push after the commit",
+                job=firsts[0].name,
+            )
         if not isinstance(self.store, JoiningStore):
-            raise InvalidArgument(f"{mask_url(self.url)} can't take part in a transaction of yours: "
-                                  "push(connection=) is for stores on SQL")
+            raise InvalidArgument(
+                f"{mask_url(self.url)} can't take part in a transaction of yours: "
+                "push(connection=) is for stores on SQL"
+            )
         if not have_tags(firsts):
             return self.store.push_within(jobs, connection)
         from callboard.core.storage import tags  # noqa: PLC0415 - only needed for such jobs
@@ -272,8 +307,9 @@ class QueuePushes(QueueBase):
             raise refuse_id(definition.name)
         return known[1].single(bound, id_of(given.get("id")))
 
-    async def apush(self, job: Job | BoundJob | JobsTogether, *, connection: object = None,
-                    **options: Unpack[PushOptions]) -> str:
+    async def apush(
+        self, job: Job | BoundJob | JobsTogether, *, connection: object = None, **options: Unpack[PushOptions]
+    ) -> str:
         """Enqueue a job without blocking the event loop. Returns and raises as `push`.
 
         Args:
@@ -287,13 +323,20 @@ class QueuePushes(QueueBase):
             'receipt:17'
         """
         # Hooks and an overridden `push` enclose the write, and an eta reads the store: they keep a thread meanwhile.
-        if (connection is None and isinstance(job, (BoundJob, Job)) and not hooks.around_push
-                and getattr(self.push, "__func__", None) is _PUSH and "eta" not in options and "at" not in options):
+        if (
+            connection is None
+            and isinstance(job, (BoundJob, Job))
+            and not hooks.around_push
+            and getattr(self.push, "__func__", None) is _PUSH
+            and "eta" not in options
+            and "at" not in options
+        ):
             return await writes_of(self.store).apush(self.store, partial(self.prepare, job, options), self._finish_push)
         return await self._push_beside(connection, lambda given: self.push(job, connection=given, **options))
 
-    async def alater(self, delay: float | timedelta | datetime, job: Job | BoundJob, *, connection: object = None,
-                     **options: Any) -> str:
+    async def alater(
+        self, delay: float | timedelta | datetime, job: Job | BoundJob, *, connection: object = None, **options: Any
+    ) -> str:
         """Enqueue a job to run later, without blocking the event loop. Returns and raises as `push`.
 
         Args:
@@ -311,8 +354,14 @@ class QueuePushes(QueueBase):
 
         return await push_threads_of(self.store).run(partial(push, None))
 
-    async def apush_many(self, jobs: Iterable[Job | BoundJob], *, ids: Iterable[str] | None = None,
-                         connection: object = None, **options: Any) -> list[str]:
+    async def apush_many(
+        self,
+        jobs: Iterable[Job | BoundJob],
+        *,
+        ids: Iterable[str] | None = None,
+        connection: object = None,
+        **options: Any,
+    ) -> list[str]:
         """Enqueue many jobs without blocking the event loop. Returns and raises as `push_many`.
 
         Args:
@@ -351,8 +400,9 @@ def template_of(definition: JobDefinition, given: Mapping[str, Any], queue: str)
         from callboard.pushes.keyed import KeyedTemplate  # noqa: PLC0415 - only needed for such jobs
 
         return KeyedTemplate(definition, options, patterns, queue, scope)
-    return JobTemplate(definition.name, options, queue, has_failed_hook=definition.has_failed_hook,
-                       annotations=definition.annotations)
+    return JobTemplate(
+        definition.name, options, queue, has_failed_hook=definition.has_failed_hook, annotations=definition.annotations
+    )
 
 
 _NO_OPTIONS = JobOptions()
@@ -397,10 +447,13 @@ def bound_job(job: object) -> BoundJob:
     if isinstance(job, type):
         raise InvalidArgument(f"push an instance: {job.__name__}(...), not the class")
     if hasattr(job, "bind"):
-        raise InvalidArgument("push a function job with its arguments: queue.push(function.bind(...)), or "
-                              "function.push(...)")
+        raise InvalidArgument(
+            "push a function job with its arguments: queue.push(function.bind(...)), or function.push(...)"
+        )
     if isinstance(job, CoroutineType):
         job.close()  # avoids the "never awaited" warning
-    raise InvalidArgument(f"{type(job).__name__} is not a job. function(...) runs a job's function here and now: to "
-                          "push it, write queue.push(function.bind(...)) or function.push(...). A job is a class "
-                          "derived from callboard.Job, or a function decorated with @callboard.job")
+    raise InvalidArgument(
+        f"{type(job).__name__} is not a job. function(...) runs a job's function here and now: to "
+        "push it, write queue.push(function.bind(...)) or function.push(...). A job is a class "
+        "derived from callboard.Job, or a function decorated with @callboard.job"
+    )

@@ -43,8 +43,13 @@ class QueueResults(QueueBase):
         """
         return wait_result(self.store, lookup_id(job_id), timeout, self._step(step))
 
-    async def aresult(self, job_id: str, timeout: float | timedelta | None = None, *,  # noqa: ASYNC109 - as `result`
-                      step: str | None = None) -> Any:
+    async def aresult(
+        self,
+        job_id: str,
+        timeout: float | timedelta | None = None,  # noqa: ASYNC109 - as `result`
+        *,
+        step: str | None = None,
+    ) -> Any:
         """Wait for a job's result without blocking the event loop. Returns and raises as `result`.
 
         Args:
@@ -98,8 +103,9 @@ class QueueResults(QueueBase):
 
         return StepResult(self.store, name)
 
-    def stream(self, job_id: str, after: str | None = None,
-               timeout: float | timedelta | None = None) -> Generator[Piece]:
+    def stream(
+        self, job_id: str, after: str | None = None, timeout: float | timedelta | None = None
+    ) -> Generator[Piece]:
         """Yield what a job emits, each piece once and in order, until the job has ended.
 
         It ends in the same way if the job fails or is cancelled: `result` tells which.
@@ -120,8 +126,9 @@ class QueueResults(QueueBase):
 
         return Reader(self.store, lookup_id(job_id), after, timeout).pieces()
 
-    def astream(self, job_id: str, after: str | None = None,
-                timeout: float | timedelta | None = None) -> AsyncGenerator[Piece]:
+    def astream(
+        self, job_id: str, after: str | None = None, timeout: float | timedelta | None = None
+    ) -> AsyncGenerator[Piece]:
         """Yield what a job emits, for `async for`. A reader holds no thread or connection. See `stream`.
 
         Args:
@@ -133,8 +140,9 @@ class QueueResults(QueueBase):
 
         return Reader(self.store, lookup_id(job_id), after, timeout).apieces()
 
-    def results(self, job_ids: Iterable[str], timeout: float | timedelta | None = None, *,
-                return_exceptions: bool = False) -> list[Any]:
+    def results(
+        self, job_ids: Iterable[str], timeout: float | timedelta | None = None, *, return_exceptions: bool = False
+    ) -> list[Any]:
         """Wait for many jobs, and return their results in the order of `job_ids`. They are read 100 at a time.
 
         Args:
@@ -156,8 +164,13 @@ class QueueResults(QueueBase):
         """
         return wait_results(self.store, job_ids, timeout, return_exceptions=return_exceptions)
 
-    async def aresults(self, job_ids: Iterable[str], timeout: float | timedelta | None = None, *,  # noqa: ASYNC109 - as `results`
-                       return_exceptions: bool = False) -> list[Any]:
+    async def aresults(
+        self,
+        job_ids: Iterable[str],
+        timeout: float | timedelta | None = None,  # noqa: ASYNC109 - as `results`
+        *,
+        return_exceptions: bool = False,
+    ) -> list[Any]:
         """Wait for many results without blocking the event loop. Returns and raises as `results`.
 
         Args:

@@ -10,7 +10,6 @@ from callboard.queue.base import QueueBase
 from callboard.reads.results import unknown
 
 if TYPE_CHECKING:
-
     from callboard.core.monitoring.family import ChildView
     from callboard.core.monitoring.job_filter import MoreConditions
     from callboard.reads.entities import EntityView
@@ -142,9 +141,18 @@ class QueueViews(QueueBase):
         """
         return await self._threads().run(partial(self.children, job_id))
 
-    def jobs(self, *, state: str | None = None, queue: str | None = None, name: str | None = None,
-             tag: str | None = None, limit: int = 100, before: str | None = None, scan: bool = False,
-             **conditions: Unpack[MoreConditions]) -> JobPage:
+    def jobs(
+        self,
+        *,
+        state: str | None = None,
+        queue: str | None = None,
+        name: str | None = None,
+        tag: str | None = None,
+        limit: int = 100,
+        before: str | None = None,
+        scan: bool = False,
+        **conditions: Unpack[MoreConditions],
+    ) -> JobPage:
         """Return a page of matching jobs, the most recently pushed first.
 
         A search scans at most 10,000 jobs per call, so a short or empty page may still have a `next`.
@@ -177,9 +185,18 @@ class QueueViews(QueueBase):
         wanted = self._filter({"state": state, "queue": queue, "name": name, "tag": tag, **conditions}, only_reads=True)
         return page_of(self.store, wanted, limit, before, scan=scan)
 
-    async def ajobs(self, *, state: str | None = None, queue: str | None = None, name: str | None = None,
-                    tag: str | None = None, limit: int = 100, before: str | None = None,
-                    scan: bool = False, **conditions: Unpack[MoreConditions]) -> JobPage:
+    async def ajobs(
+        self,
+        *,
+        state: str | None = None,
+        queue: str | None = None,
+        name: str | None = None,
+        tag: str | None = None,
+        limit: int = 100,
+        before: str | None = None,
+        scan: bool = False,
+        **conditions: Unpack[MoreConditions],
+    ) -> JobPage:
         """Return a page of matching jobs without blocking the event loop. See `jobs`.
 
         Args:
@@ -193,5 +210,15 @@ class QueueViews(QueueBase):
             **conditions: Further conditions, as for `jobs`.
         """
         return await self._threads().run(
-            partial(self.jobs, state=state, queue=queue, name=name, tag=tag, limit=limit, before=before, scan=scan,
-                    **conditions))
+            partial(
+                self.jobs,
+                state=state,
+                queue=queue,
+                name=name,
+                tag=tag,
+                limit=limit,
+                before=before,
+                scan=scan,
+                **conditions,
+            )
+        )

@@ -80,8 +80,14 @@ class Approval:
         from callboard.config.api_tokens import make_link  # noqa: PLC0415 - only needed with the HTTP API
 
         left_s = LINK_MAX_S if self.expires_at is None else (self.expires_at - datetime.now(UTC)).total_seconds()
-        return make_link(self.job_id, read=False, send=self.name, cancel=False, by=by,
-                         expires=min(max(left_s, 0) + 60, LINK_MAX_S) if expires is None else expires)
+        return make_link(
+            self.job_id,
+            read=False,
+            send=self.name,
+            cancel=False,
+            by=by,
+            expires=min(max(left_s, 0) + 60, LINK_MAX_S) if expires is None else expires,
+        )
 
 
 def key_of(approval: Approval) -> str:
@@ -96,8 +102,10 @@ def masked(details: dict[str, Any], masks: tuple[str, ...] = MASKED) -> dict[str
 
 def detail_texts(details: dict[str, Any], masks: tuple[str, ...] = MASKED) -> list[tuple[str, str]]:
     """Return each detail's name and whole text, with secrets masked and control characters made visible."""
-    return [(printable(name), printable_lines(value) if isinstance(value, str) else json_text(value))
-            for name, value in masked(details, masks).items()]
+    return [
+        (printable(name), printable_lines(value) if isinstance(value, str) else json_text(value))
+        for name, value in masked(details, masks).items()
+    ]
 
 
 def summary_of(question: str, details: dict[str, Any], masks: tuple[str, ...] = MASKED) -> str:
@@ -123,8 +131,11 @@ def read_page(store: JobStore, tenant: str | None = None, first: int = 0) -> tup
 def list_approvals(store: JobStore, job_id: str | None, tenant: str | None, limit: int | None) -> list[Approval]:
     """See `Queue.approvals`."""
     tenant = None if tenant is None else text(tenant, "tenant")
-    found = _all_pages(store, tenant) if job_id is None else (
-        one for one in approvals_under(store, lookup_id(job_id)) if tenant in (None, one.tenant))
+    found = (
+        _all_pages(store, tenant)
+        if job_id is None
+        else (one for one in approvals_under(store, lookup_id(job_id)) if tenant in (None, one.tenant))
+    )
     return list(islice(found, None if limit is None else whole(limit, "limit", 1, 1 << 30)))
 
 
@@ -167,6 +178,17 @@ def _approvals(store: JobStore, entries: Sequence[KvEntry]) -> list[Approval]:
                 prompt, unreadable = prompt_in(entry), ""
             except CodecError as error:
                 prompt, unreadable = Prompt("", {}), error.message
-            found.append(Approval(job_id, name, *prompt, job.name, job.queue, tenant_and_keys(job.key_spec)[0],
-                                  instant(since_ms), None if until_ms is None else instant(until_ms), unreadable))
+            found.append(
+                Approval(
+                    job_id,
+                    name,
+                    *prompt,
+                    job.name,
+                    job.queue,
+                    tenant_and_keys(job.key_spec)[0],
+                    instant(since_ms),
+                    None if until_ms is None else instant(until_ms),
+                    unreadable,
+                )
+            )
     return found

@@ -40,8 +40,12 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 
-async def await_result(store: JobStore, job_id: str, timeout: float | timedelta | None,  # noqa: ASYNC109 - as in wait_result, for callers of both
-                       step: AwaitedStep | None = None) -> Any:
+async def await_result(
+    store: JobStore,
+    job_id: str,
+    timeout: float | timedelta | None,  # noqa: ASYNC109 - as in wait_result, for callers of both
+    step: AwaitedStep | None = None,
+) -> Any:
     """Wait like `wait_result`, without blocking the event loop or a thread."""
     deadline_s, wait = deadline_of(timeout), Wait(store, job_id)
     record = await _await_end(wait, deadline_s, timeout, step)
@@ -57,8 +61,13 @@ async def await_result(store: JobStore, job_id: str, timeout: float | timedelta 
     return await _with_retries(store, deadline_s, partial(returned_by, store, record))
 
 
-async def await_results(store: JobStore, job_ids: Iterable[str], timeout: float | timedelta | None, *,  # noqa: ASYNC109 - as above
-                        return_exceptions: bool = False) -> list[Any]:
+async def await_results(
+    store: JobStore,
+    job_ids: Iterable[str],
+    timeout: float | timedelta | None,  # noqa: ASYNC109 - as above
+    *,
+    return_exceptions: bool = False,
+) -> list[Any]:
     """Wait like `wait_results`, without blocking the event loop or a thread."""
     deadline_s = deadline_of(timeout)
     results: list[Any] = []
@@ -66,12 +75,17 @@ async def await_results(store: JobStore, job_ids: Iterable[str], timeout: float 
         while isinstance(found := await _with_retries(store, deadline_s, partial(ended_of, store, part)), str):
             await _await_end(Wait(store, found), deadline_s, timeout)
         results += await _with_retries(
-            store, deadline_s, partial(returned_by_each, store, found, return_exceptions=return_exceptions))
+            store, deadline_s, partial(returned_by_each, store, found, return_exceptions=return_exceptions)
+        )
     return results
 
 
-async def _await_end(wait: Wait, deadline_s: float, timeout: object,  # noqa: ASYNC109 - as above
-                     step: AwaitedStep | None = None) -> JobRecord:
+async def _await_end(
+    wait: Wait,
+    deadline_s: float,
+    timeout: object,  # noqa: ASYNC109 - as above
+    step: AwaitedStep | None = None,
+) -> JobRecord:
     """Wait like `wait_end`."""
     polls, loop = polls_of(wait.store), asyncio.get_running_loop()
     try:
@@ -88,8 +102,12 @@ async def _await_end(wait: Wait, deadline_s: float, timeout: object,  # noqa: AS
         polls.end(wait)
 
 
-async def _await_subscribed(wait: Wait, deadline_s: float, timeout: object,  # noqa: ASYNC109 - as above
-                            step: AwaitedStep | None) -> JobRecord:
+async def _await_subscribed(
+    wait: Wait,
+    deadline_s: float,
+    timeout: object,  # noqa: ASYNC109 - as above
+    step: AwaitedStep | None,
+) -> JobRecord:
     store, job_id, notified = wait.store, wait.job_id, asyncio.Event()
     notify = _threadsafe_setter(asyncio.get_running_loop(), notified)
     subscriptions: list[Subscription] = []

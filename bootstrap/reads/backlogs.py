@@ -19,7 +19,6 @@ if TYPE_CHECKING:
     from callboard.core.scheduling.opening_hours import Opening
 
 
-
 class Backlog(NamedTuple):
     """A queue's backlog and forecast. The attributes are those of `callboard.status.QueueView`."""
 
@@ -29,9 +28,14 @@ class Backlog(NamedTuple):
     empty_in_s: float | None = None
 
 
-def read_backlogs(store: JobStore, counts: Sequence[QueueCounts], counted: Sequence[WaitingCount],
-                  hours: Mapping[str, Opening], history: History | None = None,
-                  unstarted: Iterable[JobRecord] = ()) -> dict[str, Backlog]:
+def read_backlogs(
+    store: JobStore,
+    counts: Sequence[QueueCounts],
+    counted: Sequence[WaitingCount],
+    hours: Mapping[str, Opening],
+    history: History | None = None,
+    unstarted: Iterable[JobRecord] = (),
+) -> dict[str, Backlog]:
     """Return the backlog of each queue that has waiting jobs. Raises StoreUnavailable.
 
     Args:
@@ -64,8 +68,12 @@ def _stopped(store: JobStore, keys: Collection[str]) -> dict[str, Stopped]:
     return found | {key: Stopped(key, stop.until_ms) for key in keys if (stop := known.stops.last(key))}
 
 
-def backlogs_s(store: JobStore, counts: Iterable[QueueCounts], now_ms: int, history: History | None = None,
-               ) -> dict[str, float]:
+def backlogs_s(
+    store: JobStore,
+    counts: Iterable[QueueCounts],
+    now_ms: int,
+    history: History | None = None,
+) -> dict[str, float]:
     """Estimate the seconds to clear each queue's ready jobs, where possible. Nothing is read if none are ready.
 
     Args:
@@ -75,8 +83,11 @@ def backlogs_s(store: JobStore, counts: Iterable[QueueCounts], now_ms: int, hist
         history: The last minutes' statistics, if the caller has read them.
     """
     waiting = {one.queue: one.ready for one in counts if one.ready and not one.paused}
-    return {queue: minutes * 60 for queue, rates in _paces(store, waiting, now_ms, history).items()
-            if (minutes := minutes_left(waiting[queue], rates)) is not None}
+    return {
+        queue: minutes * 60
+        for queue, rates in _paces(store, waiting, now_ms, history).items()
+        if (minutes := minutes_left(waiting[queue], rates)) is not None
+    }
 
 
 def _paces(store: JobStore, queues: Collection[str], now_ms: int, history: History | None) -> dict[str, Pace | None]:

@@ -74,8 +74,11 @@ def read_entity(store: JobStore, key: str) -> StoredEntity:
     records = records_by_id(store, list({job_id for some in ids for job_id in some}))
     turn, waiters, ended = ([records[job_id] for job_id in some if job_id in records] for some in ids)
     for end in (JobState.COMPLETED, JobState.FAILED, JobState.CANCELLED):
-        ended += [job for job in store.in_order(end, None, SCAN_MAX).jobs
-                  if job.id != saver and serial_key(job.key_spec) == key]
+        ended += [
+            job
+            for job in store.in_order(end, None, SCAN_MAX).jobs
+            if job.id != saver and serial_key(job.key_spec) == key
+        ]
     recent = sorted((job for job in ended if job.state not in LIVE), key=lambda job: (job.finished_ms or 0, job.ref))
     return StoredEntity(state, turn, waiters, len(waiting) > WAITING_MAX, recent[::-1][:RECENT_MAX], unreadable)
 
@@ -83,5 +86,12 @@ def read_entity(store: JobStore, key: str) -> StoredEntity:
 def entity_view(store: JobStore, key: str) -> EntityView:
     """See `Queue.entity`."""
     found = read_entity(store, key)
-    return EntityView(key, found.state, next(iter(views_of(store, found.turn)), None), views_of(store, found.waiting),
-                      found.more_waiting, views_of(store, found.recent), found.unreadable)
+    return EntityView(
+        key,
+        found.state,
+        next(iter(views_of(store, found.turn)), None),
+        views_of(store, found.waiting),
+        found.more_waiting,
+        views_of(store, found.recent),
+        found.unreadable,
+    )

@@ -81,9 +81,13 @@ def with_progress(store: JobStore, children: Sequence[ChildView]) -> list[ChildV
 def _counted(child: ChildView, row: FlowRow) -> ChildView:
     steps = [step for step in plan_of(row).steps if step.jobs]
     jobs = sum(len(step.jobs) for step in steps)
-    return replace(child, jobs=jobs, done=sum(step.count(At.DONE) for step in steps),
-                   failed=sum(step.count(At.FAILED, At.NEVER) for step in steps),
-                   job_id=steps[0].job_id(child.id, 0) if jobs == 1 else None)
+    return replace(
+        child,
+        jobs=jobs,
+        done=sum(step.count(At.DONE) for step in steps),
+        failed=sum(step.count(At.FAILED, At.NEVER) for step in steps),
+        job_id=steps[0].job_id(child.id, 0) if jobs == 1 else None,
+    )
 
 
 def _with_job(child: ChildView, job: JobRecord | None) -> ChildView:
@@ -91,8 +95,11 @@ def _with_job(child: ChildView, job: JobRecord | None) -> ChildView:
         return replace(child, job_id=None)
     # The workflow around a job fails if that job is cancelled.
     shows_job = child.state == "waiting" or (child.state == "failed" and job.state is JobState.CANCELLED)
-    return replace(child, state=job.state.name.lower() if shows_job else child.state,
-                   progress=None if job.progress is None else (job.progress.fraction, job.progress.message))
+    return replace(
+        child,
+        state=job.state.name.lower() if shows_job else child.state,
+        progress=None if job.progress is None else (job.progress.fraction, job.progress.message),
+    )
 
 
 def _records(store: JobStore, job_ids: Iterable[str]) -> dict[str, JobRecord]:
@@ -108,10 +115,14 @@ def remedies(store: JobStore, jobs: Sequence[JobRecord]) -> dict[str, Remedy]:
         undone = {job_id: undo for part in in_parts(ids) for job_id, undo in undone_by(store, part).items()}
         parents = parent_ids(store, ids)
         failed = {job.id: job for job in _records(store, parents.values()).values() if failed_with_child(job)}
-        found |= {job_id: found[job_id]._replace(compensated=top, undo=undone[top])
-                  for job_id, top in reached.items() if top in undone}
-        reached = {job_id: parents[top] for job_id, top in reached.items()
-                   if top not in undone and parents.get(top) in failed}
+        found |= {
+            job_id: found[job_id]._replace(compensated=top, undo=undone[top])
+            for job_id, top in reached.items()
+            if top in undone
+        }
+        reached = {
+            job_id: parents[top] for job_id, top in reached.items() if top not in undone and parents.get(top) in failed
+        }
         if not reached:
             break
         found |= {job_id: Remedy(failed[top]) for job_id, top in reached.items()}
@@ -127,8 +138,9 @@ def remedy_of(store: JobStore, job: JobRecord) -> Remedy:
         undone = undone_by(store, [job.id])
         return Remedy(job, job.id * bool(undone), undone.get(job.id, ""), successor=successor)
     below = _failed_below(store, job)
-    remedy = remedies(store, [job])[job.id]._replace(cause=_cause_among(below), successor=successor,
-                                                     is_refused=bool(refused_among(store, [job.id])))
+    remedy = remedies(store, [job])[job.id]._replace(
+        cause=_cause_among(below), successor=successor, is_refused=bool(refused_among(store, [job.id]))
+    )
     if below and not remedy.compensated and (undone := undone_by(store, [one.id for one in below])):
         return remedy._replace(compensated=min(undone), undo=undone[min(undone)])
     return remedy

@@ -60,12 +60,18 @@ def read_history(store: JobStore, job: JobRecord) -> History:
         found = found._replace(entries=_with_questions(store, job.id, found.entries, stored))
     except CodecError as error:
         left_out.append(f"its questions can't be read: {error.message}")
-    return History(found.entries, tuple(dict.fromkeys([*left_out, *found.left_out])), warnings_in(stored, job),
-                   {} if unreadable else stored, unreadable)
+    return History(
+        found.entries,
+        tuple(dict.fromkeys([*left_out, *found.left_out])),
+        warnings_in(stored, job),
+        {} if unreadable else stored,
+        unreadable,
+    )
 
 
-def _with_questions(store: JobStore, job_id: str, entries: tuple[Entry, ...],
-                    stored: dict[str, bytes]) -> tuple[Entry, ...]:
+def _with_questions(
+    store: JobStore, job_id: str, entries: tuple[Entry, ...], stored: dict[str, bytes]
+) -> tuple[Entry, ...]:
     asked = set(StoredHistory(stored).asked.names())
     names = {question_id(job_id, one.name): one.name for one in entries if one.name in asked}
     prompts = {names[key]: prompt_in(one) for key, one in entries_by_id(store, DATA, list(names)[:EVENTS_MAX]).items()}

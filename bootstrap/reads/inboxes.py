@@ -48,8 +48,12 @@ def read_inbox(store: KvStore, job: JobRecord, limit: int = 20) -> InboxView:
     count = len(messages) if len(messages) <= limit else max(len(messages), inbox.posted - messages[0].position + 1)
     where = "in its inbox" if is_live else "waiting for the next reader" if inbox.is_of_key else "left over"
     summary = f"{count:,} {'message is' if count == 1 else 'messages are'} {where}"
-    if is_live and inbox.waiter is not None and (missing := inbox.waiter.wake_at - inbox.posted) > 0 and any(
-            one.version == inbox.waiter.awaits_version for one in awaits):  # else that take is over
+    if (
+        is_live
+        and inbox.waiter is not None
+        and (missing := inbox.waiter.wake_at - inbox.posted) > 0
+        and any(one.version == inbox.waiter.awaits_version for one in awaits)
+    ):  # else that take is over
         summary += f", of {count + missing:,} that it waits for"
     if inbox.head.idle and is_live and job.token is None:
         summary += f"; its start is delayed, as {inbox.head.idle:,} reader(s) in a row ended without taking one"

@@ -125,13 +125,23 @@ def page_of(store: JobStore, wanted: JobFilter, limit: int, before: str | None, 
     return page
 
 
-def find(store: JobStore, wanted: JobFilter, limit: int, before: str | None, *, scan: bool = False,
-         ) -> tuple[list[Match], str | None]:
+def find(
+    store: JobStore,
+    wanted: JobFilter,
+    limit: int,
+    before: str | None,
+    *,
+    scan: bool = False,
+) -> tuple[list[Match], str | None]:
     """Return a page of matches and the cursor for the next."""
     before = None if before is None else lookup_id(before)
     number = whole(limit, "limit", 1, LIMIT_MAX)
-    if wanted.ids is None and wanted.tag is not None and not scan and (
-            _INDEX_CURSOR.fullmatch(before or "") or _index_helps(store, wanted)):
+    if (
+        wanted.ids is None
+        and wanted.tag is not None
+        and not scan
+        and (_INDEX_CURSOR.fullmatch(before or "") or _index_helps(store, wanted))
+    ):
         return _by_index(store, wanted, wanted.tag, number, before)
     return _by_scan(store, wanted, number, before)
 
@@ -161,8 +171,13 @@ def count_jobs(store: JobStore, states: Iterable[JobState], queue: str | None) -
     return sum(getattr(one, state) for one in store.counts(None if queue is None else [queue]) for state in counted)
 
 
-def _by_index(store: JobStore, wanted: JobFilter, tag: str, number: int, before: str | None,
-              ) -> tuple[list[Match], str | None]:
+def _by_index(
+    store: JobStore,
+    wanted: JobFilter,
+    tag: str,
+    number: int,
+    before: str | None,
+) -> tuple[list[Match], str | None]:
     mark: tags.Mark | None
     mark, below = _start_in_index(store, before)
     found: dict[str, Match] = {}
@@ -197,8 +212,11 @@ def _by_scan(store: JobStore, wanted: JobFilter, number: int, before: str | None
     found: list[Match] = []
     scanned = 0
     size = _BATCH if any(wanted._replace(state=None, queue=None)) else min(_BATCH, number)
-    for records, cursor in (scan_newest(store, wanted.state, wanted.queue, size, before) if wanted.ids is None
-                            else [(_newest_of(store, wanted.ids, before), "")]):
+    for records, cursor in (
+        scan_newest(store, wanted.state, wanted.queue, size, before)
+        if wanted.ids is None
+        else [(_newest_of(store, wanted.ids, before), "")]
+    ):
         for match in matching(store, wanted, records):
             found.append(match)
             if len(found) == number:
@@ -211,12 +229,20 @@ def _by_scan(store: JobStore, wanted: JobFilter, number: int, before: str | None
 
 def _newest_of(store: JobStore, job_ids: Sequence[str], before: str | None) -> list[JobRecord]:
     _, below = _start_in_index(store, before)
-    return sorted((job for part in in_parts(job_ids, _BATCH) for job in store.records(part) if job.ref < below),
-                  key=lambda job: job.ref, reverse=True)
+    return sorted(
+        (job for part in in_parts(job_ids, _BATCH) for job in store.records(part) if job.ref < below),
+        key=lambda job: job.ref,
+        reverse=True,
+    )
 
 
-def scan_newest(store: JobStore, state: JobState | None, queue: str | None, size: int, before: str | None,
-                ) -> Iterator[tuple[Sequence[JobRecord], str]]:
+def scan_newest(
+    store: JobStore,
+    state: JobState | None,
+    queue: str | None,
+    size: int,
+    before: str | None,
+) -> Iterator[tuple[Sequence[JobRecord], str]]:
     """Yield batches of jobs, newest first, each with the next cursor. The last one's is empty."""
     while len(records := store.jobs(state, queue, size, before)) == size:
         before = records[-1].id
@@ -233,8 +259,9 @@ def views_of(store: JobStore, records: Sequence[JobRecord]) -> list[JobView]:
     """Return the views of jobs, with their parents and warnings."""
     parents = parent_ids(store, [record.id for record in records])
     warnings = read_warnings(store, records)
-    return [view_of(record, parents.get(record.id), warnings.get(record.id, ()))
-            for record in with_causes(store, records)]
+    return [
+        view_of(record, parents.get(record.id), warnings.get(record.id, ())) for record in with_causes(store, records)
+    ]
 
 
 def view_of(record: JobRecord, parent: str | None = None, warnings: tuple[JobWarning, ...] = ()) -> JobView:
@@ -243,15 +270,30 @@ def view_of(record: JobRecord, parent: str | None = None, warnings: tuple[JobWar
     error = read_error(record.error)
     progress, due_ms = record.progress, due_ms_of(record)
     return JobView(
-        id=record.id, name=record.name, queue=record.queue, state=record.state.name.lower(), arguments=body.arguments,
-        headers=body.options.get("headers", {}), tags=tuple(body.options.get("tags", ())), priority=record.priority,
-        attempts=record.attempts, losses=record.losses, max_attempts=record.max_attempts,
+        id=record.id,
+        name=record.name,
+        queue=record.queue,
+        state=record.state.name.lower(),
+        arguments=body.arguments,
+        headers=body.options.get("headers", {}),
+        tags=tuple(body.options.get("tags", ())),
+        priority=record.priority,
+        attempts=record.attempts,
+        losses=record.losses,
+        max_attempts=record.max_attempts,
         progress=None if progress is None else (progress.fraction, progress.message),
-        error_kind=error.kind, error=error.message, traceback=error.traceback, result=_result(record),
-        pushed_at=instant(record.pushed_ms), due_at=None if due_ms is None else instant(due_ms),
+        error_kind=error.kind,
+        error=error.message,
+        traceback=error.traceback,
+        result=_result(record),
+        pushed_at=instant(record.pushed_ms),
+        due_at=None if due_ms is None else instant(due_ms),
         started_at=None if record.started_ms is None else instant(record.started_ms),
-        finished_at=None if record.finished_ms is None else instant(record.finished_ms), node=record.node,
-        large_result_bytes=_large_bytes(record), parent=parent, warnings=warnings,
+        finished_at=None if record.finished_ms is None else instant(record.finished_ms),
+        node=record.node,
+        large_result_bytes=_large_bytes(record),
+        parent=parent,
+        warnings=warnings,
     )
 
 
@@ -271,10 +313,17 @@ def shown_body(record: JobRecord) -> tuple[dict[str, Any], dict[str, str]]:
 def shown_options(record: JobRecord) -> dict[str, Any]:
     """Return the options that travel with a job, for display. Headers are shown with the arguments instead."""
     tenant, keys = tenant_and_keys(record.key_spec)  # these are readable without the payload key
-    values: dict[str, Any] = {**_body(record).options, "tenant": tenant, "limit": keys,
-                              "serial": serial_key(record.key_spec)}
-    shown = {option.name: list(values.get(option.field, ())) if option.kind == "words" else values.get(option.field)
-             for option in CARRIED if option.name != "headers"}
+    values: dict[str, Any] = {
+        **_body(record).options,
+        "tenant": tenant,
+        "limit": keys,
+        "serial": serial_key(record.key_spec),
+    }
+    shown = {
+        option.name: list(values.get(option.field, ())) if option.kind == "words" else values.get(option.field)
+        for option in CARRIED
+        if option.name != "headers"
+    }
     if costs := spec_of(record.key_spec or b"").costs:
         shown["costs"] = dict(costs)
     return {"tenant": shown.pop("tenant"), "keys": shown.pop("limit"), "serial": shown.pop("serial"), **shown}
@@ -284,8 +333,11 @@ def option_texts(record: JobRecord) -> dict[str, str]:
     """Return those of `shown_options` that are set, as text."""
     shown = shown_options(record)
     shown["costs"] = [f"{cost:,} under {key}" for key, cost in shown.get("costs", {}).items()]
-    return {name: ", ".join(cast("list[str]", value)) if isinstance(value, list) else str(value)
-            for name, value in shown.items() if value not in (None, [])}
+    return {
+        name: ", ".join(cast("list[str]", value)) if isinstance(value, list) else str(value)
+        for name, value in shown.items()
+        if value not in (None, [])
+    }
 
 
 def progress_text(view: JobView) -> str:

@@ -31,8 +31,9 @@ VIEWS_MAX: Final = 50
 _CALLERS_READ: Final = 200
 """The number of jobs sampled for their names, over all keys. Each key gets at least a few."""
 _SAMPLE: Final = 4
-_UNCOUNTED: Final = ("More jobs wait than is said here. So many are counted by the leader, and none of this version "
-                     "has done so yet.")
+_UNCOUNTED: Final = (
+    "More jobs wait than is said here. So many are counted by the leader, and none of this version has done so yet."
+)
 READ_MAX: Final = 200
 """The maximum waiting jobs that are read, and likewise holding jobs."""
 
@@ -103,8 +104,10 @@ class KeyUses:
 
 def bare_view(name: str, keys: Keys) -> KeyView:
     """Return a key's view without job counts."""
-    given = any(row.limit is not None and (row.key == name or (row.key.endswith("*") and name.startswith(row.key[:-1])))
-                for row in keys.rows.values())
+    given = any(
+        row.limit is not None and (row.key == name or (row.key.endswith("*") and name.startswith(row.key[:-1])))
+        for row in keys.rows.values()
+    )
     return KeyView(name, limit_of(keys.rows, name) if given else None, keys.stops.last(name))
 
 
@@ -129,16 +132,29 @@ def key_uses(store: JobStore, waits: KeyWaits | None = None, also: Iterable[str]
         holders.setdefault(names.of(key), set()).update(job_ids)
     sizes = {one.name: one.jobs for one in waits.crowds}
     stopped, recent = {stop.key for stop in waits.keys.stops.all}, set(also)
-    order = sorted({*sizes, *holders, *names.given, *recent} - {""}, key=lambda name: (
-        name != waits.own, name not in stopped,
-        -sizes.get(name, 0), -len(holders.get(name, ())), name not in recent, name))
+    order = sorted(
+        {*sizes, *holders, *names.given, *recent} - {""},
+        key=lambda name: (
+            name != waits.own,
+            name not in stopped,
+            -sizes.get(name, 0),
+            -len(holders.get(name, ())),
+            name not in recent,
+            name,
+        ),
+    )
     listed = order[:VIEWS_MAX]
     keys = read_keys(store, listed, list(waits.keys.rows.values())) if listed else waits.keys
-    callers = _callers(store, {name: [*sorted(holders.get(name, ()))[:_SAMPLE], *_waiters(waits, name)]
-                               for name in listed})
+    callers = _callers(
+        store, {name: [*sorted(holders.get(name, ()))[:_SAMPLE], *_waiters(waits, name)] for name in listed}
+    )
     costs = _costs([entry.data for entry in entries if uses_key(entry.position)], waits, names)
-    views = tuple(_view(bare_view(name, keys), waits, holders.get(name, ()), states)
-                  ._replace(callers=callers[name], cost=costs.get(name)) for name in listed)
+    views = tuple(
+        _view(bare_view(name, keys), waits, holders.get(name, ()), states)._replace(
+            callers=callers[name], cost=costs.get(name)
+        )
+        for name in listed
+    )
     return KeyUses(waits, keys, views, held, states, _left_out(waits, len(order) - len(listed), len(entries)))
 
 
@@ -153,8 +169,13 @@ def _costs(held: Sequence[bytes], waits: KeyWaits, names: Names) -> dict[str, in
 
 
 def _waiters(waits: KeyWaits, name: str) -> list[str]:
-    return [one.id for group in waits.crowds if group.name == name
-            for wait_list, _ in group.wait_lists for one in waits.heads[wait_list]]
+    return [
+        one.id
+        for group in waits.crowds
+        if group.name == name
+        for wait_list, _ in group.wait_lists
+        for one in waits.heads[wait_list]
+    ]
 
 
 def _view(bare: KeyView, waits: KeyWaits, holders: Iterable[str], states: Mapping[str, JobState]) -> KeyView:
@@ -166,18 +187,24 @@ def _view(bare: KeyView, waits: KeyWaits, holders: Iterable[str], states: Mappin
     worst: Counter[str] = Counter()
     for wait_list, jobs in group.wait_lists:
         worst[key_of_list(wait_list) or ""] += jobs
-    return view._replace(waiting=group.jobs, since_ms=waits.since_ms.get(bare.name), keys=group.keys,
-                         worst=tuple(worst.most_common()) if bare.family else ())
+    return view._replace(
+        waiting=group.jobs,
+        since_ms=waits.since_ms.get(bare.name),
+        keys=group.keys,
+        worst=tuple(worst.most_common()) if bare.family else (),
+    )
 
 
 def _callers(store: JobStore, seen: Mapping[str, Sequence[str]]) -> dict[str, tuple[str, ...]]:
     """Return job names per key, sampled from its first few jobs and evenly from the rest."""
     each = max(_SAMPLE, _CALLERS_READ // max(1, sum(map(bool, seen.values()))) // 2)
-    picked = {name: [*ids[:_SAMPLE // 2], *ids[_SAMPLE // 2 :: len(ids) // each + 1]] for name, ids in seen.items()}
+    picked = {name: [*ids[: _SAMPLE // 2], *ids[_SAMPLE // 2 :: len(ids) // each + 1]] for name, ids in seen.items()}
     asked = list(dict.fromkeys(job_id for ids in picked.values() for job_id in ids))
     named = {job.id: job.name for job in (store.records(asked) if asked else ())}
-    return {name: tuple(one for one, _ in Counter(named[job_id] for job_id in ids if job_id in named).most_common())
-            for name, ids in picked.items()}
+    return {
+        name: tuple(one for one, _ in Counter(named[job_id] for job_id in ids if job_id in named).most_common())
+        for name, ids in picked.items()
+    }
 
 
 def _left_out(waits: KeyWaits, unlisted: int, holders: int) -> tuple[str, ...]:
@@ -187,7 +214,8 @@ def _left_out(waits: KeyWaits, unlisted: int, holders: int) -> tuple[str, ...]:
         (waits.tenants is None, "Tenants are not listed: the leader counts these jobs, and its version is older."),
         (others, f"{others.jobs:,} more jobs wait for {others.keys:,} other keys." if others else ""),
         (unlisted, f"{unlisted:,} more keys are used less, or not at all."),
-        (holders >= PAGE_MAX, f"More than {PAGE_MAX:,} jobs were admitted: only so many count as running here."))
+        (holders >= PAGE_MAX, f"More than {PAGE_MAX:,} jobs were admitted: only so many count as running here."),
+    )
     return tuple(sentence for holds, sentence in caveats if holds)
 
 
@@ -229,29 +257,49 @@ def one_key(store: JobStore, name: str) -> OneKey:
     uses = key_uses(store, key_waits(store, own=name), [name])
     keys, covers = read_keys(store, [name], list(uses.keys.rows.values())), KeyStop(name).covers
     view = next((one for one in uses.views if one.name == name), None) or bare_view(name, keys)
-    waiters = [one for wait_list, head in uses.waits.heads.items() if (key := key_of_list(wait_list)) is not None
-               and covers(key) for one in head]
+    waiters = [
+        one
+        for wait_list, head in uses.waits.heads.items()
+        if (key := key_of_list(wait_list)) is not None and covers(key)
+        for one in head
+    ]
     at_least = uses.waits.at_least
     if not view.waiting and not view.family:  # it may be counted under its prefix
         waiters, view, at_least = _in_wait_list(store, view, uses, waiters)
     first = sorted(waiters, key=lambda one: one.position)[:READ_MAX]
     holders = list(dict.fromkeys(job_id for key, ids in uses.held.items() if covers(key) for job_id in ids))[:READ_MAX]
     ids = [*(one.id for one in first), *holders]
-    return OneKey(view, keys, _by_name(store.records(ids) if ids else ()), at_least,
-                  tuple(one for one in uses.views if one.name != name and covers(one.name)),
-                  narrowed(uses.waits.tenants or (), lambda part: bool(part.key) and covers(part.key)))
+    return OneKey(
+        view,
+        keys,
+        _by_name(store.records(ids) if ids else ()),
+        at_least,
+        tuple(one for one in uses.views if one.name != name and covers(one.name)),
+        narrowed(uses.waits.tenants or (), lambda part: bool(part.key) and covers(part.key)),
+    )
 
 
-def _in_wait_list(store: JobStore, view: KeyView, uses: KeyUses, seen: Sequence[Waiter],
-                 ) -> tuple[list[Waiter], KeyView, bool]:
-    named = {wait_list: jobs for group in uses.waits.crowds
-             for wait_list, jobs in group.wait_lists if key_of_list(wait_list) == view.name}
+def _in_wait_list(
+    store: JobStore,
+    view: KeyView,
+    uses: KeyUses,
+    seen: Sequence[Waiter],
+) -> tuple[list[Waiter], KeyView, bool]:
+    named = {
+        wait_list: jobs
+        for group in uses.waits.crowds
+        for wait_list, jobs in group.wait_lists
+        if key_of_list(wait_list) == view.name
+    }
     wait_list = KEY + view.name
     head = () if wait_list in named else store.read_wait_lists([ListHead(wait_list, PAGE_MAX)]).heads[0]
     waiters = [*seen, *head]
     since_ms = min(filter(None, (asked_ms_of(one.position) for one in waiters)), default=None)
-    return (waiters, view._replace(waiting=sum(named.values()) + len(head), since_ms=since_ms),
-            uses.waits.at_least or len(head) == PAGE_MAX)
+    return (
+        waiters,
+        view._replace(waiting=sum(named.values()) + len(head), since_ms=since_ms),
+        uses.waits.at_least or len(head) == PAGE_MAX,
+    )
 
 
 def _by_name(jobs: Iterable[JobRecord]) -> tuple[Callers, ...]:
@@ -260,9 +308,11 @@ def _by_name(jobs: Iterable[JobRecord]) -> tuple[Callers, ...]:
         by_type.setdefault((job.name, job.queue), []).append(job)
     found: list[Callers] = []
     for (name, queue), some in by_type.items():
-        waiting = sorted((asked_ms_of(job.position) or job.pushed_ms, job.id) for job in some
-                         if job.state is JobState.WAITING)
+        waiting = sorted(
+            (asked_ms_of(job.position) or job.pushed_ms, job.id) for job in some if job.state is JobState.WAITING
+        )
         since_ms, first = waiting[0] if waiting else (None, "")
-        found.append(Callers(name, queue, len(waiting), sum(job.state is JobState.RUNNING for job in some), since_ms,
-                             first))
+        found.append(
+            Callers(name, queue, len(waiting), sum(job.state is JobState.RUNNING for job in some), since_ms, first)
+        )
     return tuple(sorted(found, key=lambda one: (-one.waiting, -one.running, one.name, one.queue)))

@@ -20,8 +20,10 @@ if TYPE_CHECKING:
 UNFOLDED_MAX: Final = 2_000
 """The maximum per-pool entries read for a period's last hour, and likewise for the time before."""
 _CACHED_MAX: Final = 6
-_BEHIND: Final = ("Some minutes are missing: no leader has summed them up yet. One of an older version does not; a new "
-                  "one catches up.")
+_BEHIND: Final = (
+    "Some minutes are missing: no leader has summed them up yet. One of an older version does not; a new "
+    "one catches up."
+)
 
 
 class _Read(NamedTuple):
@@ -47,19 +49,25 @@ class Periods:
         asks = [tuple(ask_folded(scale, scale.first_of(end), end, folded.until)) for end in ends]
         old = [self._folded(store, folded.version, some) for some in asks]
         recent, whole = _unfolded(store, [(max(scale.first_of(end), folded.until + 1), end) for end in ends])
-        steps, before = (in_steps(scale, end, [*read.rollups.items(), *(
-            one for one in recent.rollups.items() if one[0] <= end)]) for end, read in zip(ends, old, strict=True))
+        steps, before = (
+            in_steps(scale, end, [*read.rollups.items(), *(one for one in recent.rollups.items() if one[0] <= end)])
+            for end, read in zip(ends, old, strict=True)
+        )
         unreadable = sum(read.unreadable for read in (*old, recent))
         left_out = ([] if whole else [_BEHIND]) + (
-            [f"History entries that can't be read are left out: {unreadable:,}."] if unreadable else [])
+            [f"History entries that can't be read are left out: {unreadable:,}."] if unreadable else []
+        )
         return Period(scale, last, steps, before, tuple(left_out))
 
     def _folded(self, store: KvStore, version: int, asks: tuple[InList, ...]) -> _Read:
         with self._lock:
             known = self._cache.get((version, asks))
         if known is None:
-            known = _Read(*rollups_in(entry for entries in (store.read_entries(asks).entries if asks else ())
-                                      for entry in entries))
+            known = _Read(
+                *rollups_in(
+                    entry for entries in (store.read_entries(asks).entries if asks else ()) for entry in entries
+                )
+            )
             with self._lock:
                 current = [one for one in self._cache.items() if one[0][0] == version]
                 self._cache = dict(current[-_CACHED_MAX:]) | {(version, asks): known}
@@ -68,11 +76,17 @@ class Periods:
 
 def _unfolded(store: KvStore, spans: list[tuple[int, int]]) -> tuple[_Read, bool]:
     """Return the minutes not yet rolled up, and whether they are complete. The last hour is queried separately."""
-    asks = [InList(MINUTE, "", UNFOLDED_MAX, begin, end) for first, last in spans
-            for begin, end in ((first, last - HOUR.steps), (max(first, last - HOUR.steps + 1), last)) if begin <= end]
+    asks = [
+        InList(MINUTE, "", UNFOLDED_MAX, begin, end)
+        for first, last in spans
+        for begin, end in ((first, last - HOUR.steps), (max(first, last - HOUR.steps + 1), last))
+        if begin <= end
+    ]
     found = store.read_entries(asks).entries if asks else ()
-    return (_Read(*by_minute(minute_entry(entry) for entries in found for entry in entries)),
-            all(len(entries) < UNFOLDED_MAX for entries in found))
+    return (
+        _Read(*by_minute(minute_entry(entry) for entries in found for entry in entries)),
+        all(len(entries) < UNFOLDED_MAX for entries in found),
+    )
 
 
 def read_period(store: KvStore, scale: Scale, last: int | None = None) -> Period:

@@ -49,8 +49,9 @@ class Query:
     def is_there(self, record: JobRecord) -> bool:
         """Read the value. Raises JobFailed or NotFound if the job has ended without it."""
         if record.name == FLOW_NAME:
-            raise NotFound(f"{record.id} is a workflow, which publishes nothing: query its job {record.id}~STEP",
-                           record.id)
+            raise NotFound(
+                f"{record.id} is a workflow, which publishes nothing: query its job {record.id}~STEP", record.id
+            )
         if (is_found := self._read(record.id)) or record.state in LIVE:
             return is_found
         if (inbox_id := inbox_id_of(record.id, serial_key(record.key_spec))) != record.id:
@@ -61,8 +62,11 @@ class Query:
                 return is_found
         if record.state is not JobState.COMPLETED:
             returned_by(self._store, record)
-        raise NotFound(f"job {record.id} ({record.name}) has completed, and has not {self.goal}: `callboard job "
-                       f"{record.id}` shows its values", record.id)
+        raise NotFound(
+            f"job {record.id} ({record.name}) has completed, and has not {self.goal}: `callboard job "
+            f"{record.id}` shows its values",
+            record.id,
+        )
 
     def _read_later(self, inbox_id: str, ended: JobRecord) -> bool:
         """Read the value from a later reader, which may have taken the message that was posted to this one."""
@@ -86,6 +90,8 @@ class Query:
 
 def _succeeds(later: JobRecord, ended: JobRecord) -> bool:
     """Return True for a later reader of the same function and tenant, which are what a token is limited to."""
-    return ((later.pushed_ms, later.token or (0, 0)) > (ended.pushed_ms, ended.token or (0, 0))
-            and later.name.partition("@")[0] == ended.name.partition("@")[0]
-            and tenant_and_keys(later.key_spec)[0] == tenant_and_keys(ended.key_spec)[0])
+    return (
+        (later.pushed_ms, later.token or (0, 0)) > (ended.pushed_ms, ended.token or (0, 0))
+        and later.name.partition("@")[0] == ended.name.partition("@")[0]
+        and tenant_and_keys(later.key_spec)[0] == tenant_and_keys(ended.key_spec)[0]
+    )

@@ -87,8 +87,9 @@ class Outage:
             raise error
         if not self._logged:
             self._logged = True
-            logging.getLogger("callboard").warning("still waiting for %s, for up to %.0f s: %s", self._what, left_s,
-                                                   error)
+            logging.getLogger("callboard").warning(
+                "still waiting for %s, for up to %.0f s: %s", self._what, left_s, error
+            )
         return min(RETRY_S, left_s)
 
 
@@ -102,8 +103,9 @@ def with_retries(read: Callable[[], T], deadline_s: float) -> T:
             time.sleep(outage.pause_s(error))
 
 
-def wait_result(store: JobStore, job_id: str, timeout: float | timedelta | None,
-                step: AwaitedStep | None = None) -> Any:
+def wait_result(
+    store: JobStore, job_id: str, timeout: float | timedelta | None, step: AwaitedStep | None = None
+) -> Any:
     """Wait for a job to finish and return its result.
 
     Args:
@@ -123,8 +125,15 @@ def wait_result(store: JobStore, job_id: str, timeout: float | timedelta | None,
     return with_retries(partial(returned_by, store, record, wait.now_ms), deadline_s) if step is None else step.value
 
 
-def wait_end(store: JobStore, job_id: str, deadline_s: float, timeout: object,
-             until_s: float = float("inf"), *, step: AwaitedStep | None = None) -> JobRecord:
+def wait_end(
+    store: JobStore,
+    job_id: str,
+    deadline_s: float,
+    timeout: object,
+    until_s: float = float("inf"),
+    *,
+    step: AwaitedStep | None = None,
+) -> JobRecord:
     """Return the job once it has ended, or once it has done that step.
 
     Raises:
@@ -147,8 +156,9 @@ def _wait(wait: Wait, deadline_s: float, timeout: object, until_s: float, step: 
         polls.end(wait)
 
 
-def _wait_subscribed(wait: Wait, deadline_s: float, timeout: object, until_s: float,
-                     step: AwaitedStep | None) -> JobRecord:
+def _wait_subscribed(
+    wait: Wait, deadline_s: float, timeout: object, until_s: float, step: AwaitedStep | None
+) -> JobRecord:
     store, notified = wait.store, ThreadWaiter()
     subscription = store.listen(f"job-{wait.job_id}", notified.wake)  # before the first check, so no end is missed
     try:
@@ -184,16 +194,18 @@ def check(store: JobStore, job_id: str, step: AwaitedStep | None) -> tuple[JobRe
     return record, record.state not in LIVE if step is None else step.is_there(record)
 
 
-def wait_results(store: JobStore, job_ids: Iterable[str], timeout: float | timedelta | None, *,
-                 return_exceptions: bool = False) -> list[Any]:
+def wait_results(
+    store: JobStore, job_ids: Iterable[str], timeout: float | timedelta | None, *, return_exceptions: bool = False
+) -> list[Any]:
     """Wait for all jobs to finish and return their results in order. See `Queue.results`."""
     deadline_s = deadline_of(timeout)
     results: list[Any] = []
     for part in parts_of(job_ids):
         while isinstance(found := with_retries(partial(ended_of, store, part), deadline_s), str):
             wait_end(store, found, deadline_s, timeout)
-        results += with_retries(partial(returned_by_each, store, found, return_exceptions=return_exceptions),
-                                deadline_s)
+        results += with_retries(
+            partial(returned_by_each, store, found, return_exceptions=return_exceptions), deadline_s
+        )
     return results
 
 
@@ -263,8 +275,9 @@ def result_of(store: JobStore, record: JobRecord, now_ms: int | None) -> Any:
 
         return returned_in(store, record.result)
     if (store.store_now_ms() if now_ms is None else now_ms) >= record.result_until_ms:
-        raise ResultLost(f"job {record.id} completed, and its result was kept for its result_ttl only, which is over",
-                         record.id)
+        raise ResultLost(
+            f"job {record.id} completed, and its result was kept for its result_ttl only, which is over", record.id
+        )
     return None
 
 
@@ -281,8 +294,9 @@ def current_record(store: JobStore, job_id: str) -> JobRecord:
 
 def unknown(job_id: str) -> NotFound:
     """Return the error for an unknown job id."""
-    return NotFound(f"no job has the id {job_id!r}: it was never pushed here, or was pruned, purged or forgotten",
-                    job_id)
+    return NotFound(
+        f"no job has the id {job_id!r}: it was never pushed here, or was pruned, purged or forgotten", job_id
+    )
 
 
 def _failure(record: JobRecord) -> JobFailed:
@@ -291,8 +305,12 @@ def _failure(record: JobRecord) -> JobFailed:
     if record.error is None or error is UNREADABLE:
         return JobFailed(f"job {record.id} ({record.name}) {what}", record.id)
     text = printable_lines(error.message)  # if uncaught, it is printed to a terminal
-    return JobFailed(f"job {record.id} ({record.name}) {what}: {error.kind}: {text}", record.id,
-                     kind=error.kind, traceback=error.traceback)
+    return JobFailed(
+        f"job {record.id} ({record.name}) {what}: {error.kind}: {text}",
+        record.id,
+        kind=error.kind,
+        traceback=error.traceback,
+    )
 
 
 def _step_failure(flow: JobRecord, cause: JobRecord, failed_steps: int) -> JobFailed:
@@ -321,9 +339,12 @@ def too_late(store: JobStore, record: JobRecord, timeout: object, step: AwaitedS
     if record.state not in LIVE:
         state += ", and no later reader of its inbox has so far"
     what = "ended" if step is None else step.goal
-    return ResultTimeout(f"job {record.id} ({record.name}) has not {what} within {timeout} s: it is "
-                         f"{state}; `callboard why {record.id}` says what it waits for (with the "
-                         "--store of this program, unless that is the default one)", record.id)
+    return ResultTimeout(
+        f"job {record.id} ({record.name}) has not {what} within {timeout} s: it is "
+        f"{state}; `callboard why {record.id}` says what it waits for (with the "
+        "--store of this program, unless that is the default one)",
+        record.id,
+    )
 
 
 def deadline_of(timeout: float | timedelta | None) -> float:

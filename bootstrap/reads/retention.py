@@ -28,10 +28,18 @@ def deletions(store: JobStore, old: RetentionSettings, new: RetentionSettings) -
         where = f" of {queue}" if queue else " of queues without a rule" if len(queues) > 1 else ""
         covers = queue.__eq__ if queue else lambda name: name not in queues
         for jobs, states, ages_s, numbers in (
-            (f"completed and cancelled jobs{where}", FINISHED_STATES,
-             (before.completed_s, after.completed_s), (before.completed_max, after.completed_max)),
-            (f"failed jobs{where}", (JobState.FAILED,),
-             (before.failed_s, after.failed_s), (before.failed_max, after.failed_max)),
+            (
+                f"completed and cancelled jobs{where}",
+                FINISHED_STATES,
+                (before.completed_s, after.completed_s),
+                (before.completed_max, after.completed_max),
+            ),
+            (
+                f"failed jobs{where}",
+                (JobState.FAILED,),
+                (before.failed_s, after.failed_s),
+                (before.failed_max, after.failed_max),
+            ),
         ):
             if _shrinks(*ages_s):
                 yield f"{jobs} older than {age_text(ages_s[1])}: {_count(store, states, covers, ages_s[1] or 0)} now"

@@ -66,7 +66,8 @@ class SharedPolls:
             return False
         now_s = wait.begun_s
         if len(self._begun_s) >= BUSY_WAITS and all(
-                self._begun_s.get(key) == begun_s > now_s - BUSY_S for key, begun_s in self._latest.copy()):
+            self._begun_s.get(key) == begun_s > now_s - BUSY_S for key, begun_s in self._latest.copy()
+        ):
             self._busy_until_s = now_s + BUSY_S
         self._begun_s[id(wait)] = now_s
         self._latest.append((id(wait), now_s))
@@ -137,8 +138,12 @@ class SharedPolls:
 def _not_live(waits: Sequence[Wait]) -> list[Wait]:
     """Return the waits whose jobs have ended or are unknown."""
     ids = list({wait.job_id for wait in waits})
-    live = {job_id for start in range(0, len(ids), _STATES_MAX)
-            for job_id, state in waits[0].store.job_states(ids[start : start + _STATES_MAX]).items() if state in LIVE}
+    live = {
+        job_id
+        for start in range(0, len(ids), _STATES_MAX)
+        for job_id, state in waits[0].store.job_states(ids[start : start + _STATES_MAX]).items()
+        if state in LIVE
+    }
     return [wait for wait in waits if wait.job_id not in live]
 
 

@@ -51,8 +51,11 @@ def sleepers_in(store: JobStore, flow: str, steps: Iterable[StepPlan]) -> list[S
     active = {step.name: step for step in steps if step.count(At.OPEN, At.AGAIN)}
     if not active:
         return []
-    ids = (step.job_id(flow, position) for step in active.values()
-           for position in islice(step.positions(At.OPEN, At.AGAIN), _PER_STEP_MAX))
+    ids = (
+        step.job_id(flow, position)
+        for step in active.values()
+        for position in islice(step.positions(At.OPEN, At.AGAIN), _PER_STEP_MAX)
+    )
     # Children of its jobs wait for its events, too.
     receivers = (job_id for job_id in awaited_at(store, flow, SCAN_MAX) if flow_of(job_id) == flow)
     awaited = all_awaited_by(store, list({*islice(ids, SCAN_MAX), *receivers}), _WAITS_MAX)

@@ -50,8 +50,11 @@ class StepResult:
             return self.name in names
         if record.state is not JobState.COMPLETED:
             returned_by(self._store, record)
-        raise NotFound(f"job {record.id} ({record.name}) has completed without a result of step {self.name!r}; its "
-                       f"steps: {', '.join(map(repr, names[:20])) or 'none'}", record.id)
+        raise NotFound(
+            f"job {record.id} ({record.name}) has completed without a result of step {self.name!r}; its "
+            f"steps: {', '.join(map(repr, names[:20])) or 'none'}",
+            record.id,
+        )
 
     def _read_workflow(self, record: JobRecord) -> list[str]:
         if self._store.flow(record.id) is None:  # the leader has not begun it

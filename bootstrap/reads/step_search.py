@@ -36,8 +36,9 @@ def _whole_result(step: StepView) -> Any:
     return readable_result(step.kind, step.result()) if step.kind in AGENT_KINDS else step.result()
 
 
-def matching(store: JobStore, wanted: JobFilter, jobs: Iterable[JobRecord],
-             result_of: Callable[[StepView], Any] = _whole_result) -> Iterator[Match]:
+def matching(
+    store: JobStore, wanted: JobFilter, jobs: Iterable[JobRecord], result_of: Callable[[StepView], Any] = _whole_result
+) -> Iterator[Match]:
     """Yield the matches among these jobs, in their order. Raises CodecError and ResultLost for an unreadable step."""
     found = {job.id: job for job in jobs if wanted.fits(job)}
     if wanted.step is None:
@@ -45,8 +46,11 @@ def matching(store: JobStore, wanted: JobFilter, jobs: Iterable[JobRecord],
         return
     for job_id in _having_reached(store, list(found), wanted.step):
         step = read_run(store, found[job_id]).views.get(wanted.step)
-        if step is not None and wanted.step_state in (None, step.state) and (
-                wanted.result is None or (step.done and wanted.result(result_of(step)))):
+        if (
+            step is not None
+            and wanted.step_state in (None, step.state)
+            and (wanted.result is None or (step.done and wanted.result(result_of(step))))
+        ):
             yield Match(found[job_id], step)
 
 

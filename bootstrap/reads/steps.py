@@ -22,7 +22,6 @@ from callboard.reads.step_results import stored_result
 from callboard.reads.workflows import cause_of, is_flow, steps_of
 
 if TYPE_CHECKING:
-
     from callboard.core.durable.step_views import StepView
     from callboard.core.monitoring.history import Entry, History
     from callboard.core.ports import JobStore
@@ -127,5 +126,6 @@ def _with_outcome(store: JobStore, step: HistoryStep, job: JobRecord) -> History
         view, entry = replace(view, _read=partial(returned_by, store, job)), entry._replace(state="done")
     else:
         entry = entry._replace(state="begun" if job.state in LIVE else "cancelled")
-    return step._replace(view=with_state(view, {"done": "done", "begun": "open"}.get(entry.state, "failed")),
-                         entry=entry)
+    return step._replace(
+        view=with_state(view, {"done": "done", "begun": "open"}.get(entry.state, "failed")), entry=entry
+    )

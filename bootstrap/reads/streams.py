@@ -75,8 +75,11 @@ class Reader:
 
     def _has_more(self) -> bool:
         if self._is_late and not self._has_ended:
-            raise ResultTimeout(f"job {self.job_id} has not ended within {self._timeout} s; to read on, give the id "
-                                "of the last piece as after=", self.job_id)
+            raise ResultTimeout(
+                f"job {self.job_id} has not ended within {self._timeout} s; to read on, give the id "
+                "of the last piece as after=",
+                self.job_id,
+            )
         return not self._has_ended
 
     # In the hub's thread

@@ -30,8 +30,9 @@ def steps_of(store: JobStore, flow_id: str) -> dict[str, StepView]:
     """Return the steps of a workflow. Raises NotFound."""
     row = store.flow(flow_id)
     if row is None:
-        raise NotFound(f"no workflow has the id {flow_id!r}: it was never pushed here, or was pruned, purged or "
-                       "forgotten", flow_id)
+        raise NotFound(
+            f"no workflow has the id {flow_id!r}: it was never pushed here, or was pruned, purged or forgotten", flow_id
+        )
     plan = plan_of(row)
     found = stages(plan)
     views: dict[str, StepView] = {}
@@ -42,15 +43,22 @@ def steps_of(store: JobStore, flow_id: str) -> dict[str, StepView]:
     return views
 
 
-def _view(store: JobStore, flow_id: str, plan: FlowPlan, name: str, parts: Sequence[StepPlan],
-          stages_of_parts: set[Stage]) -> StepView:
+def _view(
+    store: JobStore, flow_id: str, plan: FlowPlan, name: str, parts: Sequence[StepPlan], stages_of_parts: set[Stage]
+) -> StepView:
     """Build the view of a step, including the jobs that running jobs added to it."""
     stage = next((one for one in _PRECEDENCE if one in stages_of_parts), Stage.DONE)
     after = dict.fromkeys(one.partition(MORE)[0] for one in parts[0].after)
-    return StepView(name, stage.value, tuple(one for one in after if one != name), parts[0].always,
-                    sum(len(one.jobs) for one in parts), sum(one.count(At.DONE) for one in parts),
-                    sum(one.count(At.FAILED, At.NEVER) for one in parts),
-                    lambda: step_result(store, flow_id, plan, name))
+    return StepView(
+        name,
+        stage.value,
+        tuple(one for one in after if one != name),
+        parts[0].always,
+        sum(len(one.jobs) for one in parts),
+        sum(one.count(At.DONE) for one in parts),
+        sum(one.count(At.FAILED, At.NEVER) for one in parts),
+        lambda: step_result(store, flow_id, plan, name),
+    )
 
 
 def flow_result(store: JobStore, record: JobRecord, read: Callable[[bytes], Any] | None = None) -> Any:
@@ -63,8 +71,9 @@ def flow_result(store: JobStore, record: JobRecord, read: Callable[[bytes], Any]
     return None if last is None or row is None else step_result(store, record.id, plan_of(row), last.name, read)
 
 
-def step_result(store: JobStore, flow_id: str, plan: FlowPlan, name: str,
-                read: Callable[[bytes], Any] | None = None) -> Any:
+def step_result(
+    store: JobStore, flow_id: str, plan: FlowPlan, name: str, read: Callable[[bytes], Any] | None = None
+) -> Any:
     """Return what the jobs of a step returned. `read` decodes each result."""
     from callboard.core.execution.result_types import returned_in  # noqa: PLC0415 - keeps a producer's import fast
 
@@ -82,8 +91,12 @@ def cause_of(store: JobStore, record: JobRecord) -> tuple[JobRecord | None, int]
     plan = plan_of(row)
     found = stages(plan)
     failed = [step for step in plan.steps if found[step.name] is Stage.FAILED]
-    ids = (step.job_id(record.id, position) for step in failed
-           for at in (At.FAILED, At.NEVER) for position in step.positions(at))
+    ids = (
+        step.job_id(record.id, position)
+        for step in failed
+        for at in (At.FAILED, At.NEVER)
+        for position in step.positions(at)
+    )
     return next(map(store.job, ids), None), len(failed)
 
 

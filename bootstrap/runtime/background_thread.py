@@ -47,7 +47,8 @@ class BackgroundThread(Generic[T]):
             if len(self._waiting) >= WAITING_MAX:
                 if not self._warned:
                     self._warner = echo_aside(
-                        f"callboard: {len(self._waiting):,} {self._items}; more are left out meanwhile")
+                        f"callboard: {len(self._waiting):,} {self._items}; more are left out meanwhile"
+                    )
                 self._warned = True
                 return
             self._warned = self._warned and bool(self._waiting)

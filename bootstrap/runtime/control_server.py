@@ -81,8 +81,9 @@ PAUSE_S: Final = 1.0
 """The pause in accepting connections when the process is out of file descriptors."""
 
 
-def node_answer(log: EventLog, specs: Sequence[JobSpec], sealing: KeyFingerprints | None, boot_id: str,
-                message: Message) -> Message | None:
+def node_answer(
+    log: EventLog, specs: Sequence[JobSpec], sealing: KeyFingerprints | None, boot_id: str, message: Message
+) -> Message | None:
     """Answer AskJobs and AskEvents, and return None for other messages.
 
     Replies go through the cluster backend, so job output is encrypted if the node has a payload key.
@@ -125,7 +126,7 @@ def page_of(log: EventLog, asked: AskEvents, shown: Callable[[dict[str, Any]], d
     lost = max(0, first - 1 - asked.after) if asked.after >= 0 else 0
     found = [(number, line) for number, line in enumerate(kept, first) if passes(line, wanted)]
     if asked.after < 0:
-        found = found[-wanted.last:] if wanted.last > 0 else []
+        found = found[-wanted.last :] if wanted.last > 0 else []
     lines: list[EventLine] = []
     chars, last = 0, 0
     for number, line in found:
@@ -140,8 +141,9 @@ def page_of(log: EventLog, asked: AskEvents, shown: Callable[[dict[str, Any]], d
 class ControlServer:
     """The server of one node's control socket, from `open` to `close`."""
 
-    def __init__(self, log: EventLog, clock: Clock, directory: Directory,
-                 specs: Callable[[], Sequence[JobSpec]]) -> None:
+    def __init__(
+        self, log: EventLog, clock: Clock, directory: Directory, specs: Callable[[], Sequence[JobSpec]]
+    ) -> None:
         """Prepare the server. Clients can follow `log`, and `specs` returns the jobs that the app defines."""
         self._log = log
         self._clock = clock
@@ -265,8 +267,10 @@ class ControlServer:
                 continue
             if connection.pending:
                 connection.closing = True
-                self._answer(connection, Refused("Unavailable", "the node did not answer in time; a command may still "
-                                                                "be carried out"))
+                self._answer(
+                    connection,
+                    Refused("Unavailable", "the node did not answer in time; a command may still be carried out"),
+                )
             else:
                 if len(connection.buffer) or connection.out:
                     self._refuse("too slow")

@@ -73,8 +73,12 @@ class Listener:
 
             def _send(self, answer: Answer) -> None:
                 self.send_response(answer.status)
-                for name, value in (("Content-Type", answer.content_type), ("Content-Length", str(len(answer.body))),
-                                    ("Cache-Control", "no-store"), ("X-Content-Type-Options", "nosniff")):
+                for name, value in (
+                    ("Content-Type", answer.content_type),
+                    ("Content-Length", str(len(answer.body))),
+                    ("Cache-Control", "no-store"),
+                    ("X-Content-Type-Options", "nosniff"),
+                ):
                     self.send_header(name, value)
                 self.end_headers()
                 if self.command != "HEAD":
@@ -116,8 +120,9 @@ class Listener:
                     number = demand(self.store(), parse_qs(path.query).get("queue") or None, self.has_leader)
                     return Answer(HTTPStatus.OK, "application/json", json.dumps({"jobs": number}).encode())
                 case _:
-                    return text_response(HTTPStatus.NOT_FOUND,
-                                         "there are /live, /ready, /metrics and /scale?queue=NAME")
+                    return text_response(
+                        HTTPStatus.NOT_FOUND, "there are /live, /ready, /metrics and /scale?queue=NAME"
+                    )
         except QueueError as error:
             return text_response(HTTPStatus.SERVICE_UNAVAILABLE, error.message)
 
@@ -126,8 +131,9 @@ class Listener:
             from callboard.runtime.metrics import exposition  # noqa: PLC0415 - an extra
         except ImportError:
             remedy = install("metrics", "prometheus-client")
-            return text_response(HTTPStatus.NOT_IMPLEMENTED,
-                                 f"metrics need prometheus-client, which is not installed: {remedy}")
+            return text_response(
+                HTTPStatus.NOT_IMPLEMENTED, f"metrics need prometheus-client, which is not installed: {remedy}"
+            )
         return Answer(HTTPStatus.OK, *exposition(self.numbers(), accept))
 
     def live(self) -> Answer:

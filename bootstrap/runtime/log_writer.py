@@ -29,8 +29,9 @@ class LogWriter:
     Events that were dropped, or that could not be written, are counted; the log says how many as soon as it can.
     """
 
-    def __init__(self, stream: TextIO, text_of: Callable[[dict[str, Any]], str],
-                 lost_event: Callable[[int], dict[str, Any]]) -> None:
+    def __init__(
+        self, stream: TextIO, text_of: Callable[[dict[str, Any]], str], lost_event: Callable[[int], dict[str, Any]]
+    ) -> None:
         """Prepare the writer. Its thread starts with the first event.
 
         Args:
@@ -108,7 +109,7 @@ class LogWriter:
         left = data = self._torn + line
         try:
             while left:
-                left = left[os.write(file, left):]
+                left = left[os.write(file, left) :]
         finally:
             if len(left) < len(data):
                 self._torn = b"\n" if left else b""

@@ -93,15 +93,24 @@ def _of_jobs(parts: Parts, specs: Sequence[JobSpec]) -> Iterator[Metric]:
         ended.add_metric([queue, name, name, outcome], jobs)
     yield ended
     took = [dict.fromkeys(known[:TIMED_AHEAD_MAX], Histogram()), *(meter.took.copy() for meter in meters)]
-    yield _histogram("callboard_job_duration_seconds", "How long jobs ran; below 5 ms it counts as 0", [*_OF_A_JOB],
-                     ({(queue, name, name): one for (queue, name), one in part.items()} for part in took))
+    yield _histogram(
+        "callboard_job_duration_seconds",
+        "How long jobs ran; below 5 ms it counts as 0",
+        [*_OF_A_JOB],
+        ({(queue, name, name): one for (queue, name), one in part.items()} for part in took),
+    )
     waited = [dict.fromkeys(sorted(served), Histogram()), *(meter.waited.copy() for meter in meters)]
-    yield _histogram("callboard_job_wait_seconds", "How long jobs waited from when they were due to their start",
-                     ["queue"], ({(queue,): one for queue, one in part.items()} for part in waited))
+    yield _histogram(
+        "callboard_job_wait_seconds",
+        "How long jobs waited from when they were due to their start",
+        ["queue"],
+        ({(queue,): one for queue, one in part.items()} for part in waited),
+    )
 
 
-def _histogram(name: str, help_text: str, labels: list[str],
-               parts: Iterable[Mapping[tuple[str, ...], Histogram]]) -> Metric:
+def _histogram(
+    name: str, help_text: str, labels: list[str], parts: Iterable[Mapping[tuple[str, ...], Histogram]]
+) -> Metric:
     family = HistogramMetricFamily(name, help_text, labels=labels)
     sums: dict[tuple[str, ...], Histogram] = {}
     for part in parts:
@@ -128,8 +137,9 @@ def of_cluster(store: JobStore) -> Iterator[Metric]:
     jobs = GaugeMetricFamily("callboard_jobs", "Jobs by queue and state", labels=["queue", "state"])
     paused = GaugeMetricFamily("callboard_queue_paused", "1 while nothing of the queue is started", labels=["queue"])
     closed = GaugeMetricFamily("callboard_queue_closed", "1 outside the queue's opening hours", labels=["queue"])
-    slots = GaugeMetricFamily("callboard_slots", "Slots of live nodes by queue; a pool's queues share them",
-                              labels=["queue"])
+    slots = GaugeMetricFamily(
+        "callboard_slots", "Slots of live nodes by queue; a pool's queues share them", labels=["queue"]
+    )
     for queue, one in queues.items():
         unstarted = found[queue].node.jobs if queue in found else 0
         by_state = one._replace(assigned=unstarted, running=one.assigned + one.running - unstarted)
@@ -141,8 +151,11 @@ def of_cluster(store: JobStore) -> Iterator[Metric]:
     yield from (jobs, paused, closed, slots)
     yield from _of_waits({queue: found.get(queue, Waits()) for queue in queues}, now_ms)
     yield GaugeMetricFamily("callboard_nodes", "Live nodes", value=len(sessions))
-    ejected = GaugeMetricFamily("callboard_node_ejected", "1 while a node's pool is ejected, 0 while on probation",
-                                labels=["node", "pool", "name", "error"])
+    ejected = GaugeMetricFamily(
+        "callboard_node_ejected",
+        "1 while a node's pool is ejected, 0 while on probation",
+        labels=["node", "pool", "name", "error"],
+    )
     for outlier in read_outliers(store, store.fence().epoch, (view.session for view in sessions)):
         ejected.add_metric([outlier.node, outlier.pool, outlier.name, outlier.error], outlier.ejected)
     yield ejected
@@ -155,17 +168,24 @@ def _of_store(health: StoreHealth) -> Iterator[Metric]:
     for kind in get_args(WarningKind):
         warning.add_metric([kind], kind in kinds)
     yield warning
-    yield GaugeMetricFamily("callboard_jobs_refused", "Refused jobs that wait for a retry or a cancel; up to 1,000",
-                            value=health.refused.jobs.number)
-    yield GaugeMetricFamily("callboard_jobs_behind_refused", "Jobs that wait for those, as parents or for a serial key",
-                            value=health.refused.behind.number)
+    yield GaugeMetricFamily(
+        "callboard_jobs_refused",
+        "Refused jobs that wait for a retry or a cancel; up to 1,000",
+        value=health.refused.jobs.number,
+    )
+    yield GaugeMetricFamily(
+        "callboard_jobs_behind_refused",
+        "Jobs that wait for those, as parents or for a serial key",
+        value=health.refused.behind.number,
+    )
     for name, help_text, value in (
-            ("snapshot_age_seconds", "A lower bound of the oldest snapshot's age", load.snapshot_s),
-            ("pruning_lag_seconds", "For how long pruning has been behind", health.lag_s),
-            ("connections", "Connections that count against the nearest limit", load.connections),
-            ("connections_max", "That limit; 0 if there is none", load.connections_max),
-            ("memory_bytes", "The memory that Redis uses", load.memory_bytes),
-            ("memory_max_bytes", "Its limit; 0 if there is none", load.memory_max_bytes)):
+        ("snapshot_age_seconds", "A lower bound of the oldest snapshot's age", load.snapshot_s),
+        ("pruning_lag_seconds", "For how long pruning has been behind", health.lag_s),
+        ("connections", "Connections that count against the nearest limit", load.connections),
+        ("connections_max", "That limit; 0 if there is none", load.connections_max),
+        ("memory_bytes", "The memory that Redis uses", load.memory_bytes),
+        ("memory_max_bytes", "Its limit; 0 if there is none", load.memory_max_bytes),
+    ):
         yield GaugeMetricFamily(f"callboard_store_{name}", help_text, value=value)
 
 
@@ -173,14 +193,20 @@ def _of_waits(queues: Mapping[str, Waits], now_ms: int) -> Iterator[Metric]:
     def age_s(since_ms: int | None) -> float:
         return 0.0 if since_ms is None else max(0, now_ms - since_ms) / 1000
 
-    jobs = GaugeMetricFamily("callboard_jobs_waiting", "Jobs that wait for a slot, a limit or a step, or on a node",
-                             labels=["queue", "reason"])
-    ages = GaugeMetricFamily("callboard_longest_wait_seconds", "The longest wait among these",
-                             labels=["queue", "reason"])
-    late = GaugeMetricFamily("callboard_queue_wait_seconds", "The longest wait of a due job that has not started",
-                             labels=["queue"])
-    held = GaugeMetricFamily("callboard_queue_behind_failure", "1 while steps of a workflow wait for one that failed",
-                             labels=["queue"])
+    jobs = GaugeMetricFamily(
+        "callboard_jobs_waiting",
+        "Jobs that wait for a slot, a limit or a step, or on a node",
+        labels=["queue", "reason"],
+    )
+    ages = GaugeMetricFamily(
+        "callboard_longest_wait_seconds", "The longest wait among these", labels=["queue", "reason"]
+    )
+    late = GaugeMetricFamily(
+        "callboard_queue_wait_seconds", "The longest wait of a due job that has not started", labels=["queue"]
+    )
+    held = GaugeMetricFamily(
+        "callboard_queue_behind_failure", "1 while steps of a workflow wait for one that failed", labels=["queue"]
+    )
     for queue, waits in queues.items():
         for reason, wait in (("slot", waits.slot), ("limit", waits.limit), ("node", waits.node), ("step", waits.step)):
             jobs.add_metric([queue, reason], wait.jobs)

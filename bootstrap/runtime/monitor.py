@@ -54,8 +54,9 @@ class Monitor(Listener):
         try:
             supervisor.ask(Hello("monitor"), timeout=ANSWER_S)
         except (pykka.ActorDeadError, pykka.Timeout):
-            return text_response(HTTPStatus.SERVICE_UNAVAILABLE,
-                                 f"its supervisor has not answered within {ANSWER_S:g} s")
+            return text_response(
+                HTTPStatus.SERVICE_UNAVAILABLE, f"its supervisor has not answered within {ANSWER_S:g} s"
+            )
         return text_response(HTTPStatus.OK, "it lives")
 
     def ready(self) -> Answer:

@@ -40,4 +40,4 @@ class RecentEvents:
         first = max(0, count - RECENT_MAX, min(number + 1, count))
         while len(events) < count - first:
             events[:0] = json.loads(zlib.decompress(blocks.pop()))
-        return first, events[len(events) - (count - first):]
+        return first, events[len(events) - (count - first) :]

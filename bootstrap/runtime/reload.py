@@ -74,8 +74,9 @@ def folders_of(app: Iterable[str]) -> tuple[Path, ...]:
     return tuple(found)
 
 
-def serve_reloading(args: Sequence[str], folders: Sequence[Path], echo: Callable[[str], None],
-                    command: Sequence[str] = ()) -> int:
+def serve_reloading(
+    args: Sequence[str], folders: Sequence[Path], echo: Callable[[str], None], command: Sequence[str] = ()
+) -> int:
     """Run a node, restarting it after each change until a signal stops it. Return its exit code.
 
     A node that exits with an error, for example in the app's code, is restarted at the next change.
@@ -117,8 +118,9 @@ def _forget_compiled(paths: Iterable[str], echo: Callable[[str], None]) -> None:
                 echo(f"The node may run the old code of {os.path.relpath(path)}: {error}")
 
 
-def _until_end(node: subprocess.Popen[bytes], events: SimpleQueue[_Event],
-               echo: Callable[[str], None]) -> tuple[int, _Changed | _Signalled | None]:
+def _until_end(
+    node: subprocess.Popen[bytes], events: SimpleQueue[_Event], echo: Callable[[str], None]
+) -> tuple[int, _Changed | _Signalled | None]:
     """Wait for the node to exit. Return its exit code and the cause, which is None if it exited by itself."""
     cause: _Changed | _Signalled | None = None
     while True:
@@ -174,8 +176,14 @@ def _watching(folders: Sequence[Path], events: SimpleQueue[_Event]) -> Generator
 
     def watch() -> None:
         try:
-            for changes in watchfiles.watch(*folders, watch_filter=ours, stop_event=ended, debounce=200,
-                                            raise_interrupt=False, ignore_permission_denied=True):
+            for changes in watchfiles.watch(
+                *folders,
+                watch_filter=ours,
+                stop_event=ended,
+                debounce=200,
+                raise_interrupt=False,
+                ignore_permission_denied=True,
+            ):
                 events.put(_Changed(frozenset(path for _, path in changes)))
         except Exception as error:  # noqa: BLE001 - the watcher's own or the system's; the main thread reports it
             events.put(_WatchFailed(error))

@@ -18,6 +18,7 @@ from callboard.testing.report import Report, Run
 if TYPE_CHECKING:
     from callboard.testing.simulation import simulate
 else:
+
     def __getattr__(name: str) -> object:
         """Import the simulation on first use: it loads all actors, which tests of jobs don't need."""
         if name not in {"simulate", "simulation"}:
@@ -25,7 +26,21 @@ else:
         simulation = import_module(f"{__name__}.simulation")
         return simulation.simulate if name == "simulate" else simulation
 
+
 __all__ = [
-    "FakeClock", "InlineQueue", "PushedJob", "Report", "Run", "adrain", "as_default", "assert_not_pushed",
-    "assert_pushed", "drain", "inline", "memory_queue", "pushed", "simulate", "stopping",
+    "FakeClock",
+    "InlineQueue",
+    "PushedJob",
+    "Report",
+    "Run",
+    "adrain",
+    "as_default",
+    "assert_not_pushed",
+    "assert_pushed",
+    "drain",
+    "inline",
+    "memory_queue",
+    "pushed",
+    "simulate",
+    "stopping",
 ]

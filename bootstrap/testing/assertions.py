@@ -191,8 +191,11 @@ def _wanted(job: JobLike, args: Mapping[str, Any]) -> _Wanted:
     names = [p.name for p in parameters if p.kind is not p.VAR_KEYWORD]
     for name in args:
         if name not in names and len(names) == len(parameters):
-            raise InvalidArgument(f"job {definition.name!r} takes no argument {name!r}{did_you_mean(name, names)}; it "
-                                  f"takes {definition.signature}", job=definition.name)
+            raise InvalidArgument(
+                f"job {definition.name!r} takes no argument {name!r}{did_you_mean(name, names)}; it "
+                f"takes {definition.signature}",
+                job=definition.name,
+            )
     return _Wanted(definition, {**arguments, **args})
 
 
@@ -224,9 +227,24 @@ def _all(queue: Queue) -> list[PushedJob]:
 def _pushed(job: NewJob, unique: str | None) -> PushedJob:
     arguments, options = arguments_of(job.name, job.body), read_body(job.body).options
     headers, tags = options.get("headers", {}), options.get("tags", ())
-    return PushedJob(job.id, job.name, job.queue, arguments, headers, job.delay_s, job.priority, unique,
-                     job.max_attempts, job.timeout_s, tags, job.at_most_once, job.expires_s,
-                     *tenant_and_keys(job.key_spec), serial_key(job.key_spec), dict(spec_of(job.key_spec or b"").costs))
+    return PushedJob(
+        job.id,
+        job.name,
+        job.queue,
+        arguments,
+        headers,
+        job.delay_s,
+        job.priority,
+        unique,
+        job.max_attempts,
+        job.timeout_s,
+        tags,
+        job.at_most_once,
+        job.expires_s,
+        *tenant_and_keys(job.key_spec),
+        serial_key(job.key_spec),
+        dict(spec_of(job.key_spec or b"").costs),
+    )
 
 
 def _with_defaults(definition: JobDefinition, arguments: Mapping[str, Any]) -> dict[str, Any]:

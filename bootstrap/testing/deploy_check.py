@@ -50,8 +50,11 @@ _STATES: Final = (JobState.DELAYED, JobState.WAITING, JobState.READY, JobState.A
 _JOBS_AT_ONCE: Final = 50
 _NUMBERS: Final = re.compile(r"[\w-]*\d[\w-]*")
 _FRAME: Final = re.compile(r'File "(.*)", line (\d+)')
-_UNKNOWN: Final = Finding("unrunnable", "this app has no such job: keep its old name and version until these have "
-                                        "ended or, if another app runs them, select with --queue")
+_UNKNOWN: Final = Finding(
+    "unrunnable",
+    "this app has no such job: keep its old name and version until these have "
+    "ended or, if another app runs them, select with --queue",
+)
 
 
 @dataclass(slots=True)
@@ -115,15 +118,36 @@ def with_open_body(store: JobStore, job: JobRecord) -> JobRecord:
 def as_taken(job: JobRecord, attempt: int) -> TakenJob:
     """Rebuild a job as a node receives it."""
     return TakenJob(
-        job.ref, job.id, job.token or Token(0, 0), job.name, job.queue, job.body, attempt, job.losses, Step.HANDLE,
-        job.max_attempts, timeout_s=None, backoff=None, error=None, has_failed_hook=False, pushed_ms=job.pushed_ms)
+        job.ref,
+        job.id,
+        job.token or Token(0, 0),
+        job.name,
+        job.queue,
+        job.body,
+        attempt,
+        job.losses,
+        Step.HANDLE,
+        job.max_attempts,
+        timeout_s=None,
+        backoff=None,
+        error=None,
+        has_failed_hook=False,
+        pushed_ms=job.pushed_ms,
+    )
 
 
 class DeployCheck:
     """A check of jobs against the imported app. All stores of this process must be read-only, and share `left`."""
 
-    def __init__(self, store: JobStore, left: Left, *, queue: str | None = None, is_strict: bool = False,
-                 accepted: Sequence[str] = ()) -> None:
+    def __init__(
+        self,
+        store: JobStore,
+        left: Left,
+        *,
+        queue: str | None = None,
+        is_strict: bool = False,
+        accepted: Sequence[str] = (),
+    ) -> None:
         """Start with an empty report.
 
         Args:
@@ -187,8 +211,13 @@ class DeployCheck:
         for undo in stored_compensations(self._store, job.id):
             found = self._check_call(as_taken(job._replace(name=undo.name, queue=undo.queue, body=undo.body), 1))
             if found is _UNKNOWN and self._queue not in (None, undo.queue):
-                findings.append(Finding("warns", f"its compensation {undo.name} is not checked: this app has no such "
-                                                 f"job, so the app of the queue {undo.queue} must keep it"))
+                findings.append(
+                    Finding(
+                        "warns",
+                        f"its compensation {undo.name} is not checked: this app has no such "
+                        f"job, so the app of the queue {undo.queue} must keep it",
+                    )
+                )
             elif isinstance(found, Finding):
                 findings.append(Finding("not_undone", f"its compensation {undo.name} can't run: {found.message}"))
         return findings
@@ -211,8 +240,15 @@ class DeployCheck:
     def _wake_ups(self, job: JobRecord) -> tuple[list[Call], bool]:
         """Return the events and takes that a job sleeps in, and whether anything else wakes it."""
         awaited = all_awaited_by(self._store, [job.id], AWAITED_MAX).get(job.id, []) if is_asleep(job) else []
-        sent = entries_by_id(self._store, EVENT, [event_id(one.mailbox_id, one.name) for one in awaited
-                                                  if one.what is WaitKind.EVENT and one.mailbox_id == job.id])
+        sent = entries_by_id(
+            self._store,
+            EVENT,
+            [
+                event_id(one.mailbox_id, one.name)
+                for one in awaited
+                if one.what is WaitKind.EVENT and one.mailbox_id == job.id
+            ],
+        )
         if sent or not awaited:  # the leader has yet to wake it, or it is awake
             return [], True
         return events_and_takes(awaited), any(one.until_ms or one.what is WaitKind.JOB for one in awaited)
@@ -236,8 +272,15 @@ class DeployCheck:
         self.report.replayed += 1
         if (failure := _failure_of(ending, steps := made[0])) is not None:
             return [*self._warnings, failure]
-        replay = Replay(_outcome_of(ending), steps.unreached(asleep_in), steps.begins, steps.open_waits(),
-                        steps.open_waits(only_endless=True), asleep_in, has_other_wake_up)
+        replay = Replay(
+            _outcome_of(ending),
+            steps.unreached(asleep_in),
+            steps.begins,
+            steps.open_waits(),
+            steps.open_waits(only_endless=True),
+            asleep_in,
+            has_other_wake_up,
+        )
         return [*self._warnings, *findings_of(replay, self._is_accepted)]
 
 

@@ -34,8 +34,9 @@ MAX_JOBS: Final = 100_000
 _CHECKS_MAX = 1_000_000
 
 
-def memory_queue(clock: FakeClock | None = None, *, name: str = DEFAULT_QUEUE, max_jobs: int = MAX_JOBS,
-                 cron: bool = True) -> Queue:
+def memory_queue(
+    clock: FakeClock | None = None, *, name: str = DEFAULT_QUEUE, max_jobs: int = MAX_JOBS, cron: bool = True
+) -> Queue:
     """Create an in-memory test queue with a store of its own. Its jobs wait until you call `drain`.
 
     Args:
@@ -105,8 +106,9 @@ def drain(queue: Queue, *, max_jobs: int | None = None, delayed: bool = False, c
     return report
 
 
-async def adrain(queue: Queue, *, max_jobs: int | None = None, delayed: bool = False,
-                 check_replay: bool = False) -> Report:
+async def adrain(
+    queue: Queue, *, max_jobs: int | None = None, delayed: bool = False, check_replay: bool = False
+) -> Report:
     """Run due jobs from an async test, as `drain` does.
 
     Async jobs run in the test's event loop, so they can use its async fixtures. As on a node, other jobs run in a
@@ -143,8 +145,10 @@ def store_of(queue: Queue) -> RecordingStore:
     """
     store = queue.store
     if not isinstance(store, RecordingStore):
-        raise InvalidArgument(f"{queue!r} is not a test queue: make one with callboard.testing.memory_queue() or "
-                              "callboard.testing.inline()")
+        raise InvalidArgument(
+            f"{queue!r} is not a test queue: make one with callboard.testing.memory_queue() or "
+            "callboard.testing.inline()"
+        )
     return store
 
 
@@ -168,8 +172,9 @@ class InlineQueue(Queue):
         self.report = Report() if report is None else report
         self._order = partial(self._run_after, self._order)
 
-    def _run_after(self, apply: Callable[[JobStore, str, Message], Done], store: JobStore, url: str,
-                   command: Message) -> Done:
+    def _run_after(
+        self, apply: Callable[[JobStore, str, Message], Done], store: JobStore, url: str, command: Message
+    ) -> Done:
         """Apply a command, such as a cancel or a retry, and run the jobs that it has made ready."""
         done = apply(store, url, command)
         self._run()
@@ -200,8 +205,9 @@ class InlineQueue(Queue):
         self._run()
         return job_id
 
-    def push_many(self, jobs: Iterable[Job | BoundJob], *, ids: Iterable[str] | None = None,
-                  **options: Any) -> list[str]:
+    def push_many(
+        self, jobs: Iterable[Job | BoundJob], *, ids: Iterable[str] | None = None, **options: Any
+    ) -> list[str]:
         """Enqueue several jobs and run them. Their exceptions are recorded in `report` rather than raised.
 
         Args:
@@ -216,8 +222,17 @@ class InlineQueue(Queue):
         self._run()
         return pushed
 
-    def send(self, job_id: str, name: str, value: object = True, *, connection: object = None,  # noqa: FBT002 - a value
-             exclusive: bool = False, by: str = "", reason: str = "") -> bool:
+    def send(
+        self,
+        job_id: str,
+        name: str,
+        value: object = True,  # noqa: FBT002 - a value
+        *,
+        connection: object = None,
+        exclusive: bool = False,
+        by: str = "",
+        reason: str = "",
+    ) -> bool:
         """Send an event, and run the jobs that it wakes.
 
         Args:

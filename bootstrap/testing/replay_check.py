@@ -100,8 +100,9 @@ class CheckedSteps(JobSteps):
         if self._is_main():
             if self._position < len(trace.ordered):
                 if (expected := trace.ordered[self._position]) != call.key:
-                    self._diverge(f"it called {call.name!r}{call_site()} where it had called {trace.calls[expected]}; "
-                                  f"{_ADVICE}")
+                    self._diverge(
+                        f"it called {call.name!r}{call_site()} where it had called {trace.calls[expected]}; {_ADVICE}"
+                    )
             elif trace.has_returned:
                 self._diverge(f"it called {call.name!r}{call_site()} where it had returned; {_ADVICE}")
             else:

@@ -58,8 +58,10 @@ class Run:
         what = call_text(self.name, self.arguments) + (".failed()" if self.step == "failed" else "")
         after = f" for {self.delay_s:g} s" if self.outcome in {"retried", "snoozed"} else ""
         error = "" if self.error is None else f": {self.error.kind}: {self.error.message}"
-        steps = "".join(f"; step {name!r} raised {type(raised).__name__}: {raised}"
-                        for name, raised in dict(self.step_errors).items())
+        steps = "".join(
+            f"; step {name!r} raised {type(raised).__name__}: {raised}"
+            for name, raised in dict(self.step_errors).items()
+        )
         return f"{what} attempt {self.attempt} {self.outcome}{after}{error}{steps}"
 
 
@@ -127,8 +129,12 @@ class Report:
 
     def _failures(self) -> list[Run]:
         retrying = {run.id: run.retrying_steps for run in self.runs}  # after each job's last run
-        return [run for run in self.runs if (run.error is not None and run.outcome != "snoozed")
-                or any(name in retrying[run.id] for name, _ in run.step_errors)]
+        return [
+            run
+            for run in self.runs
+            if (run.error is not None and run.outcome != "snoozed")
+            or any(name in retrying[run.id] for name, _ in run.step_errors)
+        ]
 
     def _of(self, outcome: RunOutcome) -> list[Run]:
         return [run for run in self.runs if run.step == "handle" and run.outcome == outcome]

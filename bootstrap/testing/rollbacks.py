@@ -166,8 +166,12 @@ class _StatementWrapper:
         """Execute a statement. Only PostgreSQL needs a savepoint, as it rejects all statements after a failed one."""
         self.clear_rollback_flag()
         connection = self._connection
-        if (connection.vendor != "postgresql" or connection.needs_rollback
-                or any(connection.savepoint_ids[self._depth :]) or str(sql).startswith(_OF_SAVEPOINTS)):
+        if (
+            connection.vendor != "postgresql"
+            or connection.needs_rollback
+            or any(connection.savepoint_ids[self._depth :])
+            or str(sql).startswith(_OF_SAVEPOINTS)
+        ):
             return execute(sql, *more)
         self._send(_SAVEPOINT)
         try:

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 HEADERS: Final = {
     "Content-Security-Policy": "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; "
-                               "connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'",
+    "connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'",
     "X-Content-Type-Options": "nosniff",
     "Referrer-Policy": "same-origin",
     "Cross-Origin-Opener-Policy": "same-origin",
@@ -122,7 +122,9 @@ def origin_error(headers: Mapping[str, str], what: str) -> str:
     origin = headers.get("origin", "")
     if headers.get("sec-fetch-site") is not None or "://" not in origin:
         return f"{what} on the dashboard's own pages"
-    return (f"{what} on the dashboard's own pages. This request comes from {printable(origin[:200])}, and its "
-            f"Host header names {printable(headers.get('host', '')[:200])!r}. If that is the dashboard, its proxy has "
-            "to pass on the Host header as the browser sent it, with the port; in nginx: "
-            "proxy_set_header Host $http_host;")
+    return (
+        f"{what} on the dashboard's own pages. This request comes from {printable(origin[:200])}, and its "
+        f"Host header names {printable(headers.get('host', '')[:200])!r}. If that is the dashboard, its proxy has "
+        "to pass on the Host header as the browser sent it, with the port; in nginx: "
+        "proxy_set_header Host $http_host;"
+    )

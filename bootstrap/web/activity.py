@@ -86,13 +86,23 @@ def activity(context: PageContext) -> dict[str, Any]:
     """Return the template's variables."""
     queues, latest = context.now.status.queues, context.read(ended_jobs)[:LATEST_MAX]
     chosen = {key: value for key in ("queue", "name") if (value := context.query.get(key, "")[:_NAME_MAX])}
-    series = context.reads.get(("series", *chosen.items()),
-                               lambda: series_of(context.now.runs, context.now.now_ms // MINUTE_MS, **chosen))
-    return {"is_new": not any(one.completed or one.failed or one.cancelled or one.ready or one.running or one.delayed
-                              or one.assigned for one in queues),
-            "latest": [(context.line(job, _remark(context, job)),
-                        context.to.flow(job.id) if is_flow(job) else context.to.job(job.id)) for job in latest],
-            "activity": series and _charts(context, series, chosen)}
+    series = context.reads.get(
+        ("series", *chosen.items()), lambda: series_of(context.now.runs, context.now.now_ms // MINUTE_MS, **chosen)
+    )
+    return {
+        "is_new": not any(
+            one.completed or one.failed or one.cancelled or one.ready or one.running or one.delayed or one.assigned
+            for one in queues
+        ),
+        "latest": [
+            (
+                context.line(job, _remark(context, job)),
+                context.to.flow(job.id) if is_flow(job) else context.to.job(job.id),
+            )
+            for job in latest
+        ],
+        "activity": series and _charts(context, series, chosen),
+    }
 
 
 def _charts(context: PageContext, series: Series, chosen: Mapping[str, str]) -> dict[str, Any]:
@@ -101,15 +111,20 @@ def _charts(context: PageContext, series: Series, chosen: Mapping[str, str]) -> 
     search = "".join(f" {typed(key, value)}" for key, value in chosen.items())
     longest = [f", longest: {_span(bar.longest_wait_s)}" for bar in bars]
     return {
-        "completed": total.completed, "failed": total.failed, "search": search, "jobs": _jobs_chart(context, series),
+        "completed": total.completed,
+        "failed": total.failed,
+        "search": search,
+        "jobs": _jobs_chart(context, series),
         "waits": _times_chart(context, series, [bar.wait_s for bar in bars], longest),
         "durations": _times_chart(context, series, [bar.duration_s for bar in bars], [""] * len(bars)),
-        "all_waits": _percentiles(total.wait_s), "all_durations": _percentiles(total.duration_s),
+        "all_waits": _percentiles(total.wait_s),
+        "all_durations": _percentiles(total.duration_s),
         "longest": _span(total.longest_wait_s),
         "menus": [_menu(context, chosen, *group) for group in groups],
         "slowest": [(title, _slowest(context, chosen, key, runs)) for title, key, runs in groups],
         "older_nodes": first_names(series.older_nodes, _NODES_MAX) if series.older_nodes else "",
-        "has_others": any(OTHERS in runs for _, key, runs in groups if key in chosen)}
+        "has_others": any(OTHERS in runs for _, key, runs in groups if key in chosen),
+    }
 
 
 def _href(context: PageContext, chosen: Mapping[str, str], key: str, value: str) -> str:
@@ -117,8 +132,9 @@ def _href(context: PageContext, chosen: Mapping[str, str], key: str, value: str)
     return context.to.page("", **{one: text for one, text in {**chosen, key: value}.items() if text})
 
 
-def _menu(context: PageContext, chosen: Mapping[str, str], title: str, key: str,
-          runs: Mapping[str, Runs]) -> dict[str, Any]:
+def _menu(
+    context: PageContext, chosen: Mapping[str, str], title: str, key: str, runs: Mapping[str, Runs]
+) -> dict[str, Any]:
     names = sorted((name for name in runs if name != OTHERS), key=lambda name: -runs[name].ended)
     choices = [(name or "all", _href(context, chosen, key, name)) for name in ("", *sorted(names[:CHOICES_MAX]))]
     return {"title": title, "value": chosen.get(key, ""), "choices": choices, "more": len(names[CHOICES_MAX:])}
@@ -127,9 +143,17 @@ def _menu(context: PageContext, chosen: Mapping[str, str], title: str, key: str,
 def _slowest(context: PageContext, chosen: Mapping[str, str], key: str, runs: Mapping[str, Runs]) -> list[Slow]:
     """Return the queues or job names with the longest waits, by their 95th percentile."""
     names = sorted(runs, key=lambda name: (-(runs[name].wait_s(95) or 0.0), name))
-    return [Slow(name or "all others", name and _href(context, chosen, key, name), sum(runs[name].waits.values()),
-                 _percentiles(runs[name].wait_s), _percentiles(runs[name].duration_s),
-                 _span(runs[name].longest_wait_s if runs[name].waits else None)) for name in names[:SLOWEST_MAX]]
+    return [
+        Slow(
+            name or "all others",
+            name and _href(context, chosen, key, name),
+            sum(runs[name].waits.values()),
+            _percentiles(runs[name].wait_s),
+            _percentiles(runs[name].duration_s),
+            _span(runs[name].longest_wait_s if runs[name].waits else None),
+        )
+        for name in names[:SLOWEST_MAX]
+    ]
 
 
 def _percentiles(percentile_s: Callable[[int], float | None]) -> Times:
@@ -170,22 +194,38 @@ def _stacked(top: float, **values: float) -> list[tuple[str, float, float]]:
 
 def _jobs_chart(context: PageContext, series: Series) -> Chart:
     top = scale_top(max(bar.completed + bar.failed for bar in series.bars))
-    return Chart([f"{top:,}", f"{top // 2:,}", "0"], _times(context, series), [
-        Column(f"{_time(context, series, at)}: {bar.completed:,} completed, {bar.failed:,} failed",
-               _stacked(top, bad=bar.failed, success=bar.completed)) for at, bar in enumerate(series.bars)])
+    return Chart(
+        [f"{top:,}", f"{top // 2:,}", "0"],
+        _times(context, series),
+        [
+            Column(
+                f"{_time(context, series, at)}: {bar.completed:,} completed, {bar.failed:,} failed",
+                _stacked(top, bad=bar.failed, success=bar.completed),
+            )
+            for at, bar in enumerate(series.bars)
+        ],
+    )
 
 
-def _times_chart(context: PageContext, series: Series, minutes: Sequence[Callable[[int], float | None]],
-                 remarks: Sequence[str]) -> Chart:
+def _times_chart(
+    context: PageContext, series: Series, minutes: Sequence[Callable[[int], float | None]], remarks: Sequence[str]
+) -> Chart:
     """Chart each minute's median in front of its 95th percentile. `minutes` has a function for their percentiles."""
     highest_s = max(percentile_s(95) or 0.0 for percentile_s in minutes)
     unit_s, unit = next((one for one in ((3_600, "h"), (60, "min"), (1, "s")) if highest_s > one[0]), (0.001, "ms"))
     top, columns = scale_top(highest_s / unit_s), list[Column]()
     for at, (percentile_s, remark) in enumerate(zip(minutes, remarks, strict=True)):
-        heights = {kind: _height(time_s, top * unit_s) for kind, percent in (("p95", 95), ("median", 50))
-                   if (time_s := percentile_s(percent)) is not None}
+        heights = {
+            kind: _height(time_s, top * unit_s)
+            for kind, percent in (("p95", 95), ("median", 50))
+            if (time_s := percentile_s(percent)) is not None
+        }
         median, p95 = _percentiles(percentile_s)
         text = f"median {median}, p95 {p95}{remark}" if heights else "none measured"
-        columns.append(Column(f"{_time(context, series, at)}: {text}",
-                              [(kind, round(100 - height, 1), height) for kind, height in heights.items()]))
+        columns.append(
+            Column(
+                f"{_time(context, series, at)}: {text}",
+                [(kind, round(100 - height, 1), height) for kind, height in heights.items()],
+            )
+        )
     return Chart([f"{top:,} {unit}", f"{top // 2:,} {unit}", "0"], _times(context, series), columns)

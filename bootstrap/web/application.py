@@ -73,6 +73,7 @@ if TYPE_CHECKING:
     from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
     from callboard.web.signin import Passwords
+
     Who = tuple[str, str] | None
     Login = Callable[[Request], Who | Awaitable[Who]]
 
@@ -100,9 +101,11 @@ PAGES: Final[dict[str, tuple[str, str, Callable[[PageContext], dict[str, Any]]]]
 """Pages by path: the navigation label, the template, and the function that builds its variables."""
 FORM_MAX_BYTES: Final = 64 << 10
 _CACHED_S: Final = 3_600
-_NO_HOST: Final = ("no such host is served here: {!r}. If it is the dashboard's name, add it to its hosts (--host). If "
-                   "a proxy changed the Host header, have it pass on the browser's; in nginx: "
-                   "proxy_set_header Host $http_host;")
+_NO_HOST: Final = (
+    "no such host is served here: {!r}. If it is the dashboard's name, add it to its hosts (--host). If "
+    "a proxy changed the Host header, have it pass on the browser's; in nginx: "
+    "proxy_set_header Host $http_host;"
+)
 _CONFLICT: Final = "it has run again since, or another job holds its unique key"
 """A replacement for the store's message, which reveals a unique key derived from arguments."""
 _STATUS: Final = {NotFound: 404, InvalidArgument: 400, Unavailable: 503}
@@ -131,11 +134,14 @@ def installation_of(name: str | None, colour: str | None) -> Installation:
     """
     name, colour = (name or "").strip(), colour or UNNAMED.colour
     if len(name) > NAME_MAX or not name.isprintable():
-        raise InvalidArgument(f"the installation's name is one line of {NAME_MAX} characters at most, such as "
-                              f"production, not {name[:100]!r}")
+        raise InvalidArgument(
+            f"the installation's name is one line of {NAME_MAX} characters at most, such as "
+            f"production, not {name[:100]!r}"
+        )
     if colour not in COLOURS:
-        raise UnknownOption(f"the dashboard has no colour {colour!r}{did_you_mean(colour, COLOURS)}; use "
-                            f"{', '.join(COLOURS)}")
+        raise UnknownOption(
+            f"the dashboard has no colour {colour!r}{did_you_mean(colour, COLOURS)}; use {', '.join(COLOURS)}"
+        )
     return Installation(name, colour)
 
 
@@ -163,8 +169,15 @@ class Files:
 
 
 def app(  # noqa: PLR0913 - one keyword per setting
-    store: str = DEFAULT_STORE, cluster: str | None = None, *, login: Login, hosts: Collection[str] = (),
-    cluster_key: str | None = None, arguments: str = "read", masks: Collection[str] = (), name: str | None = None,
+    store: str = DEFAULT_STORE,
+    cluster: str | None = None,
+    *,
+    login: Login,
+    hosts: Collection[str] = (),
+    cluster_key: str | None = None,
+    arguments: str = "read",
+    masks: Collection[str] = (),
+    name: str | None = None,
     colour: str | None = None,
 ) -> Starlette:
     """Create the web dashboard, to mount in your own application or serve by itself.
@@ -199,8 +212,16 @@ def app(  # noqa: PLR0913 - one keyword per setting
 class Site:
     """The dashboard of one cluster."""
 
-    def __init__(self, client: Client, login: Login, passwords: Passwords | None = None, *,
-                 seeing: Role = Role.READ, masks: Collection[str] = (), installation: Installation = UNNAMED) -> None:
+    def __init__(
+        self,
+        client: Client,
+        login: Login,
+        passwords: Passwords | None = None,
+        *,
+        seeing: Role = Role.READ,
+        masks: Collection[str] = (),
+        installation: Installation = UNNAMED,
+    ) -> None:
         """Set up the dashboard. The store is not read until the first request.
 
         Args:
@@ -221,8 +242,13 @@ class Site:
         self._reads = Reads()
         self._kept = Kept()
         self._tasks = Tasks(lambda message, by: client.order(message, by=by), self._reads.renew)
-        self._templates = Environment(loader=PackageLoader("callboard.web"), autoescape=True, trim_blocks=True,
-                                      lstrip_blocks=True, undefined=StrictUndefined)
+        self._templates = Environment(
+            loader=PackageLoader("callboard.web"),
+            autoescape=True,
+            trim_blocks=True,
+            lstrip_blocks=True,
+            undefined=StrictUndefined,
+        )
         self._files = Files()
 
     def application(self, hosts: Collection[str]) -> Starlette:
@@ -233,12 +259,24 @@ class Site:
         routes = [Route(f"/{path}", partial(self._page, path, self._answer)) for path in PAGES]
         routes += [Route(f"/jobs.{kind}", partial(self._page, kind, self._export)) for kind in KINDS]
         routes.append(Route(f"/{restarts.PAGE}", partial(self._page, restarts.PAGE, self._confirm)))
-        return Starlette(routes=[
-            *routes, Route("/order", self._command, methods=["POST"]), Route("/static/{name}", self._file),
-            *([Route("/sign-in", self._sign_in_form), Route("/sign-in", self._sign_in, methods=["POST"]),
-               Route("/sign-out", self._sign_out, methods=["POST"])] if self._passwords else []),
-        ], middleware=[Middleware(Rules, hosts=names)], exception_handlers={
-            RefusedError: _refused, UsersFileError: _refused, InvalidArgument: _refused})
+        return Starlette(
+            routes=[
+                *routes,
+                Route("/order", self._command, methods=["POST"]),
+                Route("/static/{name}", self._file),
+                *(
+                    [
+                        Route("/sign-in", self._sign_in_form),
+                        Route("/sign-in", self._sign_in, methods=["POST"]),
+                        Route("/sign-out", self._sign_out, methods=["POST"]),
+                    ]
+                    if self._passwords
+                    else []
+                ),
+            ],
+            middleware=[Middleware(Rules, hosts=names)],
+            exception_handlers={RefusedError: _refused, UsersFileError: _refused, InvalidArgument: _refused},
+        )
 
     async def _file(self, request: Request) -> Response:
         found = self._files.get(request.path_params["name"])
@@ -273,11 +311,20 @@ class Site:
             raise RefusedError(origin_error(request.headers, what))
 
     def _context(self, request: Request, person: Person) -> PageContext:
-        return PageContext(self._client, self._reads.round(), self._kept, self._tasks, person, Times.of(request),
-                           Links.of(request), single_values(request.query_params.multi_items()))
+        return PageContext(
+            self._client,
+            self._reads.round(),
+            self._kept,
+            self._tasks,
+            person,
+            Times.of(request),
+            Links.of(request),
+            single_values(request.query_params.multi_items()),
+        )
 
-    async def _page(self, path: str, answer: Callable[[str, Request, PageContext], Response],
-                    request: Request) -> Response:
+    async def _page(
+        self, path: str, answer: Callable[[str, Request, PageContext], Response], request: Request
+    ) -> Response:
         person = await self._authenticate(request)
         if person is None:
             page = "jobs" if path in KINDS else path  # a download would leave the sign-in page on screen
@@ -290,8 +337,14 @@ class Site:
 
     def _answer(self, path: str, request: Request, context: PageContext) -> Response:
         """Return the page, or 304 if the browser's copy is current."""
-        key = (path, str(request.query_params), context.person, context.times.name, context.times.is_local,
-               context.to.root)
+        key = (
+            path,
+            str(request.query_params),
+            context.person,
+            context.times.name,
+            context.times.is_local,
+            context.to.root,
+        )
         try:
             body = context.reads.get(key, lambda: self._draw(path, context))
         except ElsewhereError as elsewhere:
@@ -305,8 +358,11 @@ class Site:
 
     def _export(self, kind: str, _: Request, context: PageContext) -> Response:
         """Return the matching jobs as a download."""
-        return StreamingResponse(export(context, kind), media_type=KINDS[kind], headers={
-            "Content-Disposition": f'attachment; filename="jobs.{kind}"', "Cache-Control": "no-store"})
+        return StreamingResponse(
+            export(context, kind),
+            media_type=KINDS[kind],
+            headers={"Content-Disposition": f'attachment; filename="jobs.{kind}"', "Cache-Control": "no-store"},
+        )
 
     def _confirm(self, path: str, _: Request, context: PageContext) -> Response:
         """Return the preview of a fork or rerun. It is neither cached nor refreshed: its form has the fork's id."""
@@ -319,11 +375,23 @@ class Site:
 
     def _render(self, template: str, context: PageContext, **more: Any) -> bytes:
         tabs = [(path, title) for path, (title, _, _) in PAGES.items() if title]
-        base = {"signs": self._passwords is not None, "context": context, "to": context.to,
-                "at": context.times.at, "tab": "-", "marks_of_minutes": partial(marks_of_minutes, context),
-                "version": self._files.version, "every": FRESH_S, "snapshot": None, "Role": Role, "tabs": tabs,
-                "styles": self._files.of(template, ".css"), "scripts": self._files.of(template, ".js"),
-                "may_give": partial(_may_run, context), "installation": self._installation}
+        base = {
+            "signs": self._passwords is not None,
+            "context": context,
+            "to": context.to,
+            "at": context.times.at,
+            "tab": "-",
+            "marks_of_minutes": partial(marks_of_minutes, context),
+            "version": self._files.version,
+            "every": FRESH_S,
+            "snapshot": None,
+            "Role": Role,
+            "tabs": tabs,
+            "styles": self._files.of(template, ".css"),
+            "scripts": self._files.of(template, ".js"),
+            "may_give": partial(_may_run, context),
+            "installation": self._installation,
+        }
         return self._templates.get_template(template).render({**base, **more}).encode()
 
     def _failed(self, context: PageContext, error: QueueError) -> Response:
@@ -335,8 +403,14 @@ class Site:
     async def _sign_in_form(self, request: Request, target: str | None = None) -> Response:
         """Show the sign-in form. After a wrong password, `target` is the page that the user asked for."""
         wrong, query = target is not None, request.query_params
-        body = self._render("signin.html", self._context(request, ANYBODY), title="Sign in", wrong=wrong,
-                            place=query.get("to", "") if target is None else target, late=query.get("late") == "yes")
+        body = self._render(
+            "signin.html",
+            self._context(request, ANYBODY),
+            title="Sign in",
+            wrong=wrong,
+            place=query.get("to", "") if target is None else target,
+            late=query.get("late") == "yes",
+        )
         return _uncached(body, 403 if wrong else 200)
 
     async def _sign_in(self, request: Request) -> Response:
@@ -373,8 +447,9 @@ class Site:
         try:
             command = order_of(fields)
             if not context.may(command.role):
-                return PlainTextResponse(f"{context.person.name} may not do this: it needs the role "
-                                         f"{command.role.name.lower()}", 403)
+                return PlainTextResponse(
+                    f"{context.person.name} may not do this: it needs the role {command.role.name.lower()}", 403
+                )
             ask = command.ask(fields)
             if not is_sure(ask, fields):
                 back = command.back(context.to, fields)
@@ -449,8 +524,10 @@ class Rules:
 
         async def with_headers(message: Message) -> None:
             if message["type"] == "http.response.start":
-                message["headers"] = [*message["headers"], *((name.lower().encode(), value.encode())
-                                                             for name, value in HEADERS.items())]
+                message["headers"] = [
+                    *message["headers"],
+                    *((name.lower().encode(), value.encode()) for name, value in HEADERS.items()),
+                ]
             await send(message)
 
         scope = {**scope, "path": without_slash(scope["path"], scope.get("root_path", ""))}

@@ -46,8 +46,12 @@ def page(context: PageContext) -> dict[str, Any]:
     total = context.now.status.approvals
     number = "No approval is" if str(total) == "0" else f"{total} approval{' is' if total.number == 1 else 's are'}"
     sentence = f"The open approvals of {tenant[:200]}." if tenant else f"{number} open."
-    return {"sentence": sentence, "tenant": tenant, "forms": [_form(context, one, "", tenant or "") for one in found],
-            "later": after and context.to.page("approvals", **{"tenant": tenant or "", "from": after})}
+    return {
+        "sentence": sentence,
+        "tenant": tenant,
+        "forms": [_form(context, one, "", tenant or "") for one in found],
+        "later": after and context.to.page("approvals", **{"tenant": tenant or "", "from": after}),
+    }
 
 
 def forms_under(context: PageContext, job_id: str, page_name: str) -> list[ApprovalForm]:
@@ -60,28 +64,52 @@ def _form(context: PageContext, approval: Approval, page_name: str, subject: str
     sees, masks, key = context.person.sees, context.person.masks, key_of(approval)
     question = (approval.question or approval.summary) if sees else f"{approval.name} (its question is {HIDDEN})"
     details = approval.details if sees else {}
-    until = "without a deadline" if approval.expires_at is None else (
-        f"open until {context.when(round(approval.expires_at.timestamp() * 1000))}")
-    fields = {"job": approval.job_id, "approval": key, "about": summary_of(question, details, masks), "page": page_name,
-              "of": subject}
-    return ApprovalForm(f"approval-{sha256(key.encode()).hexdigest()[:12]}", approval.job_id, approval.name,
-                        approval.job_name, approval.tenant, question, detail_texts(details, masks),
-                        f"asked {context.now.age(round(approval.asked_at.timestamp() * 1000))} ago, {until}",
-                        [_ask(verb, fields) for verb in _VALUES
-                         if context.may(Role.OPERATE) and not approval.unreadable])
+    until = (
+        "without a deadline"
+        if approval.expires_at is None
+        else (f"open until {context.when(round(approval.expires_at.timestamp() * 1000))}")
+    )
+    fields = {
+        "job": approval.job_id,
+        "approval": key,
+        "about": summary_of(question, details, masks),
+        "page": page_name,
+        "of": subject,
+    }
+    return ApprovalForm(
+        f"approval-{sha256(key.encode()).hexdigest()[:12]}",
+        approval.job_id,
+        approval.name,
+        approval.job_name,
+        approval.tenant,
+        question,
+        detail_texts(details, masks),
+        f"asked {context.now.age(round(approval.asked_at.timestamp() * 1000))} ago, {until}",
+        [_ask(verb, fields) for verb in _VALUES if context.may(Role.OPERATE) and not approval.unreadable],
+    )
 
 
 def _ask(verb: str, fields: Mapping[str, str]) -> Ask:
-    return Ask(verb, verb.capitalize(), f"{verb.capitalize()} this? {field(fields, 'about')}",
-               {name: fields[name] for name in _FIELDS if name in fields}, tone="main" if _VALUES[verb] else "fail")
+    return Ask(
+        verb,
+        verb.capitalize(),
+        f"{verb.capitalize()} this? {field(fields, 'about')}",
+        {name: fields[name] for name in _FIELDS if name in fields},
+        tone="main" if _VALUES[verb] else "fail",
+    )
 
 
 def _answer(verb: str, context: PageContext, fields: Mapping[str, str]) -> None:
     job_id, queue = lookup_id(field(fields, "job")), context.client.queue
-    if not any(queue.answer(one, _VALUES[verb], by=context.person.name, reason=fields.get("reason", "").strip())
-               for one in approvals_of(queue.store, job_id) if key_of(one) == field(fields, "approval")):
-        raise QueueError(f"nothing was sent: this approval of job {job_id} is no longer open. It was answered, "
-                         "its time is over, or the job has ended; the job's page says which")
+    if not any(
+        queue.answer(one, _VALUES[verb], by=context.person.name, reason=fields.get("reason", "").strip())
+        for one in approvals_of(queue.store, job_id)
+        if key_of(one) == field(fields, "approval")
+    ):
+        raise QueueError(
+            f"nothing was sent: this approval of job {job_id} is no longer open. It was answered, "
+            "its time is over, or the job has ended; the job's page says which"
+        )
 
 
 def _back(to: Links, fields: Mapping[str, str]) -> str:

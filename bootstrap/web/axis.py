@@ -25,8 +25,10 @@ COMMANDS_SHOWN: Final = 5
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _FORMAT: Final = "%Y-%m-%dT%H:%MZ"
 _MS: Final = re.compile(r"[0-9]{1,15}")
-_MARK: Final = Markup('<a href="{}" class="mark {}"><title>{}</title><circle cx="{}%" cy="50%" r="9"/>'
-                      '<text x="{}%" y="50%" dy="4">{}</text></a>')
+_MARK: Final = Markup(
+    '<a href="{}" class="mark {}"><title>{}</title><circle cx="{}%" cy="50%" r="9"/>'
+    '<text x="{}%" y="50%" dy="4">{}</text></a>'
+)
 _MARKS: Final = Markup('<svg class="marks" data-first="{}" data-last="{}" data-to="{}"{}>{}</svg>')
 
 
@@ -85,8 +87,11 @@ def marks(context: PageContext, first_ms: int, last_ms: int, cause: Changed | No
         more = f", and {len(some) - 1:,} more" if len(some) > 1 else ""
         text = f"{context.when(one.at_ms)}: {words_of(one).text}{more}"
         x = number(at)
-        drawn.append(_MARK.format(link_to(context, one.at_ms // MINUTE_MS), "cause" if one == cause else kind, text,
-                                  x, x, letter))
+        drawn.append(
+            _MARK.format(
+                link_to(context, one.at_ms // MINUTE_MS), "cause" if one == cause else kind, text, x, x, letter
+            )
+        )
     hidden = Markup() if drawn else Markup(' aria-hidden="true"')
     return _MARKS.format(first_ms, last_ms, context.to.page("changes"), hidden, Markup().join(drawn))
 
@@ -101,5 +106,9 @@ def recent_commands(context: PageContext, queue: str) -> list[tuple[str, str, st
     """Return time, user and text of a queue's latest commands, newest first, including the last pause or resume."""
     of_queue = [one for one in reversed(changes_since(context, 0).changes) if one.fields.get("queue") == queue]
     pause = next((one for one in of_queue if one.what == "SetPaused"), None)
-    return [(context.when(one.at_ms), words.parts[0], words._replace(who="", about="it").text)
-            for at, one in enumerate(of_queue) if at < COMMANDS_SHOWN or one is pause for words in (words_of(one),)]
+    return [
+        (context.when(one.at_ms), words.parts[0], words._replace(who="", about="it").text)
+        for at, one in enumerate(of_queue)
+        if at < COMMANDS_SHOWN or one is pause
+        for words in (words_of(one),)
+    ]

@@ -77,11 +77,15 @@ def page(context: PageContext) -> dict[str, Any]:
     rows = [_totals_row(snapshot), *(_row(context, queue, reasons.get(queue.queue)) for queue in queues)]
     # A sleeper with keys or a tenant is listed as waiting, any other as delayed.
     keyed = sum(one.in_line - one.waits.limit.jobs for one in snapshot.status.queues)
-    return {"under": under(snapshot.status) + details(snapshot, lambda minutes: empty_at(context, minutes)),
-            "asleep": f"state:{'waiting' if 2 * keyed > snapshot.status.sleeping.number else 'delayed'}",
-            "on_nodes": stuck_on_nodes(snapshot.status, snapshot.now_ms)[:WANTS_MAX],
-            "rows": rows, "wants": [*_urgent(context), *_stuck_items(context)],
-            "more": len(snapshot.status.queues) - len(queues), **activity(context)}
+    return {
+        "under": under(snapshot.status) + details(snapshot, lambda minutes: empty_at(context, minutes)),
+        "asleep": f"state:{'waiting' if 2 * keyed > snapshot.status.sleeping.number else 'delayed'}",
+        "on_nodes": stuck_on_nodes(snapshot.status, snapshot.now_ms)[:WANTS_MAX],
+        "rows": rows,
+        "wants": [*_urgent(context), *_stuck_items(context)],
+        "more": len(snapshot.status.queues) - len(queues),
+        **activity(context),
+    }
 
 
 def _shown(queues: Sequence[QueueView]) -> list[QueueView]:
@@ -92,11 +96,18 @@ def _shown(queues: Sequence[QueueView]) -> list[QueueView]:
 def _urgent(context: PageContext) -> list[Want]:
     """Return the urgent failure causes."""
     groups, href = context.now.failed.urgent, context.to.page("failures")
-    found = [Want(f"{group.number} {group.cause.name} failed", f"{group.cause.kind}: {context.message(group)}",
-                  "View", href, "fail",
-                  charts.marks(group.known.minutes, f"Failures of {group.cause.name} by the minute"),
-                  tuple(buttons_of(context, group)))
-             for group in groups[:WANTS_MAX]]
+    found = [
+        Want(
+            f"{group.number} {group.cause.name} failed",
+            f"{group.cause.kind}: {context.message(group)}",
+            "View",
+            href,
+            "fail",
+            charts.marks(group.known.minutes, f"Failures of {group.cause.name} by the minute"),
+            tuple(buttons_of(context, group)),
+        )
+        for group in groups[:WANTS_MAX]
+    ]
     more = len(groups) - len(found)
     return [*found, Want(f"{more:,} more", f"reason{'s' * (more != 1)}", "See all", href, "fail")] if more else found
 
@@ -111,8 +122,11 @@ def _stuck_items(context: PageContext) -> list[Want]:
 
 def _stuck_item(context: PageContext, one: Stuck) -> Want:
     label = {"paused": "Resume", "stopped": "Start it", "limit": "Allow more"}.get(one.kind, "View")
-    href = context.to.flow(one.about) if one.kind == "step" else (
-        context.to.page("work", key=one.about) if one.about else context.to.queue(one.queue))
+    href = (
+        context.to.flow(one.about)
+        if one.kind == "step"
+        else (context.to.page("work", key=one.about) if one.about else context.to.queue(one.queue))
+    )
     return Want(one.what, one.text, label if context.may(Role.OPERATE) else "View", href)
 
 
@@ -122,11 +136,16 @@ def _totals_row(snapshot: Snapshot) -> QueueRow:
     completed = [sum(column) for column in zip(*(line.completed for line in lines), strict=True)]
     failed = [sum(column) for column in zip(*(line.failed for line in lines), strict=True)]
     running = min(status.slots, sum(queue.running for queue in status.queues))
-    return QueueRow("All queues", waiting_text(*status.queues),
-                    snapshot.age(earliest(queue.waits.since_ms for queue in status.queues)),
-                    running=f"{running:,} of {status.slots:,}", rate=rate_text(completed), idle=not running,
-                    kind="all", past=charts.bars(completed, failed,
-                                                 "Jobs that completed, by the minute; below them those that failed"))
+    return QueueRow(
+        "All queues",
+        waiting_text(*status.queues),
+        snapshot.age(earliest(queue.waits.since_ms for queue in status.queues)),
+        running=f"{running:,} of {status.slots:,}",
+        rate=rate_text(completed),
+        idle=not running,
+        kind="all",
+        past=charts.bars(completed, failed, "Jobs that completed, by the minute; below them those that failed"),
+    )
 
 
 def _row(context: PageContext, queue: QueueView, reason: Stuck | None) -> QueueRow:
@@ -136,13 +155,18 @@ def _row(context: PageContext, queue: QueueView, reason: Stuck | None) -> QueueR
     due, fires = due_minutes(snapshot, queue.queue), ticks(snapshot, queue.queue)
     text = outlook(snapshot, queue, reason, lambda minutes: empty_at(context, minutes))
     return QueueRow(
-        queue.queue, waiting_text(queue), snapshot.age(queue.waits.since_ms), queue.busy if queue.slots else "",
+        queue.queue,
+        waiting_text(queue),
+        snapshot.age(queue.waits.since_ms),
+        queue.busy if queue.slots else "",
         rate_text(line.completed),
         charts.bars(line.completed, line.failed, f"{queue.queue}: completed by the minute, failed below"),
         text or _next_text(context, queue, due, fires),
         charts.track(SOON_MINUTES, minutes, [*due, *(at for at, _ in fires)]),
         "held" if reason or queue.stopped else "grows" if queue.grows and not queue.closed else "",
-        context.to.queue(queue.queue), idle=not queue.running)
+        context.to.queue(queue.queue),
+        idle=not queue.running,
+    )
 
 
 def _next_text(context: PageContext, queue: QueueView, due: Sequence[float], fires: Sequence[tuple[float, str]]) -> str:

@@ -44,8 +44,12 @@ TICKS: Final = 4
 _FLAG_PERCENT: Final = 5
 _TICK_PERCENT: Final = 10
 _MINUTES_SHOWN_MAX: Final = 120
-_BEGAN: Final = {Sort.FAILS: "{} began to fail", Sort.SLOWS: "{} became slow", Sort.STANDS: "{} came to a standstill",
-                 Sort.PILES: "jobs began to pile up in {}"}
+_BEGAN: Final = {
+    Sort.FAILS: "{} began to fail",
+    Sort.SLOWS: "{} became slow",
+    Sort.STANDS: "{} came to a standstill",
+    Sort.PILES: "jobs began to pile up in {}",
+}
 SAME_SHARE: Final = 0.2
 """Smaller relative differences are ignored."""
 SLOWER: Final = 2
@@ -84,10 +88,15 @@ class Then(NamedTuple):
             The sum, the same sum for the baseline period, and the indexes of the first and last step.
         """
         period, one = self.period, self.anomaly
-        minutes = (one.first, one.last) if one else (period.first, period.last) if self.minute is None else (
-            self.minute, self.minute)
+        minutes = (
+            (one.first, one.last)
+            if one
+            else (period.first, period.last)
+            if self.minute is None
+            else (self.minute, self.minute)
+        )
         first, last = (period.step_of(min(minute, period.last)) or 0 for minute in minutes)
-        return joined(period.steps[first:last + 1]), joined(period.before[first:last + 1]), first, last
+        return joined(period.steps[first : last + 1]), joined(period.before[first : last + 1]), first, last
 
 
 def page(context: PageContext) -> dict[str, Any]:
@@ -102,24 +111,44 @@ def page(context: PageContext) -> dict[str, Any]:
     before = _suspects(then, read.changes)
     cause = before[0].change if before and before[0].weight >= LIKELY else None
     listed = {id(one.change) for one in before}
-    rest = [RankedChange(one) for one in reversed(read.changes)
-            if first_ms <= one.at_ms and (live or one.at_ms < last_ms) and id(one) not in listed]
+    rest = [
+        RankedChange(one)
+        for one in reversed(read.changes)
+        if first_ms <= one.at_ms and (live or one.at_ms < last_ms) and id(one) not in listed
+    ]
     lines = _Lines(context, read.changes, then, cause)
     when = "" if then.minute is None else context.times.day(then.minute * MINUTE_MS, now_ms)
     at = asked if then.minute is None else then.minute
     return {
         "sentence": _sentence(then, when, cause, shown.scale, len(rest), now_ms // MINUTE_MS),
-        "under": _subheading(then), "when": when, "live": live, "scale": shown.scale, "broke": then.anomaly is not None,
-        "ranges": [(one.name.title(), context.to.page("changes", span=one.name) if asked is None else
-                    link_to(context, asked, span=one.name), one is shown.scale) for one in kept],
+        "under": _subheading(then),
+        "when": when,
+        "live": live,
+        "scale": shown.scale,
+        "broke": then.anomaly is not None,
+        "ranges": [
+            (
+                one.name.title(),
+                context.to.page("changes", span=one.name) if asked is None else link_to(context, asked, span=one.name),
+                one is shown.scale,
+            )
+            for one in kept
+        ],
         "link": None if at is None else link_to(context, at, span=shown.scale.name),
-        **_axis(context, shown, at), "lately": span(last_steps(shown.scale) * shown.scale.step_minutes * MINUTE_MS),
-        "end": context.times.day(min(last_ms, now_ms), now_ms), "rows": Focus(shown, then.anomaly).rows(),
-        "marks": marks(context, first_ms, last_ms, cause), "last_ms": last_ms,
-        "before": list(map(lines.suspect, before)), "back": span(BACK_MS),
-        "rest": list(map(lines.line, rest[:LISTED_MAX])), "more": len(rest) - LISTED_MAX,
-        "left_out": [*shown.left_out, *(
-            [f"Changes that can't be read are left out: {read.unreadable:,}."] if read.unreadable else [])],
+        **_axis(context, shown, at),
+        "lately": span(last_steps(shown.scale) * shown.scale.step_minutes * MINUTE_MS),
+        "end": context.times.day(min(last_ms, now_ms), now_ms),
+        "rows": Focus(shown, then.anomaly).rows(),
+        "marks": marks(context, first_ms, last_ms, cause),
+        "last_ms": last_ms,
+        "before": list(map(lines.suspect, before)),
+        "back": span(BACK_MS),
+        "rest": list(map(lines.line, rest[:LISTED_MAX])),
+        "more": len(rest) - LISTED_MAX,
+        "left_out": [
+            *shown.left_out,
+            *([f"Changes that can't be read are left out: {read.unreadable:,}."] if read.unreadable else []),
+        ],
     }
 
 
@@ -127,8 +156,12 @@ def _axis(context: PageContext, shown: Period, minute: int | None) -> dict[str, 
     """Return a minute's position in percent and the axis labels, omitting any that its flag would cover."""
     minutes, form = shown.scale.steps * shown.scale.step_minutes, "%H:%M" if shown.scale is HOUR else "%a %H:%M"
     x = None if minute is None else max(0.0, min(100.0, (minute - shown.first) / minutes * 100))
-    ticks = ["" if x is not None and -_FLAG_PERCENT < x - 100 * tick / TICKS < _FLAG_PERCENT + _TICK_PERCENT else
-             context.times.at((shown.first + minutes * tick // TICKS) * MINUTE_MS, form) for tick in range(TICKS)]
+    ticks = [
+        ""
+        if x is not None and -_FLAG_PERCENT < x - 100 * tick / TICKS < _FLAG_PERCENT + _TICK_PERCENT
+        else context.times.at((shown.first + minutes * tick // TICKS) * MINUTE_MS, form)
+        for tick in range(TICKS)
+    ]
     return {"x": None if x is None else number(x), "ticks": ticks}
 
 
@@ -138,8 +171,9 @@ def _requested_minute(context: PageContext) -> int | None:
         return None
     minute, now_ms = minute_in(context.query["at"]), context.now.now_ms
     if (minute + 1) * MINUTE_MS <= now_ms - KEPT_MS - max(one.step_minutes for one in SCALES.values()) * MINUTE_MS:
-        raise NotFound(f"changes are kept for a week, and {context.times.at(minute * MINUTE_MS, '%d %b %Y, %H:%M')} is "
-                       "longer ago")
+        raise NotFound(
+            f"changes are kept for a week, and {context.times.at(minute * MINUTE_MS, '%d %b %Y, %H:%M')} is longer ago"
+        )
     return min(minute, now_ms // MINUTE_MS)
 
 
@@ -188,16 +222,20 @@ def _suspects(then: Then, changes: Sequence[Changed]) -> list[RankedChange]:
     if then.minute is None:
         return []
     minutes = then.period.scale.step_minutes if then.anomaly else 1
-    return suspects(changes, then.minute * MINUTE_MS, (then.minute + minutes) * MINUTE_MS, then.anomaly,
-                    then.during()[0].nodes)[:SUSPECTS_MAX]
+    return suspects(
+        changes, then.minute * MINUTE_MS, (then.minute + minutes) * MINUTE_MS, then.anomaly, then.during()[0].nodes
+    )[:SUSPECTS_MAX]
 
 
 def _sentence(then: Then, when: str, cause: Changed | None, scale: Scale, changes: int, now_minute: int) -> str:
     known, one, at = then.during()[0].minutes, then.anomaly, "On" if "," in when else "At"
     if then.minute is None:
         changed = count(changes, "change") if changes else "No change is known"
-        calm = "nothing began to go wrong" if scale is HOUR else (
-            f"no trouble shows in steps of {span(scale.step_minutes * MINUTE_MS)}")
+        calm = (
+            "nothing began to go wrong"
+            if scale is HOUR
+            else (f"no trouble shows in steps of {span(scale.step_minutes * MINUTE_MS)}")
+        )
         return f"{changed} in the last {scale.name}; {calm if known else 'no node recorded statistics'}."
     if one is None:
         if then.minute >= now_minute:
@@ -209,8 +247,11 @@ def _sentence(then: Then, when: str, cause: Changed | None, scale: Scale, change
     if cause is None:
         return f"{began}."
     words = words_of(cause)
-    what = f"version {cause.fields.get('version')} came" if cause.what == DEPLOY else (
-        f"{words.parts[0]} began to lead" if cause.what == LEADER else words.text)
+    what = (
+        f"version {cause.fields.get('version')} came"
+        if cause.what == DEPLOY
+        else (f"{words.parts[0]} began to lead" if cause.what == LEADER else words.text)
+    )
     apart = _time_between(cause, one.first)
     return f"{began}: {f'{apart} after' if apart else 'just when'} {what}."
 
@@ -267,8 +308,15 @@ class _Lines:
         when = context.when(one.at_ms)
         was = was_of(one, context.when)
         remark = was if one is self._cause else ". ".join(filter(None, (was, found.sign)))
-        return Line(*sign_of(one), when, link_to(context, one.at_ms // MINUTE_MS), words_of(one).parts, remark,
-                    undo_button(context, one) if self._newest[one.subject] is one else None, f"{one.about}, {when}")
+        return Line(
+            *sign_of(one),
+            when,
+            link_to(context, one.at_ms // MINUTE_MS),
+            words_of(one).parts,
+            remark,
+            undo_button(context, one) if self._newest[one.subject] is one else None,
+            f"{one.about}, {when}",
+        )
 
 
 def last_steps(scale: Scale) -> int:
@@ -308,22 +356,31 @@ class Focus:
     def waiting(self, step: Rollup) -> int | None:
         """Count the jobs that waited in the affected queues. Return None if no leader counted them."""
         one = self._anomaly
-        return sum(seen.ready for queue, seen in step.waiting.items()
-                   if one is None or queue in one.queues) if step.led else None
+        return (
+            sum(seen.ready for queue, seen in step.waiting.items() if one is None or queue in one.queues)
+            if step.led
+            else None
+        )
 
     def growth(self, first: int, last: int) -> float:
         """Return backlog growth per minute between two steps, or 0 for coarse steps, which store only a maximum."""
         if self._period.scale.step_minutes > 1:
             return 0.0
-        known = [(at, jobs) for at in range(max(0, first), last + 1)
-                 if (jobs := self.waiting(self._period.steps[at])) is not None]
+        known = [
+            (at, jobs)
+            for at in range(max(0, first), last + 1)
+            if (jobs := self.waiting(self._period.steps[at])) is not None
+        ]
         minutes = known[-1][0] - known[0][0] if known else 0
         return (known[-1][1] - known[0][1]) / minutes if minutes else 0.0
 
     def rows(self) -> list[ChartRow]:
         """Return the rows for the jobs in focus, and one for all others."""
-        found = [self._finished("Finished", f"{self.name}, a minute" if self.name else "a minute", others=False),
-                 self._duration_row(), self._waiting()]
+        found = [
+            self._finished("Finished", f"{self.name}, a minute" if self.name else "a minute", others=False),
+            self._duration_row(),
+            self._waiting(),
+        ]
         rest = {key: runs.ended for key, runs in self._period.total.jobs.items() if not self._has(key)}
         names = list(dict.fromkeys(name for _, name in sorted(rest, key=lambda key: -rest[key]) if name != OTHERS))
         if rest:
@@ -332,12 +389,14 @@ class Focus:
 
     def _lines(self, value: Callable[[Rollup], float | None]) -> tuple[list[float | None], list[float | None]]:
         """Return the values of the period's steps and of the baseline's, with None for missing data."""
-        now, before = ([value(step) if step.minutes else None for step in steps]
-                       for steps in (self._period.steps, self._period.before))
+        now, before = (
+            [value(step) if step.minutes else None for step in steps]
+            for steps in (self._period.steps, self._period.before)
+        )
         return now, before
 
     def _ends(self) -> tuple[Rollup, Rollup]:
-        return joined(self._period.steps[-self._last:]), joined(self._period.before[-self._last:])
+        return joined(self._period.steps[-self._last :]), joined(self._period.before[-self._last :])
 
     def _finished(self, name: str, remark: str, *, others: bool) -> ChartRow:
         def rate(step: Rollup) -> float:
@@ -363,25 +422,37 @@ class Focus:
         took_s, before_s = (self.runs(one).p95_s for one in self._ends())
         past = _area(now, before, "The time within which 95 of 100 runs ended", _seconds)
         worse = took_s is not None and before_s is not None and took_s >= SLOWER * before_s
-        return ChartRow("A job takes", "95th percentile", _seconds(took_s), past,
-                        "" if before_s is None else f"{_seconds(before_s)} {self._period.scale.before}",
-                        "worse" if worse else "same")
+        return ChartRow(
+            "A job takes",
+            "95th percentile",
+            _seconds(took_s),
+            past,
+            "" if before_s is None else f"{_seconds(before_s)} {self._period.scale.before}",
+            "worse" if worse else "same",
+        )
 
     def _waiting(self) -> ChartRow:
         now, before = self._lines(self.waiting)
         where = self._anomaly.queues if self._anomaly else ()
-        last = next((one for one in reversed(now[-self._last:]) if one is not None), None)
-        row = ChartRow("Waiting", f"in {some(where, len(where))}" if where else "", _count(last),
-                       _area(now, before, "Jobs that waited", _count))
+        last = next((one for one in reversed(now[-self._last :]) if one is not None), None)
+        row = ChartRow(
+            "Waiting",
+            f"in {some(where, len(where))}" if where else "",
+            _count(last),
+            _area(now, before, "Jobs that waited", _count),
+        )
         growth = round(self.growth(len(now) - self._last, len(now) - 1))
         if growth and abs(growth) * self._last > SAME_SHARE / 2 * (last or 0):
-            return row._replace(summary=f"{'grows' if growth > 0 else 'shrinks'} by {abs(growth):,} a minute",
-                                tone="worse" if growth > 0 else "same")
+            return row._replace(
+                summary=f"{'grows' if growth > 0 else 'shrinks'} by {abs(growth):,} a minute",
+                tone="worse" if growth > 0 else "same",
+            )
         return row if before[-1] is None else row._replace(summary=f"{_count(before[-1])} {self._period.scale.before}")
 
 
-def _area(now: Sequence[float | None], before: Sequence[float | None], label: str,
-          describe: Callable[[float | None], str]) -> Markup:
+def _area(
+    now: Sequence[float | None], before: Sequence[float | None], label: str, describe: Callable[[float | None], str]
+) -> Markup:
     top = max(one or 0 for one in (*now, *before)) or 1
     return charts.area([one or 0 for one in now], top, label, before, list(map(describe, now)))
 

@@ -115,8 +115,9 @@ def retry_steps(context: PageContext, fields: Fields) -> None:
     row = context.client.store.flow(flow_id)
     plan = FlowPlan() if row is None else plan_of(row)
     found = stages(plan)  # tolerated failures block nothing
-    steps = [step for step in plan.steps
-             if fields.get("step", "") in {"", step.name} and found[step.name] is not Stage.DONE]
+    steps = [
+        step for step in plan.steps if fields.get("step", "") in {"", step.name} and found[step.name] is not Stage.DONE
+    ]
     ids = [step.job_id(flow_id, position) for step in steps for position in step.positions(At.FAILED)]
     if not ids:
         raise NotFound("there are no failed jobs left to retry")
@@ -193,6 +194,7 @@ def number_in(fields: Fields, name: str) -> int:
 
 def plain_button(order: str, label: str, subject: str, question: str = "", tone: str = "") -> Callable[[Fields], Ask]:
     """Return a builder of buttons that submit only the field `subject`. In `question`, `{}` stands for its value."""
+
     def ask(fields: Fields) -> Ask:
         value = field(fields, subject)
         return Ask(order, label, question.format(value), {subject: value}, tone=tone)
@@ -211,9 +213,14 @@ def gives(message: Callable[[Fields], Message]) -> Callable[[PageContext, Fields
 def _purge(fields: Fields) -> Ask:
     queue, jobs = field(fields, "queue"), number_in(fields, "jobs")
     wait = f"wait{'s' * (jobs == 1)}"
-    return Ask("purge", "Forget what waits…",
-               f"Forget the {count(jobs, 'job')} that {wait} in {queue}? They can't be brought back.",
-               {"queue": queue, "jobs": str(jobs)}, str(jobs), "fail")
+    return Ask(
+        "purge",
+        "Forget what waits…",
+        f"Forget the {count(jobs, 'job')} that {wait} in {queue}? They can't be brought back.",
+        {"queue": queue, "jobs": str(jobs)},
+        str(jobs),
+        "fail",
+    )
 
 
 def _limits(fields: Fields) -> Message:
@@ -267,8 +274,13 @@ def _retry_newest(context: PageContext, fields: Fields) -> None:
 
 def _retry_cause(fields: Fields) -> Ask:
     jobs = number_in(fields, "jobs")
-    return Ask("retry-cause", f"Retry the other {jobs:,}", f"Retry {count(jobs, 'job')}?",
-               {name: field(fields, name) for name in ("cause", "jobs", "until")}, tone="main")
+    return Ask(
+        "retry-cause",
+        f"Retry the other {jobs:,}",
+        f"Retry {count(jobs, 'job')}?",
+        {name: field(fields, name) for name in ("cause", "jobs", "until")},
+        tone="main",
+    )
 
 
 def _retry_others(context: PageContext, fields: Fields) -> None:
@@ -307,8 +319,13 @@ def _retry_step(fields: Fields) -> Ask:
     step, steps = fields.get("step", ""), number_in(fields, "steps")
     what = step_label(step) or f"{steps:,} steps"
     question = f"Retry {what}? What waits for {'it' if steps == 1 else 'them'} goes on when that is done."
-    return Ask("retry-step", f"Retry {what} and go on", question,
-               {"flow": field(fields, "flow"), "step": step, "steps": str(steps)}, tone="main")
+    return Ask(
+        "retry-step",
+        f"Retry {what} and go on",
+        question,
+        {"flow": field(fields, "flow"), "step": step, "steps": str(steps)},
+        tone="main",
+    )
 
 
 def _to_flow(to: Links, fields: Fields) -> str:
@@ -323,8 +340,13 @@ def _answer(fields: Fields) -> Ask:
     if word not in ANSWERS:
         raise InvalidArgument(f"an answer is {' or '.join(ANSWERS)}, not {word[:60]!r}")
     sent = {"job": field(fields, "job"), "event": name, "answer": word, "flow": fields.get("flow", "")}
-    return Ask("send", f"{name}: {word}", f"Answer {name} with {word}? The first answer holds.", sent,
-               tone="main" if ANSWERS[word] else "")
+    return Ask(
+        "send",
+        f"{name}: {word}",
+        f"Answer {name} with {word}? The first answer holds.",
+        sent,
+        tone="main" if ANSWERS[word] else "",
+    )
 
 
 def _send(context: PageContext, fields: Fields) -> None:
@@ -336,8 +358,10 @@ def _send(context: PageContext, fields: Fields) -> None:
     one = sleeper_of(store, job)
     asks = one is not None and name in one.asks(store.store_now_ms())
     if not asks or not send_event(context.client.queue, job_id, name, ANSWERS[fields["answer"]], context.person.name):
-        raise QueueError(f"nothing was sent: job {job_id} does not wait for the event {name[:200]!r} now. It had its "
-                         "answer already, its time is over, or it was cancelled; its page says which")
+        raise QueueError(
+            f"nothing was sent: job {job_id} does not wait for the event {name[:200]!r} now. It had its "
+            "answer already, its time is over, or it was cancelled; its page says which"
+        )
 
 
 def _to_receiver(to: Links, fields: Fields) -> str:
@@ -357,8 +381,14 @@ def _of_jobs(order: str, label: str, question: str, tone: str, *, typed: bool = 
         what = "this job" if one else count(number, "job")
         sent = {name: fields[name] for name in ("id", "q", "job", "looked", "until") if fields.get(name)}
         text = label if one else f"{label} {'' if ids else 'all '}{number:,}{'…' if typed else ''}"
-        return Ask(order, text, question.format(what), {**sent, **({} if ids else {"jobs": str(number)})},
-                   str(number) if typed and not one else "", tone)
+        return Ask(
+            order,
+            text,
+            question.format(what),
+            {**sent, **({} if ids else {"jobs": str(number)})},
+            str(number) if typed and not one else "",
+            tone,
+        )
 
     return ask
 
@@ -367,8 +397,11 @@ def _retry(fields: Fields) -> Ask:
     ask = _of_jobs("retry", "Retry", "Retry {}?", "main")(fields)
     if not (parent := fields.get("parent")):
         return ask
-    return ask._replace(label=f"Retry parent {parent}", fields={**ask.fields, "parent": parent},
-                        question=f"Retry job {field(fields, 'id')}? Its failed children are retried with it.")
+    return ask._replace(
+        label=f"Retry parent {parent}",
+        fields={**ask.fields, "parent": parent},
+        question=f"Retry job {field(fields, 'id')}? Its failed children are retried with it.",
+    )
 
 
 def _to_jobs(to: Links, fields: Fields) -> str:
@@ -377,48 +410,107 @@ def _to_jobs(to: Links, fields: Fields) -> str:
 
 COMMANDS: Final[dict[str, Command]] = {
     "pause": Command(
-        Role.OPERATE, plain_button("pause", "Pause", "queue", "Pause {}? Running jobs and pushes continue; nothing new "
-                                                              "starts until somebody resumes it."),
-        gives(lambda f: SetPaused(field(f, "queue"), paused=True)), _to_queue),
-    "resume": Command(Role.OPERATE, plain_button("resume", "Resume", "queue", tone="main"),
-                      gives(lambda f: SetPaused(field(f, "queue"), paused=False)), _to_queue),
-    "scale": Command(Role.OPERATE, plain_button("scale", "Set", "queue"),
-                     gives(lambda f: Scale(field(f, "queue"), number_in(f, "slots"))), _to_queue),
-    "unscale": Command(Role.OPERATE, plain_button("unscale", "Clear override", "queue"),
-                       gives(lambda f: Scale(field(f, "queue"), None)), _to_queue),
+        Role.OPERATE,
+        plain_button(
+            "pause",
+            "Pause",
+            "queue",
+            "Pause {}? Running jobs and pushes continue; nothing new starts until somebody resumes it.",
+        ),
+        gives(lambda f: SetPaused(field(f, "queue"), paused=True)),
+        _to_queue,
+    ),
+    "resume": Command(
+        Role.OPERATE,
+        plain_button("resume", "Resume", "queue", tone="main"),
+        gives(lambda f: SetPaused(field(f, "queue"), paused=False)),
+        _to_queue,
+    ),
+    "scale": Command(
+        Role.OPERATE,
+        plain_button("scale", "Set", "queue"),
+        gives(lambda f: Scale(field(f, "queue"), number_in(f, "slots"))),
+        _to_queue,
+    ),
+    "unscale": Command(
+        Role.OPERATE,
+        plain_button("unscale", "Clear override", "queue"),
+        gives(lambda f: Scale(field(f, "queue"), None)),
+        _to_queue,
+    ),
     "limit": Command(Role.OPERATE, plain_button("limit", "Set", "queue"), gives(_limits), _to_queue),
     "purge": Command(Role.DELETE, _purge, gives(lambda f: PurgeQueue(field(f, "queue"))), _to_queue),
     "drain": Command(
-        Role.OPERATE, plain_button("drain", "Drain", "node", "Stop assigning jobs to {}? Running jobs continue."),
-        gives(lambda f: DrainNode(field(f, "node"))), to_page("nodes")),
-    "undrain": Command(Role.OPERATE, plain_button("undrain", "Give it jobs again", "node"),
-                       gives(lambda f: DrainNode(field(f, "node"), draining=False)), to_page("nodes")),
-    "run": Command(Role.OPERATE, plain_button("run", "Run now", "entry", "Run {} now? Its next run stays as it is."),
-                   _run_now, to_page("schedule")),
+        Role.OPERATE,
+        plain_button("drain", "Drain", "node", "Stop assigning jobs to {}? Running jobs continue."),
+        gives(lambda f: DrainNode(field(f, "node"))),
+        to_page("nodes"),
+    ),
+    "undrain": Command(
+        Role.OPERATE,
+        plain_button("undrain", "Give it jobs again", "node"),
+        gives(lambda f: DrainNode(field(f, "node"), draining=False)),
+        to_page("nodes"),
+    ),
+    "run": Command(
+        Role.OPERATE,
+        plain_button("run", "Run now", "entry", "Run {} now? Its next run stays as it is."),
+        _run_now,
+        to_page("schedule"),
+    ),
     "pause-entry": Command(
         Role.OPERATE,
         plain_button("pause-entry", "Pause", "entry", "Pause {}? Runs that fall due while it is paused are skipped."),
-        gives(lambda f: PauseSchedule(field(f, "entry"))), to_page("schedule")),
-    "resume-entry": Command(Role.OPERATE, plain_button("resume-entry", "Resume", "entry", tone="main"),
-                            gives(lambda f: PauseSchedule(field(f, "entry"), paused=False)), to_page("schedule")),
+        gives(lambda f: PauseSchedule(field(f, "entry"))),
+        to_page("schedule"),
+    ),
+    "resume-entry": Command(
+        Role.OPERATE,
+        plain_button("resume-entry", "Resume", "entry", tone="main"),
+        gives(lambda f: PauseSchedule(field(f, "entry"), paused=False)),
+        to_page("schedule"),
+    ),
     "remove": Command(
         Role.DELETE,
         plain_button("remove", "Remove", "entry", "Remove {}? A program that adds it again brings it back.", "fail"),
-        gives(lambda f: RemoveSchedule(field(f, "entry"))), to_page("schedule")),
+        gives(lambda f: RemoveSchedule(field(f, "entry"))),
+        to_page("schedule"),
+    ),
     "retry-one": Command(Role.OPERATE, _retry_one, _retry_newest, to_page("failures")),
     "retry-cause": Command(Role.OPERATE, _retry_cause, _retry_others, to_page("failures")),
     "retry-step": Command(Role.OPERATE, _retry_step, retry_steps, _to_flow),
     "cancel-flow": Command(
-        Role.OPERATE, plain_button("cancel-flow", "Cancel the rest", "flow", "Cancel every step that is not done? "
-                                   "Steps set to always run will still run.", "fail"),
-        gives(lambda f: CancelJob(field(f, "flow"))), _to_flow),
+        Role.OPERATE,
+        plain_button(
+            "cancel-flow",
+            "Cancel the rest",
+            "flow",
+            "Cancel every step that is not done? Steps set to always run will still run.",
+            "fail",
+        ),
+        gives(lambda f: CancelJob(field(f, "flow"))),
+        _to_flow,
+    ),
     "send": Command(Role.OPERATE, _answer, _send, _to_receiver),
     "retry": Command(Role.OPERATE, _retry, retry, _to_jobs),
-    "cancel": Command(Role.OPERATE, _of_jobs("cancel", "Cancel", "Cancel {}? What waits ends at once, what runs is "
-                                                                 "stopped, and compensations run.", "fail",
-                                             typed=True), cancel, _to_jobs),
-    "forget": Command(Role.DELETE, _of_jobs("forget", "Forget", "Forget {}? That can't be taken back.", "fail",
-                                            typed=True), forget, _to_jobs),
+    "cancel": Command(
+        Role.OPERATE,
+        _of_jobs(
+            "cancel",
+            "Cancel",
+            "Cancel {}? What waits ends at once, what runs is stopped, and compensations run.",
+            "fail",
+            typed=True,
+        ),
+        cancel,
+        _to_jobs,
+    ),
+    "forget": Command(
+        Role.DELETE,
+        _of_jobs("forget", "Forget", "Forget {}? That can't be taken back.", "fail", typed=True),
+        forget,
+        _to_jobs,
+    ),
 }
 
 

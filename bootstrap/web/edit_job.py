@@ -116,8 +116,9 @@ def _read(one: Argument, typed: str) -> Any:
     try:
         return json.loads(text)
     except (ValueError, RecursionError) as error:
-        raise InvalidArgument(f'nothing was pushed: {one.name} must be JSON, such as 5, true, "a text" or [1, 2] '
-                              f"({error})") from None
+        raise InvalidArgument(
+            f'nothing was pushed: {one.name} must be JSON, such as 5, true, "a text" or [1, 2] ({error})'
+        ) from None
 
 
 def ask(fields: Mapping[str, str]) -> Ask:
@@ -127,8 +128,9 @@ def ask(fields: Mapping[str, str]) -> Ask:
 
 def _new_id(fields: Mapping[str, str]) -> str:
     """Derive the new job's id from the form, so that a double submit is idempotent."""
-    values = sorted((name, text) for name, text in fields.items()
-                    if name in {"job", "drawn"} or name.startswith(_FIELD))
+    values = sorted(
+        (name, text) for name, text in fields.items() if name in {"job", "drawn"} or name.startswith(_FIELD)
+    )
     return f"edited-{hashlib.sha256(json.dumps(values).encode()).hexdigest()[:24]}"
 
 
@@ -140,10 +142,14 @@ def _run(context: PageContext, fields: Mapping[str, str]) -> None:
     if why := refusal(context, job):
         raise InvalidArgument(why)
     body = read_body(job.body)
-    changed = {one.name: _read(one, fields[one.field]) for one in arguments_of(context, job)
-               if one.field and fields.get(one.field, one.text).replace("\r\n", "\n") != one.text}
-    pushed = context.client.push_named(job.name, changed, original=_original_body(body), id=new_id,
-                                       **_options(context, job, body))
+    changed = {
+        one.name: _read(one, fields[one.field])
+        for one in arguments_of(context, job)
+        if one.field and fields.get(one.field, one.text).replace("\r\n", "\n") != one.text
+    }
+    pushed = context.client.push_named(
+        job.name, changed, original=_original_body(body), id=new_id, **_options(context, job, body)
+    )
     if pushed != new_id:
         raise Conflict(f"nothing was pushed: job {pushed} holds the unique key of these arguments", job=pushed)
     _LOG.info("job %s was edited, and pushed as %s, by %s", job.id, new_id, context.person.name)
@@ -159,8 +165,11 @@ def _options(context: PageContext, job: JobRecord, body: Body) -> dict[str, Any]
     if len(headers) > HEADERS_MAX:
         del headers[FROM]
     made = _derived_options(context, job.name, body)
-    carried = {option.name: value for option in CARRIED
-               if (value := body.options.get(option.field)) != getattr(made, option.field)}
+    carried = {
+        option.name: value
+        for option in CARRIED
+        if (value := body.options.get(option.field)) != getattr(made, option.field)
+    }
     if "limit" in carried or body.options.get("costs") != made.costs:
         carried["limit"] = limit_option(body.options.get("limit"), body.options.get("costs"))
     # A record has a unique key without its rule, so that comes from the definition, like what a record lacks.

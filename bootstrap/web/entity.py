@@ -25,16 +25,27 @@ def page(context: PageContext) -> dict[str, Any]:
     entity = context.read(read_entity, key)
     turn, number = next(iter(entity.turn), None), len(entity.waiting)
     wait = "1 job waits" if number == 1 else f"{number:,}{'+' * entity.more_waiting} jobs wait"
-    sentence = f"{turn.name} has the turn{f', and {wait}' * bool(number)}." if turn else (
-        f"{wait} for the turn." if number else "No job has the turn, and none waits.")
+    sentence = (
+        f"{turn.name} has the turn{f', and {wait}' * bool(number)}."
+        if turn
+        else (f"{wait} for the turn." if number else "No job has the turn, and none waits.")
+    )
     person = context.person
     state = json_text(preview(entity.state, _STATE_MAX, person.masks), indent=2) if person.sees else HIDDEN
-    return {"title": key, "key": key, "sentence": sentence,
-            "state": state if entity.state else "", "is_cut": CUT in state,
-            "unreadable": entity.unreadable, "scanned": SCAN_MAX, "more_waiting": entity.more_waiting,
-            "why": describe_state(context, context.shown(turn)) if turn else "",
-            "forms": forms_under(context, turn.id, "job") if turn else [],
-            **{name: [context.line(job, f"pushed {age(job.pushed_ms)} ago") for job in jobs]
-               for name, jobs in (("turn", entity.turn), ("waiting", entity.waiting))},
-            "recent": [context.line(job, f"{job.state.name.lower()} {age(job.finished_ms)} ago")
-                       for job in entity.recent]}
+    return {
+        "title": key,
+        "key": key,
+        "sentence": sentence,
+        "state": state if entity.state else "",
+        "is_cut": CUT in state,
+        "unreadable": entity.unreadable,
+        "scanned": SCAN_MAX,
+        "more_waiting": entity.more_waiting,
+        "why": describe_state(context, context.shown(turn)) if turn else "",
+        "forms": forms_under(context, turn.id, "job") if turn else [],
+        **{
+            name: [context.line(job, f"pushed {age(job.pushed_ms)} ago") for job in jobs]
+            for name, jobs in (("turn", entity.turn), ("waiting", entity.waiting))
+        },
+        "recent": [context.line(job, f"{job.state.name.lower()} {age(job.finished_ms)} ago") for job in entity.recent],
+    }

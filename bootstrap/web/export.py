@@ -32,8 +32,26 @@ _CELL_MAX: Final = 32_000
 """An Excel cell holds 32,767 characters, and the excess spills into the next row."""
 _BOM: Final = "\ufeff"
 """The byte order mark. Without it, Excel assumes the Windows code page."""
-_FIELDS: Final = ("id", "name", "queue", "state", "arguments", "tags", "priority", "attempts", "max_attempts", "losses",
-                  "error_kind", "error", "result", "pushed_at", "due_at", "started_at", "finished_at", "node")
+_FIELDS: Final = (
+    "id",
+    "name",
+    "queue",
+    "state",
+    "arguments",
+    "tags",
+    "priority",
+    "attempts",
+    "max_attempts",
+    "losses",
+    "error_kind",
+    "error",
+    "result",
+    "pushed_at",
+    "due_at",
+    "started_at",
+    "finished_at",
+    "node",
+)
 
 
 def export(context: PageContext, kind: str) -> Iterator[str]:
@@ -57,8 +75,11 @@ def _row(context: PageContext, record: JobRecord) -> dict[str, Any]:
     shown = context.shown(record)
     view = view_of(shown)
     arguments = shown_body(shown)[0] if context.person.sees else HIDDEN
-    return {**{name: getattr(view, name) for name in _FIELDS}, "arguments": arguments,
-            "result": shown_value(shown_result(view))}
+    return {
+        **{name: getattr(view, name) for name in _FIELDS},
+        "arguments": arguments,
+        "result": shown_value(shown_result(view)),
+    }
 
 
 def _json(rows: Iterator[dict[str, Any]]) -> Iterator[str]:
@@ -84,16 +105,28 @@ def _csv(names: Sequence[str], rows: Iterator[list[Any]]) -> Iterator[str]:
 
 def _spreadsheet_row(row: dict[str, Any], times: Times) -> list[Any]:
     """Format a row for a spreadsheet, with times in the user's zone and texts truncated to fit a cell."""
-    cells = [times.at(value.timestamp() * 1_000, "%Y-%m-%d %H:%M:%S") if name.endswith("_at") and value is not None
-             else _cell(value) for name, value in row.items()]
-    return [*(f"{cell[:_CELL_MAX]} (cut here: the JSON file has all)" if isinstance(cell, str) and len(cell) > _CELL_MAX
-              else cell for cell in cells), times.name]
+    cells = [
+        times.at(value.timestamp() * 1_000, "%Y-%m-%d %H:%M:%S")
+        if name.endswith("_at") and value is not None
+        else _cell(value)
+        for name, value in row.items()
+    ]
+    return [
+        *(
+            f"{cell[:_CELL_MAX]} (cut here: the JSON file has all)"
+            if isinstance(cell, str) and len(cell) > _CELL_MAX
+            else cell
+            for cell in cells
+        ),
+        times.name,
+    ]
 
 
 def _plain(row: dict[str, Any]) -> dict[str, Any]:
     """Format a row's times as ISO 8601."""
-    return {name: value.isoformat() if name.endswith("_at") and value is not None else value
-            for name, value in row.items()}
+    return {
+        name: value.isoformat() if name.endswith("_at") and value is not None else value for name, value in row.items()
+    }
 
 
 def _cell(value: Any) -> Any:

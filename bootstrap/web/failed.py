@@ -119,15 +119,18 @@ class Failures:
         with self._lock:
             found = self._read(store, failed, now_ms)
             if self._use_stored and self._partial is None and self._is_grouped_otherwise(found):
-                _log.info("the leader groups failures by cause differently, as it lacks a payload key or is "
-                          "of another version: they are counted here")
+                _log.info(
+                    "the leader groups failures by cause differently, as it lacks a payload key or is "
+                    "of another version: they are counted here"
+                )
                 self._use_stored, self._counted = False, Counted()
                 return self._read(store, failed, now_ms)
             return found
 
     def _is_grouped_otherwise(self, found: Failed) -> bool:
-        return (any(one.key not in self._sums[1] for one in found.groups)
-                or any(is_wrapper(job.id, job.name) for job in self._newest.values()))
+        return any(one.key not in self._sums[1] for one in found.groups) or any(
+            is_wrapper(job.id, job.name) for job in self._newest.values()
+        )
 
     def _read(self, store: JobStore, failed: int, now_ms: int) -> Failed:
         if self._partial is None:
@@ -143,14 +146,22 @@ class Failures:
         doubt = "about {}" if not whole and counted.jobs >= failed else "{} or more" if rare or not whole else "{}"
         jobs = list({one for job_id, _, retried in self._tried.values() for one in (job_id, retried)})
         records = records_by_id(store, jobs)
-        found = {known: self._newest[known.newest.id, known.newest.finished_ms]
-                 for known in self._groups(store, sums, now_ms)}
+        found = {
+            known: self._newest[known.newest.id, known.newest.finished_ms]
+            for known in self._groups(store, sums, now_ms)
+        }
         self._repeats |= {job.id: has_listed_cause(store, job) for job in found.values() if job.id not in self._repeats}
         own = {known: job for known, job in found.items() if not self._repeats[job.id]}
         advice = remedies(store, list(own.values()))
         groups = tuple(Group(known, advice[job.id], self._outcome(known, records), doubt) for known, job in own.items())
-        return Failed(groups, len(sums) - len(found) + len(own), seen, whole, rare + counted.unread,
-                      sum(known.jobs for known in found if known not in own))
+        return Failed(
+            groups,
+            len(sums) - len(found) + len(own),
+            seen,
+            whole,
+            rare + counted.unread,
+            sum(known.jobs for known in found if known not in own),
+        )
 
     def _count(self, store: JobStore, failed: int, now_ms: int) -> None:
         if failed > 0 and self._use_stored and (self._checked_ms is None or now_ms - self._checked_ms > _OLD_MS):
@@ -166,8 +177,9 @@ class Failures:
         if len(steps) <= PAGES_MAX:
             self._counted = steps[-1]
         else:
-            threading.Thread(target=self._go_on, args=(counting, steps[-1]), name="callboard-causes",
-                             daemon=True).start()
+            threading.Thread(
+                target=self._go_on, args=(counting, steps[-1]), name="callboard-causes", daemon=True
+            ).start()
             self._partial = steps[-1]
 
     def _go_on(self, counting: Iterator[Counted], last: Counted) -> None:
@@ -189,8 +201,11 @@ class Failures:
         last = nlargest(GROUPS_MAX, sums, key=lambda key: sums[key].newest_ms)
         counts = {(sums[key].newest, sums[key].newest_ms): sums[key] for key in (*most, *last)}
         lacking = [job_id for job_id, at_ms in counts if (job_id, at_ms) not in self._newest]
-        read = {(job.id, job.finished_ms or 0): job._replace(body=b"", history=())
-                for job in (store.records(lacking) if lacking else ()) if job.state is JobState.FAILED}
+        read = {
+            (job.id, job.finished_ms or 0): job._replace(body=b"", history=())
+            for job in (store.records(lacking) if lacking else ())
+            if job.state is JobState.FAILED
+        }
         self._newest = {name: job for name, job in (self._newest | read).items() if name in counts}
         self._gone |= {job_id for job_id, at_ms in counts if (job_id, at_ms) not in self._newest}
         return [group_of(count, self._newest[name], now_ms) for name, count in counts.items() if name in self._newest]

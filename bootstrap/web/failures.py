@@ -42,12 +42,22 @@ def page(context: PageContext) -> dict[str, Any]:
     groups, number, seen, whole, rare, parents = snapshot.failed
     failed = snapshot.status.jobs.failed_jobs
     reasons = f"{number:,}{' or more' * (rare > 0 or not whole)} reason{'s' * (number != 1 or rare > 0 or not whole)}"
-    sentence = f"{count(failed, 'job')} failed permanently, for {reasons}." if failed > 0 else (
-        "There are no failed jobs.")
-    under = _largest_cause(context, groups) if whole else (
-        f"They are being counted: {seen:,} so far." if seen < failed else "They are being counted again.")
-    return {"sentence": sentence, "under": under, "rows": [_row(context, group) for group in groups[:ROWS_MAX]],
-            "more": number - ROWS_MAX, "rare": rare, "parents": parents}
+    sentence = (
+        f"{count(failed, 'job')} failed permanently, for {reasons}." if failed > 0 else ("There are no failed jobs.")
+    )
+    under = (
+        _largest_cause(context, groups)
+        if whole
+        else (f"They are being counted: {seen:,} so far." if seen < failed else "They are being counted again.")
+    )
+    return {
+        "sentence": sentence,
+        "under": under,
+        "rows": [_row(context, group) for group in groups[:ROWS_MAX]],
+        "more": number - ROWS_MAX,
+        "rare": rare,
+        "parents": parents,
+    }
 
 
 def _largest_cause(context: PageContext, groups: Sequence[Group]) -> str:
@@ -64,13 +74,26 @@ def _when(context: PageContext, group: Group) -> str:
 
 
 def _row(context: PageContext, group: Group) -> CauseRow:
-    text, tone = {"works": ("One was tried: it works.", "good"), "failed": ("One was tried: it failed again.", ""),
-                  "waits": ("One is being tried.", "")}.get(group.tried, ("", ""))
+    text, tone = {
+        "works": ("One was tried: it works.", "good"),
+        "failed": ("One was tried: it failed again.", ""),
+        "waits": ("One is being tried.", ""),
+    }.get(group.tried, ("", ""))
     place = group.cause.place if group.cause.in_code else ""
     return CauseRow(
-        group.cause.kind, context.message(group), group.cause.name, place, _when(context, group), group.number,
-        charts.marks(group.known.minutes, f"{group.number} failed"), text, tone, tuple(buttons_of(context, group)),
-        context.to.job(group.known.newest.id), context.to.flow(group.remedy.undo) if group.remedy.undo else "")
+        group.cause.kind,
+        context.message(group),
+        group.cause.name,
+        place,
+        _when(context, group),
+        group.number,
+        charts.marks(group.known.minutes, f"{group.number} failed"),
+        text,
+        tone,
+        tuple(buttons_of(context, group)),
+        context.to.job(group.known.newest.id),
+        context.to.flow(group.remedy.undo) if group.remedy.undo else "",
+    )
 
 
 def buttons_of(context: PageContext, group: Group) -> list[Ask]:
@@ -78,7 +101,11 @@ def buttons_of(context: PageContext, group: Group) -> list[Ask]:
     if group.tried == "waits" or group.remedy.compensated:
         return []
     name = "retry-cause" if group.tried == "works" else "retry-one"
-    fields = {"cause": group.key, "jobs": str(group.known.jobs), "again": "yes" if group.tried else "",
-              "until": str(group.known.newest.finished_ms),
-              "parent": "" if group.remedy.retry.id == group.known.newest.id else group.remedy.retry.name}
+    fields = {
+        "cause": group.key,
+        "jobs": str(group.known.jobs),
+        "again": "yes" if group.tried else "",
+        "until": str(group.known.newest.finished_ms),
+        "parent": "" if group.remedy.retry.id == group.known.newest.id else group.remedy.retry.name,
+    }
     return buttons(context, [name], fields)

@@ -36,9 +36,15 @@ def relatives(context: PageContext, job: JobRecord) -> list[tuple[str, str, str]
     remedy = remedy_for(context, job)
     found = [("Started by job", parent, context.to.job(parent))] if parent else []
     lineage = context.read(lineage_of, job.id)
-    found += [(words, other, context.to.job(other))
-              for words, other in (("A fork of job", lineage.original), ("It was forked as", lineage.fork),
-                                   ("It was replaced by job", remedy.successor)) if other]
+    found += [
+        (words, other, context.to.job(other))
+        for words, other in (
+            ("A fork of job", lineage.original),
+            ("It was forked as", lineage.fork),
+            ("It was replaced by job", remedy.successor),
+        )
+        if other
+    ]
     if remedy.cause:
         found.append(("It failed because of job", remedy.cause, context.to.job(remedy.cause)))
     if remedy.compensated:
@@ -65,5 +71,9 @@ def child_rows(context: PageContext, job_id: str) -> tuple[list[ChildRow], int]:
 def _row(context: PageContext, child: ChildView) -> ChildRow:
     under_way = child.state == "waiting" and child.job_id is None
     words = ("under way" if under_way else child.state, describe_progress(child, with_message=context.person.sees))
-    return ChildRow(child.name or child.id, context.to.job(child.job_id) if child.job_id else context.to.flow(child.id),
-                    "running" if under_way else child.state, ": ".join(filter(None, words)))
+    return ChildRow(
+        child.name or child.id,
+        context.to.job(child.job_id) if child.job_id else context.to.flow(child.id),
+        "running" if under_way else child.state,
+        ": ".join(filter(None, words)),
+    )

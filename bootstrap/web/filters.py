@@ -40,11 +40,14 @@ class Menu(NamedTuple):
 def menus(context: PageContext, query: Query, found: Found, states: Sequence[str]) -> list[Menu]:
     """Return the filters. Names, tenants, steps and results are those of the listed and the latest jobs."""
     jobs = [*found.shown, *context.read(ended_jobs)]
-    values = [("State", "state", states), ("Queue", "queue", [one.queue for one in context.now.status.queues]),
-              ("Job", "name", sorted(job.name for job in jobs)),
-              ("Tenant", "tenant", sorted(tenant_and_keys(job.key_spec)[0] or "" for job in jobs)),
-              ("Pushed within", "since", ("15m", "1h", "1d", "7d")),
-              ("Step", "step", _step_names(context, found.shown or jobs))]
+    values = [
+        ("State", "state", states),
+        ("Queue", "queue", [one.queue for one in context.now.status.queues]),
+        ("Job", "name", sorted(job.name for job in jobs)),
+        ("Tenant", "tenant", sorted(tenant_and_keys(job.key_spec)[0] or "" for job in jobs)),
+        ("Pushed within", "since", ("15m", "1h", "1d", "7d")),
+        ("Step", "step", _step_names(context, found.shown or jobs)),
+    ]
     if query.step:
         values.append(("Step state", "step_state", STEP_STATES))
     if query.step and context.person.sees:
@@ -67,14 +70,18 @@ def search_for(text: str, key: str, value: str) -> str | None:
 
 def _menu(context: PageContext, text: str, title: str, key: str, values: Iterable[str]) -> Menu:
     distinct = list(dict.fromkeys(filter(None, values)))
-    choices = [(value or "any", context.to.page("jobs", q=search)) for value in ("", *distinct[:CHOICES_MAX])
-               if (search := search_for(text, key, value))]
+    choices = [
+        (value or "any", context.to.page("jobs", q=search))
+        for value in ("", *distinct[:CHOICES_MAX])
+        if (search := search_for(text, key, value))
+    ]
     current = dict(pairs_of(text)).get(key, "")
     return Menu(title, "" if current == "*" else current, choices, len(distinct) + 1 - len(choices))
 
 
 def _step_names(context: PageContext, jobs: Sequence[JobRecord]) -> list[str]:
     """Return the steps of a few durable jobs: the oldest listed one of each name and state, which has got furthest."""
+
     def read() -> list[str]:
         durable = set(remembering(store, [job.id for job in jobs]))
         samples = {(job.name, job.state): job for job in jobs if job.id in durable}

@@ -86,8 +86,15 @@ def columns(steps: Mapping[str, Step]) -> dict[str, int]:
 
 def chains(steps: Mapping[str, Step], column: Mapping[str, int]) -> list[list[Place]]:
     """Return each edge as its vertices, one per column."""
-    return [[Place(one, one, column[one]), *(Place(one, name, at) for at in range(column[one] + 1, column[name])),
-             Place(name, name, column[name])] for name, step in steps.items() for one in step.after]
+    return [
+        [
+            Place(one, one, column[one]),
+            *(Place(one, name, at) for at in range(column[one] + 1, column[name])),
+            Place(name, name, column[name]),
+        ]
+        for name, step in steps.items()
+        for one in step.after
+    ]
 
 
 def fits(steps: Mapping[str, Step]) -> bool:
@@ -125,7 +132,7 @@ def _crossings(order: Sequence[Sequence[Place]], neighbours: Mapping[Place, tupl
     found = 0
     for level in order:
         ends = [(at, index[other]) for at, place in enumerate(level) for other in neighbours[place][1]]
-        found += sum((a - c) * (b - d) < 0 for at, (a, b) in enumerate(ends) for c, d in ends[at + 1:])
+        found += sum((a - c) * (b - d) < 0 for at, (a, b) in enumerate(ends) for c, d in ends[at + 1 :])
     return found
 
 
@@ -152,8 +159,10 @@ def graph(steps: Mapping[str, Step], now: str) -> Markup:
     corner = {place: (2 + place.column * (BOX + GAP), TOP + at * ROW) for place, at in row.items()}
     width = (max(column.values(), default=0) + 1) * (BOX + GAP) - GAP + 4
     height = max(row.values(), default=0) * ROW + HIGH + TOP + 26
-    edges = "".join(_edge([corner[place] for place in chain], done=steps[chain[0].source].state == "completed")
-                    for chain in chains(steps, column))
+    edges = "".join(
+        _edge([corner[place] for place in chain], done=steps[chain[0].source].state == "completed")
+        for chain in chains(steps, column)
+    )
     at = {name: corner[Place(name, name, column[name])] for name in steps}
     boxes = "".join(_step_svg(name, step, at[name]) for name, step in steps.items())
     line, pin = frontier([(step, *at[name]) for name, step in steps.items()], height)
@@ -161,7 +170,8 @@ def graph(steps: Mapping[str, Step], now: str) -> Markup:
     return Markup(  # noqa: S704 - numbers and escaped text
         f'<svg class="graph" {size} role="group" aria-label="The steps, and what each waits for">{edges}'
         f'<path class="front" d="{line}"/>{boxes}'
-        f'<text class="now" x="{number(pin)}" y="12" text-anchor="middle">{escape(now)}</text></svg>')
+        f'<text class="now" x="{number(pin)}" y="12" text-anchor="middle">{escape(now)}</text></svg>'
+    )
 
 
 def _edge(points: Sequence[tuple[float, float]], *, done: bool) -> str:
@@ -179,14 +189,18 @@ def _step_svg(name: str, step: Step, corner: tuple[float, float]) -> str:
         width = number((BOX - 2) * min(1.0, step.fraction))
         done = f'<rect class="part" x="{number(x + 1)}" y="{number(y + 1)}" width="{width}" height="{HIGH - 2}"/>'
     if step.mark:
-        done += (f'<circle class="mark" cx="{number(x + BOX - 2)}" cy="{number(y + 2)}" r="8"/><text class="sign" '
-                 f'x="{number(x + BOX - 2)}" y="{number(y + 6)}" text-anchor="middle">{_SIGNS[step.mark]}</text>')
+        done += (
+            f'<circle class="mark" cx="{number(x + BOX - 2)}" cy="{number(y + 2)}" r="8"/><text class="sign" '
+            f'x="{number(x + BOX - 2)}" y="{number(y + 6)}" text-anchor="middle">{_SIGNS[step.mark]}</text>'
+        )
     after = f"; after {', '.join(step.after)}" if step.after else ""  # the edges, as text
-    return (f'<a href="{escape(step.href)}" class="step {f"{step.state} {step.mark}".strip()}">'
-            f'<title>{escape(name)}: {escape(step.text + after)}</title>'
-            f'<rect x="{number(x)}" y="{number(y)}" width="{BOX}" height="{HIGH}" rx="4"/>{done}'
-            f'<text class="name" x="{number(x + 10)}" y="{number(y + 18)}">{escape(fitted(name, _NAME_MAX))}</text>'
-            f'<text x="{number(x + 10)}" y="{number(y + 34)}">{escape(fitted(step.text, _CAPTION_MAX))}</text></a>')
+    return (
+        f'<a href="{escape(step.href)}" class="step {f"{step.state} {step.mark}".strip()}">'
+        f"<title>{escape(name)}: {escape(step.text + after)}</title>"
+        f'<rect x="{number(x)}" y="{number(y)}" width="{BOX}" height="{HIGH}" rx="4"/>{done}'
+        f'<text class="name" x="{number(x + 10)}" y="{number(y + 18)}">{escape(fitted(name, _NAME_MAX))}</text>'
+        f'<text x="{number(x + 10)}" y="{number(y + 34)}">{escape(fitted(step.text, _CAPTION_MAX))}</text></a>'
+    )
 
 
 def frontier(steps: Sequence[tuple[Step, float, float]], height: float) -> tuple[str, float]:
@@ -211,7 +225,9 @@ def frontier(steps: Sequence[tuple[Step, float, float]], height: float) -> tuple
         elif abs(x - last) > 1:
             bend = min(8, abs(x - last) / 2)
             turn = math.copysign(bend, x - last)
-            path += (f"V{number(above - bend)}q0 {number(bend)} {number(turn)} {number(bend)}H{number(x - turn)}"
-                     f"q{number(turn)} 0 {number(turn)} {number(bend)}")
+            path += (
+                f"V{number(above - bend)}q0 {number(bend)} {number(turn)} {number(bend)}H{number(x - turn)}"
+                f"q{number(turn)} 0 {number(turn)} {number(bend)}"
+            )
         last = x
     return f"{path}V{number(height - 2)}", first

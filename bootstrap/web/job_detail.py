@@ -64,13 +64,19 @@ _DAY_MS: Final = 86_400_000
 AHEAD: Final = 70.0
 """The position of the next expected event, in percent of the forecast's width."""
 _ENDS: Final = {
-    Event.RETRY: ("failed, tried again", "bad"), Event.FAIL: ("failed permanently", "bad"),
-    Event.FAIL_TO_HOOK: ("failed permanently", "bad"), Event.SNOOZE: ("asked to run later", "ran"),
-    Event.LOSE: ("its node was lost", "lost"), Event.DOUBT: ("its node was lost, perhaps before it began", "lost"),
+    Event.RETRY: ("failed, tried again", "bad"),
+    Event.FAIL: ("failed permanently", "bad"),
+    Event.FAIL_TO_HOOK: ("failed permanently", "bad"),
+    Event.SNOOZE: ("asked to run later", "ran"),
+    Event.LOSE: ("its node was lost", "lost"),
+    Event.DOUBT: ("its node was lost, perhaps before it began", "lost"),
     Event.LOSE_ONCE: ("its node was lost, and it runs once at most", "lost"),
-    Event.QUARANTINE: ("its node was lost for the last time", "lost"), Event.CANCEL: ("cancelled", "ran"),
-    Event.RELEASE: ("released before it began", "ran"), Event.WITHDRAW: ("withdrawn before it began", "ran"),
-    Event.SET_ASIDE: ("not defined there", "ran"), Event.OPERATOR_RETRY: ("retried by an operator", "ran"),
+    Event.QUARANTINE: ("its node was lost for the last time", "lost"),
+    Event.CANCEL: ("cancelled", "ran"),
+    Event.RELEASE: ("released before it began", "ran"),
+    Event.WITHDRAW: ("withdrawn before it began", "ran"),
+    Event.SET_ASIDE: ("not defined there", "ran"),
+    Event.OPERATOR_RETRY: ("retried by an operator", "ran"),
     Event.SLEEP: ("ran until it had to sleep or wait", "ran"),
 }
 
@@ -90,17 +96,23 @@ class JobOutput(NamedTuple):
 def output_of(context: PageContext, job_id: str) -> dict[str, Any]:
     """Return the template's variables for the job's output and admin commands."""
     events = context.reads.get(("events", job_id), lambda: node_events(context, job=job_id, last=EVENTS_MAX))
-    commands = [JobOutput(context.times.at(at_ms, "%H:%M:%S"), f"{event.get('by', '')}: {event.get('command', '')}",
-                          "order")
-                for at_ms, event in events if event["event"] == "order.given"]
+    commands = [
+        JobOutput(context.times.at(at_ms, "%H:%M:%S"), f"{event.get('by', '')}: {event.get('command', '')}", "order")
+        for at_ms, event in events
+        if event["event"] == "order.given"
+    ]
     if not context.person.sees:
         return {"commands": commands, "printed": [], "not_printed": ""}
     kept = context.read(output.read, job_id)
     lines = kept.lines or [  # fallback for nodes that do not store output
-        line for at_ms, event in events if (line := output.line_of(at_ms, 1, event["event"], event)) is not None]
+        line for at_ms, event in events if (line := output.line_of(at_ms, 1, event["event"], event)) is not None
+    ]
     missing = f"{kept.earlier:,} earlier line{'s are' if kept.earlier > 1 else ' is'} not kept." if kept.earlier else ""
-    return {"commands": commands, "printed": _lines(context, lines),
-            "not_printed": f"Stored output can't be read: {kept.unreadable}." if kept.unreadable else missing}
+    return {
+        "commands": commands,
+        "printed": _lines(context, lines),
+        "not_printed": f"Stored output can't be read: {kept.unreadable}." if kept.unreadable else missing,
+    }
 
 
 def _lines(context: PageContext, lines: Sequence[output.Line]) -> list[JobOutput]:
@@ -154,21 +166,39 @@ def page(context: PageContext) -> dict[str, Any]:
     history = run.history
     inbox = context.reads.get(("inbox", job_id), lambda: read_inbox(context.client.store, found))
     return {
-        "title": record.name, "job": context.line(record, limit=TITLE_MAX),
-        "queue": record.queue, "flow": flow_of(job_id) if is_member(job_id) or is_flow(record) else "",
-        "sentence": describe_state(context, record), "over": over, **_buttons(context, found),
-        "relatives": family.relatives(context, found), "children": family.child_rows(context, job_id),
+        "title": record.name,
+        "job": context.line(record, limit=TITLE_MAX),
+        "queue": record.queue,
+        "flow": flow_of(job_id) if is_member(job_id) or is_flow(record) else "",
+        "sentence": describe_state(context, record),
+        "over": over,
+        **_buttons(context, found),
+        "relatives": family.relatives(context, found),
+        "children": family.child_rows(context, job_id),
         "ticks": [context.times.at(scale.start_ms + step_ms * at, form) for at in range(ticks)],
         "marks": marks(context, scale.start_ms, scale.end_ms),
-        "pinned": context.times.at(scale.end_ms, form), "runs": _runs(context, record, scale), "error": error,
-        "frames": fold_frames(error.traceback), "facts": [*_facts(context, record), *_usage(context, record)],
-        "waterfall": waterfall(context, record, run), "left_out": history.left_out,
+        "pinned": context.times.at(scale.end_ms, form),
+        "runs": _runs(context, record, scale),
+        "error": error,
+        "frames": fold_frames(error.traceback),
+        "facts": [*_facts(context, record), *_usage(context, record)],
+        "waterfall": waterfall(context, record, run),
+        "left_out": history.left_out,
         "job_warnings": [one.message if context.person.sees else f"{one.code}: {HIDDEN}" for one in history.warnings],
-        "arguments": _arguments(context, record), **output_of(context, job_id), **_editing(context, found),
-        "stream": context.reads.get(("stream", job_id), lambda: context.kept.stream_tail(job_id).read(
-            context.client.store, context.masks)) if context.person.sees else None,
-        "inbox": inbox, "messages": [value_text(preview(one, CALL_MAX, context.person.masks), CALL_MAX)
-                                     for one in inbox.messages if context.person.sees],
+        "arguments": _arguments(context, record),
+        **output_of(context, job_id),
+        **_editing(context, found),
+        "stream": context.reads.get(
+            ("stream", job_id), lambda: context.kept.stream_tail(job_id).read(context.client.store, context.masks)
+        )
+        if context.person.sees
+        else None,
+        "inbox": inbox,
+        "messages": [
+            value_text(preview(one, CALL_MAX, context.person.masks), CALL_MAX)
+            for one in inbox.messages
+            if context.person.sees
+        ],
         "published": _published(context, job_id),
         "entity": [(key, context.to.page("entity", key=key))] if (key := serial_key(record.key_spec)) else [],
         "job_keys": [(key, context.to.page("work", key=key)) for key in tenant_and_keys(record.key_spec)[1]],
@@ -191,8 +221,10 @@ def _published(context: PageContext, job_id: str) -> tuple[list[tuple[str, str]]
         return [], ""
     values, left_out = context.read(newest_values, job_id)
     masks, most = context.person.masks, ARGUMENTS_MAX // max(1, len(values))
-    return [(name, MASK if is_secret(name, masks) else value_text(preview(value, most, masks), ARGUMENTS_MAX))
-            for name, value in values.items()], left_out
+    return [
+        (name, MASK if is_secret(name, masks) else value_text(preview(value, most, masks), ARGUMENTS_MAX))
+        for name, value in values.items()
+    ], left_out
 
 
 def _editing(context: PageContext, job: JobRecord) -> dict[str, Any]:
@@ -212,12 +244,17 @@ def describe_state(context: PageContext, record: JobRecord) -> str:
         ago = f"{context.now.age(record.finished_ms)} ago"
         error = read_error(record.error).kind
         if family.remedy_for(context, record).is_refused:
-            return (f"It was refused {ago}, and nothing is undone yet. Fix or roll back the code and retry it, or "
-                    "cancel it to undo it.")
+            return (
+                f"It was refused {ago}, and nothing is undone yet. Fix or roll back the code and retry it, or "
+                "cancel it to undo it."
+            )
         return {JobState.COMPLETED: f"It completed {ago}.", JobState.CANCELLED: f"It was cancelled {ago}."}.get(
-            record.state, f"It failed permanently {ago}{f' with {error}' if error else ''}.")
-    text = context.reads.get(("why", record.id, context.person.sees),
-                             lambda: reason_of(context.client, record, context.now.history, hints=False)).sentence
+            record.state, f"It failed permanently {ago}{f' with {error}' if error else ''}."
+        )
+    text = context.reads.get(
+        ("why", record.id, context.person.sees),
+        lambda: reason_of(context.client, record, context.now.history, hints=False),
+    ).sentence
     return f"{text[:1].upper()}{text[1:]}{'.' * (not text.endswith('?'))}"
 
 
@@ -225,16 +262,23 @@ def _buttons(context: PageContext, record: JobRecord) -> dict[str, Any]:
     """Return the buttons beside the heading; several events get a row each instead."""
     asleep = context.reads.get(("asleep", record.id), lambda: sleeper_of(context.client.store, record))
     forms = [] if record.state in FINISHED else approvals.forms_under(context, record.id, "job")
-    rows = [] if asleep is None else [waits.question(context, asleep, name, "It")
-                                      for name in asleep.asks(context.now.now_ms)[:ENTRIES_MAX]
-                                      if all(one.event != name for one in forms)]
+    rows = (
+        []
+        if asleep is None
+        else [
+            waits.question(context, asleep, name, "It")
+            for name in asleep.asks(context.now.now_ms)[:ENTRIES_MAX]
+            if all(one.event != name for one in forms)
+        ]
+    )
     single = rows.pop().actions if len(rows) == 1 else ()
     return {"actions": [*single, *_actions(context, record)], "questions": rows, "approvals": forms}
 
 
 def _actions(context: PageContext, record: JobRecord) -> list[Ask]:
-    names: tuple[str, ...] = (("forget",) if record.state is JobState.FAILED else
-                              () if record.state in FINISHED else ("cancel",))
+    names: tuple[str, ...] = (
+        ("forget",) if record.state is JobState.FAILED else () if record.state in FINISHED else ("cancel",)
+    )
     if family.remedy_for(context, record).is_refused:
         names = ("cancel", *names)
     fields = {"id": record.id, "job": record.id}
@@ -245,8 +289,9 @@ def _actions(context: PageContext, record: JobRecord) -> list[Ask]:
 
 
 def _retry_now_button(fields: Mapping[str, str]) -> Ask:
-    return Ask("retry-now", "Retry now", "", {name: field(fields, name) for name in ("job", "epoch", "seq")},
-               tone="main")
+    return Ask(
+        "retry-now", "Retry now", "", {name: field(fields, name) for name in ("job", "epoch", "seq")}, tone="main"
+    )
 
 
 def _retry_now(fields: Mapping[str, str]) -> RetryFailed:
@@ -254,8 +299,13 @@ def _retry_now(fields: Mapping[str, str]) -> RetryFailed:
     return RetryFailed(field(fields, "job"), Token(number_in(fields, "epoch"), number_in(fields, "seq")))
 
 
-bring({"retry-now": Command(Role.OPERATE, _retry_now_button, gives(_retry_now), lambda to,
-                            fields: to.job(field(fields, "job")))})
+bring(
+    {
+        "retry-now": Command(
+            Role.OPERATE, _retry_now_button, gives(_retry_now), lambda to, fields: to.job(field(fields, "job"))
+        )
+    }
+)
 
 
 def _runs(context: PageContext, record: JobRecord, scale: Scale) -> list[Run]:
@@ -307,13 +357,19 @@ def _last_run(context: PageContext, record: JobRecord, number: int, before_ms: i
     fraction = record.progress.fraction if record.progress and not has_slept(record.history) else None
     done_ms = ends_ms(begun_ms, scale.end_ms, fraction) if runs else None
     remark = record.progress.message if record.progress and record.progress.message else record.state.name.lower()
-    stretches = [charts.Stretch(scale.at(before_ms), scale.at(begun_ms), "waits"),
-                 charts.Stretch(scale.at(begun_ms), 100, "runs" if runs else "ran")]
+    stretches = [
+        charts.Stretch(scale.at(before_ms), scale.at(begun_ms), "waits"),
+        charts.Stretch(scale.at(begun_ms), 100, "runs" if runs else "ran"),
+    ]
     has_run = record.started_ms is not None or record.state is JobState.COMPLETED
     return Run(
-        f"{number} on {record.node}", remark, _took(record.started_ms, scale.end_ms) * has_run, charts.lane(stretches),
+        f"{number} on {record.node}",
+        remark,
+        _took(record.started_ms, scale.end_ms) * has_run,
+        charts.lane(stretches),
         "" if done_ms is None else f"done about {context.times.day(done_ms, scale.end_ms)}",
-        charts.lane([charts.Stretch(0, AHEAD, "hope")] if done_ms is not None else []))
+        charts.lane([charts.Stretch(0, AHEAD, "hope")] if done_ms is not None else []),
+    )
 
 
 def _next_run(context: PageContext, record: JobRecord, number: int, before_ms: int, scale: Scale) -> Run:
@@ -332,20 +388,29 @@ def _usage(context: PageContext, record: JobRecord) -> list[tuple[str, str]]:
     """Return the process of each run for which it is known, numbered as in `_runs`."""
     known = {one.token: one for one in context.read(output.read, record.id).usage}
     tokens = dict.fromkeys([*(run.token for run in record.history if run.assigned_ms), record.token])
-    return [(f"Run {number}", known[token].describe()) for number, token in enumerate(tokens, 1)
-            if token is not None and token in known]
+    return [
+        (f"Run {number}", known[token].describe())
+        for number, token in enumerate(tokens, 1)
+        if token is not None and token in known
+    ]
 
 
 def _facts(context: PageContext, record: JobRecord) -> list[tuple[str, str]]:
     view = view_of(record)
     most = "" if view.max_attempts is None else f" of {view.max_attempts:,}"
-    facts = [("Pushed", f"{context.times.at(record.pushed_ms, '%a %d %b, %H:%M:%S')}"),
-             ("Attempts", f"{view.attempts:,}{most}"), ("Lost runs", f"{view.losses:,}"),
-             ("Priority", f"{view.priority}")]
+    facts = [
+        ("Pushed", f"{context.times.at(record.pushed_ms, '%a %d %b, %H:%M:%S')}"),
+        ("Attempts", f"{view.attempts:,}{most}"),
+        ("Lost runs", f"{view.losses:,}"),
+        ("Priority", f"{view.priority}"),
+    ]
     if waited := describe_waits(record):
         facts.insert(1, ("Waited", waited))
-    facts[:0] = [(name.capitalize(), text) for name, text in option_texts(record).items()
-                 if name not in {"tags", "keys", "serial"}]  # these are links
+    facts[:0] = [
+        (name.capitalize(), text)
+        for name, text in option_texts(record).items()
+        if name not in {"tags", "keys", "serial"}
+    ]  # these are links
     if view.progress is not None:
         facts.append(("Progress", progress_text(view)))
     if record.unique is not None:

@@ -42,11 +42,22 @@ if TYPE_CHECKING:
 
 SEARCH_EVERY_S: Final = 10.0
 """The refresh interval of pages that scan thousands of jobs."""
-_COMMANDS: Final = {"failed": ("retry", "forget"), "waiting": ("cancel",), "delayed": ("cancel",), "ready": ("cancel",),
-                    "running": ("cancel",)}
-_TITLES: Final = {"waiting": ("Waits for", "Since"), "failed": ("Last error", "Failed"), "delayed": ("Why", "Due"),
-                  "ready": ("", "Waits"),
-                  "running": ("Node", "Runs"), "completed": ("Node", "Completed"), "cancelled": ("", "Cancelled")}
+_COMMANDS: Final = {
+    "failed": ("retry", "forget"),
+    "waiting": ("cancel",),
+    "delayed": ("cancel",),
+    "ready": ("cancel",),
+    "running": ("cancel",),
+}
+_TITLES: Final = {
+    "waiting": ("Waits for", "Since"),
+    "failed": ("Last error", "Failed"),
+    "delayed": ("Why", "Due"),
+    "ready": ("", "Waits"),
+    "running": ("Node", "Runs"),
+    "completed": ("Node", "Completed"),
+    "cancelled": ("", "Cancelled"),
+}
 _STATES: Final = ("waiting", "delayed", "ready", "running", "failed", "completed", "cancelled")
 _OUTCOME_MAX: Final = 120
 HINTS_MAX: Final = 6
@@ -83,7 +94,8 @@ class ElsewhereError(Exception):
 def page(context: PageContext) -> dict[str, Any]:
     """Return the template's variables. Raises ElsewhereError if the query is a job id."""
     text = context.query.get("q", "").strip() or (
-        "state:failed" if context.now.status.jobs.failed_jobs else "state:completed")
+        "state:failed" if context.now.status.jobs.failed_jobs else "state:completed"
+    )
     query, after = Query.of(text), context.query.get("after", "")
     if not query.state and len(text) <= NAME_MAX and text.split() == [text] and context.read(find_job, text):
         raise ElsewhereError(context.to.job(text))
@@ -94,14 +106,20 @@ def page(context: PageContext) -> dict[str, Any]:
     number = len(found.targets) if query.searches else _count(context, query.state, query.queue)
     named = [] if after or skip else matching_names(context, query)
     return {
-        "query": text, "state": query.state, "states": _states(context), "named": named,
+        "query": text,
+        "state": query.state,
+        "states": _states(context),
+        "named": named,
         "sentence": _sentence(found, query, number, later=bool(after) and query.searches),
-        "under": _subheading(found, query, number, skip) + _tag_hint(context, query), "actions": [] if after or skip
-        else _actions(context, query, number, found), "titles": _TITLES.get(query.state, ("State", "When")),
+        "under": _subheading(found, query, number, skip) + _tag_hint(context, query),
+        "actions": [] if after or skip else _actions(context, query, number, found),
+        "titles": _TITLES.get(query.state, ("State", "When")),
         "rows": [_row(context, job, query.state, found.steps.get(job.id)) for job in found.shown],
         "menus": menus(context, query, found, _STATES),
-        "step": query.step, "links": search_links(context, query, found),
-        "onward": _next_link(context, query, found, skip), "hints": narrower(context, query, found.shown),
+        "step": query.step,
+        "links": search_links(context, query, found),
+        "onward": _next_link(context, query, found, skip),
+        "hints": narrower(context, query, found.shown),
         "files": [(kind.upper(), context.to.page(f"jobs.{kind}", q=text)) for kind in KINDS],
         "repairs": context.read(repairs_of, tuple(job.id for job in found.shown)),
         "wider": [] if found.shown else wider(context, query),
@@ -114,12 +132,12 @@ def _next_link(context: PageContext, query: Query, found: Found, skip: int) -> S
     """Return a link to more matches among the scanned jobs, or else one that continues the scan."""
     here = {"q": query.text, **({"after": after} if (after := context.query.get("after")) else {})}
     if query.searches and (left := len(found.targets) - skip - SHOWN_MAX) > 0:
-        return SearchLink(f"The next {min(left, SHOWN_MAX)}",
-                          context.to.page("jobs", **here, skip=skip + SHOWN_MAX))
+        return SearchLink(f"The next {min(left, SHOWN_MAX)}", context.to.page("jobs", **here, skip=skip + SHOWN_MAX))
     if not found.next:
         return None
-    return SearchLink("Search further" if query.searches else "The next ones",
-                      context.to.page("jobs", q=query.text, after=found.next))
+    return SearchLink(
+        "Search further" if query.searches else "The next ones", context.to.page("jobs", q=query.text, after=found.next)
+    )
 
 
 def _count(context: PageContext, state: str, queue: str | None = None) -> int:
@@ -163,8 +181,11 @@ def _subheading(found: Found, query: Query, number: int, skip: int) -> str:
         return f"{len(found.shown):,} are shown." if number > len(found.shown) else ""
     scanned = f"{found.scanned:,} {query.state + ' ' if query.state and not found.tag else ''}job"
     scanned += " was" if found.scanned == 1 else "s were"
-    shown = f" Numbers {skip + 1:,} to {skip + len(found.shown):,} are shown." if found.shown and (
-        number > len(found.shown)) else ""
+    shown = (
+        f" Numbers {skip + 1:,} to {skip + len(found.shown):,} are shown."
+        if found.shown and (number > len(found.shown))
+        else ""
+    )
     if found.tag and found.whole:
         return f"The tag {found.tag} was looked up, and all other jobs were searched.{shown}"
     if found.tag_whole:
@@ -195,8 +216,15 @@ def _row(context: PageContext, job: JobRecord, state: str, step: StepView | None
         remark = ": ".join(filter(None, (job.state.name.lower(), remark)))
     most = "" if job.max_attempts is None else f" of {job.max_attempts:,}"
     href = context.to.flow(job.id) if is_flow(job) else context.to.job(job.id)
-    return JobListRow(context.line(job), href, job.queue, remark, f"{job.attempts:,}{most}", when,
-                      "" if step is None else _outcome(context, step))
+    return JobListRow(
+        context.line(job),
+        href,
+        job.queue,
+        remark,
+        f"{job.attempts:,}{most}",
+        when,
+        "" if step is None else _outcome(context, step),
+    )
 
 
 def _outcome(context: PageContext, step: StepView) -> str:
@@ -291,8 +319,9 @@ def narrower(context: PageContext, query: Query, jobs: Sequence[JobRecord]) -> l
                 hint = typed(key, value)
                 if _finds(context, f"{query.text} {hint}", job):
                     found[key] = hint
-    return [SearchLink(hint, context.to.page("jobs", q=f"{query.text} {hint}"))
-            for hint in list(found.values())[:HINTS_MAX]]
+    return [
+        SearchLink(hint, context.to.page("jobs", q=f"{query.text} {hint}")) for hint in list(found.values())[:HINTS_MAX]
+    ]
 
 
 def _finds(context: PageContext, text: str, job: JobRecord) -> bool:

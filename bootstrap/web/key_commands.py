@@ -15,7 +15,6 @@ from callboard.web.access import Role
 from callboard.web.commands import Ask, Command, bring, field, gives, number_in, plain_button
 
 if TYPE_CHECKING:
-
     from callboard.core.records import KeyLimit, KeyStop
     from callboard.web.commands import Fields
     from callboard.web.page_context import Links, PageContext
@@ -35,8 +34,9 @@ def stop_fields(stop: KeyStop | None) -> dict[str, str]:
 
 def limit_fields(limit: KeyLimit | None) -> dict[str, str]:
     """Return the fields that recreate a limit."""
-    return {} if limit is None else {name: str(number) for name, number in limit._asdict().items()
-                                     if number is not None}
+    return (
+        {} if limit is None else {name: str(number) for name, number in limit._asdict().items() if number is not None}
+    )
 
 
 def button(command: str, label: str, key: str, was: Fields, tone: str = "") -> Ask:
@@ -48,8 +48,12 @@ def undo(query: Fields) -> Ask:
     """Build the button that undoes the command described in a URL."""
     was = {name.removeprefix(_WAS): value for name, value in query.items() if name.startswith(_WAS)}
     command = LIMIT if query.get("did") == LIMIT else STOP if was.get("until") else START
-    return Ask(command, "Undo", "", {"key": query.get("of", ""), "undoes": "yes",
-                                     **{name: was[name] for name in _SENT[command] if name in was}})
+    return Ask(
+        command,
+        "Undo",
+        "",
+        {"key": query.get("of", ""), "undoes": "yes", **{name: was[name] for name in _SENT[command] if name in was}},
+    )
 
 
 def _back(to: Links, fields: Fields) -> str:
@@ -98,9 +102,15 @@ def limit_command(fields: Fields) -> SetKeyLimit:
     return SetKeyLimit(field(fields, "key"), running, rate, per_s)
 
 
-bring({  # none asks for confirmation: they can be undone
-    STOP: Command(Role.OPERATE, plain_button(STOP, "Stop", "key"), _stop, _back),
-    START: Command(Role.OPERATE, plain_button(START, "Start now", "key"),
-                   gives(lambda f: StopKey(field(f, "key"), stopped=False)), _back),
-    LIMIT: Command(Role.OPERATE, plain_button(LIMIT, "Set", "key"), gives(limit_command), _back),
-})
+bring(
+    {  # none asks for confirmation: they can be undone
+        STOP: Command(Role.OPERATE, plain_button(STOP, "Stop", "key"), _stop, _back),
+        START: Command(
+            Role.OPERATE,
+            plain_button(START, "Start now", "key"),
+            gives(lambda f: StopKey(field(f, "key"), stopped=False)),
+            _back,
+        ),
+        LIMIT: Command(Role.OPERATE, plain_button(LIMIT, "Set", "key"), gives(limit_command), _back),
+    }
+)

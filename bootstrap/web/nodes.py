@@ -72,14 +72,18 @@ def page(context: PageContext) -> dict[str, Any]:
     live = {node.node for node in status.nodes}
     lost = context.reads.get("lost", lambda: _losses(context))
     apps = context.reads.get("versions", lambda: _versions(context))
-    rows = [*(_row(context, node, by_node.get(node.node, []), records, apps) for node in status.nodes[:NODES_MAX]),
-            *(_gone(context, name, lost) for name in sorted({*snapshot.history.nodes, *lost} - live))]
+    rows = [
+        *(_row(context, node, by_node.get(node.node, []), records, apps) for node in status.nodes[:NODES_MAX]),
+        *(_gone(context, name, lost) for name in sorted({*snapshot.history.nodes, *lost} - live)),
+    ]
     nodes = f"{count(len(live), 'node')} with {count(status.slots, 'slot')}"
     leads = f"{status.leader} leads" if status.leader else "nobody leads"
-    return {"sentence": f"{nodes}; {leads}." if live else "No node runs.",
-            "under": _subheading(status.nodes),
-            "lacks_usage": any(node.reachable and node.usage is None for node in status.nodes),
-            "rows": sorted(rows, key=lambda row: row.name)}
+    return {
+        "sentence": f"{nodes}; {leads}." if live else "No node runs.",
+        "under": _subheading(status.nodes),
+        "lacks_usage": any(node.reachable and node.usage is None for node in status.nodes),
+        "rows": sorted(rows, key=lambda row: row.name),
+    }
 
 
 def _subheading(nodes: Sequence[NodeView]) -> str:
@@ -109,8 +113,13 @@ def _losses(context: PageContext) -> dict[str, str]:
     return found
 
 
-def _row(context: PageContext, node: NodeView, jobs: Sequence[RunningView], records: Mapping[str, JobRecord],
-         apps: Mapping[str, str]) -> NodeListRow:
+def _row(
+    context: PageContext,
+    node: NodeView,
+    jobs: Sequence[RunningView],
+    records: Mapping[str, JobRecord],
+    apps: Mapping[str, str],
+) -> NodeListRow:
     snapshot = context.now
     busy = "-" if node.busy is None else f"{node.busy:,} of {max(node.busy, node.slots):,}"
     pools = " ".join(f"{','.join(pool.queues)}:{pool.slots}" for pool in node.pools)
@@ -125,15 +134,29 @@ def _row(context: PageContext, node: NodeView, jobs: Sequence[RunningView], reco
     words += [one.readiness.describe(one.pool, details=context.person.sees) for one in unready]
     outliers = [one for one in snapshot.status.outliers if one.node == node.node]
     words += [one.reason for one in outliers]
-    tag = ", ".join(word for word, true in (("leads", node.leader), ("draining", node.draining),
-                                            ("runs one job alone", node.isolating), ("not ready", bool(unready)),
-                                            *{one.state: True for one in outliers}.items()) if true)
+    tag = ", ".join(
+        word
+        for word, true in (
+            ("leads", node.leader),
+            ("draining", node.draining),
+            ("runs one job alone", node.isolating),
+            ("not ready", bool(unready)),
+            *{one.state: True for one in outliers}.items(),
+        )
+        if true
+    )
     return NodeListRow(
-        node.node, tag, "; ".join(words), busy, _area(context, node.node, node.slots),
+        node.node,
+        tag,
+        "; ".join(words),
+        busy,
+        _area(context, node.node, node.slots),
         buttons(context, ["undrain" if node.draining else "drain"], {"node": node.node}),
         tuple(_run(context, job, records[job.id]) for job in jobs[:JOBS_MAX] if job.id in records),
-        cpu=cpu_text(node.usage), memory=memory_text(node.usage),
-        cores="" if node.usage is None else f"{node.usage.cores:g} core{'s' * (node.usage.cores != 1)}")
+        cpu=cpu_text(node.usage),
+        memory=memory_text(node.usage),
+        cores="" if node.usage is None else f"{node.usage.cores:g} core{'s' * (node.usage.cores != 1)}",
+    )
 
 
 def _area(context: PageContext, node: str, slots: int) -> Markup:
@@ -152,7 +175,10 @@ def _run(context: PageContext, job: RunningView, record: JobRecord) -> Run:
     text = job.message if context.person.sees else ""
     ahead = 0.0 if ends is None else min(100.0, (ends - now_ms) / MINUTE_MS / SOON_MINUTES * 100)
     return Run(
-        context.line(record), context.to.job(job.id), span(seconds * 1_000),
+        context.line(record),
+        context.to.job(job.id),
+        span(seconds * 1_000),
         charts.lane([charts.Stretch(start, 100, "runs")]),
         text if ends is None else context.times.day(ends, now_ms),
-        charts.lane([charts.Stretch(0, ahead, "hope")] if ends is not None else []))
+        charts.lane([charts.Stretch(0, ahead, "hope")] if ends is not None else []),
+    )

@@ -179,7 +179,9 @@ def period_of(context: PageContext, scale: Scale | None = None, last: int | None
 def node_events(context: PageContext, *, job: str = "", event: str = "", last: int) -> list[tuple[int, dict[str, Any]]]:
     """Return the matching events that the nodes still retain, each with its time in milliseconds."""
     try:
-        return [(round(datetime.fromisoformat(str(one["time"])).timestamp() * 1_000), one)
-                for one in context.client.events(job=job, event=event, last=last)]
+        return [
+            (round(datetime.fromisoformat(str(one["time"])).timestamp() * 1_000), one)
+            for one in context.client.events(job=job, event=event, last=last)
+        ]
     except QueueError:  # no node can be reached
         return []

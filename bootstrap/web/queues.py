@@ -68,16 +68,26 @@ def listed(context: PageContext) -> dict[str, Any]:
     found.sort(key=lambda one: one.queue.lower() != typed.lower())
     which = (f" with “{typed}” in the name" if typed else "") + (" needing attention" if only_stuck else "")
     number = f"{len(found):,} of {len(queues):,}" if which else f"{len(queues):,}"
-    return {"typed": typed, "only_stuck": only_stuck, "more": len(found) - ROWS_MAX,
-            "sentence": f"{number} queue{'s' * (len(queues) != 1)}{which}.",
-            "listed": [_row(context, one, reasons.get(one.queue)) for one in found[:ROWS_MAX]]}
+    return {
+        "typed": typed,
+        "only_stuck": only_stuck,
+        "more": len(found) - ROWS_MAX,
+        "sentence": f"{number} queue{'s' * (len(queues) != 1)}{which}.",
+        "listed": [_row(context, one, reasons.get(one.queue)) for one in found[:ROWS_MAX]],
+    }
 
 
 def _row(context: PageContext, queue: QueueView, reason: Stuck | None) -> ListRow:
     text = outlook(context.now, queue, reason, lambda minutes: empty_at(context, minutes))
-    return ListRow(queue.queue, waiting_text(queue), context.now.age(queue.waits.since_ms),
-                   queue.busy if queue.slots else "", f"{queue.failed:,}" if queue.failed else "",
-                   text or ("paused" if queue.paused else "; ".join(queue.apart)), held=reason is not None)
+    return ListRow(
+        queue.queue,
+        waiting_text(queue),
+        context.now.age(queue.waits.since_ms),
+        queue.busy if queue.slots else "",
+        f"{queue.failed:,}" if queue.failed else "",
+        text or ("paused" if queue.paused else "; ".join(queue.apart)),
+        held=reason is not None,
+    )
 
 
 class ForecastRow(NamedTuple):
@@ -118,8 +128,11 @@ def page(context: PageContext) -> dict[str, Any]:
     snapshot = context.now
     queues = snapshot.status.queues
     if not queues:
-        return {"queue": None, "sentence": "There are no queues yet.",
-                "under": "A queue is there as soon as a job is pushed to it, or a node serves it."}
+        return {
+            "queue": None,
+            "sentence": "There are no queues yet.",
+            "under": "A queue is there as soon as a job is pushed to it, or a node serves it.",
+        }
     if "q" in context.query and not context.query.get("name"):
         return listed(context)
     name = context.query.get("name") or max(queues, key=lambda one: (one.waits.jobs, one.running)).queue
@@ -132,14 +145,22 @@ def page(context: PageContext) -> dict[str, Any]:
     line, rates = snapshot.history.queue(name), pace_of(snapshot, name)
     minutes = None if reason else empties(snapshot, queue)
     return {
-        "title": name, "queue": name, "names": _names(queues, name), "held": _held(context, queue),
-        "sentence": _sentence(context, queue, reason, minutes), "tenants": _tenants(context, queue),
+        "title": name,
+        "queue": name,
+        "names": _names(queues, name),
+        "held": _held(context, queue),
+        "sentence": _sentence(context, queue, reason, minutes),
+        "tenants": _tenants(context, queue),
         "under": _subheading(context, line, pools) + _hours(queue) + _role_hint(context, queue),
         "rows": _rows(context, queue, line, rates, minutes, pools),
-        "choices": _choices(context, queue, rates, [pool.slots for _, pool in pools]), "depth": counts.max_depth,
-        "aging": counts.aging_s, "actions": _actions(context, queue),
-        "ordered": ", ".join(f"{slots:,} on {'each node' if node == '*' else node}" for node, slots in
-                             sorted(queue.ordered.items())), "unscale": COMMANDS["unscale"].ask({"queue": name}),
+        "choices": _choices(context, queue, rates, [pool.slots for _, pool in pools]),
+        "depth": counts.max_depth,
+        "aging": counts.aging_s,
+        "actions": _actions(context, queue),
+        "ordered": ", ".join(
+            f"{slots:,} on {'each node' if node == '*' else node}" for node, slots in sorted(queue.ordered.items())
+        ),
+        "unscale": COMMANDS["unscale"].ask({"queue": name}),
         "running": [context.line(one, _since(context, one)) for one in running],
         "nexts": [context.line(one, f"waits {snapshot.age(one.due_ms)}") for one in upcoming],
         "commands": recent_commands(context, name),
@@ -191,8 +212,12 @@ def _sentence(context: PageContext, queue: QueueView, reason: Stuck | None, minu
     some = f", {queue.waits.limit.jobs:,} of them" if due > queue.waits.limit.jobs else ""
     why = f"{some} for {queue.waits.limits}" if queue.waits.keys else ""
     trend = describe_stop(context.now, queue, lambda minutes: empty_at(context, minutes)) or (
-        f"it grows by {queue.grows:,} a minute" if queue.grows else
-        f"at this pace it is empty at {empty_at(context, minutes)}" if minutes is not None else "")
+        f"it grows by {queue.grows:,} a minute"
+        if queue.grows
+        else f"at this pace it is empty at {empty_at(context, minutes)}"
+        if minutes is not None
+        else ""
+    )
     return f"{wait} in {queue.queue}{why}{'; ' * bool(trend)}{trend}."
 
 
@@ -206,15 +231,26 @@ def _held(context: PageContext, queue: QueueView) -> list[Held]:
     waits, to = queue.waits, context.to
     stopped = {one.key for one in queue.stopped}
     keys = [(key + " (stopped)" * (key in stopped), to.page("work", key=key)) for key in waits.keys[:SHOWN]]
-    flows = [("one that failed", to.flow(waits.failed_flow))] if waits.failed_flow else [
-        ("of workflows", to.page("workflows"))]
+    flows = (
+        [("one that failed", to.flow(waits.failed_flow))]
+        if waits.failed_flow
+        else [("of workflows", to.page("workflows"))]
+    )
     kinds: tuple[tuple[Wait, str, list[tuple[str, str]]], ...] = (
         (waits.node, "a worker process, on a node", []),
-        (waits.slot, "a slot", []), (waits.limit, "the limit of" if keys else "their turn", keys),
-        (waits.step, "other steps, some for" if waits.failed_flow else "other steps", flows))
-    return [Held(f"{wait.jobs:,}{' or more' * wait.at_least} wait{'s' * (wait.jobs == 1)} for {what}",
-                 context.now.age(wait.since_ms), links) for wait, what, links in kinds
-            if wait.jobs and waits.jobs > waits.slot.jobs]
+        (waits.slot, "a slot", []),
+        (waits.limit, "the limit of" if keys else "their turn", keys),
+        (waits.step, "other steps, some for" if waits.failed_flow else "other steps", flows),
+    )
+    return [
+        Held(
+            f"{wait.jobs:,}{' or more' * wait.at_least} wait{'s' * (wait.jobs == 1)} for {what}",
+            context.now.age(wait.since_ms),
+            links,
+        )
+        for wait, what, links in kinds
+        if wait.jobs and waits.jobs > waits.slot.jobs
+    ]
 
 
 def _subheading(context: PageContext, line: QueueLine, pools: Sequence[tuple[str, PoolStatus]]) -> str:
@@ -246,8 +282,14 @@ def _busy(context: PageContext, pools: Iterable[tuple[str, PoolStatus]]) -> list
     return [sum(column) for column in zip(*(line for line in lines if line), strict=True)]
 
 
-def _rows(context: PageContext, queue: QueueView, line: QueueLine, rates: Pace | None, minutes: float | None,
-          pools: Sequence[tuple[str, PoolStatus]]) -> list[ForecastRow]:
+def _rows(
+    context: PageContext,
+    queue: QueueView,
+    line: QueueLine,
+    rates: Pace | None,
+    minutes: float | None,
+    pools: Sequence[tuple[str, PoolStatus]],
+) -> list[ForecastRow]:
     snapshot = context.now
     waiting = [one or 0 for one in line.waiting]
     due = queue.waits.due
@@ -256,19 +298,35 @@ def _rows(context: PageContext, queue: QueueView, line: QueueLine, rates: Pace |
     busy = _busy(context, pools) or [0.0] * len(waiting)
     new = round(rates.came) if rates else 0
     return [
-        ForecastRow("Waiting", "; ".join(queue.apart), waiting_text(queue) or "0",
-                    charts.area(waiting, top, "Jobs that waited, by the minute"),
-                    f"grows by {queue.grows:,} a minute" if queue.grows else
-                    f"empty at {empty_at(context, minutes)}" if minutes is not None else "",
-                    charts.ramp(due, top, SOON_MINUTES, minutes) if due else _NOTHING, worse=queue.grows > 0),
-        ForecastRow("Finished", "in the last full minute", f"{line.completed[-1] + line.failed[-1]:,}",
-                    charts.bars(line.completed, line.failed, "Finished by the minute"),
-                    f"{count(new, 'new one')} a minute" if new else ""),
-        ForecastRow("Wait before start", "longest of each minute", snapshot.age(queue.waits.due_since_ms),
-                    charts.waits(_longest_waits(context, queue.queue, line), "The longest wait of each minute"),
-                    "dotted: 1 min", faint=True),
-        ForecastRow("Slots busy", "", queue.busy,
-                    charts.area(busy, max(slots, *busy, 1), "Busy slots, by the minute")),
+        ForecastRow(
+            "Waiting",
+            "; ".join(queue.apart),
+            waiting_text(queue) or "0",
+            charts.area(waiting, top, "Jobs that waited, by the minute"),
+            f"grows by {queue.grows:,} a minute"
+            if queue.grows
+            else f"empty at {empty_at(context, minutes)}"
+            if minutes is not None
+            else "",
+            charts.ramp(due, top, SOON_MINUTES, minutes) if due else _NOTHING,
+            worse=queue.grows > 0,
+        ),
+        ForecastRow(
+            "Finished",
+            "in the last full minute",
+            f"{line.completed[-1] + line.failed[-1]:,}",
+            charts.bars(line.completed, line.failed, "Finished by the minute"),
+            f"{count(new, 'new one')} a minute" if new else "",
+        ),
+        ForecastRow(
+            "Wait before start",
+            "longest of each minute",
+            snapshot.age(queue.waits.due_since_ms),
+            charts.waits(_longest_waits(context, queue.queue, line), "The longest wait of each minute"),
+            "dotted: 1 min",
+            faint=True,
+        ),
+        ForecastRow("Slots busy", "", queue.busy, charts.area(busy, max(slots, *busy, 1), "Busy slots, by the minute")),
     ]
 
 
@@ -290,8 +348,11 @@ def _choices(context: PageContext, queue: QueueView, rates: Pace | None, slots: 
     found: list[Choice] = []
     for number in sorted({now // 2, now, max(1, now * 2), max(2, now * 4)}):
         minutes = empties(context.now, queue, number / now) if now else None
-        text = f"empty at {empty_at(context, minutes)}" if minutes is not None else (
-            "falls behind" if rates and queue.waits.due and rates.ended and not queue.closed else "")
+        text = (
+            f"empty at {empty_at(context, minutes)}"
+            if minutes is not None
+            else ("falls behind" if rates and queue.waits.due and rates.ended and not queue.closed else "")
+        )
         if not number:
             text = "nothing starts"
         elif queue.waits.limit.jobs and queue.idle_slots and not queue.ready and number != now:

@@ -53,7 +53,7 @@ def mounted_at(scope: Mapping[str, Any]) -> str:
         return root_path
     whole = _parts(scope.get("raw_path", b"").decode("latin-1").partition("?")[0])
     above = len(whole) - len(_parts(scope.get("path", "")))
-    path = "".join(f"/{part}" for part in whole[:max(0, above)])
+    path = "".join(f"/{part}" for part in whole[: max(0, above)])
     return path if _is_path(path) else ""
 
 
@@ -94,7 +94,7 @@ def inside(path: str, below: str, pages: Collection[str]) -> tuple[str, str]:
     """
     path, below = re.sub("//+", "/", path), unquote(below)
     if below and (path.startswith(f"{below}/") or (path == below and path[1:] not in pages)):
-        path = path[len(below):] or "/"
+        path = path[len(below) :] or "/"
     ups = path.count("/") - 1
     return path.rstrip("/") or "/", "/".join([".."] * ups) or "."
 
@@ -115,8 +115,10 @@ def hosts_of(headers: Headers) -> tuple[str, ...]:
     """Return the forwarded hosts that the browser used, with any explicit port."""
     name = headers.get("host", "").strip().lower()
     ports = [port for port in _header_values(headers, "x-forwarded-port") if port.isdecimal()]
-    return (*(host.lower() for host in _header_values(headers, "x-forwarded-host")),
-            *(f"{name}:{port}" for port in ports))
+    return (
+        *(host.lower() for host in _header_values(headers, "x-forwarded-host")),
+        *(f"{name}:{port}" for port in ports),
+    )
 
 
 def _header_values(headers: Headers, name: str) -> list[str]:

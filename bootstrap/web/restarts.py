@@ -41,8 +41,11 @@ _FIELDS: Final = ("action", "job", "fork", "step", "id", "q")
 
 def restart_links(context: PageContext, job: JobRecord, step: str) -> list[tuple[str, str]]:
     """Return the label and URL of each button of a step, without reading the store."""
-    return [(f"{action.capitalize()} from here…", context.to.page(PAGE, action=action, job=job.id, step=step))
-            for action in _ACTIONS if context.may(ROLE) and not refusal(action, job)]
+    return [
+        (f"{action.capitalize()} from here…", context.to.page(PAGE, action=action, job=job.id, step=step))
+        for action in _ACTIONS
+        if context.may(ROLE) and not refusal(action, job)
+    ]
 
 
 def search_links(context: PageContext, query: Query, found: Found) -> list[tuple[str, str]]:
@@ -51,8 +54,11 @@ def search_links(context: PageContext, query: Query, found: Found) -> list[tuple
         return []
     where = {"q": query.text, "after": context.query.get("after", "")}
     cancels = not query.state and (len(found.targets) > SHOWN_MAX or any(job.state in LIVE for job in found.shown))
-    return [(f"{action.capitalize()} all…", context.to.page(PAGE, action=action, **where))
-            for action in _BULK_ACTIONS if action != "cancel" or cancels]
+    return [
+        (f"{action.capitalize()} all…", context.to.page(PAGE, action=action, **where))
+        for action in _BULK_ACTIONS
+        if action != "cancel" or cancels
+    ]
 
 
 def page(context: PageContext) -> dict[str, Any]:
@@ -68,9 +74,18 @@ def page(context: PageContext) -> dict[str, Any]:
     else:
         report, is_partial = _preview(context, _bulk(context, fields))
         fields |= {"q": context.query["q"], "id": " ".join(report.done)}
-    return {"title": action.capitalize(), "tab": "jobs", "ask": _ask(fields) if report.done else None, "report": report,
-            "action": action, "past": PAST[action], "cautions": cautions(action, report), "is_partial": is_partial,
-            "skipped": Counter(report.skipped.values()), "back": _back(context.to, {**fields, "fork": ""})}
+    return {
+        "title": action.capitalize(),
+        "tab": "jobs",
+        "ask": _ask(fields) if report.done else None,
+        "report": report,
+        "action": action,
+        "past": PAST[action],
+        "cautions": cautions(action, report),
+        "is_partial": is_partial,
+        "skipped": Counter(report.skipped.values()),
+        "back": _back(context.to, {**fields, "fork": ""}),
+    }
 
 
 def _preview(context: PageContext, bulk: Bulk) -> tuple[BulkReport, bool]:
@@ -108,16 +123,27 @@ def _ask(fields: Mapping[str, str]) -> Ask:
     jobs = 0 if fields.get("job") else len(field(fields, "id").split())
     label = action.capitalize() + (f" {count(jobs, 'job')}" if jobs else "")
     start = f" from “{step}”" if step and action != "cancel" else ""
-    return Ask(PAGE, label, f"{label}{'' if jobs else ' job ' + field(fields, 'job')}{start}?",
-               {name: fields[name] for name in _FIELDS if fields.get(name)}, str(jobs) if jobs > 1 else "",
-               "fail" if action == "cancel" else "main")
+    return Ask(
+        PAGE,
+        label,
+        f"{label}{'' if jobs else ' job ' + field(fields, 'job')}{start}?",
+        {name: fields[name] for name in _FIELDS if fields.get(name)},
+        str(jobs) if jobs > 1 else "",
+        "fail" if action == "cancel" else "main",
+    )
 
 
 def _execute(context: PageContext, fields: Mapping[str, str]) -> None:
     action = _action(fields)
     if fields.get("job") and action != "cancel":
-        restart_job(context.client.store, action, fields["job"], _step(fields), by=context.person.name,
-                    fork_id=field(fields, "fork") if action == "fork" else None)
+        restart_job(
+            context.client.store,
+            action,
+            fields["job"],
+            _step(fields),
+            by=context.person.name,
+            fork_id=field(fields, "fork") if action == "fork" else None,
+        )
         return
     wanted = JobFilter(ids=(ids := tuple(dict.fromkeys(field(fields, "id").split()))))
     task = Task(action.capitalize(), context.person.name, len(ids))

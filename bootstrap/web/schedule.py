@@ -56,14 +56,20 @@ def page(context: PageContext) -> dict[str, Any]:
     last_ids = tuple(tick_job_id(row.name, row.fired_ms) for row in rows if row.fired_ms is not None)
     records = context.read(records_by_id, last_ids)
     if not rows:
-        return {"sentence": "There are no cron entries.", "rows": [],
-                "under": 'Programs add them with callboard.Scheduler, or at the job: @job(cron="0 3 * * *").'}
+        return {
+            "sentence": "There are no cron entries.",
+            "rows": [],
+            "under": 'Programs add them with callboard.Scheduler, or at the job: @job(cron="0 3 * * *").',
+        }
     first_ms = nexts[rows[0].name]
-    return {"sentence": "Nothing fires any more." if first_ms is None else (
-                f"Next is {title_of(rows[0])}, at {context.times.day(first_ms, now_ms)}."),
-            "under": f"{len(entries):,} entr{'y' if len(entries) == 1 else 'ies'}, in your time; the leader fires each "
-                     "tick once.",
-            "rows": [_row(context, row, nexts[row.name], records) for row in rows]}
+    return {
+        "sentence": "Nothing fires any more."
+        if first_ms is None
+        else (f"Next is {title_of(rows[0])}, at {context.times.day(first_ms, now_ms)}."),
+        "under": f"{len(entries):,} entr{'y' if len(entries) == 1 else 'ies'}, in your time; the leader fires each "
+        "tick once.",
+        "rows": [_row(context, row, nexts[row.name], records) for row in rows],
+    }
 
 
 def _row(context: PageContext, row: ScheduleRow, next_ms: int | None, records: Mapping[str, JobRecord]) -> CronRow:
@@ -80,9 +86,16 @@ def _row(context: PageContext, row: ScheduleRow, next_ms: int | None, records: M
         there = f"in {span(next_ms - now_ms)}" if yours.endswith(local) else f"{local} there"
     rest = "resume-entry" if row.paused else "pause-entry"
     return CronRow(
-        title_of(row), last, row.unreadable or in_words(row.cron), row.cron, row.timezone.replace("_", " "),
-        yours or ("paused" if row.paused else "never"), there, _day(context, row, next_ms),
-        buttons(context, ["run", rest, "remove"], {"entry": row.name}))
+        title_of(row),
+        last,
+        row.unreadable or in_words(row.cron),
+        row.cron,
+        row.timezone.replace("_", " "),
+        yours or ("paused" if row.paused else "never"),
+        there,
+        _day(context, row, next_ms),
+        buttons(context, ["run", rest, "remove"], {"entry": row.name}),
+    )
 
 
 def _day(context: PageContext, row: ScheduleRow, next_ms: int | None) -> Markup | str:

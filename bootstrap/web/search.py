@@ -47,8 +47,9 @@ SHOWN_MAX: Final = 50
 _SLICE: Final = 250
 _READS_MAX: Final = 100
 """The maximum index reads per search. The index may list many deleted jobs."""
-_ORDERED: Final = frozenset({JobState.WAITING, JobState.DELAYED, JobState.READY, JobState.COMPLETED, JobState.FAILED,
-                             JobState.CANCELLED})
+_ORDERED: Final = frozenset(
+    {JobState.WAITING, JobState.DELAYED, JobState.READY, JobState.COMPLETED, JobState.FAILED, JobState.CANCELLED}
+)
 _INDEX: Final = "tag"
 """The tag index, searched first like another state. Its cursor is a position in `Query.tags` and a `tags.Mark`."""
 _INDEX_CURSOR: Final = re.compile(r"(\d)\.(-?\d{1,16})\.(\d{1,9})")
@@ -84,12 +85,17 @@ class Query:
         named: Mapping[str, str] = {term.key: term.pattern for term in terms}
         queue = next((word.partition(":")[2] for word in text.split() if word.startswith("queue:")), "")
         whole = queue and "*" not in queue and '"' not in queue
-        rest = tuple(term for term in terms
-                     if term.key != "state" and not (whole and term == ("queue", queue.lower())))
+        rest = tuple(term for term in terms if term.key != "state" and not (whole and term == ("queue", queue.lower())))
         as_tags = {term: _as_tag(*pair) for term, pair in zip(terms, pairs_of(text), strict=True)}
         keys = CONDITIONS + _OF_STEP * ("step" in named)
-        return cls(text.strip(), named.get("state", ""), queue if whole else None, rest, as_tags,
-                   {key: value for key, value in pairs_of(text) if key in keys})
+        return cls(
+            text.strip(),
+            named.get("state", ""),
+            queue if whole else None,
+            rest,
+            as_tags,
+            {key: value for key, value in pairs_of(text) if key in keys},
+        )
 
     @property
     def step(self) -> str:
@@ -104,8 +110,9 @@ class Query:
     @property
     def tags(self) -> list[str]:
         """The terms as candidate tags, explicit `tag:` terms first. Any word may be a tag, as may `customer:4711`."""
-        terms = sorted((term for term in self.terms if term.key not in self.conditions),
-                       key=lambda term: term.key != "tag")
+        terms = sorted(
+            (term for term in self.terms if term.key not in self.conditions), key=lambda term: term.key != "tag"
+        )
         return [tag for term in terms if (tag := self.as_tags[term]) and "*" not in tag][:_TAGS_MAX]
 
     def covers(self, job: JobRecord) -> bool:
@@ -155,9 +162,16 @@ def _term_matches(term: Term, tag: str, texts: Mapping[str, tuple[str, ...]]) ->
 def _texts(job: JobRecord, *, sees: bool) -> dict[str, tuple[str, ...]]:
     """Return a job's searchable texts by key. An argument may share its name with a built-in key."""
     view = view_of(job)
-    known = {"id": (view.id,), "name": (view.name,), "queue": (view.queue,), "tag": view.tags,
-             "tenant": (tenant_and_keys(job.key_spec)[0] or "",), "version": (job.name.partition("@")[2],),
-             "node": (view.node or "",), "error": (view.error_kind, view.error[:_TEXT_MAX] if sees else "")}
+    known = {
+        "id": (view.id,),
+        "name": (view.name,),
+        "queue": (view.queue,),
+        "tag": view.tags,
+        "tenant": (tenant_and_keys(job.key_spec)[0] or "",),
+        "version": (job.name.partition("@")[2],),
+        "node": (view.node or "",),
+        "error": (view.error_kind, view.error[:_TEXT_MAX] if sees else ""),
+    }
     for name, value in view.arguments.items() if sees else ():
         known[name] = (*known.get(name, ()), _text(value))
     return known
@@ -201,13 +215,21 @@ class Found(NamedTuple):
     def checked_targets(self) -> tuple[Target, ...]:
         """Return the matches for a command. Raises InvalidArgument, since case may tell two customers apart."""
         if self.other_case:
-            raise InvalidArgument(f"the search also finds jobs with {self.other_case!r}, which differs in case from "
-                                  "what you typed: type it exactly, tick the jobs, or use the command line")
+            raise InvalidArgument(
+                f"the search also finds jobs with {self.other_case!r}, which differs in case from "
+                "what you typed: type it exactly, tick the jobs, or use the command line"
+            )
         return self.targets
 
 
-def find(context: PageContext, text: str, scan_max: int = SCAN_MAX, after: str = "",
-         scan_s: float | None = None, skip: int = 0) -> Found:
+def find(
+    context: PageContext,
+    text: str,
+    scan_max: int = SCAN_MAX,
+    after: str = "",
+    scan_s: float | None = None,
+    skip: int = 0,
+) -> Found:
     """Search for jobs, one search at a time. Users with the same query and visibility share the result.
 
     Args:
@@ -257,9 +279,17 @@ class _Search:
         for _ in range(2):  # the second pass gives unused budget to earlier states too
             self._share(marks)
         only_mark = marks.get(self.query.state) if len(marks) == 1 else None
-        return Found(tuple(map(self.context.shown, self.shown)), tuple(self.targets.values()), self.scanned,
-                     only_mark or (_SEVERAL + urlencode(marks) if marks else ""), not marks, tag,
-                     bool(tag) and _INDEX not in marks, self.steps, self.other_case)
+        return Found(
+            tuple(map(self.context.shown, self.shown)),
+            tuple(self.targets.values()),
+            self.scanned,
+            only_mark or (_SEVERAL + urlencode(marks) if marks else ""),
+            not marks,
+            tag,
+            bool(tag) and _INDEX not in marks,
+            self.steps,
+            self.other_case,
+        )
 
     def _share(self, marks: dict[str, str]) -> None:
         """Divide the scan budget among the states that have more jobs."""
@@ -270,14 +300,16 @@ class _Search:
                 return
             self._scan(marks, name, _slices(self.context, STATES.get(name), self.query.queue, most, marks[name]), most)
 
-    def _scan(self, marks: dict[str, str], name: str, slices: Iterator[tuple[Sequence[JobRecord], str]],
-              most: int) -> None:
+    def _scan(
+        self, marks: dict[str, str], name: str, slices: Iterator[tuple[Sequence[JobRecord], str]], most: int
+    ) -> None:
         """Scan about `most` jobs, then update the source's cursor, or remove it at the end."""
         query, scanned, marks[name] = self.query, 0, ""
         for jobs, cursor in slices:
             scanned += len(jobs)
-            self._keep([job for job in jobs if (name != _INDEX or query.covers(job))
-                        and query.matches(self.context, job)])
+            self._keep(
+                [job for job in jobs if (name != _INDEX or query.covers(job)) and query.matches(self.context, job)]
+            )
             marks[name] = cursor
             if not cursor or scanned >= most or time.monotonic() > self.until_s:
                 break
@@ -331,8 +363,13 @@ def _in_index(text: str, query: Query) -> tuple[str, tags.Mark]:
     return query.tags[int(match[1])], tags.Mark(int(match[2]), int(match[3]))
 
 
-def _indexed(store: JobStore, query: Query, tag: str, mark: tags.Mark | None, most: int,
-             ) -> Iterator[tuple[Sequence[JobRecord], str]]:
+def _indexed(
+    store: JobStore,
+    query: Query,
+    tag: str,
+    mark: tags.Mark | None,
+    most: int,
+) -> Iterator[tuple[Sequence[JobRecord], str]]:
     """Yield batches of a tag's jobs, newest first, each with the next cursor."""
     for _ in range(_READS_MAX):
         if mark is None or most <= 0:
@@ -340,12 +377,19 @@ def _indexed(store: JobStore, query: Query, tag: str, mark: tags.Mark | None, mo
         ids, mark = tags.read(store, tag, mark, min(_SLICE, most))
         records = records_by_id(store, ids)
         most -= len(records)
-        yield ([records[job_id] for job_id in ids if job_id in records],
-               "" if mark is None else _index_text(query.tags.index(tag), mark))
+        yield (
+            [records[job_id] for job_id in ids if job_id in records],
+            "" if mark is None else _index_text(query.tags.index(tag), mark),
+        )
 
 
-def _slices(context: PageContext, state: JobState | None, queue: str | None, most: int, after: str,
-            ) -> Iterator[tuple[Sequence[JobRecord], str]]:
+def _slices(
+    context: PageContext,
+    state: JobState | None,
+    queue: str | None,
+    most: int,
+    after: str,
+) -> Iterator[tuple[Sequence[JobRecord], str]]:
     """Return batches of jobs with their cursors, in the state's own order if it has one, else newest first."""
     size, store = min(_SLICE, most), context.client.store
     if state is JobState.READY and queue is None:
@@ -357,8 +401,12 @@ def _slices(context: PageContext, state: JobState | None, queue: str | None, mos
     return scan_newest(store, state, queue, size, after or None)
 
 
-def _by_queue(store: JobStore, queues: Sequence[str], most: int, after: str,
-              ) -> Iterator[tuple[Sequence[JobRecord], str]]:
+def _by_queue(
+    store: JobStore,
+    queues: Sequence[str],
+    most: int,
+    after: str,
+) -> Iterator[tuple[Sequence[JobRecord], str]]:
     """Yield ready jobs queue by queue: no index spans queues, and there may be millions."""
     position, _, first = after.partition("@")
     mark, left = mark_of(position), most
@@ -375,8 +423,13 @@ def _by_queue(store: JobStore, queues: Sequence[str], most: int, after: str,
                 break
 
 
-def _in_order(store: JobStore, state: JobState, queue: str | None, size: int, mark: PageMark | None,
-              ) -> Iterator[tuple[Sequence[JobRecord], str]]:
+def _in_order(
+    store: JobStore,
+    state: JobState,
+    queue: str | None,
+    size: int,
+    mark: PageMark | None,
+) -> Iterator[tuple[Sequence[JobRecord], str]]:
     while True:
         page = store.in_order(state, queue, size, mark)
         mark = page.next

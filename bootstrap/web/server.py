@@ -39,12 +39,20 @@ class WebServer:
         # asyncio sets this only on sockets that it makes. Without it, each response's body waits 40 ms for an ACK.
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.host, self.port = host, int(self._socket.getsockname()[1])
-        config = uvicorn.Config(app, lifespan="off", log_level="warning", access_log=False, server_header=False,
-                                proxy_headers=False, timeout_graceful_shutdown=1,
-                                log_config=None)  # its own handlers would write plain lines among a node's JSON
+        config = uvicorn.Config(
+            app,
+            lifespan="off",
+            log_level="warning",
+            access_log=False,
+            server_header=False,
+            proxy_headers=False,
+            timeout_graceful_shutdown=1,
+            log_config=None,
+        )  # its own handlers would write plain lines among a node's JSON
         self._server = uvicorn.Server(config)
-        self._thread = threading.Thread(target=self._server.run, args=([self._socket],), name="callboard-web",
-                                        daemon=True)
+        self._thread = threading.Thread(
+            target=self._server.run, args=([self._socket],), name="callboard-web", daemon=True
+        )
 
     @property
     def url(self) -> str:

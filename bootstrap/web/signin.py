@@ -82,7 +82,8 @@ def opened(cookie: str, keys: Callable[[str], Sequence[bytes]], now_s: float) ->
         return None
     text = cookie.rpartition(".")[0]
     signed = len(parts) == _PARTS and any(
-        hmac.compare_digest(_mac(key, text).encode(), parts[3].encode()) for key in keys(name))
+        hmac.compare_digest(_mac(key, text).encode(), parts[3].encode()) for key in keys(name)
+    )
     return Session(name, until_s, mark) if signed and until_s > now_s else None
 
 
@@ -135,10 +136,14 @@ class Passwords:
     def _sessions(self, request: Request) -> dict[str, Session]:
         """Return the valid sessions by cookie name."""
         now_s = time.time()
-        sessions = {name: opened(value, self._keys, now_s) for name, value in request.cookies.items()
-                    if name.startswith(COOKIE)}
-        return {name: session for name, session in sessions.items()
-                if session is not None and session.mark not in self._ended}
+        sessions = {
+            name: opened(value, self._keys, now_s) for name, value in request.cookies.items() if name.startswith(COOKIE)
+        }
+        return {
+            name: session
+            for name, session in sessions.items()
+            if session is not None and session.mark not in self._ended
+        }
 
     def _keys(self, name: str) -> list[bytes]:
         """Return a user's signing keys. A user without a password gets none: anyone could derive them."""

@@ -80,8 +80,9 @@ class Past:
             read: dict[int, list[MinuteEntry]] = {}
             for entry in store.minutes(max(first, known - _LATE_MINUTES), current):
                 read.setdefault(entry.minute, []).append(entry)
-            self._runs |= {minute: minute_runs(entries) for minute, entries in read.items()
-                           if entries != self._entries.get(minute)}
+            self._runs |= {
+                minute: minute_runs(entries) for minute, entries in read.items() if entries != self._entries.get(minute)
+            }
             self._entries = {minute: entries for minute, entries in (self._entries | read).items() if minute >= first}
             self._runs = {minute: self._runs[minute] for minute in self._entries}
             self._until = current - 1
@@ -114,7 +115,11 @@ def read_snapshot(client: Client, kept: Kept) -> Snapshot:
     status = client.status(history)
     failed = sum(one.failed for one in store.counts()) if status.jobs.failed_jobs else 0
     return Snapshot(
-        now_ms=now_ms, status=status, history=history, runs=runs, schedules=store.schedules(),
+        now_ms=now_ms,
+        status=status,
+        history=history,
+        runs=runs,
+        schedules=store.schedules(),
         due=store.due_times(DUE_MAX),
         failed=kept.failures.read(store, failed, now_ms),
     )

@@ -102,8 +102,10 @@ def _network(word: str) -> IPv4Network | IPv6Network:
         return ip_network(_address(bare) or bare, strict=False)
     except ValueError:
         everybody = "; to trust every client, write 0.0.0.0/0 or ::/0" if word == "*" else ""
-        raise InvalidArgument(f"a proxy is named by its address, network or host name, such as 10.0.0.7, 10.0.0.0/8 or "
-                              f"proxy.internal, without a port; not {word[:100]!r}{everybody}") from None
+        raise InvalidArgument(
+            f"a proxy is named by its address, network or host name, such as 10.0.0.7, 10.0.0.0/8 or "
+            f"proxy.internal, without a port; not {word[:100]!r}{everybody}"
+        ) from None
 
 
 class Authenticator:
@@ -123,12 +125,15 @@ class Authenticator:
             return
         peer = str((scope.get("client") or ("",))[0])
         is_trusted = self._proxies.has_address(peer) or (
-            self._proxies.by_name and await run_in_threadpool(self._proxies.has_name, peer))
+            self._proxies.by_name and await run_in_threadpool(self._proxies.has_name, peer)
+        )
         headers = Headers(scope=scope) if is_trusted else Headers()
         below = self._path or prefix_of(headers)
         path, up = inside(scope["path"], below, self._pages)
         given: dict[str, Any] = {
-            "path": path, "root_path": "", "scheme": scheme_of(headers) or scope["scheme"],
+            "path": path,
+            "root_path": "",
+            "scheme": scheme_of(headers) or scope["scheme"],
             ARRIVAL: RequestOrigin(below or up, peer, is_trusted, hosts_of(headers)),
         }
         await self._app({**scope, **given}, receive, send)
@@ -144,9 +149,11 @@ def site_of(config: Config, client: Client) -> tuple[ASGIApp, str]:
     host, _ = address_of(address)
     file, header = config.get("web_users"), config.get("web_user_header")
     if not file and not header and not is_loopback(host):
-        raise InvalidArgument(f"{address} can be reached from other machines, but has no authentication: name the "
-                              "users who may sign in (--users FILE), or the header in which a proxy names them "
-                              "(--user-header)")
+        raise InvalidArgument(
+            f"{address} can be reached from other machines, but has no authentication: name the "
+            "users who may sign in (--users FILE), or the header in which a proxy names them "
+            "(--user-header)"
+        )
     users = Users(Path(file)) if file else None
     role, passwords = str(config.get("web_role") or "read"), None
     if header:
@@ -159,8 +166,9 @@ def site_of(config: Config, client: Client) -> tuple[ASGIApp, str]:
     names = ["localhost", socket.gethostname(), host, *_words(config, "web_hosts")]
     seeing = role_of(str(config.get("web_arguments") or "read"))
     installation = installation_of(config.get("web_name"), config.get("web_colour"))
-    application = Site(client, login, passwords, seeing=seeing, masks=_words(config, "web_masks"),
-                       installation=installation).application(names)
+    application = Site(
+        client, login, passwords, seeing=seeing, masks=_words(config, "web_masks"), installation=installation
+    ).application(names)
     proxies = Proxies(_words(config, "web_proxies") or (LOOPBACK if header else ()))
     return Authenticator(application, proxies, path_of(config.get("web_path") or ""), PAGES), address
 
@@ -206,13 +214,17 @@ def _by_proxy(header: str, users: Users | None, role: str) -> Login:
     def login(request: Request) -> Who:
         origin = RequestOrigin.of(request.scope)
         if not origin.believed:
-            raise RefusedError(f"a proxy authenticates users, and this request comes from {origin.peer}, which is not "
-                               "a trusted proxy (--proxy)")
+            raise RefusedError(
+                f"a proxy authenticates users, and this request comes from {origin.peer}, which is not "
+                "a trusted proxy (--proxy)"
+            )
         names = {_decode_header(value) for value in request.headers.getlist(header)} - {""}
         if len(names) != 1:
-            raise RefusedError(f"the proxy sends no name in the header {header}" if not names else
-                               f"the header {header} came with several names: the proxy must replace what browsers "
-                               "send")
+            raise RefusedError(
+                f"the proxy sends no name in the header {header}"
+                if not names
+                else f"the header {header} came with several names: the proxy must replace what browsers send"
+            )
         name = names.pop()
         if users is None:
             return name, role

@@ -69,8 +69,9 @@ class StreamTail:
                     self._reset()
                     return Shown([], f"It can't be shown: {error.message}.")
                 if not self._cursor.is_behind:
-                    return self._shown("Only its end is shown; callboard stream prints all of it."
-                                       if self._is_cut else "")
+                    return self._shown(
+                        "Only its end is shown; callboard stream prints all of it." if self._is_cut else ""
+                    )
             return self._shown("It is long, and still being read.")
 
     def _add(self, piece: Piece, masks: Masks) -> None:
@@ -94,10 +95,13 @@ class StreamTail:
         steps: dict[str | None, list[_Part]] = {}  # or concurrent steps would interleave word by word
         for part in self._parts:
             steps.setdefault(part.step, []).append(part)
-        return Shown([(printable(step or ""), printable_lines(_joined(parts))) for step, parts in steps.items()],
-                     remark)
+        return Shown(
+            [(printable(step or ""), printable_lines(_joined(parts))) for step, parts in steps.items()], remark
+        )
 
 
 def _joined(parts: list[_Part]) -> str:
-    return "\n".join(("\n" if is_line else "").join(part.text for part in run)
-                     for is_line, run in groupby(parts, lambda part: part.is_line))
+    return "\n".join(
+        ("\n" if is_line else "").join(part.text for part in run)
+        for is_line, run in groupby(parts, lambda part: part.is_line)
+    )

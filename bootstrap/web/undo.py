@@ -20,7 +20,6 @@ from callboard.web.access import Role
 from callboard.web.commands import Ask, Command, bring, field, number_in
 
 if TYPE_CHECKING:
-
     from callboard.core.messages import Message
     from callboard.core.monitoring.changes import Changed
     from callboard.core.monitoring.versions import Started
@@ -48,9 +47,19 @@ def undo_button(context: PageContext, one: Changed) -> Ask | None:
         version = str(one.fields.get("version"))
         serving = context.read(_serving)
         new = _with_version(serving, one.about, version)
-        return None if not new or one.before is None else _drain_new({
-            "app": one.about, "version": version, "nodes": some(new, len(new), 4),
-            "left": str(len(serving) - len(new)), **view})
+        return (
+            None
+            if not new or one.before is None
+            else _drain_new(
+                {
+                    "app": one.about,
+                    "version": version,
+                    "nodes": some(new, len(new), 4),
+                    "left": str(len(serving) - len(new)),
+                    **view,
+                }
+            )
+        )
     if one.before is None or one.what not in _KINDS:
         return None
     ends = one.fields.get("until_ms"), one.before.get("until_ms")
@@ -84,8 +93,11 @@ def _undoing(fields: Fields) -> _Undoing:
     try:
         match json.loads(field(fields, "change")):
             case [str(what), str(subject), dict() as given, dict() as before] if what in _KINDS:
-                found = _Undoing(subject, message_from(_KINDS[what], cast("dict[str, Any]", given)),
-                                 message_from(_KINDS[what], cast("dict[str, Any]", before)))
+                found = _Undoing(
+                    subject,
+                    message_from(_KINDS[what], cast("dict[str, Any]", given)),
+                    message_from(_KINDS[what], cast("dict[str, Any]", before)),
+                )
             case _:
                 raise InvalidArgument("this change can't be undone")
     except (ValueError, RecursionError, msgspec.ValidationError) as error:
@@ -113,8 +125,10 @@ def _undo(context: PageContext, fields: Fields) -> None:
     """Undo a change only if it is still in force: the page may be hours old."""
     subject, given, before = _undoing(fields)
     if in_force(context.client.store, before) != given:
-        raise QueueError(f"nothing was set back: {subject[:200]} is no longer as that change left it. Its page, or the "
-                         "newer lines of Changes, say how it is now")
+        raise QueueError(
+            f"nothing was set back: {subject[:200]} is no longer as that change left it. Its page, or the "
+            "newer lines of Changes, say how it is now"
+        )
     context.order(msgspec.structs.replace(before, replace=True) if isinstance(before, StopKey) else before)
 
 
@@ -133,13 +147,19 @@ def _with_version(serving: list[Serving], program: str, version: str) -> list[st
 
 def _drain_new(fields: Fields) -> Ask:
     left = number_in(fields, "left")
-    others = f"{count(left, 'other node')} get{'s' * (left == 1)} jobs still." if left else (
-        "No other node is left: nothing starts until one comes under another name, or these get jobs again.")
-    return Ask("drain-new", "Drain the new nodes…",
-               f"Give the nodes with version {field(fields, 'version')} nothing new: {field(fields, 'nodes')}? What "
-               f"they run goes on. {others}",
-               {**{name: field(fields, name) for name in ("app", "version", "nodes", "left")}, **_view(fields)},
-               tone="" if left else "fail")
+    others = (
+        f"{count(left, 'other node')} get{'s' * (left == 1)} jobs still."
+        if left
+        else ("No other node is left: nothing starts until one comes under another name, or these get jobs again.")
+    )
+    return Ask(
+        "drain-new",
+        "Drain the new nodes…",
+        f"Give the nodes with version {field(fields, 'version')} nothing new: {field(fields, 'nodes')}? What "
+        f"they run goes on. {others}",
+        {**{name: field(fields, name) for name in ("app", "version", "nodes", "left")}, **_view(fields)},
+        tone="" if left else "fail",
+    )
 
 
 def _drain(context: PageContext, fields: Fields) -> None:
@@ -154,5 +174,9 @@ def _drain(context: PageContext, fields: Fields) -> None:
         context.order(DrainNode(node))
 
 
-bring({"set-back": Command(Role.OPERATE, _set_back, _undo, _to_changes),
-       "drain-new": Command(Role.OPERATE, _drain_new, _drain, _to_changes)})
+bring(
+    {
+        "set-back": Command(Role.OPERATE, _set_back, _undo, _to_changes),
+        "drain-new": Command(Role.OPERATE, _drain_new, _drain, _to_changes),
+    }
+)

@@ -71,11 +71,17 @@ def outlook(snapshot: Snapshot, queue: QueueView, reason: Stuck | None, at: Call
     if queue.hours and queue.closed and not queue.paused:
         return queue.hours.brief
     if reason:
-        return {"paused": "paused", "stopped": f"{reason.about} is stopped", "limit": f"{reason.about} lets none run",
-                }.get(reason.kind) or (f"no node knows {reason.name}" if reason.name else "no node serves it")
+        return {
+            "paused": "paused",
+            "stopped": f"{reason.about} is stopped",
+            "limit": f"{reason.about} lets none run",
+        }.get(reason.kind) or (f"no node knows {reason.name}" if reason.name else "no node serves it")
     minutes = empties(snapshot, queue)
-    return describe_stop(snapshot, queue, at) or (f"grows by {queue.grows:,} a minute" if queue.grows else (
-        f"empty at {at(minutes)}" if minutes is not None and minutes >= 1 else ""))
+    return describe_stop(snapshot, queue, at) or (
+        f"grows by {queue.grows:,} a minute"
+        if queue.grows
+        else (f"empty at {at(minutes)}" if minutes is not None and minutes >= 1 else "")
+    )
 
 
 def next_tick_ms(row: ScheduleRow, now_ms: int) -> int | None:
@@ -102,10 +108,16 @@ def title_of(row: ScheduleRow) -> str:
 
 def ticks(snapshot: Snapshot, queue: str) -> list[tuple[float, str]]:
     """Return the minutes until the next run, and the name, of each cron entry that soon pushes to a queue."""
-    found = [(tick_ms, title_of(row)) for row in snapshot.schedules if row.job.queue == queue
-             and (tick_ms := next_tick_ms(row, snapshot.now_ms)) is not None]
-    return sorted(((tick_ms - snapshot.now_ms) / MINUTE_MS, name) for tick_ms, name in found
-                  if tick_ms - snapshot.now_ms <= SOON_MINUTES * MINUTE_MS)
+    found = [
+        (tick_ms, title_of(row))
+        for row in snapshot.schedules
+        if row.job.queue == queue and (tick_ms := next_tick_ms(row, snapshot.now_ms)) is not None
+    ]
+    return sorted(
+        ((tick_ms - snapshot.now_ms) / MINUTE_MS, name)
+        for tick_ms, name in found
+        if tick_ms - snapshot.now_ms <= SOON_MINUTES * MINUTE_MS
+    )
 
 
 def details(snapshot: Snapshot, at: Callable[[float | None], str]) -> str:
@@ -131,19 +143,26 @@ def _longest_backlog(snapshot: Snapshot, at: Callable[[float | None], str]) -> s
 def _other_waits(snapshot: Snapshot, at: Callable[[float], str]) -> str:
     """Describe the jobs that wait for limit keys or for other steps."""
     queues = snapshot.status.queues
-    keyed = sorted((one for one in queues if one.waits.keys or one.waits.serial or one.waits.tenants),
-                   key=lambda one: -one.waits.limit.jobs)
+    keyed = sorted(
+        (one for one in queues if one.waits.keys or one.waits.serial or one.waits.tenants),
+        key=lambda one: -one.waits.limit.jobs,
+    )
     keys = tuple(dict.fromkeys(key for one in keyed for key in one.waits.keys))
-    limits = Waits(keys=keys, serial=any(one.waits.serial for one in keyed),
-                   tenants=any(one.waits.tenants for one in keyed),
-                   needs_slot=any(one.waits.needs_slot for one in keyed)).limits
+    limits = Waits(
+        keys=keys,
+        serial=any(one.waits.serial for one in keyed),
+        tenants=any(one.waits.tenants for one in keyed),
+        needs_slot=any(one.waits.needs_slot for one in keyed),
+    ).limits
     stop = next(filter(None, (describe_stop(snapshot, one, at) for one in keyed)), "")
     failed = ", some for one that failed" * any(one.waits.failed_flow for one in queues)
     age = snapshot.age(long_step_since_ms(snapshot.status, snapshot.now_ms))
     longest = f"; the longest has waited {age}" if age else ""
     text = ""
-    for waits, what in (([one.waits.limit for one in keyed], limits + (f"; {stop}" if stop else "")),
-                        ([one.waits.step for one in queues], f"other steps{failed}{longest}")):
+    for waits, what in (
+        ([one.waits.limit for one in keyed], limits + (f"; {stop}" if stop else "")),
+        ([one.waits.step for one in queues], f"other steps{failed}{longest}"),
+    ):
         if jobs := sum(one.jobs for one in waits):
             text += f" {jobs_wait(jobs, at_least=any(one.at_least for one in waits))} for {what}."
     return text

@@ -89,14 +89,14 @@ class Users:
                     self._accounts = self._read()
                     self._seen = found.st_mtime_ns, found.st_size
             except (OSError, UnicodeDecodeError) as error:
-                raise UsersFileError(f"the file of users {str(self._path)!r} can't be read: {error}",
-                                     cause=error) from error
+                raise UsersFileError(
+                    f"the file of users {str(self._path)!r} can't be read: {error}", cause=error
+                ) from error
             return self._accounts.get(normalize("NFC", name))
 
     def _read(self) -> dict[str, Account]:
         if not is_private_file(self._path):
-            raise UsersFileError(f"the file of users {str(self._path)!r} can be read by others: chmod 600 "
-                                 f"{self._path}")
+            raise UsersFileError(f"the file of users {str(self._path)!r} can be read by others: chmod 600 {self._path}")
         with self._path.open("rb") as file:
             data = normalize("NFC", decoded(file.read(FILE_MAX_BYTES)))
         accounts: dict[str, Account] = {}
@@ -105,12 +105,15 @@ class Users:
                 continue
             name, *rest = line.split()
             if not rest or len(rest) > 2:  # noqa: PLR2004 - a role and a hash
-                raise UsersFileError(f"{self._path}, line {number}: a user is NAME ROLE HASH; `callboard web user "
-                                     "NAME` writes such a line")
+                raise UsersFileError(
+                    f"{self._path}, line {number}: a user is NAME ROLE HASH; `callboard web user "
+                    "NAME` writes such a line"
+                )
             hashed = rest[1] if len(rest) > 1 else ""
             if hashed and (not hashed.startswith("scrypt$") or hashed.count("$") != _PARTS - 1):
-                raise UsersFileError(f"{self._path}, line {number}: that is not a password hash; `callboard web user "
-                                     "NAME` makes one")
+                raise UsersFileError(
+                    f"{self._path}, line {number}: that is not a password hash; `callboard web user NAME` makes one"
+                )
             try:
                 accounts[name] = Account(Person(name, role_of(rest[0])), hashed)
             except UnknownOption as error:

@@ -93,18 +93,34 @@ class Waterfall(NamedTuple):
 
 def waterfall(context: PageContext, job: JobRecord, run: RunView) -> Waterfall:
     """Return the rows that the URL asks for: by default, those around a failed job's last failure, or the newest."""
-    steps = [step for is_call, group in groupby(run.steps, key=lambda step: step.entry.what == "step")
-             for step in (sorted(group, key=_first_start_ms) if is_call else group)]
+    steps = [
+        step
+        for is_call, group in groupby(run.steps, key=lambda step: step.entry.what == "step")
+        for step in (sorted(group, key=_first_start_ms) if is_call else group)
+    ]
     shown, pages = _page(context, job, steps)
     bars = [_bars(step, job.finished_ms or context.now.now_ms, context.now.now_ms) for step in shown]
     at, is_shortened = time_axis([one for row in bars for one, _ in row])
-    rows = [_row(context, job, step, charts.lane(charts.Stretch(at[one.start_ms], at[one.end_ms], kind)
-                                                 for one, kind in row)) for step, row in zip(shown, bars, strict=True)]
+    rows = [
+        _row(
+            context, job, step, charts.lane(charts.Stretch(at[one.start_ms], at[one.end_ms], kind) for one, kind in row)
+        )
+        for step, row in zip(shown, bars, strict=True)
+    ]
     failures = sum(len(view.errors) for view, _ in steps)
-    totals = [f"{len(steps):,} in all", f"{failures:,} failed attempt{'s' * (failures > 1)}" if failures else "",
-              describe_tokens(*run.tokens)]
-    return Waterfall(rows, " · ".join(filter(None, totals)), pages, _time(context, min(at, default=None)),
-                     _time(context, max(at, default=None)), is_shortened)
+    totals = [
+        f"{len(steps):,} in all",
+        f"{failures:,} failed attempt{'s' * (failures > 1)}" if failures else "",
+        describe_tokens(*run.tokens),
+    ]
+    return Waterfall(
+        rows,
+        " · ".join(filter(None, totals)),
+        pages,
+        _time(context, min(at, default=None)),
+        _time(context, max(at, default=None)),
+        is_shortened,
+    )
 
 
 def _first_start_ms(step: HistoryStep) -> int:
@@ -112,8 +128,9 @@ def _first_start_ms(step: HistoryStep) -> int:
     return (view.errors[0].started_ms if view.errors else None) or view.started_ms or view.finished_ms or 0
 
 
-def _page(context: PageContext, job: JobRecord,
-          steps: Sequence[HistoryStep]) -> tuple[Sequence[HistoryStep], list[tuple[str, str, bool]]]:
+def _page(
+    context: PageContext, job: JobRecord, steps: Sequence[HistoryStep]
+) -> tuple[Sequence[HistoryStep], list[tuple[str, str, bool]]]:
     if len(steps) <= ROWS_MAX:
         return steps, []
     failed, asked = [step for step in steps if step.view.errors], context.query.get("rows", "")
@@ -122,14 +139,19 @@ def _page(context: PageContext, job: JobRecord,
     firsts = {str(first + 1): first for first in range(0, len(steps), ROWS_MAX)}
     chosen = firsts.get(asked, (named or fatal or [len(steps) - 1])[-1] // ROWS_MAX * ROWS_MAX)
     only_failed = asked == "errors" and bool(failed)
-    pages = [(f"{first + 1:,} to {min(first + ROWS_MAX, len(steps)):,}", rows, first == chosen and not only_failed)
-             for rows, first in firsts.items()
-             if abs(first - chosen) <= _NEARBY_PAGES * ROWS_MAX or not 0 < first < len(steps) - ROWS_MAX]
+    pages = [
+        (f"{first + 1:,} to {min(first + ROWS_MAX, len(steps)):,}", rows, first == chosen and not only_failed)
+        for rows, first in firsts.items()
+        if abs(first - chosen) <= _NEARBY_PAGES * ROWS_MAX or not 0 < first < len(steps) - ROWS_MAX
+    ]
     if failed:
-        pages.append((f"{'The last ' * (len(failed) > ROWS_MAX)}{min(len(failed), ROWS_MAX)} with errors", "errors",
-                      only_failed))
-    return (failed[-ROWS_MAX:] if only_failed else steps[chosen : chosen + ROWS_MAX],
-            [(label, f"{context.to.page('job', id=job.id, rows=rows)}#steps", here) for label, rows, here in pages])
+        pages.append(
+            (f"{'The last ' * (len(failed) > ROWS_MAX)}{min(len(failed), ROWS_MAX)} with errors", "errors", only_failed)
+        )
+    return (
+        failed[-ROWS_MAX:] if only_failed else steps[chosen : chosen + ROWS_MAX],
+        [(label, f"{context.to.page('job', id=job.id, rows=rows)}#steps", here) for label, rows, here in pages],
+    )
 
 
 def _bars(step: HistoryStep, job_end_ms: int, now_ms: int) -> list[tuple[Span, str]]:
@@ -141,8 +163,11 @@ def _bars(step: HistoryStep, job_end_ms: int, now_ms: int) -> list[tuple[Span, s
     if entry.what != "step":
         kind = "bad" if view.errors else "hope" if view.state == "open" else "ran" if view.child else "idle"
         return [(Span(start_ms, end_ms, is_work=False), kind)]
-    bars = [(Span(one.started_ms, one.finished_ms, is_work=True), "lost" if one.kind == CANCELLED else "bad")
-            for one in view.errors[-ROWS_MAX:] if one.started_ms and one.finished_ms]
+    bars = [
+        (Span(one.started_ms, one.finished_ms, is_work=True), "lost" if one.kind == CANCELLED else "bad")
+        for one in view.errors[-ROWS_MAX:]
+        if one.started_ms and one.finished_ms
+    ]
     pauses = [(Span(first.start_ms, end_ms, is_work=False), "waits") for first, _ in bars[:1]]
     if not _has_raised(step):
         bars.append((Span(start_ms, end_ms, is_work=True), "ran"))
@@ -173,8 +198,12 @@ def _row(context: PageContext, job: JobRecord, step: HistoryStep, lane: Markup) 
         summary += f": {first_line(json_text(result), _LINE_MAX) if sees else HIDDEN}"
     errors = view.errors if is_open else view.errors[-_ERRORS_MAX:]
     is_cut = len(errors) < len(view.errors) or view.large_result_bytes or any(CUT in text for _, text in values[-1:])
-    links = [("Show more" if is_cut and not is_open else "Link to this step",
-              f"{context.to.page('job', id=job.id, step=view.name)}#{anchor}")]
+    links = [
+        (
+            "Show more" if is_cut and not is_open else "Link to this step",
+            f"{context.to.page('job', id=job.id, step=view.name)}#{anchor}",
+        )
+    ]
     if view.child:
         to_child = context.to.flow if entry.what == "run" else context.to.job
         links.insert(0, (f"Open the {view.kind}", to_child(view.child)))
@@ -184,15 +213,34 @@ def _row(context: PageContext, job: JobRecord, step: HistoryStep, lane: Markup) 
         links += restart_links(context, job, view.name)
     label = _APPROVAL.sub(r"\1\2", view.label)
     usage = " · ".join(filter(None, (view.model, describe_tokens(view.input_tokens, view.output_tokens))))
-    facts = [("Name", view.name * (label != view.name)), ("Started", _time(context, view.started_ms)),
-             ("Ended", _time(context, view.finished_ms)), ("Sent by", view.answered_by),
-             *((name, text if sees else HIDDEN) for name, text in (("Question", view.question), ("Reason", view.reason))
-               if text)]
+    facts = [
+        ("Name", view.name * (label != view.name)),
+        ("Started", _time(context, view.started_ms)),
+        ("Ended", _time(context, view.finished_ms)),
+        ("Sent by", view.answered_by),
+        *(
+            (name, text if sees else HIDDEN)
+            for name, text in (("Question", view.question), ("Reason", view.reason))
+            if text
+        ),
+    ]
     summary += f", from {view.answered_by}" if view.answered_by and view.question else ""
-    return StepRow(anchor, is_open, _MARKS["failed" if has_raised else view.state], view.kind, label,
-                   arguments_text(arguments, _LINE_MAX), summary, usage, _took(view.started_ms, view.finished_ms), lane,
-                   [fact for fact in facts if fact[1]], values,
-                   [_error_row(context, error) for error in reversed(errors)], links)
+    return StepRow(
+        anchor,
+        is_open,
+        _MARKS["failed" if has_raised else view.state],
+        view.kind,
+        label,
+        arguments_text(arguments, _LINE_MAX),
+        summary,
+        usage,
+        _took(view.started_ms, view.finished_ms),
+        lane,
+        [fact for fact in facts if fact[1]],
+        values,
+        [_error_row(context, error) for error in reversed(errors)],
+        links,
+    )
 
 
 def _result(context: PageContext, job: JobRecord, view: StepView, *, is_whole: bool) -> Any:

@@ -54,12 +54,20 @@ def page(context: PageContext) -> dict[str, Any]:
     if "key" in context.query:
         return _key_page(context, context.query["key"])
     period, types = period_of(context), job_types(context)
-    uses = context.reads.get(("keys", period.scale.name),
-                             lambda: key_uses(context.client.store, also=period.total.keys))
+    uses = context.reads.get(
+        ("keys", period.scale.name), lambda: key_uses(context.client.store, also=period.total.keys)
+    )
     clauses = [clause for clause in (types.headline, _clause(uses)) if clause]
-    return {"one": None, "sentence": f"{', and '.join(clauses) or 'No job has run lately, and none waits for a key'}.",
-            "period": period, "types": types, "lines": [line_of(context, view, uses.keys) for view in uses.views],
-            "tenants": uses.waits.tenants, "left_out": uses.left_out, "toast": _toast(context, uses)}
+    return {
+        "one": None,
+        "sentence": f"{', and '.join(clauses) or 'No job has run lately, and none waits for a key'}.",
+        "period": period,
+        "types": types,
+        "lines": [line_of(context, view, uses.keys) for view in uses.views],
+        "tenants": uses.waits.tenants,
+        "left_out": uses.left_out,
+        "toast": _toast(context, uses),
+    }
 
 
 def _wait(jobs: int, *, at_least: bool = False) -> str:
@@ -109,18 +117,28 @@ def _key_page(context: PageContext, name: str) -> dict[str, Any]:
     stopped = f", which is stopped {until(context, view.stop, keys.now_ms)}" if view.stop else ""
     later = own is not None and own.until_ms is not None and own.holds(keys.now_ms)
     return {
-        "one": one, "title": name, "period": period_of(context), "lines": [line_of(context, view, keys)],
+        "one": one,
+        "title": name,
+        "period": period_of(context),
+        "lines": [line_of(context, view, keys)],
         "sentence": f"{_wait(view.waiting, at_least=one.at_least)} for {name}{stopped}.",
         "tenants": one.tenants,
-        "read": sum(callers.waiting for callers in one.callers), "worst": _worst(view, one.apart),
-        "stop": key_commands.button(key_commands.STOP, "Change the stop" if own else f"Stop {name}", name,
-                                    key_commands.stop_fields(own), "main"),
-        "choices": [*((minutes, f"{words} later" if later else f"for {words}") for minutes, words in _CHOICES),
-                    (key_commands.NEVER, "until further notice")],
-        "reason": own.reason if own else "", "reason_max": REASON_MAX,
-        "limit": key_commands.button(key_commands.LIMIT, "Set", name,
-                                     key_commands.limit_fields(row.limit if row else None)),
-        "numbers": key_commands.limit_fields(view.limit or KeyLimit(1))}
+        "read": sum(callers.waiting for callers in one.callers),
+        "worst": _worst(view, one.apart),
+        "stop": key_commands.button(
+            key_commands.STOP, "Change the stop" if own else f"Stop {name}", name, key_commands.stop_fields(own), "main"
+        ),
+        "choices": [
+            *((minutes, f"{words} later" if later else f"for {words}") for minutes, words in _CHOICES),
+            (key_commands.NEVER, "until further notice"),
+        ],
+        "reason": own.reason if own else "",
+        "reason_max": REASON_MAX,
+        "limit": key_commands.button(
+            key_commands.LIMIT, "Set", name, key_commands.limit_fields(row.limit if row else None)
+        ),
+        "numbers": key_commands.limit_fields(view.limit or KeyLimit(1)),
+    }
 
 
 def _worst(view: KeyView, apart: tuple[KeyView, ...]) -> list[tuple[str, int]]:
@@ -166,10 +184,18 @@ def _build_job_types(period: Period, most: int) -> JobTypes:
     types = job_types_of(period)
     shown = [one for at, one in enumerate(types) if at < most or one.verdict.worse or one.name == OTHERS]
     now, before = ([(step, step.by_name()) for step in steps] for steps in (period.steps, period.before))
-    lines = [Line(one, first_names(one.queues, _QUEUES_SHOWN), percent(one.share) if one.share else "",
-                  figure(one.a_minute),
-                  quicker_than(one.runs), _failed(one.runs), _usage_chart(one.name, now, before, period.scale.before))
-             for one in shown]
+    lines = [
+        Line(
+            one,
+            first_names(one.queues, _QUEUES_SHOWN),
+            percent(one.share) if one.share else "",
+            figure(one.a_minute),
+            quicker_than(one.runs),
+            _failed(one.runs),
+            _usage_chart(one.name, now, before, period.scale.before),
+        )
+        for one in shown
+    ]
     remarks = [*period.left_out, *(WHAT_OTHERS_ARE for one in shown if one.name == OTHERS)]
     if types and not period.total_before.minutes:
         remarks.append(f"Nothing is known of {period.scale.before}, so nothing is compared.")
@@ -180,12 +206,18 @@ def _failed(runs: Runs) -> str:
     return percent(runs.failed_share) if runs.raised else ""
 
 
-def _usage_chart(name: str, now: Sequence[tuple[Rollup, dict[str, Runs]]],
-                 before: Sequence[tuple[Rollup, dict[str, Runs]]], word: str) -> Markup:
+def _usage_chart(
+    name: str,
+    now: Sequence[tuple[Rollup, dict[str, Runs]]],
+    before: Sequence[tuple[Rollup, dict[str, Runs]]],
+    word: str,
+) -> Markup:
     """Chart a job type's slot usage. The ruler shows failure rates, as its value appears in the Failed column."""
     none = Runs()
-    slots, usual = ([step.a_minute(named.get(name, none).took_s) / _MINUTE_S if step.minutes else None
-                     for step, named in steps] for steps in (now, before))
+    slots, usual = (
+        [step.a_minute(named.get(name, none).took_s) / _MINUTE_S if step.minutes else None for step, named in steps]
+        for steps in (now, before)
+    )
     held = [one or 0.0 for one in slots]
     top = max(*held, *(one or 0.0 for one in usual)) or 1.0
     label = f"Slots that {name or 'the others'} held, {figure(max(held))} at most; dotted: {word}"
@@ -227,14 +259,20 @@ def line_of(context: PageContext, view: KeyView, keys: Keys) -> KeyLine:
         forms = (("stop", "Stop…"), ("numbers", "Allow more…"))
     else:
         forms = (("stop", "Later…" if own.until_ms else "Set an end…"),)
-    start = own and key_commands.button(key_commands.START, "Start now", view.name, key_commands.stop_fields(own),
-                                        "main")
+    start = own and key_commands.button(
+        key_commands.START, "Start now", view.name, key_commands.stop_fields(own), "main"
+    )
     return KeyLine(
-        view, _describe_key(view), view.stop and _stopper(context, view.name, view.stop, now_ms),
+        view,
+        _describe_key(view),
+        view.stop and _stopper(context, view.name, view.stop, now_ms),
         "" if view.since_ms is None else f"for {elapsed(max(0, now_ms - view.since_ms))}",
         f"{view.running:,}" if most is None else f"{view.running:,} of {most:,}",
-        charts.bars(began, [], f"{view.name}: {sum(began):,} jobs were admitted", before), *_next(context, view, keys),
-        start, forms)
+        charts.bars(began, [], f"{view.name}: {sum(began):,} jobs were admitted", before),
+        *_next(context, view, keys),
+        start,
+        forms,
+    )
 
 
 def own_stop(name: str, keys: Keys) -> KeyStop | None:
@@ -273,8 +311,11 @@ def _next(context: PageContext, view: KeyView, keys: Keys) -> tuple[str, str]:
         return "stopped until further notice", ""
     if stop is not None:
         at = context.times.day(stop.until_ms or 0, now_ms)
-        return (f"starts again at {at} by itself", "") if stop.holds(now_ms) else (
-            f"was to start at {at}: no leader of this version has done so", "worse")
+        return (
+            (f"starts again at {at} by itself", "")
+            if stop.holds(now_ms)
+            else (f"was to start at {at}: no leader of this version has done so", "worse")
+        )
     if keys.why(view.name) is HoldReason.SHUT:
         return "none starts: its limit is 0", "worse" if view.waiting else "same"
     if keys.why(view.name) is HoldReason.THROTTLED:

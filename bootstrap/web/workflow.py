@@ -35,8 +35,14 @@ JOBS_MAX: Final = 50
 """The number of a step's jobs per page."""
 NAMES_MAX: Final = 3
 TEXT_MAX: Final = 300
-_STATES: Final = {Stage.DONE: "completed", Stage.FAILED: "failed", Stage.OPEN: "running", Stage.BEGINS: "waits",
-                  Stage.WAITS: "waits", Stage.BLOCKED: "never"}
+_STATES: Final = {
+    Stage.DONE: "completed",
+    Stage.FAILED: "failed",
+    Stage.OPEN: "running",
+    Stage.BEGINS: "waits",
+    Stage.WAITS: "waits",
+    Stage.BLOCKED: "never",
+}
 _PRECEDENCE: Final = (At.FAILED, At.NEVER, At.STOPS, At.AGAIN, At.OPEN, At.WAITS, At.DONE)
 """Job states, starting with the most informative for a step."""
 _DESCRIBED_FIRST: Final = (Stage.FAILED, Stage.OPEN, Stage.BEGINS, Stage.BLOCKED, Stage.WAITS, Stage.DONE)
@@ -87,10 +93,16 @@ def page(context: PageContext) -> dict[str, Any]:
         return _step_page(context, found, name)
     drawn = _drawn(context, found)
     return {
-        "title": name_of(context, found.root), "flow": flow_id, "step": "", "sentence": _sentence(context, found),
-        "under": _subheading(context, found), "actions": _actions(context, found), **_questions(context, found),
+        "title": name_of(context, found.root),
+        "flow": flow_id,
+        "step": "",
+        "sentence": _sentence(context, found),
+        "under": _subheading(context, found),
+        "actions": _actions(context, found),
+        **_questions(context, found),
         "relatives": family.relatives(context, found.root),
-        "rows": [_row(context, found, step) for step in found.shown], "more": len(found.plan.steps) - len(found.shown),
+        "rows": [_row(context, found, step) for step in found.shown],
+        "more": len(found.plan.steps) - len(found.shown),
         "graph": graph.graph(drawn, context.times.at(context.now.now_ms)) if graph.fits(drawn) else "",
     }
 
@@ -107,15 +119,24 @@ def _read(store: JobStore, flow_id: str) -> Details | None:
         return None
     plan = plan_of(row)
     found = stages(plan)
-    first = {step.name
-             for step in sorted(plan.steps, key=lambda step: _DESCRIBED_FIRST.index(found[step.name]))[:STEPS_MAX]}
+    first = {
+        step.name for step in sorted(plan.steps, key=lambda step: _DESCRIBED_FIRST.index(found[step.name]))[:STEPS_MAX]
+    }
     shown = [step for step in plan.steps if step.name in first]
     ids = {step.name: step.job_id(flow_id, _most_informative(step)) for step in shown if step.jobs}
     records = records_by_id(store, list(ids.values()))
     described = {name: records[job_id] for name, job_id in ids.items() if job_id in records}
     failed = [record.id for record in described.values() if record.state is JobState.FAILED]
-    return Details(root, plan, found, _held(plan, found), shown, described, sleepers_in(store, flow_id, plan.steps),
-                   undone_by(store, failed) if failed else {})
+    return Details(
+        root,
+        plan,
+        found,
+        _held(plan, found),
+        shown,
+        described,
+        sleepers_in(store, flow_id, plan.steps),
+        undone_by(store, failed) if failed else {},
+    )
 
 
 def _held(plan: FlowPlan, found: Mapping[str, Stage]) -> dict[str, str]:
@@ -139,8 +160,11 @@ def _receivers(context: PageContext, found: Details) -> dict[str, Sleeper]:
 
 def _sleeper(context: PageContext, found: Details, step: StepPlan) -> Sleeper | None:
     """Return a sleeping job of the step, preferring one that waits for an event."""
-    return min((one for one in found.asleep if step_name_of(one.job.id) == step.name),
-               key=lambda one: not one.asks(context.now.now_ms), default=None)
+    return min(
+        (one for one in found.asleep if step_name_of(one.job.id) == step.name),
+        key=lambda one: not one.asks(context.now.now_ms),
+        default=None,
+    )
 
 
 def _most_informative(step: StepPlan) -> int:
@@ -184,9 +208,11 @@ def _subheading(context: PageContext, found: Details) -> str:
     done, running, steps = len(_steps_in(found, Stage.DONE)), len(_steps_in(found, Stage.OPEN)), len(found.stages)
     end_ms = found.root.finished_ms or context.now.now_ms
     under_way = f", {running:,} {'is' if running == 1 else 'are'} under way" if running else ""
-    return (f"{done:,} of {count(steps, 'step')} {'is' if done == 1 else 'are'} done{under_way}; pushed "
-            f"{context.when(found.root.pushed_ms)}, "
-            f"{span(max(0, end_ms - found.root.pushed_ms))} {'in all' if found.root.finished_ms else 'ago'}.")
+    return (
+        f"{done:,} of {count(steps, 'step')} {'is' if done == 1 else 'are'} done{under_way}; pushed "
+        f"{context.when(found.root.pushed_ms)}, "
+        f"{span(max(0, end_ms - found.root.pushed_ms))} {'in all' if found.root.finished_ms else 'ago'}."
+    )
 
 
 # Buttons
@@ -214,9 +240,14 @@ def _to_retry(found: Details, step: StepPlan) -> bool:
 
 def _questions(context: PageContext, found: Details) -> dict[str, Any]:
     forms = approvals.forms_under(context, found.root.id, "workflow") if found.asleep else []
-    return {"approvals": forms, "questions": [
-        waits.question(context, one, name, f"Step {step_name_of(one.job.id)}", found.root.id)
-        for name, one in _receivers(context, found).items() if all(form.event != name for form in forms)]}
+    return {
+        "approvals": forms,
+        "questions": [
+            waits.question(context, one, name, f"Step {step_name_of(one.job.id)}", found.root.id)
+            for name, one in _receivers(context, found).items()
+            if all(form.event != name for form in forms)
+        ],
+    }
 
 
 def _row(context: PageContext, found: Details, step: StepPlan) -> StepListRow:
@@ -227,11 +258,15 @@ def _row(context: PageContext, found: Details, step: StepPlan) -> StepListRow:
     asleep = None if step.count(At.FAILED) else _sleeper(context, found, step)
     text = waits.brief(context, asleep) if asleep else "" if record is None else _summary(context, step, record)
     return StepListRow(
-        step.name, _href(context, found, step), "delayed" if asleep else _state(found, step),
+        step.name,
+        _href(context, found, step),
+        "delayed" if asleep else _state(found, step),
         _listed(step.after),
         f"{step.count(At.DONE):,} of {len(step.jobs):,}" if step.many else "",
-        "" if step.many or record is None else _took(context, record), text,
-        buttons(context, ["retry-step"], fields) if retries else [])
+        "" if step.many or record is None else _took(context, record),
+        text,
+        buttons(context, ["retry-step"], fields) if retries else [],
+    )
 
 
 def _state(found: Details, step: StepPlan) -> str:
@@ -239,8 +274,9 @@ def _state(found: Details, step: StepPlan) -> str:
 
 
 def _href(context: PageContext, found: Details, step: StepPlan) -> str:
-    return (context.to.flow(found.root.id, step=step.name) if step.many
-            else context.to.job(step.job_id(found.root.id, 0)))
+    return (
+        context.to.flow(found.root.id, step=step.name) if step.many else context.to.job(step.job_id(found.root.id, 0))
+    )
 
 
 def _took(context: PageContext, record: JobRecord) -> str:
@@ -268,9 +304,17 @@ def _summary(context: PageContext, step: StepPlan, record: JobRecord) -> str:
 
 def _drawn(context: PageContext, found: Details) -> dict[str, graph.Step]:
     after = graph.direct({step.name: step.after for step in found.plan.steps})
-    return {step.name: graph.Step(after[step.name], _state(found, step), _caption(context, found, step),
-                                  _href(context, found, step), _fraction(found, step), _mark(context, found, step))
-            for step in found.plan.steps}
+    return {
+        step.name: graph.Step(
+            after[step.name],
+            _state(found, step),
+            _caption(context, found, step),
+            _href(context, found, step),
+            _fraction(found, step),
+            _mark(context, found, step),
+        )
+        for step in found.plan.steps
+    }
 
 
 def _mark(context: PageContext, found: Details, step: StepPlan) -> str:
@@ -327,13 +371,18 @@ def _step_page(context: PageContext, found: Details, name: str) -> dict[str, Any
     left = len(step.jobs) - first - len(positions)
     failed = step.count(At.FAILED, At.NEVER)
     return {
-        "title": name, "flow": found.root.id, "step": name, "name": name_of(context, found.root),
+        "title": name,
+        "flow": found.root.id,
+        "step": name,
+        "name": name_of(context, found.root),
         "sentence": f"{name}: {step.count(At.DONE):,} of {len(step.jobs):,} jobs are done"
-                    f"{f', {failed:,} did not complete' if failed else ''}.",
+        f"{f', {failed:,} did not complete' if failed else ''}.",
         "under": f"It waits for {_listed(step.after)}." if step.after else "It waits for no other step.",
-        "jobs": [(context.to.job(job_id), _line(context, step, records[job_id])) for job_id in ids
-                 if job_id in records],
-        "gone": sum(job_id not in records for job_id in ids), "left": left,
+        "jobs": [
+            (context.to.job(job_id), _line(context, step, records[job_id])) for job_id in ids if job_id in records
+        ],
+        "gone": sum(job_id not in records for job_id in ids),
+        "left": left,
         "older": context.to.flow(found.root.id, step=name, **{"from": first + JOBS_MAX}) if left > 0 else "",
     }
 

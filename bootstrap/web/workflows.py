@@ -25,8 +25,12 @@ SHOWN_MAX: Final = 50
 """The page size when one state is selected."""
 FIRST_MAX: Final = 15
 """The workflows per state when all states are shown."""
-STATES: Final = {"under way": JobState.WAITING, "failed": JobState.FAILED, "done": JobState.COMPLETED,
-                 "cancelled": JobState.CANCELLED}
+STATES: Final = {
+    "under way": JobState.WAITING,
+    "failed": JobState.FAILED,
+    "done": JobState.COMPLETED,
+    "cancelled": JobState.CANCELLED,
+}
 
 
 class WorkflowRow(NamedTuple):
@@ -63,11 +67,16 @@ def page(context: PageContext) -> dict[str, Any]:
     rows = [_row(context, name, record, part) for name, part in parts.items() for record in part.page.jobs]
     following = parts[chosen].page.next if chosen else None
     return {
-        "chosen": chosen, "rows": rows, "states": [("all", context.to.page("workflows"), not chosen), *(
-            (name, context.to.page("workflows", state=name), name == chosen) for name in STATES)],
-        "sentence": _sentence(parts), "under": "" if rows else "Programs push them: chains, groups, and steps by name.",
-        "every": SEARCH_EVERY_S, "older": "" if following is None else context.to.page(
-            "workflows", state=chosen, after=mark_text(following)),
+        "chosen": chosen,
+        "rows": rows,
+        "states": [
+            ("all", context.to.page("workflows"), not chosen),
+            *((name, context.to.page("workflows", state=name), name == chosen) for name in STATES),
+        ],
+        "sentence": _sentence(parts),
+        "under": "" if rows else "Programs push them: chains, groups, and steps by name.",
+        "every": SEARCH_EVERY_S,
+        "older": "" if following is None else context.to.page("workflows", state=chosen, after=mark_text(following)),
     }
 
 
@@ -75,8 +84,9 @@ def _read(store: JobStore, state: JobState, most: int, after: PageMark | None) -
     found = store.workflows(state, most, after)
     plans = {row.flow: plan_of(row) for row in store.flows([record.id for record in found.jobs])} if found.jobs else {}
     found = found._replace(jobs=tuple(job for job in found.jobs if not _wraps_one_job(job, plans.get(job.id))))
-    return Part(found, {flow: (list(stages(plan).values()).count(Stage.DONE), len(plan.steps))
-                        for flow, plan in plans.items()})
+    return Part(
+        found, {flow: (list(stages(plan).values()).count(Stage.DONE), len(plan.steps)) for flow, plan in plans.items()}
+    )
 
 
 def _wraps_one_job(job: JobRecord, plan: FlowPlan | None) -> bool:
@@ -89,8 +99,11 @@ def _sentence(parts: dict[str, Part]) -> str:
     for name, part in parts.items():
         number, more = len(part.page.jobs), part.page.next is not None
         if number and name in {"under way", "failed"}:
-            phrases.append(f"{number:,}{' or more' * more} {'is' if number == 1 and not more else 'are'} {name}"
-                           if name == "under way" else f"{number:,}{' or more' * more} failed")
+            phrases.append(
+                f"{number:,}{' or more' * more} {'is' if number == 1 and not more else 'are'} {name}"
+                if name == "under way"
+                else f"{number:,}{' or more' * more} failed"
+            )
     if phrases:
         return f"Of the workflows, {' and '.join(phrases)}."
     if any(part.page.jobs for part in parts.values()):
@@ -106,6 +119,11 @@ def _row(context: PageContext, name: str, record: JobRecord, part: Part) -> Work
     error = read_error(context.shown(record).error).message if record.state is JobState.FAILED else ""
     took = span(max(0, end_ms - record.pushed_ms))
     return WorkflowRow(
-        name_of(context, record), context.to.flow(record.id), "running" if name == "under way"
-        else record.state.name.lower(), record.queue, f"{done:,} of {steps:,}", error[:TEXT_MAX] or name,
-        f"{context.times.day(end_ms, now_ms)}, took {took}" if record.finished_ms is not None else f"since {took}")
+        name_of(context, record),
+        context.to.flow(record.id),
+        "running" if name == "under way" else record.state.name.lower(),
+        record.queue,
+        f"{done:,} of {steps:,}",
+        error[:TEXT_MAX] or name,
+        f"{context.times.day(end_ms, now_ms)}, took {took}" if record.finished_ms is not None else f"since {took}",
+    )

@@ -67,8 +67,16 @@ class Workflow:
         self._empty: set[str] = set()  # empty nested workflows: their names resolve to their dependencies
         self._earlier: dict[str, tuple[AddedStep, ...]] = {}  # see `following`
 
-    def add(self, name: str, jobs: Job | BoundJob | Workflow | Iterable[Job | BoundJob | Workflow], *,
-            after: str | Iterable[str] = (), always: bool = False, may_fail: float = 0, **options: Any) -> Workflow:
+    def add(
+        self,
+        name: str,
+        jobs: Job | BoundJob | Workflow | Iterable[Job | BoundJob | Workflow],
+        *,
+        after: str | Iterable[str] = (),
+        always: bool = False,
+        may_fail: float = 0,
+        **options: Any,
+    ) -> Workflow:
         """Add a step: one job, several parallel jobs, or another workflow.
 
         Args:
@@ -93,8 +101,11 @@ class Workflow:
         self._check_name(name)
         for one in _NOT_OF_STEPS:
             if options.get(one) is not None:
-                raise InvalidArgument(f"a step takes no {one}=; the workflow does: queue.push(flow, {one}=...)"
-                                      if OPTIONS[one].kind != "instant" else f"a step takes no {one}=; use delay=")
+                raise InvalidArgument(
+                    f"a step takes no {one}=; the workflow does: queue.push(flow, {one}=...)"
+                    if OPTIONS[one].kind != "instant"
+                    else f"a step takes no {one}=; use delay="
+                )
         many, given = _as_list(jobs)
         like = AddedStep(name, (), self._named(after), options, many, always, may_fail=may_fail_of(may_fail))
         if isinstance(jobs, Workflow):
@@ -128,20 +139,29 @@ class Workflow:
         if len(self._steps) >= STEPS_MAX:
             raise InvalidArgument(f"a workflow has up to {STEPS_MAX:,} steps")
         if step.many and sum(len(one.jobs) for one in (*self._steps.values(), step) if one.many) > JOBS_MAX:
-            raise InvalidArgument(f"a workflow has up to {JOBS_MAX:,} jobs in its lists; for more, let each job run a "
-                                  "workflow of its own: callboard.current_job().run(name, workflow)")
+            raise InvalidArgument(
+                f"a workflow has up to {JOBS_MAX:,} jobs in its lists; for more, let each job run a "
+                "workflow of its own: callboard.current_job().run(name, workflow)"
+            )
         self._steps[step.name] = step
 
     def _add_flow(self, like: AddedStep, other: Workflow) -> None:
         """Add another workflow's steps, with prefixed names."""
         if like.always or like.may_fail:
-            raise InvalidArgument(f"{'always' if like.always else 'may_fail'}= is for single steps, not for a workflow "
-                                  "in another one")
+            raise InvalidArgument(
+                f"{'always' if like.always else 'may_fail'}= is for single steps, not for a workflow in another one"
+            )
         names = {one: f"{like.name}/{one}" for one in (*other._steps, *other._groups)}
         for step in other._steps.values():
-            self._add(replace(step, name=names[step.name], jobs=[renamed(job, names.__getitem__) for job in step.jobs],
-                              after=tuple(names[one] for one in step.after) or like.after,
-                              options={**like.options, **step.options}))
+            self._add(
+                replace(
+                    step,
+                    name=names[step.name],
+                    jobs=[renamed(job, names.__getitem__) for job in step.jobs],
+                    after=tuple(names[one] for one in step.after) or like.after,
+                    options={**like.options, **step.options},
+                )
+            )
         self._taken.update(names[one] for one in other._taken)
         self._empty.update((names[one] for one in other._empty), () if other._steps else (like.name,))
         for group, steps in other._groups.items():
@@ -155,8 +175,14 @@ class Workflow:
         chains = [one if isinstance(one, Workflow) else chain(bound_job(one)) for one in given]
         columns = columns_of(like.name, [list(one._steps.values()) for one in chains])  # noqa: SLF001 - same class
         for column in columns:
-            self._add(replace(column, after=column.after or like.after, options={**like.options, **column.options},
-                              may_fail=like.may_fail))
+            self._add(
+                replace(
+                    column,
+                    after=column.after or like.after,
+                    options={**like.options, **column.options},
+                    may_fail=like.may_fail,
+                )
+            )
         self._groups[like.name] = tuple(column.name for column in columns)
         self._taken.update(one for column in columns for job in column.jobs for one in taken_by(job))
 
@@ -177,8 +203,11 @@ class Workflow:
             name: The name of the step that will be added.
         """
         flow = Workflow(self.name)
-        own = {one: tuple(replace(step, jobs=()) for step in self._resolve(one))
-               for one in (*self._steps, *self._groups) if one not in self._empty}
+        own = {
+            one: tuple(replace(step, jobs=()) for step in self._resolve(one))
+            for one in (*self._steps, *self._groups)
+            if one not in self._empty
+        }
         flow._earlier = {one: steps for one, steps in {**self._earlier, **own}.items() if one != name}
         return flow
 
@@ -192,11 +221,16 @@ class Workflow:
     def _resolve(self, name: str) -> Sequence[AddedStep]:
         """Resolve a name to its steps."""
         if self.has(name):
-            return [step for one in self._groups.get(name, (name,))
-                    for step in ([self._steps[one]] if one in self._steps else self._earlier[one])]
+            return [
+                step
+                for one in self._groups.get(name, (name,))
+                for step in ([self._steps[one]] if one in self._steps else self._earlier[one])
+            ]
         if name not in self._earlier:
-            raise InvalidArgument(f"the workflow has no step {name!r}{did_you_mean(name, self._steps)}; a step can "
-                                  "only wait for those that were added before, and in a running job by that job")
+            raise InvalidArgument(
+                f"the workflow has no step {name!r}{did_you_mean(name, self._steps)}; a step can "
+                "only wait for those that were added before, and in a running job by that job"
+            )
         return self._earlier[name]
 
     def _named(self, names: str | Iterable[str]) -> tuple[str, ...]:
@@ -210,8 +244,10 @@ class Workflow:
     def _source(self, name: str) -> AddedStep:
         """Resolve a name to the step that provides its result."""
         if name in self._empty:
-            raise InvalidArgument(f"{name!r} is a workflow without steps, and has no result; an empty list of jobs "
-                                  "has one, the empty list")
+            raise InvalidArgument(
+                f"{name!r} is a workflow without steps, and has no result; an empty list of jobs "
+                "has one, the empty list"
+            )
         steps = self._resolve(name or self._last())
         return next((step for step in reversed(steps) if not step.always), steps[-1])
 
@@ -266,8 +302,14 @@ def result(step: str = "") -> Any:
     return StepResult(step)
 
 
-def event(name: str, timeout: float | timedelta | None = None, default: Any = None, *,
-          question: str | None = None, details: dict[str, Any] | None = None) -> BoundJob:
+def event(
+    name: str,
+    timeout: float | timedelta | None = None,
+    default: Any = None,
+    *,
+    question: str | None = None,
+    details: dict[str, Any] | None = None,
+) -> BoundJob:
     """Return a workflow step that waits for `queue.send(flow_id, name, value)`. The value is its result.
 
     The step is a job that runs briefly before and after the wait, so a node must serve its queue.

@@ -48,8 +48,10 @@ def new_id(parent: JobContext) -> str:
 def check(what: object, called: str) -> None:
     """Raise InvalidArgument if `what` can't run as a child job."""
     if not _is_workflow(what) and (definition := bound_job(what).definition).options.unique is not None:
-        raise InvalidArgument(f"{called} can't start {definition.name!r}, which is unique: another job may hold its "
-                              "key; take `unique` off the job, and give it to the pushes that need it")
+        raise InvalidArgument(
+            f"{called} can't start {definition.name!r}, which is unique: another job may hold its "
+            "key; take `unique` off the job, and give it to the pushes that need it"
+        )
 
 
 def arguments(what: object) -> Mapping[str, object]:
@@ -73,8 +75,9 @@ def _is_workflow(what: object) -> TypeGuard[JobsTogether]:
     return not isinstance(what, (Job, BoundJob)) and isinstance(what, JobsTogether)
 
 
-def _as_workflow(what: object, parent: JobContext, options: Mapping[str, Any],
-                 called: str) -> tuple[JobsTogether, dict[str, Any]]:
+def _as_workflow(
+    what: object, parent: JobContext, options: Mapping[str, Any], called: str
+) -> tuple[JobsTogether, dict[str, Any]]:
     """Return the workflow to push, and the options of that push."""
     for name in ("id", "unique", "connection"):
         if options.get(name) is not None:
@@ -97,8 +100,13 @@ def _with_tags_of(parent: JobContext, jobs: Sequence[NewJob]) -> list[NewJob]:
     for job in jobs if parent.tags else ():
         tags = list(dict.fromkeys([*read_body(job.body).options.get("tags", ()), *parent.tags]))
         if len(tags) > TAGS_MAX:
-            _LOG.warning("%s does not inherit the last %d tag(s) of job %s: give them at most %d together", job.name,
-                         len(tags) - TAGS_MAX, parent.job_id, TAGS_MAX)
+            _LOG.warning(
+                "%s does not inherit the last %d tag(s) of job %s: give them at most %d together",
+                job.name,
+                len(tags) - TAGS_MAX,
+                parent.job_id,
+                TAGS_MAX,
+            )
         found.append(replace(job, body=with_tags(job.body, tags[:TAGS_MAX])))
     return found or list(jobs)
 
@@ -107,8 +115,10 @@ def _checked(parent: JobContext, jobs: Sequence[NewJob]) -> list[NewJob]:
     """Return a child's root and other jobs, with their parent's tags. Raises PermanentError if they can never run."""
     if limited := [job for job in jobs if job.key_spec is not None]:
         if (key := parent.serial) is not None and any(serial_key(job.key_spec) == key for job in limited):
-            raise PermanentError(f"a job can't wait for a child with its own serial key {key!r}, which would "
-                                 "never get the turn: call its code directly, or push it without waiting")
+            raise PermanentError(
+                f"a job can't wait for a child with its own serial key {key!r}, which would "
+                "never get the turn: call its code directly, or push it without waiting"
+            )
         check_keys_of_ancestors(store_of_jobs(), parent.job_id, limited)
     return [jobs[0], *_with_tags_of(parent, jobs[1:])]
 
@@ -116,8 +126,11 @@ def _checked(parent: JobContext, jobs: Sequence[NewJob]) -> list[NewJob]:
 def _is_small(jobs: Sequence[NewJob]) -> bool:
     """Return True if a write of the parent's history may push this root and its jobs."""
     members = jobs[1:]
-    return (0 < len(members) <= _SMALL_MAX and not any(job.delay_s for job in members)
-            and sum(len(job.body) for job in members) <= SHARES_MAX_BYTES)
+    return (
+        0 < len(members) <= _SMALL_MAX
+        and not any(job.delay_s for job in members)
+        and sum(len(job.body) for job in members) <= SHARES_MAX_BYTES
+    )
 
 
 def _last_step(jobs: Sequence[NewJob]) -> str:
@@ -125,8 +138,9 @@ def _last_step(jobs: Sequence[NewJob]) -> str:
     return "" if last is None else last.name
 
 
-def prepare(child_id: str, what: object, parent: JobContext,
-            options: Mapping[str, Any]) -> tuple[str, Sequence[NewJob]]:
+def prepare(
+    child_id: str, what: object, parent: JobContext, options: Mapping[str, Any]
+) -> tuple[str, Sequence[NewJob]]:
     """See `ChildWorkflows`. A push hook surrounds the write of one child. Raises as `Queue.push`."""
     if hooks.around_push or "eta" in options or "at" in options:
         return "", ()
@@ -151,8 +165,13 @@ class _ChildQueue(Queue):
         return super()._write_flow(jobs, connection)
 
 
-def push(child_id: str, what: object, parent: JobContext, options: Mapping[str, Any],
-         link: Callable[[str, Sequence[NewJob]], bool]) -> str:
+def push(
+    child_id: str,
+    what: object,
+    parent: JobContext,
+    options: Mapping[str, Any],
+    link: Callable[[str, Sequence[NewJob]], bool],
+) -> str:
     """See `ChildWorkflows`. Raises as `Queue.push`."""
     flow, given = _as_workflow(what, parent, options, "job.run")
     given["id"] = child_id
@@ -182,6 +201,9 @@ def result(name: str, child_id: str, record: JobRecord | None) -> Any:
         return flow_result(store, record, bytes) if record.state is JobState.COMPLETED else returned_by(store, record)
     link, plan = parent_of(store, child_id), kept_plan(store, child_id)
     if link is None or plan is None:
-        raise JobFailed(f"job {child_id}, which was pushed as {name!r}, is gone: it was pruned, purged or forgotten "
-                        "before this job came back to it", child_id)
+        raise JobFailed(
+            f"job {child_id}, which was pushed as {name!r}, is gone: it was pruned, purged or forgotten "
+            "before this job came back to it",
+            child_id,
+        )
     return step_value(store, child_id, plan, link.last_step, bytes) if link.last_step else None

@@ -37,16 +37,19 @@ class FlowPush:
         """Validate the workflow's options. `queue` is for jobs that name none. Raises InvalidArgument."""
         for name, value in given.items():
             if value is not None and name not in WORKFLOW_OPTIONS:
-                raise InvalidArgument(f"a workflow takes no {name}=; it takes {', '.join(WORKFLOW_OPTIONS)}, and its "
-                                      "steps take the others: flow.add(..., timeout=...)")
+                raise InvalidArgument(
+                    f"a workflow takes no {name}=; it takes {', '.join(WORKFLOW_OPTIONS)}, and its "
+                    "steps take the others: flow.add(..., timeout=...)"
+                )
         self._steps = steps
         self._queue = queue
         self._options = options = parse_options({name: value for name, value in given.items() if name != "id"})
         self._shared = {name: given[name] for name in _INHERITED if given.get(name) is not None}
         self._delay_s = options.delay_s or 0.0
         if options.expires_s is not None and self._delay_s >= options.expires_s:
-            raise InvalidArgument(f"the workflow would expire ({options.expires_s:g} s) before it may start (delay "
-                                  f"{self._delay_s:g} s)")
+            raise InvalidArgument(
+                f"the workflow would expire ({options.expires_s:g} s) before it may start (delay {self._delay_s:g} s)"
+            )
         self._first: set[str] = set()  # steps that no job precedes
         empty: set[str] = set()
         for step in steps:
@@ -64,8 +67,18 @@ class FlowPush:
         first = At.WAITS if waits or limited or step.after else At.OPEN
         delay_s = max((one.delay_s for one in templates), default=0.0)
         start_s = self._start_s(step) if first is At.WAITS else 0.0
-        return StepPlan(step.name, step.after, step.always, step.many, delay_s, bytearray([first]) * len(step.jobs),
-                        step.each, step.may_fail, start_s, eta_ms=self._eta_ms(delay_s) if start_s else None)
+        return StepPlan(
+            step.name,
+            step.after,
+            step.always,
+            step.many,
+            delay_s,
+            bytearray([first]) * len(step.jobs),
+            step.each,
+            step.may_fail,
+            start_s,
+            eta_ms=self._eta_ms(delay_s) if start_s else None,
+        )
 
     def _eta_ms(self, delay_s: float) -> int | None:
         """Return when a first step with this delay of its own is due, if the workflow has an eta."""
@@ -91,6 +104,7 @@ class FlowPush:
             taken: Steps whose results other steps use. These are stored even with `result_ttl=0`.
             source: Resolves a name to the step that provides its result.
         """
+
         def source_of(of: StepResult) -> Source:
             step = source(of.step)
             return Source(f"{flow_id}{MEMBER}{step.name}", step.many, len(step.jobs), of.position)
@@ -99,11 +113,15 @@ class FlowPush:
             start_s = self._start_s(step)
             for position, new in enumerate(self._jobs_of(step, source_of)):
                 waits = bool(step.after) or new.key_spec is not None
-                yield replace(new, id=id_in_step(f"{flow_id}{MEMBER}{step.name}", position if step.many else SINGLE),
-                              result_ttl_s=new.result_ttl_s or (RESULT_TTL_S if step.name in taken else 0.0),
-                              waits=waits, delay_s=0.0 if waits else new.delay_s + start_s,
-                              eta_ms=self._eta_ms(new.delay_s) if start_s and not waits else None,
-                              expires_s=None if new.expires_s is None else new.expires_s + start_s)
+                yield replace(
+                    new,
+                    id=id_in_step(f"{flow_id}{MEMBER}{step.name}", position if step.many else SINGLE),
+                    result_ttl_s=new.result_ttl_s or (RESULT_TTL_S if step.name in taken else 0.0),
+                    waits=waits,
+                    delay_s=0.0 if waits else new.delay_s + start_s,
+                    eta_ms=self._eta_ms(new.delay_s) if start_s and not waits else None,
+                    expires_s=None if new.expires_s is None else new.expires_s + start_s,
+                )
 
     def _jobs_of(self, step: AddedStep, source_of: Callable[[StepResult], Source]) -> Iterator[NewJob]:
         given, keys = {**self._shared, **step.options}, limit_option(self._options.limit, self._options.costs)
@@ -115,20 +133,29 @@ class FlowPush:
             template = templates.get(id(definition))
             if template is None:
                 template = templates[id(definition)] = template_of(
-                    definition, given if own_keys or not keys else {**given, "limit": keys}, self._queue)
+                    definition, given if own_keys or not keys else {**given, "limit": keys}, self._queue
+                )
             plain, inputs = _split_inputs(job, source_of)
             new = template.job("", template.body(plain, packer, {INPUTS: pack_inputs(inputs)} if inputs else {}))
             if new.unique is not None:
-                raise InvalidArgument(f"job {definition.name!r} is unique by its own settings, and no job of a workflow"
-                                      " can be: it would leave a step without it; push the workflow with unique=")
+                raise InvalidArgument(
+                    f"job {definition.name!r} is unique by its own settings, and no job of a workflow"
+                    " can be: it would leave a step without it; push the workflow with unique="
+                )
             yield _with_keys(new, keys) if own_keys and keys else new
 
 
 def _with_keys(job: NewJob, limit: Mapping[str, int | str]) -> NewJob:
     """Return the job with the workflow's limit keys and costs added to its own."""
     spec = unpack_key_spec(job.key_spec or b"")
-    return replace(job, gate=pack_key_spec(spec._replace(keys=keys_of(sorted({*spec.keys, *limit})) or (),
-                                                         costs=merge_costs([*spec.costs, *limit.items()]))))
+    return replace(
+        job,
+        gate=pack_key_spec(
+            spec._replace(
+                keys=keys_of(sorted({*spec.keys, *limit})) or (), costs=merge_costs([*spec.costs, *limit.items()])
+            )
+        ),
+    )
 
 
 def _split_inputs(job: BoundJob, source_of: Callable[[StepResult], Source]) -> tuple[BoundJob, dict[str, Input]]:
@@ -136,9 +163,15 @@ def _split_inputs(job: BoundJob, source_of: Callable[[StepResult], Source]) -> t
     inputs: dict[str, Input] = {}
     for name, value in job.arguments.items():
         if sources := tuple((path, source_of(one)) for path, one in results_in(value)):
-            inputs[name] = Input(sources, b"" if isinstance(value, StepResult) else encode_result(
-                with_results(value, lambda _: None), f"job {job.definition.name!r}: the part of {name} other "
-                                                     "than result()"))
+            inputs[name] = Input(
+                sources,
+                b""
+                if isinstance(value, StepResult)
+                else encode_result(
+                    with_results(value, lambda _: None),
+                    f"job {job.definition.name!r}: the part of {name} other than result()",
+                ),
+            )
     if not inputs:
         return job, inputs
     if not inputs.keys().isdisjoint(list(job.arguments)[: job.by_place]):

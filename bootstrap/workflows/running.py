@@ -73,8 +73,9 @@ class RunningWorkflow:
         self._is_outcome_unknown = False  # the store was unavailable during an addition
         self._new_steps: list[StepPlan] = []  # added here, perhaps not yet seen by the leader
 
-    def add(self, name: str, jobs: Job | BoundJob | Workflow | Iterable[Job | BoundJob | Workflow],
-            **options: Any) -> None:
+    def add(
+        self, name: str, jobs: Job | BoundJob | Workflow | Iterable[Job | BoundJob | Workflow], **options: Any
+    ) -> None:
         """Add jobs that start now. Steps that depend on the current job's step wait for these too.
 
         A list can extend a step that has a list, as long as no step that depends on it can have started. The new
@@ -97,8 +98,10 @@ class RunningWorkflow:
             new = [replace(job, delay_s=0.0, waits=True, result_ttl_s=job.result_ttl_s or RESULT_TTL_S) for job in new]
             steps = flow.plan(waits=True)
             own = {step.name for step in steps}
-            steps = [step if own.issuperset(step.after) else replace(step, after=(*step.after, self._own_step))
-                     for step in steps]
+            steps = [
+                step if own.issuperset(step.after) else replace(step, after=(*step.after, self._own_step))
+                for step in steps
+            ]
             if own == {name} and steps[0].many:
                 self._add_list(name, steps[0], new)
             elif steps:
@@ -115,22 +118,28 @@ class RunningWorkflow:
     def _inherited_options(self) -> dict[str, Any]:
         """The options of the workflow's push that added jobs inherit."""
         options = read_body(self._body).options if self._body else {}
-        return {name: limit_option(options[name], options.get("costs")) if name == "limit" else options[name]
-                for name in ("tenant", "limit") if name in options}
+        return {
+            name: limit_option(options[name], options.get("costs")) if name == "limit" else options[name]
+            for name in ("tenant", "limit")
+            if name in options
+        }
 
     def _add_single(self, name: str, steps: Sequence[StepPlan], jobs: Sequence[NewJob]) -> None:
         """Add one job or workflow. A retry recognises it by its name alone."""
         if name in self._singles:
-            raise PermanentError(f"step {name!r} is added twice in this run: give each a name of its own, or add() a "
-                                 "list of jobs")
+            raise PermanentError(
+                f"step {name!r} is added twice in this run: give each a name of its own, or add() a list of jobs"
+            )
         if self._additions.added(name) is None:
             plan = self._plan()
             check_room(plan, len(steps), len(jobs))
             is_new = all(plan.step(one) is None for one in (name, *(step.name for step in steps)))
             is_new = is_new and self._push(steps, jobs)
             if not is_new and len(self._known(jobs)) < len(jobs):
-                raise InvalidArgument(f"the workflow has a step {name!r} already: give this one another name; to a "
-                                      "step with a list of jobs a running job can add() a list of single jobs")
+                raise InvalidArgument(
+                    f"the workflow has a step {name!r} already: give this one another name; to a "
+                    "step with a list of jobs a running job can add() a list of single jobs"
+                )
             self._additions.record_added(name, _SINGLE)
         self._singles.add(name)
 
@@ -156,12 +165,16 @@ class RunningWorkflow:
 
     def _push_extension(self, name: str, step: StepPlan, before: int, jobs: Sequence[NewJob]) -> None:
         """Extend a step under a name unique to this job, so that an id conflict means they are already added."""
-        more = replace(step, name=extension_name(name, self._context.job_id, before // DIGEST_BYTES, jobs),
-                       jobs=step.jobs[: len(jobs)])
+        more = replace(
+            step,
+            name=extension_name(name, self._context.job_id, before // DIGEST_BYTES, jobs),
+            jobs=step.jobs[: len(jobs)],
+        )
         self._push([more], [replace(job, id=more.job_id(self.id, position)) for position, job in enumerate(jobs)])
 
     def _push(self, steps: Sequence[StepPlan], jobs: Sequence[NewJob], *, is_retry: bool = False) -> bool:
         """Write the steps and their jobs. Return False if one of the ids already exists."""
+
         def push() -> bool:
             check_keys_of_ancestors(self._store, self._context.job_id, jobs)
             try:

@@ -18,8 +18,9 @@ if TYPE_CHECKING:
 _DEPTH_MAX: Final = 16
 """The depth to which lists and dicts are searched for result placeholders."""
 _SEARCHED: Final = (list, tuple, dict, StepResult)
-_BY_NAME: Final = ('add each as a step of its own, flow.add("a", chain(...)), and take their results as [result("a"), '
-                   'result("b")]')
+_BY_NAME: Final = (
+    'add each as a step of its own, flow.add("a", chain(...)), and take their results as [result("a"), result("b")]'
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,8 +68,12 @@ def renamed(job: BoundJob, new: Callable[[str], str], position: int | None = Non
     """Rename the steps in a job's result placeholders. `position` selects a single job of each step."""
     if not any(results_in(job.arguments)):
         return job
-    return replace(job, arguments=with_results(
-        job.arguments, lambda one: StepResult(new(one.step), one.position if position is None else position)))
+    return replace(
+        job,
+        arguments=with_results(
+            job.arguments, lambda one: StepResult(new(one.step), one.position if position is None else position)
+        ),
+    )
 
 
 def columns_of(name: str, chains: Sequence[Sequence[AddedStep]]) -> list[AddedStep]:
@@ -87,21 +92,31 @@ def columns_of(name: str, chains: Sequence[Sequence[AddedStep]]) -> list[AddedSt
     for position, steps in enumerate(chains):
         rename = partial(renamed, new=dict(zip((step.name for step in steps), names, strict=True)).__getitem__)
         rows.append([rename(step.jobs[0], position=position) for step in steps])
-    return [AddedStep(names[at], [row[at] for row in rows], (names[at - 1],) if at else (), step.options, many=True,
-                      each=at > 0) for at, step in enumerate(first)]
+    return [
+        AddedStep(
+            names[at], [row[at] for row in rows], (names[at - 1],) if at else (), step.options, many=True, each=at > 0
+        )
+        for at, step in enumerate(first)
+    ]
 
 
 def _check_chain(name: str, position: int, steps: Sequence[AddedStep], first: Sequence[AddedStep]) -> None:
     if not steps or len(steps) != len(first):
-        raise InvalidArgument(f"step {name!r}: chains in a list have equal lengths, of one job at least, and number "
-                              f"{position} has {len(steps)} where the first has {len(first)}; {_BY_NAME}")
+        raise InvalidArgument(
+            f"step {name!r}: chains in a list have equal lengths, of one job at least, and number "
+            f"{position} has {len(steps)} where the first has {len(first)}; {_BY_NAME}"
+        )
     for at, step in enumerate(steps):
         if step.many or step.always or step.may_fail or (at and steps[at - 1].name not in step.after):
-            raise InvalidArgument(f"step {name!r}: workflows in a list are chains of single jobs, without always= and "
-                                  f"may_fail=, and number {position} is not, at its step {step.name!r}; {_BY_NAME}")
+            raise InvalidArgument(
+                f"step {name!r}: workflows in a list are chains of single jobs, without always= and "
+                f"may_fail=, and number {position} is not, at its step {step.name!r}; {_BY_NAME}"
+            )
         if step.options != first[at].options:
-            raise InvalidArgument(f"step {name!r}: chains in a list have the same options, and number {position} has "
-                                  f"others at its step {step.name!r}; {_BY_NAME}")
+            raise InvalidArgument(
+                f"step {name!r}: chains in a list have the same options, and number {position} has "
+                f"others at its step {step.name!r}; {_BY_NAME}"
+            )
 
 
 def may_fail_of(value: object) -> float:
@@ -110,5 +125,6 @@ def may_fail_of(value: object) -> float:
         return 1.0
     if (isinstance(value, int) and 0 <= value < 1 << 31) or (isinstance(value, float) and 0 <= value < 1):
         return value or 0
-    raise InvalidArgument(f"may_fail is a number of jobs such as 100, a part of them such as 0.01, or True for all, "
-                          f"not {value!r}")
+    raise InvalidArgument(
+        f"may_fail is a number of jobs such as 100, a part of them such as 0.01, or True for all, not {value!r}"
+    )

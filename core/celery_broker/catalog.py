@@ -76,9 +76,18 @@ def job_of(queue: str, message: Message, options: TaskOptions) -> NewJob:
         more["l"] = keys = (rate_key(message.task),)
         more["h"] = {"rate_limit": f"{options.rate:g}/s"}
         key_spec = pack_key_spec(KeySpec(queue, keys, None, priority, not options.at_most_once))
-    return NewJob(job_id_of(message.task_id), escape(message.task), queue, encode_message(message, more), priority,
-                  max_attempts=1, timeout_s=options.timeout_s(message), has_failed_hook=True,
-                  at_most_once=options.at_most_once, gate=key_spec)
+    return NewJob(
+        job_id_of(message.task_id),
+        escape(message.task),
+        queue,
+        encode_message(message, more),
+        priority,
+        max_attempts=1,
+        timeout_s=options.timeout_s(message),
+        has_failed_hook=True,
+        at_most_once=options.at_most_once,
+        gate=key_spec,
+    )
 
 
 def read_options(store: JobStore, tasks: Sequence[str]) -> dict[str, TaskOptions]:
@@ -110,8 +119,10 @@ def write_options(store: JobStore, tasks: Mapping[str, TaskOptions]) -> None:
 
 def write_bindings(store: JobStore, bindings: Sequence[Binding]) -> None:
     """Replace the bindings of these queues."""
-    puts = [Put(CATALOG, f"queue {escape(queue)}", encode([one for one in bindings if one.queue == queue]), _QUEUES)
-            for queue in {one.queue for one in bindings}]
+    puts = [
+        Put(CATALOG, f"queue {escape(queue)}", encode([one for one in bindings if one.queue == queue]), _QUEUES)
+        for queue in {one.queue for one in bindings}
+    ]
     store.apply_changes([Change(puts)], durable=True)
 
 
@@ -119,7 +130,7 @@ def read_bindings(store: JobStore) -> list[Binding]:
     """Return the bindings of all queues. Raises CodecError."""
     (entries,) = store.read_entries([InList(CATALOG, _QUEUES, _ENTRIES_MAX)]).entries
     try:
-        return [Binding(*map(str, one[:len(Binding._fields)])) for entry in entries for one in decode(entry.data)]
+        return [Binding(*map(str, one[: len(Binding._fields)])) for entry in entries for one in decode(entry.data)]
     except (TypeError, KeyError) as error:
         raise CodecError("the stored bindings of Celery's queues can't be read", cause=error) from error
 

@@ -29,9 +29,14 @@ _REPR_MAX: Final = 2_000
 _NOT_SHOWN: Final = ("task", "argsrepr", "kwargsrepr", "origin", "ignore_result")
 _NO_CANVAS: Final = dict.fromkeys(("callbacks", "errbacks", "chain", "chord"))
 _HEADERS: Final[dict[str, Any]] = {
-    "lang": "py", "retries": 0, "ignore_result": False, "replaced_task_nesting": 0, "argsrepr": "()",
+    "lang": "py",
+    "retries": 0,
+    "ignore_result": False,
+    "replaced_task_nesting": 0,
+    "argsrepr": "()",
     "kwargsrepr": "{}",
-    **dict.fromkeys(("shadow", "eta", "expires", "group", "group_index", "parent_id", "stamped_headers"))}
+    **dict.fromkeys(("shadow", "eta", "expires", "group", "group_index", "parent_id", "stamped_headers")),
+}
 """Usual values, which are not stored."""
 
 
@@ -92,8 +97,10 @@ def encode_message(message: Message, more: Mapping[str, Any]) -> bytes:
     more = {**more, "t": [job_id_of(message.task_id)]}
     what = f"the message of task {message.task!r}"
     if len(message.body) > BODY_MAX_BYTES:
-        raise PayloadTooLarge(f"{what} has {len(message.body):,} bytes, the limit is {BODY_MAX_BYTES:,}; store the "
-                              "data elsewhere and pass a reference")
+        raise PayloadTooLarge(
+            f"{what} has {len(message.body):,} bytes, the limit is {BODY_MAX_BYTES:,}; store the "
+            "data elsewhere and pass a reference"
+        )
     match _parse(message.body):
         case [list(args), dict(kwargs), canvas]:
             celery = rest if canvas == _NO_CANVAS else {**rest, "canvas": canvas}
@@ -151,8 +158,11 @@ def _body(arguments: Mapping[str, Any], rest: Mapping[str, Any]) -> bytes:
 def summary(rest: Mapping[str, Any]) -> dict[str, Any]:
     """Return what a reader may see of the argument `celery`: no body, and no text that repeats the arguments."""
     headers = rest["headers"]
-    shown = {name: value for name, value in headers.items()
-             if name not in _NOT_SHOWN and value not in ({}, [None, None], headers.get("id"))}
+    shown = {
+        name: value
+        for name, value in headers.items()
+        if name not in _NOT_SHOWN and value not in ({}, [None, None], headers.get("id"))
+    }
     return shown | {name: rest[name] for name in ("content_type", "canvas", "revoked") if name in rest}
 
 

@@ -18,7 +18,7 @@ _DIGITS: Final = 16
 def escape(name: str, length_max: int = NAME_MAX) -> str:
     """Return a valid name: `High Priority` becomes `High_+20Priority`, and a long one ends with a digest."""
     valid = _OTHER.sub(lambda found: "".join(f"_+{byte:02X}" for byte in found[0].encode(errors="replace")), name)
-    return valid if len(valid) <= length_max else f"{valid[:length_max - _DIGITS - 1]}:{digest(name)}"
+    return valid if len(valid) <= length_max else f"{valid[: length_max - _DIGITS - 1]}:{digest(name)}"
 
 
 def unescape(name: str) -> str:

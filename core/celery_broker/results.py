@@ -36,7 +36,7 @@ def read_results(store: KvStore, keys: Sequence[str]) -> dict[str, bytes]:
     """Return the results that exist and have not expired. Raises Unsealed."""
     results: dict[str, bytes] = {}
     for start in range(0, len(keys), _PAGE):
-        found = store.read_entries([ByIds(CELERY_RESULT, keys[start:start + _PAGE])])
+        found = store.read_entries([ByIds(CELERY_RESULT, keys[start : start + _PAGE])])
         results |= {one.id: _opened(one)[1:] for one in found.entries[0] if one.position > found.now_ms}
     return results
 
@@ -49,15 +49,22 @@ def _opened(entry: KvEntry) -> bytes:
 
 def _checked(data: bytes) -> bytes:
     if len(data) > RESULT_MAX_BYTES:
-        raise PayloadTooLarge(f"the result is {len(data):,} bytes encoded, the limit is {RESULT_MAX_BYTES:,}; store "
-                              "the data elsewhere and return a reference")
+        raise PayloadTooLarge(
+            f"the result is {len(data):,} bytes encoded, the limit is {RESULT_MAX_BYTES:,}; store "
+            "the data elsewhere and return a reference"
+        )
     return data
 
 
 def write_result(store: KvStore, key: str, data: bytes, ttl_s: float | None, *, is_final: bool = False) -> None:
     """Write a result, unless a final one is there. Raises PayloadTooLarge."""
-    put = Put(CELERY_RESULT, key, (_FINAL if is_final else _OPEN) + _checked(data),
-              position=round(ttl_s * 1000) if ttl_s else _FOREVER_MS, from_now=True)
+    put = Put(
+        CELERY_RESULT,
+        key,
+        (_FINAL if is_final else _OPEN) + _checked(data),
+        position=round(ttl_s * 1000) if ttl_s else _FOREVER_MS,
+        from_now=True,
+    )
 
     def change(version: int) -> Change:
         return Change([put], [Expect(CELERY_RESULT, key, version)], notify=[topic_of(key)])
@@ -112,6 +119,7 @@ class Chord(NamedTuple):
 
 def update_chord(store: KvStore, group: str, update: Callable[[Chord], Chord]) -> Chord:
     """Change a chord's counter atomically, and return it. Raises Conflict."""
+
     def decide(found: Found) -> tuple[Change, Chord]:
         chord, unchanged = _chord_in(found, group)
         return Change([_put_chord(group, chord := update(chord))], [unchanged]), chord
@@ -135,8 +143,9 @@ def add_part(store: KvStore, group: str, task: str, data: bytes) -> Chord:
 
 def read_parts(store: KvStore, group: str, chord: Chord) -> list[bytes] | None:
     """Return the outcomes of a chord's tasks, oldest first, or None if another process has finished the chord."""
-    parts, counter = store.read_entries([InList(CELERY_CHORD, group, chord.ended),
-                                         ByIds(CELERY_CHORD, [group])]).entries
+    parts, counter = store.read_entries(
+        [InList(CELERY_CHORD, group, chord.ended), ByIds(CELERY_CHORD, [group])]
+    ).entries
     return [_opened(one) for one in parts] if counter else None
 
 

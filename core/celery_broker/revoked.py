@@ -23,8 +23,11 @@ _COMMIT_MAX_MS: Final = 5_000
 
 def stamp_keys(stamps: Mapping[str, Any]) -> list[str]:
     """Return a key for each value of these stamped headers."""
-    return [f"stamp {digest(repr((header, value)))}" for header, values in stamps.items()
-            for value in (values if isinstance(values, list | tuple) else [values])]
+    return [
+        f"stamp {digest(repr((header, value)))}"
+        for header, values in stamps.items()
+        for value in (values if isinstance(values, list | tuple) else [values])
+    ]
 
 
 def keys_of(message: Message) -> list[str]:
@@ -36,7 +39,7 @@ def revoke(store: KvStore, keys: Iterable[str]) -> None:
     """Record these keys as revoked, durably."""
     puts = [Put(REVOKED, key, b"", from_now=True) for key in keys]
     for start in range(0, len(puts), _WRITE_MAX):
-        store.apply_changes([Change(puts[start:start + _WRITE_MAX])], durable=True)
+        store.apply_changes([Change(puts[start : start + _WRITE_MAX])], durable=True)
 
 
 class Revoked:

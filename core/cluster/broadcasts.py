@@ -67,8 +67,10 @@ def sending(message: bytes, entries: Sequence[KvEntry], now_ms: int) -> Change:
     dropped = number - MESSAGES_MAX
     while len(segments) > 1 and _is_over(segments, dropped, now_ms):
         dropped = max(dropped, segments.pop(0).last)
-    writes: list[Put | Sweep] = [Put(MESSAGE, str(number), message, position=number),
-                                 Put(KIND, SENT, encode([number, segments]))]
+    writes: list[Put | Sweep] = [
+        Put(MESSAGE, str(number), message, position=number),
+        Put(KIND, SENT, encode([number, segments])),
+    ]
     if dropped > 0:
         writes.append(Sweep(MESSAGE, last=dropped))
     return Change(writes, (Expect(KIND, SENT, entries[0].version),), notify=(TOPIC,))

@@ -120,8 +120,9 @@ def _check_jobs(command: RetryJobs) -> None:
     whole(len(command.job_ids), "the number of jobs", 1, FORGET_MAX)
     _check_ids(*command.job_ids)
     if len(command.tokens) not in {0, len(command.job_ids)}:
-        raise InvalidArgument(f"each of {len(command.job_ids):,} jobs must have its token, not "
-                              f"{len(command.tokens):,} of them")
+        raise InvalidArgument(
+            f"each of {len(command.job_ids):,} jobs must have its token, not {len(command.tokens):,} of them"
+        )
 
 
 def _check_limits(command: SetLimits | SetRetention) -> None:
@@ -183,23 +184,30 @@ def check_job(job: NewJob) -> None:
     if job.unique_period_s is not None:
         seconds(job.unique_period_s, "period", above_zero=True)
     if len(job.body) > FRAME_MAX_BYTES:
-        raise PayloadTooLarge(f"the body of job {job.name!r} is {len(job.body):,} bytes, the limit is "
-                              f"{FRAME_MAX_BYTES:,}", job=job.id)
+        raise PayloadTooLarge(
+            f"the body of job {job.name!r} is {len(job.body):,} bytes, the limit is {FRAME_MAX_BYTES:,}", job=job.id
+        )
 
 
 def event_fields(message: Message) -> dict[str, Any] | None:
     """Return the event fields for a command, or None for status queries and pushes, which are not logged."""
     if isinstance(message, _SILENT):
         return None
-    fields = {_FIELD_NAMES.get(name, name): value[:LOGGED_MAX] if name == "job_ids" and value else value
-             for name, value in structs.asdict(message).items() if name not in {"tokens", "by"}}
+    fields = {
+        _FIELD_NAMES.get(name, name): value[:LOGGED_MAX] if name == "job_ids" and value else value
+        for name, value in structs.asdict(message).items()
+        if name not in {"tokens", "by"}
+    }
     return {"command": type(message).__name__, **fields}
 
 
 def order_event(command: Message, by: str, count: int) -> dict[str, Any]:
     """Return the fields of the event `order.given`."""
-    return {"by": by, **(event_fields(command) or {}),
-            **({"count": count} if isinstance(command, LONG_COMMANDS) else {})}
+    return {
+        "by": by,
+        **(event_fields(command) or {}),
+        **({"count": count} if isinstance(command, LONG_COMMANDS) else {}),
+    }
 
 
 def order_of(given: OrderGiven) -> Message:

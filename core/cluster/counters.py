@@ -65,8 +65,12 @@ def first_entries(cluster_id: str, term_number: int = 0, lock_number: int = 0) -
 
     They are in no list, and their position is 0.
     """
-    return (Put(KIND, ID, encode([cluster_id])), Put(KIND, TERMS, encode([term_number])),
-            Put(KIND, LOCKS, encode([lock_number])), Put(KIND, SENT, encode([0, []])))
+    return (
+        Put(KIND, ID, encode([cluster_id])),
+        Put(KIND, TERMS, encode([term_number])),
+        Put(KIND, LOCKS, encode([lock_number])),
+        Put(KIND, SENT, encode([0, []])),
+    )
 
 
 def found(cluster_id: str) -> Change:

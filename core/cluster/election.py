@@ -136,9 +136,7 @@ def start(owner: str, ttl_s: float) -> Election:
     return Election(owner, ttl_s)
 
 
-def answer_to(
-    request: Campaign | Renew | Resign, result: object
-) -> CampaignAnswer | RenewAnswer | ResignAnswer:
+def answer_to(request: Campaign | Renew | Resign, result: object) -> CampaignAnswer | RenewAnswer | ResignAnswer:
     """Return the answer to a request: what the backend returned, or the error that it raised."""
     error = str(result) or type(result).__name__ if isinstance(result, Exception) else ""
     match request:
@@ -277,8 +275,13 @@ class _Step:
         if state.stopping or not fit or self.now_s >= until_s:
             self.resign(term)
             return
-        self.state = state._replace(role=Role.LEADER, outstanding=None, term=term, trusted_until_s=until_s,
-            renew_at_s=self._started_s() + term.ttl_s / 3, progress_used=state.progress,
+        self.state = state._replace(
+            role=Role.LEADER,
+            outstanding=None,
+            term=term,
+            trusted_until_s=until_s,
+            renew_at_s=self._started_s() + term.ttl_s / 3,
+            progress_used=state.progress,
         )
         self.actions.append(Lead(term, until_s))
 
@@ -317,7 +320,9 @@ class _Step:
             self.step_down("the backend refused the renewal", resign=False)
             return
         # The retry may reuse the progress report of the failed attempt.
-        self.state = state._replace(outstanding=None, progress_used=min(state.progress_used, state.progress - 1),
+        self.state = state._replace(
+            outstanding=None,
+            progress_used=min(state.progress_used, state.progress - 1),
             renew_at_s=self.now_s + state.term.ttl_s / 10,
         )
 
@@ -411,6 +416,7 @@ class _Step:
 # candidates, both cost the same for 5 nodes as for 500. The rule only keeps nodes from campaigning; the backend still
 # picks the leader, so nodes may safely disagree about it. Choosing the oldest means that a node that joins or restarts
 # displaces no candidate.
+
 
 class Candidate(NamedTuple):
     """A node's view of its own candidacy.

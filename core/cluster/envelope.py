@@ -158,10 +158,25 @@ def seal(envelope: Envelope, keys: ClusterKeys) -> bytes:
     """
     e = envelope
     if len(e.body) > BODY_MAX_BYTES:
-        raise PayloadTooLarge(f"a message through the cluster backend is at most {BODY_MAX_BYTES:,} bytes, this one "
-                              f"has {len(e.body):,}")
-    inner = encode([e.cluster_id, e.sender, e.sequence, e.target, int(e.kind), e.correlation, float(e.timeout_s),
-                    e.part, e.parts, e.body], max_bytes=BROADCAST_MAX_BYTES, what="broadcast")
+        raise PayloadTooLarge(
+            f"a message through the cluster backend is at most {BODY_MAX_BYTES:,} bytes, this one has {len(e.body):,}"
+        )
+    inner = encode(
+        [
+            e.cluster_id,
+            e.sender,
+            e.sequence,
+            e.target,
+            int(e.kind),
+            e.correlation,
+            float(e.timeout_s),
+            e.part,
+            e.parts,
+            e.body,
+        ],
+        max_bytes=BROADCAST_MAX_BYTES,
+        what="broadcast",
+    )
     return encode([VERSION, *keys.sign(inner), inner], max_bytes=BROADCAST_MAX_BYTES, what="broadcast")
 
 
@@ -203,7 +218,7 @@ def parts_of(body: bytes) -> tuple[bytes, ...]:
     """
     if len(body) > FRAME_MAX_BYTES:
         raise PayloadTooLarge(f"an answer is at most {FRAME_MAX_BYTES:,} bytes, this one has {len(body):,}")
-    return tuple(body[at:at + BODY_MAX_BYTES] for at in range(0, len(body), BODY_MAX_BYTES)) or (b"",)
+    return tuple(body[at : at + BODY_MAX_BYTES] for at in range(0, len(body), BODY_MAX_BYTES)) or (b"",)
 
 
 class Sender:
@@ -216,19 +231,43 @@ class Sender:
         self._keys = keys
         self._last = 0
 
-    def seal(self, kind: Kind, body: bytes, wall_s: float, *, target: str = "", correlation: str = "",
-             timeout_s: float = 0.0, part: int = 0, parts: int = 1) -> bytes:
+    def seal(
+        self,
+        kind: Kind,
+        body: bytes,
+        wall_s: float,
+        *,
+        target: str = "",
+        correlation: str = "",
+        timeout_s: float = 0.0,
+        part: int = 0,
+        parts: int = 1,
+    ) -> bytes:
         """Number, encode and sign the next broadcast. Raises PayloadTooLarge.
 
         Its number is the wall clock's microseconds, or one more than the last where that clock did not move on: so a
         receiver that has forgotten old senders can still tell what is older than all that it remembers.
         """
         self._last = max(self._last + 1, int(wall_s * 1e6))
-        return seal(Envelope(self._cluster_id, self._me, self._last, target, kind, body, correlation,
-                             min(max(timeout_s, 0.0), TIMEOUT_MAX_S), part, parts), self._keys)
+        return seal(
+            Envelope(
+                self._cluster_id,
+                self._me,
+                self._last,
+                target,
+                kind,
+                body,
+                correlation,
+                min(max(timeout_s, 0.0), TIMEOUT_MAX_S),
+                part,
+                parts,
+            ),
+            self._keys,
+        )
 
 
 # The filter for incoming broadcasts: from this cluster, authenticated, from a known sender, and not replayed.
+
 
 class _Received(NamedTuple):
     """A sender's highest sequence number, its highest forgotten one, and its recent ones."""

@@ -43,8 +43,9 @@ class ForeignLeader(NamedTuple):
     stands_from_s: float = -math.inf
 
 
-def checked(state: ForeignLeader, term: Term, fence: FenceView, session: SessionView | None, now_s: float,
-            lease_ttl_s: float) -> ForeignLeader:
+def checked(
+    state: ForeignLeader, term: Term, fence: FenceView, session: SessionView | None, now_s: float, lease_ttl_s: float
+) -> ForeignLeader:
     """Update the state after checking a current term that another node holds.
 
     Args:
@@ -97,11 +98,15 @@ def describe(leader: NodeInfo | None, option: str) -> str:
         option: See `remedy`.
     """
     who = "" if leader is None else f" ({leader.node} on {leader.host})"
-    return (f"a node of another store{who} leads in the cluster backend, so no node of this store can, and nothing "
-            f"starts: {remedy(option)}")
+    return (
+        f"a node of another store{who} leads in the cluster backend, so no node of this store can, and nothing "
+        f"starts: {remedy(option)}"
+    )
 
 
 def remedy(option: str) -> str:
     """Return the remedy. `option` is the cluster address option that gives a store its own namespace."""
-    return (f"give one of the two stores its own namespace: add ?{option}=NAME to the cluster's address of its nodes "
-            "and programs, start them again, and run `callboard cluster adopt` with that address")
+    return (
+        f"give one of the two stores its own namespace: add ?{option}=NAME to the cluster's address of its nodes "
+        "and programs, start them again, and run `callboard cluster adopt` with that address"
+    )

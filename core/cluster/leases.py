@@ -82,8 +82,11 @@ def live(entry: KvEntry | None, now: Now, ttl_max_s: float = LEASE_TTL_MAX_S) ->
 def tidy(kind: str, entries: Sequence[KvEntry], now: Now) -> list[Change]:
     """Return the changes that delete the expired or invalid ones among these leases."""
     ttl_max_s = LOCK_TTL_MAX_S if kind == LOCK else LEASE_TTL_MAX_S
-    return [Change((Drop(kind, entry.id),), (Expect(kind, entry.id, entry.version),))
-            for entry in entries if live(entry, now, ttl_max_s) is None]
+    return [
+        Change((Drop(kind, entry.id),), (Expect(kind, entry.id, entry.version),))
+        for entry in entries
+        if live(entry, now, ttl_max_s) is None
+    ]
 
 
 def _put(kind: str, name: str, ttl_s: float, machine: str, *what: object) -> Put:
@@ -131,8 +134,9 @@ def campaign(head: Head, entry: KvEntry | None, now: Now, wanted: Term) -> tuple
         return None
     number, unchanged, drawn = head.terms.draw()
     term = wanted._replace(number=number)
-    return term, Change((_term(term, now.machine), drawn), (Expect(TERM, TERM, _version(entry)), unchanged),
-                        notify=(TOPIC,))
+    return term, Change(
+        (_term(term, now.machine), drawn), (Expect(TERM, TERM, _version(entry)), unchanged), notify=(TOPIC,)
+    )
 
 
 def renewal(term: Term, version: int, machine: str) -> Change:

@@ -20,7 +20,11 @@ if TYPE_CHECKING:
     from callboard.core.definitions.calls import Callee
 
 PLAIN: Final[Mapping[str, tuple[type, ...]]] = {
-    "int": (int,), "float": (float, int), "str": (str,), "bool": (bool,), "bytes": (bytes, bytearray, memoryview),
+    "int": (int,),
+    "float": (float, int),
+    "str": (str,),
+    "bool": (bool,),
+    "bytes": (bytes, bytearray, memoryview),
     "None": (type(None),),
 }
 """The types that a push checks: each type's name, and the classes accepted for it."""
@@ -141,8 +145,7 @@ def check_plain(job: str, arguments: Mapping[str, Any], checked: Mapping[str, tu
             wanted = " or ".join(dict.fromkeys(label for label, one in PLAIN.items() if set(one) <= set(allowed)))
             known = tuple(one for kinds in KNOWN.values() for one in kinds)
             kind = InvalidArgument if isinstance(value, known) else Unserialisable  # as for all non-plain data
-            raise kind(f"job {job!r}: {name} must be {wanted}, not {type(value).__name__} ({quoted(value)})",
-                       job=job)
+            raise kind(f"job {job!r}: {name} must be {wanted}, not {type(value).__name__} ({quoted(value)})", job=job)
 
 
 def members(annotation: Any) -> Iterator[Any]:

@@ -74,10 +74,18 @@ def refused(signature: inspect.Signature, arguments: Iterable[str], error: BaseE
 def more_needs(signature: inspect.Signature, annotations: Annotations, calls: InnerCall | None) -> tuple[str, ...]:
     """Return the needs that a function meets besides the names of its ordinary parameters."""
     stars = [one.name for one in signature.parameters.values() if one.kind in _STARS]
-    typed = [f"{name}{AS}{kind}" for name, annotation in annotations.types.items()
-             for kind in (AS_ANNOTATED, *map(label, members(annotation))) if kind not in KNOWN and kind != "NoneType"]
-    parts = [f"{name}{FIELD}{one}" for name, annotation in annotations.types.items() for kind in members(annotation)
-             for one in sorted(_fields(kind))]
+    typed = [
+        f"{name}{AS}{kind}"
+        for name, annotation in annotations.types.items()
+        for kind in (AS_ANNOTATED, *map(label, members(annotation)))
+        if kind not in KNOWN and kind != "NoneType"
+    ]
+    parts = [
+        f"{name}{FIELD}{one}"
+        for name, annotation in annotations.types.items()
+        for kind in members(annotation)
+        for one in sorted(_fields(kind))
+    ]
     inner = () if calls is None else _met(calls)
     return (_just(signature), *stars, *dict.fromkeys([*typed, *parts]), *inner)
 
@@ -128,7 +136,7 @@ def _call_lacks(call: InnerCall, args: Any, kwargs: Any) -> str:
         taken = [one.name for one in found if one.kind in _BY_POSITION]
         if len(positional) > len(taken) and all(one.kind is not one.VAR_POSITIONAL for one in found):
             return f"{POSITIONAL}{len(positional)}"
-        return _misfit(signature, {*kwargs, *taken[:len(positional)]})
+        return _misfit(signature, {*kwargs, *taken[: len(positional)]})
     return ""
 
 

@@ -63,8 +63,9 @@ def _names(options: JobOptions) -> dict[str, str]:
     """Map each argument that the patterns use to one pattern that uses it. A cost may use "argument.field"."""
     if not options.costs:
         return {name: key for key in keys_in(options) for _, name in _parts(key) if name is not None}
-    return _names(replace(options, costs=None)) | {cost[1:-1]: cost for _, cost in options.costs
-                                                   if isinstance(cost, str)}
+    return _names(replace(options, costs=None)) | {
+        cost[1:-1]: cost for _, cost in options.costs if isinstance(cost, str)
+    }
 
 
 def _value_at(job: str, arguments: Mapping[str, Any], path: str) -> object:
@@ -74,8 +75,9 @@ def _value_at(job: str, arguments: Mapping[str, Any], path: str) -> object:
         try:
             value = value[name]
         except (KeyError, TypeError):
-            raise InvalidArgument(f"job {job!r}: its cost is made of {path}, and that argument is sent without a "
-                                  f"field {name}", job=job) from None
+            raise InvalidArgument(
+                f"job {job!r}: its cost is made of {path}, and that argument is sent without a field {name}", job=job
+            ) from None
     return value
 
 
@@ -103,34 +105,47 @@ def with_patterns(definition: JobDefinition) -> JobDefinition:
     Raises:
         InvalidJob: A key names an argument, and also has something else in braces.
     """
-    known = [one.name for one in _parameters(definition).values()
-             if one.kind not in (one.VAR_POSITIONAL, one.VAR_KEYWORD)]
+    known = [
+        one.name for one in _parameters(definition).values() if one.kind not in (one.VAR_POSITIONAL, one.VAR_KEYWORD)
+    ]
 
     def pattern(key: str, what: str = "key") -> str:
         named = _IN_BRACES.findall(key)
         if not set(named).isdisjoint(known):
             return key
         if named:
-            warnings.warn(f"job {definition.name!r}: {named[0]} is not an argument of it"
-                          f"{did_you_mean(named[0], known)}, so all its jobs have the one {what} {key!r}", stacklevel=2)
+            warnings.warn(
+                f"job {definition.name!r}: {named[0]} is not an argument of it"
+                f"{did_you_mean(named[0], known)}, so all its jobs have the one {what} {key!r}",
+                stacklevel=2,
+            )
         return key.replace("{", "{{").replace("}", "}}")
 
-    definition = definition._replace(options=_each(definition.options, pattern, pattern, pattern,
-                                                   lambda tag: pattern(tag, "tag")))
+    definition = definition._replace(
+        options=_each(definition.options, pattern, pattern, pattern, lambda tag: pattern(tag, "tag"))
+    )
     _check(definition, known)
     return definition
 
 
-def _each(options: JobOptions, of_limit: Callable[[str], str], of_unique: Callable[[str], str],
-          of_name: Callable[[str], str], of_tag: Callable[[str], str]) -> JobOptions:
+def _each(
+    options: JobOptions,
+    of_limit: Callable[[str], str],
+    of_unique: Callable[[str], str],
+    of_name: Callable[[str], str],
+    of_tag: Callable[[str], str],
+) -> JobOptions:
     """Return the options with each key transformed by the function for its kind."""
     limit, unique, tenant = options.limit, options.unique, options.tenant
-    return replace(options, limit=None if limit is None else keys_of([of_limit(one) for one in limit]),
-                   costs=options.costs and tuple((of_limit(key), cost) for key, cost in options.costs),
-                   unique=None if unique is None else replace(unique, key=of_unique(unique.key)),
-                   tenant=None if tenant is None else replace(tenant, name=of_name(tenant.name)),
-                   serial=None if options.serial is None else of_name(options.serial),
-                   tags=None if options.tags is None else tags_of([of_tag(one) for one in options.tags]))
+    return replace(
+        options,
+        limit=None if limit is None else keys_of([of_limit(one) for one in limit]),
+        costs=options.costs and tuple((of_limit(key), cost) for key, cost in options.costs),
+        unique=None if unique is None else replace(unique, key=of_unique(unique.key)),
+        tenant=None if tenant is None else replace(tenant, name=of_name(tenant.name)),
+        serial=None if options.serial is None else of_name(options.serial),
+        tags=None if options.tags is None else tags_of([of_tag(one) for one in options.tags]),
+    )
 
 
 def _check(definition: JobDefinition, known: list[str]) -> None:
@@ -140,9 +155,11 @@ def _check(definition: JobDefinition, known: list[str]) -> None:
         raise InvalidJob(f"job {definition.name!r}: {error.message}", cause=error) from error
     for path, key in names.items():
         if (name := path.partition(".")[0]) not in known:
-            raise InvalidJob(f"job {definition.name!r}: the key {key!r} names {name}, which is not an argument of it"
-                             f"{did_you_mean(name, known)}; it takes {', '.join(known) or 'none'}. For a brace itself "
-                             "write two")
+            raise InvalidJob(
+                f"job {definition.name!r}: the key {key!r} names {name}, which is not an argument of it"
+                f"{did_you_mean(name, known)}; it takes {', '.join(known) or 'none'}. For a brace itself "
+                "write two"
+            )
 
 
 def key_defaults(definition: JobDefinition) -> dict[str, str]:
@@ -158,8 +175,9 @@ def key_defaults(definition: JobDefinition) -> dict[str, str]:
     return found
 
 
-def filled(job: str, patterns: JobOptions, body: Body, defaults: Mapping[str, str],
-           positional: Sequence[str] = ()) -> JobOptions:
+def filled(
+    job: str, patterns: JobOptions, body: Body, defaults: Mapping[str, str], positional: Sequence[str] = ()
+) -> JobOptions:
     """Fill in one job's keys. `patterns` must hold nothing but patterns. `positional` is the definition's.
 
     Raises:
@@ -176,19 +194,27 @@ def filled(job: str, patterns: JobOptions, body: Body, defaults: Mapping[str, st
     def cost_of(pattern: int | str) -> int:
         cost = words[pattern[1:-1]] if isinstance(pattern, str) else str(pattern)
         if not (cost.isdecimal() and len(cost) <= len(str(COST_MAX)) and int(cost) <= COST_MAX):
-            raise InvalidArgument(f"job {job!r}: its cost {pattern} must be an integer from 0 to {COST_MAX:,}, not "
-                                  f"{quoted(cost)}", job=job)
+            raise InvalidArgument(
+                f"job {job!r}: its cost {pattern} must be an integer from 0 to {COST_MAX:,}, not {quoted(cost)}",
+                job=job,
+            )
         return int(cost)
 
-    options = _each(patterns, lambda one: key_of(one, KEY_MAX, "*"), lambda one: key_of(one, NAME_MAX),
-                    lambda one: key_of(one, KEY_MAX), lambda one: key_of(one, TAG_MAX))
+    options = _each(
+        patterns,
+        lambda one: key_of(one, KEY_MAX, "*"),
+        lambda one: key_of(one, NAME_MAX),
+        lambda one: key_of(one, KEY_MAX),
+        lambda one: key_of(one, TAG_MAX),
+    )
     if not options.costs:
         return options
     return replace(options, costs=merge_costs((key, cost_of(cost)) for key, cost in options.costs) or None)
 
 
-def key_words(job: str, patterns: JobOptions, body: Body, defaults: Mapping[str, str],
-              positional: Sequence[str] = ()) -> dict[str, str]:
+def key_words(
+    job: str, patterns: JobOptions, body: Body, defaults: Mapping[str, str], positional: Sequence[str] = ()
+) -> dict[str, str]:
     """Return the text of each argument that the patterns use. Raises as `filled`."""
     body, words = _by_name(body, positional), dict[str, str]()
     for path, key in _names(patterns).items():
@@ -196,8 +222,11 @@ def key_words(job: str, patterns: JobOptions, body: Body, defaults: Mapping[str,
         is_cost = patterns.costs and key in dict(patterns.costs).values()
         what = "cost" if is_cost else "tag" if key in (patterns.tags or ()) else "key"
         if name in body.inputs:
-            raise InvalidArgument(f"job {job!r}: its {what} {key!r} is made at the push, and {name} is the result of a "
-                                  f"step, which comes later: give this step a {what} of its own", job=job)
+            raise InvalidArgument(
+                f"job {job!r}: its {what} {key!r} is made at the push, and {name} is the result of a "
+                f"step, which comes later: give this step a {what} of its own",
+                job=job,
+            )
         if name not in body.arguments and path not in defaults:
             raise InvalidArgument(f"job {job!r}: its {what} {key!r} is made of {name}: give that at the push", job=job)
         is_given = name in body.arguments
@@ -229,8 +258,11 @@ def _word(job: str, name: str, value: object, what: str = "key") -> str:
         return value.isoformat()
     if value is None or isinstance(value, (str, int, float)):
         return str(value)
-    raise InvalidArgument(f"job {job!r}: a {what} is made of {name}, which is sent as {type(value).__name__}: name "
-                          "an argument that is a text, a number or a time", job=job)
+    raise InvalidArgument(
+        f"job {job!r}: a {what} is made of {name}, which is sent as {type(value).__name__}: name "
+        "an argument that is a text, a number or a time",
+        job=job,
+    )
 
 
 def stored_tag(tag: str) -> str:

@@ -25,6 +25,7 @@ _MADE_WITH: Final = "_callboard_made_with"
 
 # Precomputed parameters of a job's function, which bind a simple call ten times faster than `inspect`.
 
+
 class Parameters(NamedTuple):
     """The parameters of a function without `*args`, `**kwargs` or positional-only ones.
 
@@ -58,8 +59,11 @@ def parameters_of(signature: inspect.Signature) -> Parameters | None:
     found = tuple(signature.parameters.values())
     if any(one.kind not in (_PLAIN, _BY_NAME) for one in found):
         return None
-    return Parameters(tuple(one.name for one in found), sum(one.kind is _PLAIN for one in found),
-                      frozenset(one.name for one in found if one.default is one.empty))
+    return Parameters(
+        tuple(one.name for one in found),
+        sum(one.kind is _PLAIN for one in found),
+        frozenset(one.name for one in found if one.default is one.empty),
+    )
 
 
 def positional_names(function: Callable[..., Any], supplied: int = 0) -> tuple[str, ...]:
@@ -149,12 +153,15 @@ def called_by(target: Any) -> tuple[Any, ...]:
 
 
 def _named(bound: inspect.BoundArguments) -> dict[str, Any]:
-    return {name: list(value) if bound.signature.parameters[name].kind is inspect.Parameter.VAR_POSITIONAL else value
-            for name, value in bound.arguments.items()}
+    return {
+        name: list(value) if bound.signature.parameters[name].kind is inspect.Parameter.VAR_POSITIONAL else value
+        for name, value in bound.arguments.items()
+    }
 
 
-def _spread(signature: inspect.Signature, arguments: Mapping[str, Any],
-            by_place: int) -> tuple[list[Any], dict[str, Any]]:
+def _spread(
+    signature: inspect.Signature, arguments: Mapping[str, Any], by_place: int
+) -> tuple[list[Any], dict[str, Any]]:
     """Split named arguments into `args` and `kwargs`, passing up to `by_place` ordinary ones by position."""
     args: list[Any] = []
     kwargs = dict(arguments)
@@ -179,6 +186,7 @@ def _layers(target: Any) -> Iterator[Any]:
 
 
 # The fields and constructor arguments of Job instances.
+
 
 def fields_of(job: Any) -> dict[str, Any]:
     """Return a Job instance's arguments: its fields, except those with `init=False`."""

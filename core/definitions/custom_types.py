@@ -47,8 +47,10 @@ def register_type(cls: type[T], *, encode: Callable[[T], object], decode: Callab
     if not (callable(encode) and callable(decode)):
         raise InvalidArgument(f"register_type({cls.__name__}): encode and decode must be functions")
     if cls is object or issubclass(cls, _BUILT_IN) or not isinstance(inspect.type_info(cls), inspect.CustomType):
-        raise InvalidArgument(f"{cls.__name__} has an encoding already: if one of its parts can't be sent, register "
-                              "the class of that part")
+        raise InvalidArgument(
+            f"{cls.__name__} has an encoding already: if one of its parts can't be sent, register "
+            "the class of that part"
+        )
     converters[cls] = Converter(encode, decode)
 
 
@@ -60,7 +62,8 @@ def converter_for(annotation: object) -> Converter | None:
 def plain_number(value: Any) -> Any:
     """Return a numpy scalar as the equal bool, int or float, and any other value as it is."""
     if value.__class__ in converters or not any(
-            base.__name__ == "generic" and base.__module__ == "numpy" for base in type(value).__mro__):
+        base.__name__ == "generic" and base.__module__ == "numpy" for base in type(value).__mro__
+    ):
         return value
     number = value.item() if value.dtype.kind in "biuf" else None  # a timedelta64 is an integer too, without its unit
     return number if isinstance(number, (int, float)) else value  # a longdouble has no equal float

@@ -95,6 +95,7 @@ def on_node_start(function: Hook | None = None, *, once: bool | None = None) -> 
         ... def load_prices() -> None:
         ...     prices.update(basic=5, premium=20)
     """
+
     def register(hook: Hook) -> Hook:
         hooks.node_start.append(NodeStartHook(_checked(hook, "on_node_start"), once))
         return hook
@@ -227,8 +228,10 @@ def name_of_hook(function: Callable[..., Any]) -> str:
 
 def _checked(function: Hook, decorator: str) -> Hook:
     if not callable(function):
-        raise InvalidArgument(f"@{decorator} takes a function, and has no settings: write it without parentheses, "
-                              f"above the function; it was given {function!r}"[:300])
+        raise InvalidArgument(
+            f"@{decorator} takes a function, and has no settings: write it without parentheses, "
+            f"above the function; it was given {function!r}"[:300]
+        )
     return function
 
 

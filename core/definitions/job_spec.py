@@ -62,10 +62,16 @@ def _flat(options: JobOptions) -> dict[str, object]:
     """Return the options that a spec also has as attributes, with their defaults."""
     unique = options.unique
     return {
-        "queue": options.queue or "default", "max_attempts": options.max_attempts, "timeout_s": options.timeout_s,
-        "backoff": options.backoff, "priority": options.priority or 0, "delay_s": options.delay_s or 0.0,
-        "at_most_once": bool(options.at_most_once), "expires_s": options.expires_s,
-        "result_ttl_s": options.result_ttl_s, "tags": options.tags or (),
+        "queue": options.queue or "default",
+        "max_attempts": options.max_attempts,
+        "timeout_s": options.timeout_s,
+        "backoff": options.backoff,
+        "priority": options.priority or 0,
+        "delay_s": options.delay_s or 0.0,
+        "at_most_once": bool(options.at_most_once),
+        "expires_s": options.expires_s,
+        "result_ttl_s": options.result_ttl_s,
+        "tags": options.tags or (),
         "unique": None if unique is None else unique.key,
         "unique_until": int(UniqueUntil.DONE if unique is None else unique.holds),
         "unique_period_s": None if unique is None else unique.period_s,

@@ -73,8 +73,9 @@ class KeyPattern(NamedTuple):
             return None
         of_tenant = split_pattern(self.tenant or "")[1]
         if longest is None:
-            longest = min(range(len(self.names)),
-                          key=lambda at: (self.min_chars[at] > 0, self.names[at] not in of_tenant))
+            longest = min(
+                range(len(self.names)), key=lambda at: (self.min_chars[at] > 0, self.names[at] not in of_tenant)
+            )
         start, end, words = len(self.literals[0]), len(key) - len(self.literals[-1]), dict[str, str]()
         for at in range(longest):
             if (found := key.find(self.literals[at + 1], start + self.min_chars[at], end)) < 0:
@@ -99,9 +100,17 @@ def patterns_of(definition: JobDefinition, shared_keys: Collection[str]) -> list
         is_choice = kind in ("limit", "tags") and all(map(_is_choice, types))
         shared = not names or is_choice or set(names) < of_tenant or text in shared_keys
         min_chars = tuple(_MIN_CHARS.get(one, 0) if isinstance(one, type) else 0 for one in types)
-        return KeyPattern(definition.name, kind, text, literals, names, min_chars,
-                          tuple(at for at, one in enumerate(types) if not (min_chars[at] or _is_choice(one))),
-                          tenant if of_tenant <= set(names) and names and text not in shared_keys else None, shared)
+        return KeyPattern(
+            definition.name,
+            kind,
+            text,
+            literals,
+            names,
+            min_chars,
+            tuple(at for at, one in enumerate(types) if not (min_chars[at] or _is_choice(one))),
+            tenant if of_tenant <= set(names) and names and text not in shared_keys else None,
+            shared,
+        )
 
     found = [pattern("limit", one) for one in options.limit or ()]
     found += [pattern("tags", one) for one in options.tags or ()]
@@ -148,23 +157,31 @@ def refusal_reason(token: ApiToken, own: KeyPattern) -> str:
     if token.tenant is not None and own.tenant is None and own.kind == "serial":
         cause = "does not name the tenant, so it could be another tenant's: add the argument of its tenant= to it"
     else:
-        cause = ("could be another tenant's or job's with these arguments: keep its separators and other keys' "
-                 f"prefixes out of {', '.join(own.names)}")
-    return (f"{own.kind}={own.text!r} {cause}; if it is meant to be shared, list the pattern in the server's "
-            "shared_keys (--shared-key)")
+        cause = (
+            "could be another tenant's or job's with these arguments: keep its separators and other keys' "
+            f"prefixes out of {', '.join(own.names)}"
+        )
+    return (
+        f"{own.kind}={own.text!r} {cause}; if it is meant to be shared, list the pattern in the server's "
+        "shared_keys (--shared-key)"
+    )
 
 
 def owns_tag(token: ApiToken, tag: str, patterns: Iterable[KeyPattern]) -> bool:
     """Return False if the tag would list the job among another tenant's."""
     matches = _best_matches(tag, (one for one in patterns if one.kind == "tags"))
-    return token.tenant is None or (not _DIGEST.search(tag)
-                                    and all(tenant in (None, token.tenant) for _, tenant in matches))
+    return token.tenant is None or (
+        not _DIGEST.search(tag) and all(tenant in (None, token.tenant) for _, tenant in matches)
+    )
 
 
 def _best_matches(key: str, patterns: Iterable[KeyPattern]) -> list[tuple[KeyPattern, str | None]]:
     """Return the most specific patterns that fit, each with the tenant that it reads in the key."""
-    matches = [(one, None if one.tenant is None else fill(one.tenant, words))
-               for one in patterns if (words := one.parse(key)) is not None]
+    matches = [
+        (one, None if one.tenant is None else fill(one.tenant, words))
+        for one in patterns
+        if (words := one.parse(key)) is not None
+    ]
     most = max((one.specificity for one, _ in matches), default=0)
     return [(one, tenant) for one, tenant in matches if one.specificity == most]
 

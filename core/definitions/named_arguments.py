@@ -14,12 +14,21 @@ if TYPE_CHECKING:
 
     from callboard.core.definitions.job_spec import JobSpec
 
-_BOOLS: Final = {"true": True, "yes": True, "on": True, "1": True,
-                 "false": False, "no": False, "off": False, "0": False}
+_BOOLS: Final = {
+    "true": True,
+    "yes": True,
+    "on": True,
+    "1": True,
+    "false": False,
+    "no": False,
+    "off": False,
+    "0": False,
+}
 
 
-def named_arguments(spec: JobSpec, arguments: Mapping[str, Any],
-                    texts: Mapping[str, str]) -> tuple[dict[str, Any], dict[str, str]]:
+def named_arguments(
+    spec: JobSpec, arguments: Mapping[str, Any], texts: Mapping[str, str]
+) -> tuple[dict[str, Any], dict[str, str]]:
     """Return all arguments as plain data, and the type labels of those that the node must convert.
 
     Args:
@@ -77,7 +86,11 @@ def _json(text: str, kind: type) -> Any:
 
 
 _READERS: Final[Mapping[str, Any]] = {
-    "int": int, "float": float, "bool": lambda text: _BOOLS[text.casefold()], "bytes": str.encode,
-    "None": {"": None, "none": None, "null": None}.__getitem__, "list": lambda text: _json(text, list),
+    "int": int,
+    "float": float,
+    "bool": lambda text: _BOOLS[text.casefold()],
+    "bytes": str.encode,
+    "None": {"": None, "none": None, "null": None}.__getitem__,
+    "list": lambda text: _json(text, list),
     "dict": lambda text: _json(text, dict),
 }

@@ -78,8 +78,9 @@ class Unique:
         """Check the values."""
         text(self.key, "the key of Unique")
         if self.until not in ("done", "started"):
-            raise InvalidArgument(f"Unique(until=...) must be 'done' or 'started', not {quoted(self.until)}; for a "
-                                  "time use period=")
+            raise InvalidArgument(
+                f"Unique(until=...) must be 'done' or 'started', not {quoted(self.until)}; for a time use period="
+            )
         if self.period is not None:
             seconds(self.period, "Unique(period=...)", above_zero=True)
             if self.until != "done":
@@ -87,11 +88,13 @@ class Unique:
         if self.debounce is not None:
             seconds(self.debounce, "Unique(debounce=...)", above_zero=True)
             if self.until != "done" or self.period is not None:
-                raise InvalidArgument("Unique takes debounce= without until= and period=: the key is held until the "
-                                      "job is due")
+                raise InvalidArgument(
+                    "Unique takes debounce= without until= and period=: the key is held until the job is due"
+                )
         if flag(self.replace, "Unique(replace=...)") and (self.until != "done" or self.period or self.debounce):
-            raise InvalidArgument("Unique takes replace=True without until=, period= and debounce=: the key is held "
-                                  "until the next push")
+            raise InvalidArgument(
+                "Unique takes replace=True without until=, period= and debounce=: the key is held until the next push"
+            )
 
     @property
     def debounce_s(self) -> float | None:
@@ -146,8 +149,9 @@ class JobOptions:
         Raises:
             InvalidArgument: The merged options contradict each other.
         """
-        merged = JobOptions(*[lower if upper is None else upper
-                              for upper, lower in zip(_values(self), _values(below), strict=True)])
+        merged = JobOptions(
+            *[lower if upper is None else upper for upper, lower in zip(_values(self), _values(below), strict=True)]
+        )
         if below.costs and self.limit:
             merged = replace(merged, costs=self.costs)
         if merged.at_most_once:
@@ -165,9 +169,14 @@ _values: Final[Callable[[JobOptions], tuple[Any, ...]]] = attrgetter(*(field.nam
 def keys_in(options: JobOptions) -> tuple[str, ...]:
     """Return the limit keys, the unique key, the tenant's name, the tags, the serial key and costs' patterns."""
     unique, tenant = options.unique, options.tenant
-    return (*(options.limit or ()), *([unique.key] if unique else []), *([tenant.name] if tenant else []),
-            *(options.tags or ()), *([options.serial] if options.serial else []),
-            *(cost for _, cost in options.costs or () if isinstance(cost, str)))
+    return (
+        *(options.limit or ()),
+        *([unique.key] if unique else []),
+        *([tenant.name] if tenant else []),
+        *(options.tags or ()),
+        *([options.serial] if options.serial else []),
+        *(cost for _, cost in options.costs or () if isinstance(cost, str)),
+    )
 
 
 def has_patterns(own: JobOptions) -> bool:
@@ -181,17 +190,24 @@ def patterns_in(own: JobOptions, given: JobOptions) -> JobOptions | None:
     """Return the definition's keys that a push does not override, or None if there is no pattern among them."""
     if not has_patterns(own):
         return None
-    left = JobOptions(limit=None if given.limit else own.limit, unique=None if given.unique else own.unique,
-                      tenant=None if given.tenant else own.tenant, tags=None if given.tags else own.tags,
-                      serial=None if given.serial else own.serial, costs=None if given.limit else own.costs)
+    left = JobOptions(
+        limit=None if given.limit else own.limit,
+        unique=None if given.unique else own.unique,
+        tenant=None if given.tenant else own.tenant,
+        tags=None if given.tags else own.tags,
+        serial=None if given.serial else own.serial,
+        costs=None if given.limit else own.costs,
+    )
     return left if has_patterns(left) else None
 
 
 def check_single_attempt(max_attempts: int | None) -> None:
     """Check the `max_attempts` of an at_most_once job. Raises InvalidArgument if it is more than one."""
     if max_attempts is not None and max_attempts > 1:
-        raise InvalidArgument(f"max_attempts={max_attempts} contradicts at_most_once: such a job never starts twice; "
-                              "leave one of them out")
+        raise InvalidArgument(
+            f"max_attempts={max_attempts} contradicts at_most_once: such a job never starts twice; "
+            "leave one of them out"
+        )
 
 
 def backoff_of(value: object) -> Backoff:
@@ -213,8 +229,13 @@ def headers_of(value: object) -> dict[str, str] | None:
     if not isinstance(value, dict) or len(pairs) > HEADERS_MAX:
         raise InvalidArgument("headers must be a dict of at most 32 strings to strings")
     for name, one in pairs.items():
-        if not (type(name) is type(one) is str and 0 < len(name) <= NAME_MAX and 0 < len(one) <= HEADER_MAX
-                and name.isprintable() and one.isprintable()):  # the checks of `text`, in a third of the time
+        if not (
+            type(name) is type(one) is str
+            and 0 < len(name) <= NAME_MAX
+            and 0 < len(one) <= HEADER_MAX
+            and name.isprintable()
+            and one.isprintable()
+        ):  # the checks of `text`, in a third of the time
             text(name, "header name")
             text(one, f"header {name!r}", HEADER_MAX)
     return dict(sorted(pairs.items()) if len(pairs) > 1 else pairs) or None
@@ -287,64 +308,221 @@ class Option(NamedTuple):
     workflow: Literal["step", "whole", "either", "inherited"] | None = None
 
 
-OPTIONS: Final = {option.name: option for option in (
-    Option("queue", "name", "where the job waits; a node serves the queues it was started for",
-           lambda v: name_of(v, "queue"), "queue", default="the Queue's name", workflow="inherited"),
-    Option("delay", "seconds", "how long it waits before it may start", lambda v: from_now(v, "delay"), "delay_s",
-           default="0", flag="--in", in_code=": [`later`](jobs.md#delayed-jobs) with a duration", workflow="either"),
-    Option("eta", "instant", "when it may start, instead of a delay; a time that has passed means now",
-           lambda v: instant(v, "eta"), of_job=False, in_code=": `later` with a datetime", workflow="whole"),
-    Option("at", "instant", "another name for eta", lambda v: instant(v, "at"), of_job=False, workflow="whole"),
-    Option("max_attempts", "whole", "attempts in all", lambda v: whole(v, "max_attempts", 1, ATTEMPTS_MAX),
-           "max_attempts", default="3", workflow="step"),
-    Option("timeout", "seconds", "time limit of each attempt", lambda v: seconds(v, "timeout", above_zero=True),
-           "timeout_s", default="300", workflow="step"),
-    Option("retry_after", "seconds", "pause before the next attempt", backoff_of, "backoff", default="60",
-           in_code="; also a `Backoff` or, for the job, a function of the attempt", workflow="step"),
-    Option("priority", "whole", "-100 to 100; higher goes first within its queue",
-           lambda v: whole(v, "priority", -PRIORITY_MAX, PRIORITY_MAX), "priority", default="0", workflow="inherited"),
-    Option("permanent", "classes", "exceptions that are not retried", exception_classes, of_push=False),
-    Option("strict", "flag", "use the safe rules for a durable function's events and sagas, and refuse unsafe code",
-           lambda v: flag(v, "strict"), default="False", of_push=False,
-           in_code="; see [what changes](warnings.md#strict-jobs)"),
-    Option("record_arguments", "flag", "store a short form of each step's arguments",
-           lambda v: flag(v, "record_arguments"), default="False", of_push=False,
-           in_code="; see [inspect a run](steps.md#inspect-a-run)"),
-    Option("unique", "key", "a key that only one job can hold; a duplicate push returns that job's id", unique_of,
-           "unique", takes="string, `Unique`", in_code="; see [unique jobs](unique.md)", workflow="whole"),
-    Option("at_most_once", "flag", "never start it twice: it fails permanently instead",
-           lambda v: flag(v, "at_most_once"), "at_most_once", default="False",
-           in_code="; see [at most once](idempotency.md#at-most-once)", workflow="step"),
-    Option("expires", "seconds", "cancel the job if it has not started by then, counted from the push",
-           lambda v: seconds(v, "expires", above_zero=True), "expires_s", default="never", workflow="either"),
-    Option("result_ttl", "seconds", "how long to keep what it returns; 0 keeps nothing",
-           lambda v: seconds(v, "result_ttl"), "result_ttl_s", default="3600", in_code="; see [results](results.md)",
-           workflow="either"),
-    Option("tags", "words", "up to 20 tags of 100 characters", tags_of, "tags", "t", flag="--tag",
-           in_code=", in `context.tags`; see [find a job](jobs.md#find-a-job-by-tag)", workflow="either"),
-    Option("limit", "words", "keys of the concurrency limits and rate limits that apply to the job", keys_of, "limit",
-           "l", flag="--limit", in_code="; one, a list, or a dict with costs; see [limits](limits.md)",
-           workflow="either"),
-    Option("tenant", "key", "the job's customer: tenants get equal shares of a queue", tenant_of, "tenant", "n",
-           takes="string, `Tenant`", in_code="; see [fair shares](limits.md#multi-tenant-fairness)",
-           workflow="inherited"),
-    Option("serial", "key", "a key whose jobs run one at a time, in the order of their pushes",
-           lambda v: text(v, "serial", KEY_MAX), "serial", "o", takes="string",
-           in_code="; see [entities](entities.md)", workflow="step"),
-    Option("headers", "pairs", "up to 32 strings by name", headers_of, "headers", "h", flag="--header", of_job=False,
-           in_code=", in `context.headers`", workflow="inherited"),
-    Option("id", "name", "the job's id; pushing a known id makes no second job, until it is purged or forgotten",
-           lambda v: name_of(v, "id"), default="made", of_job=False,
-           in_code=" (`ids=[...]` for `push_many`); up to 200 letters, digits and `_.:@/+-`", workflow="whole"),
-)}
+OPTIONS: Final = {
+    option.name: option
+    for option in (
+        Option(
+            "queue",
+            "name",
+            "where the job waits; a node serves the queues it was started for",
+            lambda v: name_of(v, "queue"),
+            "queue",
+            default="the Queue's name",
+            workflow="inherited",
+        ),
+        Option(
+            "delay",
+            "seconds",
+            "how long it waits before it may start",
+            lambda v: from_now(v, "delay"),
+            "delay_s",
+            default="0",
+            flag="--in",
+            in_code=": [`later`](jobs.md#delayed-jobs) with a duration",
+            workflow="either",
+        ),
+        Option(
+            "eta",
+            "instant",
+            "when it may start, instead of a delay; a time that has passed means now",
+            lambda v: instant(v, "eta"),
+            of_job=False,
+            in_code=": `later` with a datetime",
+            workflow="whole",
+        ),
+        Option("at", "instant", "another name for eta", lambda v: instant(v, "at"), of_job=False, workflow="whole"),
+        Option(
+            "max_attempts",
+            "whole",
+            "attempts in all",
+            lambda v: whole(v, "max_attempts", 1, ATTEMPTS_MAX),
+            "max_attempts",
+            default="3",
+            workflow="step",
+        ),
+        Option(
+            "timeout",
+            "seconds",
+            "time limit of each attempt",
+            lambda v: seconds(v, "timeout", above_zero=True),
+            "timeout_s",
+            default="300",
+            workflow="step",
+        ),
+        Option(
+            "retry_after",
+            "seconds",
+            "pause before the next attempt",
+            backoff_of,
+            "backoff",
+            default="60",
+            in_code="; also a `Backoff` or, for the job, a function of the attempt",
+            workflow="step",
+        ),
+        Option(
+            "priority",
+            "whole",
+            "-100 to 100; higher goes first within its queue",
+            lambda v: whole(v, "priority", -PRIORITY_MAX, PRIORITY_MAX),
+            "priority",
+            default="0",
+            workflow="inherited",
+        ),
+        Option("permanent", "classes", "exceptions that are not retried", exception_classes, of_push=False),
+        Option(
+            "strict",
+            "flag",
+            "use the safe rules for a durable function's events and sagas, and refuse unsafe code",
+            lambda v: flag(v, "strict"),
+            default="False",
+            of_push=False,
+            in_code="; see [what changes](warnings.md#strict-jobs)",
+        ),
+        Option(
+            "record_arguments",
+            "flag",
+            "store a short form of each step's arguments",
+            lambda v: flag(v, "record_arguments"),
+            default="False",
+            of_push=False,
+            in_code="; see [inspect a run](steps.md#inspect-a-run)",
+        ),
+        Option(
+            "unique",
+            "key",
+            "a key that only one job can hold; a duplicate push returns that job's id",
+            unique_of,
+            "unique",
+            takes="string, `Unique`",
+            in_code="; see [unique jobs](unique.md)",
+            workflow="whole",
+        ),
+        Option(
+            "at_most_once",
+            "flag",
+            "never start it twice: it fails permanently instead",
+            lambda v: flag(v, "at_most_once"),
+            "at_most_once",
+            default="False",
+            in_code="; see [at most once](idempotency.md#at-most-once)",
+            workflow="step",
+        ),
+        Option(
+            "expires",
+            "seconds",
+            "cancel the job if it has not started by then, counted from the push",
+            lambda v: seconds(v, "expires", above_zero=True),
+            "expires_s",
+            default="never",
+            workflow="either",
+        ),
+        Option(
+            "result_ttl",
+            "seconds",
+            "how long to keep what it returns; 0 keeps nothing",
+            lambda v: seconds(v, "result_ttl"),
+            "result_ttl_s",
+            default="3600",
+            in_code="; see [results](results.md)",
+            workflow="either",
+        ),
+        Option(
+            "tags",
+            "words",
+            "up to 20 tags of 100 characters",
+            tags_of,
+            "tags",
+            "t",
+            flag="--tag",
+            in_code=", in `context.tags`; see [find a job](jobs.md#find-a-job-by-tag)",
+            workflow="either",
+        ),
+        Option(
+            "limit",
+            "words",
+            "keys of the concurrency limits and rate limits that apply to the job",
+            keys_of,
+            "limit",
+            "l",
+            flag="--limit",
+            in_code="; one, a list, or a dict with costs; see [limits](limits.md)",
+            workflow="either",
+        ),
+        Option(
+            "tenant",
+            "key",
+            "the job's customer: tenants get equal shares of a queue",
+            tenant_of,
+            "tenant",
+            "n",
+            takes="string, `Tenant`",
+            in_code="; see [fair shares](limits.md#multi-tenant-fairness)",
+            workflow="inherited",
+        ),
+        Option(
+            "serial",
+            "key",
+            "a key whose jobs run one at a time, in the order of their pushes",
+            lambda v: text(v, "serial", KEY_MAX),
+            "serial",
+            "o",
+            takes="string",
+            in_code="; see [entities](entities.md)",
+            workflow="step",
+        ),
+        Option(
+            "headers",
+            "pairs",
+            "up to 32 strings by name",
+            headers_of,
+            "headers",
+            "h",
+            flag="--header",
+            of_job=False,
+            in_code=", in `context.headers`",
+            workflow="inherited",
+        ),
+        Option(
+            "id",
+            "name",
+            "the job's id; pushing a known id makes no second job, until it is purged or forgotten",
+            lambda v: name_of(v, "id"),
+            default="made",
+            of_job=False,
+            in_code=" (`ids=[...]` for `push_many`); up to 200 letters, digits and `_.:@/+-`",
+            workflow="whole",
+        ),
+    )
+}
 PUSH_OPTIONS: Final = tuple(option.name for option in OPTIONS.values() if option.of_push)
 JOB_OPTIONS: Final = tuple(option.name for option in OPTIONS.values() if option.of_job)
 """The options that the decorator or class attributes may set."""
 WORKFLOW_OPTIONS: Final = tuple(name for name in PUSH_OPTIONS if OPTIONS[name].workflow != "step")
 """The options that the push of a workflow takes."""
 NOT_RESERVED: Final = frozenset(JOB_OPTIONS) - {
-    "queue", "delay", "max_attempts", "timeout", "retry_after", "priority", "permanent", "unique", "at_most_once",
-    "expires", "result_ttl", "tags"}
+    "queue",
+    "delay",
+    "max_attempts",
+    "timeout",
+    "retry_after",
+    "priority",
+    "permanent",
+    "unique",
+    "at_most_once",
+    "expires",
+    "result_ttl",
+    "tags",
+}
 """Options that a class sets as `job_NAME`: all that came after the first release.
 
 A program's class may use such a name for something else, as in `limit = 100`.
@@ -398,8 +576,9 @@ class PushOptions(TypedDict, total=False):
     id: str | None
 
 
-def parse_options(given: Mapping[str, Any], *, allowed: Iterable[str] = PUSH_OPTIONS, what: str = "push",
-                  is_definition: bool = False) -> JobOptions:
+def parse_options(
+    given: Mapping[str, Any], *, allowed: Iterable[str] = PUSH_OPTIONS, what: str = "push", is_definition: bool = False
+) -> JobOptions:
     """Validate options as users give them. Only in a definition may a cost name an argument.
 
     Raises:

@@ -59,7 +59,7 @@ def mark(name: str, need: str) -> str:
 
 def is_need(known: str) -> bool:
     """Return True if a name that a session registers is the mark of a need."""
-    return known.startswith(_MARK) and all(letter in _LETTERS for letter in known[len(_MARK):])
+    return known.startswith(_MARK) and all(letter in _LETTERS for letter in known[len(_MARK) :])
 
 
 def of_job(found: Iterable[str], name: str) -> Iterator[str]:

@@ -58,14 +58,22 @@ class StepPolicy(NamedTuple):
 def policy_from(options: dict[str, Any]) -> StepPolicy:
     """Check the options of `callboard.step`. Raises UnknownOption and InvalidArgument."""
     begin = options.pop("transaction", None)
-    if begin is not None and (not callable(begin) or hasattr(type(begin), "__enter__")
-                              or hasattr(type(begin), "__aenter__")):
-        raise InvalidArgument("transaction= takes a function that begins a transaction, such as engine.begin or "
-                              f"django.db.transaction.atomic (without parentheses), not a {type(begin).__name__}")
+    if begin is not None and (
+        not callable(begin) or hasattr(type(begin), "__enter__") or hasattr(type(begin), "__aenter__")
+    ):
+        raise InvalidArgument(
+            "transaction= takes a function that begins a transaction, such as engine.begin or "
+            f"django.db.transaction.atomic (without parentheses), not a {type(begin).__name__}"
+        )
     method = options.pop("retry_after") if callable(options.get("retry_after")) else None
     parsed = parse_options(options, allowed=(*StepOptions.__annotations__, "transaction"), what="@callboard.step")
-    return StepPolicy(parsed.max_attempts or 3, method or parsed.backoff or _BACKOFF, parsed.timeout_s,
-                      (PermanentError, *exception_classes(options.get("permanent") or ())), begin is not None)
+    return StepPolicy(
+        parsed.max_attempts or 3,
+        method or parsed.backoff or _BACKOFF,
+        parsed.timeout_s,
+        (PermanentError, *exception_classes(options.get("permanent") or ())),
+        begin is not None,
+    )
 
 
 def with_policy(policy: StepPolicy, function: Any) -> Any:

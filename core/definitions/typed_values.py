@@ -133,8 +133,10 @@ def _encoded(value: object) -> object:
             data = ZonedPacker().pack(plain)
             decode(data, max_bytes=len(data), array_max=len(data))
         except (TypeError, CodecError) as error:
-            raise TypeError(f"the encode function of {type(value).__name__} must return plain data, whose dicts have "
-                            f"strings as keys ({error})") from error
+            raise TypeError(
+                f"the encode function of {type(value).__name__} must return plain data, whose dicts have "
+                f"strings as keys ({error})"
+            ) from error
     return plain
 
 
@@ -201,6 +203,7 @@ def _is_text(name: str) -> bool:
 # Unset fields of pydantic models. Their values are sent like all others, and their names separately. A value from
 # `default_factory` must arrive unchanged, and still be omitted by `model_dump(exclude_unset=True)`. The names form a
 # tree: the key "" holds a model's unset names, and a field's name or an element's index holds a subtree.
+
 
 def unset_in(value: Any) -> dict[str, Any]:
     """Return the tree of unset fields of an acyclic value. It is empty if all are set."""

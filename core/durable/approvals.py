@@ -54,8 +54,10 @@ def prompt_of(question: object, details: object) -> Prompt | None:
     if question is None and details is None:
         return None
     if not isinstance(question, str) or not question.strip() or len(question) > QUESTION_MAX:
-        raise InvalidArgument(f"question= is a text of 1 to {QUESTION_MAX} characters, not {quoted(question)}; more "
-                              "goes into its details=")
+        raise InvalidArgument(
+            f"question= is a text of 1 to {QUESTION_MAX} characters, not {quoted(question)}; more "
+            "goes into its details="
+        )
     named = cast("dict[Any, Any]", {} if details is None else details)
     if not isinstance(details, dict | None) or not all(isinstance(name, str) for name in named):
         raise InvalidArgument('details= is a dict of plain data by name, such as {"order": 60}')
@@ -106,9 +108,13 @@ def asking_in(job_id: str, data: bytes | None) -> Asking:
     """Decode an `Asking`. It is empty if it is malformed, or is the copy that a fork has of another job's."""
     try:
         mailbox_ids, waits, *_ = cast("list[Any]", decode(data or b""))
-        found = Asking([str(mailbox_id) for mailbox_id in mailbox_ids],
-                       [Asked(job_id, str(name), int(since_ms), None if until_ms is None else int(until_ms))
-                        for name, since_ms, until_ms, *_ in waits])
+        found = Asking(
+            [str(mailbox_id) for mailbox_id in mailbox_ids],
+            [
+                Asked(job_id, str(name), int(since_ms), None if until_ms is None else int(until_ms))
+                for name, since_ms, until_ms, *_ in waits
+            ],
+        )
     except (CodecError, TypeError, ValueError, OverflowError):
         return Asking()
     return found if found.mailbox_ids[:1] == [job_id] else Asking()
@@ -157,12 +163,20 @@ def open_waits(store: JobStore, entries: Sequence[KvEntry]) -> list[Asked]:
     """Return the waits of these index entries that have a live job, time left, and no answer."""
     askings = [asking_in(waiter_of(entry), entry.data) for entry in _of_live_jobs(store, entries)]
     now_ms = store.store_now_ms() if askings else 0
-    waits = [(one, mailbox_ids) for mailbox_ids, each in askings
-             for one in each if one.until_ms is None or one.until_ms > now_ms]
-    events = entries_by_id(store, EVENT, list({event_id(mailbox_id, one.name) for one, mailbox_ids in waits
-                                               for mailbox_id in mailbox_ids}))
-    return [one for one, mailbox_ids in waits
-            if not any(_is_answered_at(mailbox_id, one, mailbox_ids, events) for mailbox_id in mailbox_ids)]
+    waits = [
+        (one, mailbox_ids)
+        for mailbox_ids, each in askings
+        for one in each
+        if one.until_ms is None or one.until_ms > now_ms
+    ]
+    events = entries_by_id(
+        store, EVENT, list({event_id(mailbox_id, one.name) for one, mailbox_ids in waits for mailbox_id in mailbox_ids})
+    )
+    return [
+        one
+        for one, mailbox_ids in waits
+        if not any(_is_answered_at(mailbox_id, one, mailbox_ids, events) for mailbox_id in mailbox_ids)
+    ]
 
 
 def _is_answered_at(mailbox_id: str, wait: Asked, mailbox_ids: Sequence[str], events: Mapping[str, KvEntry]) -> bool:

@@ -64,8 +64,9 @@ def put_link(link: Link) -> Put:
 def parents_of(store: KvStore, job_ids: Iterable[str]) -> dict[str, Link]:
     """Return the links of the child workflows that these jobs are or belong to, by workflow id."""
     ids = [_PREFIX + flow_of(job_id) for job_id in job_ids if job_id.startswith(CHILD)]
-    return ({link.child: link for link in map(_link_in, store.read_entries([ByIds(DATA, ids)]).entries[0])}
-            if ids else {})
+    return (
+        {link.child: link for link in map(_link_in, store.read_entries([ByIds(DATA, ids)]).entries[0])} if ids else {}
+    )
 
 
 def parent_of(store: KvStore, job_id: str) -> Link | None:
@@ -102,6 +103,7 @@ def _link_in(entry: KvEntry) -> Link:
 
 # The serial keys that a job's ancestors keep while they wait for it.
 
+
 def ancestors_of(store: KvStore, job_id: str) -> list[str]:
     """Return the ids of a job's parent, grandparent and so on."""
     found: list[str] = []
@@ -119,5 +121,7 @@ def check_keys_of_ancestors(store: JobStore, job_id: str, jobs: Sequence[NewJob]
         if ancestor is None or ancestor.state not in LIVE:  # nobody above it waits for these jobs
             return
         if (key := serial_key(ancestor.key_spec)) in keys:
-            raise PermanentError(f"a job with the serial key {key!r} would never get the turn, which its ancestor "
-                                 f"{ancestor.id} keeps while it waits: call its code there, or push it without waiting")
+            raise PermanentError(
+                f"a job with the serial key {key!r} would never get the turn, which its ancestor "
+                f"{ancestor.id} keeps while it waits: call its code there, or push it without waiting"
+            )

@@ -101,8 +101,13 @@ def drop_mark(job_id: str, mark: Mark) -> Drop:
 
 def marks_in(entries: Sequence[KvEntry]) -> set[Mark]:
     """Return the marks among a saga's entries."""
-    return {mark for entry in entries if entry.position in (_MARK_POSITION, 0)
-            for mark in Mark if entry.id == mark_id(entry.list_name, mark)}
+    return {
+        mark
+        for entry in entries
+        if entry.position in (_MARK_POSITION, 0)
+        for mark in Mark
+        if entry.id == mark_id(entry.list_name, mark)
+    }
 
 
 def marked(store: KvStore, job_ids: Iterable[str], mark: Mark) -> set[str]:
@@ -115,27 +120,37 @@ def read_states(store: JobStore, dependents: Sequence[Dependent]) -> list[Depend
     flows = [one.flow for one in dependents]
     plans = dict.fromkeys(flows, FlowPlan([], Root.GONE))
     plans |= {row.flow: plan_of(row) for part in in_parts(flows) for row in store.flows(part)}
-    steps = {flow: [[step.job_id(flow, index) for index in range(len(step.jobs))] for step in plan.steps]
-             or [[only_job_of(flow)]] for flow, plan in plans.items()}
+    steps = {
+        flow: [[step.job_id(flow, index) for index in range(len(step.jobs))] for step in plan.steps]
+        or [[only_job_of(flow)]]
+        for flow, plan in plans.items()
+    }
     jobs = {flow: [job_id for step in steps[flow] for job_id in step] for flow in flows}
     targets = {flow: jobs[flow] if plans[flow].root is Root.GONE else [flow] for flow in flows}
     states = states_of(store, [job_id for flow in flows for job_id in targets[flow]])
     # After the states: a job that has ended can't become a saga any more.
     sagas = set(entries_by_id(store, SAGA, [job_id for flow in flows for job_id in jobs[flow]]))
     kept = marked(store, sorted(sagas), Mark.KEPT)
-    return [DependentState(
-        one, [job_id for job_id in targets[one.flow] if states.get(job_id) in LIVE],
-        _started(one.flow, plans[one.flow]), plans[one.flow].root is Root.OPEN,
-        [job_id for job_id in jobs[one.flow] if job_id in sagas and job_id not in kept],
-        [some for step in steps[one.flow] if (some := [job_id for job_id in step if job_id in kept])],
-    ) for one in dependents]
+    return [
+        DependentState(
+            one,
+            [job_id for job_id in targets[one.flow] if states.get(job_id) in LIVE],
+            _started(one.flow, plans[one.flow]),
+            plans[one.flow].root is Root.OPEN,
+            [job_id for job_id in jobs[one.flow] if job_id in sagas and job_id not in kept],
+            [some for step in steps[one.flow] if (some := [job_id for job_id in step if job_id in kept])],
+        )
+        for one in dependents
+    ]
 
 
 def read_children(store: JobStore, job_id: str, flows: Collection[str] | None = None) -> list[DependentState]:
     """Read the children that a job's end waits for: all, or those among these workflows. Raises CodecError."""
     dependents = dependents_in(store.read_entries([InList(UNDO, job_id, last=0)]).entries[0])
-    return read_states(store, [one for one in dependents
-                               if one.role is not Role.COMPENSATIONS and (flows is None or one.flow in flows)])
+    return read_states(
+        store,
+        [one for one in dependents if one.role is not Role.COMPENSATIONS and (flows is None or one.flow in flows)],
+    )
 
 
 def awaited_by_end(store: JobStore, job_id: str) -> str | None:
@@ -153,8 +168,9 @@ def has_completed_sagas(store: JobStore, flow: str) -> bool:
     """Return True if one of a bound child's jobs has completed, and has something to undo."""
     (found,) = read_states(store, [Dependent(flow, "", Role.BOUND)])
     unchecked = [job_id for job_id, state in states_of(store, found.ending).items() if state is JobState.COMPLETED]
-    return bool(found.kept) or any(store.read_entries([InList(UNDO, job_id, 1, first=1)]).entries[0]
-                                   for job_id in unchecked)
+    return bool(found.kept) or any(
+        store.read_entries([InList(UNDO, job_id, 1, first=1)]).entries[0] for job_id in unchecked
+    )
 
 
 def _started(flow: str, plan: FlowPlan) -> list[str]:

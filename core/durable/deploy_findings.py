@@ -11,8 +11,9 @@ if TYPE_CHECKING:
 
     from callboard.core.durable.stored_calls import Call
 
-Verdict = Literal["fails", "hangs", "not_undone", "unrunnable", "unreadable", "warns", "unreached", "partial",
-                  "running"]
+Verdict = Literal[
+    "fails", "hangs", "not_undone", "unrunnable", "unreadable", "warns", "unreached", "partial", "running"
+]
 FATAL: Final[tuple[Verdict, ...]] = ("fails", "hangs", "not_undone", "unrunnable", "unreadable")
 _NAMED_MAX: Final = 4
 _KEEP_WAIT: Final = "keep the old wait until these jobs have passed it, or give the new code a version"
@@ -57,8 +58,11 @@ class Replay(NamedTuple):
     def not_waking(self) -> list[Call]:
         """The open waits whose event or message does not wake the sleeping job. A post wakes a take of any name."""
         sleeps_in_take = any(call.primitive == "take" for call in self.asleep_in)
-        return [call for call in self.open_waits if self.asleep_in and call not in self.asleep_in
-                and not (call.primitive == "take" and sleeps_in_take)]
+        return [
+            call
+            for call in self.open_waits
+            if self.asleep_in and call not in self.asleep_in and not (call.primitive == "take" and sleeps_in_take)
+        ]
 
 
 def findings_of(replay: Replay, is_accepted: Callable[[str], bool]) -> list[Finding]:
@@ -67,13 +71,25 @@ def findings_of(replay: Replay, is_accepted: Callable[[str], bool]) -> list[Find
     names = tuple(dict.fromkeys(call.name for call in missing))
     if hang := _describe_hang(replay, missing):
         return [Finding("hangs", hang, names=names)]
-    findings = [Finding("warns", f"{_listed(calls)} is new, and does not wake it: only {_listed(replay.asleep_in)} "
-                                 "does, until it has run again") for calls in [replay.not_waking] if calls]
+    findings = [
+        Finding(
+            "warns",
+            f"{_listed(calls)} is new, and does not wake it: only {_listed(replay.asleep_in)} "
+            "does, until it has run again",
+        )
+        for calls in [replay.not_waking]
+        if calls
+    ]
     if replay.unreached and (replay.begins or replay.outcome == "snoozes"):
         findings.append(Finding("partial", _describe_partial(replay, missing), names=names))
     elif missing and replay.outcome == "completes":
-        findings.append(Finding("warns", f"it completes without {first_names(list(map(repr, names)), _NAMED_MAX)}, "
-                                         "which it had reached", names=names))
+        findings.append(
+            Finding(
+                "warns",
+                f"it completes without {first_names(list(map(repr, names)), _NAMED_MAX)}, which it had reached",
+                names=names,
+            )
+        )
     elif missing:
         findings.append(Finding("unreached", _describe_unreached(missing), names=names))
     return findings
@@ -82,24 +98,36 @@ def findings_of(replay: Replay, is_accepted: Callable[[str], bool]) -> list[Find
 def _describe_hang(replay: Replay, missing: Sequence[Call]) -> str:
     left = [call for call in replay.asleep_in if call in replay.unreached]
     if left and replay.not_waking:
-        return (f"it sleeps until it gets {_listed(left)}, and this code waits for {_listed(replay.not_waking)}, "
-                f"which does not wake it: {_KEEP_WAIT}")
-    if (left and replay.outcome == "completes" and not replay.has_other_wake_up
-            and all(call in missing for call in replay.asleep_in)):
-        return (f"it sleeps until it gets {_listed(left)}, which this code no longer waits for: {_KEEP_WAIT}; if that "
-                "still comes, name it with --accept")
+        return (
+            f"it sleeps until it gets {_listed(left)}, and this code waits for {_listed(replay.not_waking)}, "
+            f"which does not wake it: {_KEEP_WAIT}"
+        )
+    if (
+        left
+        and replay.outcome == "completes"
+        and not replay.has_other_wake_up
+        and all(call in missing for call in replay.asleep_in)
+    ):
+        return (
+            f"it sleeps until it gets {_listed(left)}, which this code no longer waits for: {_KEEP_WAIT}; if that "
+            "still comes, name it with --accept"
+        )
     received = [call for call in missing if call.primitive == "event" and call not in replay.asleep_in]
     if received and (new := [call for call in replay.endless_waits if call.primitive == "event"]):
-        return (f"it has passed {_listed(received)}, and would wait for {_listed(new)} without a deadline: keep the "
-                "old name, or give the new code a version; if you send the new event too, name the old with --accept")
+        return (
+            f"it has passed {_listed(received)}, and would wait for {_listed(new)} without a deadline: keep the "
+            "old name, or give the new code a version; if you send the new event too, name the old with --accept"
+        )
     return ""
 
 
 def _describe_partial(replay: Replay, missing: Sequence[Call]) -> str:
     if not replay.begins:
         return f"it would snooze, and the check ends there, before {_listed(missing or replay.unreached)}"
-    return (f"it would begin {replay.begins[0].name!r}, and the check ends there, before "
-            f"{_listed(missing or replay.unreached)}; what has a new name runs, even if it was done under the old one")
+    return (
+        f"it would begin {replay.begins[0].name!r}, and the check ends there, before "
+        f"{_listed(missing or replay.unreached)}; what has a new name runs, even if it was done under the old one"
+    )
 
 
 def _describe_unreached(missing: Sequence[Call]) -> str:

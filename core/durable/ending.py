@@ -182,9 +182,12 @@ def _decide_without_undo(saga: SagaFacts) -> Decision:
 def wind_down(dependents: Sequence[DependentState]) -> Decision:
     """Stop all dependents at once, and then undo their completed jobs, the last first. CLOSE means that is over."""
     if any(one.is_busy for one in dependents):
-        return Decision(Phase.WAIT, cancel=[
-            job_id for one in dependents if one.dependent.is_cancelled_by_owner for job_id in one.live])
+        return Decision(
+            Phase.WAIT,
+            cancel=[job_id for one in dependents if one.dependent.is_cancelled_by_owner for job_id in one.live],
+        )
     if undoable := [one for one in dependents if one.kept and one.dependent.undoes]:
         return Decision(Phase.WAIT, revoke=max(undoable, key=lambda one: one.dependent.number).kept[-1])
-    return Decision(Phase.CLOSE, release=dependents,
-                    skipped=[job_id for one in dependents for step in one.kept for job_id in step])
+    return Decision(
+        Phase.CLOSE, release=dependents, skipped=[job_id for one in dependents for step in one.kept for job_id in step]
+    )

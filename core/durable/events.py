@@ -208,15 +208,27 @@ def put_awaits(job_id: str, awaited: Awaited, number: int = 0, count: int = 1) -
     """Return the write that records one of a job's `count` waits."""
     fields = [*awaited.stored, awaited.since_ms, count]
     data = encode([*fields, True] if awaited.is_gathered else fields)
-    return Put(AWAITS, awaits_id(job_id, number), data, awaited.mailbox_id,
-               _NO_DEADLINE if awaited.until_ms is None else awaited.until_ms)
+    return Put(
+        AWAITS,
+        awaits_id(job_id, number),
+        data,
+        awaited.mailbox_id,
+        _NO_DEADLINE if awaited.until_ms is None else awaited.until_ms,
+    )
 
 
 def answer_in(entry: KvEntry) -> Answer:
     """Decode an `event` entry. Raises CodecError."""
     match decode(entry.data, max_bytes=_EVENT_MAX_BYTES):
-        case [str(name), bytes() | None as result, bool(of_child), str() | None as to, str(taker), bool(reserved),
-              *more]:
+        case [
+            str(name),
+            bytes() | None as result,
+            bool(of_child),
+            str() | None as to,
+            str(taker),
+            bool(reserved),
+            *more,
+        ]:
             return Answer(name, entry.position, result, of_child, to, taker, reserved, reply_in(more))
         case [str(name), bytes() | None as result, *more]:
             return Answer(name, entry.position, result, more[:1] == [True], None)
@@ -229,9 +241,14 @@ def awaited_in(entry: KvEntry) -> Awaited | None:
     match decode_or_none(entry.data):
         case [int(what), str(name), int(since_ms), *more] if what in set(WaitKind):
             kind = next((one for one, prefix in AS_EVENTS.items() if name.startswith(prefix)), WaitKind(what))
-            return Awaited(kind, name.removeprefix(AS_EVENTS.get(kind, "")),
-                           since_ms, None if entry.position >= _NO_DEADLINE else entry.position, entry.list_name,
-                           is_gathered=more[1:2] == [True])
+            return Awaited(
+                kind,
+                name.removeprefix(AS_EVENTS.get(kind, "")),
+                since_ms,
+                None if entry.position >= _NO_DEADLINE else entry.position,
+                entry.list_name,
+                is_gathered=more[1:2] == [True],
+            )
         case _:
             return None
 
@@ -274,8 +291,9 @@ def all_awaited_by(store: KvStore, job_ids: Sequence[str], limit: int) -> dict[s
 
 def is_awaited(store: KvStore, mailbox_id: str, name: str, now_ms: int) -> bool:
     """Return True if a job waits for this event, and its deadline has not passed."""
-    return any(_is_for(entry, name)
-               for entry in store.read_entries([InList(AWAITS, mailbox_id, first=now_ms + 1)]).entries[0])
+    return any(
+        _is_for(entry, name) for entry in store.read_entries([InList(AWAITS, mailbox_id, first=now_ms + 1)]).entries[0]
+    )
 
 
 def _is_for(entry: KvEntry, name: str) -> bool:
@@ -306,8 +324,13 @@ class Question(NamedTuple):
 def read_question(store: KvStore, job_id: str, name: str) -> Question:
     """Read the state of an event in one request."""
     flow = flow_of(job_id)
-    found = store.read_entries([ByIds(EVENT, list({event_id(job_id, name), event_id(flow, name)})),
-                                InList(AWAITS, flow, last=None), InList(AWAITS, job_id, _WAITERS_READ)])
+    found = store.read_entries(
+        [
+            ByIds(EVENT, list({event_id(job_id, name), event_id(flow, name)})),
+            InList(AWAITS, flow, last=None),
+            InList(AWAITS, job_id, _WAITERS_READ),
+        ]
+    )
     stored, overdue, waiting = found.entries
     entries = {entry.list_name: entry for entry in stored}
     waiters = {waiter_of(one) for one in waiting if one.position > found.now_ms and _is_for(one, name)}
@@ -316,18 +339,37 @@ def read_question(store: KvStore, job_id: str, name: str) -> Question:
         shared = answer_in(entries[flow])
         is_pending = shared.result is not None and shared.addressee in ("", job_id) and shared.taker in ("", job_id)
         is_answered = shared.is_legacy or is_pending or (shared.addressee == job_id and job_id not in waiters)
-    return Question(found.now_ms, is_answered, flow not in entries, waiters,
-                    {waiter_of(one) for one in overdue if _is_for(one, name)})
+    return Question(
+        found.now_ms,
+        is_answered,
+        flow not in entries,
+        waiters,
+        {waiter_of(one) for one in overdue if _is_for(one, name)},
+    )
 
 
 def new_event(name: str, value: object, reply: Reply) -> Answer:
     """Return an event to send. Its reason counts towards the value's limit. Raises InvalidArgument."""
-    return Answer(name, 0, encode_result(value, f"the value of the event {step_name(name)!r}",
-                                         RESULT_MAX_BYTES - len(reply.reason.encode())), reply=reply)
+    return Answer(
+        name,
+        0,
+        encode_result(
+            value, f"the value of the event {step_name(name)!r}", RESULT_MAX_BYTES - len(reply.reason.encode())
+        ),
+        reply=reply,
+    )
 
 
-def send(store: KvStore, job_id: str, name: str, value: object, connection: object = None,
-         reach: Reach = Reach.SHARED, *, reply: Reply = NO_REPLY) -> bool:
+def send(
+    store: KvStore,
+    job_id: str,
+    name: str,
+    value: object,
+    connection: object = None,
+    reach: Reach = Reach.SHARED,
+    *,
+    reply: Reply = NO_REPLY,
+) -> bool:
     """Send an event; see `Queue.send`. The store must be a `StateReader` and, with a connection, `Joining`."""
     flow, event = flow_of(job_id), new_event(name, value, reply)
     if (state := _state_of(store, flow, connection)) not in LIVE:
@@ -340,8 +382,11 @@ def send(store: KvStore, job_id: str, name: str, value: object, connection: obje
     has_own_mailbox = job_id != flow and state in LIVE and reach is not Reach.WORKFLOW
     question = read_question(store, job_id, name)
     event = event._replace(taker=job_id if job_id in question.waiters else "")
-    if question.is_shared_free and not question.is_answered and not (
-            has_own_mailbox and (reach is Reach.EXCLUSIVE or question.overdue)):
+    if (
+        question.is_shared_free
+        and not question.is_answered
+        and not (has_own_mailbox and (reach is Reach.EXCLUSIVE or question.overdue))
+    ):
         shared = event._replace(addressee=job_id, reserved=reach is Reach.RESERVED) if job_id != flow else event
         if _send_shared(store, flow, shared, question, connection):
             return True
@@ -373,7 +418,8 @@ def _send_own(store: KvStore, job_id: str, event: Answer, question: Question, co
     if job_id in question.overdue:
         event = Answer(event.name, 0, None, taker=job_id)
     elif not question.waiters and any(
-            _is_for(one, event.name) for one in store.read_entries([InList(AWAITS, job_id, last=None)]).entries[0]):
+        _is_for(one, event.name) for one in store.read_entries([InList(AWAITS, job_id, last=None)]).entries[0]
+    ):
         event = Answer(event.name, 0, None, of_child=True)
     change = answer(job_id, event)
     if not question.waiters and awaited_by(store, [job_id]):  # version 1.0 let it wait at the workflow's mailbox only
@@ -395,22 +441,30 @@ def send_and_wake(entry: KvEntry, name: str, value: object, now_ms: int, reply: 
     """
     job_id = entry.id
     match decode_or_none(entry.data):
-        case [WaitKind.EVENT, awaited, _,
-              1] if awaited == name and entry.list_name == job_id and entry.position > now_ms:
+        case [WaitKind.EVENT, awaited, _, 1] if (
+            awaited == name and entry.list_name == job_id and entry.position > now_ms
+        ):
             sent = answer(job_id, new_event(name, value, reply)._replace(taker=job_id))
-            return Change([sent.writes[0], Drop(AWAITS, job_id), put_saga(job_id, SAGA_CHECK_MS)],
-                          [*sent.expects, Expect(AWAITS, job_id, entry.version)],
-                          moves=[Move(job_id, Event.WAKE, needed=True)], owner=job_id)
+            return Change(
+                [sent.writes[0], Drop(AWAITS, job_id), put_saga(job_id, SAGA_CHECK_MS)],
+                [*sent.expects, Expect(AWAITS, job_id, entry.version)],
+                moves=[Move(job_id, Event.WAKE, needed=True)],
+                owner=job_id,
+            )
         case _:
             return None
 
 
 def _no_recipient(mailbox_id: str, name: str, state: JobState | None) -> NotFound:
     if state in (None, JobState.FORGOTTEN):
-        return NotFound(f"no job has the id {mailbox_id!r}, so nobody gets the event {name!r}: it was never pushed "
-                        "here, or was pruned, purged or forgotten", mailbox_id)
+        return NotFound(
+            f"no job has the id {mailbox_id!r}, so nobody gets the event {name!r}: it was never pushed "
+            "here, or was pruned, purged or forgotten",
+            mailbox_id,
+        )
     how = {JobState.COMPLETED: "has completed", JobState.CANCELLED: "was cancelled"}.get(
-        state, "has failed permanently (after `callboard failed retry` it takes events again)")
+        state, "has failed permanently (after `callboard failed retry` it takes events again)"
+    )
     return NotFound(f"job {mailbox_id} {how}, so nobody gets the event {name!r}", mailbox_id)
 
 
@@ -447,14 +501,18 @@ class Receiver(NamedTuple):
             # An earlier version has left no record of who took its entry: a replay must find it again.
             if not self.strict or one.is_legacy or not self.other_owner(one):
                 return mailbox_id
-        sent = [(bool(self.other_owner(one)), one.at_ms, number, mailbox_id)
-                for number, (mailbox_id, one) in enumerate(answers.items())
-                if mailbox_id not in near and one.result is not None and (until_ms is None or one.at_ms <= until_ms)]
+        sent = [
+            (bool(self.other_owner(one)), one.at_ms, number, mailbox_id)
+            for number, (mailbox_id, one) in enumerate(answers.items())
+            if mailbox_id not in near and one.result is not None and (until_ms is None or one.at_ms <= until_ms)
+        ]
         return next((mailbox_id for is_used, _, _, mailbox_id in sorted(sent) if not (is_used and self.strict)), None)
 
     def reuse_warning(self, answer: Answer) -> str:
         """Return the warning for an answer that has an `other_owner`."""
         what = "the timeout of the event" if answer.result is None else "the event"
-        return (f"{what} {answer.name!r} counts for job {self.other_owner(answer)}, and this job got it too. Give each "
-                "question its own name, or receive a shared answer once and pass it on. With strict=True this job "
-                f"waits for its own: `callboard send {shlex.join([self.job_id, answer.name])}`")
+        return (
+            f"{what} {answer.name!r} counts for job {self.other_owner(answer)}, and this job got it too. Give each "
+            "question its own name, or receive a shared answer once and pass it on. With strict=True this job "
+            f"waits for its own: `callboard send {shlex.join([self.job_id, answer.name])}`"
+        )

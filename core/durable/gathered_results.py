@@ -21,8 +21,9 @@ if TYPE_CHECKING:
     from callboard.core.records import JobRecord
 
 
-def missing_results(store: JobStore, job: JobRecord, stored: Mapping[str, bytes],
-                    only: str | None = None) -> dict[str, dict[str, bytes]]:
+def missing_results(
+    store: JobStore, job: JobRecord, stored: Mapping[str, bytes], only: str | None = None
+) -> dict[str, dict[str, bytes]]:
     """Return the entries that a wake-up would have stored for each such child, or for one, in the order of their ends.
 
     Raises:
@@ -33,8 +34,11 @@ def missing_results(store: JobStore, job: JobRecord, stored: Mapping[str, bytes]
     if job.state is JobState.COMPLETED or history.awaited.get() < GATHERED_MIN:
         return {}
     races = tuple(f"{name}/" for name in history.waits("first").names())
-    names = {child: name for name, child in open_children(stored).items()
-             if only in (None, name) and not name.startswith(races)}
+    names = {
+        child: name
+        for name, child in open_children(stored).items()
+        if only in (None, name) and not name.startswith(races)
+    }
     # A pruned child has left no time of its end, so its start stands in.
     ends_ms = {child: begun.since_ms for child, name in names.items() if (begun := history.waits("run").get(name))}
     for part in in_parts(list(names)):

@@ -23,14 +23,17 @@ class _Codec(NamedTuple, Generic[T]):
 
 
 _BYTES: Final = _Codec[bytes | None](lambda data: data, lambda data: data or b"")
-_TEXT: Final = _Codec[str](lambda data: (data or b"").decode(errors="replace"),
-                           lambda text: text.encode(errors="replace"))
+_TEXT: Final = _Codec[str](
+    lambda data: (data or b"").decode(errors="replace"), lambda text: text.encode(errors="replace")
+)
 _COUNT: Final = _Codec[int](lambda data: numbers_of(data)[0], pack_numbers)
 _PAIR: Final = _Codec[tuple[int, int]](numbers_of, lambda pair: pack_numbers(*pair))
-_BEGUN: Final = _Codec[Begun | None](lambda data: begun_of(data) if data else None,
-                                     lambda begun: begun.pack() if begun else b"")
-_ATTEMPT: Final = _Codec[AttemptRecord | None](lambda data: attempt_in(data) if data else None,
-                                               lambda record: record.pack() if record else b"")
+_BEGUN: Final = _Codec[Begun | None](
+    lambda data: begun_of(data) if data else None, lambda begun: begun.pack() if begun else b""
+)
+_ATTEMPT: Final = _Codec[AttemptRecord | None](
+    lambda data: attempt_in(data) if data else None, lambda record: record.pack() if record else b""
+)
 
 
 class Entries(Generic[T]):

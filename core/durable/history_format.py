@@ -227,8 +227,10 @@ def last_calls(history: Mapping[str, bytes]) -> list[str]:
 
 def has_only_slept(names: Sequence[str], since: str) -> bool:
     """Return True if the entry `since` exists, and no later entry is a step, an event or a child."""
-    return since in names and all(name.startswith(OURS) and not name.startswith((EVENT, CHILD, FIRST, FAILED, TRIES))
-                                  for name in names[names.index(since) + 1 :])
+    return since in names and all(
+        name.startswith(OURS) and not name.startswith((EVENT, CHILD, FIRST, FAILED, TRIES))
+        for name in names[names.index(since) + 1 :]
+    )
 
 
 def reads_small_pages(version: str) -> bool:
@@ -236,8 +238,9 @@ def reads_small_pages(version: str) -> bool:
     return not version.startswith(("0.1.", "0.2."))
 
 
-def with_entries(pages: Sequence[dict[str, bytes]], new: Mapping[str, bytes],
-                 all_read_small: Callable[[], bool] = bool) -> list[dict[str, bytes]]:
+def with_entries(
+    pages: Sequence[dict[str, bytes]], new: Mapping[str, bytes], all_read_small: Callable[[], bool] = bool
+) -> list[dict[str, bytes]]:
     """Return the last page and those that follow it, once these are added. An unchanged page is the same object.
 
     Each write has the whole last page, so that is closed early if `all_read_small` says that all nodes can read on.

@@ -172,20 +172,32 @@ class Inbox:
     def _put_head(self, head: Head) -> list[Put | Drop]:
         if not self.is_of_key:
             return [self.put(self.inbox_id, head)]
-        listed = Put(INBOX, BY_QUEUE + self.inbox_id, head.key_spec, BY_QUEUE + spec_of(head.key_spec).queue,
-                     int(_digest(self.inbox_id)[:12], 16))
+        listed = Put(
+            INBOX,
+            BY_QUEUE + self.inbox_id,
+            head.key_spec,
+            BY_QUEUE + spec_of(head.key_spec).queue,
+            int(_digest(self.inbox_id)[:12], 16),
+        )
         return [self.put(self.inbox_id, head), listed]
 
     def lock(self) -> Change:
         """Return a change that locks the head and all shards in the senders' order, and holds if there are none."""
-        return Change(expects=[Expect(INBOX, one, ABSENT)
-                               for one in (self.inbox_id, *(f"{self.inbox_id} {shard}" for shard in range(SHARDS)))])
+        return Change(
+            expects=[
+                Expect(INBOX, one, ABSENT)
+                for one in (self.inbox_id, *(f"{self.inbox_id} {shard}" for shard in range(SHARDS)))
+            ]
+        )
 
     def open(self, job_id: str, successor: NewJob | None, nonce: str) -> Change:
         """Return the change that makes an existing job the reader. `successor` is its copy, if it reads for a key."""
         head = self._put_head(Head(job_id, (successor.key_spec or b"") if successor else b"", nonce))
-        return Change(head if self.head else [*head, put_job(self.inbox_id, successor)], self.unchanged(self.inbox_id),
-                      owner=job_id)
+        return Change(
+            head if self.head else [*head, put_job(self.inbox_id, successor)],
+            self.unchanged(self.inbox_id),
+            owner=job_id,
+        )
 
     def post(self, message_id: str, data: bytes, shard: int, *, is_retry: bool = False) -> tuple[Change, Waiter | None]:
         """Return the change that appends a message, and the job that it wakes."""
@@ -195,8 +207,11 @@ class Inbox:
         woken = waiter if missing <= SHARDS * is_retry or self.head is None else None
         if woken is None and missing <= SHARDS:  # else posts in flight may reach the count unnoticed
             others = list(self.versions.keys() - {own})
-        writes: list[Put | Drop] = [Put(MAIL, message_id, data, self.inbox_id, number), *map(self.put, others),
-                                    self.put(own, [self.counts.get(own, 0) + 1, self.floor])]
+        writes: list[Put | Drop] = [
+            Put(MAIL, message_id, data, self.inbox_id, number),
+            *map(self.put, others),
+            self.put(own, [self.counts.get(own, 0) + 1, self.floor]),
+        ]
         if woken is not None:
             writes += [woken.request(), Drop(INBOX, self.waiter_id)]
         return Change(writes, self.unchanged(own, *others), notify=[self.topic] * (waiter is None)), woken
@@ -220,15 +235,20 @@ class Inbox:
         """Return the change that deletes the inbox, unless a message has come. A retried reader opens it again."""
         waiter, reader = self.waiter, self.head and self.head.reader
         wake = [waiter.request()] if waiter is not None and waiter.job_id != reader else []
-        return Change([Sweep(INBOX, self.inbox_id), Sweep(MAIL, self.inbox_id), Drop(INBOX, BY_QUEUE + self.inbox_id),
-                       *wake],
-                      self.unchanged(self.inbox_id, *self.versions))
+        return Change(
+            [Sweep(INBOX, self.inbox_id), Sweep(MAIL, self.inbox_id), Drop(INBOX, BY_QUEUE + self.inbox_id), *wake],
+            self.unchanged(self.inbox_id, *self.versions),
+        )
 
 
 def key_inboxes(store: KvStore) -> Iterator[tuple[str, Head]]:
     """Yield the inbox id and the head of each key's inbox, some perhaps twice."""
-    return ((entry.list_name, head) for page in scan(store, INBOX, IDS_MAX) for entry in page
-            if (head := Inbox(entry.list_name, [entry]).head) is not None and head.key_spec)
+    return (
+        (entry.list_name, head)
+        for page in scan(store, INBOX, IDS_MAX)
+        for entry in page
+        if (head := Inbox(entry.list_name, [entry]).head) is not None and head.key_spec
+    )
 
 
 def clear(store: KvStore, inbox_id: str) -> bool:
@@ -247,8 +267,11 @@ def purge(store: KvStore, queue: str, tenant: str | None) -> None:
     first = 0
     while page := store.read_entries([InList(INBOX, BY_QUEUE + queue, IDS_MAX, first)]).entries[0]:
         first = page[-1].position + 1
-        if sweeps := [Sweep(MAIL, one.id.removeprefix(BY_QUEUE), _JOB_POSITION - 1) for one in page
-                      if tenant is None or is_of_tenant(one.data, tenant)]:
+        if sweeps := [
+            Sweep(MAIL, one.id.removeprefix(BY_QUEUE), _JOB_POSITION - 1)
+            for one in page
+            if tenant is None or is_of_tenant(one.data, tenant)
+        ]:
             store.apply_changes([Change(sweeps)])
 
 

@@ -19,13 +19,40 @@ if TYPE_CHECKING:
     from callboard.core.records import JobRecord, Token
 
 WarningCode = Literal[
-    "arguments_changed", "chat_turn_dropped", "child_not_resumed", "child_not_retried", "child_not_undone",
-    "child_order_unknown", "child_outlives_parent", "compensation_not_copied", "context_not_restored",
-    "error_after_commit", "error_incomplete", "event_reused", "kind_changed", "left_running", "messages_reordered",
-    "provider_refused", "push_dropped", "result_lost",
-    "state_changed_in_step", "step_abandoned", "step_not_retried", "step_options_ignored", "step_overran",
-    "step_skipped", "step_still_running", "step_timeout_too_long", "stream_not_replayed", "stream_reordered",
-    "timeout_ignored", "too_many_warnings", "turn_not_kept", "unreadable", "usage_refused", "write_outside_transaction",
+    "arguments_changed",
+    "chat_turn_dropped",
+    "child_not_resumed",
+    "child_not_retried",
+    "child_not_undone",
+    "child_order_unknown",
+    "child_outlives_parent",
+    "compensation_not_copied",
+    "context_not_restored",
+    "error_after_commit",
+    "error_incomplete",
+    "event_reused",
+    "kind_changed",
+    "left_running",
+    "messages_reordered",
+    "provider_refused",
+    "push_dropped",
+    "result_lost",
+    "state_changed_in_step",
+    "step_abandoned",
+    "step_not_retried",
+    "step_options_ignored",
+    "step_overran",
+    "step_skipped",
+    "step_still_running",
+    "step_timeout_too_long",
+    "stream_not_replayed",
+    "stream_reordered",
+    "timeout_ignored",
+    "too_many_warnings",
+    "turn_not_kept",
+    "unreadable",
+    "usage_refused",
+    "write_outside_transaction",
 ]
 WARNINGS_MAX: Final = 20
 MESSAGE_MAX: Final = 1_000
@@ -44,78 +71,99 @@ class Rule(NamedTuple):
 WARNINGS: Final[dict[WarningCode, Rule]] = {
     "arguments_changed": Rule(
         refuses="passes other arguments in a replay; it is refused only by [one "
-                "rule](durable-reference.md#changed-arguments)"),
+        "rule](durable-reference.md#changed-arguments)"
+    ),
     "step_options_ignored": Rule(
-        refuses="calls a `@callboard.step` function directly, behind a lambda or within another step"),
+        refuses="calls a `@callboard.step` function directly, behind a lambda or within another step"
+    ),
     "step_timeout_too_long": Rule(refuses="has a shorter `timeout` than its step"),
     "step_still_running": Rule(
         refuses="has a stopped step whose thread still runs after 30 seconds",
-        warns="a step still runs 1.5 seconds after its job's cancel or timeout"),
+        warns="a step still runs 1.5 seconds after its job's cancel or timeout",
+    ),
     "step_abandoned": Rule(refuses="returns while one of its tasks is in a step"),
     "state_changed_in_step": Rule(refuses="changes `job.state` in an async step"),
     "error_after_commit": Rule(
         refuses="has a transactional step whose `on_commit` or `after_commit` callback raises; the rows stay, and it "
-                "is not retried",
-        warns="a transaction committed, although its end raised"),
+        "is not retried",
+        warns="a transaction committed, although its end raised",
+    ),
     "write_outside_transaction": Rule(
-        refuses="is about to write through a second of a transactional session's `binds`"),
+        refuses="is about to write through a second of a transactional session's `binds`"
+    ),
     "context_not_restored": Rule(refuses="can't restore [an agent's context](agents-reference.md#context-and-deps)"),
     "event_reused": Rule(
         refuses="takes one event in two waits",
         strict="waits for [an event of its own](durable-reference.md#one-answer-for-each-job) if another job has "
-               "taken the first"),
+        "taken the first",
+    ),
     "error_incomplete": Rule(
         refuses="[replays an error](durable-reference.md#errors-in-a-replay) that has lost its class, or a text that "
-                "it needs"),
+        "it needs"
+    ),
     "stream_reordered": Rule(
-        refuses="[emits](streams.md#retries-and-rollbacks) other values in a replay, before a finished step's pieces"),
+        refuses="[emits](streams.md#retries-and-rollbacks) other values in a replay, before a finished step's pieces"
+    ),
     "push_dropped": Rule(
         refuses="pushes [under an id or unique key that it holds itself](unique.md#a-job-that-pushes-its-successor)",
-        warns="the job returned after it caught one failed push of concurrent children, and another one has failed"),
+        warns="the job returned after it caught one failed push of concurrent children, and another one has failed",
+    ),
     "step_skipped": Rule(
-        warns="a stop, or a cancel during a sleep or backoff, has skipped a step in `except` or `finally`"),
+        warns="a stop, or a cancel during a sleep or backoff, has skipped a step in `except` or `finally`"
+    ),
     "left_running": Rule(warns="a stop [leaves a task or program running](retries.md#programs-after-a-timeout)"),
     "step_overran": Rule(warns="the event loop was blocked beyond a step's timeout; the result counts"),
     "child_not_resumed": Rule(warns="a retry needs a cancelled job of a child workflow, which is gone"),
-    "child_outlives_parent": Rule(
-        warns="the job completed before a [bound child](sagas.md#child-jobs), which goes on"),
+    "child_outlives_parent": Rule(warns="the job completed before a [bound child](sagas.md#child-jobs), which goes on"),
     "kind_changed": Rule(
         warns="new code uses a stored name for [another kind of call](durable-reference.md#changed-kinds-of-call), "
-              "which begins as a new one"),
+        "which begins as a new one"
+    ),
     "stream_not_replayed": Rule(
         warns="a replay has not repeated pieces that were [emitted](streams.md) outside a step while it ran, so "
-              "readers have lost them"),
+        "readers have lost them"
+    ),
     "result_lost": Rule(warns="the job completed, but its [result](results.md) could not be stored"),
     "messages_reordered": Rule(
-        warns="after a fork or rerun, a cancelled take waits again, and may get a newer [message](inbox.md) first"),
+        warns="after a fork or rerun, a cancelled take waits again, and may get a newer [message](inbox.md) first"
+    ),
     "child_order_unknown": Rule(
         warns="a [fork or rerun](repair.md) starts at a gathered child that was pruned before the job stored its "
-              "result; other such children keep their results, even if they ended later"),
+        "result; other such children keep their results, even if they ended later"
+    ),
     "compensation_not_copied": Rule(
-        warns="a [fork](repair.md) lacks a compensation that a kept step registered within itself"),
+        warns="a [fork](repair.md) lacks a compensation that a kept step registered within itself"
+    ),
     "chat_turn_dropped": Rule(
         warns="a turn is not in the [chat's history](agents.md#chat-history), since it exceeds `max_bytes` even when "
-              "shortened"),
+        "shortened"
+    ),
     "usage_refused": Rule(
         warns="an agent's provider refuses `include_usage`, so each request is repeated without it, and its tokens "
-              "may not be counted"),
+        "may not be counted"
+    ),
     "too_many_warnings": Rule(warns="the job has more than 20, and further ones are left out"),
     "unreadable": Rule(warns="its stored warnings can't be decoded"),
     "child_not_undone": Rule(
         strict="[undoes its completed bound children](durable-reference.md#undo-a-completed-child) if it does not "
-               "complete, and the losers of a race",
-        remark="for a loser"),
+        "complete, and the losers of a race",
+        remark="for a loser",
+    ),
     "turn_not_kept": Rule(
-        strict="[keeps its serial key's turn](durable-reference.md#how-a-job-ends) until it is undone"),
+        strict="[keeps its serial key's turn](durable-reference.md#how-a-job-ends) until it is undone"
+    ),
     "step_not_retried": Rule(
-        strict="[calls a failed step again](durable-reference.md#steps-that-fail) after `RetryLater` in its handler"),
+        strict="[calls a failed step again](durable-reference.md#steps-that-fail) after `RetryLater` in its handler"
+    ),
     "child_not_retried": Rule(
-        strict="fails at once if it does not catch [a child's failure](durable-reference.md#children)"),
+        strict="fails at once if it does not catch [a child's failure](durable-reference.md#children)"
+    ),
     "provider_refused": Rule(
-        strict="fails at once if [a provider refuses its key or quota](agents-reference.md#errors-and-rate-limits)"),
+        strict="fails at once if [a provider refuses its key or quota](agents-reference.md#errors-and-rate-limits)"
+    ),
     "timeout_ignored": Rule(
-        strict="can't return after [its timeout](durable-reference.md#cancel-timeout-and-snooze)",
-        remark="in the log"),
+        strict="can't return after [its timeout](durable-reference.md#cancel-timeout-and-snooze)", remark="in the log"
+    ),
 }
 """Every warning that a job can get. `make docs` writes the tables of `docs/warnings.md` from it."""
 
@@ -139,8 +187,9 @@ class JobWarning(NamedTuple):
         return f"{WARNING}{self.code} {self.name}"
 
 
-TOO_MANY: Final = JobWarning("too_many_warnings", "", f"the job has more than {WARNINGS_MAX} warnings, and further "
-                                                      "ones are left out")
+TOO_MANY: Final = JobWarning(
+    "too_many_warnings", "", f"the job has more than {WARNINGS_MAX} warnings, and further ones are left out"
+)
 
 
 def pack_cleanup(token: Token, step: str) -> bytes:
@@ -155,20 +204,29 @@ def _skipped_cleanup(history: Mapping[str, bytes], job: JobRecord) -> list[JobWa
     step = data.decode(errors="replace").partition(" ")[2]
     if data != pack_cleanup(job.history[-1].token, step):
         return []
-    return [JobWarning("step_skipped", step, (
-        f"{step!r} has not run: the job was cancelled in a sleep, a wait or a step's backoff, and did not wake up for "
-        "its `finally`; use job.compensate for cleanup that must happen"))]
+    return [
+        JobWarning(
+            "step_skipped",
+            step,
+            (
+                f"{step!r} has not run: the job was cancelled in a sleep, a wait or a step's backoff, and did not wake "
+                "up for its `finally`; use job.compensate for cleanup that must happen"
+            ),
+        )
+    ]
 
 
 def warnings_in(history: Mapping[str, bytes], job: JobRecord) -> tuple[JobWarning, ...]:
     """Return the warnings in a job's history, oldest first."""
-    found = [(key.removeprefix(WARNING).partition(" "), data) for key, data in history.items()
-             if key.startswith(WARNING)]
+    found = [
+        (key.removeprefix(WARNING).partition(" "), data) for key, data in history.items() if key.startswith(WARNING)
+    ]
     stored = [JobWarning(code, name, data.decode(errors="replace")) for (code, _, name), data in found]
     return (*stored, *_skipped_cleanup(history, job))
 
 
 # The flag on a job that has warnings. With it, a list of jobs reads only the histories that hold any.
+
 
 def put_warned(job_id: str) -> Put:
     """Return the flag. It is pruned with its job."""

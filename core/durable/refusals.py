@@ -36,14 +36,19 @@ def drop_refusal(job_id: str) -> list[Drop]:
     return [drop_mark(job_id, Mark.REFUSED), Drop(REFUSED, job_id)]
 
 
-def end_refusal(job_id: str, state: JobState | None, expects: Sequence[Expect], saga_data: bytes | None = None,
-                ) -> Change:
+def end_refusal(
+    job_id: str,
+    state: JobState | None,
+    expects: Sequence[Expect],
+    saga_data: bytes | None = None,
+) -> Change:
     """Return the change after which a job ends like any other. A child's workflow learns of its failure only now."""
     feed_items: list[tuple[str, JobState, bytes | None]] = []
     if job_id.startswith(CHILD) and state is JobState.FAILED:
         feed_items.append((job_id, state, None))
-    return Change([*drop_refusal(job_id), put_saga(job_id, 0, saga_data)], expects, feed_items=feed_items,
-                  notify=[TOPIC])
+    return Change(
+        [*drop_refusal(job_id), put_saga(job_id, 0, saga_data)], expects, feed_items=feed_items, notify=[TOPIC]
+    )
 
 
 def refused_among(store: KvStore, job_ids: Sequence[str] | None) -> set[str]:
@@ -69,17 +74,21 @@ def no_longer_failed(store: JobStore, job_ids: Sequence[str] | None) -> list[str
     return [job_id for job_id in refused if states.get(job_id) is not JobState.FAILED]
 
 
-def with_refused_as_waiting(store: KvStore, found: FlowChanges,
-                            states: Mapping[str, JobState]) -> tuple[FlowChanges, Mapping[str, JobState]]:
+def with_refused_as_waiting(
+    store: KvStore, found: FlowChanges, states: Mapping[str, JobState]
+) -> tuple[FlowChanges, Mapping[str, JobState]]:
     """Hide the failures of refused children from their workflows, so that their parents sleep on."""
     ends = [*((one.job_id, one.state) for one in found.feed), *states.items()]
-    refused = refused_among(store, [job_id for job_id, state in ends
-                                    if state is JobState.FAILED and job_id.startswith(CHILD)])
+    refused = refused_among(
+        store, [job_id for job_id, state in ends if state is JobState.FAILED and job_id.startswith(CHILD)]
+    )
     if not refused:
         return found, states
 
     def shown(job_id: str, state: JobState) -> JobState:
         return JobState.WAITING if state is JobState.FAILED and job_id in refused else state
 
-    return (found._replace(feed=tuple(one._replace(state=shown(one.job_id, one.state)) for one in found.feed)),
-            {job_id: shown(job_id, state) for job_id, state in states.items()})
+    return (
+        found._replace(feed=tuple(one._replace(state=shown(one.job_id, one.state)) for one in found.feed)),
+        {job_id: shown(job_id, state) for job_id, state in states.items()},
+    )

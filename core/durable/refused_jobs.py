@@ -43,8 +43,10 @@ class RefusedJobs(NamedTuple):
         text = f"{self.jobs} refused {'job needs' if self.jobs.number == 1 else 'jobs need'} a decision"
         if self.behind.number:
             text += f", and {self.behind} more {'job waits' if self.behind.number == 1 else 'jobs wait'} for that"
-        return (f"{text}: fix or roll back the code and use `callboard failed retry`, or undo with `callboard cancel`; "
-                f"see `callboard why {shlex.quote(printable(self.oldest))}`")
+        return (
+            f"{text}: fix or roll back the code and use `callboard failed retry`, or undo with `callboard cancel`; "
+            f"see `callboard why {shlex.quote(printable(self.oldest))}`"
+        )
 
 
 def count_refused(store: JobStore, entries: Sequence[KvEntry]) -> RefusedJobs:

@@ -85,8 +85,9 @@ class Lineage(NamedTuple):
 def lineage_of(store: KvStore, job_id: str) -> Lineage:
     """Read a job's lineage. Without the payload key it is empty."""
     ids = [_ORIGINAL + job_id, _FORK + job_id]
-    found = {one.id: one.data.decode() for one in store.read_entries([ByIds(DATA, ids)]).entries[0]
-             if one.data.isascii()}
+    found = {
+        one.id: one.data.decode() for one in store.read_entries([ByIds(DATA, ids)]).entries[0] if one.data.isascii()
+    }
     return Lineage(*(found.get(entry_id, "") for entry_id in ids))
 
 
@@ -94,8 +95,11 @@ def repairs_of(store: KvStore, job_ids: Sequence[str]) -> dict[str, str]:
     """Return "fork", "rerun" or "forked" for each of these jobs that is one, or that was repaired that way."""
     words = {_ORIGINAL: "fork", _RERUN: "rerun", _FORK: "forked"}
     found = store.read_entries([ByIds(DATA, [prefix + job_id for job_id in job_ids]) for prefix in words]).entries
-    return {one.id.removeprefix(prefix): words[prefix] for prefix, entries in zip(words, found, strict=True)
-            for one in entries}
+    return {
+        one.id.removeprefix(prefix): words[prefix]
+        for prefix, entries in zip(words, found, strict=True)
+        for one in entries
+    }
 
 
 def forked_among(store: KvStore, job_ids: Sequence[str]) -> set[str]:
@@ -119,9 +123,15 @@ class StoredJob:
     def __init__(self, store: JobStore, job: JobRecord) -> None:
         """Read the entries. Raises CodecError, and NotFound or Conflict if the job has changed meanwhile."""
         # The saga comes before the mark of its compensations, which outlasts it.
-        found = store.read_entries([InList(STEP, job.id), InList(EVENT, job.id), ByIds(SAGA, [job.id]),
-                                    ByIds(REFUSED, [job.id]),
-                                    ByIds(DATA, [undone_id(job.id), stream_id(job.id), _FORK + job.id])])
+        found = store.read_entries(
+            [
+                InList(STEP, job.id),
+                InList(EVENT, job.id),
+                ByIds(SAGA, [job.id]),
+                ByIds(REFUSED, [job.id]),
+                ByIds(DATA, [undone_id(job.id), stream_id(job.id), _FORK + job.id]),
+            ]
+        )
         self.store, self.job, self.now_ms = store, job_of(store, job.id), found.now_ms
         if (self.job.ref, self.job.finished_ms) != (job.ref, job.finished_ms):
             raise _changed(job.id)
@@ -133,8 +143,9 @@ class StoredJob:
         self.page = Expect(STEP, last, self.steps[last].version if last in self.steps else ABSENT)
         self.commits = {one.id: steps_of(one.data) for one in steps if one.id.startswith(f"{job.id} tx ")}
         self.history = whole(self.pages)
-        self.history |= {name: data for name, data in whole(list(self.commits.values())).items()
-                         if name not in self.history}
+        self.history |= {
+            name: data for name, data in whole(list(self.commits.values())).items() if name not in self.history
+        }
 
     def was_restarted(self, step: str | None, label: str) -> bool:
         """Return True if the job has a fork, or came from a fork or rerun with this step and label."""
@@ -144,8 +155,9 @@ class StoredJob:
 def job_of(store: JobStore, job_id: str) -> JobRecord:
     """Return a job. Raises NotFound."""
     if (job := store.job(job_id)) is None:
-        raise NotFound(f"no job has the id {job_id[:200]!r}: it was never pushed here, or was pruned, purged or "
-                       "forgotten", job_id)
+        raise NotFound(
+            f"no job has the id {job_id[:200]!r}: it was never pushed here, or was pruned, purged or forgotten", job_id
+        )
     return job
 
 
@@ -154,8 +166,11 @@ def refusal(action: Action, job: JobRecord) -> str:
     if job.name == FLOW_NAME or (is_member(job.id) and (action == "fork" or job.state not in STATES[action])):
         return "it is a workflow or a part of one: rerun that workflow's step, or restart its parent job"
     if job.state not in STATES[action]:
-        return ("it has not ended: rerun it, or cancel it first" if action == "fork" else
-                f"it is {job.state.name.lower()}: fork it")
+        return (
+            "it has not ended: rerun it, or cancel it first"
+            if action == "fork"
+            else f"it is {job.state.name.lower()}: fork it"
+        )
     if not job.body:
         return "its arguments are no longer stored: push it again"
     ends = [run.end for run in job.history if run.end in (Event.FAIL_TO_HOOK.value, Event.OPERATOR_RETRY.value)]
@@ -198,24 +213,36 @@ def plan(action: Action, stored: StoredJob, step: str | None, label: str = "") -
         raise _refused(action, job.id, "it was refused, and still has its compensations: retry it or rerun it")
     read_body(job.body)
     if not history and is_fork(job.body):
-        raise _refused(action, job.id, "it is a fork whose steps were never copied, so all of them would run again: "
-                                       "fork the original job")
+        raise _refused(
+            action,
+            job.id,
+            "it is a fork whose steps were never copied, so all of them would run again: fork the original job",
+        )
     if step is not None and history_format.CARRIED + step in history:
-        raise _refused(action, job.id, f"{step!r} keeps its messages from before a fork or rerun, and so has no place "
-                                       "among the steps: name the step after it")
+        raise _refused(
+            action,
+            job.id,
+            f"{step!r} keeps its messages from before a fork or rerun, and so has no place "
+            "among the steps: name the step after it",
+        )
     children = open_children(history)
     states = states_of(stored.store, list(children.values()))
-    rewound = _rewind(action, stored, step, [name for name, child in children.items()
-                                             if states.get(child) is not JobState.COMPLETED])
+    rewound = _rewind(
+        action, stored, step, [name for name, child in children.items() if states.get(child) is not JobState.COMPLETED]
+    )
     for name, child in children.items():
         if states.get(child) in LIVE and name in rewound.again:
-            raise _refused(action, job.id, f"its child {name!r} would start again, and has not ended: wait for it, or "
-                                           f"`callboard cancel {child}`")
+            raise _refused(
+                action,
+                job.id,
+                f"its child {name!r} would start again, and has not ended: wait for it, or `callboard cancel {child}`",
+            )
     if named(history, ADDED) != named(rewound.history, ADDED):
         raise _refused(action, job.id, "it has added jobs to its workflow since that step: rerun what it has added")
     rewound.history[_RESTARTED + digest_of(step, label)] = b"+"
-    replaced = [begun_of(data).child
-                for name, data in named(history, history_format.CHILD).items() if name in rewound.again]
+    replaced = [
+        begun_of(data).child for name, data in named(history, history_format.CHILD).items() if name in rewound.again
+    ]
     return Restart(stored, rewound, _warnings(action, rewound), _failed_below(stored.store, replaced))
 
 
@@ -242,18 +269,42 @@ def _rewind(action: Action, stored: StoredJob, step: str | None, not_completed: 
 
 
 def _warnings(action: Action, rewound: Rewound) -> list[JobWarning]:
-    warnings = [JobWarning("messages_reordered", name, (
-        f"{name!r} was cancelled and waits again, so it may get a newer message before those that later takes keep"))
-        for name in rewound.overtaking[:1]]
-    warnings += [JobWarning("child_order_unknown", name, (
-        f"pruned children keep their results ({len(rewound.unordered)}, such as {name!r}), though they may have ended "
-        "after the child that starts again: to repeat them, restart from an earlier step, or push a new job"))
-        for name in rewound.unordered[:1]]
+    warnings = [
+        JobWarning(
+            "messages_reordered",
+            name,
+            (
+                f"{name!r} was cancelled and waits again, so it may get a newer message before those that later takes "
+                "keep"
+            ),
+        )
+        for name in rewound.overtaking[:1]
+    ]
+    warnings += [
+        JobWarning(
+            "child_order_unknown",
+            name,
+            (
+                f"pruned children keep their results ({len(rewound.unordered)}, such as {name!r}), though they may "
+                "have ended after the child that starts again: to repeat them, restart from an earlier "
+                "step, or push a new job"
+            ),
+        )
+        for name in rewound.unordered[:1]
+    ]
     if action == "fork":
         nested = dict.fromkeys(key.partition(" ")[2] for key in named(rewound.history, history_format.REGISTERED))
-        warnings += [JobWarning("compensation_not_copied", name, (
-            f"the compensation {name!r} was registered within a step, and the fork has it only if that step runs "
-            "again: should the fork fail, undo that work yourself")) for name in nested]
+        warnings += [
+            JobWarning(
+                "compensation_not_copied",
+                name,
+                (
+                    f"the compensation {name!r} was registered within a step, and the fork has it only if that step "
+                    "runs again: should the fork fail, undo that work yourself"
+                ),
+            )
+            for name in nested
+        ]
     return warnings
 
 
@@ -262,8 +313,13 @@ def _failed_below(store: JobStore, children: Sequence[str]) -> list[str]:
     failed: list[str] = []
     while children:
         ids = {*children, *map(only_job_of, children)}  # the plan of an old child may be gone
-        ids.update(step.job_id(row.flow, index) for part in in_parts(children) for row in store.flows(part)
-                   for step in plan_of(row).steps for index in range(len(step.jobs)))
+        ids.update(
+            step.job_id(row.flow, index)
+            for part in in_parts(children)
+            for row in store.flows(part)
+            for step in plan_of(row).steps
+            for index in range(len(step.jobs))
+        )
         states = states_of(store, sorted(ids))
         failed += [job_id for job_id, state in states.items() if state is JobState.FAILED]
         ended = [job_id for job_id, state in states.items() if state in FINISHED]
@@ -297,18 +353,28 @@ def rerun(restart: Restart) -> None:
     job_id, wake, rollback = stored.job.id, _wake(stored.job, stored.now_ms), _roll_back_stream(restart)
     pages = _put_history(job_id, history | {warning.key: warning.message.encode() for warning in restart.warnings})
     commits = tuple(entry_id for entry_id, result in stored.commits.items() if result.keys() - history.keys())
-    drops = [*(Drop(STEP, page_id(job_id, number)) for number in range(len(pages), len(stored.pages))),
-             *(Drop(STEP, entry_id) for entry_id in stored.steps if entry_id.startswith(commits)),  # with their locks
-             *(Drop(AWAITS, awaits_id(job_id, n))
-               for n in range(numbers_of(history.get(history_format.AWAITED))[0] or 1)),
-             *(drop for one in PRIMITIVES.values() for drop in one.rerun(stored, history)),
-             *drop_values(job_id, stored.history), Drop(PROGRESS, job_id)]
-    writes = [Put(DATA, _RERUN + job_id, b"", job_id), *pages, *drops, *rollback.writes,
-              put_saga(job_id, SAGA_CHECK_MS)]
+    drops = [
+        *(Drop(STEP, page_id(job_id, number)) for number in range(len(pages), len(stored.pages))),
+        *(Drop(STEP, entry_id) for entry_id in stored.steps if entry_id.startswith(commits)),  # with their locks
+        *(Drop(AWAITS, awaits_id(job_id, n)) for n in range(numbers_of(history.get(history_format.AWAITED))[0] or 1)),
+        *(drop for one in PRIMITIVES.values() for drop in one.rerun(stored, history)),
+        *drop_values(job_id, stored.history),
+        Drop(PROGRESS, job_id),
+    ]
+    writes = [
+        Put(DATA, _RERUN + job_id, b"", job_id),
+        *pages,
+        *drops,
+        *rollback.writes,
+        put_saga(job_id, SAGA_CHECK_MS),
+    ]
     change = wake._replace(
-        writes=[*writes, put_warned(job_id)] if restart.warnings else writes, notify=rollback.notify,
+        writes=[*writes, put_warned(job_id)] if restart.warnings else writes,
+        notify=rollback.notify,
         moves=[*wake.moves, *(Move(child, Event.FORGET, needed=True) for child in restart.failed_children)],
-        expects=[*wake.expects, *rollback.expects, stored.page, Expect(DATA, undone_id(job_id), ABSENT)], owner=job_id)
+        expects=[*wake.expects, *rollback.expects, stored.page, Expect(DATA, undone_id(job_id), ABSENT)],
+        owner=job_id,
+    )
     if not stored.store.apply_changes([change], durable=True).done[0]:
         raise _changed(job_id)
 
@@ -318,8 +384,18 @@ def _wake(job: JobRecord, now_ms: int) -> Change:
     if job.state is JobState.DELAYED or job.list_name == ADMIT_LATER:
         return due_now(job, now_ms)
     if job.state is JobState.WAITING:
-        return Change(moves=[Move(job.id, Event.REQUEUE, needed=True, leaves=job.list_name, list_name=job.list_name,
-                                  position=job.position)])
+        return Change(
+            moves=[
+                Move(
+                    job.id,
+                    Event.REQUEUE,
+                    needed=True,
+                    leaves=job.list_name,
+                    list_name=job.list_name,
+                    position=job.position,
+                )
+            ]
+        )
     event = Event.OPERATOR_RETRY if job.state is JobState.FAILED else Event.REWIND
     return Change(moves=[Move(job.id, event, needed=True)])
 
@@ -372,10 +448,22 @@ def job_like(job: JobRecord) -> NewJob:
         raise _refused("fork", job.id, "its options can't be read: push it again")
     # The length of a unique key's period is not stored.
     until = UniqueUntil.DONE if options.unique_until is UniqueUntil.PERIOD else options.unique_until
-    return NewJob("", job.name, job.queue, as_fork(job.body), job.priority, max_attempts=options.max_attempts,
-                  timeout_s=options.timeout_s, backoff=options.backoff, unique=job.unique, unique_until=until,
-                  has_failed_hook=options.has_failed_hook, at_most_once=options.at_most_once,
-                  result_ttl_s=options.result_ttl_ms / 1000, gate=job.key_spec)
+    return NewJob(
+        "",
+        job.name,
+        job.queue,
+        as_fork(job.body),
+        job.priority,
+        max_attempts=options.max_attempts,
+        timeout_s=options.timeout_s,
+        backoff=options.backoff,
+        unique=job.unique,
+        unique_until=until,
+        has_failed_hook=options.has_failed_hook,
+        at_most_once=options.at_most_once,
+        result_ttl_s=options.result_ttl_ms / 1000,
+        gate=job.key_spec,
+    )
 
 
 def _release(restart: Restart, fork_id: str, is_new: Sequence[Expect]) -> list[Change]:
@@ -390,13 +478,19 @@ def _release(restart: Restart, fork_id: str, is_new: Sequence[Expect]) -> list[C
     for name, data in history.items():
         if not name.startswith(OURS) and (len(data) > RESULT_MAX_BYTES or reference_in(data) is not None):
             history[name] = large_results.store_large(store, (fork_id, None), large_results.whole(store, data), name)
-    writes = [*_put_history(fork_id, history),
-              *(put for one in PRIMITIVES.values() for put in one.fork(restart.stored, history, fork_id)),
-              Put(DATA, _ORIGINAL + fork_id, job_id.encode(), fork_id)]
+    writes = [
+        *_put_history(fork_id, history),
+        *(put for one in PRIMITIVES.values() for put in one.fork(restart.stored, history, fork_id)),
+        Put(DATA, _ORIGINAL + fork_id, job_id.encode(), fork_id),
+    ]
     if named(history, history_format.WARNING):
         writes.append(put_warned(fork_id))
     if restart.failed_children or restart.stored.job.state is JobState.FAILED:
         writes.append(move_guard(HAS_FORKED))
-    return [Change(writes, is_new, moves=[Move(fork_id, Event.BEGIN, needed=True)], owner=fork_id),
-            *(Change([Put(DATA, _FORK + replaced, fork_id.encode(), replaced)], is_new, owner=replaced)
-              for replaced in (job_id, *restart.failed_children))]
+    return [
+        Change(writes, is_new, moves=[Move(fork_id, Event.BEGIN, needed=True)], owner=fork_id),
+        *(
+            Change([Put(DATA, _FORK + replaced, fork_id.encode(), replaced)], is_new, owner=replaced)
+            for replaced in (job_id, *restart.failed_children)
+        ),
+    ]

@@ -15,8 +15,14 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Mapping
 
 _ATTEMPTS: Final = (history_format.TRIES, history_format.ATTEMPT)
-_NUMBERED: Final = (history_format.FAILED, history_format.ARGUMENTS, history_format.ORDER, history_format.REGISTERED,
-                    history_format.WARNING, *_ATTEMPTS)
+_NUMBERED: Final = (
+    history_format.FAILED,
+    history_format.ARGUMENTS,
+    history_format.ORDER,
+    history_format.REGISTERED,
+    history_format.WARNING,
+    *_ATTEMPTS,
+)
 """The prefixes that have one more word before the call's name."""
 _RESET: Final = (history_format.CALLS, history_format.LAST_WAIT, history_format.TRACEBACKS, history_format.ASKING)
 _TIMEOUT: Final = "timeout "
@@ -47,8 +53,9 @@ def rewind(job_id: str, history: Mapping[str, bytes], step: str | None, lost: Co
         NotFound: The job has not reached the step.
         CodecError: An entry can't be read.
     """
-    calls = _Calls({entry: data
-                    for entry, data in history.items() if data and not entry.startswith(history_format.PUBLISHED)})
+    calls = _Calls(
+        {entry: data for entry, data in history.items() if data and not entry.startswith(history_format.PUBLISHED)}
+    )
     if step is not None and step not in calls.first:
         raise NotFound(f"job {job_id} has not reached a step {step!r}{did_you_mean(step, calls.first)}", job_id)
     cut = _Cut(calls, step, lost)
@@ -57,9 +64,12 @@ def rewind(job_id: str, history: Mapping[str, bytes], step: str | None, lost: Co
         kept[history_format.CALLS] = pack_numbers(max(orders))
     kept |= {history_format.CARRIED + name: b"+" for name in cut.carried}
     names = sorted(calls.first.keys() - _names(history, "replayed"), key=calls.first.__getitem__)
-    return Rewound(kept, tuple(name for name in names if name in cut.kept),
-                   tuple(name for name in names if name in cut.again),
-                   tuple(name for name in calls.takes if name in cut.again))
+    return Rewound(
+        kept,
+        tuple(name for name in names if name in cut.kept),
+        tuple(name for name in names if name in cut.again),
+        tuple(name for name in calls.takes if name in cut.again),
+    )
 
 
 def _names(history: Mapping[str, bytes], outcome: Outcome) -> list[str]:
@@ -69,8 +79,11 @@ def _names(history: Mapping[str, bytes], outcome: Outcome) -> list[str]:
 def open_children(history: Mapping[str, bytes]) -> dict[str, str]:
     """Return the ids of the children whose outcome the job has not stored, by name. Raises CodecError."""
     calls = _Calls({entry: data for entry, data in history.items() if data})
-    return {name: begun_of(data).child for name, data in named(history, history_format.CHILD).items()
-            if calls.races.get(name, name) not in calls.ended}
+    return {
+        name: begun_of(data).child
+        for name, data in named(history, history_format.CHILD).items()
+        if calls.races.get(name, name) not in calls.ended
+    }
 
 
 def _call_of(entry: str) -> str:
@@ -96,8 +109,11 @@ class _Calls:
     def __init__(self, history: Mapping[str, bytes]) -> None:
         self.history = history
         self.positions = {entry: position for position, entry in enumerate(history)}
-        ends = [(_call_of(entry), position) for entry, position in self.positions.items()
-                if not entry.startswith(OURS) or entry.startswith(history_format.FAILED)]
+        ends = [
+            (_call_of(entry), position)
+            for entry, position in self.positions.items()
+            if not entry.startswith(OURS) or entry.startswith(history_format.FAILED)
+        ]
         attempts, starts = self._earliest(_ATTEMPTS), self._earliest(tuple(WAITS))
         self.first = attempts | starts | dict(reversed(ends))
         self.last = attempts | starts | dict(ends)
@@ -110,13 +126,17 @@ class _Calls:
         children, events = named(history, history_format.CHILD), named(history, history_format.EVENT)
         for race, begun in named(history, history_format.FIRST).items():
             parts = [name for name in children if name.startswith(f"{race}/") and name not in self.ended]
-            parts += [name for name in events
-                      if starts[race] < starts[name] < self.last[race] and events[name] == begun]
+            parts += [
+                name for name in events if starts[race] < starts[name] < self.last[race] and events[name] == begun
+            ]
             self.races |= dict.fromkeys(parts, race)
 
     def _earliest(self, prefixes: tuple[str, ...]) -> dict[str, int]:
-        return {_call_of(entry): position for entry, position in reversed(self.positions.items())
-                if entry.startswith(prefixes)}
+        return {
+            _call_of(entry): position
+            for entry, position in reversed(self.positions.items())
+            if entry.startswith(prefixes)
+        }
 
 
 class _Cut:
@@ -127,8 +147,9 @@ class _Cut:
         self._step = step = step and calls.races.get(step, step)
         self._position = len(history) if step is None else calls.first[step]
         self._order = 0 if step is None else self._order_of(step)
-        done_at = (None if step is None or history_format.CALLS not in history
-                   else history.get(history_format.DONE_AT + step))
+        done_at = (
+            None if step is None or history_format.CALLS not in history else history.get(history_format.DONE_AT + step)
+        )
         self._done_ms = None if done_at is None else begun_of(done_at).since_ms
         self.again = {name for name in calls.first if name in lost or self._is_later(calls.races.get(name, name))}
         self.carried = [name for name in calls.takes if name in self.again and name in history]

@@ -75,8 +75,9 @@ def undo_in(entry: KvEntry) -> NewJob:
     try:
         return job_in(found)
     except (TypeError, LookupError, ValueError) as error:
-        raise CodecError(f"a compensation of job {entry.list_name} can't be read: "
-                         "another program has written it") from error
+        raise CodecError(
+            f"a compensation of job {entry.list_name} can't be read: another program has written it"
+        ) from error
 
 
 def stored_compensations(store: JobStore, job_id: str) -> list[NewJob]:
@@ -86,8 +87,13 @@ def stored_compensations(store: JobStore, job_id: str) -> list[NewJob]:
         entries = store.read_entries([InList(UNDO, owner := owners.pop())]).entries[0]
         found += [undo_in(entry) for entry in entries if entry.position > 0]
         if any(one.undoes for one in dependents_in(entries)):
-            sagas = [job for one in read_children(store, owner) if one.dependent.undoes
-                     for step in (*one.kept, one.ending) for job in step]
+            sagas = [
+                job
+                for one in read_children(store, owner)
+                if one.dependent.undoes
+                for step in (*one.kept, one.ending)
+                for job in step
+            ]
             states = states_of(store, sagas)
             owners += [job for job in sagas if states.get(job) not in LIVE]
     return found
@@ -103,15 +109,20 @@ def record_returns(store: KvStore, jobs: Iterable[TakenJob]) -> None:
         ids = [entry.id for entry in store.read_entries([ByIds(SAGA, part)]).entries[0] if entry.data != RETURNED]
         # without steps, the saga is an earlier job's
         if ids and (own := store.read_entries([ByIds(STEP, ids)]).entries[0]):
-            store.apply_changes([Change([put_saga(page.id, SAGA_CHECK_MS, RETURNED)], run=(page.id, tokens[page.id]))
-                                 for page in own])
+            store.apply_changes(
+                [Change([put_saga(page.id, SAGA_CHECK_MS, RETURNED)], run=(page.id, tokens[page.id])) for page in own]
+            )
 
 
 def await_predecessor(saga: KvEntry, run: tuple[str, Token], now_ms: int) -> Change:
     """Return the change by which a job waits for the end of an earlier one with its id."""
     awaited = Awaited(WaitKind.JOB, PREDECESSOR, now_ms, None, saga.id)
-    return Change([put_saga(saga.id, 0), put_awaits(saga.id, awaited)], [Expect(SAGA, saga.id, saga.version)], run=run,
-                  notify=[TOPIC])
+    return Change(
+        [put_saga(saga.id, 0), put_awaits(saga.id, awaited)],
+        [Expect(SAGA, saga.id, saga.version)],
+        run=run,
+        notify=[TOPIC],
+    )
 
 
 def waiting_for_turns(store: JobStore, job_ids: Sequence[str]) -> dict[str, str]:
@@ -121,8 +132,12 @@ def waiting_for_turns(store: JobStore, job_ids: Sequence[str]) -> dict[str, str]
         jobs = [job for part in in_parts(job_ids) for job in store.records(part)]
         found |= {job.id: key for job in jobs if job.state is JobState.WAITING and (key := serial_key(job.key_spec))}
         flows = [link.child for job in jobs if is_asleep(job) for link in children_of(store, job.id, AWAITED_MAX)]
-        job_ids = [job_id for part in in_parts(flows) for row in store.flows(part)
-                   for job_id in plan_of(row).job_ids(row.flow, At.OPEN)]
+        job_ids = [
+            job_id
+            for part in in_parts(flows)
+            for row in store.flows(part)
+            for job_id in plan_of(row).job_ids(row.flow, At.OPEN)
+        ]
         if not job_ids:
             break
     return found
@@ -155,8 +170,14 @@ def workflow_of(flow_id: str, compensations: Sequence[NewJob]) -> list[NewJob]:
     steps: list[StepPlan] = []
     jobs: list[NewJob] = []
     for number, job in enumerate(reversed(compensations), 1):
-        step = StepPlan(f"{number}-{job.name[:90]}", tuple(one.name for one in steps[-1:]), always=bool(steps),
-                        many=False, delay_s=job.delay_s, jobs=bytearray([At.WAITS]))
+        step = StepPlan(
+            f"{number}-{job.name[:90]}",
+            tuple(one.name for one in steps[-1:]),
+            always=bool(steps),
+            many=False,
+            delay_s=job.delay_s,
+            jobs=bytearray([At.WAITS]),
+        )
         steps.append(step)
         jobs.append(replace(job, id=step.job_id(flow_id, 0), waits=True, delay_s=0.0))
     return [NewJob(flow_id, FLOW_NAME, jobs[0].queue, pack_body(steps, "compensations"), waits=True), *jobs]
@@ -176,8 +197,11 @@ def check_now(store: KvStore, job_ids: Sequence[str], epoch: Epoch | None = None
 
 def checks_now(store: KvStore, job_ids: Sequence[str]) -> list[Change]:
     """Return the changes of `check_now`."""
-    return [Change([put_saga(entry.id, 0) for entry in found], notify=[TOPIC]) for part in in_parts(job_ids)
-            if (found := store.read_entries([ByIds(SAGA, part)]).entries[0])]
+    return [
+        Change([put_saga(entry.id, 0) for entry in found], notify=[TOPIC])
+        for part in in_parts(job_ids)
+        if (found := store.read_entries([ByIds(SAGA, part)]).entries[0])
+    ]
 
 
 def check_parked(store: JobStore, epoch: Epoch, cursor: Cursor | None) -> Cursor | None:
@@ -208,12 +232,15 @@ def has_waiting_compensations(store: JobStore, queue: str, tenant: str | None) -
     """Return True if compensations are among the newest waiting jobs of a queue, or of a tenant there."""
     if not any(one.delayed or one.ready for one in store.counts([queue])):
         return False
-    return any(is_compensation(job.id, job.name) and (tenant is None or is_of_tenant(job.key_spec, tenant))
-               for state in (JobState.WAITING, JobState.READY, JobState.DELAYED)
-               for job in store.jobs(state, queue, COMPENSATIONS_MAX))
+    return any(
+        is_compensation(job.id, job.name) and (tenant is None or is_of_tenant(job.key_spec, tenant))
+        for state in (JobState.WAITING, JobState.READY, JobState.DELAYED)
+        for job in store.jobs(state, queue, COMPENSATIONS_MAX)
+    )
 
 
 # Reads the facts from which `core/durable/ending.py` decides, for a batch of sagas at a time.
+
 
 class Saga(NamedTuple):
     """A saga as it was read.
@@ -244,16 +271,24 @@ def read_due(store: JobStore, epoch: Epoch) -> tuple[list[Saga], int]:
     ids = [entry.id for entry in found.entries[0]]
     # Jobs after their entries, so that a retried job is never undone. Pages last, so that a new job is recognised.
     jobs = {job.id: job for job in store.records(ids)}
-    pages, undone, marked = ({entry.list_name: entry.version for entry in entries} for entries in store.read_entries([
-        ByIds(STEP, ids), ByIds(DATA, [undone_id(job_id) for job_id in ids]),
-        ByIds(UNDO, [mark_id(job_id, mark) for job_id in ids for mark in (Mark.DISCARDS, Mark.REFUSED)])]).entries)
+    pages, undone, marked = (
+        {entry.list_name: entry.version for entry in entries}
+        for entries in store.read_entries(
+            [
+                ByIds(STEP, ids),
+                ByIds(DATA, [undone_id(job_id) for job_id in ids]),
+                ByIds(UNDO, [mark_id(job_id, mark) for job_id in ids for mark in (Mark.DISCARDS, Mark.REFUSED)]),
+            ]
+        ).entries
+    )
     idle, active = list[Saga](), list[Saga]()
     for entry in found.entries[0]:
         job = jobs.get(entry.id)
         state = job.state if job is not None and entry.id in pages else JobState.FORGOTTEN
         facts = SagaFacts(state, entry.data == RETURNED, entry.id in undone)
         (idle if facts.is_live and entry.id not in marked else active).append(
-            Saga(entry, job, pages.get(entry.id, ABSENT), facts))
+            Saga(entry, job, pages.get(entry.id, ABSENT), facts)
+        )
     return [*idle, *(_with_families(store, active) if active else ())], found.now_ms
 
 
@@ -265,8 +300,9 @@ def _with_families(store: JobStore, sagas: Sequence[Saga]) -> list[Saga]:
     errors: dict[str, CodecError] = {}
     for saga, entries in zip(sagas, lists, strict=True):
         try:
-            dependents += [one for one in dependents_in(entries)
-                           if not saga.facts.is_live or one.role is Role.DISCARDED]
+            dependents += [
+                one for one in dependents_in(entries) if not saga.facts.is_live or one.role is Role.DISCARDED
+            ]
         except CodecError as error:
             errors[saga.entry.id] = error
     states = {job_id: list[DependentState]() for job_id in ids}
@@ -276,9 +312,11 @@ def _with_families(store: JobStore, sagas: Sequence[Saga]) -> list[Saga]:
     for job_id, saga, entries in zip(ids, sagas, lists, strict=True):
         parent = parents.get(flow_of(job_id))
         facts = saga.facts._replace(
-            marks=marks_in(entries), dependents=states[job_id],
+            marks=marks_in(entries),
+            dependents=states[job_id],
             has_compensations=any(entry.position > 0 for entry in entries),
-            has_parent=parent is not None and parent.is_cancelled_by_owner and not saga.is_replaced)
+            has_parent=parent is not None and parent.is_cancelled_by_owner and not saga.is_replaced,
+        )
         found.append(saga._replace(facts=facts, parent=parent.owner if parent else "", error=errors.get(job_id)))
     return _with_workflows(store, found)
 

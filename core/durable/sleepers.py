@@ -30,6 +30,7 @@ _DESCRIBED_MAX: Final = 3
 
 # A job's sleep state and wake time, derived from its record. Waiting for an event or a job also counts as sleep.
 
+
 def is_asleep(job: JobRecord) -> bool:
     """Return True if the job's last execution ended in a sleep, and it is still delayed, with or without limit keys."""
     if not job.history or (job.history[-1].end, job.history[-1].token) != (Event.SLEEP.value, job.token):
@@ -79,8 +80,11 @@ class Sleeper(NamedTuple):
 
     def asks(self, now_ms: int) -> list[str]:
         """Return the names of the events that would wake it now."""
-        return [] if self.answered or self.is_due(now_ms) else [one.name for one in self.waits
-                                                                if one.what is WaitKind.EVENT]
+        return (
+            []
+            if self.answered or self.is_due(now_ms)
+            else [one.name for one in self.waits if one.what is WaitKind.EVENT]
+        )
 
     def describe(self, awaited: Awaited) -> str:
         """Return the words for one of its waits."""
@@ -125,20 +129,30 @@ def describe_asleep(one: Sleeper, now_ms: int, who: str = "it", *, hints: bool =
     if hints and wording.hint and (awaited.what, awaited.mailbox_id) != (WaitKind.JOB, one.job.id):
         text += f"; {wording.hint}"
     return wording.code, f"{who} " + text.format(
-        noun=what, name=awaited.name, id=shlex.quote(awaited.mailbox_id), since=span(max(0, now_ms - awaited.since_ms)),
-        left=span((awaited.until_ms or now_ms) - now_ms), send=send_command(awaited.mailbox_id, awaited.name))
+        noun=what,
+        name=awaited.name,
+        id=shlex.quote(awaited.mailbox_id),
+        since=span(max(0, now_ms - awaited.since_ms)),
+        left=span((awaited.until_ms or now_ms) - now_ms),
+        send=send_command(awaited.mailbox_id, awaited.name),
+    )
 
 
 def _several(one: Sleeper, nearest: Awaited, now_ms: int, *, hints: bool) -> str:
-    things = sorted((each for each in one.waits if each.what is not WaitKind.TIME),
-                    key=lambda each: each.what) or [nearest]
+    things = sorted((each for each in one.waits if each.what is not WaitKind.TIME), key=lambda each: each.what) or [
+        nearest
+    ]
     named, more = things[:NAMED_MAX], len(things) - NAMED_MAX
     *first, last = [*map(one.describe, named), *([f"{more:,} more"] if more > 0 else [])]
     since = span(max(0, now_ms - min(each.since_ms for each in one.waits)))
-    end = ", without a deadline" if nearest.until_ms is None else (
-        f"; the nearest deadline ({nearest.name!r}) is in {span(nearest.until_ms - now_ms)}")
-    sends = " or ".join(f"`{send_command(each.mailbox_id, each.name)}`"
-                        for each in named if each.what is WaitKind.EVENT)
+    end = (
+        ", without a deadline"
+        if nearest.until_ms is None
+        else (f"; the nearest deadline ({nearest.name!r}) is in {span(nearest.until_ms - now_ms)}")
+    )
+    sends = " or ".join(
+        f"`{send_command(each.mailbox_id, each.name)}`" for each in named if each.what is WaitKind.EVENT
+    )
     commands = f"; {sends} sends an event" if hints and sends else ""
     if hints and things[-1].what is WaitKind.JOB:
         commands += f"; `callboard job {shlex.quote(one.job.id)}` lists its children"
@@ -155,7 +169,8 @@ def _expires(job: JobRecord, awaited: Awaited, now_ms: int) -> str:
 def describe_steps_asleep(sleepers: Sequence[Sleeper], now_ms: int, *, hints: bool = True) -> str:
     """Return sentences about a workflow's or step's sleeping jobs to append, with those awaiting events first."""
     first = sorted(sleepers, key=lambda one: not one.asks(now_ms))[:_DESCRIBED_MAX]
-    sentences = [describe_asleep(one, now_ms, f"Step {one.job.id.partition(MEMBER)[2]}", hints=hints)[1]
-                 for one in first]
+    sentences = [
+        describe_asleep(one, now_ms, f"Step {one.job.id.partition(MEMBER)[2]}", hints=hints)[1] for one in first
+    ]
     more = ["More of its jobs sleep or wait"] if len(sleepers) > len(first) else []
     return "".join(f". {sentence}" for sentence in (*sentences, *more))

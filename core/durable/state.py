@@ -68,8 +68,9 @@ class Loaded(NamedTuple):
 
 def origin_of(tenant: str, words: Iterable[str]) -> int:
     """Return the position that records whose key this is, and of which arguments it was made."""
-    high, low = (int.from_bytes(sha256(ascii(one).encode()).digest()) % (1 << _DIGEST_BITS)
-                 for one in (tenant, list(words)))
+    high, low = (
+        int.from_bytes(sha256(ascii(one).encode()).digest()) % (1 << _DIGEST_BITS) for one in (tenant, list(words))
+    )
     return _HAS_ORIGIN | high << _DIGEST_BITS | low
 
 
@@ -103,8 +104,12 @@ def load(store: KvStore, job_id: str, key: str) -> Loaded:
 
 def load_many(store: KvStore, jobs: Sequence[tuple[str, str]]) -> list[Loaded]:
     """Do as `load` for each job id and key, in one read."""
-    found = store.read_entries([ByIds(STATE, [one for _, key in jobs for one in (key, key + SUFFIX)]),
-                                ByIds(STEP, [_result_id(job_id) for job_id, _ in jobs])])
+    found = store.read_entries(
+        [
+            ByIds(STATE, [one for _, key in jobs for one in (key, key + SUFFIX)]),
+            ByIds(STEP, [_result_id(job_id) for job_id, _ in jobs]),
+        ]
+    )
     states, results = ({entry.id: entry for entry in entries} for entries in found.entries)
     return [_loaded(key, states, results.get(_result_id(job_id))) for job_id, key in jobs]
 
@@ -121,14 +126,21 @@ def save_change(run: tuple[str, Token], loaded: Loaded, data: bytes, result: byt
     """Return the change that stores the state with the job's result. From then on the job counts as completed."""
     job_id = run[0]
     undo = [put_saga(job_id, SAGA_CHECK_MS, RETURNED), put_mark(job_id, Mark.SAVED)] if is_saga else []
-    return Change([*(_puts(loaded, data) if data else drops(loaded.key)), *undo,
-                   Put(STEP, _result_id(job_id), pack_steps({_RESULT: result}, "its result"), job_id),
-                   Put(DATA, _saver_id(loaded.key), b"", job_id)],
-                  [Expect(STATE, loaded.key, loaded.version)], run=run)
+    return Change(
+        [
+            *(_puts(loaded, data) if data else drops(loaded.key)),
+            *undo,
+            Put(STEP, _result_id(job_id), pack_steps({_RESULT: result}, "its result"), job_id),
+            Put(DATA, _saver_id(loaded.key), b"", job_id),
+        ],
+        [Expect(STATE, loaded.key, loaded.version)],
+        run=run,
+    )
 
 
-def save(store: KvStore, run: tuple[str, Token], loaded: Loaded, data: bytes, result: bytes, *,
-         is_saga: bool = False) -> None:
+def save(
+    store: KvStore, run: tuple[str, Token], loaded: Loaded, data: bytes, result: bytes, *, is_saga: bool = False
+) -> None:
     """Store the state with the job's result. It is safe to retry after StoreUnavailable.
 
     Raises:
@@ -150,9 +162,13 @@ def save_with_outcome(run: tuple[str, Token], loaded: Loaded, data: bytes, resul
     """Return what `save` would write for a job that is no saga, as a part of its outcome."""
     writes = save_change(run, loaded, data, result, is_saga=False).writes
     owners = after_save(loaded.owners, loaded.labels, is_new=loaded.version == ABSENT)
-    return StateSave(loaded.key, loaded.version, sha256(loaded.data).digest(),
-                     tuple(StateWrite(*cast("Any", write[:5])) for write in writes),
-                     b"" if owners is None else cast("bytes", put_owners(loaded.key, owners).data))
+    return StateSave(
+        loaded.key,
+        loaded.version,
+        sha256(loaded.data).digest(),
+        tuple(StateWrite(*cast("Any", write[:5])) for write in writes),
+        b"" if owners is None else cast("bytes", put_owners(loaded.key, owners).data),
+    )
 
 
 def for_follower(save: StateSave | None, version: int, now_s: float) -> bytes:
@@ -188,8 +204,9 @@ def after_conflict(store: KvStore, outcome: Outcome) -> Outcome | None:
 def save_unfinished(store: KvStore, run: tuple[str, Token], loaded: Loaded, data: bytes) -> None:
     """Store the state of a run that has not returned, unless the run is stale or an operator has cleared the state."""
     if data != loaded.data:
-        store.apply_changes([Change(_puts(loaded, data),
-                                    [Expect(STATE, loaded.key, loaded.version)], run=run)], durable=True)
+        store.apply_changes(
+            [Change(_puts(loaded, data), [Expect(STATE, loaded.key, loaded.version)], run=run)], durable=True
+        )
 
 
 def saved_by(store: KvStore, key: str) -> str | None:
@@ -241,6 +258,10 @@ def forget(store: KvStore, key: str) -> bool:
 def reseal(store: KvStore, entry: KvEntry) -> None:
     """Encrypt a state with the current payload key, unless a job has just written it. Raises CodecError."""
     decode_state(entry.id, entry.data)  # what this process can't decrypt must not be written over
-    store.apply_changes([
-        Change([Put(STATE, one.id, one.data, one.list_name, one.position)], [Expect(STATE, one.id, one.version)])
-        for one in (entry, *store.read_entries([ByIds(STATE, [entry.id + SUFFIX])]).entries[0])], durable=True)
+    store.apply_changes(
+        [
+            Change([Put(STATE, one.id, one.data, one.list_name, one.position)], [Expect(STATE, one.id, one.version)])
+            for one in (entry, *store.read_entries([ByIds(STATE, [entry.id + SUFFIX])]).entries[0])
+        ],
+        durable=True,
+    )

@@ -41,8 +41,9 @@ class Expired(NamedTuple):
     more: bool = False
 
 
-def expire_states(store: JobStore, epoch: Epoch, settings: RetentionSettings, cursor: Sequence[KvEntry],
-                  now_ms: int) -> Expired:
+def expire_states(
+    store: JobStore, epoch: Epoch, settings: RetentionSettings, cursor: Sequence[KvEntry], now_ms: int
+) -> Expired:
     """Check the next page of states if a pass is due. `cursor` is the answer to ASK_CURSOR."""
     ages = [rule.state_s for rule in (*settings.queues.values(), *settings.keys.values()) if rule.state_s]
     first = _number(cursor[0].data) if cursor else 0
@@ -61,12 +62,14 @@ def expire_states(store: JobStore, epoch: Epoch, settings: RetentionSettings, cu
         if version != b"%d" % state.version or not _number(since_ms):
             writes.append(Put(STATE_AGE, name, b"%d %d" % (state.version, now_ms), position=state.position))
         elif now_ms - _number(since_ms) >= age_s * 1000 and job_with_turn(store, state.id) is None:
-            expired.append(Change([*drops(state.id), Drop(STATE_AGE, name)],
-                                  [Expect(STATE, state.id, state.version)]))
+            expired.append(Change([*drops(state.id), Drop(STATE_AGE, name)], [Expect(STATE, state.id, state.version)]))
     more = last < NUMBER_MAX
     writes += [Drop(STATE_AGE, name) for name in seen]
-    writes.append(Put(RETENTION, _CURSOR, b"%d" % (last + 1 if more else 0), LEADER_LIST, now_ms) if ages or more
-                  else Drop(RETENTION, _CURSOR))
+    writes.append(
+        Put(RETENTION, _CURSOR, b"%d" % (last + 1 if more else 0), LEADER_LIST, now_ms)
+        if ages or more
+        else Drop(RETENTION, _CURSOR)
+    )
     return Expired(sum(store.apply_changes([*expired, Change(writes)], epoch).done[:-1]), more)
 
 
@@ -79,8 +82,11 @@ def _read_page(store: JobStore, first: int, *, with_states: bool) -> tuple[list[
         (seen,) = store.read_entries([InList(STATE_AGE, "", limit + _ORPHANS_MAX, first, last)]).entries
         last = seen[-1].position - 1 if len(seen) == limit + _ORPHANS_MAX else last
         if last >= first:
-            return ([one for one in states if one.position <= last],
-                    {one.id: one.data for one in seen if one.position <= last}, last)
+            return (
+                [one for one in states if one.position <= last],
+                {one.id: one.data for one in seen if one.position <= last},
+                last,
+            )
         limit *= 2  # a whole page has one position
 
 

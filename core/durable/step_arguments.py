@@ -126,8 +126,11 @@ def record_fields(value: Any) -> dict[str, object]:
         declared = getattr(kind, "__dataclass_fields__", None) or getattr(kind, "__pydantic_fields__", {})
         defaults = {name: field.default for name, field in declared.items() if getattr(field, "compare", True)}
     found = getattr(value, "__dict__", None) or {name: getattr(value, name, None) for name in defaults}
-    return {name: found[name] for name, default in defaults.items()
-            if name in found and not _is_default(found[name], default)}
+    return {
+        name: found[name]
+        for name, default in defaults.items()
+        if name in found and not _is_default(found[name], default)
+    }
 
 
 def _is_default(value: object, default: object) -> bool:
@@ -145,15 +148,21 @@ def is_numbered(name: str) -> bool:
 def _checksum_of_1_1(value: Any) -> bytes:
     """Return what version 1.1 stored for an argument that a step had changed. It is only read."""
     fields: Any = value if type(value) is dict else record_fields(value) if is_record(value) else {}
-    ids = {name: part for name, part in list(islice(fields.items(), _ARGUMENTS_MAX))
-           if type(name) is str and (name in _ID_FIELDS or name.endswith("_id"))}
+    ids = {
+        name: part
+        for name, part in list(islice(fields.items(), _ARGUMENTS_MAX))
+        if type(name) is str and (name in _ID_FIELDS or name.endswith("_id"))
+    }
     return checksums({"": ids})[""] if ids else IGNORED
 
 
 def checksums(arguments: Mapping[str, object]) -> dict[str, bytes]:
     """Return a checksum for each argument that is plain data, by its name or position."""
-    return {name: crc32(text.encode(errors="surrogatepass")).to_bytes(4)
-            for name, value in list(arguments.items())[:_ARGUMENTS_MAX] if (text := _Renderer().text(value)) != _OPAQUE}
+    return {
+        name: crc32(text.encode(errors="surrogatepass")).to_bytes(4)
+        for name, value in list(arguments.items())[:_ARGUMENTS_MAX]
+        if (text := _Renderer().text(value)) != _OPAQUE
+    }
 
 
 def child_arguments(what: object) -> Mapping[str, object]:
@@ -176,9 +185,12 @@ def difference(stored: bytes, found: Mapping[str, bytes], values: Mapping[str, o
     """Compare the checksums of a call's values with the stored ones."""
     pairs = [(stored[at : at + 4], stored[at + 4 : at + 8]) for at in range(0, len(stored), 8)]
     first, last = dict(reversed(pairs)), dict(pairs)
-    other = [name for name, checksum in found.items()
-             if (before := first.get(_short(name), IGNORED)) not in (checksum, IGNORED)
-             and before != _checksum_of_1_1(values.get(name))]
+    other = [
+        name
+        for name, checksum in found.items()
+        if (before := first.get(_short(name), IGNORED)) not in (checksum, IGNORED)
+        and before != _checksum_of_1_1(values.get(name))
+    ]
     doubtful = [name for name in other if name == SELF or last[_short(name)] == IGNORED]
     names = first.keys() ^ set(map(_short, found))
     return Difference([name for name in other if name not in doubtful], doubtful, bool(names - {_short(SELF)}))

@@ -164,26 +164,44 @@ def with_state(view: StepView, state: str) -> StepView:
     return replace(view, state=state, done=int(state == "done"), failed=int(state == "failed"))
 
 
-def history_steps(job: JobRecord, stored: Mapping[str, bytes], entries: Sequence[Entry], now_ms: int,
-                  result: Callable[[Entry], Any]) -> list[HistoryStep]:
+def history_steps(
+    job: JobRecord, stored: Mapping[str, bytes], entries: Sequence[Entry], now_ms: int, result: Callable[[Entry], Any]
+) -> list[HistoryStep]:
     """Merge a job's history into one step for each name, in the order of its stored entries. Raises CodecError."""
     groups: dict[tuple[str, bool], list[Entry]] = {(one.name, False): [] for one in steps_and_waits(stored)}
     for entry in entries:
         groups.setdefault((entry.name, entry.state in {"unawaited", "shared"}), []).append(entry)
     failures, steps = failed_attempts(stored), list[HistoryStep]()
     for group in groups.values():
-        state, entry = max(((_state(one, job, now_ms), one) for one in reversed(group)),
-                           key=lambda pair: (pair[0] == "done", pair[1].error is not None))
-        view = StepView(entry.name, state, (), always=False, jobs=1, done=int(state == "done"),
-                        failed=int(state == "failed"), _read=partial(result, entry),
-                        kind=PRIMITIVES[entry.what].view_kind, label=entry.name,
-                        errors=(StepError(entry.attempts or 1, *entry.error),) if entry.error else ())
+        state, entry = max(
+            ((_state(one, job, now_ms), one) for one in reversed(group)),
+            key=lambda pair: (pair[0] == "done", pair[1].error is not None),
+        )
+        view = StepView(
+            entry.name,
+            state,
+            (),
+            always=False,
+            jobs=1,
+            done=int(state == "done"),
+            failed=int(state == "failed"),
+            _read=partial(result, entry),
+            kind=PRIMITIVES[entry.what].view_kind,
+            label=entry.name,
+            errors=(StepError(entry.attempts or 1, *entry.error),) if entry.error else (),
+        )
         data = stored.get(keys.DONE_AT + entry.name)
         done = [attempt_in(data)] if data and entry.state != "unawaited" else []
         if done and (large := reference_in(stored.get(entry.name, b""))):
             view = replace(view, large_result_bytes=large.size_bytes)
-        steps.append(HistoryStep(_with_attempts(view, [*failures.get(entry.name, ()), *done]) if entry.what == "step"
-                                 else _with_wait(view, group, entry, done), entry))
+        steps.append(
+            HistoryStep(
+                _with_attempts(view, [*failures.get(entry.name, ()), *done])
+                if entry.what == "step"
+                else _with_wait(view, group, entry, done),
+                entry,
+            )
+        )
     return steps
 
 
@@ -191,7 +209,8 @@ def _state(entry: Entry, job: JobRecord, now_ms: int) -> str:
     if entry.state in {"registered", "unawaited", "shared"}:
         return "waits"
     slept = entry.what == "sleep" and (
-        job.state is JobState.COMPLETED or (entry.until_ms or 0) <= (job.finished_ms or now_ms))
+        job.state is JobState.COMPLETED or (entry.until_ms or 0) <= (job.finished_ms or now_ms)
+    )
     if slept or entry.state in {"done", "came", "missed"}:
         return "done"
     return "open" if entry.error is None and job.state in LIVE else "failed"
@@ -202,11 +221,18 @@ def _with_attempts(view: StepView, attempts: Sequence[AttemptRecord]) -> StepVie
         return view
     last, details = attempts[-1], attempts[-1].details
     errors = tuple(StepError(one.number, *one.error, one.started_ms, one.ended_ms) for one in attempts if one.error)
-    return replace(view, kind=details.kind or view.kind, label=details.label or view.name, errors=errors or view.errors,
-                   started_ms=None if last.duration_ms is None else last.started_ms, finished_ms=last.ended_ms,
-                   arguments=details.arguments, model=details.model or None,
-                   input_tokens=sum(one.details.input_tokens for one in attempts),
-                   output_tokens=sum(one.details.output_tokens for one in attempts))
+    return replace(
+        view,
+        kind=details.kind or view.kind,
+        label=details.label or view.name,
+        errors=errors or view.errors,
+        started_ms=None if last.duration_ms is None else last.started_ms,
+        finished_ms=last.ended_ms,
+        arguments=details.arguments,
+        model=details.model or None,
+        input_tokens=sum(one.details.input_tokens for one in attempts),
+        output_tokens=sum(one.details.output_tokens for one in attempts),
+    )
 
 
 def _with_wait(view: StepView, group: Sequence[Entry], last: Entry, done: Sequence[AttemptRecord]) -> StepView:
@@ -214,9 +240,14 @@ def _with_wait(view: StepView, group: Sequence[Entry], last: Entry, done: Sequen
     ended_ms = done[0].ended_ms if done else last.until_ms if last.what == "sleep" else last.at_ms
     if last.prompt is not None:
         view = replace(view, question=last.prompt.question, arguments=preview(last.prompt.details, PREVIEW_MAX))
-    return replace(view, started_ms=first.at_ms, child=first.child or None,
-                   answered_by=last.reply.by, reason=last.reply.reason,
-                   finished_ms=max(ended_ms, first.at_ms or 0) if view.done and ended_ms else None)
+    return replace(
+        view,
+        started_ms=first.at_ms,
+        child=first.child or None,
+        answered_by=last.reply.by,
+        reason=last.reply.reason,
+        finished_ms=max(ended_ms, first.at_ms or 0) if view.done and ended_ms else None,
+    )
 
 
 def failed_attempts(history: Mapping[str, bytes]) -> dict[str, list[AttemptRecord]]:
@@ -232,20 +263,35 @@ def steps_and_waits(history: Mapping[str, bytes]) -> list[StepRecord]:
     """Return a job's steps and waits in the order in which it reached them. Raises CodecError."""
     found: list[StepRecord] = []
     failures = failed_attempts(history)
-    attempts = {_name_in(name, keys.TRIES): numbers_of(data)[0] for name, data in history.items()
-                if data and name.startswith(keys.TRIES)}
+    attempts = {
+        _name_in(name, keys.TRIES): numbers_of(data)[0]
+        for name, data in history.items()
+        if data and name.startswith(keys.TRIES)
+    }
     attempts |= {name: max(records[-1].number, attempts.get(name, 0)) for name, records in failures.items()}
     for name, data in history.items():
         if name.startswith(keys.ATTEMPT):
             for last in failures.pop(step := _name_in(name, keys.ATTEMPT), [])[-1:]:
-                found.append(StepRecord("step", step, Begun(last.ended_ms), done=False, attempts=last.number,
-                                        error=last.error[:2] if last.error else None, is_unfinished=True))
+                found.append(
+                    StepRecord(
+                        "step",
+                        step,
+                        Begun(last.ended_ms),
+                        done=False,
+                        attempts=last.number,
+                        error=last.error[:2] if last.error else None,
+                        is_unfinished=True,
+                    )
+                )
         elif name.startswith(OURS):
             found += _own_entry(history, name, data) if data else []  # an empty entry was dropped
         elif _kind_of(history, name) == "step":
             at = history.get(keys.DONE_AT + name)
-            found.append(StepRecord("step", name, Begun(attempt_in(at).ended_ms if at else 0), done=True,
-                                    attempts=attempts.get(name, 0)))
+            found.append(
+                StepRecord(
+                    "step", name, Begun(attempt_in(at).ended_ms if at else 0), done=True, attempts=attempts.get(name, 0)
+                )
+            )
     settled = {step.name for step in found if not step.is_unfinished}
     return [step for step in found if not step.is_unfinished or step.name not in settled]
 
@@ -255,8 +301,15 @@ def _own_entry(history: Mapping[str, bytes], entry: str, data: bytes) -> list[St
     if wait := WAITS.get(f"{prefix} "):
         done = wait.has_result and bool(history.get(name))
         winner = None if history.get(keys.MISSED + name) else ""
-        return [StepRecord(wait.name, name, begun_of(data), done=done,
-                           winner=_winner_in(history[name]) if done and wait.name == "first" else winner)]
+        return [
+            StepRecord(
+                wait.name,
+                name,
+                begun_of(data),
+                done=done,
+                winner=_winner_in(history[name]) if done and wait.name == "first" else winner,
+            )
+        ]
     if entry.startswith(keys.FAILED):
         name = _name_in(entry, keys.FAILED)
         return [StepRecord(_kind_of(history, name), name, Begun(0), done=False, error=error_in(data))]

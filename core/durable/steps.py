@@ -32,8 +32,14 @@ _NAMES_SHOWN: Final = 5
 Verb = Literal["sleep", "receive", "run", "wait_first", "compensate", "take", "take_many"]
 Primitive = Literal["step", "sleep", "event", "run", "first", "undo", "take"]
 PRIMITIVE_OF: Final[dict[Verb, Primitive]] = {
-    "sleep": "sleep", "receive": "event", "run": "run", "wait_first": "first", "compensate": "undo", "take": "take",
-    "take_many": "take"}
+    "sleep": "sleep",
+    "receive": "event",
+    "run": "run",
+    "wait_first": "first",
+    "compensate": "undo",
+    "take": "take",
+    "take_many": "take",
+}
 
 
 class WaitKind(IntEnum):
@@ -74,8 +80,9 @@ class Steps(Protocol):
         """Return the function's result, from this attempt or an earlier one."""
         ...
 
-    def acall(self, name: str, function: Callable[..., Any], args: Sequence[Any],
-              kwargs: Mapping[str, Any]) -> Coroutine[Any, Any, Any]:
+    def acall(
+        self, name: str, function: Callable[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]
+    ) -> Coroutine[Any, Any, Any]:
         """Do the same for a coroutine function."""
         ...
 
@@ -128,13 +135,19 @@ def encode_step(name: str, function: Callable[..., Any], value: object) -> bytes
         from callboard.core.definitions.typed_values import as_itself  # noqa: PLC0415 - imported lazily
 
         kind, called = type(value).__name__, getattr(function, "__name__", "the function")
-        remedy = (f"annotate it (`def {called}(...) -> {kind}`)" if annotation is None and as_itself(value) else
-                  "return plain data (numbers, strings, bytes, lists, dicts, aware datetimes), such as an id")
+        remedy = (
+            f"annotate it (`def {called}(...) -> {kind}`)"
+            if annotation is None and as_itself(value)
+            else "return plain data (numbers, strings, bytes, lists, dicts, aware datetimes), such as an id"
+        )
         if called == "<lambda>" and as_itself(value):
-            remedy = (f"a lambda has no return annotation, so pass a function with `-> {kind}` itself, as in "
-                      "job.step(name, function, argument)")
-        raise Unserialisable(f"{what} can't be kept, a {kind}: {error.cause or error}; {remedy}",
-                             cause=error) from error
+            remedy = (
+                f"a lambda has no return annotation, so pass a function with `-> {kind}` itself, as in "
+                "job.step(name, function, argument)"
+            )
+        raise Unserialisable(
+            f"{what} can't be kept, a {kind}: {error.cause or error}; {remedy}", cause=error
+        ) from error
 
 
 def decode_step(name: str, function: Callable[..., Any], data: bytes) -> Any:
@@ -147,15 +160,19 @@ def decode_step(name: str, function: Callable[..., Any], data: bytes) -> Any:
     try:
         return from_plain(one.value, returned_by(function), one.label, one.unset)
     except Exception as error:
-        raise PermanentError(f"step {name!r} was done by an earlier attempt and returned a {one.label}, which can't be "
-                             f"read by what its function is annotated with now: {error}", cause=error) from error
+        raise PermanentError(
+            f"step {name!r} was done by an earlier attempt and returned a {one.label}, which can't be "
+            f"read by what its function is annotated with now: {error}",
+            cause=error,
+        ) from error
 
 
 def pack_steps(done: Mapping[str, bytes], newest: str) -> bytes:
     """Encode a page of step results. Raises PayloadTooLarge, which names the newest step."""
     stored: Mapping[str, object] = {**done, SMALL_PAGES: True} if SMALL_PAGES in done else done
-    return encode(stored, max_bytes=HISTORY_MAX_BYTES, flat=True,
-                  what=f"what the job's steps returned, with {newest!r},")
+    return encode(
+        stored, max_bytes=HISTORY_MAX_BYTES, flat=True, what=f"what the job's steps returned, with {newest!r},"
+    )
 
 
 def steps_of(data: bytes | None) -> dict[str, bytes]:
@@ -165,24 +182,29 @@ def steps_of(data: bytes | None) -> dict[str, bytes]:
     found: Any = decode(data, max_bytes=HISTORY_MAX_BYTES)
     if found.__class__ is dict and SMALL_PAGES in found:
         found[SMALL_PAGES] = b""
-    if isinstance(found, dict) and all(isinstance(name, str) and isinstance(value, bytes)
-                                       for name, value in found.items()):
+    if isinstance(found, dict) and all(
+        isinstance(name, str) and isinstance(value, bytes) for name, value in found.items()
+    ):
         return found
     raise CodecError("what the job's steps returned can't be read: it is a map of names to results")
 
 
 def describe_duplicate(name: str) -> str:
     """Return the error message for a name that is used twice in one execution."""
-    return (f"step {name!r} comes twice in this run, and a name stands for one thing that is done once: nothing was "
-            f'done for the second one; give each its own, such as f"{name[:50]} {{number}}"')
+    return (
+        f"step {name!r} comes twice in this run, and a name stands for one thing that is done once: nothing was "
+        f'done for the second one; give each its own, such as f"{name[:50]} {{number}}"'
+    )
 
 
 def describe_unstored(names: Iterable[str]) -> str:
     """Return the error message for steps that ran but whose results were not stored, which rules out a retry."""
     found = list(names)
     shown = ", ".join(map(repr, found[:_NAMES_SHOWN])) + (" and others" if len(found) > _NAMES_SHOWN else "")
-    return (f"it fails permanently, as step {shown} was done and the store has not kept what it returned: a retry does "
-            "it again")
+    return (
+        f"it fails permanently, as step {shown} was done and the store has not kept what it returned: a retry does "
+        "it again"
+    )
 
 
 def describe_compensated(job_id: str) -> str:
@@ -192,5 +214,7 @@ def describe_compensated(job_id: str) -> str:
 
 def describe_replayed(names: Sequence[str]) -> str:
     """Return the remark for a failed attempt in which these steps raised a stored error."""
-    return (f"step {', '.join(map(repr, names[:_NAMES_SHOWN]))} was not tried again: it failed in an earlier run, and "
-            "the job went on from that. To have it tried again, raise its error, or `raise ... from` it.")
+    return (
+        f"step {', '.join(map(repr, names[:_NAMES_SHOWN]))} was not tried again: it failed in an earlier run, and "
+        "the job went on from that. To have it tried again, raise its error, or `raise ... from` it."
+    )

@@ -52,8 +52,13 @@ def stored_calls(history: History) -> list[Call]:
             calls[Call("step", entry)] = None
         elif entry.startswith(keys.FAILED) and not _waits_named(history, name := rest.partition(" ")[2]):
             calls[Call("step", name)] = None
-    return [call for call in calls if not history.find(keys.CARRIED + call.name)
-            and call.name not in nested and call.name.rpartition(" (try ")[0] not in nested]
+    return [
+        call
+        for call in calls
+        if not history.find(keys.CARRIED + call.name)
+        and call.name not in nested
+        and call.name.rpartition(" (try ")[0] not in nested
+    ]
 
 
 def kind_changes(history: History, call: Call, key: str) -> list[KindChange]:
@@ -78,9 +83,13 @@ def kind_changes(history: History, call: Call, key: str) -> list[KindChange]:
         others.append("step")
     elif error_class not in _ERRORS_OF_CHILDREN:  # its own: it could not begin
         return []
-    return [KindChange(Call(other, name),
-                       failure is not None or (PRIMITIVES[other].has_result and PRIMITIVES[primitive].has_result))
-            for other in others]
+    return [
+        KindChange(
+            Call(other, name),
+            failure is not None or (PRIMITIVES[other].has_result and PRIMITIVES[primitive].has_result),
+        )
+        for other in others
+    ]
 
 
 def _waits_named(history: History, name: str) -> list[Primitive]:

@@ -38,10 +38,14 @@ _READ_MAX: Final = 200
 _TOPICS: Final = 16
 _POSITION: Final = 1 << 40
 _ID: Final = re.compile(r"([0-9]{1,9})-([0-9]{1,9})-([0-9a-f]{8})")
-REORDERED: Final = ("job.emit outside steps gave other values than in an earlier run, so readers now have them behind "
-                    "the pieces of later steps: emit them in a step, as in job.step(name, job.emit, value)")
-NOT_REPLAYED: Final = ("job.emit was called outside the step {!r} while that ran, and a replay has not repeated those "
-                       "pieces, so readers have lost them: emit within the step, or in a task that the step starts")
+REORDERED: Final = (
+    "job.emit outside steps gave other values than in an earlier run, so readers now have them behind "
+    "the pieces of later steps: emit them in a step, as in job.step(name, job.emit, value)"
+)
+NOT_REPLAYED: Final = (
+    "job.emit was called outside the step {!r} while that ran, and a replay has not repeated those "
+    "pieces, so readers have lost them: emit within the step, or in a task that the step starts"
+)
 REWRITE_MAX_BYTES: Final = 256 << 10
 """The most that is written again to remove pieces. It is one chunk, so that no crash loses a part."""
 
@@ -110,8 +114,9 @@ def head_in(data: bytes | None) -> Head:
     """Decode a head. Raises CodecError."""
     found: Any = [0, 0, 0, []] if data is None else decode(data, array_max=len(data))
     match found:
-        case [int(chunks), int(checksum), int(size_bytes), list(), *_] if (
-                min(chunks, size_bytes) >= 0 and all(isinstance(step, str | None) for step in found[3])):
+        case [int(chunks), int(checksum), int(size_bytes), list(), *_] if min(chunks, size_bytes) >= 0 and all(
+            isinstance(step, str | None) for step in found[3]
+        ):
             return Head(chunks, checksum, size_bytes, tuple(found[3]))
         case _:
             raise _unreadable()
@@ -129,8 +134,9 @@ def entry_of(step: str | None, value: object) -> Entry:
     return Entry(step, encode_result(value, "what the job emitted", PIECE_MAX_BYTES))
 
 
-def append(head: Head, entries: Iterable[Entry | list[Entry]], token: Token,
-           is_stored: Callable[[str], bool]) -> list[Chunk]:
+def append(
+    head: Head, entries: Iterable[Entry | list[Entry]], token: Token, is_stored: Callable[[str], bool]
+) -> list[Chunk]:
     """Return the chunks that append these entries, omitting empty rollbacks and pieces beyond the limit.
 
     The entries of an inner list go into one chunk.
@@ -154,8 +160,18 @@ def append(head: Head, entries: Iterable[Entry | list[Entry]], token: Token,
         elif entry.data is not None and size_bytes <= STREAM_MAX_BYTES:
             size_bytes += entry.size_bytes
             open_steps[entry.step] = None
-            taken.append(entry if size_bytes <= STREAM_MAX_BYTES else entry_of(TRUNCATED, {
-                "truncated": f"the stream has reached its limit of {STREAM_MAX_BYTES >> 20} MiB: the rest is dropped"}))
+            taken.append(
+                entry
+                if size_bytes <= STREAM_MAX_BYTES
+                else entry_of(
+                    TRUNCATED,
+                    {
+                        "truncated": (
+                            f"the stream has reached its limit of {STREAM_MAX_BYTES >> 20} MiB: the rest is dropped"
+                        ),
+                    },
+                )
+            )
 
     for item in entries:
         for entry in item if isinstance(item, list) else (item,):
@@ -171,8 +187,12 @@ def put_chunks(run: tuple[str, Token], chunks: Sequence[Chunk], head_version: in
     """Return the change that stores chunks. It expects the head, so a copy that arrives late changes nothing."""
     job_id, head_id = run[0], stream_id(run[0])
     puts = [Put(DATA, f"{head_id} {head.chunks - 1}", data, job_id, _POSITION + head.chunks) for data, head in chunks]
-    return Change([*puts, Put(DATA, head_id, encode(chunks[-1].head, flat=True), job_id, _POSITION)],
-                  [Expect(DATA, head_id, head_version)], run=run, notify=[topic_of(job_id)])
+    return Change(
+        [*puts, Put(DATA, head_id, encode(chunks[-1].head, flat=True), job_id, _POSITION)],
+        [Expect(DATA, head_id, head_version)],
+        run=run,
+        notify=[topic_of(job_id)],
+    )
 
 
 # Reading
@@ -183,7 +203,8 @@ def read_entries(store: KvStore, job_id: str, head: Head) -> list[Entry]:
     entries: list[Entry] = []
     for first in range(1, head.chunks + 1, _READ_MAX):
         for chunk in store.read_entries(
-                [InList(DATA, job_id, _READ_MAX, _POSITION + first, _POSITION + head.chunks)]).entries[0]:
+            [InList(DATA, job_id, _READ_MAX, _POSITION + first, _POSITION + head.chunks)]
+        ).entries[0]:
             match found := decode(chunk.data, array_max=len(chunk.data)):
                 case [_, _, list(), *_]:
                     entries += map(_entry_in, found[2])
@@ -236,14 +257,19 @@ class Cursor:
                     raise self._reset()
             case _:
                 raise _unreadable()
-        pieces = [_piece(f"{self._next}-{number}-{checksum:08x}", entry)
-                  for number, entry in enumerate(found[2][self._skip :], self._skip)]
+        pieces = [
+            _piece(f"{self._next}-{number}-{checksum:08x}", entry)
+            for number, entry in enumerate(found[2][self._skip :], self._skip)
+        ]
         self._next, self._skip, self._checksum = self._next + 1, 0, checksum
         return pieces
 
     def _reset(self) -> StreamReset:
-        return StreamReset(f"the stream of job {self.job_id} no longer has the piece that was read last: the job was "
-                           "rerun, or the store has lost writes; drop all pieces and read from the start", self.job_id)
+        return StreamReset(
+            f"the stream of job {self.job_id} no longer has the piece that was read last: the job was "
+            "rerun, or the store has lost writes; drop all pieces and read from the start",
+            self.job_id,
+        )
 
 
 def _entry_in(plain: Any) -> Entry:
@@ -264,6 +290,7 @@ def _piece(piece_id: str, plain: Any) -> Piece:
 
 # Keeps a stream in order when a replay emits again what the job emitted outside steps. To roll those pieces back and
 # append them would move them behind the pieces of finished steps, which are not repeated.
+
 
 class Mark(Enum):
     """A point in a run after which it repeats no more pieces."""

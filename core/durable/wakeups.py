@@ -41,17 +41,24 @@ class WakeSnapshot(NamedTuple):
 
 def calls_for_parents(feed: Iterable[JobChange], concluded: Container[str] = ()) -> list[WakeRequest]:
     """Return wake-up requests for the parents of ended children, but for the completions in `concluded`."""
-    ended = [one.job_id for one in feed if one.job_id.startswith(CHILD) and one.state not in LIVE
-             and not (one.state is JobState.COMPLETED and one.job_id in concluded)]
+    ended = [
+        one.job_id
+        for one in feed
+        if one.job_id.startswith(CHILD)
+        and one.state not in LIVE
+        and not (one.state is JobState.COMPLETED and one.job_id in concluded)
+    ]
     return [WakeRequest(mailbox_id, "") for mailbox_id in dict.fromkeys(ended) if not is_member(mailbox_id)]
 
 
 def called(request: WakeRequest, waiting: Iterable[KvEntry]) -> list[KvEntry]:
     """Return the waiters at the request's mailbox that it is meant for."""
+
     def is_meant(entry: KvEntry) -> bool:
         found = awaited_in(entry)
-        return found is not None and (found.stored == (WaitKind.EVENT, request.name) if request.name
-                                      else found.what is WaitKind.JOB)
+        return found is not None and (
+            found.stored == (WaitKind.EVENT, request.name) if request.name else found.what is WaitKind.JOB
+        )
 
     return list(filter(is_meant, waiting))
 
@@ -94,8 +101,10 @@ def stays(jobs: Sequence[str], refused: Collection[str], seen: WakeSnapshot) -> 
 
     A waiting job that has left its wait list is already awake.
     """
-    return any(is_on_its_way(job_id, seen) or (job_id in refused and seen.states[job_id] is JobState.DELAYED)
-               for job_id in jobs)
+    return any(
+        is_on_its_way(job_id, seen) or (job_id in refused and seen.states[job_id] is JobState.DELAYED)
+        for job_id in jobs
+    )
 
 
 def only_with(change: Change, *others: Change) -> Change:
@@ -104,11 +113,13 @@ def only_with(change: Change, *others: Change) -> Change:
         expects=[*change.expects, *(one for other in others for one in other.expects)],
         acks=[*change.acks, *(n for other in others for n in other.acks)],
         moves=[*change.moves, *(move for other in others for move in other.moves if move.needed)],
-        unless_feed_of=max(one.unless_feed_of for one in (change, *others)))
+        unless_feed_of=max(one.unless_feed_of for one in (change, *others)),
+    )
 
 
-def after_call(entry: KvEntry | None, request: WakeRequest, seen: WakeSnapshot, wakeups: Sequence[Change], *,
-               again: bool) -> list[Change]:
+def after_call(
+    entry: KvEntry | None, request: WakeRequest, seen: WakeSnapshot, wakeups: Sequence[Change], *, again: bool
+) -> list[Change]:
     """Return the changes that keep a request for later, unless all its `wakeups` apply in the same write.
 
     `entry` is None for a request from the change feed. Of two writes to an entry, the last one counts.

@@ -69,8 +69,9 @@ class Customer:
         names = [] if self.tag else [tenant_and_keys(job.key_spec)[0] if self.tenant else serial_key(job.key_spec)]
         if job.body and self.tag:
             names += read_body(job.body).options.get("tags") or ()
-        elif job.body and self.tenant and job.name == FLOW_NAME and (
-                tenant := read_body(job.body).options.get("tenant")):
+        elif (
+            job.body and self.tenant and job.name == FLOW_NAME and (tenant := read_body(job.body).options.get("tenant"))
+        ):
             names.append(tenant.name)
         return {name for name in names if name and name.strip().lower() == self.name.strip().lower()}
 
@@ -95,7 +96,8 @@ class KeyUsers(NamedTuple):
         Use alone proves nothing, as others' jobs may be pruned. Nor does the name: `product:7` is not tenant 7's.
         """
         return self._is_given(key) or (
-            self.customer.is_named_in(key) and _covers(key, self.own) and not _covers(key, self.others))
+            self.customer.is_named_in(key) and _covers(key, self.own) and not _covers(key, self.others)
+        )
 
     def owns_state(self, key: str, owners: Owners | None) -> bool:
         """Return True if only the customer's jobs have saved a state, as far as that was recorded."""

@@ -38,7 +38,11 @@ def rewrite_entries(store: KvStore, kind: str, edit: Edit) -> set[str]:
 
 def _edited(kind: str, edit: Edit, found: Found) -> tuple[Change, set[str]]:
     (entries,) = found.entries
-    writes = [Drop(kind, one.id) if (data := edit(one)) is None
-              else Put(kind, one.id, data, one.list_name, one.position) for one in entries]
-    return (Change(writes, [Expect(kind, one.id, one.version) for one in entries]),
-            {one.id for one in writes if isinstance(one, Drop)})
+    writes = [
+        Drop(kind, one.id) if (data := edit(one)) is None else Put(kind, one.id, data, one.list_name, one.position)
+        for one in entries
+    ]
+    return (
+        Change(writes, [Expect(kind, one.id, one.version) for one in entries]),
+        {one.id for one in writes if isinstance(one, Drop)},
+    )

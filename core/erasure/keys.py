@@ -51,10 +51,14 @@ class KeySearch:
         users = found.users
         self._rules = read_settings(store).keys.keys()
         # A prefix's retention may be all that keeps others' states, whose jobs are long pruned.
-        self.shared |= {key for key in self._rules - users.customer.keys
-                        if key.endswith("*") and users.customer.is_named_in(key)}
-        names = {*_key_names(store), *self._rules,
-                 *(one.unique_key for one in found.tombstones if one.id not in found.jobs)}
+        self.shared |= {
+            key for key in self._rules - users.customer.keys if key.endswith("*") and users.customer.is_named_in(key)
+        }
+        names = {
+            *_key_names(store),
+            *self._rules,
+            *(one.unique_key for one in found.tombstones if one.id not in found.jobs),
+        }
         candidates = {*names, *users.own, *map(Names(()).of, users.own)} - self.shared
         self.keys = set(filter(users.owns_key, candidates)) | self.states
         self.stored = (self.keys & names) - self.states
@@ -101,13 +105,15 @@ class KeySearch:
             set_rule(store, None, key, RetentionRule())
         for part in in_parts(sorted(self.keys)):
             drops = [Drop(kind, key) for key in part for kind in (LIMIT, SPENT, STOP)]
-            store.apply_changes([Change([*drops, move_guard(ADMISSION_GUARD)],
-                                        feed_items=[erased_keys_item(part), *RELOAD])])
+            store.apply_changes(
+                [Change([*drops, move_guard(ADMISSION_GUARD)], feed_items=[erased_keys_item(part), *RELOAD])]
+            )
         if self.stored:
             rewrite_entries(store, MINUTE, self._minute_without_keys)
             rewrite_entries(store, PERIOD, self._period_without_keys)
-        rewrite_entries(store, changes.CHANGE,
-                        partial(changes.erased, self.keys | schedules, self._users.customer.is_named_in))
+        rewrite_entries(
+            store, changes.CHANGE, partial(changes.erased, self.keys | schedules, self._users.customer.is_named_in)
+        )
         for key in sorted(self.states):
             state.forget(store, key)
 

@@ -75,16 +75,21 @@ class Erasure:
                 Nothing was changed.
         """
         if self._files and files_of(self._store) is None:
-            raise UsageError(f"{len(self._files):,} result(s) are in files, so nothing was erased: set "
-                             "CALLBOARD_RESULTS as on the nodes")
+            raise UsageError(
+                f"{len(self._files):,} result(s) are in files, so nothing was erased: set "
+                "CALLBOARD_RESULTS as on the nodes"
+            )
         if (files := files_of(self._store)) and foreign_files(self._store, files, [*self._files]):
             raise UsageError(f"nothing was erased: {FOREIGN}")
         self._polls, busy, kept = round(timeout_s / _POLL_S), set[str](), set[str]()
         for _ in range(_ROUNDS_MAX):
             if self._stop(sleep):  # until they stopped, they could start children and save states
                 self._found, self._found_keys = self._search()
-            busy = {*self._live(list(self._found.jobs)), *self._found.debounced,
-                    *wake_parents(self._store, self._found)}
+            busy = {
+                *self._live(list(self._found.jobs)),
+                *self._found.debounced,
+                *wake_parents(self._store, self._found),
+            }
             kept = self._with_ancestors(busy | self._found.needed)
             self._delete([job_id for job_id in reversed(self._found.jobs) if job_id not in kept], is_all=not kept)
             self._found, self._found_keys = self._search()
@@ -131,8 +136,12 @@ class Erasure:
         found, kept, new = self._found, set[str](), set(job_ids)
         while new:
             kept |= new
-            new = {one for job_id in new for one in (found.found_by.get(job_id, job_id), flow_of(job_id))
-                   if one in found.jobs and one not in kept}
+            new = {
+                one
+                for job_id in new
+                for one in (found.found_by.get(job_id, job_id), flow_of(job_id))
+                if one in found.jobs and one not in kept
+            }
         return kept
 
     def _delete(self, job_ids: Sequence[str], *, is_all: bool) -> None:
@@ -157,20 +166,37 @@ class Erasure:
         rewrite_entries(self._store, tags.TAGGED, partial(tags.batch_without, job_ids, deleted))
 
     def _report(self, left: Collection[str], pending: list[str]) -> EraseReport:
-        pending += _reason(self._found.needed, "kept for a workflow that others share, and that may need the result: "
-                                               "{}; repeat the command when that has completed or is forgotten")
+        pending += _reason(
+            self._found.needed,
+            "kept for a workflow that others share, and that may need the result: "
+            "{}; repeat the command when that has completed or is forgotten",
+        )
         if self._found.unreadable:
-            pending.append(f"{self._found.unreadable:,} job(s) are encrypted, and may hide more: repeat the command "
-                           "with their payload key in CALLBOARD_PAYLOAD_KEY")
+            pending.append(
+                f"{self._found.unreadable:,} job(s) are encrypted, and may hide more: repeat the command "
+                "with their payload key in CALLBOARD_PAYLOAD_KEY"
+            )
         if (similar := sorted(self._found.users.similar)) and not (self._jobs or self._states):
-            pending.append(f"no job has exactly {self._customer.name!r}, but some have {similar[0]!r}: if that is the "
-                           "same customer, erase it by that name")
-        jobs = Counter(state.name.lower() for job_id, state in self._jobs.items()
-                       if state is not JobState.FORGOTTEN and job_id not in left)
+            pending.append(
+                f"no job has exactly {self._customer.name!r}, but some have {similar[0]!r}: if that is the "
+                "same customer, erase it by that name"
+            )
+        jobs = Counter(
+            state.name.lower()
+            for job_id, state in self._jobs.items()
+            if state is not JobState.FORGOTTEN and job_id not in left
+        )
         return EraseReport(
-            dict(jobs), _sorted(self._states), _sorted(self._keys - self._states), _sorted(self._schedules),
-            len(self._files), _sorted(self._shared_keys), _sorted(self._shared_jobs - self._jobs.keys()),
-            tuple(pending), tuple(similar))
+            dict(jobs),
+            _sorted(self._states),
+            _sorted(self._keys - self._states),
+            _sorted(self._schedules),
+            len(self._files),
+            _sorted(self._shared_keys),
+            _sorted(self._shared_jobs - self._jobs.keys()),
+            tuple(pending),
+            tuple(similar),
+        )
 
 
 def _reason(job_ids: Collection[str], text: str) -> list[str]:

@@ -67,8 +67,13 @@ class JobSearch:
         self.until_ms = store.store_now_ms()
         self._follow(self._set_aside_mixed())
         self._follow(self._claim_workflows())
-        self.users.others.update(key for jobs in self._workflows.values() for job_id, job in jobs.items()
-                                 if job_id not in self.jobs for key in keys_in(job.key_spec))
+        self.users.others.update(
+            key
+            for jobs in self._workflows.values()
+            for job_id, job in jobs.items()
+            if job_id not in self.jobs
+            for key in keys_in(job.key_spec)
+        )
         self.tombstones = list(filter(self._may_be_own, store.tombstones()))
         self.shared = self._shared()
         self.needed = self._needed()
@@ -103,8 +108,9 @@ class JobSearch:
             unseen.discard(job.id)
             if job.name.startswith(HOOK_PREFIX) and not customer.excludes(job.key_spec):
                 with suppress(CodecError):  # as in `_is_own`
-                    self._hooks[str(read_body(job.body).arguments.get("job_id"))][job.id] = _Job(job.state,
-                                                                                                 job.key_spec)
+                    self._hooks[str(read_body(job.body).arguments.get("job_id"))][job.id] = _Job(
+                        job.state, job.key_spec
+                    )
             if is_own and job.list_name == debounce.WAIT_LIST:
                 debounced.add(job.id)
         gone = {job_id: _Job() for job_id in sorted(unseen)}
@@ -113,8 +119,12 @@ class JobSearch:
             self._ambiguous = {*gone, *(job.id for job in trimmed)} - customer.jobs
             gone = {job_id: job for job_id, job in gone.items() if job_id not in self._ambiguous}
         for job in trimmed:
-            self._visit(job.id, _Job(job.state, job.key_spec), is_own=job.id not in self._ambiguous,
-                        is_workflow=job.name == FLOW_NAME)
+            self._visit(
+                job.id,
+                _Job(job.state, job.key_spec),
+                is_own=job.id not in self._ambiguous,
+                is_workflow=job.name == FLOW_NAME,
+            )
         self._visit_removed(gone)
         return debounced
 
@@ -165,10 +175,18 @@ class JobSearch:
             for part in in_parts(job_ids, PAGE):
                 links += [(link.parent, link.child) for link in children_among(self._store, part)]
                 links += [link for link in undone_by(self._store, part).items() if link[1]]
-            new = {job_id: (job, parent) for parent, flow in links for job_id, job in self._own_in(flow).items()
-                   if job_id not in self.jobs}
-            new |= {job_id: (job, parent) for parent in job_ids for job_id, job in self._hooks.get(parent, {}).items()
-                    if job_id not in self.jobs}
+            new = {
+                job_id: (job, parent)
+                for parent, flow in links
+                for job_id, job in self._own_in(flow).items()
+                if job_id not in self.jobs
+            }
+            new |= {
+                job_id: (job, parent)
+                for parent in job_ids
+                for job_id, job in self._hooks.get(parent, {}).items()
+                if job_id not in self.jobs
+            }
             for job_id, (job, parent) in new.items():
                 self._add(job_id, job, parent)
             job_ids = list(new)
@@ -177,9 +195,15 @@ class JobSearch:
         """Add the workflows that have only the customer's jobs. The pruned jobs of a group may have been anyone's."""
         members = {flow_of(job_id): job_id for job_id in self.jobs if flow_of(job_id) not in self.jobs}
         flows = [flow for flow in members if all(one in self.jobs for one in self._workflows[flow] if one != flow)]
-        unknown = {row.flow for part in in_parts(flows) for row in self._store.flows(part)
-                   for step in plan_of(row).steps if step.many
-                   for index in range(len(step.jobs)) if step.job_id(row.flow, index) not in self.jobs}
+        unknown = {
+            row.flow
+            for part in in_parts(flows)
+            for row in self._store.flows(part)
+            for step in plan_of(row).steps
+            if step.many
+            for index in range(len(step.jobs))
+            if step.job_id(row.flow, index) not in self.jobs
+        }
         claimed = [flow for flow in flows if flow not in unknown]
         for flow in claimed:
             self._add(flow, self._workflows[flow].get(flow, _Job()), members[flow])
@@ -190,8 +214,9 @@ class JobSearch:
         return {*map(flow_of, self.jobs), *parents, *self._ambiguous} - self.jobs.keys()
 
     def _needed(self) -> set[str]:
-        unfinished = {flow for flow in self.shared
-                      if self._workflows[flow].get(flow, _Job()).state in {*LIVE, JobState.FAILED}}
+        unfinished = {
+            flow for flow in self.shared if self._workflows[flow].get(flow, _Job()).state in {*LIVE, JobState.FAILED}
+        }
         found: set[str] = set()
         for part in in_parts([job_id for job_id in self.jobs if flow_of(job_id) in unfinished], PAGE):
             found.update(job.id for job in self._store.records(part) if job.result)

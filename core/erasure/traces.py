@@ -40,8 +40,11 @@ _FEED_PAGE: Final = 10_000
 def wake_parents(store: JobStore, found: JobSearch) -> set[str]:
     """Wake others' jobs that wait for a child of the customer. Return the children whose parent can't be woken yet."""
     parents, later = sorted(found.shared), set[str]()
-    waits = [entry for entry in (all_entries(store, AWAITS) if parents else ())
-             if entry.list_name in found.jobs and waiter_of(entry) in found.shared]
+    waits = [
+        entry
+        for entry in (all_entries(store, AWAITS) if parents else ())
+        if entry.list_name in found.jobs and waiter_of(entry) in found.shared
+    ]
     seen = WakeSnapshot(store.store_now_ms(), states_of(store, parents), holds_of(store, parents))
     for entry in waits:
         if is_on_its_way(waiter_of(entry), seen):
@@ -63,8 +66,11 @@ class Traces:
     def large_results(self) -> dict[KvEntry, large_results.Kept]:
         """Return the entries that list the jobs' files and expiring results."""
         names = set(map(large_results.name_of, self._guests))
-        return {entry: kept for entry in all_entries(self._store, LARGE)
-                if (kept := kept_in(entry)) is not None and (kept.owner in self._ids or entry.id in names)}
+        return {
+            entry: kept
+            for entry in all_entries(self._store, LARGE)
+            if (kept := kept_in(entry)) is not None and (kept.owner in self._ids or entry.id in names)
+        }
 
     def feed(self) -> list[JobChange]:
         """Return their changes that the leader has not read, except those that another's workflow needs."""
@@ -79,7 +85,8 @@ class Traces:
         # The leader counts all wait lists again, so it can do without another's item too.
         users, joined = self._found.users, unpack_joined(change.data) if change.state is JobState.WAITING else None
         return joined is not None and (
-            users.customer.is_named_in(joined.wait_list) or serial_of_list(joined.wait_list) in users.own)
+            users.customer.is_named_in(joined.wait_list) or serial_of_list(joined.wait_list) in users.own
+        )
 
     def erase(self) -> None:
         """Delete the traces. The jobs must have ended."""
@@ -96,9 +103,17 @@ class Traces:
             store.apply_changes([*(Change(acks=[one.n]) for one in items), Change(feed_items=RELOAD)])
         for part in in_parts(ids, PAGE):  # after the feed, from which the leader would write a plan again
             plans = store.read_entries([ByIds(PLAN, part)]).entries[0]
-            store.apply_changes([Change([*(Drop(RESULT, job_id) for job_id in part if is_member(job_id)),
-                                         *(Drop(PLAN, entry.id) for entry in plans),
-                                         *(Sweep(RESULT, entry.id + MEMBER, prefix=True) for entry in plans)])])
+            store.apply_changes(
+                [
+                    Change(
+                        [
+                            *(Drop(RESULT, job_id) for job_id in part if is_member(job_id)),
+                            *(Drop(PLAN, entry.id) for entry in plans),
+                            *(Sweep(RESULT, entry.id + MEMBER, prefix=True) for entry in plans),
+                        ]
+                    )
+                ]
+            )
         for part in in_parts(ids, PAGE):
             store.apply_changes([Change([Drop(kind, job_id) for job_id in part for kind in (CELERY_RESULT, REVOKED)])])
         rewrite_entries(store, CELERY_CHORD, lambda one: None if one.id.partition(" ")[2] in self._ids else one.data)
@@ -131,6 +146,7 @@ class Traces:
 
 def erase_caches(store: JobStore, found: JobSearch, keys: Collection[str]) -> None:
     """Delete the counts and broadcasts that name the customer. The leader counts again."""
+
     def unless_named(entry: KvEntry) -> bytes | None:
         text = _text(entry)
         return None if found.users.customer.is_named_in(text) or any(key in text for key in keys) else entry.data

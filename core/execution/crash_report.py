@@ -16,8 +16,11 @@ def crash_traceback(report: bytes, hidden: tuple[str, ...]) -> str:
     title, *threads = report.decode(errors="replace").split("\n\n")
     lines: list[str] = []
     for thread in [one for one in threads if one.startswith(("Current thread 0x", "Stack"))] or threads:
-        frames = [f'  File "{file}", line {number}, in {name}' for file, number, name in _FRAME.findall(thread)
-                  if not file.startswith(hidden)]
+        frames = [
+            f'  File "{file}", line {number}, in {name}'
+            for file, number, name in _FRAME.findall(thread)
+            if not file.startswith(hidden)
+        ]
         if frames:
             lines += ["Traceback (most recent call last):", *reversed(frames)]
     return "\n".join([*lines, title.partition("\n")[0], ""]) if lines else ""

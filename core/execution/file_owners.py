@@ -25,9 +25,11 @@ if TYPE_CHECKING:
 
 FILE_OWNERS: Final = "file_owners"
 OWNERS_MAX: Final = 100
-FOREIGN: Final = ("some result files were written under another store address, or this store was restored from a "
-                  "backup, so another store may need them; if no other store uses this folder's files, run "
-                  "`callboard adopt-files` with this address")
+FOREIGN: Final = (
+    "some result files were written under another store address, or this store was restored from a "
+    "backup, so another store may need them; if no other store uses this folder's files, run "
+    "`callboard adopt-files` with this address"
+)
 _ID: Final = "all"
 _QUERY: Final = ByIds(FILE_OWNERS, (_ID,))
 _ADOPTED: Final = 1
@@ -82,11 +84,14 @@ def foreign_files(store: KvStore, files: ResultFiles, names: Sequence[str]) -> l
 
 def adopt_files(store: KvStore, owner: str) -> None:
     """Let an owner delete all files that the store refers to."""
+
     def decide(found: Found) -> tuple[Change, None]:
         entries, markers = found.entries
         owners = [*(other for other in _words_in(entries) if other != owner), owner]
-        return Change([put_owners(owners), *(Put(FILE_OWNERS, owner, one.data, position=_ADOPTED) for one in markers)],
-                      [_unchanged(_ID, entries), _unchanged(owner, markers)]), None
+        return Change(
+            [put_owners(owners), *(Put(FILE_OWNERS, owner, one.data, position=_ADOPTED) for one in markers)],
+            [_unchanged(_ID, entries), _unchanged(owner, markers)],
+        ), None
 
     decide_and_write(store, [_QUERY, ByIds(FILE_OWNERS, (owner,))], decide, "the owners of result files", durable=True)
 

@@ -73,7 +73,9 @@ class HeldJobs(Mapping[Token, TakenJob]):
             return [Outcome(job.held, OutcomeKind.COMPLETED)]
         found: list[Outcome | Completed] = [
             Completed(one.assigned.held(start), stop - start)
-            for one in self._many.get(_key(run.token), ()) for start, stop in _runs(one.among(run))]
+            for one in self._many.get(_key(run.token), ())
+            for start, stop in _runs(one.among(run))
+        ]
         if self._single and jobs_in(found) < run.jobs:
             found += [end for token in run.among(self._single) for end in self.completed(TokenRange(token))]
         return found
@@ -111,7 +113,10 @@ class HeldJobs(Mapping[Token, TakenJob]):
         """Return the total size of the held jobs' bodies."""
         return sum(len(job.body) for job in self._single.values()) + sum(
             sum(map(len, one.assigned.bodies[start:stop]))
-            for opens in self._many.values() for one in opens for start, stop in _runs(one.bits))
+            for opens in self._many.values()
+            for one in opens
+            for start, stop in _runs(one.bits)
+        )
 
     def _open(self, token: Token) -> _Open | None:
         for one in self._many.get(_key(token), ()):
@@ -122,7 +127,8 @@ class HeldJobs(Mapping[Token, TakenJob]):
     def __contains__(self, token: object) -> bool:
         """Return True if the job is held."""
         return token in self._single or (
-            bool(self._many) and isinstance(token, Token) and self._open(token) is not None)
+            bool(self._many) and isinstance(token, Token) and self._open(token) is not None
+        )
 
     def __getitem__(self, token: Token) -> TakenJob:
         """Return a held job. Raises KeyError."""

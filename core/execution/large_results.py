@@ -118,26 +118,34 @@ def store_large(store: KvStore, run: _Writer, data: bytes, step: str = "") -> by
 
 def _put_parts(store: KvStore, run: _Writer, name: str, kept: Kept, data: bytes) -> None:
     if len(data) > LARGE_MAX_BYTES:
-        raise PayloadTooLarge(f"it is {len(data):,} bytes encoded, the limit is {LARGE_MAX_BYTES:,}; name a folder or "
-                              "an address in CALLBOARD_RESULTS, or store the data elsewhere and return where")
+        raise PayloadTooLarge(
+            f"it is {len(data):,} bytes encoded, the limit is {LARGE_MAX_BYTES:,}; name a folder or "
+            "an address in CALLBOARD_RESULTS, or store the data elsewhere and return where"
+        )
     parts = _parts(len(data))
     first: list[Put | Drop] = [*drop_parts(name, parts)]
     if kept.expires:
         first.append(_put_kept(name, kept._replace(parts_bytes=len(data), files=_files_before(store, name))))
     for number in range(parts):  # one at a time: a store serves nobody else meanwhile
-        part = Put(DATA, f"{name} {number}", data[number * PART_BYTES : (number + 1) * PART_BYTES], kept.owner,
-                   EXPIRING if kept.expires else 0)
+        part = Put(
+            DATA,
+            f"{name} {number}",
+            data[number * PART_BYTES : (number + 1) * PART_BYTES],
+            kept.owner,
+            EXPIRING if kept.expires else 0,
+        )
         _write(store, run, kept, [part] if number else [part, *first])
 
 
-def _put_file(store: KvStore, run: _Writer, name: str, kept: Kept, data: bytes, *,
-              files: ResultFiles) -> str:
+def _put_file(store: KvStore, run: _Writer, name: str, kept: Kept, data: bytes, *, files: ResultFiles) -> str:
     """Write a result file. It is recorded in the store first, so that a crash leaves no orphan."""
     before, new = _files_before(store, name), files.new_name()
     if (sealing := sealing_of(cast("JobStore", store))) is not None:
         if len(data) > _SEALED_MAX_BYTES:
-            raise PayloadTooLarge(f"it is {len(data):,} bytes encoded, and with a payload key the limit is "
-                                  f"{_SEALED_MAX_BYTES:,}; store the data elsewhere and return where")
+            raise PayloadTooLarge(
+                f"it is {len(data):,} bytes encoded, and with a payload key the limit is "
+                f"{_SEALED_MAX_BYTES:,}; store the data elsewhere and return where"
+            )
         data = sealing.seal(data, _FILE, new)
     _write(store, run, kept, [_put_kept(name, kept._replace(files=[*before, new]))])
     foreign = foreign_files(store, files, before)
@@ -164,8 +172,11 @@ def _put_kept(name: str, kept: Kept) -> Put:
 
 def _write(store: KvStore, run: _Writer, kept: Kept, writes: Sequence[Put | Drop]) -> None:
     job_id, token = run
-    change = (Change(writes, owner=job_id) if token is None else
-              Change(writes, run=(job_id, token), owner="" if kept.owner == job_id else kept.owner))
+    change = (
+        Change(writes, owner=job_id)
+        if token is None
+        else Change(writes, run=(job_id, token), owner="" if kept.owner == job_id else kept.owner)
+    )
     if not store.apply_changes([change], durable=True).done[0]:
         raise StaleToken(f"job {run[0]} has been reassigned, or its workflow is gone: what it returned is not kept")
 
@@ -187,8 +198,10 @@ def whole(store: KvStore, data: bytes) -> bytes:
         return data
     data = _read_file(store, reference) if reference.in_file else _read_parts(store, reference)
     if sha256(data).digest() != reference.digest:
-        raise CodecError(f"a large result of {reference.size_bytes:,} bytes is not what was written: it was changed, "
-                         "or its job has run again since")
+        raise CodecError(
+            f"a large result of {reference.size_bytes:,} bytes is not what was written: it was changed, "
+            "or its job has run again since"
+        )
     return data
 
 
@@ -197,8 +210,10 @@ def _read_parts(store: KvStore, reference: Reference) -> bytes:
     for number in range(_parts(reference.size_bytes)):
         (found,) = store.read_entries([ByIds(DATA, [f"{reference.name} {number}"])]).entries
         if not found:
-            raise ResultLost(f"a large result of {reference.size_bytes:,} bytes is gone: it goes with its job or "
-                             "workflow, or when its result_ttl is over")
+            raise ResultLost(
+                f"a large result of {reference.size_bytes:,} bytes is gone: it goes with its job or "
+                "workflow, or when its result_ttl is over"
+            )
         parts.append(found[0].data)
     return b"".join(parts)
 
@@ -206,12 +221,15 @@ def _read_parts(store: KvStore, reference: Reference) -> bytes:
 def _read_file(store: KvStore, reference: Reference) -> bytes:
     what, files = f"a large result of {reference.size_bytes:,} bytes", files_of(store)
     if files is None:
-        raise ResultLost(f"{what} lies in a file, and this process does not know where: set CALLBOARD_RESULTS as on "
-                         "the nodes")
+        raise ResultLost(
+            f"{what} lies in a file, and this process does not know where: set CALLBOARD_RESULTS as on the nodes"
+        )
     data = files.read(reference.name, reference.size_bytes + _SEAL_MAX_BYTES)
     if data is None:
-        raise ResultLost(f"{what} is not where CALLBOARD_RESULTS says (file {reference.name}): it has gone with its "
-                         "job or its result_ttl, or the node that wrote it has another place")
+        raise ResultLost(
+            f"{what} is not where CALLBOARD_RESULTS says (file {reference.name}): it has gone with its "
+            "job or its result_ttl, or the node that wrote it has another place"
+        )
     sealing = sealing_of(cast("JobStore", store))
     return data if sealing is None else sealing.open(data, _FILE, reference.name)
 
@@ -275,10 +293,16 @@ def prune_due(store: JobStore, epoch: Epoch, retention_s: float = LATER_MS / 100
 
     pause_ms = max(SOON_MS, round(retention_s * 1000))
     written = store.apply_changes([_change(entry, kept, min(stays_ms(kept), pause_ms)) for entry, kept in due], epoch)
-    over = [Over(entry.id, written.version, kept.files) for (entry, kept), done in zip(due, written.done, strict=True)
-            if done and kept is not None and kept.files and not stays_ms(kept)]
-    return Cleanup(over, more=len(due) == CHECKS_MAX or len(due) < len(found.entries[0]),
-                   removed=not all(stays_ms(kept) for _, kept in due))
+    over = [
+        Over(entry.id, written.version, kept.files)
+        for (entry, kept), done in zip(due, written.done, strict=True)
+        if done and kept is not None and kept.files and not stays_ms(kept)
+    ]
+    return Cleanup(
+        over,
+        more=len(due) == CHECKS_MAX or len(due) < len(found.entries[0]),
+        removed=not all(stays_ms(kept) for _, kept in due),
+    )
 
 
 def _first(entries: Sequence[KvEntry]) -> list[tuple[KvEntry, Kept | None]]:
@@ -315,7 +339,12 @@ def remove_files(store: JobStore, files: ResultFiles, over: Sequence[Over]) -> N
     foreign = set(foreign_files(store, files, names))
     for name in {*names} - foreign:
         files.remove(name)
-    store.apply_changes([Change([Drop(LARGE, one.entry_id)], [Expect(LARGE, one.entry_id, one.version)])
-                         for one in over if foreign.isdisjoint(one.files)])
+    store.apply_changes(
+        [
+            Change([Drop(LARGE, one.entry_id)], [Expect(LARGE, one.entry_id, one.version)])
+            for one in over
+            if foreign.isdisjoint(one.files)
+        ]
+    )
     if foreign:
         raise Conflict(FOREIGN)

@@ -20,8 +20,12 @@ SERIES_MAX: Final = 1_000
 OTHERS: Final = "(others)"
 """The job label for pairs beyond that limit."""
 OUTCOMES: Final = {
-    OutcomeKind.COMPLETED: "completed", OutcomeKind.FAILED: "failed", OutcomeKind.RETRY: "retried",
-    OutcomeKind.LOST: "lost", OutcomeKind.CANCELLED: "cancelled", OutcomeKind.SNOOZED: "snoozed",
+    OutcomeKind.COMPLETED: "completed",
+    OutcomeKind.FAILED: "failed",
+    OutcomeKind.RETRY: "retried",
+    OutcomeKind.LOST: "lost",
+    OutcomeKind.CANCELLED: "cancelled",
+    OutcomeKind.SNOOZED: "snoozed",
 }
 """The reported outcomes. A released job has not run, so it is not counted."""
 
@@ -107,8 +111,9 @@ class Meter:
         """Record simultaneous completions of similar jobs: at least one timed, and `unseen` with zero duration."""
         self._add([(job, ran) for ran in seen], unseen=unseen)
 
-    def _add(self, runs: Sequence[tuple[TakenJob, Span]], outcome: str = OUTCOMES[OutcomeKind.COMPLETED],
-             unseen: int = 0) -> None:
+    def _add(
+        self, runs: Sequence[tuple[TakenJob, Span]], outcome: str = OUTCOMES[OutcomeKind.COMPLETED], unseen: int = 0
+    ) -> None:
         """Record jobs of one name and queue. `unseen` more are like the first, and took no time."""
         if not runs:
             return

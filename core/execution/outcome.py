@@ -55,9 +55,13 @@ _UNEXPLAINED: Final = {
     EndKind.DISPLACED: ErrorRecord("ChildDied", "its process was killed for the sake of another job"),
     EndKind.INTERRUPTED: ErrorRecord("Interrupted", "the node stopped before the job was done"),
 }
-_SLEPT_ONCE: Final = encode_error(ErrorRecord(
-    "PermanentError", "it would sleep or wait, and start again after that, but it is at_most_once: it never starts "
-    "twice; leave that option out, and do in a step what must be done once"))
+_SLEPT_ONCE: Final = encode_error(
+    ErrorRecord(
+        "PermanentError",
+        "it would sleep or wait, and start again after that, but it is at_most_once: it never starts "
+        "twice; leave that option out, and do in a step what must be done once",
+    )
+)
 _MADE_ROOM: Final = encode_error(ErrorRecord("Snooze", "it ended early, as its node was stopping"))
 
 

@@ -111,8 +111,11 @@ def _change(job_id: str, more: Printed, entry: KvEntry | None) -> Change:
     lines = sorted([*before.lines, *(line for line in more.lines if line not in known)], key=lambda line: line.at_ms)
     after = newest(lines, before.earlier + more.earlier)
     data = encode([after.earlier, after.lines, merged([*before.usage, *more.usage])], what="a job's output", flat=True)
-    return Change([Put(DATA, _id(job_id), data, job_id)],
-                  [Expect(DATA, _id(job_id), ABSENT if entry is None else entry.version)], owner=job_id)
+    return Change(
+        [Put(DATA, _id(job_id), data, job_id)],
+        [Expect(DATA, _id(job_id), ABSENT if entry is None else entry.version)],
+        owner=job_id,
+    )
 
 
 def _id(job_id: str) -> str:
@@ -128,8 +131,9 @@ def _printed_in(entry: KvEntry) -> Printed:
         found = None
     match found:
         case [int(earlier), [*rows], *more] if None not in (lines := [_line_in(row) for row in rows]):
-            return Printed([line for line in lines if line is not None], max(0, min(earlier, 1 << 53)),
-                           usage=_usage_in(more))
+            return Printed(
+                [line for line in lines if line is not None], max(0, min(earlier, 1 << 53)), usage=_usage_in(more)
+            )
         case _:
             return Printed(unreadable="another program has written it")
 

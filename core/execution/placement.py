@@ -51,7 +51,9 @@ class ProcessLoad(NamedTuple):
 
 
 def place(
-    pending: Iterable[tuple[float, Need, int]], processes: Sequence[ProcessLoad], ahead_max_s: float = AHEAD_MAX_S,
+    pending: Iterable[tuple[float, Need, int]],
+    processes: Sequence[ProcessLoad],
+    ahead_max_s: float = AHEAD_MAX_S,
 ) -> list[tuple[int, int]]:
     """Place the first waiting jobs, and return (process index, job count) pairs in job order. The rest keep waiting.
 
@@ -118,8 +120,12 @@ class _Loads:
 
     def _fit(self, slots: int, held: int, work_s: float, expected_s: float, most: int) -> int:
         """Return the number of jobs that may queue in a worker process that has capacity for at least one."""
-        return bisect_right(range(most), self._ahead_max_s, 1,
-                            key=lambda before: _key(slots, held + before, work_s + before * expected_s))
+        return bisect_right(
+            range(most),
+            self._ahead_max_s,
+            1,
+            key=lambda before: _key(slots, held + before, work_s + before * expected_s),
+        )
 
 
 def _key(slots: int, held: int, work_s: float) -> float:

@@ -199,7 +199,7 @@ class Supply:
         """
         span = math.ceil(max(wanted_s, AHEAD_MAX_S) / CHECK_S) + 1
         self._checks.append(_Check(ended, max(busy - slots, 0), is_full=busy >= max(slots, 1)))
-        checks = list(self._checks)[-span - 1:]
+        checks = list(self._checks)[-span - 1 :]
         first = checks[0]
         if not any(check.is_full for check in checks):
             self.limit = None

@@ -42,10 +42,14 @@ _PAUSES_S: Final = (0.005, 0.01, 0.02, 0.04, 0.08, 0.15, *[0.25] * 19)
 """Between polls while nodes have not reacted: five seconds in all."""
 _KEEP_MS: Final = 3_600_000
 """An unconfirmed recall stays for a slow node. A later recall removes it after this time."""
-_UNCONFIRMED: Final = ("prefetched job(s) may still start: their nodes have not confirmed, as they are slow, down or "
-                       "of an older version; check `callboard status`, and repeat the command")
-_UNREADABLE: Final = ("debounced job(s) were kept because their tenant can't be read: repeat the command with their "
-                      "payload key in CALLBOARD_PAYLOAD_KEY")
+_UNCONFIRMED: Final = (
+    "prefetched job(s) may still start: their nodes have not confirmed, as they are slow, down or "
+    "of an older version; check `callboard status`, and repeat the command"
+)
+_UNREADABLE: Final = (
+    "debounced job(s) were kept because their tenant can't be read: repeat the command with their "
+    "payload key in CALLBOARD_PAYLOAD_KEY"
+)
 
 
 class Recalled(NamedTuple):
@@ -68,8 +72,9 @@ class Recalled(NamedTuple):
         return ". ".join(f"{jobs:,} {text}" for jobs, text in parts if jobs)
 
 
-def purge(store: JobStore, queue: str, tenant: str | None, on_progress: ProgressCallback | None,
-          sleep: Sleep | None) -> Recalled:
+def purge(
+    store: JobStore, queue: str, tenant: str | None, on_progress: ProgressCallback | None, sleep: Sleep | None
+) -> Recalled:
     """Delete the jobs of a queue that are not running, wherever they are; with a tenant, only that tenant's.
 
     Args:
@@ -87,8 +92,11 @@ def purge(store: JobStore, queue: str, tenant: str | None, on_progress: Progress
         primitive.purge(store, queue, tenant)
     children = [job.id for job in _running(store, None) if job.id.startswith(CHILD)] if tenant is None else []
     rows = store.purge(queue, on_progress, tenant=tenant, spared=set(map(flow_of, children)))
-    jobs = [job for job in _records(store, ids | _on_their_way(store, queue, tenant))
-            if job.queue == queue and job.pushed_ms <= began_ms and not is_compensation(job.id, job.name)]
+    jobs = [
+        job
+        for job in _records(store, ids | _on_their_way(store, queue, tenant))
+        if job.queue == queue and job.pushed_ms <= began_ms and not is_compensation(job.id, job.name)
+    ]
     done = _Recall(store, purges=True).run(jobs, sleep)
     rows += _purge_emptied(store, queue, children)
     return Recalled(debounced + rows + done.purged, done.unconfirmed, unreadable)
@@ -124,8 +132,9 @@ def _recall_in(entry: KvEntry) -> tuple[bool, list[Token]]:
     try:
         return found[0] is True, [Token(int(epoch), int(seq)) for epoch, seq in found[1]]
     except (TypeError, ValueError, LookupError) as error:
-        raise CodecError(f"the recall {entry.id[:60]!r} can't be read: another program has written it",
-                         cause=error) from error
+        raise CodecError(
+            f"the recall {entry.id[:60]!r} can't be read: another program has written it", cause=error
+        ) from error
 
 
 def _admitted(store: KvStore, wanted: Callable[[KeySpec], bool]) -> set[str]:
@@ -151,8 +160,11 @@ def _running(store: JobStore, queue: str | None) -> Iterator[JobRecord]:
 def _purge_emptied(store: JobStore, queue: str, children: Sequence[str]) -> int:
     """Delete the workflows that were spared for these running jobs, if the purge has reached those after all."""
     kept = {flow_of(job.id) for job in _records(store, children) if job.state is not JobState.FORGOTTEN}
-    flows = [job.id for job in _records(store, set(map(flow_of, children)) - kept)
-             if job.queue == queue and not is_compensation(job.id, job.name)]
+    flows = [
+        job.id
+        for job in _records(store, set(map(flow_of, children)) - kept)
+        if job.queue == queue and not is_compensation(job.id, job.name)
+    ]
     purged = 0
     for part in in_parts(flows):
         purged += sum(store.apply_changes([Change(moves=[Move(flow, Event.PURGE, needed=True)]) for flow in part]).done)
@@ -207,8 +219,9 @@ class _Recall:
         waiting = [job for job in jobs if self._purges and job.state in LIVE and job.state is not JobState.RUNNING]
         for first in range(0, len(waiting), IDS_MAX):
             part = waiting[first : first + IDS_MAX]
-            done = self._store.apply_changes([Change(moves=[Move(job.id, Event.PURGE, needed=True)])
-                                              for job in part]).done
+            done = self._store.apply_changes(
+                [Change(moves=[Move(job.id, Event.PURGE, needed=True)]) for job in part]
+            ).done
             self._purged += sum(done)
             held += compress(part, (not one for one in done))  # a node has taken it just now
         return held

@@ -77,8 +77,9 @@ def reference_in(data: bytes) -> Reference | None:
     if data[1:2] != b"\x02":
         return None
     match decode(data):
-        case [2, str(name), int(size_bytes), bytes(digest), bool(in_file), *_] if (
-                is_name(name) and 0 < size_bytes <= (_NO_LIMIT if in_file else LARGE_MAX_BYTES)):
+        case [2, str(name), int(size_bytes), bytes(digest), bool(in_file), *_] if is_name(name) and 0 < size_bytes <= (
+            _NO_LIMIT if in_file else LARGE_MAX_BYTES
+        ):
             return Reference(name, size_bytes, digest, in_file)
         case _:
             raise CodecError("where a large result is can't be read: another program has written it")
@@ -106,8 +107,13 @@ def encode_result(value: object, what: str = _JOB, max_bytes: int = RESULT_MAX_B
         try:
             _decode(data)
         except CodecError as error:
-            why = TypeError("the keys of a dict must be strings, unless an annotation such as dict[int, int] says "
-                            "otherwise") if "map key" in error.message else error
+            why = (
+                TypeError(
+                    "the keys of a dict must be strings, unless an annotation such as dict[int, int] says otherwise"
+                )
+                if "map key" in error.message
+                else error
+            )
             raise Unserialisable(f"{what} could not be read back: {why}", cause=why) from error
     return data
 
@@ -135,8 +141,11 @@ def encode_returned(value: object, annotation: Any, job: str = "", what: str = _
     except TypeError as error:
         with suppress(Unserialisable):  # as without an annotation: a tuple arrives as a list
             return encode_result(value, what, _NO_LIMIT)
-        raise Unserialisable(f"{what} can't be sent as it is annotated: {error}; return what the annotation says, or "
-                             "plain data, such as an id", cause=error) from error
+        raise Unserialisable(
+            f"{what} can't be sent as it is annotated: {error}; return what the annotation says, or "
+            "plain data, such as an id",
+            cause=error,
+        ) from error
     return encode_typed(plain, label, what, *([job, unset] if job or unset else []))
 
 

@@ -111,8 +111,9 @@ def _is_one_of(value: object, annotation: Any) -> bool:
     """Return True if the value already satisfies the annotation. Converting it to a base class would lose data."""
     for origin, args in _shapes(annotation):
         with suppress(TypeError):  # not a class, or one that does not support isinstance
-            if origin is Any or (all(one in (Any, object, ...) for one in args[origin in MAPS :])
-                                 and isinstance(value, origin)):
+            if origin is Any or (
+                all(one in (Any, object, ...) for one in args[origin in MAPS :]) and isinstance(value, origin)
+            ):
                 return True
     return False
 
@@ -143,5 +144,8 @@ def _made(one: Packed, annotation: Any, whose: str) -> Any:
     try:
         return as_fitting(one.value, annotation, one.label, one.unset)
     except TypeError as error:
-        raise CodecError(f"job {one.job!r} returned a {one.label}, which can't be read as what {whose}, "
-                         f"{label(annotation)}: {error}"[:1000], cause=error) from error
+        raise CodecError(
+            f"job {one.job!r} returned a {one.label}, which can't be read as what {whose}, "
+            f"{label(annotation)}: {error}"[:1000],
+            cause=error,
+        ) from error

@@ -40,8 +40,15 @@ class RunEntries(KvStore, Protocol):
         for first in range(0, len(reports), PAGE_MAX):
             part = reports[first : first + PAGE_MAX]
             earlier = self._earlier_progress(part)
-            self.apply_changes([Change([put_progress(held.id, held.token, fraction, message, earlier.get(held.id))],
-                                       run=(held.id, held.token)) for held, fraction, message in part])
+            self.apply_changes(
+                [
+                    Change(
+                        [put_progress(held.id, held.token, fraction, message, earlier.get(held.id))],
+                        run=(held.id, held.token),
+                    )
+                    for held, fraction, message in part
+                ]
+            )
 
     def _earlier_progress(self, reports: Sequence[Progress]) -> dict[str, bytes]:
         """Return the stored progress of the jobs that have slept, where an earlier run reported it."""
@@ -138,6 +145,7 @@ def _report_in(data: bytes) -> tuple[Token, float | None, str] | None:
 
 # Failed attempts that no longer count against `max_attempts`, because the job has reached another wait since.
 
+
 def put_forgiven(job_id: str, attempts: int) -> Put:
     """Return the entry that records, as its position, the number of attempts that do not count."""
     return Put(DATA, _PREFIX + job_id, b"", job_id, attempts)
@@ -146,7 +154,10 @@ def put_forgiven(job_id: str, attempts: int) -> Put:
 def recounted(store: KvStore, jobs: Sequence[TakenJob]) -> list[TakenJob]:
     """Return the jobs with `attempt` counted from their last wait."""
     ids = [_PREFIX + job.id for job in jobs if job.attempt > 1]
-    forgiven = {entry.list_name: entry.position
-                for entry in store.read_entries([ByIds(DATA, ids)]).entries[0]} if ids else {}
-    return [job._replace(attempt=job.attempt - count) if 0 < (count := forgiven.get(job.id, 0)) < job.attempt else job
-            for job in jobs]
+    forgiven = (
+        {entry.list_name: entry.position for entry in store.read_entries([ByIds(DATA, ids)]).entries[0]} if ids else {}
+    )
+    return [
+        job._replace(attempt=job.attempt - count) if 0 < (count := forgiven.get(job.id, 0)) < job.attempt else job
+        for job in jobs
+    ]

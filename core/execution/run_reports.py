@@ -81,9 +81,12 @@ class TypeRuns(NamedTuple):
 
     def after_failure(self, token: Token, error: str = "", *, is_repeat: bool = False) -> TypeRuns:
         """Count a failed run. A job that has failed here before does not lengthen the streak."""
-        return self._replace(streak=max(1, self.streak) if is_repeat else self.streak + 1,
-                             first_failed=self.first_failed if self.streak else token,
-                             last_failed=max(token, self.last_failed), error=error)
+        return self._replace(
+            streak=max(1, self.streak) if is_repeat else self.streak + 1,
+            first_failed=self.first_failed if self.streak else token,
+            last_failed=max(token, self.last_failed),
+            error=error,
+        )
 
 
 class Retry(NamedTuple):
@@ -122,8 +125,11 @@ def as_attempts(outcomes: Sequence[Outcome | Completed], ends: Sequence[RunEnd])
 
     A job sleeps until its step's next attempt. The job of a Celery task completes once it has sent its retry.
     """
-    retries = {end.token: (end.retry_after_s or end.snooze_s or 0.0, end.error) for end in ends
-               if end.error is not None and end.kind in {EndKind.COMPLETED, EndKind.ASLEEP}}
+    retries = {
+        end.token: (end.retry_after_s or end.snooze_s or 0.0, end.error)
+        for end in ends
+        if end.error is not None and end.kind in {EndKind.COMPLETED, EndKind.ASLEEP}
+    }
     if not retries:
         return outcomes
 
@@ -150,8 +156,9 @@ class RunLog:
         self._is_failing = self._has_changed = self._is_urgent = False
         self._reported_s = self._paced_s = -math.inf
 
-    def add(self, outcomes: Sequence[Outcome | Completed], job_of: Callable[[Token], TakenJob | None],
-            now_s: float) -> None:
+    def add(
+        self, outcomes: Sequence[Outcome | Completed], job_of: Callable[[Token], TakenJob | None], now_s: float
+    ) -> None:
         """Count the outcomes of runs. Of completions, the last few do, unless any might end a streak."""
         for other in [end for end in outcomes if type(end) is Outcome and end.kind is not _COMPLETED]:
             if (job := job_of(other.held.token)) is None or job.step is not _HANDLE:
@@ -231,10 +238,14 @@ class RunLog:
 
     def report(self, pool: PoolId, now_s: float) -> Change:
         """Return the write of the current report."""
-        retries = [(*one[:3], round((one.due_s - now_s) * 1000)) for one in self._retries.values()
-                   if now_s < one.due_s + RETRY_S]
-        data = encode(_plain([*pool, list(self._types.items()), sorted(self._running)[:TYPES_MAX], self._is_failing,
-                              retries]))
+        retries = [
+            (*one[:3], round((one.due_s - now_s) * 1000))
+            for one in self._retries.values()
+            if now_s < one.due_s + RETRY_S
+        ]
+        data = encode(
+            _plain([*pool, list(self._types.items()), sorted(self._running)[:TYPES_MAX], self._is_failing, retries])
+        )
         notify = (RUNS,) if self._is_urgent else ()
         self._has_changed = self._is_urgent = False
         self._reported_s, self._paced_s = now_s, max(self._paced_s, now_s - _BURST * _GAP_S) + _GAP_S
@@ -255,18 +266,23 @@ def report_in(entry: KvEntry, written_s: float) -> tuple[PoolId, RunReport]:
     match decode(entry.data):
         case [int(session), str(pool), [*types], [*running], bool(is_failing), [*retries], *_]:
             return (SessionId(session), pool), RunReport(
-                dict(map(_type_in, types[:TYPES_MAX])), frozenset(map(str, running[:TYPES_MAX])), is_failing,
-                [_retry_in(one, written_s) for one in retries[:RETRIES_MAX]])
+                dict(map(_type_in, types[:TYPES_MAX])),
+                frozenset(map(str, running[:TYPES_MAX])),
+                is_failing,
+                [_retry_in(one, written_s) for one in retries[:RETRIES_MAX]],
+            )
         case _:
             raise CodecError("not a report of runs")
 
 
 def _type_in(found: Any) -> tuple[str, TypeRuns]:
     match found:
-        case [str(name), [int(completed), int(failed), int(streak), done, first, last, str(error), *_]] if min(
-                completed, failed, streak) >= 0:
-            return name[:255], TypeRuns(completed, failed, streak, _token_in(done), _token_in(first), _token_in(last),
-                                        error[:100])
+        case [str(name), [int(completed), int(failed), int(streak), done, first, last, str(error), *_]] if (
+            min(completed, failed, streak) >= 0
+        ):
+            return name[:255], TypeRuns(
+                completed, failed, streak, _token_in(done), _token_in(first), _token_in(last), error[:100]
+            )
         case _:
             raise CodecError("not the runs of a job type")
 

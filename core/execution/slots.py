@@ -52,6 +52,7 @@ def wanted(counts: Iterable[QueueCounts], closed: Collection[str] = ()) -> int:
 # Operators' settings for nodes: overrides of a queue's slots, and draining. Overrides are stored in one entry per node
 # name and one for "*", so a heartbeat reads two entries by id. Each override has a number, and a higher one is newer.
 
+
 class SlotOverrides(NamedTuple):
     """The slot overrides in DESIRED entries.
 
@@ -83,8 +84,11 @@ def overrides_of(entries: Iterable[tuple[str, bytes]], queues: Collection[str] |
     unreadable: list[str] = []
     for node, data in entries:
         try:
-            found += [(number, Desired(queue, node, slots)) for number, queue, slots, *_ in _rows(data)
-                      if queues is None or queue in queues]
+            found += [
+                (number, Desired(queue, node, slots))
+                for number, queue, slots, *_ in _rows(data)
+                if queues is None or queue in queues
+            ]
         except CodecError as error:
             unreadable.append(f"the slot overrides on node {node!r} can't be read: {error.message}")
     return SlotOverrides(tuple(override for _, override in sorted(found)), "; ".join(sorted(unreadable)))
@@ -124,13 +128,18 @@ def _override_writes(entries: Sequence[KvEntry], queue: str, node: str, slots: i
             before[entry.id] = _rows(entry.data)
         except CodecError:
             before[entry.id] = []
-    after = {name: [row for row in before.get(name, ()) if row[1] != queue]
-             for name in {node, *(before if node == EVERY_NODE else ())}}
+    after = {
+        name: [row for row in before.get(name, ()) if row[1] != queue]
+        for name in {node, *(before if node == EVERY_NODE else ())}
+    }
     if slots is not None:
         newest = max((row[0] for rows in before.values() for row in rows), default=0)
         after[node].append([newest + 1, queue, slots])
-    return [_put(name, rows) if rows else Drop(DESIRED, name) for name, rows in sorted(after.items())
-            if name == node or rows != before[name]]
+    return [
+        _put(name, rows) if rows else Drop(DESIRED, name)
+        for name, rows in sorted(after.items())
+        if name == node or rows != before[name]
+    ]
 
 
 def _put(node: str, rows: Rows) -> Put:

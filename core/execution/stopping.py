@@ -27,8 +27,14 @@ class _WithoutException(type):
     def mro(cls) -> list[type]:
         """Keep the class's bases for `except` clauses that name them, and leave out those that catch any error."""
         own, *bases = super().mro()
-        return [own, *(base for base in bases
-                       if not issubclass(base, Exception) or issubclass(base, TimeLimitExceeded | Snooze))]
+        return [
+            own,
+            *(
+                base
+                for base in bases
+                if not issubclass(base, Exception) or issubclass(base, TimeLimitExceeded | Snooze)
+            ),
+        ]
 
 
 @functools.cache

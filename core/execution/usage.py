@@ -51,8 +51,9 @@ def merged(readings: Iterable[Usage]) -> list[Usage]:
     runs: dict[Token, Usage] = {}
     for one in readings:
         before = runs.get(one.token, one)
-        runs[one.token] = one._replace(cpu_ms=_higher(one.cpu_ms, before.cpu_ms),
-                                       peak_bytes=_higher(one.peak_bytes, before.peak_bytes))
+        runs[one.token] = one._replace(
+            cpu_ms=_higher(one.cpu_ms, before.cpu_ms), peak_bytes=_higher(one.peak_bytes, before.peak_bytes)
+        )
     return [runs[token] for token in sorted(runs)[-RUNS_MAX:]]
 
 

@@ -22,7 +22,11 @@ TRIES_MAX: Final = 200
 
 
 def decide_and_write(
-    store: KvStore, asks: Sequence[Ask], decide: Callable[[Found], tuple[Change | None, T]], what: str, *,
+    store: KvStore,
+    asks: Sequence[Ask],
+    decide: Callable[[Found], tuple[Change | None, T]],
+    what: str,
+    *,
     durable: bool = False,
 ) -> T:
     """Read `asks`, apply the change that `decide` returns, if any, and return its answer. Retry on conflict.
@@ -34,8 +38,10 @@ def decide_and_write(
         change, answer = decide(store.read_entries(asks))
         if change is None or store.apply_changes([change], durable=durable).done[0]:
             return answer
-    raise Conflict(f"others changed {what} {TRIES_MAX} times while this was to be written, and it was not: try again, "
-                   "and look for a program that writes there in a loop")
+    raise Conflict(
+        f"others changed {what} {TRIES_MAX} times while this was to be written, and it was not: try again, "
+        "and look for a program that writes there in a loop"
+    )
 
 
 def ask_guard(name: str) -> ByIds:

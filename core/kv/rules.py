@@ -32,10 +32,24 @@ if TYPE_CHECKING:
     from callboard.core.kv.values import Change, Expect, Move
     from callboard.core.records import JobChange, Step, Token
 
-MOVES: Final = frozenset({
-    Event.BEGIN, Event.ADMIT, Event.REQUEUE, Event.CONCLUDE, Event.GIVE_UP, Event.REOPEN, Event.OPERATOR_RETRY,
-    Event.CANCEL, Event.WAKE, Event.RERUN, Event.RESUME, Event.PURGE, Event.REWIND, Event.FORGET,
-})
+MOVES: Final = frozenset(
+    {
+        Event.BEGIN,
+        Event.ADMIT,
+        Event.REQUEUE,
+        Event.CONCLUDE,
+        Event.GIVE_UP,
+        Event.REOPEN,
+        Event.OPERATOR_RETRY,
+        Event.CANCEL,
+        Event.WAKE,
+        Event.RERUN,
+        Event.RESUME,
+        Event.PURGE,
+        Event.REWIND,
+        Event.FORGET,
+    }
+)
 """The lifecycle events that a change may apply. None of them needs a token."""
 _OF_ADMISSION: Final = frozenset({Event.ADMIT, Event.REQUEUE})
 OTHERS_MAX: Final = 2_000
@@ -87,22 +101,28 @@ def check(changes: Sequence[Change]) -> None:
         for move in change.moves:
             if move.event not in MOVES:
                 raise InvalidArgument(f"a key-value write can't apply the event {move.event.value!r}", job=move.job_id)
-            if move.event is Event.REQUEUE and not (move.list_name.startswith(FOR_ADMISSION)
-                                                    and len(move.list_name) <= LIST_NAME_MAX
-                                                    and abs(move.position) <= NUMBER_MAX):
-                raise InvalidArgument(f"no job can wait for admission at {move.position} of {move.list_name[:60]!r}",
-                                      job=move.job_id)
+            if move.event is Event.REQUEUE and not (
+                move.list_name.startswith(FOR_ADMISSION)
+                and len(move.list_name) <= LIST_NAME_MAX
+                and abs(move.position) <= NUMBER_MAX
+            ):
+                raise InvalidArgument(
+                    f"no job can wait for admission at {move.position} of {move.list_name[:60]!r}", job=move.job_id
+                )
 
 
 def _check_put(put: Put, change: Change) -> None:
     if not 0 < len(put.kind) <= KIND_MAX or ":" in put.kind:
         raise InvalidArgument(f"an entry's kind has 1 to {KIND_MAX} characters and no colon, unlike {put.kind[:60]!r}")
     if len(put.id) > ID_MAX or len(put.list_name) > LIST_NAME_MAX:
-        raise InvalidArgument(f"the {put.kind} {put.id[:60]!r} can't be stored: its name may have {ID_MAX} characters, "
-                              f"and that of its list {LIST_NAME_MAX}")
+        raise InvalidArgument(
+            f"the {put.kind} {put.id[:60]!r} can't be stored: its name may have {ID_MAX} characters, "
+            f"and that of its list {LIST_NAME_MAX}"
+        )
     if abs(put.position) > _POSITION_MAX:
-        raise InvalidArgument(f"the {put.kind} {put.id[:60]!r} can't be stored at {put.position}, "
-                              f"beyond {_POSITION_MAX}")
+        raise InvalidArgument(
+            f"the {put.kind} {put.id[:60]!r} can't be stored at {put.position}, beyond {_POSITION_MAX}"
+        )
     if isinstance(put.data, AckChanges) and put.data.n not in change.acks:
         raise InvalidArgument(f"the {put.kind} {put.id[:60]!r} takes its data from an unacknowledged change feed item")
     # The sender of an event locks no job. The leader names the job when it handles the wake-up request.
@@ -118,16 +138,27 @@ def _named(change: Change) -> list[str]:
 
 def jobs_with_entries(changes: Iterable[Change]) -> list[str]:
     """Return the jobs that get entries to be deleted with them. The store flags these, and checks no others."""
-    return list(dict.fromkeys(
-        job_id for change in changes for job_id in _named(change) if job_id == change.owner
-        or any(isinstance(write, Put) and write.kind in OF_A_JOB and write.list_name == job_id
-               for write in change.writes)))
+    return list(
+        dict.fromkeys(
+            job_id
+            for change in changes
+            for job_id in _named(change)
+            if job_id == change.owner
+            or any(
+                isinstance(write, Put) and write.kind in OF_A_JOB and write.list_name == job_id
+                for write in change.writes
+            )
+        )
+    )
 
 
 def started_parents(changes: Iterable[Change]) -> list[str]:
     """Return the running jobs that push jobs together with their own entries. Such a change is also a start mark."""
-    return [change.run[0] for change in changes
-            if change.jobs and change.run and change.run[0] in jobs_with_entries([change])]
+    return [
+        change.run[0]
+        for change in changes
+        if change.jobs and change.run and change.run[0] in jobs_with_entries([change])
+    ]
 
 
 def named_jobs(changes: Sequence[Change]) -> list[str]:
@@ -146,8 +177,11 @@ def holds(change: Change, facts: Facts) -> bool:
         return False
     if change.unless_feed_of and not set(change.acks).issuperset(facts.feed_of.get(change.unless_feed_of, ())):
         return False
-    return (all(_is_met(one, facts) for one in change.expects) and all(n in facts.feed for n in change.acks)
-            and all(happens(move, facts.jobs.get(move.job_id)) for move in change.moves if move.needed))
+    return (
+        all(_is_met(one, facts) for one in change.expects)
+        and all(n in facts.feed for n in change.acks)
+        and all(happens(move, facts.jobs.get(move.job_id)) for move in change.moves if move.needed)
+    )
 
 
 def _is_met(expect: Expect, facts: Facts) -> bool:
@@ -196,8 +230,9 @@ def writes_of(changes: Iterable[Change], now_ms: int) -> Writes:
         else:
             last[write.id, write.kind] = write
     ordered = [last[key] for key in sorted(last)]
-    return Writes(sweeps, [one for one in ordered if isinstance(one, Drop)],
-                  [one for one in ordered if isinstance(one, Put)])
+    return Writes(
+        sweeps, [one for one in ordered if isinstance(one, Drop)], [one for one in ordered if isinstance(one, Put)]
+    )
 
 
 def as_read(change: JobChange) -> JobChange:

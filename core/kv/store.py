@@ -23,8 +23,9 @@ class KvStore(Protocol):
         """Read one snapshot in one round trip, optionally with the change feed's head and one kind's list lengths."""
         ...
 
-    def apply_changes(self, changes: Sequence[Change], epoch: Epoch | None = None, *,
-                      durable: bool = False) -> WriteResult:
+    def apply_changes(
+        self, changes: Sequence[Change], epoch: Epoch | None = None, *, durable: bool = False
+    ) -> WriteResult:
         """Apply the changes whose conditions hold. Writing only entries takes at most two round trips.
 
         All conditions refer to the state before the transaction. Of two writes to one entry the later wins; of two

@@ -212,8 +212,9 @@ class Move(NamedTuple):
     position: int = 0
 
 
-@former_fields({"hears": "acks", "tells": "feed_items", "unless_news_of": "unless_feed_of", "rings": "notify"},
-               keywords=True)
+@former_fields(
+    {"hears": "acks", "tells": "feed_items", "unless_news_of": "unless_feed_of", "rings": "notify"}, keywords=True
+)
 class Change(NamedTuple):
     """An atomic change, which is applied only if all its conditions hold.
 

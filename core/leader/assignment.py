@@ -96,8 +96,10 @@ class _Group:
 
     def ahead(self, waiting: Container[str]) -> tuple[float, ...]:
         """Return each queue's lead over the one furthest behind. An empty queue accrues no credit."""
-        floor = min((level for level, queue in zip(self.levels, self.queues, strict=True) if queue in waiting),
-                    default=float("inf"))
+        floor = min(
+            (level for level, queue in zip(self.levels, self.queues, strict=True) if queue in waiting),
+            default=float("inf"),
+        )
         return tuple(max(0.0, level - floor) for level in self.levels)
 
     def deal(self, turn: int) -> Iterable[Assignment]:
@@ -120,8 +122,10 @@ class _Group:
         at_once = list(map(min, counts, free)) if sum(map(bool, counts)) > 1 else counts  # one pool needs no split
         ahead = [count - begun for count, begun in zip(counts, at_once, strict=True)]
         done = 0
-        for session, pool, count in (*zip(sessions, pools, at_once, strict=True),
-                                     *zip(sessions, pools, ahead, strict=True)):
+        for session, pool, count in (
+            *zip(sessions, pools, at_once, strict=True),
+            *zip(sessions, pools, ahead, strict=True),
+        ):
             if not count:
                 continue
             if not mixed:
@@ -133,7 +137,11 @@ class _Group:
 
 
 def plan(
-    survey: Survey, credits: Credits, *, max_batch: int, now_s: float = 0.0,  # noqa: A002 - the round-robin term
+    survey: Survey,
+    credits: Credits,  # noqa: A002 - the round-robin term
+    *,
+    max_batch: int,
+    now_s: float = 0.0,
     awaited: Collection[str] = (),
 ) -> tuple[Plan, Credits]:
     """Plan one round of assignments.

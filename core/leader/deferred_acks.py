@@ -30,9 +30,14 @@ def has_only_feed(found: FlowChanges) -> bool:
 
 def may_defer(found: FlowChanges, concluded: Container[str]) -> bool:
     """Return whether there is nothing to do but for completions of admitted jobs, and of `concluded` workflows."""
-    return (0 < len(found.feed) <= ITEMS_MAX and has_only_feed(found)
-            and all(one.state is JobState.COMPLETED and (one.job_id.startswith(LIMITED) or one.job_id in concluded)
-                    for one in found.feed))
+    return (
+        0 < len(found.feed) <= ITEMS_MAX
+        and has_only_feed(found)
+        and all(
+            one.state is JobState.COMPLETED and (one.job_id.startswith(LIMITED) or one.job_id in concluded)
+            for one in found.feed
+        )
+    )
 
 
 def left_in_batches(feed: Iterable[JobChange], serial: SerialKeys) -> int:

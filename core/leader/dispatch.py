@@ -81,8 +81,12 @@ class Dispatch(NamedTuple):
         """Return a survey that needs no read, if this is an idle, single node. The store checks its capacity."""
         if not (self.rests and self.single_node):
             return None
-        return Survey(tuple(view._replace(pools=tuple(pool._replace(held=0) for pool in view.pools))
-                            for view in self.seen.sessions), {})
+        return Survey(
+            tuple(
+                view._replace(pools=tuple(pool._replace(held=0) for pool in view.pools)) for view in self.seen.sessions
+            ),
+            {},
+        )
 
     # Transitions
 

@@ -26,7 +26,10 @@ MEMBER_SHARE: Final = 0.5
 
 
 def absences(
-    before: Mapping[SessionId, int], sessions: Iterable[SessionView], members: Collection[str] | None, leader: str,
+    before: Mapping[SessionId, int],
+    sessions: Iterable[SessionView],
+    members: Collection[str] | None,
+    leader: str,
     deposed: str = "",
 ) -> Mapping[SessionId, int]:
     """Return the sessions of non-members and of the previous leader, each with its counter when first noticed.
@@ -41,13 +44,12 @@ def absences(
     known = None if members is None or leader not in members else members
     return {
         view.session: before.get(view.session, view.counter)
-        for view in sessions if view.info.boot_id == deposed or (known is not None and view.info.boot_id not in known)
+        for view in sessions
+        if view.info.boot_id == deposed or (known is not None and view.info.boot_id not in known)
     }
 
 
-def suspects(
-    sessions: Iterable[SessionView], watch: Watch, absent: Mapping[SessionId, int]
-) -> frozenset[SessionId]:
+def suspects(sessions: Iterable[SessionView], watch: Watch, absent: Mapping[SessionId, int]) -> frozenset[SessionId]:
     """Return the sessions that get no new jobs for now."""
     return frozenset(view.session for view in sessions if _still(view, watch) or _gone(view, watch, absent))
 

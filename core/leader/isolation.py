@@ -105,8 +105,12 @@ def _choose(
     free = [one for one in candidates if one.view.session not in taken and one.view.session not in others]
     return min(
         free,
-        key=lambda candidate: (candidate.view.held > 0, candidate.view.session not in chosen, candidate.view.held,
-                           candidate.view.session),
+        key=lambda candidate: (
+            candidate.view.held > 0,
+            candidate.view.session not in chosen,
+            candidate.view.held,
+            candidate.view.session,
+        ),
         default=None,
     )
 
@@ -124,8 +128,5 @@ def _candidates(sessions: list[SessionView], job: IsolatedJob) -> list[_Candidat
 def _has_work(view: SessionView, ready: Mapping[str, int]) -> bool:
     """Return whether other jobs are ready that this session could run."""
     return any(
-        ready.get(share.queue, 0) > 0
-        for pool in view.pools
-        if pool.report.capacity > 0
-        for share in pool.report.queues
+        ready.get(share.queue, 0) > 0 for pool in view.pools if pool.report.capacity > 0 for share in pool.report.queues
     )

@@ -72,8 +72,13 @@ class Suspect(NamedTuple):
 
 def open_pools(sessions: Iterable[SessionView]) -> dict[PoolId, PoolView]:
     """Return the pools that accept jobs, full or not."""
-    return {(view.session, pool.report.name): pool for view in sessions if not view.draining
-            for pool in view.pools if pool.report.slots > 0}
+    return {
+        (view.session, pool.report.name): pool
+        for view in sessions
+        if not view.draining
+        for pool in view.pools
+        if pool.report.slots > 0
+    }
 
 
 def queues_of(pool: PoolView) -> list[str]:
@@ -81,8 +86,13 @@ def queues_of(pool: PoolView) -> list[str]:
     return [share.queue for share in pool.report.queues]
 
 
-def judge(before: Mapping[SuspectId, Suspect], reports: Mapping[PoolId, RunReport], sessions: Iterable[SessionView],
-          now_s: float, inherited: Collection[SuspectId] = ()) -> dict[SuspectId, Suspect]:
+def judge(
+    before: Mapping[SuspectId, Suspect],
+    reports: Mapping[PoolId, RunReport],
+    sessions: Iterable[SessionView],
+    now_s: float,
+    inherited: Collection[SuspectId] = (),
+) -> dict[SuspectId, Suspect]:
     """Return the evidence on all current streaks. `inherited` has those that the previous leader had ejected."""
     pools = open_pools(sessions)
     queues = {key: set(queues_of(pool)) for key, pool in pools.items()}
@@ -91,8 +101,11 @@ def judge(before: Mapping[SuspectId, Suspect], reports: Mapping[PoolId, RunRepor
         streaks = [(name, runs) for name, runs in report.types.items() if runs.streak >= STREAK_MIN]
         if key not in queues or not streaks:
             continue
-        peers = [reports[other] for other, served in queues.items()
-                 if other != key and other in reports and not served.isdisjoint(queues[key])]
+        peers = [
+            reports[other]
+            for other, served in queues.items()
+            if other != key and other in reports and not served.isdisjoint(queues[key])
+        ]
         for name, runs in streaks:
             suspect = before.get((key, name))
             if suspect is None or suspect.runs.first_failed != runs.first_failed:
@@ -124,7 +137,7 @@ def _is_chance(runs: TypeRuns, others: Sequence[TypeRuns]) -> bool:
     usual = [one for one in others if one.completed] or [runs]
     failed = sum(one.failed for one in usual)
     share = failed / max(1, failed + sum(one.completed for one in usual))
-    return share > _SHARE_MAX or share ** runs.streak > _CHANCE_MAX
+    return share > _SHARE_MAX or share**runs.streak > _CHANCE_MAX
 
 
 def _alternated(suspect: Suspect, completions: Sequence[Token]) -> Suspect:
@@ -134,18 +147,21 @@ def _alternated(suspect: Suspect, completions: Sequence[Token]) -> Suspect:
         mark = min((token for token in candidates if token > suspect.mark), default=None)
         if mark is None:
             break
-        suspect = suspect._replace(mark=mark, strikes=suspect.strikes + suspect.peer_completed,
-                                   peer_completed=not suspect.peer_completed)
+        suspect = suspect._replace(
+            mark=mark, strikes=suspect.strikes + suspect.peer_completed, peer_completed=not suspect.peer_completed
+        )
     return suspect
 
 
-def _capped(found: dict[SuspectId, Suspect], pools: Mapping[PoolId, PoolView],
-            held_before: Collection[PoolId]) -> dict[SuspectId, Suspect]:
+def _capped(
+    found: dict[SuspectId, Suspect], pools: Mapping[PoolId, PoolView], held_before: Collection[PoolId]
+) -> dict[SuspectId, Suspect]:
     """Release the newest suspects whose slots a queue can't spare, and any pool without a peer.
 
     A pool is held only while less than half of the queue's slots are, and if a third of them then remain: that is what
     is left when two of three equal nodes are ejected.
     """
+
     def precedence(suspect_id: SuspectId) -> tuple[bool, bool, float, SuspectId]:
         suspect = found[suspect_id]
         return not suspect.is_ejected, suspect_id[0] not in held_before, suspect.since_s, suspect_id
@@ -160,8 +176,10 @@ def _capped(found: dict[SuspectId, Suspect], pools: Mapping[PoolId, PoolView],
             continue
         slots = pools[key].report.slots
         shared = [queue for queue in queues_of(pools[key]) if total[queue] > slots]
-        if shared and all(2 * taken[queue] < total[queue]
-                          and 3 * (total[queue] - taken[queue] - slots) >= total[queue] for queue in shared):
+        if shared and all(
+            2 * taken[queue] < total[queue] and 3 * (total[queue] - taken[queue] - slots) >= total[queue]
+            for queue in shared
+        ):
             held.add(key)
             taken.update(dict.fromkeys(shared, slots))
         else:
@@ -179,16 +197,22 @@ def without(survey: Survey, held: Collection[PoolId]) -> Survey:
     """Return the survey in which the held pools serve only queues that no other pool does."""
     if not held:
         return survey
-    covered = {queue for key, pool in open_pools(survey.sessions).items() if key not in held
-               for queue in queues_of(pool)}
+    covered = {
+        queue for key, pool in open_pools(survey.sessions).items() if key not in held for queue in queues_of(pool)
+    }
 
     def narrowed(pool: PoolView) -> PoolView:
         shares = tuple(share for share in pool.report.queues if share.queue not in covered)
         return pool._replace(report=replace(pool.report, queues=shares))
 
-    return survey._replace(sessions=tuple(
-        view._replace(pools=tuple(narrowed(pool) if (view.session, pool.report.name) in held else pool
-                                  for pool in view.pools)) for view in survey.sessions))
+    return survey._replace(
+        sessions=tuple(
+            view._replace(
+                pools=tuple(narrowed(pool) if (view.session, pool.report.name) in held else pool for pool in view.pools)
+            )
+            for view in survey.sessions
+        )
+    )
 
 
 def may_be_trial(job: JobRecord, *, is_retry: bool = False) -> bool:

@@ -34,8 +34,9 @@ class RetriedAll(NamedTuple):
     forked_wrappers: int = 0
 
 
-def retry_all_failed(store: JobStore, queue: str | None, until_ms: int | None,
-                     on_progress: ProgressCallback | None) -> RetriedAll:
+def retry_all_failed(
+    store: JobStore, queue: str | None, until_ms: int | None, on_progress: ProgressCallback | None
+) -> RetriedAll:
     """Do as `JobStore.retry_all_failed`, but keep the jobs that were replaced or forked."""
     guards = store.read_entries([ask_guard(replacements.IN_USE), ask_guard(restarts.HAS_FORKED)]).entries
     names = _failed_names(store, queue, until_ms) if any(guards) else {}

@@ -43,8 +43,9 @@ def retry(store: JobStore, job_id: str, token: Token | None) -> None:
         if job is None or job.token != token or not waits_to_retry(job):
             raise
         if not store.apply_changes([due_now(job, store.store_now_ms())], durable=True).done[0]:
-            raise Conflict(f"job {job_id} is changing state right now: check it, and try again if it still waits",
-                           job=job_id) from None
+            raise Conflict(
+                f"job {job_id} is changing state right now: check it, and try again if it still waits", job=job_id
+            ) from None
 
 
 def due_now(job: JobRecord, now_ms: int) -> Change:

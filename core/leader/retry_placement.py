@@ -38,13 +38,18 @@ class FailedRun(NamedTuple):
 
 def pending(reports: Mapping[PoolId, RunReport], now_s: float) -> dict[int, FailedRun]:
     """Return the last failure of each job that is to run again, by its digest."""
-    runs = [FailedRun(key, retry, report.is_failing) for key, report in reports.items() for retry in report.retries
-            if now_s < retry.due_s + RETRY_S]
+    runs = [
+        FailedRun(key, retry, report.is_failing)
+        for key, report in reports.items()
+        for retry in report.retries
+        if now_s < retry.due_s + RETRY_S
+    ]
     return {one.retry.digest: one for one in sorted(runs, key=lambda one: one.retry.token)}
 
 
-def steered(plan: Plan, queue: str, head: Sequence[FailedRun | None], pools: Mapping[PoolId, PoolView],
-            now_s: float) -> Plan:
+def steered(
+    plan: Plan, queue: str, head: Sequence[FailedRun | None], pools: Mapping[PoolId, PoolView], now_s: float
+) -> Plan:
     """Return the plan with the queue's retries moved to other pools, by an exchange or to a free slot.
 
     Args:
@@ -56,16 +61,22 @@ def steered(plan: Plan, queue: str, head: Sequence[FailedRun | None], pools: Map
     """
     targets = [(one.session, one.pool) for one in plan.assignments if one.queue == queue for _ in range(one.jobs)]
     avoids = {at: one.pool for at, one in enumerate(head) if one is not None}
-    free = Counter({key: min(pool.report.slots, pool.report.capacity) - pool.held for key, pool in pools.items()
-                    if queue in queues_of(pool)})
+    free = Counter(
+        {
+            key: min(pool.report.slots, pool.report.capacity) - pool.held
+            for key, pool in pools.items()
+            if queue in queues_of(pool)
+        }
+    )
     for one in plan.assignments:
         if (one.session, one.pool) in free:
             free[one.session, one.pool] -= one.jobs
-    for at, failed in enumerate(head[:len(targets)]):
+    for at, failed in enumerate(head[: len(targets)]):
         if failed is None or targets[at] != failed.pool:
             continue
-        partner = next((other for other, key in enumerate(targets) if failed.pool not in (key, avoids.get(other))),
-                       None)
+        partner = next(
+            (other for other, key in enumerate(targets) if failed.pool not in (key, avoids.get(other))), None
+        )
         roomiest = max((key for key in free if key != failed.pool), key=free.__getitem__, default=None)
         if partner is not None:
             targets[at], targets[partner] = targets[partner], targets[at]
@@ -75,5 +86,9 @@ def steered(plan: Plan, queue: str, head: Sequence[FailedRun | None], pools: Map
         elif roomiest is not None and failed.is_failing and now_s < failed.retry.due_s + WAIT_S:
             targets[at:] = [key for key in targets[at:] if key != failed.pool]
             break
-    return plan._replace(assignments=(*(one for one in plan.assignments if one.queue != queue),
-                                      *(Assignment(*key, queue, len(list(run))) for key, run in groupby(targets))))
+    return plan._replace(
+        assignments=(
+            *(one for one in plan.assignments if one.queue != queue),
+            *(Assignment(*key, queue, len(list(run))) for key, run in groupby(targets)),
+        )
+    )

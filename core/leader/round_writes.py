@@ -52,5 +52,6 @@ def combined(first: RoundWrite, second: RoundWrite) -> RoundWrite | None:
     earlier, later = first.moved, second.moved
     if earlier and later and (len(earlier) + len(later) > MOVES_MAX or not earlier.isdisjoint(later)):
         return None
-    return second._replace(changes=first.changes + second.changes,
-                           readies_others=first.readies_others or second.readies_others)
+    return second._replace(
+        changes=first.changes + second.changes, readies_others=first.readies_others or second.readies_others
+    )

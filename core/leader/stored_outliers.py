@@ -52,9 +52,14 @@ class Outlier:
     def __post_init__(self) -> None:
         error = f" with {self.error}" if self.error else ""
         others = ", while other nodes complete them" if self.ejected else ""
-        object.__setattr__(self, "reason", printable(
-            f"{self.failures:,} {self.name} jobs in a row failed there{error}{others}; its pool {self.pool} gets only "
-            "single trial jobs until one completes"))
+        object.__setattr__(
+            self,
+            "reason",
+            printable(
+                f"{self.failures:,} {self.name} jobs in a row failed there{error}{others}; its pool {self.pool} gets "
+                "only single trial jobs until one completes"
+            ),
+        )
 
     def __str__(self) -> str:
         return f"node {printable(self.node)} is {self.state}: {self.reason}"

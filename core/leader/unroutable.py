@@ -96,14 +96,17 @@ def knows(unroutable: UnroutableJobs, session: SessionId, name: str) -> bool:
 def takes(unroutable: UnroutableJobs, session: SessionId, group: UnroutableGroup) -> bool:
     """Return whether the session's node can run a group: it defines the job, has its key and takes its arguments."""
     queue, name, wait_list, *_ = group
-    return knows(unroutable, session, name) and (wait_list == unroutable_list(queue, name) or any(
-        wait_list == unroutable_list(queue, name, mark) for mark in _marks(unroutable.known[session], name)))
+    return knows(unroutable, session, name) and (
+        wait_list == unroutable_list(queue, name)
+        or any(wait_list == unroutable_list(queue, name, mark) for mark in _marks(unroutable.known[session], name))
+    )
 
 
 def missing(unroutable: UnroutableJobs, serving: Iterable[SessionView], group: UnroutableGroup) -> Missing:
     """Return the reason why none of these sessions takes the group."""
     if group.list_name == unroutable_list(group.queue, group.name) or not any(
-            knows(unroutable, view.session, group.name) for view in serving):
+        knows(unroutable, view.session, group.name) for view in serving
+    ):
         return "unknown_job"
     if group.need:
         return "unfit"
@@ -111,7 +114,11 @@ def missing(unroutable: UnroutableJobs, serving: Iterable[SessionView], group: U
 
 
 def reroute(
-    unroutable: UnroutableJobs, sessions: Iterable[SessionView], closed: Collection[SessionId], *, max_batch: int,
+    unroutable: UnroutableJobs,
+    sessions: Iterable[SessionView],
+    closed: Collection[SessionId],
+    *,
+    max_batch: int,
     offered: Collection[str] = (),
 ) -> tuple[Plan, bool]:
     """Plan the assignment of unroutable jobs to sessions that can run them.
@@ -133,10 +140,14 @@ def reroute(
     for group in unroutable.groups:
         if group.paused:
             continue
-        pools = [(view.session, pool) for view in views
-                  if takes(unroutable, view.session, group)
-                  or (group.list_name in offered and knows(unroutable, view.session, group.name))
-                  for pool in view.pools if any(share.queue == group.queue for share in pool.report.queues)]
+        pools = [
+            (view.session, pool)
+            for view in views
+            if takes(unroutable, view.session, group)
+            or (group.list_name in offered and knows(unroutable, view.session, group.name))
+            for pool in view.pools
+            if any(share.queue == group.queue for share in pool.report.queues)
+        ]
         held = [pool.held + taken.get((session, pool.report.name), 0) for session, pool in pools]
         slots = [max(1, pool.report.slots) for _, pool in pools]
         room = [max(0, pool.report.capacity - n) for (_, pool), n in zip(pools, held, strict=True)]
@@ -157,16 +168,23 @@ def reroute(
 def unknown(unroutable: UnroutableJobs, sessions: Iterable[SessionView]) -> tuple[UnroutableGroup, ...]:
     """Return the groups that no session serving their queue can run."""
     views = tuple(sessions)
-    return tuple(group for group in unroutable.groups if not any(
-        takes(unroutable, view.session, group) for view in views if serves(view, group.queue)))
+    return tuple(
+        group
+        for group in unroutable.groups
+        if not any(takes(unroutable, view.session, group) for view in views if serves(view, group.queue))
+    )
 
 
 def unexplained(unroutable: UnroutableJobs, sessions: Iterable[SessionView]) -> tuple[UnroutableGroup, ...]:
     """Return the `unknown` groups whose name some session defines. Finding their reason requires reading a job."""
     views = tuple(sessions)
-    return tuple(group for group in unknown(unroutable, views) if not group.need
-                 and group.list_name not in {unroutable_list(group.queue, group.name, mark) for mark in ("", UNSEALED)}
-                 and any(knows(unroutable, view.session, group.name) for view in views))
+    return tuple(
+        group
+        for group in unknown(unroutable, views)
+        if not group.need
+        and group.list_name not in {unroutable_list(group.queue, group.name, mark) for mark in ("", UNSEALED)}
+        and any(knows(unroutable, view.session, group.name) for view in views)
+    )
 
 
 def serves(view: SessionView, queue: str) -> bool:
@@ -181,8 +199,14 @@ def awaited(job: JobRecord) -> str:
         body = read_body(job.body)
     except QueueError:
         return ""
-    return next((need for need in _possible(body)
-                 if job.list_name == unroutable_list(job.queue, job.name, mark(job.name, need))), "")
+    return next(
+        (
+            need
+            for need in _possible(body)
+            if job.list_name == unroutable_list(job.queue, job.name, mark(job.name, need))
+        ),
+        "",
+    )
 
 
 def _possible(body: Body) -> Iterator[str]:
@@ -190,8 +214,9 @@ def _possible(body: Body) -> Iterator[str]:
     arguments = body.arguments
     yield from (*arguments, *body.inputs)
     yield from (f"{name}{AS}{kind}" for name, kind in body.types.items())
-    yield from (f"{name}{FIELD}{one}" for name in body.types if isinstance(value := arguments.get(name), dict)
-                for one in value)
+    yield from (
+        f"{name}{FIELD}{one}" for name in body.types if isinstance(value := arguments.get(name), dict) for one in value
+    )
     names = sorted({*arguments, *body.inputs})
     if len(names) <= _NAMED_MAX:
         yield from (just_these(some) for count in range(len(names) + 1) for some in combinations(names, count))

@@ -114,8 +114,11 @@ class Admission:
                 return True
             if waiting.lengths[waiting.queue_shares[queue].only_list or ""] != 1:
                 return True
-        keys = (key for key in waiting.open
-                if self.prefetch.wanted(key) or any(one.startswith(SHARE) for one in waiting.of_key[key]))
+        keys = (
+            key
+            for key in waiting.open
+            if self.prefetch.wanted(key) or any(one.startswith(SHARE) for one in waiting.of_key[key])
+        )
         return bool(waiting.inactive) or any(self._keys.room(key, now_ms) > 0 for key in keys)
 
     @property
@@ -132,7 +135,7 @@ class Admission:
         self.prefetch.unplanned = []
         self.has_deferred = False
         self._keys.resume_lists(now_ms)
-        served = [(wait_list, BATCH) for wait_list in self.waiting.inactive if self._serves(wait_list[len(RESTS):])]
+        served = [(wait_list, BATCH) for wait_list in self.waiting.inactive if self._serves(wait_list[len(RESTS) :])]
         wanted = dict(self._keys.next_lists(now_ms))
         # out of turn: the next jobs may be blocked by this reservation
         for wait_list in self.reservations.wait_lists.values():
@@ -144,9 +147,11 @@ class Admission:
         serial = [(SERIAL + key, jobs) for key, jobs in self.serial.wants(self._inside)]
         before_keys, after_keys = self._turns(after_keys=False), self._turns(after_keys=True)
         passed_on, self._passed_on = self._passed_on, {}
-        return [(wait_list, min(jobs + 2 * passed_on.get(wait_list, 0), BATCH))
-                for wait_list, jobs in (*served, *before_keys, *wanted.items(), *after_keys, *serial)
-                if jobs > 0]
+        return [
+            (wait_list, min(jobs + 2 * passed_on.get(wait_list, 0), BATCH))
+            for wait_list, jobs in (*served, *before_keys, *wanted.items(), *after_keys, *serial)
+            if jobs > 0
+        ]
 
     def set_aging(self, aging_s: Mapping[str, float]) -> None:
         """Record the queues' aging. A change gives the jobs of deferred lists new ranks."""
@@ -173,21 +178,30 @@ class Admission:
 
     def has_room(self, now_ms: int) -> bool:
         """Return whether another round might admit more jobs by their limits and tenants."""
-        return bool(self.waiting.any_due(now_ms) or self.waiting.inactive or self.reservations.wait_lists
-                    or any(self._keys.next_lists(now_ms)) or any(map(self._tenant_room, self.waiting.queues_awaited)))
+        return bool(
+            self.waiting.any_due(now_ms)
+            or self.waiting.inactive
+            or self.reservations.wait_lists
+            or any(self._keys.next_lists(now_ms))
+            or any(map(self._tenant_room, self.waiting.queues_awaited))
+        )
 
     def competes_for(self, queue: str) -> bool:
         """Return whether a slot of the queue may be due to a waiting job: its tenant's turn, or a freed key's."""
-        return queue in self.waiting.queues_awaited or (queue in self._of_queue and bool(
-            self.waiting.of_key or self.serial.waiting))
+        return queue in self.waiting.queues_awaited or (
+            queue in self._of_queue and bool(self.waiting.of_key or self.serial.waiting)
+        )
 
     def frees_nothing(self, job_id: str) -> bool:
         """Return whether an admitted job counts for no rate, and no other waits for its keys or its turn."""
         if job_id not in self.plain:
             return False
         spec = self._inside[job_id]
-        return not (spec.serial in self.serial.waiting or self.waiting.queues_awaited
-                    or any(key in self.waiting.of_key or self.prefetch.of(key) for key in spec.keys))
+        return not (
+            spec.serial in self.serial.waiting
+            or self.waiting.queues_awaited
+            or any(key in self.waiting.of_key or self.prefetch.of(key) for key in spec.keys)
+        )
 
     @property
     def resting(self) -> bool:
@@ -196,10 +210,16 @@ class Admission:
 
     def idle(self) -> list[str]:
         """Return the jobs of inactive queues that hold keys which other jobs wait for."""
-        return sorted(job_id for queue, job_ids in self._of_queue.items() if not self._serves(queue)
-                      for job_id in job_ids
-                      if any(key in self.waiting.of_key and job_id in self.capacity.held.get(key, ())
-                             for key in self._inside[job_id].keys))
+        return sorted(
+            job_id
+            for queue, job_ids in self._of_queue.items()
+            if not self._serves(queue)
+            for job_id in job_ids
+            if any(
+                key in self.waiting.of_key and job_id in self.capacity.held.get(key, ())
+                for key in self._inside[job_id].keys
+            )
+        )
 
     def holders_to_check(self, now_ms: int) -> list[str]:
         """Return the admitted jobs whose states are to be read now, for `withdraw`."""
@@ -218,8 +238,10 @@ class Admission:
 
     def next_ms(self, now_ms: int) -> int | None:
         """Return the time at which a round is due even without changes, or None."""
-        spent = [self.capacity.refill_ms(key, None if self.reservations.any_of(key) else self.waiting.next_cost(key),
-                                         now_ms) for key in self.waiting.open]
+        spent = [
+            self.capacity.refill_ms(key, None if self.reservations.any_of(key) else self.waiting.next_cost(key), now_ms)
+            for key in self.waiting.open
+        ]
         stopped = [stop.until_ms or 0 for stop in self.capacity.stops.all] if self.waiting.of_key else []
         instants = [instant for instant in (*spent, *stopped) if instant > now_ms]
         if self.waiting.lengths[ADMIT_LATER] > 0 and self.waiting.later_ms is not None:
@@ -340,8 +362,10 @@ class Admission:
         stops = self.capacity.stops
         keys = [key for key in self.capacity.held if stops.of(key, now_ms)] if stops.all else []
         unfit = [key for key in self.prefetch.keys if not self.prefetch.maximum(key, now_ms)]
-        return {*(job_id for key in keys for job_id in self.capacity.held[key]),
-                *(job_id for key in unfit for job_id in self.prefetch.of(key))}
+        return {
+            *(job_id for key in keys for job_id in self.capacity.held[key]),
+            *(job_id for key in unfit for job_id in self.prefetch.of(key)),
+        }
 
     def stop(self, row: LimitedRow, now_ms: int, *, ready: bool) -> AdmissionStep:
         """Return a ready job of a blocked key to its wait list. If a node has the job, revoke its start permit."""
@@ -372,8 +396,9 @@ class Admission:
 
     def admit_in_turns(self, heads: Sequence[Sequence[LimitedRow]], now_ms: int) -> list[AdmissionStep]:
         """Decide on the first jobs of tenants' lists, mixed evenly: ready jobs may get some of the slots."""
-        mixed = sorted((at / len(rows), number, row)
-                       for number, rows in enumerate(heads) for at, row in enumerate(rows))
+        mixed = sorted(
+            (at / len(rows), number, row) for number, rows in enumerate(heads) for at, row in enumerate(rows)
+        )
         steps: list[AdmissionStep] = []
         stopped: set[str] = set()
         for _, _, row in mixed:
@@ -406,8 +431,9 @@ class Admission:
         """Put a job into its serial key's wait list: by its ticket, or else behind those that came before."""
         return self.waiting.move(row, SERIAL + key, self.serial.number_of(row.id, key) or NO_TICKET + asked_ms)
 
-    def _admit_or_move(self, row: LimitedRow, now_ms: int, *, had_turn: bool = False,
-                       begun: bool = False) -> AdmissionStep:
+    def _admit_or_move(
+        self, row: LimitedRow, now_ms: int, *, had_turn: bool = False, begun: bool = False
+    ) -> AdmissionStep:
         """Admit the job, or move it to the wait list where it belongs."""
         spec = spec_of(row.key_spec)
         if spec.serial and self.serial.first_of(spec.serial) != row.id:
@@ -459,21 +485,32 @@ class Admission:
 
     def _try_keys(self, row: LimitedRow, spec: KeySpec, position: int, now_ms: int) -> AdmissionStep:
         """Admit a job if all its keys have room, or put it into the wait list of one that has none."""
-        lacks = [key for key in spec.keys
-                 if not self.capacity.fits(key, spec.cost(key), now_ms, self.reservations.kept(key, position))
-                 or (row.list_name.startswith(TENANT) and self.waiting.is_awaited(key))
-                 or (self.waiting.has_costs(key, spec.cost(key)) and self._is_out_of_turn(row, key, position))]
+        lacks = [
+            key
+            for key in spec.keys
+            if not self.capacity.fits(key, spec.cost(key), now_ms, self.reservations.kept(key, position))
+            or (row.list_name.startswith(TENANT) and self.waiting.is_awaited(key))
+            or (self.waiting.has_costs(key, spec.cost(key)) and self._is_out_of_turn(row, key, position))
+        ]
         has_slot = not _needs_slot(row, spec) or self.free_slots.has_slot(spec, position)
         if (own := key_of_list(row.list_name)) is not None and own in lacks:
             self.waiting.block(own, row)
-            follows = (has_slot and key_to_hand_over(row.key_spec) is not None and not self.waiting.has_costs(own)
-                       and self.prefetch.room(own, now_ms) > 0)
-            return (self._admit_job(row, PREFETCHED, position, now_ms) if follows
-                    else AdmissionStep(row, row.list_name, row.position))
+            follows = (
+                has_slot
+                and key_to_hand_over(row.key_spec) is not None
+                and not self.waiting.has_costs(own)
+                and self.prefetch.room(own, now_ms) > 0
+            )
+            return (
+                self._admit_job(row, PREFETCHED, position, now_ms)
+                if follows
+                else AdmissionStep(row, row.list_name, row.position)
+            )
         if lacks:
             wait_list = self._list_of(spec, lacks[0])
-            self._claim(row, spec, wait_list,
-                        [key for key in lacks if not self.capacity.fits_rate(key, spec.cost(key), now_ms)])
+            self._claim(
+                row, spec, wait_list, [key for key in lacks if not self.capacity.fits_rate(key, spec.cost(key), now_ms)]
+            )
             return self.waiting.move(row, wait_list, position)
         # Key and slot may never be free at once. So after missing a slot, one job takes the key and awaits the next.
         if not has_slot and row.list_name not in self._keys.had_slot:
@@ -487,12 +524,16 @@ class Admission:
         if not is_listed and not self._may_claim(row, spec):
             return True
         if (blocker := self.waiting.blockers.get(key)) is None:
-            return (is_listed and not self.reservations.any_of(key)
-                    and self.waiting.key_shares[key].has_overspent(row.list_name))
+            return (
+                is_listed
+                and not self.reservations.any_of(key)
+                and self.waiting.key_shares[key].has_overspent(row.list_name)
+            )
         if self.reservations.kept(key, blocker.position) and not self.reservations.kept(key, position):
             return False  # the blocker waits for a reservation's job, which may be this one or behind it
-        return row.list_name != blocker.list_name and (wait_list_of(spec, key) != blocker.list_name
-                                                       or position > blocker.position)
+        return row.list_name != blocker.list_name and (
+            wait_list_of(spec, key) != blocker.list_name or position > blocker.position
+        )
 
     def _admit_job(self, row: LimitedRow, flags: int, position: int, now_ms: int) -> AdmissionStep:
         """Admit a job. `position` is that for a list of keys or tenants, and has the job's due time."""
@@ -534,9 +575,12 @@ class Admission:
 
     def _turns(self, *, after_keys: bool) -> list[tuple[str, int]]:
         """Return the next wait lists of tenants with job counts, of the queues where keys go first, or the others."""
-        return [turn for queue, shares in self.waiting.queue_shares.items()
-                if shares.waiting and self.free_slots.keys_go_first(queue) == after_keys
-                for turn in shares.turns(self.waiting.lengths, self._next_batch(queue)).items()]
+        return [
+            turn
+            for queue, shares in self.waiting.queue_shares.items()
+            if shares.waiting and self.free_slots.keys_go_first(queue) == after_keys
+            for turn in shares.turns(self.waiting.lengths, self._next_batch(queue)).items()
+        ]
 
     def _next_batch(self, queue: str) -> int:
         """Return how many of the tenants' jobs this round admits: first one for each slot, then twice as many.

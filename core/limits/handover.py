@@ -161,8 +161,9 @@ class PoolTurns:
     def stranded(self, held: Container[Token], now_s: float) -> list[Token]:
         """Remove and return the followers that have waited too long, or whose predecessor is not in the pool."""
         self._runs = {token: run for token, run in self._runs.items() if token in held or token in self._followers}
-        in_time = {before: token for token, (before, since_s) in self._followers.items()
-                   if now_s - since_s < PATIENCE_S}
+        in_time = {
+            before: token for token, (before, since_s) in self._followers.items() if now_s - since_s < PATIENCE_S
+        }
         reachable: set[Token] = set()
         for token in self._runs.keys() - self._followers.keys():
             last = token

@@ -145,7 +145,8 @@ class RateWindow:
         """Decode a window. Malformed data gives an empty one."""
         match decode_or_none(data, max_bytes=_MAX_BYTES) if data else None:
             case [int(until_ms), int(length_ms), list(slices)] if length_ms >= 0 and all(
-                    type(one) is int for one in slices):
+                type(one) is int for one in slices
+            ):
                 return cls(until_ms, dict(zip(slices[::2], slices[1::2], strict=False)), length_ms)
             case _:
                 return cls()
@@ -162,8 +163,9 @@ def limit_of(keys: Mapping[str, KeyRow], key: str) -> KeyLimit:
         return row.limit
     if not keys:
         return _ONE
-    prefixes = [one for one in keys.values() if one.limit is not None and one.key.endswith("*")
-                and key.startswith(one.key[:-1])]
+    prefixes = [
+        one for one in keys.values() if one.limit is not None and one.key.endswith("*") and key.startswith(one.key[:-1])
+    ]
     best = max(prefixes, key=lambda one: len(one.key), default=None)
     return _ONE if best is None or best.limit is None else best.limit
 
@@ -255,7 +257,8 @@ class KeyCapacity:
             return self.room(key, now_ms) > reserved
         running = self.limit(key).running
         return self.fits_rate(key, cost, now_ms, reserved) and (
-            running is None or running - self._holders.totals.get(key, 0) >= needed(cost, running) + reserved)
+            running is None or running - self._holders.totals.get(key, 0) >= needed(cost, running) + reserved
+        )
 
     def fits_rate(self, key: str, cost: int, now_ms: int, reserved: int = 0) -> bool:
         """Return `fits` without regard to the concurrency limit."""

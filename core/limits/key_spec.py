@@ -22,10 +22,14 @@ KEY_MAX: Final = 100
 COST_MAX: Final = 1_000_000_000
 WEIGHT_MAX: Final = 1_000.0
 _SPEC_MAX_BYTES: Final = 8_192
-HOW_TO_LIMIT: Final = ('give the job a key, limit="api", and set its rate or concurrency with `callboard limit --key '
-                       "api --rate 2 --per 1 --running 10` or Client.limit_key")
-_RATE: Final = (r"(?i)\s*\d+(?:\.\d+)?\s*(?:/|per\b)\s*(?:\d+\s*)?"
-                r"(?:ms|[smhd]|(?:sec|second|min|minute|hr|hour|day)s?)\s*")
+HOW_TO_LIMIT: Final = (
+    'give the job a key, limit="api", and set its rate or concurrency with `callboard limit --key '
+    "api --rate 2 --per 1 --running 10` or Client.limit_key"
+)
+_RATE: Final = (
+    r"(?i)\s*\d+(?:\.\d+)?\s*(?:/|per\b)\s*(?:\d+\s*)?"
+    r"(?:ms|[smhd]|(?:sec|second|min|minute|hr|hour|day)s?)\s*"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,8 +91,9 @@ def keys_of(value: object) -> tuple[str, ...] | None:
         value = list(cast("Mapping[object, object]", value))
     many: Sequence[object] = [value] if isinstance(value, str) else cast("Sequence[object]", value)
     if not isinstance(many, (list, tuple)) or len(many) > KEYS_MAX:
-        raise InvalidArgument(f"limit must be a key, or a list or dict of at most {KEYS_MAX}, not {quoted(value)}: "
-                              f"{HOW_TO_LIMIT}")
+        raise InvalidArgument(
+            f"limit must be a key, or a list or dict of at most {KEYS_MAX}, not {quoted(value)}: {HOW_TO_LIMIT}"
+        )
     found = tuple(sorted({text(key, "a limit's key", KEY_MAX) for key in many}))
     if any("*" in key for key in found):
         raise InvalidArgument(f"a job's limit key must not contain *, which marks a key prefix: {quoted(value)}")
@@ -104,8 +109,10 @@ def costs_of(limit: object, *, has_patterns: bool = False) -> tuple[tuple[str, i
         if not isinstance(cost, str):
             whole(cost, f"the cost under key {key!r}", 0, COST_MAX)
         elif not (has_patterns and cost[:1] + cost[-1:] == "{}" and all(map(str.isidentifier, cost[1:-1].split(".")))):
-            raise InvalidArgument(f"the cost under key {key!r} must be an integer or, in a job's definition, an "
-                                  f"argument or its field in braces, not {quoted(cost)}")
+            raise InvalidArgument(
+                f"the cost under key {key!r} must be an integer or, in a job's definition, an "
+                f"argument or its field in braces, not {quoted(cost)}"
+            )
     return tuple(sorted((key, cost) for key, cost in costs.items() if cost not in (0, 1))) or None
 
 
@@ -139,8 +146,7 @@ def pack_key_spec(spec: KeySpec) -> bytes:
         more = [False, spec.serial or None, spec.follows, [spec.cost(key) for key in spec.keys]]
     elif spec.serial:
         more = [spec.may_wait, spec.serial, spec.follows]
-    return encode([spec.queue, list(spec.keys), tenant, spec.priority, *more], max_bytes=_SPEC_MAX_BYTES,
-                  what="limits")
+    return encode([spec.queue, list(spec.keys), tenant, spec.priority, *more], max_bytes=_SPEC_MAX_BYTES, what="limits")
 
 
 def unpack_key_spec(data: bytes) -> KeySpec:
@@ -149,8 +155,15 @@ def unpack_key_spec(data: bytes) -> KeySpec:
     try:
         match found:
             case [str(queue), list(keys), tenant, int(priority), *more]:
-                return KeySpec(queue, keys_of(keys) or (), None if tenant is None else tenant_of(tenant), priority,
-                               bool(more) and more[0] is True, *_serial_in(more), _costs_in(keys, more))
+                return KeySpec(
+                    queue,
+                    keys_of(keys) or (),
+                    None if tenant is None else tenant_of(tenant),
+                    priority,
+                    bool(more) and more[0] is True,
+                    *_serial_in(more),
+                    _costs_in(keys, more),
+                )
             case _:
                 pass
     except (InvalidArgument, TypeError, ValueError) as error:
@@ -169,8 +182,11 @@ def _serial_in(more: Sequence[object]) -> tuple[str, str]:
 def _costs_in(keys: Sequence[str], more: Sequence[Any]) -> tuple[tuple[str, int], ...]:
     match more:
         case [_, _, _, costs, *_]:
-            return tuple(sorted((key, cost) for key, cost in zip(keys, costs, strict=True)
-                                if whole(cost, "a cost", 1, COST_MAX) > 1))
+            return tuple(
+                sorted(
+                    (key, cost) for key, cost in zip(keys, costs, strict=True) if whole(cost, "a cost", 1, COST_MAX) > 1
+                )
+            )
         case _:
             return ()
 

@@ -22,8 +22,14 @@ ROUND_MAX: Final = 1_000
 class KeyTurns:
     """The choice of the next wait lists, from the parts of one leader's admission state."""
 
-    def __init__(self, waiting: WaitingJobs, capacity: KeyCapacity, prefetch: KeyPrefetch, reservations: Reservations,
-                 free_slots: FreeSlots) -> None:
+    def __init__(
+        self,
+        waiting: WaitingJobs,
+        capacity: KeyCapacity,
+        prefetch: KeyPrefetch,
+        reservations: Reservations,
+        free_slots: FreeSlots,
+    ) -> None:
         """Keep the parts."""
         self._waiting = waiting
         self._capacity = capacity

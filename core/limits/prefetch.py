@@ -160,9 +160,13 @@ class KeyPrefetch:
 
     def promote(self, rows: Mapping[str, LimitedRow], now_ms: int) -> list[AdmissionStep]:
         """Give the oldest prefetched jobs any free key capacity that no node has handed over."""
-        steps = [AdmissionStep(rows[job_id], ADMITTED, self._flags_for_promotion(job_id, key, now_ms))
-                 for key in self.keys if not self._capacity.has_rate(key)
-                 for job_id in islice(self.of(key), max(0, self._capacity.room(key, now_ms))) if job_id in rows]
+        steps = [
+            AdmissionStep(rows[job_id], ADMITTED, self._flags_for_promotion(job_id, key, now_ms))
+            for key in self.keys
+            if not self._capacity.has_rate(key)
+            for job_id in islice(self.of(key), max(0, self._capacity.room(key, now_ms)))
+            if job_id in rows
+        ]
         self.taken_over(step.row._replace(position=step.position) for step in steps)
         return steps
 
@@ -221,6 +225,7 @@ class KeyPrefetch:
 # order, so the leader can predict where newly admitted ones go. If the prediction is wrong, the prefetched job gets its
 # key from the leader, as fast as any other job.
 
+
 class Admitted(NamedTuple):
     """A job that has just become ready.
 
@@ -257,18 +262,33 @@ class PrefetchRouting:
         have, follow = (Counter(self._pools[one] for one in ids if one in self._pools) for ids in (holders, prefetched))
         return have - follow
 
-    def plan(self, survey: Survey, admitted: Sequence[Admitted], lacking: Mapping[str, Counter[Pool]],
-             decide: Callable[[Survey], Plan], ready: Mapping[str, Sequence[Waiter]]) -> Plan:
+    def plan(
+        self,
+        survey: Survey,
+        admitted: Sequence[Admitted],
+        lacking: Mapping[str, Counter[Pool]],
+        decide: Callable[[Survey], Plan],
+        ready: Mapping[str, Sequence[Waiter]],
+    ) -> Plan:
         """Plan with `decide`, but send each key's prefetched jobs to the pools that lack them."""
         by_queue: dict[str, list[Admitted]] = {}
         for one in sorted(admitted, key=attrgetter("rank")):
             by_queue.setdefault(one.queue, []).append(one)
         by_queue = {queue: jobs for queue, jobs in by_queue.items() if len(jobs) <= survey.ready.get(queue, 0)}
-        preferred = dict(_preferred_pools(survey, [one for jobs in by_queue.values() for one in jobs], lacking,
-                                          has_backlog=bool(ready)))
-        plan = decide(survey._replace(sessions=_holding(survey.sessions, Counter(preferred.values())), ready={
-            queue: count - sum(one.id in preferred for one in by_queue.get(queue, ()))
-            for queue, count in survey.ready.items()}))
+        preferred = dict(
+            _preferred_pools(
+                survey, [one for jobs in by_queue.values() for one in jobs], lacking, has_backlog=bool(ready)
+            )
+        )
+        plan = decide(
+            survey._replace(
+                sessions=_holding(survey.sessions, Counter(preferred.values())),
+                ready={
+                    queue: count - sum(one.id in preferred for one in by_queue.get(queue, ()))
+                    for queue, count in survey.ready.items()
+                },
+            )
+        )
         assignments = [one for one in plan.assignments if one.queue not in by_queue]
         for queue, jobs in by_queue.items():
             usual = [(one.session, one.pool) for one in plan.assignments if one.queue == queue for _ in range(one.jobs)]
@@ -279,8 +299,9 @@ class PrefetchRouting:
             assignments += [Assignment(*pool, queue, len(list(run))) for pool, run in groupby(pools)]
         return plan._replace(assignments=tuple(assignments))
 
-    def _deal(self, usual: Sequence[Pool], older: int, jobs: Sequence[Admitted],
-              preferred: Mapping[str, Pool]) -> list[Pool]:
+    def _deal(
+        self, usual: Sequence[Pool], older: int, jobs: Sequence[Admitted], preferred: Mapping[str, Pool]
+    ) -> list[Pool]:
         """Return a pool for each ready job of a queue, while capacity lasts; `older` jobs precede these."""
         pools, rest = list(usual[:older]), iter(usual[older:])
         for one in jobs if len(pools) == older else ():
@@ -304,30 +325,46 @@ def spare_room(survey: Survey, admitted: Iterable[Admitted]) -> dict[str, int]:
 def _holding(sessions: Sequence[SessionView], more: Mapping[Pool, int]) -> tuple[SessionView, ...]:
     """Return the sessions as they will be with so many more jobs in these pools."""
     changed = {session for session, _ in more}
-    return tuple(view if view.session not in changed else view._replace(pools=tuple(
-        pool._replace(held=pool.held + more.get((view.session, pool.report.name), 0)) for pool in view.pools))
-        for view in sessions)
+    return tuple(
+        view
+        if view.session not in changed
+        else view._replace(
+            pools=tuple(
+                pool._replace(held=pool.held + more.get((view.session, pool.report.name), 0)) for pool in view.pools
+            )
+        )
+        for view in sessions
+    )
 
 
 def _free_capacity(survey: Survey) -> dict[Pool, int]:
-    return {(view.session, pool.report.name): max(0, pool.report.capacity - pool.held)
-            for view in survey.sessions if not view.draining for pool in view.pools}
+    return {
+        (view.session, pool.report.name): max(0, pool.report.capacity - pool.held)
+        for view in survey.sessions
+        if not view.draining
+        for pool in view.pools
+    }
 
 
-def _preferred_pools(survey: Survey, jobs: Sequence[Admitted],
-                     lacking: Mapping[str, Counter[Pool]], *, has_backlog: bool) -> Iterator[tuple[str, Pool]]:
+def _preferred_pools(
+    survey: Survey, jobs: Sequence[Admitted], lacking: Mapping[str, Counter[Pool]], *, has_backlog: bool
+) -> Iterator[tuple[str, Pool]]:
     """Yield jobs' preferred pools; none during isolation, as only the usual plan knows the reserved nodes."""
     if survey.isolated or any(view.isolating for view in survey.sessions):
         return
-    views = {(view.session, pool.report.name): pool for view in survey.sessions if not view.draining
-             for pool in view.pools}
+    views = {
+        (view.session, pool.report.name): pool for view in survey.sessions if not view.draining for pool in view.pools
+    }
     room = {pool: min(view.report.capacity, _LEVEL_MAX * view.report.slots) - view.held for pool, view in views.items()}
     if has_backlog:  # other jobs keep every pool above that level
         room = _free_capacity(survey)
     # All batches of a queue go to one pool, because the store interleaves the jobs of different keys.
     for queue, batches in groupby((one for one in jobs if one.in_batch), attrgetter("queue")):
-        free = {pool: view.report.capacity - view.held for pool, view in views.items()
-                if any(queue == name for name, _ in view.report.queues)}
+        free = {
+            pool: view.report.capacity - view.held
+            for pool, view in views.items()
+            if any(queue == name for name, _ in view.report.queues)
+        }
         if free:
             roomiest = max(free, key=free.__getitem__)
             yield from ((one.id, roomiest) for one in islice(batches, max(0, free[roomiest])))

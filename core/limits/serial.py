@@ -149,8 +149,9 @@ class SerialKeys:
         share = max(self.spare.values(), default=0) // max(1, len(keys) + len(self._batches))
         return [(key, min(self._waiting[key], 1 + share)) for key in keys]
 
-    def next_batch(self, key: str, rows: Sequence[LimitedRow],
-                   admitted: Container[str]) -> list[tuple[LimitedRow, Ticket]]:
+    def next_batch(
+        self, key: str, rows: Sequence[LimitedRow], admitted: Container[str]
+    ) -> list[tuple[LimitedRow, Ticket]]:
         """Return those of a wait list's first jobs that leave it now, with their tickets. The first has the turn."""
         batch: list[tuple[LimitedRow, Ticket]] = []
         earlier = iter(list(self._tickets.get(key, ())))
@@ -169,9 +170,12 @@ class SerialKeys:
     def _may_follow(self, first: LimitedRow, row: LimitedRow, followers: int) -> bool:
         """Return whether a job may join the batch: both need nothing else, and are assigned together."""
         head, spec = spec_of(first.key_spec), spec_of(row.key_spec)
-        return (spec.may_wait and not (spec.keys or spec.tenant or head.keys or head.tenant)
-                and (spec.queue, spec.priority) == (head.queue, head.priority)
-                and followers <= self.spare.get(spec.queue, 0))
+        return (
+            spec.may_wait
+            and not (spec.keys or spec.tenant or head.keys or head.tenant)
+            and (spec.queue, spec.priority) == (head.queue, head.priority)
+            and followers <= self.spare.get(spec.queue, 0)
+        )
 
     def _issue(self, key: str, row: LimitedRow) -> int:
         """Issue a ticket numbered near the push time, so that a returning follower still shows its age."""

@@ -90,9 +90,11 @@ def _handover(chain: Sequence[Held], entries: Mapping[str, KvEntry]) -> Change:
     flags = {run.id: without_permit(entries[run.id].position) | GAVE for run in chain[:-1] if run.id in entries}
     if (taker := entries.get(chain[-1].id)) is not None:
         flags[taker.id] = FREE if taker.position == PREFETCHED else taker.position & ~ASKS
-    return Change([put_flags(*one) for one in flags.items()],
-                  [Expect(HOLDS, job_id, entries[job_id].version) for job_id in flags],
-                  run=(chain[0].id, chain[0].token))
+    return Change(
+        [put_flags(*one) for one in flags.items()],
+        [Expect(HOLDS, job_id, entries[job_id].version) for job_id in flags],
+        run=(chain[0].id, chain[0].token),
+    )
 
 
 def return_permit(store: KvStore, job_id: str, version: int) -> None:
@@ -102,5 +104,6 @@ def return_permit(store: KvStore, job_id: str, version: int) -> None:
 
 def report_started(store: KvStore, runs: Sequence[Held]) -> None:
     """Report starts through the change feed. Ended executions are skipped, as their jobs may have new permits."""
-    store.apply_changes([Change(feed_items=[(LIMITED + run.id, STARTED, None)], run=(run.id, run.token))
-                         for run in runs])
+    store.apply_changes(
+        [Change(feed_items=[(LIMITED + run.id, STARTED, None)], run=(run.id, run.token)) for run in runs]
+    )

@@ -96,9 +96,17 @@ class AdmissionStore(KvStore, WaitListStore, Protocol):
 
     def read_admission(self, epoch: Epoch) -> AdmissionView:
         """Read the admitted jobs, the wait lists' lengths, the stops, and other entries of keys if they are few."""
-        found = self.read_entries([
-            ask_guard(ADMISSION_GUARD), InList(HOLDS, limit=HOLDS_MAX), InList(LIMIT, limit=LIMITS_MAX + 1),
-            InList(SPENT, limit=PRELOAD_MAX + 1), InList(STOP), Scan(TURN, PRELOAD_MAX + 1)], epoch)
+        found = self.read_entries(
+            [
+                ask_guard(ADMISSION_GUARD),
+                InList(HOLDS, limit=HOLDS_MAX),
+                InList(LIMIT, limit=LIMITS_MAX + 1),
+                InList(SPENT, limit=PRELOAD_MAX + 1),
+                InList(STOP),
+                Scan(TURN, PRELOAD_MAX + 1),
+            ],
+            epoch,
+        )
         guard, admitted, limits, windows, stops, tickets = found.entries
         if len(admitted) == HOLDS_MAX:
             admitted = _all_holds(self)
@@ -107,9 +115,16 @@ class AdmissionStore(KvStore, WaitListStore, Protocol):
         lacks_windows = lacks_limits or len(windows) > PRELOAD_MAX
         lacks_tickets = found.cursor is not None or len(tickets) > PRELOAD_MAX
         return AdmissionView(
-            _rows(admitted), dict(lengths), keys_in(limits, () if lacks_windows else windows, stops),
-            hold_guard(ADMISSION_GUARD, guard).version, () if lacks_tickets else tuple(sorted(tickets_in(tickets))),
-            later[0].position if later else 0, lacks_limits, lacks_windows, lacks_tickets)
+            _rows(admitted),
+            dict(lengths),
+            keys_in(limits, () if lacks_windows else windows, stops),
+            hold_guard(ADMISSION_GUARD, guard).version,
+            () if lacks_tickets else tuple(sorted(tickets_in(tickets))),
+            later[0].position if later else 0,
+            lacks_limits,
+            lacks_windows,
+            lacks_tickets,
+        )
 
     def first_waiters(self, list_name: str, limit: int) -> tuple[LimitedRow, ...]:
         """Return the first jobs of a wait list."""
@@ -120,8 +135,12 @@ class AdmissionStore(KvStore, WaitListStore, Protocol):
         return _rows(*self.read_entries([ByIds(HOLDS, job_ids)]).entries)
 
     def apply_admission(
-        self, epoch: Epoch, version: int, acks: Sequence[int], steps: Sequence[AdmissionStep],
-        spent: Mapping[str, bytes]
+        self,
+        epoch: Epoch,
+        version: int,
+        acks: Sequence[int],
+        steps: Sequence[AdmissionStep],
+        spent: Mapping[str, bytes],
     ) -> AdmissionReceipt:
         """Apply each step whose job is still where the leader expects it, and acknowledge the changes in `acks`.
 
@@ -136,8 +155,10 @@ class AdmissionStore(KvStore, WaitListStore, Protocol):
 
     def key_limits(self) -> tuple[KeyRow, ...]:
         """Return the limits and stops of all keys and key prefixes, and the usage of up to 1,000, sorted by name."""
-        return keys_in([entry for page in scan(self, LIMIT, IDS_MAX) for entry in page],
-                       *self.read_entries([InList(SPENT, limit=IDS_MAX), InList(STOP)]).entries)
+        return keys_in(
+            [entry for page in scan(self, LIMIT, IDS_MAX) for entry in page],
+            *self.read_entries([InList(SPENT, limit=IDS_MAX), InList(STOP)]).entries,
+        )
 
     def set_key(self, key: str, limit: KeyLimit | None) -> None:
         """Set the limits of a key, or of a key prefix that ends with `*`. None removes them.
@@ -145,22 +166,33 @@ class AdmissionStore(KvStore, WaitListStore, Protocol):
         The change feed informs the leader. A stopped key stays stopped.
         """
         write = write_limit(key, limit, shut=False)
-        if not self.apply_changes([Change([write], [Expect(GUARD, STOPS, ABSENT)], feed_items=RELOAD)],
-                                  durable=True).done[0]:
-            decide_and_write(self, [ask_guard(STOPS), InList(STOP)], partial(_set_beside_stops, key, limit),
-                             "the stops of keys", durable=True)
+        if not self.apply_changes(
+            [Change([write], [Expect(GUARD, STOPS, ABSENT)], feed_items=RELOAD)], durable=True
+        ).done[0]:
+            decide_and_write(
+                self,
+                [ask_guard(STOPS), InList(STOP)],
+                partial(_set_beside_stops, key, limit),
+                "the stops of keys",
+                durable=True,
+            )
 
 
-def admission_changes(version: int, acks: Sequence[int], steps: Sequence[AdmissionStep],
-                      spent: Mapping[str, bytes]) -> tuple[Change, ...]:
+def admission_changes(
+    version: int, acks: Sequence[int], steps: Sequence[AdmissionStep], spent: Mapping[str, bytes]
+) -> tuple[Change, ...]:
     """Return the changes of `AdmissionStore.apply_admission`."""
     guard = (Expect(GUARD, ADMISSION_GUARD, version),)
     own = Change([move_guard(ADMISSION_GUARD), *(put_spent(key, data) for key, data in spent.items())], guard)
     gone = [step for step in steps if step.list_name == GONE]
     drops = [*(Drop(HOLDS, step.row.id) for step in gone), *(Drop(TURN, step.row.id) for step in gone if step.ticket)]
     kept = [put_ticket(step.placeholder) for step in gone if step.placeholder]
-    return (Change([*drops, *kept], guard), *(_change(step, guard) for step in steps if step.list_name != GONE),
-            Change(expects=guard, acks=acks), own)
+    return (
+        Change([*drops, *kept], guard),
+        *(_change(step, guard) for step in steps if step.list_name != GONE),
+        Change(expects=guard, acks=acks),
+        own,
+    )
 
 
 def admission_receipt(steps: Sequence[AdmissionStep], written: WriteResult) -> AdmissionReceipt:
@@ -168,8 +200,9 @@ def admission_receipt(steps: Sequence[AdmissionStep], written: WriteResult) -> A
     gone = [step for step in steps if step.list_name == GONE]
     others = [step for step in steps if step.list_name != GONE]
     moved = [*(gone if written.done[0] else ()), *compress(others, written.done[1:])]
-    return AdmissionReceipt(frozenset(step.row.id for step in moved), written.ready,
-                            written.version if written.done[-1] else None)
+    return AdmissionReceipt(
+        frozenset(step.row.id for step in moved), written.ready, written.version if written.done[-1] else None
+    )
 
 
 def _all_holds(store: KvStore) -> tuple[KvEntry, ...]:
@@ -184,27 +217,36 @@ def _all_holds(store: KvStore) -> tuple[KvEntry, ...]:
 def _set_beside_stops(key: str, limit: KeyLimit | None, found: Found) -> tuple[Change, None]:
     guard, stops = found.entries
     writes = [write_limit(key, limit, shut=is_shut(key, limit, [stop_in(entry) for entry in stops]))]
-    return Change([*writes, move_guard(STOPS)] if guard else writes, [hold_guard(STOPS, guard)],
-                  feed_items=RELOAD), None
+    return Change(
+        [*writes, move_guard(STOPS)] if guard else writes, [hold_guard(STOPS, guard)], feed_items=RELOAD
+    ), None
 
 
 def heads_of(store: WaitListStore, wanted: Sequence[tuple[str, int]]) -> list[tuple[LimitedRow, ...]]:
     """Read the heads of several wait lists, given as (list, count), in one request."""
     found = store.read_wait_lists([ListHead(*one) for one in wanted]).heads
-    return [tuple(LimitedRow(one.id, wait_list, one.position, one.key_spec or b"") for one in first)
-            for (wait_list, _), first in zip(wanted, found, strict=True)]
+    return [
+        tuple(LimitedRow(one.id, wait_list, one.position, one.key_spec or b"") for one in first)
+        for (wait_list, _), first in zip(wanted, found, strict=True)
+    ]
 
 
 def heads_in(found: Iterable[Sequence[KvEntry]]) -> dict[str, tuple[LimitedRow, ...]]:
     """Return the answers to `Waiters` by wait list. The leader's wake-ups may have reordered the delayed jobs since."""
-    return {head[0].list_name: tuple(LimitedRow(one.id, one.list_name, one.position, one.data) for one in head)
-            for head in found if head and head[0].list_name != ADMIT_LATER}
+    return {
+        head[0].list_name: tuple(LimitedRow(one.id, one.list_name, one.position, one.data) for one in head)
+        for head in found
+        if head and head[0].list_name != ADMIT_LATER
+    }
 
 
 def begun_among(store: KvStore, job_ids: Sequence[str]) -> set[str]:
     """Return those of these jobs that have stored a step, a sleep or a wait. For no ids, the store is not asked."""
-    return {entry.id for part in in_parts(job_ids, _PAGES_MAX)
-            for entry in store.read_entries([ByIds(STEP, part)]).entries[0]}
+    return {
+        entry.id
+        for part in in_parts(job_ids, _PAGES_MAX)
+        for entry in store.read_entries([ByIds(STEP, part)]).entries[0]
+    }
 
 
 def holders_now(store: KvStore, job_ids: Sequence[str]) -> tuple[tuple[LimitedRow, ...], int]:
@@ -273,8 +315,10 @@ def due_windows(store: KvStore, limit: int, now_ms: int) -> dict[str, bytes]:
 
 def expire_windows(ends_ms: Mapping[str, int], version: int, now_ms: int) -> Change:
     """Return the change that deletes the windows which have ended, and moves the others to their ends."""
-    return Change([Drop(SPENT, key) if at_ms <= now_ms else _put_window(key, None, at_ms)
-                   for key, at_ms in ends_ms.items()], [Expect(GUARD, ADMISSION_GUARD, version)])
+    return Change(
+        [Drop(SPENT, key) if at_ms <= now_ms else _put_window(key, None, at_ms) for key, at_ms in ends_ms.items()],
+        [Expect(GUARD, ADMISSION_GUARD, version)],
+    )
 
 
 def _change(step: AdmissionStep, guard: Sequence[Expect]) -> Change:
@@ -302,8 +346,10 @@ def keys_in(limits: Sequence[KvEntry], spent: Sequence[KvEntry], stops: Sequence
     numbers = {entry.id: limit_in(entry.data)[0] for entry in limits}
     used = {entry.id: entry.data for entry in spent}
     stopped = {entry.id: stop_in(entry) for entry in stops}
-    return tuple(KeyRow(key, numbers.get(key), used.get(key, b""), stopped.get(key))
-                 for key in sorted({*numbers, *used, *stopped}))
+    return tuple(
+        KeyRow(key, numbers.get(key), used.get(key, b""), stopped.get(key))
+        for key in sorted({*numbers, *used, *stopped})
+    )
 
 
 def limit_in(data: bytes) -> tuple[KeyLimit | None, bool]:
@@ -337,6 +383,7 @@ def _limit(found: Any) -> KeyLimit | None:
 
 # The stored tickets of jobs with a serial key: see `core/limits/serial.py`.
 
+
 class _Store(KvStore, StateReader, Protocol):
     """A store that reads key-value entries and job states."""
 
@@ -358,14 +405,21 @@ def tickets_of(store: KvStore, job_ids: Sequence[str]) -> list[Ticket]:
 
 def load_tickets(store: KvStore, epoch: Epoch | None, keys: Sequence[str], hashed: Collection[str]) -> list[Ticket]:
     """Return the tickets of these keys, after moving all tickets of the `hashed` lists to the lists of their keys."""
-    asks = [*(InList(TURN, _list_of(key)) for key in keys),
-            *(InList(TURN, name, 5 * IDS_MAX // len(hashed)) for name in sorted(hashed))]
+    asks = [
+        *(InList(TURN, _list_of(key)) for key in keys),
+        *(InList(TURN, name, 5 * IDS_MAX // len(hashed)) for name in sorted(hashed)),
+    ]
     while True:
         found = store.read_entries(asks).entries
-        if not (old := [entry for entries in found[len(keys):] for entry in entries]):
+        if not (old := [entry for entries in found[len(keys) :] for entry in entries]):
             return tickets_in(entry for entries in found for entry in entries)
-        store.apply_changes([Change([put_ticket(ticket)], [Expect(TURN, entry.id, entry.version)])
-                             for entry, ticket in zip(old, tickets_in(old), strict=True)], epoch)
+        store.apply_changes(
+            [
+                Change([put_ticket(ticket)], [Expect(TURN, entry.id, entry.version)])
+                for entry, ticket in zip(old, tickets_in(old), strict=True)
+            ],
+            epoch,
+        )
 
 
 def job_with_turn(store: _Store, key: str) -> str | None:
@@ -376,8 +430,9 @@ def job_with_turn(store: _Store, key: str) -> str | None:
 def jobs_with_tickets(store: _Store, key: str) -> list[str]:
     """Return the job that has a key's turn, and then its followers."""
     own, hashed = store.read_entries([InList(TURN, _list_of(key)), InList(TURN, hashed_list_of(key), IDS_MAX)]).entries
-    ids = [one.job_id
-           for one in tickets_in(sorted([*own, *hashed], key=lambda entry: entry.position)) if one.key == key]
+    ids = [
+        one.job_id for one in tickets_in(sorted([*own, *hashed], key=lambda entry: entry.position)) if one.key == key
+    ]
     states = states_of(store, ids)
     return [job_id.removesuffix(KEPT) for job_id in ids if job_id.endswith(KEPT) or states.get(job_id) in LIVE]
 

@@ -84,10 +84,16 @@ def tidy_stops(store: KvStore) -> None:
 
 def _rewrite(store: KvStore, decide: Callable[[Found], tuple[Change | None, Done]], *keys: str) -> Done:
     """Decide on the guard, the stops, and the limits that those stops or `keys` cover."""
+
     def with_limits(found: Found) -> tuple[Change | None, Done]:
         names = sorted({*keys, *(entry.id for entry in found.entries[1])})
-        covered = (entry for name in names if name.endswith("*")
-                   for page in scan(store, LIMIT, IDS_MAX, name[:-1]) for entry in page)
+        covered = (
+            entry
+            for name in names
+            if name.endswith("*")
+            for page in scan(store, LIMIT, IDS_MAX, name[:-1])
+            for entry in page
+        )
         limits = (*store.read_entries([ByIds(LIMIT, names)]).entries[0], *covered)
         return decide(found._replace(entries=(*found.entries, limits)))
 
@@ -108,9 +114,11 @@ def _stop(command: StopKey, found: Found) -> tuple[Change | None, Done]:
     stop = KeyStop(command.key, until_ms, command.reason, command.by, now_ms)
     stops = _active(found.entries[1], now_ms)
     if (had := stops.get(stop.key)) is not None and ends_ms(had) > ends_ms(stop) and not command.replace:
-        return None, Done(0,
-                          f"key {printable(had.key)} stays {describe_stop(had, now_ms)}. A shorter stop does not end "
-                             "that one unless it says replace=True (--replace)")
+        return None, Done(
+            0,
+            f"key {printable(had.key)} stays {describe_stop(had, now_ms)}. A shorter stop does not end "
+            "that one unless it says replace=True (--replace)",
+        )
     stops[stop.key] = stop
     if len(stops) > STOPS_MAX:
         raise InvalidArgument(f"{STOPS_MAX:,} keys are stopped already: start some, or stop a key prefix, as account:*")
@@ -149,9 +157,16 @@ def _revoke_permits(store: KvStore, stop: KeyStop) -> None:
     """
     for entries in admitted_pages(store, lambda spec: any(map(stop.covers, spec.keys))):
         store.apply_changes(
-            [Change([put_flags(entry.id, without_permit(entry.position) | UNTOUCHED * (not entry.position & USED))],
-                    [Expect(HOLDS, entry.id, entry.version)], notify=topics_for(entry.position)) for entry in entries],
-            durable=True)
+            [
+                Change(
+                    [put_flags(entry.id, without_permit(entry.position) | UNTOUCHED * (not entry.position & USED))],
+                    [Expect(HOLDS, entry.id, entry.version)],
+                    notify=topics_for(entry.position),
+                )
+                for entry in entries
+            ],
+            durable=True,
+        )
 
 
 def admitted_pages(store: KvStore, wanted: Callable[[KeySpec], bool]) -> Iterator[list[KvEntry]]:

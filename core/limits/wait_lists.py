@@ -57,7 +57,7 @@ def serial_key(key_spec: bytes | None) -> str | None:
 
 def serial_of_list(wait_list: str) -> str | None:
     """Return the serial key whose wait list this is, if it is one."""
-    return wait_list[len(SERIAL):] if wait_list.startswith(SERIAL) else None
+    return wait_list[len(SERIAL) :] if wait_list.startswith(SERIAL) else None
 
 
 def is_of_tenant(key_spec: bytes | None, tenant: str) -> bool:
@@ -98,14 +98,14 @@ def is_slot_list(wait_list: str) -> bool:
 def key_of_list(wait_list: str) -> str | None:
     """Return the key that a wait list belongs to, if any."""
     if wait_list.startswith(SHARE):
-        length, _, rest = wait_list[len(SHARE):].partition(" ")
+        length, _, rest = wait_list[len(SHARE) :].partition(" ")
         return rest[: int(length)] if length.isdecimal() else rest
-    return wait_list[len(KEY):] if wait_list.startswith(KEY) else None
+    return wait_list[len(KEY) :] if wait_list.startswith(KEY) else None
 
 
 def tenant_of_list(wait_list: str) -> str | None:
     """Return the tenant whose wait list in a queue this is, if it is one."""
-    return wait_list[len(TENANT):].partition(" ")[2] if wait_list.startswith(TENANT) else None
+    return wait_list[len(TENANT) :].partition(" ")[2] if wait_list.startswith(TENANT) else None
 
 
 def tenant_under_key(wait_list: str) -> str | None:
@@ -113,12 +113,12 @@ def tenant_under_key(wait_list: str) -> str | None:
     key = key_of_list(wait_list) if wait_list.startswith(SHARE) else None
     if key is None:
         return None
-    return wait_list[len(SHARE):].partition(" ")[2][len(key):].partition(_SLOT_MARK)[0] or None
+    return wait_list[len(SHARE) :].partition(" ")[2][len(key) :].partition(_SLOT_MARK)[0] or None
 
 
 def queue_of_list(wait_list: str) -> str:
     """Return the queue of a tenant's wait list."""
-    return wait_list[len(TENANT):].partition(" ")[0]
+    return wait_list[len(TENANT) :].partition(" ")[0]
 
 
 def resting_queue(wait_list: str) -> str | None:

@@ -98,8 +98,10 @@ def describe_turn(key: str, holder: str) -> str:
     """Return the sentence for a job that waits for the turn of a serial key."""
     if not holder:
         return f"it waits for the turn of serial key {key}, which the leader passes on within a second"
-    return (f"it waits for the turn of serial key {key}, which job {holder} has until it ends "
-            f"(`callboard why {shlex.quote(holder)}`)")
+    return (
+        f"it waits for the turn of serial key {key}, which job {holder} has until it ends "
+        f"(`callboard why {shlex.quote(holder)}`)"
+    )
 
 
 def describe_wait(where: WaitingJob, now_ms: int, *, hints: bool = True) -> tuple[str, str]:
@@ -132,8 +134,10 @@ def _explain_unstopped(where: WaitingJob, now_ms: int, *, hints: bool) -> tuple[
         return "serial", f"{describe_turn(serial, where.turn)}; {before}"
     tenant = tenant_of_list(wait_list)
     if tenant is not None:
-        return "tenant", (f"it waits for the turn of tenant {tenant} at a free slot: the tenants of a queue have equal "
-                          f"shares of it, or shares by their weights; {before}")
+        return "tenant", (
+            f"it waits for the turn of tenant {tenant} at a free slot: the tenants of a queue have equal "
+            f"shares of it, or shares by their weights; {before}"
+        )
     key = key_of_list(wait_list)
     if key is None:
         return "next", f"it waits, without its keys, until queue {resting_queue(wait_list)} runs jobs again; {before}"
@@ -153,21 +157,30 @@ def _explain_key(key: str, where: WaitingJob, now_ms: int, *, hints: bool) -> st
     if max(where.cost, where.first_cost, where.others_cost) > 1:
         return _explain_cost(key, where, limit, spent, now_ms)
     if limit.rate is not None and spent.room(limit, now_ms) == 0:
-        return (f"key {key} lets {limit.rate:,} begin in {limit.per_s:g} s; the next one begins in "
-                f"{span(max(0, spent.next_ms(now_ms) - now_ms))}")
+        return (
+            f"key {key} lets {limit.rate:,} begin in {limit.per_s:g} s; the next one begins in "
+            f"{span(max(0, spent.next_ms(now_ms) - now_ms))}"
+        )
     return _explain_capacity(key, where, limit, hint)
 
 
 def _explain_capacity(key: str, where: WaitingJob, limit: KeyLimit, hint: str) -> str:
     if is_slot_list(where.wait_list):
-        return (f"it needs a free slot in queue {queue_of_slot_list(where.wait_list)} and capacity under key {key} "
-                f"({describe_limit(limit)}) together, and holds neither while it waits")
+        return (
+            f"it needs a free slot in queue {queue_of_slot_list(where.wait_list)} and capacity under key {key} "
+            f"({describe_limit(limit)}) together, and holds neither while it waits"
+        )
     if limit.rate is not None:
         running = "" if limit.running is None else f", and {limit.running:,} run at once"
-        return (f"key {key} lets {limit.rate:,} begin in {limit.per_s:g} s{running}; admitted jobs use that "
-                "capacity, whether they run or wait for a slot")
-    return (f"key {key} has capacity, and the leader checks within a second" if limit.running is None
-            else f"key {key} lets {limit.running:,} run at once, and is at that limit{hint}")
+        return (
+            f"key {key} lets {limit.rate:,} begin in {limit.per_s:g} s{running}; admitted jobs use that "
+            "capacity, whether they run or wait for a slot"
+        )
+    return (
+        f"key {key} has capacity, and the leader checks within a second"
+        if limit.running is None
+        else f"key {key} lets {limit.running:,} run at once, and is at that limit{hint}"
+    )
 
 
 def _explain_cost(key: str, where: WaitingJob, limit: KeyLimit, spent: RateWindow, now_ms: int) -> str:

@@ -56,8 +56,9 @@ class Names:
     def __init__(self, keys: Iterable[KeyRow], own: str = "") -> None:
         """Give a group to each of `keys` that has a limit or a stop, and to `own`."""
         self.given = {row.key for row in keys if row.limit is not None or row.stop is not None} | ({own} - {""})
-        self._prefixes = sorted((name for name in self.given if name.endswith("*") and name != "*"), key=len,
-                                reverse=True)
+        self._prefixes = sorted(
+            (name for name in self.given if name.endswith("*") and name != "*"), key=len, reverse=True
+        )
 
     def of(self, key: str) -> str:
         """Return the key if it is configured, else its longest configured prefix, else its prefix up to a colon."""
@@ -82,9 +83,12 @@ def waiter_groups(lengths: Mapping[str, int], names: Names) -> tuple[WaiterGroup
 
 def _group_of(name: str, wait_lists: list[str], lengths: Mapping[str, int]) -> WaiterGroup:
     longest = nlargest(LISTS_MAX, wait_lists, key=lengths.__getitem__)
-    return WaiterGroup(name, sum(lengths[wait_list] for wait_list in wait_lists),
-                       len({key_of_list(wait_list) for wait_list in wait_lists}),
-                       tuple((wait_list, lengths[wait_list]) for wait_list in longest))
+    return WaiterGroup(
+        name,
+        sum(lengths[wait_list] for wait_list in wait_lists),
+        len({key_of_list(wait_list) for wait_list in wait_lists}),
+        tuple((wait_list, lengths[wait_list]) for wait_list in longest),
+    )
 
 
 class Part(NamedTuple):
@@ -122,28 +126,39 @@ def tenants_of(lengths: Mapping[str, int], names: Names) -> tuple[TenantWait, ..
         elif tenant := tenant_under_key(wait_list):
             found.setdefault(tenant, Counter())[names.of(key_of_list(wait_list) or ""), ""] += jobs
     order = sorted(found, key=lambda name: (-found[name].total(), name))
-    listed = [TenantWait(name, found[name].total(),
-                         tuple(Part(*what, jobs) for what, jobs in found[name].most_common(PARTS_MAX)))
-              for name in order[:TENANTS_MAX]]
+    listed = [
+        TenantWait(
+            name, found[name].total(), tuple(Part(*what, jobs) for what, jobs in found[name].most_common(PARTS_MAX))
+        )
+        for name in order[:TENANTS_MAX]
+    ]
     others = sum(found[name].total() for name in order[TENANTS_MAX:])
     return (*listed, TenantWait("", others)) if others else tuple(listed)
 
 
 def narrowed(tenants: Iterable[TenantWait], wanted: Callable[[Part], bool]) -> tuple[TenantWait, ...]:
     """Return the listed tenants with only the wanted parts of their jobs, the one with the most first."""
-    found = [TenantWait(one.name, sum(part.jobs for part in parts), parts)
-             for one in tenants if (parts := tuple(filter(wanted, one.parts)))]
+    found = [
+        TenantWait(one.name, sum(part.jobs for part in parts), parts)
+        for one in tenants
+        if (parts := tuple(filter(wanted, one.parts)))
+    ]
     return tuple(sorted(found, key=lambda one: -one.jobs))
 
 
 # The leader's count of waiting jobs by key, used when there are too many for a reader to count. It is informational.
 
+
 def put_counts(groups: Sequence[WaiterGroup], tenants: Sequence[TenantWait], now_ms: int) -> Put:
     """Return the write of the current counts."""
     rows = [[one.name, one.jobs, one.keys, dict(one.wait_lists)] for one in groups]
     by_tenant = [[one.name, one.jobs, [list(part) for part in one.parts]] for one in tenants]
-    return Put(WAITER_COUNTS, _NOW, encode([rows, by_tenant], max_bytes=_MAX_BYTES, what="the count of who waits"),
-               position=now_ms)
+    return Put(
+        WAITER_COUNTS,
+        _NOW,
+        encode([rows, by_tenant], max_bytes=_MAX_BYTES, what="the count of who waits"),
+        position=now_ms,
+    )
 
 
 def tenants_in(entry: KvEntry) -> tuple[TenantWait, ...] | None:
@@ -171,8 +186,9 @@ def groups_in(entry: KvEntry) -> tuple[WaiterGroup, ...] | None:
 def _group(row: Any) -> WaiterGroup | None:
     match row:
         case [str(name), int(jobs), int(keys), dict(wait_lists), *_] if len(wait_lists) <= LISTS_MAX and all(
-                type(wait_list) is str and type(length) is int and 0 < length <= jobs
-                for wait_list, length in wait_lists.items()):
+            type(wait_list) is str and type(length) is int and 0 < length <= jobs
+            for wait_list, length in wait_lists.items()
+        ):
             return WaiterGroup(name, jobs, keys, tuple(wait_lists.items()))
         case _:
             return None

@@ -278,8 +278,11 @@ class WaitingJobs:
         """Return the deferred list with the next turn, of those with this list's key and queue that rank in time."""
         first_jobs, shares = self.deferred.first_jobs, self._shares_of(wait_list)
         queue = first_jobs[wait_list].queue
-        siblings = [one for one in self.of_key[key_of_list(wait_list) or ""]
-                    if one in first_jobs and first_jobs[one].queue == queue and first_jobs[one].rank < rank_limit]
+        siblings = [
+            one
+            for one in self.of_key[key_of_list(wait_list) or ""]
+            if one in first_jobs and first_jobs[one].queue == queue and first_jobs[one].rank < rank_limit
+        ]
         return min(siblings, key=shares.usage_of)
 
     def _shares_of(self, wait_list: str) -> FairShares:

@@ -135,5 +135,8 @@ class KeptSent(Message, frozen=True):
 
 
 CLIENT_MESSAGES: Final[tuple[type[Message], ...]] = (
-    PushJobs, *(command for command in ADMIN_COMMANDS if command is not AdoptCluster), AskStatus)
+    PushJobs,
+    *(command for command in ADMIN_COMMANDS if command is not AdoptCluster),
+    AskStatus,
+)
 """The messages that a Dispatcher accepts from outside its node. A node may not choose the store's cluster."""

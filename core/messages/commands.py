@@ -288,13 +288,24 @@ class CommandSpec(NamedTuple):
 
 _ADDS_JOBS: Final = (0.5, 0.2, 0.05, 0.4)
 COMMAND_SPECS: Final[dict[type[Message], CommandSpec]] = {
-    Scale: CommandSpec("set {} to {value} on {node}", "lifted the slot override of {}{on_node}", category="slots",
-                       weights=(0.7, 0.3, 0.7, 0.3), is_reconciled=True),
+    Scale: CommandSpec(
+        "set {} to {value} on {node}",
+        "lifted the slot override of {}{on_node}",
+        category="slots",
+        weights=(0.7, 0.3, 0.7, 0.3),
+        is_reconciled=True,
+    ),
     SetPaused: CommandSpec("paused {}", "resumed {}", "paused", weights=(1.0, 0.1, 1.0, 0.1), is_reconciled=True),
     CancelJob: CommandSpec("cancelled {jobs}{in_queue}", category="jobs", is_reconciled=True),
     PurgeQueue: CommandSpec("forgot the {jobs} that waited{in_queue}", is_bulk=True),
-    DrainNode: CommandSpec("drained {}", "gave {} jobs again", "draining", ("Drain {} again…", "Give {} jobs again…"),
-                           weights=(0.6, 0.1, 0.6, 0.1), is_reconciled=True),
+    DrainNode: CommandSpec(
+        "drained {}",
+        "gave {} jobs again",
+        "draining",
+        ("Drain {} again…", "Give {} jobs again…"),
+        weights=(0.6, 0.1, 0.6, 0.1),
+        is_reconciled=True,
+    ),
     SetLimits: CommandSpec("limited {} to {value}", "lifted the limits of {}", category="limits"),
     RetryFailed: CommandSpec("retried {jobs}{in_queue}", category="jobs"),
     ForgetFailed: CommandSpec("forgot {jobs} that had failed{in_queue}", category="jobs", is_bulk=True),
@@ -304,15 +315,25 @@ COMMAND_SPECS: Final[dict[type[Message], CommandSpec]] = {
     PruneFinished: CommandSpec("removed {jobs} that had ended{in_queue}", is_bulk=True),
     RunSchedule: CommandSpec("ran the cron entry {}", category="jobs", weights=_ADDS_JOBS),
     PauseSchedule: CommandSpec("paused the cron entry {}", "resumed the cron entry {}", "paused"),
-    SetKeyLimit: CommandSpec("limited the key {} to {value}", "lifted the limits of the key {}", category="limits",
-                             weights=(0.7, 0.6, 0.7, 0.6)),
+    SetKeyLimit: CommandSpec(
+        "limited the key {} to {value}",
+        "lifted the limits of the key {}",
+        category="limits",
+        weights=(0.7, 0.6, 0.7, 0.6),
+    ),
     RetryJobs: CommandSpec("retried {jobs}{in_queue}", category="jobs", weights=_ADDS_JOBS, is_bulk=True),
-    SetHours: CommandSpec("set the opening hours of {} to {value}", "lifted the opening hours of {}",
-                          weights=(0.6, 0.05, 0.8, 0.05)),
+    SetHours: CommandSpec(
+        "set the opening hours of {} to {value}", "lifted the opening hours of {}", weights=(0.6, 0.05, 0.8, 0.05)
+    ),
     SetRetention: CommandSpec("set the retention{in_queue} to {value}", "reset the retention{in_queue}"),
     PurgeTenant: CommandSpec("forgot {jobs} of a tenant{in_queue}", is_bulk=True),
-    StopKey: CommandSpec("stopped the key {}", "started the key {} again", "stopped",
-                         ("Stop {} as before…", "Start {} again…"), weights=(0.8, 0.1, 0.8, 0.1)),
+    StopKey: CommandSpec(
+        "stopped the key {}",
+        "started the key {} again",
+        "stopped",
+        ("Stop {} as before…", "Start {} again…"),
+        weights=(0.8, 0.1, 0.8, 0.1),
+    ),
 }
 ADMIN_COMMANDS: Final[tuple[type[Message], ...]] = tuple(COMMAND_SPECS)
 LONG_COMMANDS: Final[tuple[type[Message], ...]] = tuple(kind for kind, spec in COMMAND_SPECS.items() if spec.is_bulk)

@@ -105,7 +105,6 @@ class ReportDue(Coalesced, frozen=True):
 class Adjust(Control, frozen=True):
     """The node's owner to a Worker: change the slots or the default time limit until the node stops."""
 
-
     slots: int | None = None
     timeout_s: float | None = None
 

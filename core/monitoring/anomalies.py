@@ -15,6 +15,7 @@ if TYPE_CHECKING:
 
     from callboard.core.monitoring.changes import Changed
     from callboard.core.monitoring.rollups import NodeRuns, Period
+
     Test = Callable[[int], bool | None]
     """A test that returns True for an anomalous step, or None if the step has no data."""
 
@@ -77,8 +78,11 @@ def anomaly_at(period: Period, minute: int | None) -> Anomaly | None:
     found, near = anomalies_in(period), _near_minutes(period)
     if minute is None:
         return max(found, key=lambda one: gravity(one, period), default=None)
-    return max((one for one in found if one.first - near <= minute <= one.last),
-               key=lambda one: (one.sort, one.size), default=None)
+    return max(
+        (one for one in found if one.first - near <= minute <= one.last),
+        key=lambda one: (one.sort, one.size),
+        default=None,
+    )
 
 
 def gravity(one: Anomaly, period: Period) -> tuple[bool, Sort, int]:
@@ -92,8 +96,16 @@ def _near_minutes(period: Period) -> int:
 
 def same_in(period: Period, coarse: Anomaly, step_minutes: int) -> Anomaly | None:
     """Find, in a finer period, an anomaly that was detected at a resolution of `step_minutes`."""
-    return next((one for one in anomalies_in(period) if one[:2] == coarse[:2] and set(one.queues) & set(coarse.queues)
-                 and abs(one.first - coarse.first) < step_minutes), None)
+    return next(
+        (
+            one
+            for one in anomalies_in(period)
+            if one[:2] == coarse[:2]
+            and set(one.queues) & set(coarse.queues)
+            and abs(one.first - coarse.first) < step_minutes
+        ),
+        None,
+    )
 
 
 def anomalies_in(period: Period) -> list[Anomaly]:
@@ -104,17 +116,27 @@ def anomalies_in(period: Period) -> list[Anomaly]:
     found: list[Anomaly] = []
 
     def add(sort: Sort, name: str, where: Sequence[str], begins: Callable[[int], tuple[Test, int] | None]) -> None:
-        found.extend(Anomaly(sort, name, tuple(where), period.minute_of(first),
-                             min(period.last, period.minute_of(last + 1) - 1), size)
-                     for first, last, size in _spans(len(names), begins))
+        found.extend(
+            Anomaly(
+                sort,
+                name,
+                tuple(where),
+                period.minute_of(first),
+                min(period.last, period.minute_of(last + 1) - 1),
+                size,
+            )
+            for first, last, size in _spans(len(names), begins)
+        )
 
     for name in sorted(period.total.by_name().keys() - {OTHERS}):
         line = _JobSeries([step.get(name, _NONE) for step in names], yesterday.get(name, _NONE))
         add(Sort.FAILS, name, period.total.queues_of(name), line.fails)
         add(Sort.SLOWS, name, period.total.queues_of(name), line.slows)
     for queue in sorted(period.total.waiting.keys() - {OTHERS}):
-        waits = _QueueSeries([step.waiting.get(queue, _EMPTY) if step.led else None for step in period.steps],
-                             [step.get(queue, _NONE).ended for step in queues])
+        waits = _QueueSeries(
+            [step.waiting.get(queue, _EMPTY) if step.led else None for step in period.steps],
+            [step.get(queue, _NONE).ended for step in queues],
+        )
         add(Sort.STANDS, "", [queue], waits.stands)
         add(Sort.PILES, "", [queue], waits.piles)
     return found
@@ -158,7 +180,8 @@ class _JobSeries:
         share = max(SHARE_MIN, min(TIMES * was, was + 0.5))
         # The failures may have begun only in the last seconds of the first step.
         if raised[at] < ended[at] * max(share / TIMES, 2 * was * (1 - was)) or (
-                sum(raised[window]) < sum(ended[window]) * share):
+            sum(raised[window]) < sum(ended[window]) * share
+        ):
             return None
         return (lambda step: raised[step] >= ended[step] * share if ended[step] else None), sum(raised[window])
 
@@ -188,14 +211,14 @@ class _QueueSeries:
         return None if one is None else bool(one.ready) and not one.running and not self._ended[step]
 
     def stands(self, at: int) -> tuple[Test, int] | None:
-        window = range(len(self._seen))[at:at + SURE_STEPS]
+        window = range(len(self._seen))[at : at + SURE_STEPS]
         if len(window) == 1 or self._is_stalled(at - 1) is not False or not all(map(self._is_stalled, window)):
             return None
-        return self._is_stalled, max(one.ready for one in self._seen[at:at + SURE_STEPS] if one)
+        return self._is_stalled, max(one.ready for one in self._seen[at : at + SURE_STEPS] if one)
 
     def piles(self, at: int) -> tuple[Test, int] | None:
         usual = [one.ready for one in self._seen[_usual(at)] if one]
-        window = [one.ready if one else 0 for one in self._seen[at:at + SURE_STEPS]]
+        window = [one.ready if one else 0 for one in self._seen[at : at + SURE_STEPS]]
         if not usual or len(window) == 1 or window[0] <= 2 * max(usual):
             return None
         many = max(PILE_MIN, TIMES * max(usual))
@@ -205,6 +228,7 @@ class _QueueSeries:
 
 
 # Ranking of recent changes by how likely each is to have caused an anomaly. It is a heuristic, not proof.
+
 
 class RankedChange(NamedTuple):
     """A change that preceded a given minute, ranked as a possible cause of an anomaly.
@@ -219,8 +243,9 @@ class RankedChange(NamedTuple):
     sign: str = ""
 
 
-def suspects(changes: Sequence[Changed], then_ms: int, until_ms: int, anomaly: Anomaly | None,
-             nodes: Mapping[str, NodeRuns]) -> list[RankedChange]:
+def suspects(
+    changes: Sequence[Changed], then_ms: int, until_ms: int, anomaly: Anomaly | None, nodes: Mapping[str, NodeRuns]
+) -> list[RankedChange]:
     """Rank changes, most likely first or, without an anomaly, newest first.
 
     Args:
@@ -236,8 +261,11 @@ def suspects(changes: Sequence[Changed], then_ms: int, until_ms: int, anomaly: A
     newest = {one.subject: one for one in before if one.at_ms < then_ms}
     found: list[RankedChange] = []
     for one in reversed(before):
-        factor, sign = _deploy_factor(one, nodes) if one.what == DEPLOY and anomaly.sort is Sort.FAILS else (
-            _command_factor(one, anomaly), "")
+        factor, sign = (
+            _deploy_factor(one, nodes)
+            if one.what == DEPLOY and anomaly.sort is Sort.FAILS
+            else (_command_factor(one, anomaly), "")
+        )
         replaced = one.at_ms < then_ms and newest[one.subject] is not one
         weight = change_spec(one.what).weights[anomaly.sort] * factor * (_PENALTY if replaced else 1.0)
         found.append(RankedChange(one, weight / (1 + max(0, then_ms - one.at_ms) / _HALF_MS), sign))

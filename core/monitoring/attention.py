@@ -80,8 +80,11 @@ def stuck(paused: Mapping[str, int], unserved: Mapping[str, int], others: Iterab
 def held_up(queue: str, waits: Waits, stopped: Iterable[Stopped]) -> list[Stuck]:
     """List a queue's jobs that are blocked indefinitely by a key or a failed step."""
     jobs = waits.limit.jobs if len(waits.keys) == 1 and not waits.limit.at_least else 0
-    found = [Stuck("limit" if one.by_limit else "stopped", queue, jobs, about=one.key)
-             for one in stopped if one.until_ms is None][:1]
+    found = [
+        Stuck("limit" if one.by_limit else "stopped", queue, jobs, about=one.key)
+        for one in stopped
+        if one.until_ms is None
+    ][:1]
     return [*found, Stuck("step", queue, 0, about=waits.failed_flow)] if waits.failed_flow else found
 
 

@@ -32,8 +32,10 @@ OTHERS: Final = ""
 WRAPPERS: Final = "wrappers"
 """The key of the wrappers of child jobs. They are in the store's total, so they are counted, but never shown."""
 _FRAME: Final = re.compile(r'^\s*File "([^"]+)", line \d+, in (.+)$', re.MULTILINE)
-_OTHERS: Final = re.compile(r"/(?:site|dist)-packages/|/lib(?:64)?/python\d|/callboard/(?:core|backends|actors)/|^<"
-                            r"|/callboard/(?:agent_runs|openai_agents|pydantic_ai\w*)\.py")
+_OTHERS: Final = re.compile(
+    r"/(?:site|dist)-packages/|/lib(?:64)?/python\d|/callboard/(?:core|backends|actors)/|^<"
+    r"|/callboard/(?:agent_runs|openai_agents|pydantic_ai\w*)\.py"
+)
 _VARYING: Final = re.compile(r"\d+|(?<=did not complete, first )[^\s;]+")  # the second: the id of a workflow's job
 _TEXT_MAX: Final = 200
 
@@ -148,9 +150,16 @@ def counts_of(jobs: Iterable[JobRecord], now_ms: int) -> dict[str, Count]:
             keys[job.name, job.error] = cause_of(job.name, read_error(job.error)).key
         alike.setdefault(keys[job.name, job.error], []).append(job)
     first = now_ms // MINUTE_MS - PAST_MINUTES
-    return {key: Count(len(some), some[0].id, some[0].finished_ms or 0, some[-1].finished_ms or 0,
-                       Counter(minute for job in some if (minute := (job.finished_ms or 0) // MINUTE_MS) > first))
-            for key, some in alike.items()}
+    return {
+        key: Count(
+            len(some),
+            some[0].id,
+            some[0].finished_ms or 0,
+            some[-1].finished_ms or 0,
+            Counter(minute for job in some if (minute := (job.finished_ms or 0) // MINUTE_MS) > first),
+        )
+        for key, some in alike.items()
+    }
 
 
 def added(parts: Iterable[Mapping[str, Count]]) -> dict[str, Count]:
@@ -169,8 +178,13 @@ def _sum(some: Sequence[Count]) -> Count:
     for one in some:
         minutes.update(one.minutes)
     newest = max(some, key=lambda one: one.newest_ms)
-    return Count(sum(one.jobs for one in some), newest.newest, newest.newest_ms, min(one.oldest_ms for one in some),
-                 {minute: minutes[minute] for minute in nlargest(PAST_MINUTES, minutes)})
+    return Count(
+        sum(one.jobs for one in some),
+        newest.newest,
+        newest.newest_ms,
+        min(one.oldest_ms for one in some),
+        {minute: minutes[minute] for minute in nlargest(PAST_MINUTES, minutes)},
+    )
 
 
 def slice_of(top: tuple[int, int], parts: Iterable[Mapping[str, Count]]) -> Slice:
@@ -197,9 +211,14 @@ def fewer(slices: Iterable[Slice]) -> tuple[Slice, ...]:
 def group_of(count: Count, newest: JobRecord, now_ms: int) -> Group:
     """Combine a count with its newest job's error."""
     error, last = read_error(newest.error), now_ms // MINUTE_MS
-    return Group(cause_of(newest.name, error), " ".join(error.message.split())[:_TEXT_MAX], count.jobs,
-                 Failure(newest.id, newest.token, count.newest_ms), count.oldest_ms,
-                 tuple(count.minutes.get(minute, 0) for minute in range(last - PAST_MINUTES + 1, last + 1)))
+    return Group(
+        cause_of(newest.name, error),
+        " ".join(error.message.split())[:_TEXT_MAX],
+        count.jobs,
+        Failure(newest.id, newest.token, count.newest_ms),
+        count.oldest_ms,
+        tuple(count.minutes.get(minute, 0) for minute in range(last - PAST_MINUTES + 1, last + 1)),
+    )
 
 
 def cause_of(name: str, error: ErrorRecord) -> Cause:

@@ -25,6 +25,7 @@ if TYPE_CHECKING:
 
     from callboard.core.kv.store import KvStore
     from callboard.core.kv.values import Found, KvEntry
+
     Fields = Mapping[str, Any]
 
 CHANGE: Final = "change"
@@ -65,7 +66,8 @@ _SPECS: Final = {kind.__name__: spec for kind, spec in COMMAND_SPECS.items()} | 
     "ForgetState": CommandSpec("forgot the state of {}", category="states"),
     "ForkJobs": CommandSpec("forked {jobs}{in_queue}", category=_JOBS),
     "RerunJobs": CommandSpec("reran {jobs}{in_queue} from a step", category=_JOBS),
-    "RunEdited": CommandSpec("edited and pushed {jobs}{in_queue}", category=_JOBS)}
+    "RunEdited": CommandSpec("edited and pushed {jobs}{in_queue}", category=_JOBS),
+}
 _CATEGORIES: Final = tuple(sorted({spec.category for spec in _SPECS.values()}))
 
 
@@ -126,6 +128,7 @@ def record(store: KvStore, changed: Changed) -> None:
 
     Commands on single jobs that one user issues within a minute are merged into one change.
     """
+
     def joined(last: Changed | None, now_ms: int) -> Changed:
         if last is None:
             return changed
@@ -176,8 +179,9 @@ def record_leader(store: KvStore, node: str, epoch: int) -> None:
 
 def read_changes(store: KvStore, first_ms: int = 0, last_ms: int = NUMBER_MAX) -> Changes:
     """Return the last week's changes between two times, inclusive, in one read."""
-    found = store.read_entries([InList(CHANGE, category, CATEGORY_CHANGES_MAX + _DROPS_MAX, first_ms, last_ms)
-                                for category in _CATEGORIES])
+    found = store.read_entries(
+        [InList(CHANGE, category, CATEGORY_CHANGES_MAX + _DROPS_MAX, first_ms, last_ms) for category in _CATEGORIES]
+    )
     entries = [entry for listed in found.entries for entry in listed if entry.position > found.now_ms - KEPT_MS]
     changes = [one for entry in entries if (one := _changed(entry, found.now_ms)) is not None]
     return Changes(found.now_ms, tuple(sorted(changes, key=lambda one: one.at_ms)), len(entries) - len(changes))
@@ -212,11 +216,12 @@ def _write(store: KvStore, changed: Changed, joined: Callable[[Changed | None, i
 
 def _trim(store: KvStore, category: str) -> None:
     """Remove changes older than a week, and the oldest of a list that is too long."""
-    found = store.read_entries([InList(CHANGE, one, _DROPS_MAX if one == category else 1) for one in _CATEGORIES],
-                               lengths_of=CHANGE)
+    found = store.read_entries(
+        [InList(CHANGE, one, _DROPS_MAX if one == category else 1) for one in _CATEGORIES], lengths_of=CHANGE
+    )
     sweeps: list[Sweep] = []
     for one, oldest in zip(_CATEGORIES, found.entries, strict=True):
-        over = oldest[:max(0, found.lengths.get(one, 0) - CATEGORY_CHANGES_MAX)]
+        over = oldest[: max(0, found.lengths.get(one, 0) - CATEGORY_CHANGES_MAX)]
         last = max([found.now_ms - KEPT_MS, *(entry.position for entry in over)])
         if oldest and oldest[0].position <= last:
             sweeps.append(Sweep(CHANGE, one, last))
@@ -236,8 +241,11 @@ def erased(names: Collection[str], names_customer: Callable[[str], bool], entry:
 
 def _packed(one: Changed) -> bytes:
     before = None if one.before is None else dict(one.before)
-    return encode([one.what, one.about, one.by, dict(one.fields), before, one.number, one.nodes, one.since_ms,
-                   one.last_ms], max_bytes=_DATA_MAX_BYTES, what="a change")
+    return encode(
+        [one.what, one.about, one.by, dict(one.fields), before, one.number, one.nodes, one.since_ms, one.last_ms],
+        max_bytes=_DATA_MAX_BYTES,
+        what="a change",
+    )
 
 
 def _changed(entry: KvEntry, now_ms: int) -> Changed | None:
@@ -246,12 +254,32 @@ def _changed(entry: KvEntry, now_ms: int) -> Changed | None:
         return None
     with suppress(CodecError):
         match decode(entry.data, max_bytes=_DATA_MAX_BYTES):
-            case [str(what), str(about), str(by), dict() as fields, dict() | None as before, int(number),
-                  list() as nodes, int() | None as since_ms, int(last_ms), *_]:
+            case [
+                str(what),
+                str(about),
+                str(by),
+                dict() as fields,
+                dict() | None as before,
+                int(number),
+                list() as nodes,
+                int() | None as since_ms,
+                int(last_ms),
+                *_,
+            ]:
                 names = tuple(one for one in cast("list[object]", nodes) if isinstance(one, str))
                 was = None if before is None else _plain(cast("dict[object, object]", before))
-                return Changed(what, about, by, _plain(cast("dict[object, object]", fields)), was, number, names,
-                               entry.position, since_ms, last_ms)
+                return Changed(
+                    what,
+                    about,
+                    by,
+                    _plain(cast("dict[object, object]", fields)),
+                    was,
+                    number,
+                    names,
+                    entry.position,
+                    since_ms,
+                    last_ms,
+                )
             case _:
                 pass
     return None
@@ -259,11 +287,15 @@ def _changed(entry: KvEntry, now_ms: int) -> Changed | None:
 
 def _plain(fields: Mapping[object, object]) -> dict[str, Any]:
     """Drop the fields that only a newer version can display."""
-    return {name: value for name, value in fields.items()
-            if isinstance(name, str) and (value is None or isinstance(value, (str, int, float)))}
+    return {
+        name: value
+        for name, value in fields.items()
+        if isinstance(name, str) and (value is None or isinstance(value, (str, int, float)))
+    }
 
 
 # Descriptions of audit log entries for the dashboard and `callboard changes`. Their stored fields are untrusted.
+
 
 class ChangeText(NamedTuple):
     """A sentence in parts: `who`, then `did`, in which `{}` stands for `about`, once at most."""
@@ -302,8 +334,14 @@ def did_of(what: str, fields: Fields, jobs: int = 0, about: str = "") -> str:
         return f"ran the admin command {what}{' for {}' if fields else ''}"
     is_on = fields.get(spec.switch) if spec.switch else value
     return (spec.text if is_on else spec.off_text or spec.text).format(
-        "{}", value=value, node=node or "each node", on_node=f" on {node}" if node else "",
-        backend=fields.get("backend"), jobs=f"{jobs:,} job{'s' * (jobs != 1)}", in_queue=" in {}" if about else "")
+        "{}",
+        value=value,
+        node=node or "each node",
+        on_node=f" on {node}" if node else "",
+        backend=fields.get("backend"),
+        jobs=f"{jobs:,} job{'s' * (jobs != 1)}",
+        in_queue=" in {}" if about else "",
+    )
 
 
 def value_of(what: str, fields: Fields) -> str:
@@ -313,15 +351,27 @@ def value_of(what: str, fields: Fields) -> str:
         case "Scale":
             parts = [(get("slots"), f"{_number(get('slots'))} slot{'s' * (get('slots') != 1)}")]
         case "SetLimits":
-            parts = [(get("max_depth"), f"{_number(get('max_depth'))} waiting"),
-                     (get("aging_s"), f"aging after {_number(get('aging_s'))} s")]
+            parts = [
+                (get("max_depth"), f"{_number(get('max_depth'))} waiting"),
+                (get("aging_s"), f"aging after {_number(get('aging_s'))} s"),
+            ]
         case "SetKeyLimit":
-            parts = [(get("running"), f"{_number(get('running'))} at once"),
-                     (get("rate"), f"{_number(get('rate'))} in {_number(get('per_s'))} s")]
+            parts = [
+                (get("running"), f"{_number(get('running'))} at once"),
+                (get("rate"), f"{_number(get('rate'))} in {_number(get('per_s'))} s"),
+            ]
         case "SetRetention":
-            parts = [(value, (f"{name.removesuffix('_s').replace('_', ' ')} "
-                             f"{age_text(value) if name.endswith('_s') else _number(value)}"))
-                     for name in RetentionRule._fields if isinstance(value := get(name), (int, float))]
+            parts = [
+                (
+                    value,
+                    (
+                        f"{name.removesuffix('_s').replace('_', ' ')} "
+                        f"{age_text(value) if name.endswith('_s') else _number(value)}"
+                    ),
+                )
+                for name in RetentionRule._fields
+                if isinstance(value := get(name), (int, float))
+            ]
         case "SetHours":
             parts = [(get("open"), f"{get('open')} {get('zone')}")]
         case _ if what == SAVED:
@@ -347,7 +397,7 @@ def was_of(one: Changed, when: Callable[[int], str]) -> str:
 
 def some(names: Sequence[str], number: int, shown: int = 2) -> str:
     """Abbreviate a list of `number` names: `a`, `a and b`, or `a, b and 4 more`."""
-    named = list(names[:shown + 1] if number == shown + 1 else names[:shown])
+    named = list(names[: shown + 1] if number == shown + 1 else names[:shown])
     if number > len(named):
         named.append(f"{number - len(named):,} more")
     return " and ".join(filter(None, (", ".join(named[:-1]), *named[-1:])))

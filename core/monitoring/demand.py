@@ -49,14 +49,19 @@ def demand(store: JobStore, queues: Sequence[str] | None, has_leader: Callable[[
     if jobs := wanted(counts, closed):
         return jobs + (_awaiting_turns(store, waiting) + _awaiting_slots(store, waiting) if waiting else 0)
     now_ms = store.store_now_ms()
-    timed = [[one.queue for one in head if one.position <= now_ms]
-             for head in store.read_wait_lists([ListHead(LATER, PAGE_MAX), ListHead(ADMIT_LATER, PAGE_MAX)]).heads]
+    timed = [
+        [one.queue for one in head if one.position <= now_ms]
+        for head in store.read_wait_lists([ListHead(LATER, PAGE_MAX), ListHead(ADMIT_LATER, PAGE_MAX)]).heads
+    ]
     ticks = [row for row in store.schedules() if _is_tick_due(row, now_ms)]
     debounced = debounce.due_queues(store, PAGE_MAX)
     if any(queues is None or queue in queues for queue in (*debounced, *(row.job.queue for row in ticks))):
         return 1
-    if waiting and (any(not waiting.isdisjoint(due) for due in timed) or _awaits_admission(store, waiting)
-                    or any(group.queue in waiting for group in store.unroutable_jobs().groups)):
+    if waiting and (
+        any(not waiting.isdisjoint(due) for due in timed)
+        or _awaits_admission(store, waiting)
+        or any(group.queue in waiting for group in store.unroutable_jobs().groups)
+    ):
         return 1
     is_unknown = any(len(due) >= PAGE_MAX for due in (*timed, debounced)) or any(row.steps for row in ticks)
     return int((is_unknown or _needs_leader(store)) and not has_leader())
@@ -109,11 +114,17 @@ def _is_tick_due(row: ScheduleRow, now_ms: int) -> bool:
 
 def _needs_leader(store: JobStore) -> bool:
     """Return whether a workflow, a wake-up, a freed key or a saga waits for a leader, which alone knows its queue."""
-    found = store.read_entries([InList(WAKES, limit=1), InList(PLAN, limit=1, last=URGENT),
-                                InList(SAGA, limit=PAGE_MAX, last=None)], feed_max=PAGE_MAX)
+    found = store.read_entries(
+        [InList(WAKES, limit=1), InList(PLAN, limit=1, last=URGENT), InList(SAGA, limit=PAGE_MAX, last=None)],
+        feed_max=PAGE_MAX,
+    )
     wakeups, plans, sagas = found.entries
-    if wakeups or plans or max(len(sagas), len(found.feed)) >= PAGE_MAX or any(
-            one.job_id != LIMITED for one in found.feed):  # the others only count what the wait lists show
+    if (
+        wakeups
+        or plans
+        or max(len(sagas), len(found.feed)) >= PAGE_MAX
+        or any(one.job_id != LIMITED for one in found.feed)
+    ):  # the others only count what the wait lists show
         return True
     states = states_of(store, [entry.id for entry in sagas])
     return any(states.get(entry.id) not in LIVE for entry in sagas)
@@ -124,8 +135,11 @@ def _awaits_admission(store: JobStore, queues: Collection[str]) -> bool:
     mark, only = None, next(iter(queues)) if len(queues) == 1 else None
     for _ in range(_PAGES_MAX):
         page = store.in_order(JobState.WAITING, only, _PAGE, mark)
-        jobs = [job for job in page.jobs
-                if job.queue in queues and job.list_name.startswith(FOR_ADMISSION) and job.list_name != ADMIT_LATER]
+        jobs = [
+            job
+            for job in page.jobs
+            if job.queue in queues and job.list_name.startswith(FOR_ADMISSION) and job.list_name != ADMIT_LATER
+        ]
         if jobs and _any_admissible(store, jobs):
             return True
         if (mark := page.next) is None or not mark.list_name.startswith(FOR_ADMISSION):
@@ -141,7 +155,10 @@ def _any_admissible(store: JobStore, jobs: Sequence[JobRecord]) -> bool:
     serials = sorted({key for job in jobs if (key := serial_of_list(job.list_name))})
     tickets = load_tickets(store, None, serials, ()) if serials else []
     turns = {one.key: one.job_id for one in reversed(tickets)}
-    needs = [spec_of(job.key_spec or b"").keys for job in jobs
-             if turns.get(serial_of_list(job.list_name) or "", job.id) == job.id]
+    needs = [
+        spec_of(job.key_spec or b"").keys
+        for job in jobs
+        if turns.get(serial_of_list(job.list_name) or "", job.id) == job.id
+    ]
     known = read_keys(store, (key for keys in needs for key in keys))
     return any(all(known.why(key) is HoldReason.LIMIT for key in keys) for keys in needs)

@@ -50,8 +50,11 @@ def pace(ended: Sequence[int], waiting: Sequence[int | None]) -> Pace | None:
         The rates, or None if no minute has a backlog sample at both its start and its end.
     """
     last = range(max(1, len(ended) - RECENT_MINUTES), len(ended))
-    known = [_Minute(ended[at], before, after) for at in last
-             if (before := waiting[at - 1]) is not None and (after := waiting[at]) is not None]
+    known = [
+        _Minute(ended[at], before, after)
+        for at in last
+        if (before := waiting[at - 1]) is not None and (after := waiting[at]) is not None
+    ]
     if not known:
         return None
     known = _since_standstill(known)

@@ -99,8 +99,18 @@ class Alert:
         text: The cause and remedy of a store's alert.
     """
 
-    kind: Literal["failed", "backlog", "processing", "unknown", "snapshot", "pruning", "connections", "memory",
-                  "refused", "waiting"]
+    kind: Literal[
+        "failed",
+        "backlog",
+        "processing",
+        "unknown",
+        "snapshot",
+        "pruning",
+        "connections",
+        "memory",
+        "refused",
+        "waiting",
+    ]
     count: int
     threshold: int
     status: Status
@@ -110,15 +120,17 @@ class Alert:
 DEFAULT_THRESHOLDS: Final = Thresholds()
 
 
-def unserved(counts: Iterable[QueueCounts], served: Collection[str], waiting: Iterable[WaitingCount] = (),
-             ) -> dict[str, int]:
+def unserved(
+    counts: Iterable[QueueCounts],
+    served: Collection[str],
+    waiting: Iterable[WaitingCount] = (),
+) -> dict[str, int]:
     """Return the number of waiting jobs in each queue that no node serves.
 
     Jobs that wait for other jobs need no node yet, and a workflow's own job never does.
     """
     others = {one.queue: one.others for one in waiting}
-    found = {one.queue: one.ready + one.delayed - others.get(one.queue, 0) for one in counts
-             if one.queue not in served}
+    found = {one.queue: one.ready + one.delayed - others.get(one.queue, 0) for one in counts if one.queue not in served}
     return {queue: jobs for queue, jobs in found.items() if jobs > 0}
 
 

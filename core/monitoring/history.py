@@ -107,8 +107,17 @@ def _entry(step: StepRecord) -> Entry:
         state = "failed"
     else:
         state = "caught" if step.error and not step.attempts else PRIMITIVES[step.what].open_state
-    return Entry(step.begun.since_ms or None, step.what, step.name, state, step.begun.until_ms, step.begun.child,
-                 attempts=step.attempts, error=step.error, winner=step.winner or "")
+    return Entry(
+        step.begun.since_ms or None,
+        step.what,
+        step.name,
+        state,
+        step.begun.until_ms,
+        step.begun.child,
+        attempts=step.attempts,
+        error=step.error,
+        winner=step.winner or "",
+    )
 
 
 def describe_entry(entry: Entry, job: JobRecord, until: str) -> str:
@@ -121,8 +130,9 @@ def describe_entry(entry: Entry, job: JobRecord, until: str) -> str:
         return f"{entry.winner} came first"
     return {
         "done": f"done at attempt {entry.attempts + 1:,}" if entry.attempts else "done",
-        "retrying": f"attempt {entry.attempts:,} failed" + (f" with {entry.error[0]}" if entry.error else "")
-                    + f"; the next one is due {until}" * (job.state in LIVE),
+        "retrying": f"attempt {entry.attempts:,} failed"
+        + (f" with {entry.error[0]}" if entry.error else "")
+        + f"; the next one is due {until}" * (job.state in LIVE),
         "registered": "registered as a compensation",
         "awaited": "awaited, without a deadline" if entry.until_ms is None else f"awaited until {until}",
         "missed": "none came in time",

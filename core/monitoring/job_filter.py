@@ -31,8 +31,8 @@ _COMPARISON: Final = re.compile(r"\s*([\w.-]*)\s*(<=|>=|!=|<|>|=)\s*(.*)", re.DO
 _UNIX_TIME: Final = re.compile(r"\d{9}")
 _WORD: Final = re.compile(r"[\w*.:/@+#-]+")
 _STRAY_SYNTAX: Final = re.compile(
-    r"""^[=~(\[{]|[<>&|,;"`\u201c-\u201e]|\B['\u2018\u2019]|[\s!~]=|^!|(^|\s)(and|or|not|in|is|like)\s""",
-    re.IGNORECASE)
+    r"""^[=~(\[{]|[<>&|,;"`\u201c-\u201e]|\B['\u2018\u2019]|[\s!~]=|^!|(^|\s)(and|or|not|in|is|like)\s""", re.IGNORECASE
+)
 """Quotes, lists and operators of other query languages."""
 _OPERATORS: Final = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
 _MISSING: Final = object()
@@ -85,12 +85,16 @@ class JobFilter(NamedTuple):
         if self.ids is None and self.name is None and is_wrapper(job.id, job.name):
             return False
         name, _, version = job.name.partition("@")
-        return (self.state in (None, job.state) and self.queue in (None, job.queue) and self.version in (None, version)
-                and (self.name in (None, job.name) or (self.version is not None and self.name == name))
-                and (self.since_ms is None or self.since_ms <= job.pushed_ms)
-                and (self.until_ms is None or job.pushed_ms < self.until_ms)
-                and (self.tenant is None or is_of_tenant(job.key_spec, self.tenant))
-                and (self.tag is None or self.tag in tags_of(job)))
+        return (
+            self.state in (None, job.state)
+            and self.queue in (None, job.queue)
+            and self.version in (None, version)
+            and (self.name in (None, job.name) or (self.version is not None and self.name == name))
+            and (self.since_ms is None or self.since_ms <= job.pushed_ms)
+            and (self.until_ms is None or job.pushed_ms < self.until_ms)
+            and (self.tenant is None or is_of_tenant(job.key_spec, self.tenant))
+            and (self.tag is None or self.tag in tags_of(job))
+        )
 
 
 def tags_of(job: JobRecord) -> list[str]:
@@ -114,9 +118,13 @@ def filter_of(conditions: Mapping[str, Any], now_ms: Callable[[], int], *, only_
     for key in given.keys() & {"since", "until"}:
         given[f"{key}_ms"] = _instant_ms(given.pop(key), key, now_ms)
     checks: dict[str, Callable[[Any], object]] = {
-        "state": lambda state: STATES[_one_of(state, STATES, "state")], "tag": lambda tag: tag and stored_tag(tag),
-        "step": step_name, "step_state": lambda state: _one_of(state, STEP_STATES, "step state"), "result": _predicate,
-        "ids": lambda ids: tuple(dict.fromkeys(map(lookup_id, several(ids, "ids"))))}
+        "state": lambda state: STATES[_one_of(state, STATES, "state")],
+        "tag": lambda tag: tag and stored_tag(tag),
+        "step": step_name,
+        "step_state": lambda state: _one_of(state, STEP_STATES, "step state"),
+        "result": _predicate,
+        "ids": lambda ids: tuple(dict.fromkeys(map(lookup_id, several(ids, "ids")))),
+    }
     given.update({key: check(given[key]) for key, check in checks.items() if key in given})
     return JobFilter(**given)
 
@@ -136,8 +144,9 @@ def check_unambiguous(conditions: Mapping[str, Any]) -> None:
 
 def _one_of(word: str, known: Iterable[str], what: str) -> str:
     if word not in (words := list(known)):
-        raise InvalidArgument(f"there is no {what} {word!r}{did_you_mean(str(word), words)}; there are "
-                              f"{', '.join(words)}")
+        raise InvalidArgument(
+            f"there is no {what} {word!r}{did_you_mean(str(word), words)}; there are {', '.join(words)}"
+        )
     return word
 
 
@@ -191,8 +200,10 @@ def _check_operand(text: str, sign: str) -> None:
         return
     if _WORD.fullmatch(text) or (sign == "=" and text and not _STRAY_SYNTAX.search(text)):
         return
-    raise InvalidArgument(f"{text!r:.60} after {sign} is not one value: a condition on a result is one comparison with "
-                          'a word or with JSON, such as status!=paid, cents<1500 or reason="card declined"')
+    raise InvalidArgument(
+        f"{text!r:.60} after {sign} is not one value: a condition on a result is one comparison with "
+        'a word or with JSON, such as status!=paid, cents<1500 or reason="card declined"'
+    )
 
 
 def _field(value: Any, path: str) -> object:

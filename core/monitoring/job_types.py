@@ -24,8 +24,10 @@ _QUICK_S: Final = 0.1
 _DEVIATIONS: Final = 3
 """Random arrivals vary by the square root of their number, and rarely by this multiple of it."""
 _DECIMAL_BELOW: Final = 10
-WHAT_OTHERS_ARE: Final = (f"The others are job types beyond the {NAMES_MAX} that took most time, ran most or failed "
-                          "most at a time, and all jobs on nodes of an older version, whose times are not known.")
+WHAT_OTHERS_ARE: Final = (
+    f"The others are job types beyond the {NAMES_MAX} that took most time, ran most or failed "
+    "most at a time, and all jobs on nodes of an older version, whose times are not known."
+)
 
 
 class Verdict(NamedTuple):
@@ -132,8 +134,11 @@ def _fails_more(now: Runs, before: Runs) -> bool:
 
     A low rate counts too if chance does not explain it: a two-minute outage fails only a thirtieth of an hour's jobs.
     """
-    return (before.ended > 0 and now.failed_share >= _WORSE * before.failed_share
-            and (_is_failing(now) or _is_more(now.raised, before.failed_share * now.ended)))
+    return (
+        before.ended > 0
+        and now.failed_share >= _WORSE * before.failed_share
+        and (_is_failing(now) or _is_more(now.raised, before.failed_share * now.ended))
+    )
 
 
 def _is_more(runs: float, than: float) -> bool:

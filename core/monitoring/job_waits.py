@@ -43,9 +43,13 @@ def is_unstarted(job: JobRecord) -> bool:
 
 def run_waits(job: JobRecord) -> list[RunWait]:
     """Return the wait of each retained run, oldest first. A job that a node hands back unstarted goes on waiting."""
-    found = [RunWait(run.token, _after_runs(job.history[:at], run.due_ms) if run.due_ms else None,
-                     run.started_ms or run.ended_ms)
-             for at, run in enumerate(job.history) if run.assigned_ms and may_have_run([run])]
+    found = [
+        RunWait(
+            run.token, _after_runs(job.history[:at], run.due_ms) if run.due_ms else None, run.started_ms or run.ended_ms
+        )
+        for at, run in enumerate(job.history)
+        if run.assigned_ms and may_have_run([run])
+    ]
     started_ms = job.started_ms or (job.finished_ms if job.state is JobState.COMPLETED else None)
     if job.token is not None and started_ms and all(run.token != job.token for run in job.history):
         found.append(RunWait(job.token, _after_runs(job.history, job.due_ms or job.pushed_ms), started_ms))

@@ -121,9 +121,15 @@ def leaders_report(counts: Iterable[QueueCounts], first_ms: Mapping[str, int], n
         now_ms: The store's clock.
     """
     queues = {
-        one.queue: [one.ready, one.delayed, one.running + one.assigned,
-                    max(0, now_ms - first_ms.get(one.queue, now_ms)) // 1000]
-        for one in counts if one.ready or one.delayed or one.running or one.assigned}
+        one.queue: [
+            one.ready,
+            one.delayed,
+            one.running + one.assigned,
+            max(0, now_ms - first_ms.get(one.queue, now_ms)) // 1000,
+        ]
+        for one in counts
+        if one.ready or one.delayed or one.running or one.assigned
+    }
     return _encode([_busiest(queues, max)])
 
 
@@ -145,8 +151,9 @@ def pool_minute(data: bytes) -> PoolMinute:
     """Decode a pool's report. Raises CodecError."""
     match decode(data, max_bytes=REPORT_MAX_BYTES):
         case [str(node), str(pool), int(slots), int() | float() as busy, dict() as ended, *_]:
-            return PoolMinute(node, pool, slots, float(busy), {
-                queue: Ended(*row) for queue, row in rows_in(ended, len(_COUNTED))})
+            return PoolMinute(
+                node, pool, slots, float(busy), {queue: Ended(*row) for queue, row in rows_in(ended, len(_COUNTED))}
+            )
         case _:
             raise CodecError("not a pool's report of a minute")
 
@@ -163,8 +170,12 @@ def leaders_minute(data: bytes) -> Mapping[str, Waiting]:
 def rows_in(found: dict[Any, Any], columns: int) -> Iterable[tuple[str, Sequence[int]]]:
     """Validate and yield rows of numbers by queue, dropping columns that a newer version appended."""
     for queue, row in found.items():
-        if not (isinstance(queue, str) and isinstance(row, list) and len(row) >= columns
-                and all(type(one) is int and one >= 0 for one in row)):
+        if not (
+            isinstance(queue, str)
+            and isinstance(row, list)
+            and len(row) >= columns
+            and all(type(one) is int and one >= 0 for one in row)
+        ):
             raise CodecError("not the numbers of a queue's minute")
         yield queue, row[:columns]
 
@@ -236,8 +247,10 @@ class History:
                 line.waiting[at], line.wait_s[at] = seen.ready, seen.wait_s
             return
         one = pool_minute(entry.data)
-        for busy in (self.nodes.setdefault(one.node, [0.0] * self._minutes),
-                     self.pools.setdefault((one.node, one.pool), [0.0] * self._minutes)):
+        for busy in (
+            self.nodes.setdefault(one.node, [0.0] * self._minutes),
+            self.pools.setdefault((one.node, one.pool), [0.0] * self._minutes),
+        ):
             busy[at] += one.busy
         for name, ended in one.ended.items():
             line = self.queue(name)
@@ -247,6 +260,7 @@ class History:
 
 
 # Storage of per-minute history: one entry per minute and reporter (a pool or the leader), sorted by minute.
+
 
 def minute_put(report: MinuteEntry) -> Put:
     """Return the write that stores one reporter's minute."""

@@ -60,24 +60,30 @@ class Situation(NamedTuple):
 def summary(now: Situation) -> str:
     """Return a sentence of the most severe problems, or one that says there are none."""
     is_led, approvals = bool(now.nodes) and now.has_leader, now.approvals.number
-    clauses = [text for applies, text in (
-        (not is_led, "No node leads" if now.nodes else "No node runs"),
-        (now.refused, "A refused job needs a decision" if now.refused == 1 else "Refused jobs need a decision"),
-        (now.failed, f"{now.failed:,} {'job has' if now.failed == 1 else 'jobs have'} failed"),
-        (now.waiting and not is_led, jobs_wait(now.waiting)),
-        (now.failing and is_led, "Most recent runs failed"),
-        (now.unready, f"{now.unready:,} {'node lacks' if now.unready == 1 else 'nodes lack'} worker processes"),
-        (now.ejected, f"{now.ejected:,} {'node is' if now.ejected == 1 else 'nodes are'} ejected"),
-        (now.store_warnings, "The store needs attention"),
-        (now.blocked and is_led, f"{_queues_are(now.blocked)} blocked"),
-        (now.behind and is_led, f"{_queues_are(now.behind)} behind"),
-        (approvals, f"{now.approvals} {'approval is' if approvals == 1 else 'approvals are'} open"),
-    ) if applies]
+    clauses = [
+        text
+        for applies, text in (
+            (not is_led, "No node leads" if now.nodes else "No node runs"),
+            (now.refused, "A refused job needs a decision" if now.refused == 1 else "Refused jobs need a decision"),
+            (now.failed, f"{now.failed:,} {'job has' if now.failed == 1 else 'jobs have'} failed"),
+            (now.waiting and not is_led, jobs_wait(now.waiting)),
+            (now.failing and is_led, "Most recent runs failed"),
+            (now.unready, f"{now.unready:,} {'node lacks' if now.unready == 1 else 'nodes lack'} worker processes"),
+            (now.ejected, f"{now.ejected:,} {'node is' if now.ejected == 1 else 'nodes are'} ejected"),
+            (now.store_warnings, "The store needs attention"),
+            (now.blocked and is_led, f"{_queues_are(now.blocked)} blocked"),
+            (now.behind and is_led, f"{_queues_are(now.behind)} behind"),
+            (approvals, f"{now.approvals} {'approval is' if approvals == 1 else 'approvals are'} open"),
+        )
+        if applies
+    ]
     if not clauses:
         keeps_up = "No queue is behind." if now.long_waits else "All queues keep up."
         return keeps_up if now.queues else "There are no jobs yet."
-    later = (text.lower() if text.startswith(("Most recent ", "The store ", "A refused ", "Refused jobs ")) else text
-             for text in clauses[1:])
+    later = (
+        text.lower() if text.startswith(("Most recent ", "The store ", "A refused ", "Refused jobs ")) else text
+        for text in clauses[1:]
+    )
     *first, last = [clauses[0], *later][:_CLAUSES_MAX]
     return f"{', '.join(first)}, and {last}." if first else f"{last}."
 
@@ -88,6 +94,8 @@ def _queues_are(names: Sequence[str]) -> str:
 
 def is_failing(history: History) -> bool:
     """Return True if more runs failed than completed in the last minutes, and some are to be retried."""
-    completed, failed, retried = (sum(sum(getattr(line, outcome)[-BURST_MINUTES:]) for line in history.queues.values())
-                                  for outcome in ("completed", "failed", "retried"))
+    completed, failed, retried = (
+        sum(sum(getattr(line, outcome)[-BURST_MINUTES:]) for line in history.queues.values())
+        for outcome in ("completed", "failed", "retried")
+    )
     return retried > 0 and failed + retried > completed

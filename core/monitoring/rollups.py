@@ -91,13 +91,20 @@ class Rollup:
 def joined(rollups: Iterable[Rollup]) -> Rollup:
     """Merge consecutive rollups."""
     many = list(rollups)
-    whole = Rollup(sum(one.minutes for one in many), sum(one.led for one in many),
-                   grouped(row for one in many for row in one.jobs.items()))
+    whole = Rollup(
+        sum(one.minutes for one in many),
+        sum(one.led for one in many),
+        grouped(row for one in many for row in one.jobs.items()),
+    )
     for one in many:
         for queue, seen in one.waiting.items():
             most = whole.waiting.get(queue, seen)
-            whole.waiting[queue] = Waiting(max(most.ready, seen.ready), max(most.delayed, seen.delayed),
-                                           max(most.running, seen.running), max(most.wait_s, seen.wait_s))
+            whole.waiting[queue] = Waiting(
+                max(most.ready, seen.ready),
+                max(most.delayed, seen.delayed),
+                max(most.running, seen.running),
+                max(most.wait_s, seen.wait_s),
+            )
         for key, use in one.keys.items():
             before = whole.keys.get(key, KeyUse())
             whole.keys[key] = KeyUse(before.began + use.began, max(before.waiting, use.waiting))
@@ -136,13 +143,21 @@ def by_minute(entries: Iterable[MinuteEntry]) -> tuple[dict[int, Rollup], int]:
 
 def _add_pools(minute: Rollup, data: bytes) -> None:
     pool, more = pool_minute(data), decode(data, max_bytes=REPORT_MAX_BYTES)[_POOLS_JOBS:]
-    jobs = _jobs_in(more[0]) if more else {(queue, OTHERS): Runs(one.completed, one.failed, one.retried, one.lost)
-                                           for queue, one in pool.ended.items()}
+    jobs = (
+        _jobs_in(more[0])
+        if more
+        else {
+            (queue, OTHERS): Runs(one.completed, one.failed, one.retried, one.lost) for queue, one in pool.ended.items()
+        }
+    )
     for key, runs in jobs.items():
         if minute.jobs.setdefault(key, runs) is not runs:
             minute.jobs[key].join(runs)
-    _add_node(minute, pool.node, NodeRuns(sum(runs.ended for runs in jobs.values()),
-                                          sum(runs.raised for runs in jobs.values())))
+    _add_node(
+        minute,
+        pool.node,
+        NodeRuns(sum(runs.ended for runs in jobs.values()), sum(runs.raised for runs in jobs.values())),
+    )
 
 
 def node_without_waits(data: bytes) -> str | None:
@@ -182,18 +197,30 @@ def keys_report(keys: Mapping[str, KeyUse]) -> bytes:
 
 def pack(one: Rollup) -> bytes:
     """Encode a rollup within NAMES_MAX and REPORT_MAX_BYTES, preserving its totals."""
-    return _fitting(lambda most: [_bounded(one.minutes), _bounded(one.led), _job_rows(one.jobs, most),
-                                  _most_waiting(one.waiting, most), _greatest(one.keys, most),
-                                  _greatest(one.nodes, most)])
+    return _fitting(
+        lambda most: [
+            _bounded(one.minutes),
+            _bounded(one.led),
+            _job_rows(one.jobs, most),
+            _most_waiting(one.waiting, most),
+            _greatest(one.keys, most),
+            _greatest(one.nodes, most),
+        ]
+    )
 
 
 def unpack(data: bytes) -> Rollup:
     """Decode a rollup. Raises CodecError."""
     match decode(data, max_bytes=REPORT_MAX_BYTES):
         case [minutes, led, jobs, waiting, keys, nodes, *_] if _are_counts([minutes, led]):
-            return Rollup(minutes, led, _jobs_in(jobs), _named(waiting, Waiting._make, len(Waiting._fields)),
-                          _named(keys, KeyUse._make, len(KeyUse._fields)),
-                          _named(nodes, NodeRuns._make, len(NodeRuns._fields)))
+            return Rollup(
+                minutes,
+                led,
+                _jobs_in(jobs),
+                _named(waiting, Waiting._make, len(Waiting._fields)),
+                _named(keys, KeyUse._make, len(KeyUse._fields)),
+                _named(nodes, NodeRuns._make, len(NodeRuns._fields)),
+            )
         case _:
             raise CodecError("not a history entry")
 
@@ -220,8 +247,9 @@ def _greatest(rows: Mapping[str, Sequence[float]], most: int) -> dict[str, list[
 def _most_waiting(waiting: Mapping[str, Waiting], most: int) -> dict[str, list[int]]:
     found = _greatest(waiting, most)
     if OTHERS in found:  # wait times take the maximum, not the sum
-        found[OTHERS][Waiting._fields.index("wait_s")] = _bounded(max(
-            one.wait_s for queue, one in waiting.items() if queue == OTHERS or queue not in found))
+        found[OTHERS][Waiting._fields.index("wait_s")] = _bounded(
+            max(one.wait_s for queue, one in waiting.items() if queue == OTHERS or queue not in found)
+        )
     return found
 
 
@@ -231,12 +259,21 @@ def _bounded(number: float) -> int:
 
 
 def _job_rows(jobs: Mapping[JobKey, Runs], most: int) -> list[list[object]]:
-    return [[queue, name, [*map(_bounded, (one.completed, one.failed, one.retried, one.lost, one.took_s * 1000))],
-             _pairs(one.buckets),
-             *({kind: _bounded(runs) for kind, runs in commonest(kinds).items()}
-               for kinds in (one.errors, one.failures)),
-             _pairs(one.waits), _bounded(one.longest_wait_s * 1000)]
-            for (queue, name), one in weightiest(jobs, most).items()]
+    return [
+        [
+            queue,
+            name,
+            [*map(_bounded, (one.completed, one.failed, one.retried, one.lost, one.took_s * 1000))],
+            _pairs(one.buckets),
+            *(
+                {kind: _bounded(runs) for kind, runs in commonest(kinds).items()}
+                for kinds in (one.errors, one.failures)
+            ),
+            _pairs(one.waits),
+            _bounded(one.longest_wait_s * 1000),
+        ]
+        for (queue, name), one in weightiest(jobs, most).items()
+    ]
 
 
 def _pairs(buckets: Mapping[int, int]) -> list[int]:
@@ -251,13 +288,29 @@ def _jobs_in(rows: Any) -> dict[JobKey, Runs]:
 
 def _job_in(row: Any) -> tuple[JobKey, Runs]:
     match row:
-        case [str(queue), str(name), [completed, failed, retried, lost, took_ms, *_], durations, errors, failures,
-              *more]:
+        case [
+            str(queue),
+            str(name),
+            [completed, failed, retried, lost, took_ms, *_],
+            durations,
+            errors,
+            failures,
+            *more,
+        ]:
             waits, longest_ms, *_ = (*more, 0) if more else ((), 0)
             if _are_counts([completed, failed, retried, lost, took_ms, longest_ms]):
-                return (queue, name), Runs(completed, failed, retried, lost, took_ms / 1000, _buckets_in(durations),
-                                           _kinds_in(errors), _kinds_in(failures), _buckets_in(waits),
-                                           longest_ms / 1000)
+                return (queue, name), Runs(
+                    completed,
+                    failed,
+                    retried,
+                    lost,
+                    took_ms / 1000,
+                    _buckets_in(durations),
+                    _kinds_in(errors),
+                    _kinds_in(failures),
+                    _buckets_in(waits),
+                    longest_ms / 1000,
+                )
         case _:
             pass
     raise CodecError("not the numbers of a job type")
@@ -289,6 +342,7 @@ def _named(found: Any, make: Callable[[Sequence[int]], Row], columns: int) -> di
 
 
 # An hour, day or week of history in equal steps, with an earlier period for comparison.
+
 
 class Scale(NamedTuple):
     """A time scale: the length of a period and its resolution.

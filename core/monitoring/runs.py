@@ -154,7 +154,8 @@ def weightiest(jobs: Mapping[JobKey, Runs], most: int) -> dict[JobKey, Runs]:
     rest = grouped(((key[0], OTHERS), runs) for key, runs in jobs.items() if key not in named)
     queues = set(_by_weight(rest)[: min(most, QUEUES_MAX)])
     return {key: runs for key, runs in jobs.items() if key in named} | grouped(
-        (key if key in queues else (OTHERS, OTHERS), runs) for key, runs in rest.items())
+        (key if key in queues else (OTHERS, OTHERS), runs) for key, runs in rest.items()
+    )
 
 
 def _by_weight(jobs: Mapping[JobKey, Runs]) -> list[JobKey]:

@@ -33,8 +33,9 @@ def terms_of(text: str) -> tuple[Term, ...]:
 
 def pairs_of(text: str) -> list[tuple[str, str]]:
     """Return the key and the value of each term, with capital letters as they were typed."""
-    return [(found[1] or "", found[2] if found[2] is not None else found[3])
-            for found in _WORD.finditer(text[:SEARCH_MAX])]
+    return [
+        (found[1] or "", found[2] if found[2] is not None else found[3]) for found in _WORD.finditer(text[:SEARCH_MAX])
+    ]
 
 
 def words_of(text: str) -> list[str]:

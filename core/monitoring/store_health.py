@@ -59,28 +59,60 @@ class StoreHealth(NamedTuple):
         if self.refused.jobs.number:
             yield StoreWarning("refused", self.refused.jobs.number, 1, self.refused.describe())
         if load.snapshot_holder and load.snapshot_s >= SNAPSHOT_MAX_S:
-            yield StoreWarning("snapshot", round(load.snapshot_s), SNAPSHOT_MAX_S, (
-                f"{printable(load.snapshot_holder)} has held a snapshot for at least {span(load.snapshot_s * 1000)}: "
-                "dead rows can't be vacuumed or purged, and jobs start ever more slowly; end it"))
+            yield StoreWarning(
+                "snapshot",
+                round(load.snapshot_s),
+                SNAPSHOT_MAX_S,
+                (
+                    f"{printable(load.snapshot_holder)} has held a snapshot for at least "
+                    f"{span(load.snapshot_s * 1000)}: dead rows can't be vacuumed or purged, and jobs "
+                    "start ever more slowly; end it"
+                ),
+            )
         elif load.garbage > load.garbage_max:
             yield StoreWarning("snapshot", load.garbage, load.garbage_max, load.garbage_text)
         if self.unreadable_rules:
-            yield StoreWarning("pruning", self.unreadable_rules, 1, (
-                "a retention rule can't be read, so its jobs are not pruned: set it again with `callboard retention "
-                "--reset`"))
+            yield StoreWarning(
+                "pruning",
+                self.unreadable_rules,
+                1,
+                (
+                    "a retention rule can't be read, so its jobs are not pruned: set it again with `callboard "
+                    "retention --reset`"
+                ),
+            )
         elif self.lag_s >= LAG_MAX_S:
-            yield StoreWarning("pruning", round(self.lag_s), LAG_MAX_S, (
-                f"pruning has been behind for {span(self.lag_s * 1000)}, so the store may be growing: check that a "
-                "node leads, its log, and the server's load; `callboard prune` removes all completed jobs now"))
+            yield StoreWarning(
+                "pruning",
+                round(self.lag_s),
+                LAG_MAX_S,
+                (
+                    f"pruning has been behind for {span(self.lag_s * 1000)}, so the store may be growing: check that a "
+                    "node leads, its log, and the server's load; `callboard prune` removes all completed jobs now"
+                ),
+            )
         if 0 < (threshold := round(load.connections_max * SHARE_MAX)) <= load.connections:
-            yield StoreWarning("connections", load.connections, threshold, (
-                f"{load.connections:,} of {load.connections_max:,} connections are in use: raise "
-                f"{load.connections_setting}, or lower the nodes' --connections-max"))
+            yield StoreWarning(
+                "connections",
+                load.connections,
+                threshold,
+                (
+                    f"{load.connections:,} of {load.connections_max:,} connections are in use: raise "
+                    f"{load.connections_setting}, or lower the nodes' --connections-max"
+                ),
+            )
         if 0 < (threshold := round(load.memory_max_bytes * SHARE_MAX)) <= load.memory_bytes and not load.evicts_cache:
-            yield StoreWarning("memory", load.memory_bytes, threshold, (
-                f"the server uses {load.memory_bytes >> 20:,} of {load.memory_max_bytes >> 20:,} MiB of memory; when "
-                "it is full, completed jobs are pruned early, and then pushes fail: raise maxmemory, retain less "
-                "(`callboard retention`), or work off the backlog"))
+            yield StoreWarning(
+                "memory",
+                load.memory_bytes,
+                threshold,
+                (
+                    f"the server uses {load.memory_bytes >> 20:,} of {load.memory_max_bytes >> 20:,} MiB of memory; "
+                    "when it is full, completed jobs are pruned early, and then pushes fail: raise "
+                    "maxmemory, retain less "
+                    "(`callboard retention`), or work off the backlog"
+                ),
+            )
 
 
 def read_health(store: JobStore) -> StoreHealth:
@@ -90,15 +122,17 @@ def read_health(store: JobStore) -> StoreHealth:
     return health_with(store, lag, found.now_ms, settings_in(rules).unreadable, refused)
 
 
-def health_with(store: JobStore, lag: Sequence[KvEntry], now_ms: int, unreadable_rules: int,
-                refused: Sequence[KvEntry]) -> StoreHealth:
+def health_with(
+    store: JobStore, lag: Sequence[KvEntry], now_ms: int, unreadable_rules: int, refused: Sequence[KvEntry]
+) -> StoreHealth:
     """Return the store's health, given the answers to ASK_LAG and ASK_REFUSED."""
     try:
         load = store.server_load()
     except QueueError as error:
         load = ServerLoad(unchecked=f"the server's statistics can't be read: {error.message}")
-    return StoreHealth(load, max(0, now_ms - lag[0].position) / 1000 if lag else 0.0, unreadable_rules,
-                       count_refused(store, refused))
+    return StoreHealth(
+        load, max(0, now_ms - lag[0].position) / 1000 if lag else 0.0, unreadable_rules, count_refused(store, refused)
+    )
 
 
 def lag_change(since_ms: int | None) -> Change:

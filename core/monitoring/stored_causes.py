@@ -56,7 +56,8 @@ def read_counted(store: KvStore) -> Counted:
 def _slice_in(found: Any) -> Slice:
     match found:
         case [int(top_ms), int(ref), dict() as counts, *_] if (
-                abs(top_ms) < NUMBER_MAX > ref >= 0 and len(counts) <= 2 * CAUSES_MAX):
+            abs(top_ms) < NUMBER_MAX > ref >= 0 and len(counts) <= 2 * CAUSES_MAX
+        ):
             return Slice((top_ms, ref), {str(key): _count_in(one) for key, one in counts.items()})
         case _:
             raise CodecError("not a slice of a count of failures")
@@ -65,7 +66,8 @@ def _slice_in(found: Any) -> Slice:
 def _count_in(found: Any) -> Count:
     match found:
         case [int(jobs), str(newest), int(newest_ms), int(oldest_ms), list() as minutes, *_] if (
-                jobs > 0 and newest.isprintable() and all(type(one) is int and one >= 0 for one in minutes)):
+            jobs > 0 and newest.isprintable() and all(type(one) is int and one >= 0 for one in minutes)
+        ):
             return Count(jobs, newest, newest_ms, oldest_ms, dict(zip(minutes[::2], minutes[1::2], strict=False)))
         case _:
             raise CodecError("not the count of a cause")
@@ -73,14 +75,27 @@ def _count_in(found: Any) -> Count:
 
 def keep_counted(store: KvStore, counted: Counted) -> None:
     """Cache a count. This needs no fencing, as a stale count is updated like any other. Raises the store's errors."""
-    slices = [[*one.top, {key: [*count[:4], [number for pair in count.minutes.items() for number in pair]]
-                          for key, count in one.counts.items()}] for one in counted.slices]
+    slices = [
+        [
+            *one.top,
+            {
+                key: [*count[:4], [number for pair in count.minutes.items() for number in pair]]
+                for key, count in one.counts.items()
+            },
+        ]
+        for one in counted.slices
+    ]
     data = encode([slices, counted.unread], max_bytes=_MAX_BYTES, what="the count of failures", flat=True)
     store.apply_changes([Change([Put(CAUSES, _ID, data) if slices else Drop(CAUSES, _ID)])])
 
 
-def count_on(store: JobStore, known: Counted, failed: int, now_ms: int, gone: Collection[str] = (),
-             ) -> Iterator[Counted]:
+def count_on(
+    store: JobStore,
+    known: Counted,
+    failed: int,
+    now_ms: int,
+    gone: Collection[str] = (),
+) -> Iterator[Counted]:
     """Update a count, yielding the state after each page of failed jobs. The last one is complete.
 
     Args:
@@ -105,8 +120,13 @@ def count_on(store: JobStore, known: Counted, failed: int, now_ms: int, gone: Co
         yield found
 
 
-def _count_again(store: JobStore, found: Counted, failed: tuple[int, int], suspect: Sequence[int], now_ms: int,
-                 ) -> Iterator[Counted]:
+def _count_again(
+    store: JobStore,
+    found: Counted,
+    failed: tuple[int, int],
+    suspect: Sequence[int],
+    now_ms: int,
+) -> Iterator[Counted]:
     """Recount slices, the most likely to have changed first, until the total agrees with the store.
 
     Jobs fail and leave concurrently, so any total between the store's counts from before and after reading the newest
@@ -133,8 +153,11 @@ def _count_again(store: JobStore, found: Counted, failed: tuple[int, int], suspe
 def _changed(store: JobStore, slices: Sequence[Slice]) -> list[int]:
     """Return the slices in which the newest job of some cause is no longer among the failed jobs."""
     samples = [(at, count) for at, one in enumerate(slices) for count in one.counts.values()][:_SAMPLES_MAX]
-    ended_ms = {job.id: job.finished_ms for job in store.records([*{count.newest for _, count in samples}])
-                if job.state is JobState.FAILED}
+    ended_ms = {
+        job.id: job.finished_ms
+        for job in store.records([*{count.newest for _, count in samples}])
+        if job.state is JobState.FAILED
+    }
     return [at for at, count in samples if ended_ms.get(count.newest) != count.newest_ms]
 
 
@@ -152,8 +175,12 @@ def _failed(store: JobStore) -> int:
     return sum(one.failed for one in store.counts())
 
 
-def _pages(store: JobStore, mark: PageMark | None, below: tuple[int, int] | None, first: int,
-           ) -> Iterator[list[JobRecord]]:
+def _pages(
+    store: JobStore,
+    mark: PageMark | None,
+    below: tuple[int, int] | None,
+    first: int,
+) -> Iterator[list[JobRecord]]:
     """Yield non-empty pages of failed jobs from `mark` down to, but excluding, `below`. `first` sizes page one."""
     size = min(first, PAGE_MAX)
     while True:

@@ -63,8 +63,9 @@ def read_folded(store: KvStore) -> Folded:
     (entries,) = found.entries
     if not entries:
         return Folded(-1, ABSENT, found.now_ms)
-    return Folded(max(-1, min(entries[0].position, found.now_ms // MINUTE_MS - LATE_MINUTES)), entries[0].version,
-                  found.now_ms)
+    return Folded(
+        max(-1, min(entries[0].position, found.now_ms // MINUTE_MS - LATE_MINUTES)), entries[0].version, found.now_ms
+    )
 
 
 def ask_folded(scale: Scale, first: int, last: int, until: int) -> list[InList]:
@@ -101,8 +102,12 @@ def fold(store: KvStore, folded: Folded) -> Change:
     first, last = folded.until + 1, folded.now_minute - LATE_MINUTES
     pairs = list(pairwise(SCALES.values()))
     # Read the earlier rollups within each step that ends now.
-    begun = [InList(PERIOD, fine.name, coarse.step_minutes, _begin(coarse, first), first - 1)
-             if _begin(coarse, last + 1) > first else ByIds(PERIOD, []) for fine, coarse in pairs]
+    begun = [
+        InList(PERIOD, fine.name, coarse.step_minutes, _begin(coarse, first), first - 1)
+        if _begin(coarse, last + 1) > first
+        else ByIds(PERIOD, [])
+        for fine, coarse in pairs
+    ]
     raw, *earlier = store.read_entries([InList(MINUTE, "", FOLD_ENTRIES_MAX, first, last), *begun]).entries
     last = _last_whole(raw, last)
     new, _ = by_minute(minute_entry(entry) for entry in raw if entry.position <= last)

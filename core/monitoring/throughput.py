@@ -70,13 +70,19 @@ def series_of(minutes: Mapping[int, MinuteRuns], last: int, queue: str = "", nam
         return None
     first = min(*active, last - BARS_MIN + 1)
     shown = [minutes.get(minute) or MinuteRuns({}, frozenset()) for minute in range(first, last + 1)]
-    bars = [all_runs(runs for key, runs in one.jobs.items() if queue in {"", key[0]} and name in {"", key[1]})
-            for one in shown]
+    bars = [
+        all_runs(runs for key, runs in one.jobs.items() if queue in {"", key[0]} and name in {"", key[1]})
+        for one in shown
+    ]
     totals = grouped(row for one in shown for row in one.jobs.items())
-    return Series(first, bars, all_runs(bars),
-                  grouped((key[0], runs) for key, runs in totals.items() if name in {"", key[1]}),
-                  grouped((key[1], runs) for key, runs in totals.items() if queue in {"", key[0]}),
-                  sorted({node for one in shown for node in one.older_nodes}))
+    return Series(
+        first,
+        bars,
+        all_runs(bars),
+        grouped((key[0], runs) for key, runs in totals.items() if name in {"", key[1]}),
+        grouped((key[1], runs) for key, runs in totals.items() if queue in {"", key[0]}),
+        sorted({node for one in shown for node in one.older_nodes}),
+    )
 
 
 def scale_top(highest: float) -> int:

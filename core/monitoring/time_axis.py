@@ -35,10 +35,14 @@ def time_axis(spans: Sequence[Span]) -> TimeAxis:
         changes[start_ms] += is_work
         changes[end_ms] -= is_work
     times = sorted(changes)
-    intervals = [(end_ms - start_ms, working) for (start_ms, end_ms), working
-                 in zip(pairwise(times), accumulate(changes[at] for at in times), strict=False)]
+    intervals = [
+        (end_ms - start_ms, working)
+        for (start_ms, end_ms), working in zip(pairwise(times), accumulate(changes[at] for at in times), strict=False)
+    ]
     whole_ms = sum(length for length, _ in intervals)
     idle_max_ms = _IDLE_SHARE * sum(length for length, working in intervals if working) or whole_ms
     offsets = [0, *accumulate(length if working else min(length, idle_max_ms) for length, working in intervals)]
-    return TimeAxis({at: 100 * offset / (offsets[-1] or 1) for at, offset in zip(times, offsets, strict=False)},
-                    offsets[-1] < whole_ms)
+    return TimeAxis(
+        {at: 100 * offset / (offsets[-1] or 1) for at, offset in zip(times, offsets, strict=False)},
+        offsets[-1] < whole_ms,
+    )

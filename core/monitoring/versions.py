@@ -65,8 +65,11 @@ def record_version(store: KvStore, new: Started, live: Collection[str]) -> None:
 
 def versions_of(store: KvStore, boot_ids: Sequence[str]) -> dict[str, Started]:
     """Return the versions of those of these nodes that reported one, by boot id."""
-    return ({one.boot_id: one for one in _started(*store.read_entries([ByIds(VERSION, boot_ids)]).entries)}
-            if boot_ids else {})
+    return (
+        {one.boot_id: one for one in _started(*store.read_entries([ByIds(VERSION, boot_ids)]).entries)}
+        if boot_ids
+        else {}
+    )
 
 
 def _started(entries: Iterable[KvEntry]) -> list[Started]:

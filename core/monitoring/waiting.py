@@ -157,8 +157,9 @@ def waits_of(counts: Iterable[QueueCounts], seen: ListSnapshot) -> dict[str, Wai
     return {queue: waits for queue, waits in found.items() if waits.jobs}
 
 
-def with_unstarted(found: Mapping[str, Waits], counts: Iterable[QueueCounts], unstarted: Iterable[JobRecord],
-                   now_ms: int) -> dict[str, Waits]:
+def with_unstarted(
+    found: Mapping[str, Waits], counts: Iterable[QueueCounts], unstarted: Iterable[JobRecord], now_ms: int
+) -> dict[str, Waits]:
     """Add the jobs that wait on nodes. `unstarted` has those that were read; assigned ones are counted in full."""
     by_queue: dict[str, list[JobRecord]] = {}
     for job in unstarted:
@@ -168,9 +169,11 @@ def with_unstarted(found: Mapping[str, Waits], counts: Iterable[QueueCounts], un
         seen = by_queue.get(one.queue, [])
         fetched = sum(job.state is JobState.RUNNING for job in seen)
         if jobs := one.assigned + min(one.running, fetched):
-            waits[one.queue] = replace(waits.get(one.queue) or Waits(),
-                                       node=Wait(jobs, earliest(waiting_since_ms(job, now_ms) for job in seen)),
-                                       assigned_ms=earliest(job.assigned_ms for job in seen))
+            waits[one.queue] = replace(
+                waits.get(one.queue) or Waits(),
+                node=Wait(jobs, earliest(waiting_since_ms(job, now_ms) for job in seen)),
+                assigned_ms=earliest(job.assigned_ms for job in seen),
+            )
     return waits
 
 
@@ -182,15 +185,25 @@ def within_hours(found: Mapping[str, Waits], hours: Mapping[str, Opening]) -> di
             return wait
         return replace(wait, since_ms=waiting_since({queue: wait.since_ms}, hours).get(queue))
 
-    return {queue: replace(one, slot=opened(queue, one.slot), limit=opened(queue, one.limit),
-                           step=opened(queue, one.step), node=opened(queue, one.node)) for queue, one in found.items()}
+    return {
+        queue: replace(
+            one,
+            slot=opened(queue, one.slot),
+            limit=opened(queue, one.limit),
+            step=opened(queue, one.step),
+            node=opened(queue, one.node),
+        )
+        for queue, one in found.items()
+    }
 
 
 def as_backlogs(counts: Iterable[QueueCounts], found: Mapping[str, Waits]) -> list[QueueCounts]:
     """Convert counts for the history, in which jobs that wait for a limit count as ready."""
     held = {queue: waits.limit.jobs for queue, waits in found.items()}
-    return [one._replace(ready=one.ready + held.get(one.queue, 0), delayed=max(0, one.delayed - held.get(one.queue, 0)))
-            for one in counts]
+    return [
+        one._replace(ready=one.ready + held.get(one.queue, 0), delayed=max(0, one.delayed - held.get(one.queue, 0)))
+        for one in counts
+    ]
 
 
 def asked_ms(wait_list: str, one: Waiter) -> int | None:
@@ -239,8 +252,16 @@ class _WaitLists:
         failed = (flow for one in heads.get(STEP + queue, ()) if (flow := flow_of(one.id)) in self._seen.failed_flows)
         keys = self._keys.get(queue, Counter()).most_common(KEYS_MAX)
         slot = Wait(counts.ready, earliest(one.due_ms for one in heads.get(queue, ()))) if counts.ready else Wait()
-        return Waits(slot, self._limit(counts, step), step, tuple(key for key, _ in keys), next(failed, ""),
-                     serial=queue in self._serial, tenants=queue in self._tenants, needs_slot=queue in self._needs_slot)
+        return Waits(
+            slot,
+            self._limit(counts, step),
+            step,
+            tuple(key for key, _ in keys),
+            next(failed, ""),
+            serial=queue in self._serial,
+            tenants=queue in self._tenants,
+            needs_slot=queue in self._needs_slot,
+        )
 
     def _untimed(self, counts: QueueCounts) -> int | None:
         """Count the jobs that wait for other jobs or admission, by subtraction. None if too many wait for a time."""
@@ -250,8 +271,11 @@ class _WaitLists:
 
     def _step(self, counts: QueueCounts) -> Wait:
         queue, counted = counts.queue, self._counted.get(counts.queue)
-        flows = [one for one in self._seen.heads.get(FLOW + queue, ())
-                 if self._steps_cut or not is_wrapper(one.id, FLOW_NAME)]
+        flows = [
+            one
+            for one in self._seen.heads.get(FLOW + queue, ())
+            if self._steps_cut or not is_wrapper(one.id, FLOW_NAME)
+        ]
         head = [*self._seen.heads.get(STEP + queue, ()), *flows]
         jobs, at_least = max(len(head), counted.others if counted else 0), False
         if head and self._steps_cut:

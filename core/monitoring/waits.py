@@ -108,8 +108,11 @@ def key_waits(store: JobStore, own: str = "") -> KeyWaits:
     many = total >= WAITING_MAX
     found = store.read_entries([*_ALL_KEYS, *([ASK_COUNTS] if many else [])])
     named = keys_in(found.entries[0], (), found.entries[1])
-    counts = [(entry.position, groups) for entry in (found.entries[2] if many else ())
-              if found.now_ms - entry.position < COUNT_STALE_MS and (groups := groups_in(entry)) is not None]
+    counts = [
+        (entry.position, groups)
+        for entry in (found.entries[2] if many else ())
+        if found.now_ms - entry.position < COUNT_STALE_MS and (groups := groups_in(entry)) is not None
+    ]
     counted_ms, groups = counts[0] if counts else (None, ())
     tenants = tenants_in(found.entries[2][0]) if counts else ()
     if total and not counts:
@@ -117,14 +120,22 @@ def key_waits(store: JobStore, own: str = "") -> KeyWaits:
         names = Names(named, own)
         groups, tenants = waiter_groups(lengths, names), tenants_of(lengths, names)
     heads = _read_heads(store, groups)
-    return KeyWaits(Keys(named, found.now_ms), groups, heads, _since_ms(store, groups, heads), own, counted_ms,
-                    at_least=many and not counts, tenants=tenants)
+    return KeyWaits(
+        Keys(named, found.now_ms),
+        groups,
+        heads,
+        _since_ms(store, groups, heads),
+        own,
+        counted_ms,
+        at_least=many and not counts,
+        tenants=tenants,
+    )
 
 
 def read_keys(store: KvStore, keys: Iterable[str], named: Sequence[KeyRow] | None = None) -> Keys:
     """Read these keys with their usage, and all keys with limits or a stop, unless `named` already has those."""
     own = sorted(set(keys))
-    prefixes = sorted({f"{key[:at + 1]}*" for key in own for at, letter in enumerate(key) if letter == ":"})
+    prefixes = sorted({f"{key[: at + 1]}*" for key in own for at, letter in enumerate(key) if letter == ":"})
     asks: list[Ask] = [ByIds(kind, [*own, *prefixes][:PAGE_MAX]) for kind in (LIMIT, SPENT, STOP)]
     found = store.read_entries([*asks, *(_ALL_KEYS if named is None else ())])
     named = keys_in(found.entries[3], (), found.entries[4]) if named is None else named
@@ -133,8 +144,11 @@ def read_keys(store: KvStore, keys: Iterable[str], named: Sequence[KeyRow] | Non
 
 def _some_lengths(store: JobStore, named: Sequence[KeyRow]) -> dict[str, int]:
     """Return lower bounds, from one read each, for the first lists and those of stopped or configured keys."""
-    first = [job.list_name for job in store.in_order(JobState.WAITING, None, _FIRST).jobs
-             if job.list_name.startswith(FOR_ADMISSION)]
+    first = [
+        job.list_name
+        for job in store.in_order(JobState.WAITING, None, _FIRST).jobs
+        if job.list_name.startswith(FOR_ADMISSION)
+    ]
     own = [KEY + row.key for row in sorted(named, key=lambda row: row.stop is None) if not row.key.endswith("*")]
     wait_lists = list(dict.fromkeys([*first, *own[:GROUPS_MAX]]))
     most = min(PAGE_MAX, WAITING_MAX // max(1, len(wait_lists)))
@@ -150,8 +164,9 @@ def _read_heads(store: JobStore, groups: Sequence[WaiterGroup]) -> dict[str, Seq
     for at, (length, wait_list) in enumerate(wait_lists):
         asks.append(ListHead(wait_list, max(_SAMPLE_MIN, min(length, left // (len(wait_lists) - at)))))
         left -= asks[-1].limit
-    return {ask.list_name: head
-            for ask, head in zip(asks, store.read_wait_lists(asks).heads, strict=True)} if asks else {}
+    return (
+        {ask.list_name: head for ask, head in zip(asks, store.read_wait_lists(asks).heads, strict=True)} if asks else {}
+    )
 
 
 def _since_ms(store: JobStore, groups: Sequence[WaiterGroup], heads: Mapping[str, Sequence[Waiter]]) -> dict[str, int]:
@@ -160,11 +175,14 @@ def _since_ms(store: JobStore, groups: Sequence[WaiterGroup], heads: Mapping[str
     The position of a job that was admitted and then put back holds no time, so each group's first such job is read.
     """
     seen = {group.name: [one for wait_list, _ in group.wait_lists for one in heads[wait_list]] for group in groups}
-    back = [job_id for some in seen.values()
-            for job_id in [one.id for one in some if not asked_ms_of(one.position)][:1]]
+    back = [
+        job_id for some in seen.values() for job_id in [one.id for one in some if not asked_ms_of(one.position)][:1]
+    ]
     began_ms = {job.id: max(job.pushed_ms, job.assigned_ms or 0) for job in (store.records(back) if back else ())}
-    times = {name: [at_ms for one in some if (at_ms := asked_ms_of(one.position) or began_ms.get(one.id))]
-             for name, some in seen.items()}
+    times = {
+        name: [at_ms for one in some if (at_ms := asked_ms_of(one.position) or began_ms.get(one.id))]
+        for name, some in seen.items()
+    }
     return {name: min(instants) for name, instants in times.items() if instants}
 
 
@@ -177,8 +195,9 @@ def count_waiting(store: JobStore, counts: Sequence[QueueCounts]) -> Sequence[Wa
     return [one._replace(others=max(0, one.others - wrappers.get(one.queue, 0))) for one in counted]
 
 
-def read_waits(store: JobStore, counts: Sequence[QueueCounts], now_ms: int,
-               counted: Sequence[WaitingCount] | None = None) -> dict[str, Waits]:
+def read_waits(
+    store: JobStore, counts: Sequence[QueueCounts], now_ms: int, counted: Sequence[WaitingCount] | None = None
+) -> dict[str, Waits]:
     """Return the waits of each queue whose jobs wait for anything but their due time. Raises StoreUnavailable.
 
     Nothing is read while nothing waits. Jobs on nodes are left out, and ages count from when a job could have begun,
@@ -193,16 +212,21 @@ def read_waits(store: JobStore, counts: Sequence[QueueCounts], now_ms: int,
     if counted is None:
         counted = count_waiting(store, counts)
     steps_cut, limits_cut = is_cut(one.others for one in counted), is_cut(one.lines for one in counted)
-    stepped = [one.queue for one in counts if one.delayed] if steps_cut else [
-        one.queue for one in counted if one.others]
-    asks = [*(ListHead(one.queue, _HEAD) for one in counts if one.ready),
-            *(ListHead(wait_list + queue, _HEAD) for queue in stepped for wait_list in (STEP, FLOW)),
-            *([ListHead(LATER, TIMED_MAX)] if steps_cut or limits_cut else [])]
+    stepped = (
+        [one.queue for one in counts if one.delayed] if steps_cut else [one.queue for one in counted if one.others]
+    )
+    asks = [
+        *(ListHead(one.queue, _HEAD) for one in counts if one.ready),
+        *(ListHead(wait_list + queue, _HEAD) for queue in stepped for wait_list in (STEP, FLOW)),
+        *([ListHead(LATER, TIMED_MAX)] if steps_cut or limits_cut else []),
+    ]
     later = None
     if any(one.lines for one in counted):
         wait_lists, later = _probed(store, counts) if limits_cut else _longest(store)
-        asks += [ListHead(ADMIT_LATER, TIMED_MAX),
-                 *(ListHead(wait_list, max(_HEAD, _LIMITED_MAX // len(wait_lists))) for wait_list in wait_lists)]
+        asks += [
+            ListHead(ADMIT_LATER, TIMED_MAX),
+            *(ListHead(wait_list, max(_HEAD, _LIMITED_MAX // len(wait_lists))) for wait_list in wait_lists),
+        ]
     if not asks:
         return {}
     heads = {ask.list_name: [*head] for ask, head in zip(asks, store.read_wait_lists(asks).heads, strict=True)}
@@ -213,12 +237,16 @@ def read_waits(store: JobStore, counts: Sequence[QueueCounts], now_ms: int,
     unroutable = Counter[str]()
     for group in store.unroutable_jobs().groups if steps_cut or limits_cut else ():
         unroutable[group.queue] += group.jobs
-    return waits_of(counts,
-                    ListSnapshot(now_ms, counted, heads, later, unroutable, _failed_flows(store, stepped, heads)))
+    return waits_of(
+        counts, ListSnapshot(now_ms, counted, heads, later, unroutable, _failed_flows(store, stepped, heads))
+    )
 
 
-def read_unstarted(store: JobStore, counts: Sequence[QueueCounts], running: Iterable[JobRecord] | None = None,
-                   ) -> list[JobRecord]:
+def read_unstarted(
+    store: JobStore,
+    counts: Sequence[QueueCounts],
+    running: Iterable[JobRecord] | None = None,
+) -> list[JobRecord]:
     """Return the jobs that wait on nodes, among the newest that nodes hold. Raises StoreUnavailable.
 
     Args:
@@ -241,15 +269,21 @@ def all_waits(store: JobStore, counts: Sequence[QueueCounts], now_ms: int) -> di
 def longest_wait_s(store: JobStore, queues: Collection[str] | None) -> float:
     """Return how long the oldest due job of these queues, or of all, has waited to start. Raises StoreUnavailable."""
     now_ms = store.store_now_ms()
-    since_ms = earliest(waits.due_since_ms for queue, waits in all_waits(store, store.job_counts(), now_ms).items()
-                        if queues is None or queue in queues)
+    since_ms = earliest(
+        waits.due_since_ms
+        for queue, waits in all_waits(store, store.job_counts(), now_ms).items()
+        if queues is None or queue in queues
+    )
     return 0.0 if since_ms is None else max(0, now_ms - since_ms) / 1000
 
 
 def _add_lost_times(store: JobStore, heads: Mapping[str, list[Waiter]], now_ms: int) -> None:
     """Look up since when a list's first job waits, if it was put back there and its position holds no time."""
-    firsts = {head[0].id: head for wait_list, head in heads.items()
-              if head and wait_list.startswith(FOR_ADMISSION) and asked_ms(wait_list, head[0]) is None}
+    firsts = {
+        head[0].id: head
+        for wait_list, head in heads.items()
+        if head and wait_list.startswith(FOR_ADMISSION) and asked_ms(wait_list, head[0]) is None
+    }
     for job in store.records(list(firsts)[:_PROBES_MAX]) if firsts else ():
         head = firsts[job.id]
         head[0] = head[0]._replace(due_ms=waiting_since_ms(job, now_ms) or 0)
@@ -302,8 +336,9 @@ def _probed(store: JobStore, counts: Iterable[QueueCounts]) -> tuple[list[str], 
     return [wait_list for wait_list in dict.fromkeys(found) if wait_list != ADMIT_LATER][:LISTS_MAX], None
 
 
-def _passed_over(store: JobStore, counts: Iterable[QueueCounts], list_heads: Mapping[str, Sequence[Waiter]],
-                 now_ms: int) -> Iterator[JobRecord]:
+def _passed_over(
+    store: JobStore, counts: Iterable[QueueCounts], list_heads: Mapping[str, Sequence[Waiter]], now_ms: int
+) -> Iterator[JobRecord]:
     """Yield the first job of each lower priority in the longest queues. It may have waited longer than the head."""
     longest = sorted((one for one in counts if one.ready > _HEAD), key=lambda one: -one.ready)[:_PROBES_MAX]
     heads = [(one.queue, head[0].position - head[0].due_ms) for one in longest if (head := list_heads[one.queue])]
@@ -317,8 +352,12 @@ def _passed_over(store: JobStore, counts: Iterable[QueueCounts], list_heads: Map
                 yield job
 
 
-def _unseen(store: JobStore, counts: Iterable[QueueCounts], counted: Sequence[WaitingCount],
-            heads: Mapping[str, Sequence[Waiter]]) -> list[JobRecord]:
+def _unseen(
+    store: JobStore,
+    counts: Iterable[QueueCounts],
+    counted: Sequence[WaitingCount],
+    heads: Mapping[str, Sequence[Waiter]],
+) -> list[JobRecord]:
     """Return one job for each queue whose jobs are all far back in lists shared with other queues."""
     seen = {one.queue for wait_list, head in heads.items() if wait_list.startswith(FOR_ADMISSION) for one in head}
     wanted = [one.queue for one in counted if one.lines]
@@ -326,8 +365,12 @@ def _unseen(store: JobStore, counts: Iterable[QueueCounts], counted: Sequence[Wa
         met = Counter(one.queue for wait_list, head in heads.items() if wait_list.startswith("/") for one in head)
         wanted += [one.queue for one in counts if one.delayed > met[one.queue]]
     queues = [queue for queue in dict.fromkeys(wanted) if queue not in seen][:_UNSEEN_MAX]
-    return [job for queue in queues for job in store.in_order(JobState.WAITING, queue, 1).jobs
-            if job.list_name.startswith(FOR_ADMISSION)]
+    return [
+        job
+        for queue in queues
+        for job in store.in_order(JobState.WAITING, queue, 1).jobs
+        if job.list_name.startswith(FOR_ADMISSION)
+    ]
 
 
 def _failed_flows(store: JobStore, queues: Iterable[str], heads: Mapping[str, Sequence[Waiter]]) -> set[str]:

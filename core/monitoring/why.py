@@ -114,18 +114,27 @@ def why(job: JobRecord, context: WaitContext) -> Reason:
     stops = _interruptions(job) if job.state in LIVE else 0
     if stops < _STOPS:
         return reason
-    text = (f"Stops of its nodes have cut it off {stops} times, and it restarted each time: give nodes a longer "
-            "--stop-grace, or let it keep what it has when `current_job().stopping`")
+    text = (
+        f"Stops of its nodes have cut it off {stops} times, and it restarted each time: give nodes a longer "
+        "--stop-grace, or let it keep what it has when `current_job().stopping`"
+    )
     return reason._replace(sentence=f"{reason.sentence}. {text}")
 
 
 def _outliers(job: JobRecord, context: WaitContext) -> list[Outlier]:
     """Return the outliers that a ready job is kept from, or on which a job has failed."""
-    pools = {(view.session, pool.report.name) for view in context.sessions for pool in view.pools
-             if job.queue in queues_of(pool)}
+    pools = {
+        (view.session, pool.report.name)
+        for view in context.sessions
+        for pool in view.pools
+        if job.queue in queues_of(pool)
+    }
     has_failed = job.state in {JobState.DELAYED, JobState.FAILED} and job.error is not None
-    return [one for one in context.outliers if (one.session, one.pool) in pools
-            and (job.state is JobState.READY or (has_failed and one.node == job.node))]
+    return [
+        one
+        for one in context.outliers
+        if (one.session, one.pool) in pools and (job.state is JobState.READY or (has_failed and one.node == job.node))
+    ]
 
 
 def _prefetched(job: JobRecord, context: WaitContext, reason: Reason) -> Reason:
@@ -172,13 +181,17 @@ def _delayed(job: JobRecord, context: WaitContext) -> Reason:
             return Reason("snoozed", f"it snoozed, and runs again in {span(left_ms)}")
         if job.attempts:
             return Reason("retry", f"attempt {job.attempts} failed{_because(job)}; the next one is in {span(left_ms)}")
-        return Reason("delayed", f"it was pushed {_how_delayed(job)}, and is due in {span(left_ms)}"
-                                 f"{_unless_full(job, context.counts)}")
+        return Reason(
+            "delayed",
+            f"it was pushed {_how_delayed(job)}, and is due in {span(left_ms)}{_unless_full(job, context.counts)}",
+        )
     if left_ms > -SOON_MS:
         return Reason("due", "it is due just now; the leader moves it to the ready ones within a second")
     return _no_leader(job, context) or Reason(
-        "due", f"it has been due for {span(-left_ms)} and the leader has not moved it yet: many due jobs are before "
-               "it, or the leader is stuck; see `callboard status`")
+        "due",
+        f"it has been due for {span(-left_ms)} and the leader has not moved it yet: many due jobs are before "
+        "it, or the leader is stuck; see `callboard status`",
+    )
 
 
 def _how_delayed(job: JobRecord) -> str:
@@ -189,11 +202,13 @@ def _how_delayed(job: JobRecord) -> str:
 
 def _unless_full(job: JobRecord, counts: QueueCounts) -> str:
     """Mention a full queue for a debounced job. The leader keeps postponing it, so its due time alone misleads."""
-    if (job.list_name != debounce.WAIT_LIST or counts.max_depth is None
-            or counts.delayed + counts.ready < counts.max_depth):
+    if (
+        job.list_name != debounce.WAIT_LIST
+        or counts.max_depth is None
+        or counts.delayed + counts.ready < counts.max_depth
+    ):
         return ""
-    return (f"; but queue {job.queue} is full (--max-depth {counts.max_depth}), and it is put off until there is "
-            "room")
+    return f"; but queue {job.queue} is full (--max-depth {counts.max_depth}), and it is put off until there is room"
 
 
 def _asleep(one: Sleeper, context: WaitContext) -> Reason:
@@ -203,8 +218,11 @@ def _asleep(one: Sleeper, context: WaitContext) -> Reason:
 
 def _waiting(job: JobRecord, context: WaitContext) -> Reason:
     if is_unfinished_fork(job):
-        return Reason("fork", "it is a fork whose steps are still being copied. If that was interrupted, repeat the "
-                              "fork with this id, or the same `fork --all`; or cancel this job")
+        return Reason(
+            "fork",
+            "it is a fork whose steps are still being copied. If that was interrupted, repeat the "
+            "fork with this id, or the same `fork --all`; or cancel this job",
+        )
     if context.waiting is not None and resting_queue(context.waiting.wait_list) is not None:
         return _ready(job, context)  # only its queue blocks it
     if context.waiting is None:
@@ -231,29 +249,47 @@ def _unroutable(job: JobRecord, context: WaitContext) -> Reason:
         return reason
     if all(view.draining for view in knowing):
         return Reason("draining", f"every node that knows job {job.name} is draining ({_nodes(knowing)})")
-    fault = ("does not know" if job.list_name == unroutable_list(job.queue, job.name) else
-             "has another signature for" if need else "lacks the payload key for")
-    return Reason("known_elsewhere", f"a node that it was given to {fault} job {job.name}; {_nodes(knowing)} "
-                                     f"{'does' if len(knowing) == 1 else 'do'}: the leader assigns it there within "
-                                     "seconds, if there is room")
+    fault = (
+        "does not know"
+        if job.list_name == unroutable_list(job.queue, job.name)
+        else "has another signature for"
+        if need
+        else "lacks the payload key for"
+    )
+    return Reason(
+        "known_elsewhere",
+        f"a node that it was given to {fault} job {job.name}; {_nodes(knowing)} "
+        f"{'does' if len(knowing) == 1 else 'do'}: the leader assigns it there within "
+        "seconds, if there is room",
+    )
 
 
 def _missing(job: JobRecord, what: Missing, serving: str, need: str) -> Reason:
     """Explain why no node can run a job."""
     if what == "unfit":
-        return Reason(what, f"no node that serves queue {job.queue} has a function for job {job.name} that "
-                            f"{in_words(need)} (serving it: {serving}): start one with such code, or `callboard cancel "
-                            f"{job.id}`; the job was released before any of it ran, uncharged")
+        return Reason(
+            what,
+            f"no node that serves queue {job.queue} has a function for job {job.name} that "
+            f"{in_words(need)} (serving it: {serving}): start one with such code, or `callboard cancel "
+            f"{job.id}`; the job was released before any of it ran, uncharged",
+        )
     if what == "unknown_job":
         text = f"knows job {job.name} (serving it: {serving}): start one whose app defines it"
     elif what == "no_key":
-        text = (f"has the payload key that this job {job.name} is encrypted with (serving it: {serving}): give that "
-                "key, too, to one in CALLBOARD_PAYLOAD_KEY, and restart it")
+        text = (
+            f"has the payload key that this job {job.name} is encrypted with (serving it: {serving}): give that "
+            "key, too, to one in CALLBOARD_PAYLOAD_KEY, and restart it"
+        )
     else:
-        text = (f"takes job {job.name} (serving it: {serving}), as it is not encrypted: let CALLBOARD_PAYLOAD_KEY of "
-                "one end with ,plain, and restart it")
-    return Reason(what, f"no node that serves queue {job.queue} {text}; the job was tried, uncharged, and is not tried "
-                        "again until then")
+        text = (
+            f"takes job {job.name} (serving it: {serving}), as it is not encrypted: let CALLBOARD_PAYLOAD_KEY of "
+            "one end with ,plain, and restart it"
+        )
+    return Reason(
+        what,
+        f"no node that serves queue {job.queue} {text}; the job was tried, uncharged, and is not tried "
+        "again until then",
+    )
 
 
 def _ready(job: JobRecord, context: WaitContext) -> Reason:
@@ -285,17 +321,22 @@ def _unserved(job: JobRecord, context: WaitContext) -> Reason | None:
     served = sorted({share.queue for view in context.sessions for pool in view.pools for share in pool.report.queues})
     if job.queue in served:
         return None
-    return Reason("queue_not_served",
-                  f"no node serves queue {job.queue} (served: {first_names(served, _NAMES_MAX) or 'none'}); start "
-                  f"one with `{queue_flag(job.queue)}`")
+    return Reason(
+        "queue_not_served",
+        f"no node serves queue {job.queue} (served: {first_names(served, _NAMES_MAX) or 'none'}); start "
+        f"one with `{queue_flag(job.queue)}`",
+    )
 
 
 def _no_leader(_job: JobRecord, context: WaitContext) -> Reason | None:
     if not context.fence.epoch:
         return Reason("no_leader", "no node has led this store yet, and only a leader assigns; is a node running?")
     if all(view.info.boot_id != context.fence.owner for view in context.sessions):
-        text = f": {context.stepped_down}" if context.stepped_down else (
-            "; that takes a lease's time to live, if a node is running")
+        text = (
+            f": {context.stepped_down}"
+            if context.stepped_down
+            else ("; that takes a lease's time to live, if a node is running")
+        )
         return Reason("no_leader", f"the node that led last is gone, and no other one leads yet{text}")
     return None
 
@@ -309,8 +350,11 @@ def _closed(job: JobRecord, context: WaitContext) -> Reason | None:
         hint = f"; `callboard drain {serving[0].info.node} --off` gives it jobs again" * context.hints
         return Reason("draining", f"every node that serves queue {queue} is draining ({_nodes(serving)}){hint}")
     if not any(_slots(view, queue) for view in nodes):
-        return Reason("no_slots", f"queue {queue} has 0 slots on {_nodes(nodes)}, which stops, or was scaled to 0"
-                                  + f"; `callboard scale {queue} N` opens some" * context.hints)
+        return Reason(
+            "no_slots",
+            f"queue {queue} has 0 slots on {_nodes(nodes)}, which stops, or was scaled to 0"
+            + f"; `callboard scale {queue} N` opens some" * context.hints,
+        )
     return None
 
 
@@ -322,9 +366,12 @@ def _isolated(job: JobRecord, nodes: list[SessionView]) -> Reason:
     if not all(view.held for view in nodes):
         return _soon(job)
     held = ", ".join(f"{view.info.node} holds {view.held:,}" for view in nodes[:_NAMES_MAX])
-    return Reason("isolated", f"{job.losses} nodes died under it, so it runs alone on a node at first, and no node is "
-                              f"empty now ({held}): one takes nothing else for {ALONE_S:g} s at most, unless another "
-                              "job of this kind runs there")
+    return Reason(
+        "isolated",
+        f"{job.losses} nodes died under it, so it runs alone on a node at first, and no node is "
+        f"empty now ({held}): one takes nothing else for {ALONE_S:g} s at most, unless another "
+        "job of this kind runs there",
+    )
 
 
 def _no_capacity(job: JobRecord, context: WaitContext, nodes: list[SessionView]) -> Reason:
@@ -335,26 +382,41 @@ def _no_capacity(job: JobRecord, context: WaitContext, nodes: list[SessionView])
     if room:
         ahead = context.counts.ready - 1
         if ahead > 0:
-            return Reason("queued", f"it is one of {ahead + 1:,} ready jobs of queue {queue}, and nodes have room: "
-                                    "they go by priority, then by age; jobs that have woken up lead their priority")
+            return Reason(
+                "queued",
+                f"it is one of {ahead + 1:,} ready jobs of queue {queue}, and nodes have room: "
+                "they go by priority, then by age; jobs that have woken up lead their priority",
+            )
         return _soon(job)
     if alone and len(alone) == len(nodes):
-        return Reason("node_isolating", f"each node that serves queue {queue} runs a job that must run alone "
-                                        f"({_nodes(alone)}), as two nodes died under that; others join it after "
-                                        f"{ALONE_S:g} s at most")
+        return Reason(
+            "node_isolating",
+            f"each node that serves queue {queue} runs a job that must run alone "
+            f"({_nodes(alone)}), as two nodes died under that; others join it after "
+            f"{ALONE_S:g} s at most",
+        )
     corrupt = [view for view in nodes if view.held > _HELD_MAX]
     if corrupt:
-        return Reason("spoiled_count", f"the store says that {_nodes(corrupt)} has {corrupt[0].held:,} jobs, which "
-                                       "can't be: another program changed its row; start that node again, and it "
-                                       "counts again")
+        return Reason(
+            "spoiled_count",
+            f"the store says that {_nodes(corrupt)} has {corrupt[0].held:,} jobs, which "
+            "can't be: another program changed its row; start that node again, and it "
+            "counts again",
+        )
     if nodes and not any(pool.report.capacity for view in nodes for pool in view.pools if queue in queues_of(pool)):
-        return Reason("no_process", f"no worker process that serves queue {queue} is ready ({_nodes(nodes)}): they are "
-                                    "starting, or fail to; `callboard status` says which")
+        return Reason(
+            "no_process",
+            f"no worker process that serves queue {queue} is ready ({_nodes(nodes)}): they are "
+            "starting, or fail to; `callboard status` says which",
+        )
     slots = sum(_slots(view, queue) for view in nodes)
     hint = f"; `callboard scale {queue} N` adds slots" * context.hints
-    return Reason("no_room", f"all {slots:,} slots that serve queue {queue} are taken ({_nodes(nodes)}), and "
-                             f"{context.counts.ready:,} jobs of it are ready, this one among them; they go by "
-                             f"priority, then by age. {_until(context)}{hint}")
+    return Reason(
+        "no_room",
+        f"all {slots:,} slots that serve queue {queue} are taken ({_nodes(nodes)}), and "
+        f"{context.counts.ready:,} jobs of it are ready, this one among them; they go by "
+        f"priority, then by age. {_until(context)}{hint}",
+    )
 
 
 def _until(context: WaitContext) -> str:
@@ -364,31 +426,44 @@ def _until(context: WaitContext) -> str:
 
 
 def _soon(job: JobRecord) -> Reason:
-    return Reason("next", f"nothing is in its way: the leader assigns it within a second; if `callboard why {job.id}` "
-                          f"still says so then, a node is being emptied for a job that must run alone ({ALONE_S:g} s "
-                          "at most), or the leader is in trouble: look at `callboard status` and `callboard events`")
+    return Reason(
+        "next",
+        f"nothing is in its way: the leader assigns it within a second; if `callboard why {job.id}` "
+        f"still says so then, a node is being emptied for a job that must run alone ({ALONE_S:g} s "
+        "at most), or the leader is in trouble: look at `callboard status` and `callboard events`",
+    )
 
 
 def _assigned(job: JobRecord, context: WaitContext) -> Reason:
     since = _ago(job.assigned_ms, context)
     if all(view.info.node != job.node for view in context.sessions):
-        return Reason("node_gone", f"it was given to node {job.node}, which is gone: it goes back, uncharged, as soon "
-                                   "as the leader ends that session")
+        return Reason(
+            "node_gone",
+            f"it was given to node {job.node}, which is gone: it goes back, uncharged, as soon "
+            "as the leader ends that session",
+        )
     return Reason("assigned", f"it was given to node {job.node} {since}, which has not taken it yet")
 
 
 def _running(job: JobRecord, context: WaitContext) -> Reason:
     if all(view.info.node != job.node for view in context.sessions):
-        return Reason("node_gone", f"node {job.node} had it and is gone: it goes back as soon as the leader ends that "
-                                   "session")
+        return Reason(
+            "node_gone", f"node {job.node} had it and is gone: it goes back as soon as the leader ends that session"
+        )
     if job.started_ms is None:
-        return Reason("taken", f"node {job.node} took it {_ago(job.taken_ms, context)}, and starts it when one of its "
-                               "worker processes is free, or has started it just now")
+        return Reason(
+            "taken",
+            f"node {job.node} took it {_ago(job.taken_ms, context)}, and starts it when one of its "
+            "worker processes is free, or has started it just now",
+        )
     text = f"; it says {job.progress.message or 'how far it is'}" if job.progress else ""
     if job.progress is not None and job.progress.fraction is not None:
         text += f" ({job.progress.fraction:.0%})"
-    return Reason("running", f"{'it does not wait: ' * context.hints}it has run on node {job.node} for "
-                             f"{span(context.now_ms - job.started_ms)} (attempt {job.attempts + 1}){text}")
+    return Reason(
+        "running",
+        f"{'it does not wait: ' * context.hints}it has run on node {job.node} for "
+        f"{span(context.now_ms - job.started_ms)} (attempt {job.attempts + 1}){text}",
+    )
 
 
 def _slots(view: SessionView, queue: str) -> int:

@@ -109,7 +109,11 @@ class OperatorStore(QueueStore, Protocol):
         ...
 
     def forget_failed(
-        self, job_ids: Sequence[str] | None, queue: str | None = None, *, until_ms: int | None = None,
+        self,
+        job_ids: Sequence[str] | None,
+        queue: str | None = None,
+        *,
+        until_ms: int | None = None,
         told: ProgressCallback | None = None,
     ) -> int:
         """Delete failed jobs in chunks, free their ids and unique keys, and return their number.
@@ -147,8 +151,14 @@ class OperatorStore(QueueStore, Protocol):
         """Cancel a waiting job, or ask its node to stop a running one. Raises NotFound."""
         ...
 
-    def purge(self, queue: str, told: ProgressCallback | None = None, *, tenant: str | None = None,
-              spared: Collection[str] = ()) -> int:
+    def purge(
+        self,
+        queue: str,
+        told: ProgressCallback | None = None,
+        *,
+        tenant: str | None = None,
+        spared: Collection[str] = (),
+    ) -> int:
         """Delete a queue's delayed, ready and assigned jobs in chunks, and return their number.
 
         Running jobs are left alone. With `tenant`, only that tenant's jobs are deleted. `spared` has the ids of
@@ -168,9 +178,7 @@ class OperatorStore(QueueStore, Protocol):
 class BoardStore(Protocol):
     """Reads that cost the same however much the store holds. Each is one transaction."""
 
-    def in_order(
-        self, state: JobState, queue: str | None, limit: int, after: PageMark | None = None
-    ) -> JobsInOrder:
+    def in_order(self, state: JobState, queue: str | None, limit: int, after: PageMark | None = None) -> JobsInOrder:
         """Return a sorted page of up to 1,000 jobs in one state. `after` continues from an earlier page.
 
         Ready jobs come in assignment order, and need a queue. Delayed and waiting jobs sort by wait list, position and

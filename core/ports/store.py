@@ -245,7 +245,15 @@ class NodeStore(Protocol):
 
 class StoreOperations(
     UpkeepStore,
-    Producer, LeaderStore, NodeStore, OperatorStore, LifeStore, BoardStore, QueueStore, KvStore, WaitListStore,
+    Producer,
+    LeaderStore,
+    NodeStore,
+    OperatorStore,
+    LifeStore,
+    BoardStore,
+    QueueStore,
+    KvStore,
+    WaitListStore,
     Protocol,
 ):
     """The operations that each store implements. The set is closed: new features build on key-value entries."""

@@ -117,8 +117,10 @@ class Completed(NamedTuple):
     def each(self) -> list[Outcome]:
         """Expand the range into one outcome per job."""
         ref, job_id, (epoch, seq) = self.held
-        return [Outcome(Held(ref + offset, one, Token(epoch, seq + offset)), OutcomeKind.COMPLETED)
-                for offset, one in enumerate(ids_from(job_id, self.jobs))]
+        return [
+            Outcome(Held(ref + offset, one, Token(epoch, seq + offset)), OutcomeKind.COMPLETED)
+            for offset, one in enumerate(ids_from(job_id, self.jobs))
+        ]
 
 
 def outcomes_in(ends: Iterable[Outcome | Completed]) -> list[Outcome]:
@@ -148,8 +150,9 @@ class _Singly(Sequence[T]):
 
     def __iter__(self) -> Iterator[T]:
         ends = self._ends
-        return (self._at(group, offset) for group in range(len(ends) - 1)
-                for offset in range(ends[group + 1] - ends[group]))
+        return (
+            self._at(group, offset) for group in range(len(ends) - 1) for offset in range(ends[group + 1] - ends[group])
+        )
 
     @overload
     def __getitem__(self, index: int) -> T: ...

@@ -58,8 +58,13 @@ _WRAPPING: Final = {1: (0, 24, ()), 3: (1, 12, _MONTHS), 4: (0, 7, _DAYS)}
 """Fields whose ranges wrap around: the first value, the number of values, and their names."""
 _RANGE: Final = re.compile(r"(\d{1,2}|[A-Z]{3})-(\d{1,2}|[A-Z]{3})(?:/(\d{1,2}))?")
 _STEP: Final = re.compile(r"\*/(\d{1,9})")
-_STEPS: Final = ((60, "minutes", "hour"), (24, "hours", "day"), (31, "days", "month"), (12, "months", "year"),
-                 (7, "days", "week"))
+_STEPS: Final = (
+    (60, "minutes", "hour"),
+    (24, "hours", "day"),
+    (31, "days", "month"),
+    (12, "months", "year"),
+    (7, "days", "week"),
+)
 _LATEST_MS: Final = 253_370_764_800_000 - 60 * 366 * 86_400_000  # the year 9999, less what a search looks ahead
 _FROM: Final = datetime(2023, 12, 31, 23, 59, tzinfo=UTC)  # arbitrary: whatever fires does so within 50 years of it
 _ABBREVIATION: Final = 4
@@ -94,26 +99,34 @@ def parse(line: str, timezone: str) -> CronExpression:
         return CronExpression(_every(text), timezone)
     if text.startswith("@"):
         if text.lower() not in ALIASES:
-            raise InvalidSchedule(f"cron expression {line!r} is not a known alias"
-                                  f"{did_you_mean(text.lower(), ALIASES)}; they are {', '.join(ALIASES)}, "
-                                  "and such as '@every 30s'")
+            raise InvalidSchedule(
+                f"cron expression {line!r} is not a known alias"
+                f"{did_you_mean(text.lower(), ALIASES)}; they are {', '.join(ALIASES)}, "
+                "and such as '@every 30s'"
+            )
         text = ALIASES[text.lower()]
     fields = text.split()
     if len(fields) != _FIELDS:
-        raise InvalidSchedule(f"cron expression {line!r} has {len(fields)} fields, but needs five: "
-                              "minute hour day-of-month month day-of-week, for example '0 9 * * MON-FRI'")
+        raise InvalidSchedule(
+            f"cron expression {line!r} has {len(fields)} fields, but needs five: "
+            "minute hour day-of-month month day-of-week, for example '0 9 * * MON-FRI'"
+        )
     text = " ".join(_expanded(field, *_WRAPPING[at]) if at in _WRAPPING else field for at, field in enumerate(fields))
     try:
         first = next(CronSim(text, _FROM), None)
     except CronSimError as error:
         if not _fields_are_valid(fields):
-            raise InvalidSchedule(f"cron expression {line!r} can't be read: {_reason(error)}; "
-                                  "fields are minute (0-59) hour (0-23) day (1-31) month (1-12) weekday (0-7)",
-                                  cause=error) from error
+            raise InvalidSchedule(
+                f"cron expression {line!r} can't be read: {_reason(error)}; "
+                "fields are minute (0-59) hour (0-23) day (1-31) month (1-12) weekday (0-7)",
+                cause=error,
+            ) from error
         first = None  # each field is right, and the day exists in none of its months
     if first is None:
-        raise InvalidSchedule(f"cron expression {line!r} never fires: no such day comes within 50 years; "
-                              "check day of month, month and day of week")
+        raise InvalidSchedule(
+            f"cron expression {line!r} never fires: no such day comes within 50 years; "
+            "check day of month, month and day of week"
+        )
     return CronExpression(text, timezone)
 
 
@@ -121,8 +134,10 @@ def _every(text: str) -> str:
     """Validate and normalise an `@every` expression. Raises InvalidSchedule."""
     line = " ".join(text.lower().split())
     if not 0 < _period_s(line) <= _EVERY_MAX_S:
-        raise InvalidSchedule(f"cron expression {text!r} can't be read: @every takes a whole number with s, m or h, "
-                              "from a second to a year, for example '@every 30s' or '@every 90m'")
+        raise InvalidSchedule(
+            f"cron expression {text!r} can't be read: @every takes a whole number with s, m or h, "
+            "from a second to a year, for example '@every 30s' or '@every 90m'"
+        )
     return line
 
 
@@ -143,14 +158,20 @@ def check_steps(cron: CronExpression) -> None:
     for field, (size, units, whole) in zip(cron.line.split(), _STEPS, strict=True):
         for step in _STEP.findall(field):
             if int(step) > size:
-                longer = ("; '0 */3 * * *' and '30 1-23/3 * * *' together are every 90 minutes" if units == "minutes"
-                          else "; name the times instead")
-                raise InvalidSchedule(f"cron expression {cron.line!r}: */{step} would fire once each {whole}, "
-                                      f"since {units} restart with it: a step is at most {size}{longer}")
+                longer = (
+                    "; '0 */3 * * *' and '30 1-23/3 * * *' together are every 90 minutes"
+                    if units == "minutes"
+                    else "; name the times instead"
+                )
+                raise InvalidSchedule(
+                    f"cron expression {cron.line!r}: */{step} would fire once each {whole}, "
+                    f"since {units} restart with it: a step is at most {size}{longer}"
+                )
 
 
 def _expanded(field: str, first: int, count: int, names: tuple[str, ...]) -> str:
     """Expand a field's wrap-around ranges: `FRI-SUN` becomes `5,6,0`."""
+
     def number(word: str) -> int:
         return int(word) if word.isdecimal() else names.index(word) if word in names else -1
 
@@ -177,8 +198,9 @@ def zone(timezone: str) -> tzinfo:
     except (KeyError, ValueError, OSError) as error:
         near = min((name for name in available_timezones() if _is_typo(timezone, name)), default="")
         hint = f" (did you mean {near!r}?)" if near else ""
-        raise InvalidSchedule(f"unknown time zone {timezone[:60]!r}{hint}; use an IANA name such as 'Europe/Berlin' "
-                              "or 'UTC'", cause=error) from error
+        raise InvalidSchedule(
+            f"unknown time zone {timezone[:60]!r}{hint}; use an IANA name such as 'Europe/Berlin' or 'UTC'", cause=error
+        ) from error
 
 
 def next_after(cron: CronExpression, after_ms: int) -> int | None:

@@ -84,8 +84,15 @@ def due_ms(first_ms: int, now_ms: int, debounce_s: float) -> int:
     return min(now_ms + round(debounce_s * 1000), first_ms + round(PUT_OFF_MAX * debounce_s * 1000))
 
 
-def push(store: KvStore, key: str, job: NewJob, debounce_s: float, *, request_id: str | None = None,
-         before_replace: Callable[[str], None] | None = None) -> str:
+def push(
+    store: KvStore,
+    key: str,
+    job: NewJob,
+    debounce_s: float,
+    *,
+    request_id: str | None = None,
+    before_replace: Callable[[str], None] | None = None,
+) -> str:
     """Durably make this the key's pending job. Return its id, which is that of the first push.
 
     A push that repeats a `request_id` changes nothing. `before_replace` gets the pending job's id, and may raise.
@@ -107,8 +114,10 @@ def push(store: KvStore, key: str, job: NewJob, debounce_s: float, *, request_id
             head = head._replace(job_id=before.job_id, first_ms=before.first_ms)
         at_ms = due_ms(head.first_ms, found.now_ms, debounce_s)
         data = encode([job_data(replace(job, id=head.job_id))], max_bytes=_MAX_BYTES, what="a job", flat=True)
-        writes: list[Put | Drop] = [Put(DEBOUNCE, entry_id, encode(list(head)), position=at_ms),
-                                    Put(DEBOUNCED, head.job_id, data, entry_id)]
+        writes: list[Put | Drop] = [
+            Put(DEBOUNCE, entry_id, encode(list(head)), position=at_ms),
+            Put(DEBOUNCED, head.job_id, data, entry_id),
+        ]
         if not own or at_ms < own[0].position:  # else the leader checks in time, and sees the new due time
             writes.append(move_guard(WRITTEN))
         expects = [Expect(DEBOUNCE, entry_id, own[0].version if own else ABSENT)]
@@ -118,8 +127,10 @@ def push(store: KvStore, key: str, job: NewJob, debounce_s: float, *, request_id
             expects.append(Expect(DEBOUNCE, key, plain[0].version))
         if request_id is not None:
             expires_ms = found.now_ms + round(PUT_OFF_MAX * debounce_s * 1000) + REQUEST_TTL_MS
-            writes += [Put(REQUEST, request_id, head.job_id.encode(), position=expires_ms),
-                       *(Drop(REQUEST, expired.id) for expired in requests[1])]
+            writes += [
+                Put(REQUEST, request_id, head.job_id.encode(), position=expires_ms),
+                *(Drop(REQUEST, expired.id) for expired in requests[1]),
+            ]
             expects.append(Expect(REQUEST, request_id, ABSENT))
         return Change(writes, expects), head.job_id
 
@@ -129,8 +140,9 @@ def push(store: KvStore, key: str, job: NewJob, debounce_s: float, *, request_id
     return _write_push(store, key, asks, decide)
 
 
-def _write_push(store: KvStore, key: str, asks: Sequence[ByIds | InList],
-                decide: Callable[[Found], tuple[Change | None, str]]) -> str:
+def _write_push(
+    store: KvStore, key: str, asks: Sequence[ByIds | InList], decide: Callable[[Found], tuple[Change | None, str]]
+) -> str:
     """Write a push and return its job's id. Raises PushOutcomeUnknown if the write gets no reply."""
     sent_ids: list[str] = []
 
@@ -144,9 +156,12 @@ def _write_push(store: KvStore, key: str, asks: Sequence[ByIds | InList],
     except WriteOutcomeUnknown as error:
         if not sent_ids:  # only the read went unanswered
             raise StoreUnavailable(error.message, cause=error) from error
-        raise PushOutcomeUnknown(f"{error.message}; whether the push was carried out is unknown: push again, without "
-                                 "an id, which replaces the job while it is debounced", (sent_ids[-1],),
-                                 cause=error) from error
+        raise PushOutcomeUnknown(
+            f"{error.message}; whether the push was carried out is unknown: push again, without "
+            "an id, which replaces the job while it is debounced",
+            (sent_ids[-1],),
+            cause=error,
+        ) from error
 
 
 def release_due(store: JobStore, epoch: Epoch) -> Released:
@@ -167,8 +182,16 @@ def release_due(store: JobStore, epoch: Epoch) -> Released:
     stuck |= _carry_out(store, epoch, changes)
     if not (left := [entry for entry in due if entry.id in stuck]):
         return Released(0.0, {})
-    done = store.apply_changes([Change([Put(DEBOUNCE, entry.id, None, position=_AGAIN_MS, from_now=True)],
-                                       [Expect(DEBOUNCE, entry.id, entry.version)]) for entry in left], epoch).done
+    done = store.apply_changes(
+        [
+            Change(
+                [Put(DEBOUNCE, entry.id, None, position=_AGAIN_MS, from_now=True)],
+                [Expect(DEBOUNCE, entry.id, entry.version)],
+            )
+            for entry in left
+        ],
+        epoch,
+    ).done
     return Released(0.0, {entry.id: stuck[entry.id] for entry in compress(left, done)})  # others have changed the rest
 
 
@@ -193,8 +216,12 @@ def _carry_out(store: KvStore, epoch: Epoch, changes: dict[str, Change]) -> dict
 
 def waiting_in(store: KvStore, queues: Sequence[str] | None) -> list[KvEntry]:
     """Return the `debounce` entries for these queues (None: all), earliest first."""
-    found = {entry.id: entry for page in scan(store, DEBOUNCE, PAGE_MAX) for entry in page
-             if (head := _head(entry)) is not None and (queues is None or head.queue in queues)}
+    found = {
+        entry.id: entry
+        for page in scan(store, DEBOUNCE, PAGE_MAX)
+        for entry in page
+        if (head := _head(entry)) is not None and (queues is None or head.queue in queues)
+    }
     return sorted(found.values(), key=lambda entry: (entry.position, entry.id))
 
 
@@ -217,16 +244,38 @@ def record_of(store: KvStore, job_id: str, row: Callable[[str], JobRecord | None
     if own is None or head is None or head.job_id != job_id:
         return row(job_id)
     at_ms = own.position
-    record = JobRecord(job_id, head.name, head.queue, JobState.DELAYED, 0, 0, 0, None, head.first_ms, at_ms, None, None,
-                       None, kept[0].data, None, unique=re.sub(_OF_NAME, "", own.id), stored_name=head.name,
-                       list_name=WAIT_LIST,
-                       position=at_ms)
+    record = JobRecord(
+        job_id,
+        head.name,
+        head.queue,
+        JobState.DELAYED,
+        0,
+        0,
+        0,
+        None,
+        head.first_ms,
+        at_ms,
+        None,
+        None,
+        None,
+        kept[0].data,
+        None,
+        unique=re.sub(_OF_NAME, "", own.id),
+        stored_name=head.name,
+        list_name=WAIT_LIST,
+        position=at_ms,
+    )
     try:
         job = _job(own, kept)
     except CodecError:
         return record  # decoding its body gives the reader the error
-    return record._replace(body=job.body, priority=job.priority, max_attempts=job.max_attempts,
-                           at_most_once=job.at_most_once, key_spec=job.key_spec)
+    return record._replace(
+        body=job.body,
+        priority=job.priority,
+        max_attempts=job.max_attempts,
+        at_most_once=job.at_most_once,
+        key_spec=job.key_spec,
+    )
 
 
 def cancel(store: JobStore, job_id: str) -> CancelResult:
@@ -263,6 +312,7 @@ def purge(store: KvStore, queue: str, tenant: str | None = None) -> tuple[int, i
 
 def _take_out(store: KvStore, key: str, job_id: str, *, pushes: bool, tenant: str | None = None) -> bool:
     """Remove a key's entries early if they still belong to this job and tenant. Return True if they did."""
+
     def decide(found: Found) -> tuple[Change | None, bool]:
         own, kept = found.entries
         if not own or [one.id for one in kept] != [job_id]:
@@ -272,14 +322,21 @@ def _take_out(store: KvStore, key: str, job_id: str, *, pushes: bool, tenant: st
         jobs = [replace(_job(own[0], kept), delay_s=_CANCEL_S, expires_s=None)] if pushes else []
         return _end(own[0], kept)._replace(jobs=jobs), True
 
-    return decide_and_write(store, [ByIds(DEBOUNCE, [key]), ByIds(DEBOUNCED, [job_id])], decide,
-                            f"the debounced job of {key!r}", durable=True)
+    return decide_and_write(
+        store,
+        [ByIds(DEBOUNCE, [key]), ByIds(DEBOUNCED, [job_id])],
+        decide,
+        f"the debounced job of {key!r}",
+        durable=True,
+    )
 
 
 def _end(entry: KvEntry, kept: Sequence[KvEntry]) -> Change:
     """Return the change that deletes both entries. `kept` was read second, so a push in between makes it fail."""
-    return Change([Drop(DEBOUNCE, entry.id), *(Drop(DEBOUNCED, one.id) for one in kept)],
-                  [Expect(DEBOUNCE, entry.id, entry.version)])
+    return Change(
+        [Drop(DEBOUNCE, entry.id), *(Drop(DEBOUNCED, one.id) for one in kept)],
+        [Expect(DEBOUNCE, entry.id, entry.version)],
+    )
 
 
 def _head(entry: KvEntry) -> Head | None:

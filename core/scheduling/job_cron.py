@@ -73,8 +73,9 @@ class Cron:
         line = self.line
         if isinstance(line, str):  # pyright: ignore[reportUnnecessaryIsInstance] # users may give anything
             line = line.replace("\t", " ")  # as a crontab has it
-        read = parse(text(line, "a cron expression", LINE_MAX),
-                     zone if isinstance(self.timezone, _Unset) else self.timezone)
+        read = parse(
+            text(line, "a cron expression", LINE_MAX), zone if isinstance(self.timezone, _Unset) else self.timezone
+        )
         check_steps(read)
         window_s = DEFAULT_WINDOW_S[check_policy(self.missed)]
         if self.window is not None:
@@ -94,8 +95,9 @@ def entries_of(job: str, given: object, zone: str = "UTC") -> tuple[CronEntry, .
         raise InvalidSchedule(f"job {job!r} is given no cron expression: leave cron= out", job=job)
     entries = tuple((one if isinstance(one, Cron) else Cron(cast("str", one))).entry(job, zone) for one in several)
     if len({entry.name for entry in entries}) < len(entries):
-        raise InvalidSchedule(f"job {job!r} has one cron expression twice; callboard.Scheduler takes a name for each",
-                              job=job)
+        raise InvalidSchedule(
+            f"job {job!r} has one cron expression twice; callboard.Scheduler takes a name for each", job=job
+        )
     return entries
 
 

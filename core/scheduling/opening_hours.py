@@ -100,8 +100,10 @@ class Opening:
     def describe(self, queue: str) -> str:
         """Return the text that follows "queue NAME is": the status with the hours and time left, or with a remedy."""
         if self.until_ms is None:
-            return (f"{self.brief} ({self.unreadable}); set them again with `callboard limit {queue} --open HOURS`, or "
-                    "lift them with `--open always`")
+            return (
+                f"{self.brief} ({self.unreadable}); set them again with `callboard limit {queue} --open HOURS`, or "
+                "lift them with `--open always`"
+            )
         left = span(self.until_ms - self.at_ms)
         return f"{self.brief}: it {'opens' if self.closed else 'closes'} in {left} (hours: {self.open})"
 
@@ -158,8 +160,10 @@ def ambiguities(text: str) -> list[str]:
                 meant = opens + _NOON, closes + _NOON
         if meant != read:
             as_read, as_meant = (Hours((one,), DEFAULT_ZONE).text for one in (read, meant))
-            found.append(f"the opening hours {quoted(part)} are read on a 24-hour clock, as {as_read}: write "
-                         f"{as_meant} if you mean the afternoon, or {as_read} to keep them without this warning")
+            found.append(
+                f"the opening hours {quoted(part)} are read on a 24-hour clock, as {as_read}: write "
+                f"{as_meant} if you mean the afternoon, or {as_read} to keep them without this warning"
+            )
         before = meant[1]
     return found
 
@@ -176,16 +180,19 @@ def _window(text: str) -> tuple[int, int]:
         raise InvalidArgument(f"the opening hours {quoted(text)} can mean two things: say am or pm at both ends")
     opens, closes = _minute(text, *found.group(1, 2, 3)), _minute(text, *found.group(4, 5, 6))
     if opens % _DAY == closes % _DAY:
-        raise InvalidArgument(f"the opening hours {quoted(text)} end when they begin: {_LIFT}; to keep it closed, "
-                              "pause it")
+        raise InvalidArgument(
+            f"the opening hours {quoted(text)} end when they begin: {_LIFT}; to keep it closed, pause it"
+        )
     return opens % _DAY, closes or _DAY
 
 
 def _minute(window: str, hour: str, minute: str | None, half: str | None) -> int:
     hours, minutes, half = int(hour), int(minute or 0), (half or "h").lower()
     if minutes not in range(60) or hours * 60 + minutes > _DAY or (half != "h" and hours not in range(1, 13)):
-        raise InvalidArgument(f"the opening hours {quoted(window)} name a time that no day has: times go from 00:00 "
-                              "to 24:00, or from 12am to 11:59pm")
+        raise InvalidArgument(
+            f"the opening hours {quoted(window)} name a time that no day has: times go from 00:00 "
+            "to 24:00, or from 12am to 11:59pm"
+        )
     return (hours if half == "h" else hours % 12 + 12 * (half == "pm")) * 60 + minutes
 
 
@@ -225,8 +232,10 @@ def _changes(hours: Hours, today: date) -> tuple[int, ...]:
     midnights = [datetime.combine(today + timedelta(days), time()) for days in range(-_DAYS_AROUND, _DAYS_AROUND + 1)]
     changes: list[int] = []
     for opens_ms, closes_ms in sorted(
-            (_instant_ms(midnight, opens, zone), _instant_ms(midnight, closes + _DAY * (closes < opens), zone))
-            for midnight in midnights for opens, closes in hours.windows):
+        (_instant_ms(midnight, opens, zone), _instant_ms(midnight, closes + _DAY * (closes < opens), zone))
+        for midnight in midnights
+        for opens, closes in hours.windows
+    ):
         if changes and opens_ms <= changes[-1]:
             changes[-1] = max(changes[-1], closes_ms)
         elif opens_ms < closes_ms:
@@ -304,11 +313,16 @@ def without_closed(survey: Survey, closed: Collection[str]) -> Survey:
     """Remove the ready jobs of closed queues from the leader's snapshot."""
     if not closed:
         return survey
-    return survey._replace(ready={queue: jobs for queue, jobs in survey.ready.items() if queue not in closed},
-                           isolated=tuple(job for job in survey.isolated if job.queue not in closed))
+    return survey._replace(
+        ready={queue: jobs for queue, jobs in survey.ready.items() if queue not in closed},
+        isolated=tuple(job for job in survey.isolated if job.queue not in closed),
+    )
 
 
 def waiting_since(first_ms: Mapping[str, int], found: Mapping[str, Opening]) -> dict[str, int]:
     """Return the time since which each open queue's next job has waited, counting from the opening at the earliest."""
-    return {queue: max(at_ms, found[queue].since_ms) if queue in found else at_ms for queue, at_ms in first_ms.items()
-            if queue not in found or not (found[queue].closed and found[queue].excused)}
+    return {
+        queue: max(at_ms, found[queue].since_ms) if queue in found else at_ms
+        for queue, at_ms in first_ms.items()
+        if queue not in found or not (found[queue].closed and found[queue].excused)
+    }

@@ -50,8 +50,9 @@ def push(store: JobStore, jobs: Sequence[NewJob]) -> PushReceipt:
         together = list(group)
         with after_push(job.id for job in jobs) if receipts else nullcontext():
             receipts.append(_push_one(store, together) if together[0].replaces else tags.push(store, together))
-    return PushReceipt(tuple(job_id for one in receipts for job_id in one.ids), sum(one.new for one in receipts),
-                       notified=False)
+    return PushReceipt(
+        tuple(job_id for one in receipts for job_id in one.ids), sum(one.new for one in receipts), notified=False
+    )
 
 
 def _push_one(store: JobStore, jobs: Sequence[NewJob]) -> PushReceipt:
@@ -68,8 +69,11 @@ def _push_one(store: JobStore, jobs: Sequence[NewJob]) -> PushReceipt:
 
 def _write(store: JobStore, jobs: Sequence[NewJob]) -> int:
     """Write a job or workflow with its request, unless its id is known. Return the number of new jobs."""
-    pusher = NO_PUSHER if (caller := job_here()) is None else Pusher(
-        flow_of([caller.job_id, *ancestors_of(store, caller.job_id)][-1]), caller.job_id, caller.token)
+    pusher = (
+        NO_PUSHER
+        if (caller := job_here()) is None
+        else Pusher(flow_of([caller.job_id, *ancestors_of(store, caller.job_id)][-1]), caller.job_id, caller.token)
+    )
     change = replacements.with_requests(Change([move_guard(WRITTEN)], jobs=jobs, fresh=True), pusher)
     for may_be_reused in (len(jobs) > 1, False):
         with suppress(Conflict):
@@ -92,13 +96,16 @@ def settle_all(store: JobStore, epoch: Epoch) -> bool:
 def _settle(store: JobStore, digest: str, epoch: Epoch | None, own_id: str = "") -> None:
     """Settle a key's requests, unless another caller has settled that of `own_id`. The leader does what is left."""
     for _ in range(TRIES_MAX):
-        latest, requests = store.read_entries([ByIds(DATA, [_LATEST + digest]),
-                                               InList(REPLACING, digest, _PART)]).entries
+        latest, requests = store.read_entries(
+            [ByIds(DATA, [_LATEST + digest]), InList(REPLACING, digest, _PART)]
+        ).entries
         ids, is_all = [entry.id for entry in requests], len(requests) < _PART
         if not ids or (is_all and own_id and own_id not in ids):
             return
-        ids += [*(entry.list_name for entry in latest), *(replacements.request_in(one).pusher.job_id
-                                                          for one in requests)]
+        ids += [
+            *(entry.list_name for entry in latest),
+            *(replacements.request_in(one).pusher.job_id for one in requests),
+        ]
         changes = decide(latest, requests, {job.id: job for job in store.records(sorted(set(ids) - {""}))})
         if not changes or (store.apply_changes(changes, epoch, durable=True).done[0] and is_all):
             return
@@ -121,27 +128,43 @@ def decide(latest: Sequence[KvEntry], entries: Sequence[KvEntry], jobs: Mapping[
     if not ids:
         return changes
     key, (*older, newest) = requests[0].key, sorted(ids, key=lambda job_id: jobs[job_id].ref)
-    spared = {one.root: one for _, one in requests if one.root in older and (run := jobs.get(one.job_id))
-              and (run.state, run.token) == (JobState.RUNNING, one.token)}
+    spared = {
+        one.root: one
+        for _, one in requests
+        if one.root in older
+        and (run := jobs.get(one.job_id))
+        and (run.state, run.token) == (JobState.RUNNING, one.token)
+    }
     if all(entry.id in spared for entry in entries):
         return []
-    changes.append(Change([Put(DATA, latest_id, b"", newest), put_replacement(newest, Replacement(key))], unchanged,
-                          owner=newest))
+    changes.append(
+        Change([Put(DATA, latest_id, b"", newest), put_replacement(newest, Replacement(key))], unchanged, owner=newest)
+    )
     for job_id in older:
         was_cancelled = jobs[job_id].state is JobState.CANCELLED
         record = put_replacement(job_id, Replacement(key, "" if was_cancelled else newest))
         if job_id in spared:
-            changes.append(Change([record, replacements.put_request(job_id, Request(key, spared[job_id]))], unchanged,
-                                  owner=job_id))
+            changes.append(
+                Change(
+                    [record, replacements.put_request(job_id, Request(key, spared[job_id]))], unchanged, owner=job_id
+                )
+            )
         else:
-            changes.append(Change([record, put_saga(job_id, 0)], unchanged, owner=job_id, notify=[TOPIC],
-                                  moves=[Move(job_id, Event.CANCEL, stops=True)]))
+            changes.append(
+                Change(
+                    [record, put_saga(job_id, 0)],
+                    unchanged,
+                    owner=job_id,
+                    notify=[TOPIC],
+                    moves=[Move(job_id, Event.CANCEL, stops=True)],
+                )
+            )
     return changes
 
 
 def live_holder(store: JobStore, key: str) -> str | None:
     """Return the id of the job that a push with this key would cancel, if any."""
     (latest,) = store.read_entries([ByIds(DATA, [_LATEST + replacements.digest_of_key(key)])]).entries
-    return next((job_id
-                 for job_id, state in states_of(store, [one.list_name for one in latest]).items() if state in LIVE),
-                None)
+    return next(
+        (job_id for job_id, state in states_of(store, [one.list_name for one in latest]).items() if state in LIVE), None
+    )

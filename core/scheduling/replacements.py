@@ -84,9 +84,14 @@ def request_in(entry: KvEntry) -> Request:
 def with_requests(change: Change, pusher: Pusher = NO_PUSHER) -> Change:
     """Return the change with a request for each replacing job. Their rows get no key, so none is deduplicated."""
     puts = [put_request(job.id, Request(job.unique, pusher)) for job in change.jobs if job.replaces and job.unique]
-    return change if not puts else change._replace(
-        writes=[*change.writes, *puts, move_guard(IN_USE)],
-        jobs=[replace(job, unique=None, replaces=False) if job.replaces else job for job in change.jobs])
+    return (
+        change
+        if not puts
+        else change._replace(
+            writes=[*change.writes, *puts, move_guard(IN_USE)],
+            jobs=[replace(job, unique=None, replaces=False) if job.replaces else job for job in change.jobs],
+        )
+    )
 
 
 def put_replacement(job_id: str, one: Replacement) -> Put:
@@ -96,8 +101,11 @@ def put_replacement(job_id: str, one: Replacement) -> Put:
 
 def replacements_of(store: KvStore, job_ids: Sequence[str]) -> dict[str, Replacement]:
     """Return those of these jobs that have a replacing key. Without ids, the store is not called."""
-    return {entry.list_name: _replacement_in(entry) for part in in_parts(job_ids)
-            for entry in store.read_entries([ByIds(DATA, [_PREFIX + job_id for job_id in part])]).entries[0]}
+    return {
+        entry.list_name: _replacement_in(entry)
+        for part in in_parts(job_ids)
+        for entry in store.read_entries([ByIds(DATA, [_PREFIX + job_id for job_id in part])]).entries[0]
+    }
 
 
 def _replacement_in(entry: KvEntry) -> Replacement:
@@ -123,8 +131,12 @@ def check_not_replaced(store: KvStore, job_id: str) -> None:
 def with_causes(store: KvStore, jobs: Sequence[JobRecord]) -> list[JobRecord]:
     """Give each job that a replacement has cancelled an error that names its successor. A cancel stores none."""
     found = successors_of(store, [job.id for job in jobs if job.state is JobState.CANCELLED])
-    return [job._replace(error=encode_error(ErrorRecord("Replaced", f"job {found[job.id]} has replaced it")))
-            if job.id in found else job for job in jobs]
+    return [
+        job._replace(error=encode_error(ErrorRecord("Replaced", f"job {found[job.id]} has replaced it")))
+        if job.id in found
+        else job
+        for job in jobs
+    ]
 
 
 def with_key(store: KvStore, job: JobRecord) -> JobRecord:

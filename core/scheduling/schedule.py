@@ -86,12 +86,15 @@ def due(row: ScheduleRow, now_ms: int) -> Decision:
     if row.unreadable:
         raise InvalidSchedule(row.unreadable)
     if row.job.body.startswith(SEALED):
-        raise InvalidSchedule(f"the schedule {row.name!r} is encrypted, and this node has no payload key "
-                              "(CALLBOARD_PAYLOAD_KEY): it does not fire while this node leads")
+        raise InvalidSchedule(
+            f"the schedule {row.name!r} is encrypted, and this node has no payload key "
+            "(CALLBOARD_PAYLOAD_KEY): it does not fire while this node leads"
+        )
     policy = check_policy(row.missed)
     if not 0 <= row.window_s <= DELAY_MAX_S:
-        raise InvalidSchedule(f"the window of schedule {row.name!r} must be 0 to {DELAY_MAX_S:.0f} seconds, "
-                              f"not {row.window_s!r}")
+        raise InvalidSchedule(
+            f"the window of schedule {row.name!r} must be 0 to {DELAY_MAX_S:.0f} seconds, not {row.window_s!r}"
+        )
     cron = parse(row.cron, row.timezone)
     if row.paused:
         return Decision((), 0, None)
@@ -159,8 +162,10 @@ def job_name(job: NewJob) -> str:
 
 def ticks_of(row: ScheduleRow, decision: Decision) -> list[Tick]:
     """Convert a decision into ticks, which the store applies in order."""
-    return [Tick(row.name, step.last_tick_ms, step.tick_ms, tick_jobs(row, step.tick_ms) if step.fires else ())
-            for step in decision.steps]
+    return [
+        Tick(row.name, step.last_tick_ms, step.tick_ms, tick_jobs(row, step.tick_ms) if step.fires else ())
+        for step in decision.steps
+    ]
 
 
 def tick_job_id(name: str, tick_ms: int) -> str:

@@ -39,15 +39,34 @@ _MAX_BYTES: Final = 2 * FRAME_MAX_BYTES  # a body or workflow, its metadata, and
 _ELEMENTS_MAX: Final = 1 << 16
 _NUMBER, _NONE = (int, float), type(None)
 _ENTRY: Final[Mapping[str, tuple[type, ...]]] = {
-    "cron": (str,), "timezone": (str,), "missed": (str,), "window_s": _NUMBER, "version": (int,), "unreadable": (str,),
-    "program": (str,), "fired_ms": (int, _NONE), "paused": (bool,),
+    "cron": (str,),
+    "timezone": (str,),
+    "missed": (str,),
+    "window_s": _NUMBER,
+    "version": (int,),
+    "unreadable": (str,),
+    "program": (str,),
+    "fired_ms": (int, _NONE),
+    "paused": (bool,),
 }
 """The fields of ScheduleRow that are stored by name, besides "job" and a workflow's "steps"."""
 _JOB: Final[Mapping[str, tuple[type, ...]]] = {
-    "id": (str,), "name": (str,), "queue": (str,), "body": (bytes,), "priority": (int,), "delay_s": _NUMBER,
-    "max_attempts": (int, _NONE), "timeout_s": (*_NUMBER, _NONE), "backoff": (list, _NONE), "unique": (str, _NONE),
-    "unique_period_s": (*_NUMBER, _NONE), "expires_s": (*_NUMBER, _NONE), "result_ttl_s": _NUMBER,
-    "gate": (bytes, _NONE), "waits": (bool,), "replaces": (bool,),
+    "id": (str,),
+    "name": (str,),
+    "queue": (str,),
+    "body": (bytes,),
+    "priority": (int,),
+    "delay_s": _NUMBER,
+    "max_attempts": (int, _NONE),
+    "timeout_s": (*_NUMBER, _NONE),
+    "backoff": (list, _NONE),
+    "unique": (str, _NONE),
+    "unique_period_s": (*_NUMBER, _NONE),
+    "expires_s": (*_NUMBER, _NONE),
+    "result_ttl_s": _NUMBER,
+    "gate": (bytes, _NONE),
+    "waits": (bool,),
+    "replaces": (bool,),
 }
 _JOB_FIELDS: Final = tuple(field.name for field in fields(NewJob) if field.name != "eta_ms")  # stored jobs have none
 _DEFAULTS: Final = {field.name: field.default for field in fields(NewJob)}
@@ -64,9 +83,11 @@ def check_flow(name: str, jobs: Sequence[NewJob]) -> None:
     try:
         encode(_steps_data(jobs), max_bytes=FLOW_MAX_BYTES, flat=True)
     except PayloadTooLarge as error:
-        raise PayloadTooLarge(f"the {len(jobs) - 1:,} jobs of workflow {name!r} have more than the {FLOW_MAX_BYTES:,} "
-                              "bytes that a cron entry keeps: schedule a job that pushes or runs the workflow",
-                              cause=error) from error
+        raise PayloadTooLarge(
+            f"the {len(jobs) - 1:,} jobs of workflow {name!r} have more than the {FLOW_MAX_BYTES:,} "
+            "bytes that a cron entry keeps: schedule a job that pushes or runs the workflow",
+            cause=error,
+        ) from error
 
 
 def _steps_data(jobs: Sequence[NewJob]) -> list[dict[str, Any]]:
@@ -86,10 +107,13 @@ def entry_of(stored: KvEntry) -> ScheduleRow:
         found = _data(stored)
         program = found["program"] if isinstance(found["program"], str) else ""
         _check(found, _ENTRY)
-        return ScheduleRow(name=stored.id, job=job_in(found["job"]), last_tick_ms=stored.position,
-                           steps=tuple(job_in({"unique_until": UniqueUntil.DONE, **one})
-                                       for one in found.get("steps", ())),
-                           **{name: found[name] for name in _ENTRY})
+        return ScheduleRow(
+            name=stored.id,
+            job=job_in(found["job"]),
+            last_tick_ms=stored.position,
+            steps=tuple(job_in({"unique_until": UniqueUntil.DONE, **one}) for one in found.get("steps", ())),
+            **{name: found[name] for name in _ENTRY},
+        )
     except (CodecError, AttributeError, TypeError, LookupError, ValueError) as error:
         return ScheduleRow.not_read(stored.id, f"it can't be read from the store: {error!r}", program)
 
@@ -104,6 +128,7 @@ class CronEntries(KvStore, Protocol):
 
     def put_schedule(self, row: ScheduleRow) -> None:
         """Add or replace an entry by name; `ScheduleRow.over` says what stays of the one before."""
+
         def decide(found: Found) -> tuple[Change | None, None]:
             existing = _by_name(found.entries[0])
             return _change(_puts([row], existing), existing), None
@@ -128,8 +153,9 @@ class CronEntries(KvStore, Protocol):
                 return None, gone
             return Change((*change.writes, move_guard(_SYNCED)), (*change.expects, hold_guard(_SYNCED, guard))), gone
 
-        return decide_and_write(self, [ask_guard(_SYNCED), InList(CRON)], decide,
-                                f"the schedules of program {program!r}", durable=True)
+        return decide_and_write(
+            self, [ask_guard(_SYNCED), InList(CRON)], decide, f"the schedules of program {program!r}", durable=True
+        )
 
     def set_schedule_paused(self, name: str, *, paused: bool) -> bool:
         """Pause or resume an entry; see `ScheduleRow.set_paused`.
@@ -137,6 +163,7 @@ class CronEntries(KvStore, Protocol):
         Returns:
             True if the entry exists and is readable.
         """
+
         def decide(found: Found) -> tuple[Change | None, bool]:
             existing = _by_name(found.entries[0])
             if name not in existing or (row := entry_of(existing[name])).unreadable:
@@ -148,6 +175,7 @@ class CronEntries(KvStore, Protocol):
 
     def remove_schedule(self, name: str) -> bool:
         """Remove an entry. Returns True if it was there."""
+
         def decide(found: Found) -> tuple[Change | None, bool]:
             existing = _by_name(found.entries[0])
             return _change([Drop(CRON, one) for one in existing], existing), bool(existing)
@@ -186,9 +214,12 @@ def _fired(existing: Mapping[str, KvEntry], ticks: Sequence[Tick]) -> tuple[dict
         follows.append(True)
         jobs.setdefault(row.name, []).extend(tick.jobs)
         rows[row.name] = row._replace(last_tick_ms=tick.tick_ms, fired_ms=tick.tick_ms if tick.jobs else row.fired_ms)
-    return {name: with_requests(Change((_moved(existing[name], rows[name]),),
-                                       (Expect(CRON, name, existing[name].version),), jobs=pushed))
-            for name, pushed in jobs.items()}, follows
+    return {
+        name: with_requests(
+            Change((_moved(existing[name], rows[name]),), (Expect(CRON, name, existing[name].version),), jobs=pushed)
+        )
+        for name, pushed in jobs.items()
+    }, follows
 
 
 def _by_name(existing: Sequence[KvEntry]) -> dict[str, KvEntry]:
@@ -209,8 +240,10 @@ def _change(writes: Sequence[Put | Drop], existing: Mapping[str, KvEntry]) -> Ch
     """Make writes conditional on their entries being unchanged. Return None if there are none."""
     if not writes:
         return None
-    return Change((*writes, move_guard(WRITTEN)),
-                  [Expect(CRON, one.id, existing[one.id].version if one.id in existing else ABSENT) for one in writes])
+    return Change(
+        (*writes, move_guard(WRITTEN)),
+        [Expect(CRON, one.id, existing[one.id].version if one.id in existing else ABSENT) for one in writes],
+    )
 
 
 def _moved(stored: KvEntry, row: ScheduleRow) -> Put:

@@ -51,8 +51,15 @@ class BatchOptions(NamedTuple):
 
 def options_of(job: NewJob) -> BatchOptions:
     """Return the batch options of a new job."""
-    return BatchOptions(job.max_attempts, job.timeout_s, job.backoff, job.has_failed_hook, job.at_most_once,
-                        round(job.result_ttl_s * 1000), job.unique_until)
+    return BatchOptions(
+        job.max_attempts,
+        job.timeout_s,
+        job.backoff,
+        job.has_failed_hook,
+        job.at_most_once,
+        round(job.result_ttl_s * 1000),
+        job.unique_until,
+    )
 
 
 @lru_cache(maxsize=1024)
@@ -71,10 +78,27 @@ def unpack_options(data: bytes) -> BatchOptions | None:
     except (ValueError, TypeError):
         return None
     match found:
-        case [int() | None as attempts, float() | int() | None as timeout_s, backoff, bool() as hook, bool() as once,
-              int() as ttl_ms, 0 | 1 | 2 as until, str() as name, *_]:
-            return BatchOptions(attempts, None if timeout_s is None else float(timeout_s), _backoff(backoff), hook,
-                                once, ttl_ms, UniqueUntil(until), name)
+        case [
+            int() | None as attempts,
+            float() | int() | None as timeout_s,
+            backoff,
+            bool() as hook,
+            bool() as once,
+            int() as ttl_ms,
+            0 | 1 | 2 as until,
+            str() as name,
+            *_,
+        ]:
+            return BatchOptions(
+                attempts,
+                None if timeout_s is None else float(timeout_s),
+                _backoff(backoff),
+                hook,
+                once,
+                ttl_ms,
+                UniqueUntil(until),
+                name,
+            )
         case _:
             return None
 
@@ -82,8 +106,13 @@ def unpack_options(data: bytes) -> BatchOptions | None:
 def _backoff(found: Any) -> Backoff | None:
     """Decode a backoff. Return None for invalid numbers, so that the queue's setting applies."""
     match found:
-        case [float() | int() as base_s, float() | int() as factor, float() | int() as cap_s,
-              float() | int() as jitter, *_]:
+        case [
+            float() | int() as base_s,
+            float() | int() as factor,
+            float() | int() as cap_s,
+            float() | int() as jitter,
+            *_,
+        ]:
             numbers = float(base_s), float(factor), float(cap_s), float(jitter)
             return Backoff(*numbers) if all(0 <= one < math.inf for one in numbers) and jitter <= 1 else None
         case _:
@@ -151,8 +180,11 @@ def split_pieces(data: bytes, pieces: int, first: int = 0, till: int | None = No
     head = 2 * pieces
     if len(data) < head or len(data) != head + int.from_bytes(data[head - 2 : head], "little"):
         return None
-    ends = struct.unpack_from(f"<{till - first + 1}H", data, 2 * first - 2) if first else (
-        0, *struct.unpack_from(f"<{till}H", data))
+    ends = (
+        struct.unpack_from(f"<{till - first + 1}H", data, 2 * first - 2)
+        if first
+        else (0, *struct.unpack_from(f"<{till}H", data))
+    )
     if list(ends) != sorted(ends) or head + ends[-1] > len(data):
         return None
     rest = data[head:]
@@ -185,8 +217,11 @@ def cut_into_batches(kinds: Iterable[object], sizes_bytes: Sequence[int]) -> lis
 
 
 def _cut_alike(sizes_bytes: Sequence[int]) -> list[int]:
-    if (len(sizes_bytes) <= BATCH_SPAN and sum(sizes_bytes) <= JOB_BATCH_MAX_BYTES
-            and max(sizes_bytes) <= SHARES_MAX_BYTES):
+    if (
+        len(sizes_bytes) <= BATCH_SPAN
+        and sum(sizes_bytes) <= JOB_BATCH_MAX_BYTES
+        and max(sizes_bytes) <= SHARES_MAX_BYTES
+    ):
         return [len(sizes_bytes)]  # the loop's result, in a third of its time
     row_sizes: list[int] = []
     room_bytes = -1

@@ -11,8 +11,9 @@ from callboard.core.storage.history import may_have_run, runs_in
 
 EXPIRED: Final = encode_error(ErrorRecord("Expired", "it had not started when its time was up (`expires`)"))
 """The error of a job that expired before it ran."""
-BEGUN_EXPIRED: Final = encode_error(ErrorRecord(
-    "Expired", "its time was up (`expires`) while it waited to run again; a part of its work may be done"))
+BEGUN_EXPIRED: Final = encode_error(
+    ErrorRecord("Expired", "its time was up (`expires`) while it waited to run again; a part of its work may be done")
+)
 """The error of a job that expired while it slept or waited for a retry."""
 FLOW_EXPIRED: Final = encode_error(ErrorRecord("Expired", "its steps were not all done by its deadline (`expires`)"))
 """The error of an expired workflow."""
@@ -21,8 +22,9 @@ CLOSED: Final = "it closed its session with the job still running"
 PROCESS_ENDED: Final = "its process has ended"
 """The reason for a loss when the node is proven dead."""
 _LOST: Final = encode_error(ErrorRecord("NodeLost", "the process that ran the job vanished"))
-_SNOOZED_ONCE: Final = encode_error(ErrorRecord(
-    "Snooze", "it asked to be run again later, but it starts at most once (`at_most_once`)"))
+_SNOOZED_ONCE: Final = encode_error(
+    ErrorRecord("Snooze", "it asked to be run again later, but it starts at most once (`at_most_once`)")
+)
 _FINAL: Final = frozenset({Event.QUARANTINE, Event.LOSE_ONCE, Event.LOSE_ONCE_TO_HOOK, Event.FAIL, Event.FAIL_TO_HOOK})
 
 

@@ -31,8 +31,15 @@ _SLEEP: Final = Event.SLEEP.value.encode()
 def encode_run(run: RunRecord) -> bytes:
     """Encode one execution. No element is nil, so that Lua's msgpack can read it."""
     error = run.error or b""
-    fields = [*run.token, run.node[:_TEXT_MAX], run.assigned_ms, run.taken_ms, run.started_ms or 0, run.ended_ms,
-              run.end[:_TEXT_MAX]]
+    fields = [
+        *run.token,
+        run.node[:_TEXT_MAX],
+        run.assigned_ms,
+        run.taken_ms,
+        run.started_ms or 0,
+        run.ended_ms,
+        run.end[:_TEXT_MAX],
+    ]
     whole = encode([*fields, error, run.due_ms], max_bytes=HISTORY_MAX_BYTES * 4, what="history")
     return whole if len(whole) <= RUN_MAX_BYTES else encode([*fields, b"", run.due_ms], what="history")
 
@@ -44,11 +51,30 @@ def decode_run(data: bytes) -> RunRecord:
         CodecError: The data is malformed or too large.
     """
     match decode(data, max_bytes=RUN_MAX_BYTES):
-        case [int(epoch), int(seq), str(node), int(assigned), int(taken), int(started), int(ended), str(end),
-              bytes(error), *more]:
+        case [
+            int(epoch),
+            int(seq),
+            str(node),
+            int(assigned),
+            int(taken),
+            int(started),
+            int(ended),
+            str(end),
+            bytes(error),
+            *more,
+        ]:
             due_ms = more[0] if more and type(more[0]) is int else 0
-            return RunRecord(Token(epoch, seq), node[:_TEXT_MAX], assigned, taken, started or None, ended,
-                             end[:_TEXT_MAX], error or None, due_ms)
+            return RunRecord(
+                Token(epoch, seq),
+                node[:_TEXT_MAX],
+                assigned,
+                taken,
+                started or None,
+                ended,
+                end[:_TEXT_MAX],
+                error or None,
+                due_ms,
+            )
         case _:
             raise CodecError("not a run of a job: it is an array of nine")
 
@@ -97,8 +123,10 @@ def has_slept(runs: Sequence[RunRecord]) -> bool:
 
 def may_have_run(runs: Sequence[RunRecord]) -> bool:
     """Return whether the job's code may have started. A short run has no start mark, so its end decides."""
-    return any(run.end != Event.SET_ASIDE.value and (run.end != Event.RELEASE.value or run.started_ms or run.error)
-               for run in runs)
+    return any(
+        run.end != Event.SET_ASIDE.value and (run.end != Event.RELEASE.value or run.started_ms or run.error)
+        for run in runs
+    )
 
 
 def _split(history: bytes | None) -> list[bytes]:

@@ -82,8 +82,11 @@ def id_in_step(step_id: str, position: int) -> str:
 
 def earlier_workflow(job_id: str) -> Conflict:
     """Return the error for a new workflow when an earlier one's job has one of its ids."""
-    return Conflict(f"job {job_id} of an earlier workflow with this id is still stored, so nothing was pushed: use "
-                    "another id, or push it outside a transaction, which removes that job if it has completed", job_id)
+    return Conflict(
+        f"job {job_id} of an earlier workflow with this id is still stored, so nothing was pushed: use "
+        "another id, or push it outside a transaction, which removes that job if it has completed",
+        job_id,
+    )
 
 
 def check_workflow_ids(job_ids: Iterable[str], new: Container[str]) -> None:

@@ -79,14 +79,17 @@ def key_bytes(texts: Sequence[str], what: str) -> list[bytes]:
     if len(texts) > KEYS_MAX:
         raise InvalidArgument(f"there are {len(texts)} {what} keys; two at most: the new one, then the old one")
     if any(len(text) < KEY_CHARS_MIN or not text.isprintable() for text in texts):
-        raise InvalidArgument(f"a {what} key has at least {KEY_CHARS_MIN} printable characters; make one with "
-                              "`python -c 'import secrets; print(secrets.token_hex(32))'`")
+        raise InvalidArgument(
+            f"a {what} key has at least {KEY_CHARS_MIN} printable characters; make one with "
+            "`python -c 'import secrets; print(secrets.token_hex(32))'`"
+        )
     return [text.encode() for text in texts]
 
 
 # Fingerprints of payload keys, by which nodes identify a job's key without revealing it. A session registers the
 # fingerprints of its node's keys along with its job names (`core/leader/unroutable.py`). A node that can't decrypt a
 # job sees a body that starts with `SEALED`. It then has the store hold the job for nodes with the right fingerprint.
+
 
 class KeyFingerprints(Protocol):
     """The encryption interface of a process with a payload key.

@@ -95,8 +95,10 @@ class _Cycle(NamedTuple):
     segment: int = 0
 
     def is_due(self, segment: _Segment) -> bool:
-        return any(by_age <= self.now_ms or (self.excess[rule] > 0 and by_number <= self.now_ms)
-                   for rule, (by_age, by_number) in segment.due.items())
+        return any(
+            by_age <= self.now_ms or (self.excess[rule] > 0 and by_number <= self.now_ms)
+            for rule, (by_age, by_number) in segment.due.items()
+        )
 
 
 class Lane:
@@ -119,8 +121,10 @@ class Lane:
 
     def begin(self, limits: Mapping[str, _Limits], counts: Mapping[str, int], now_ms: int, limit: int) -> None:
         """Set `query` to the next segment that is due, or else to the ranges after all segments."""
-        if limits != self._limits or (not self._in_cycle and abs(now_ms - self._rescanned_ms) / 1000
-                                      > _RESCAN_MIN_S + sum(one.rows for one in self._segments)):
+        if limits != self._limits or (
+            not self._in_cycle
+            and abs(now_ms - self._rescanned_ms) / 1000 > _RESCAN_MIN_S + sum(one.rows for one in self._segments)
+        ):
             self._limits, self._segments, self._in_cycle, self._rescanned_ms = limits, [], False, now_ms
         jobs = Counter[str]()
         for queue, count in counts.items():
@@ -139,12 +143,13 @@ class Lane:
         self.query = EndedQuery(self._states, self._frontier if segments else START, self._until_ms(), limit)
 
     def _until_ms(self) -> int:
-        return self._cycle.now_ms - min(one.min_age_ms if self._excess[rule] > 0 else one.age_ms + 1
-                                        for rule, one in self._limits.items())
+        return self._cycle.now_ms - min(
+            one.min_age_ms if self._excess[rule] > 0 else one.age_ms + 1 for rule, one in self._limits.items()
+        )
 
     def choose(self, found: Sequence[Ended]) -> list[Ended]:
         """Return the ranges to remove, oldest first. Of one with fewer `jobs` than it had, only the first ones go."""
-        rows = sorted(found, key=lambda row: row.position)[:self.query.limit]
+        rows = sorted(found, key=lambda row: row.position)[: self.query.limit]
         now_ms, excess, until_ms = self._cycle.now_ms, self._excess, self.query.until_ms
         if revisits := self._cycle.segment < len(self._segments):
             rows = [row for row in rows if row.position <= self._segments[self._cycle.segment].last]
@@ -210,15 +215,26 @@ class PruneScan:
         self.more = False
         self._now_ms = 0
 
-    def begin(self, defaults: Retention, finished: Mapping[str, int], failed: Mapping[str, int], now_ms: int,
-              limit: int) -> tuple[Lane, Lane]:
+    def begin(
+        self, defaults: Retention, finished: Mapping[str, int], failed: Mapping[str, int], now_ms: int, limit: int
+    ) -> tuple[Lane, Lane]:
         """Prepare a batch, given the stored jobs by queue, and return the lanes."""
         rules, self._now_ms = self.settings.by_queue(defaults), now_ms
-        self.finished.begin({name: _Limits(one.finished_max, round(one.finished_age_s * 1000),
-                                           round(one.finished_least_s * 1000))
-                             for name, one in rules.items()}, finished, now_ms, limit)
-        self.failed.begin({name: _Limits(one.failed_max, round(one.failed_age_s * 1000), 0)
-                           for name, one in rules.items()}, failed, now_ms, limit)
+        self.finished.begin(
+            {
+                name: _Limits(one.finished_max, round(one.finished_age_s * 1000), round(one.finished_least_s * 1000))
+                for name, one in rules.items()
+            },
+            finished,
+            now_ms,
+            limit,
+        )
+        self.failed.begin(
+            {name: _Limits(one.failed_max, round(one.failed_age_s * 1000), 0) for name, one in rules.items()},
+            failed,
+            now_ms,
+            limit,
+        )
         return self.finished, self.failed
 
     def commit(self) -> None:

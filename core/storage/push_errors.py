@@ -43,5 +43,8 @@ def may_be_pushed(error: QueueError, job_ids: tuple[str, ...]) -> PushOutcomeUnk
     """Return the error for a push that failed after these jobs may have been written."""
     is_one = all(flow_of(job_id) == job_ids[0] for job_id in job_ids)
     remedy = f"id={job_ids[0]!r}" if is_one else "the same ids"
-    return PushOutcomeUnknown(f"{error.message}; the push may have been carried out: push again with {remedy}, which "
-                              "makes no duplicates", job_ids, error)
+    return PushOutcomeUnknown(
+        f"{error.message}; the push may have been carried out: push again with {remedy}, which makes no duplicates",
+        job_ids,
+        error,
+    )

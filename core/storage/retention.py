@@ -44,8 +44,14 @@ class Retention(NamedTuple):
     finished_least_s: float = 0.0
 
 
-SQL_RETENTION: Final = Retention(finished_max=100_000, finished_age_s=_DAY_S, failed_max=1_000_000,
-                                 failed_age_s=366 * _DAY_S, ids_age_s=600.0, finished_least_s=600.0)
+SQL_RETENTION: Final = Retention(
+    finished_max=100_000,
+    finished_age_s=_DAY_S,
+    failed_max=1_000_000,
+    failed_age_s=366 * _DAY_S,
+    ids_age_s=600.0,
+    finished_least_s=600.0,
+)
 REDIS_RETENTION: Final = SQL_RETENTION._replace(failed_max=100_000)
 
 
@@ -72,8 +78,14 @@ class RetentionRule(NamedTuple):
 
 
 KEEP_ALL: Final = RetentionRule(DELAY_MAX_S, _JOBS_MAX, None, DELAY_MAX_S, _JOBS_MAX)
-_LIMITS: Final = {"completed_s": "finished_age_s", "completed_max": "finished_max", "failed_s": "failed_age_s",
-                  "completed_min_age_s": "finished_least_s", "failed_max": "failed_max", "ids_s": "ids_age_s"}
+_LIMITS: Final = {
+    "completed_s": "finished_age_s",
+    "completed_max": "finished_max",
+    "failed_s": "failed_age_s",
+    "completed_min_age_s": "finished_least_s",
+    "failed_max": "failed_max",
+    "ids_s": "ids_age_s",
+}
 """The field of Retention that each field of a rule overrides."""
 
 
@@ -107,8 +119,14 @@ class RetentionSettings(NamedTuple):
 
     def of(self, defaults: Retention, queue: str = STORE) -> Retention:
         """Return the limits that apply to a queue."""
-        found = defaults._replace(**{limit: value for rule in (self.rule(), self.rule(queue))
-                                     for name, limit in _LIMITS.items() if (value := getattr(rule, name)) is not None})
+        found = defaults._replace(
+            **{
+                limit: value
+                for rule in (self.rule(), self.rule(queue))
+                for name, limit in _LIMITS.items()
+                if (value := getattr(rule, name)) is not None
+            }
+        )
         return found._replace(finished_least_s=min(found.finished_least_s, found.finished_age_s))
 
     def by_queue(self, defaults: Retention) -> dict[str, Retention]:
@@ -128,8 +146,17 @@ class RetentionSettings(NamedTuple):
     @property
     def shortest_s(self) -> float:
         """The shortest age in any rule, at most a day. Clean-ups come at least this often."""
-        return min([_DAY_S, *(age_s for rule in (*self.queues.values(), *self.keys.values()) for age_s in (
-            rule.completed_s, rule.completed_min_age_s, rule.failed_s, rule.ids_s, rule.state_s) if age_s)])
+        return min(
+            [
+                _DAY_S,
+                *(
+                    age_s
+                    for rule in (*self.queues.values(), *self.keys.values())
+                    for age_s in (rule.completed_s, rule.completed_min_age_s, rule.failed_s, rule.ids_s, rule.state_s)
+                    if age_s
+                ),
+            ]
+        )
 
 
 def check_rule(rule: RetentionRule, queue: str | None = None, key: str | None = None) -> None:
@@ -149,8 +176,9 @@ def age_text(age_s: float | None) -> str:
     """Format an age as the command line takes it, such as `90s` or `7d`."""
     if age_s is None:
         return "no limit"
-    size, unit = next((one for one in ((_DAY_S, "d"), (3_600, "h"), (60, "m")) if age_s and not age_s % one[0]),
-                      (1, "s"))
+    size, unit = next(
+        (one for one in ((_DAY_S, "d"), (3_600, "h"), (60, "m")) if age_s and not age_s % one[0]), (1, "s")
+    )
     return f"{age_s / size:.10g}{unit}"
 
 

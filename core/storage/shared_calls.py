@@ -37,8 +37,14 @@ def direct_max(store_name: str) -> int:
 
 def may_share(job: NewJob, *, exact: bool) -> bool:
     """Return whether a job may be written with those of other callers. With `exact`, a duplicate fails that write."""
-    return (type(job) is NewJob and not job.replaces and len(job.body) <= SHARED_MAX_BYTES and job.name != FLOW_NAME
-            and MEMBER not in job.id and not (exact and job.unique is not None))
+    return (
+        type(job) is NewJob
+        and not job.replaces
+        and len(job.body) <= SHARED_MAX_BYTES
+        and job.name != FLOW_NAME
+        and MEMBER not in job.id
+        and not (exact and job.unique is not None)
+    )
 
 
 def next_write_s(begun_s: Sequence[float]) -> float:
@@ -50,8 +56,10 @@ def split_receipt(jobs: Sequence[NewJob], receipt: PushReceipt) -> list[PushRece
     """Return a receipt for each job. A store does not say which ids it knew, so then no job counts as new."""
     kept_ids = [job.id == stored_id for job, stored_id in zip(jobs, receipt.ids, strict=True)]
     are_new = sum(kept_ids) == receipt.new
-    return [PushReceipt((stored_id,), int(are_new and kept_id), receipt.notified)
-            for stored_id, kept_id in zip(receipt.ids, kept_ids, strict=True)]
+    return [
+        PushReceipt((stored_id,), int(are_new and kept_id), receipt.notified)
+        for stored_id, kept_id in zip(receipt.ids, kept_ids, strict=True)
+    ]
 
 
 def poll_pause_s(age_s: float) -> float:

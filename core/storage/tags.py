@@ -86,8 +86,9 @@ def lists_of(store: JobStore, tag: str) -> list[str]:
     """Return the lists that may hold a tag's jobs, ignoring case. New jobs go into the first."""
     encoded = tag.lower().encode("utf-8", "surrogatepass")
     sealing = sealing_of(store)
-    return [one.hex()[:_DIGITS]
-            for one in ([sha256(encoded).digest()] if sealing is None else sealing.digests(encoded))]
+    return [
+        one.hex()[:_DIGITS] for one in ([sha256(encoded).digest()] if sealing is None else sealing.digests(encoded))
+    ]
 
 
 # Writing --------------------------------------------------------------------------------------------------------------
@@ -171,10 +172,13 @@ def _puts(batch: Batch, at_us: int, salt: str = "") -> list[Put]:
     """Return a batch's writes. The same jobs and `salt` always give the same entry ids."""
     data = _packed(batch)
     name = sha256(data + salt.encode()).hexdigest()[:_DIGITS]
-    return [Put(TAGGED, name, data, position=batch.pause_ms, from_now=True),
-            *(Put(TAG, f"{name} {list_name}", encode([[batch.ids[at] for at in positions]], flat=True), list_name,
-                  -at_us)
-              for list_name, positions in batch.lists.items())]
+    return [
+        Put(TAGGED, name, data, position=batch.pause_ms, from_now=True),
+        *(
+            Put(TAG, f"{name} {list_name}", encode([[batch.ids[at] for at in positions]], flat=True), list_name, -at_us)
+            for list_name, positions in batch.lists.items()
+        ),
+    ]
 
 
 def _packed(batch: Batch) -> bytes:
@@ -191,8 +195,9 @@ def in_use(store: JobStore) -> bool:
 
 def read(store: JobStore, tag: str, mark: Mark, most: int) -> tuple[list[str], Mark | None]:
     """Return the ids of jobs that may have the tag, newest first, and the next cursor or None. One round trip."""
-    found = store.read_entries([InList(TAG, list_name, _READ, mark.position)
-                                for list_name in lists_of(store, tag)]).entries
+    found = store.read_entries(
+        [InList(TAG, list_name, _READ, mark.position) for list_name in lists_of(store, tag)]
+    ).entries
     entries = sorted((entry for some in found for entry in some), key=lambda entry: (entry.position, entry.id))[:_READ]
     every = [(entry.position, job_id) for entry in entries for job_id in reversed(_ids_in(entry))]
     start = min(mark.passed, sum(position == mark.position for position, _ in every))
@@ -263,8 +268,13 @@ def sweep(store: JobStore, epoch: Epoch, batches_max: int, retention_s: float = 
         return 0, False
     there = {job_id for job_id, state in states_of(store, ids).items() if state is not JobState.FORGOTTEN}
     # Pushing the same jobs again rewrites the batch first, so a new batch is never taken for stale.
-    store.apply_changes([Change(_after_check(entry, batch, there, early_ms), [Expect(TAGGED, entry.id, entry.version)])
-                         for entry, batch in due], epoch)
+    store.apply_changes(
+        [
+            Change(_after_check(entry, batch, there, early_ms), [Expect(TAGGED, entry.id, entry.version)])
+            for entry, batch in due
+        ],
+        epoch,
+    )
     removed = not there.issuperset(ids)
     if len(due) == len(entries) < batches_max:
         return 0, removed
@@ -285,8 +295,11 @@ def _after_check(entry: KvEntry, batch: Batch | None, there: set[str], early_ms:
 
 def _only(batch: Batch, there: Collection[str]) -> Batch:
     left = {old: new for new, old in enumerate(at for at, job_id in enumerate(batch.ids) if job_id in there)}
-    lists = {list_name: kept
-             for list_name, positions in batch.lists.items() if (kept := [left[at] for at in positions if at in left])}
+    lists = {
+        list_name: kept
+        for list_name, positions in batch.lists.items()
+        if (kept := [left[at] for at in positions if at in left])
+    }
     return Batch([batch.ids[at] for at in left], lists, batch.pause_ms)
 
 
@@ -302,8 +315,9 @@ def batch_without(job_ids: Collection[str], deleted: Collection[str], entry: KvE
     if (batch := _batch_in(entry)) is None:
         return entry.data
     rest = _only(batch, {job_id for job_id in batch.ids if job_id not in job_ids})
-    rest = rest._replace(lists={name: rest.lists.get(name, [])
-                                for name in batch.lists if f"{entry.id} {name}" not in deleted})
+    rest = rest._replace(
+        lists={name: rest.lists.get(name, []) for name in batch.lists if f"{entry.id} {name}" not in deleted}
+    )
     return entry.data if rest == batch else _packed(rest) if rest.lists else None
 
 
@@ -315,5 +329,6 @@ def _batch_in(entry: KvEntry) -> Batch | None:
         case _:
             return None
     sane = all(type(one) is str and one.isprintable() for one in (*batch.ids, *batch.lists)) and all(
-        type(positions) is list and all(type(at) is int for at in positions) for positions in batch.lists.values())
+        type(positions) is list and all(type(at) is int for at in positions) for positions in batch.lists.values()
+    )
     return batch if sane else None

@@ -21,10 +21,19 @@ _DROPS_MAX: Final = 20
 
 
 def _unused(store: JobStore, queues: Sequence[str] | None = None) -> list[QueueCounts]:
-    empty = [one for one in store.counts(queues) if not any((
-        one.delayed, one.ready, one.assigned, one.running, one.failed, one.paused, one.max_depth, one.aging_s))]
-    served = {share.queue for view in (store.sessions() if empty else ()) for pool in view.pools
-              for share in pool.report.queues}
+    empty = [
+        one
+        for one in store.counts(queues)
+        if not any(
+            (one.delayed, one.ready, one.assigned, one.running, one.failed, one.paused, one.max_depth, one.aging_s)
+        )
+    ]
+    served = {
+        share.queue
+        for view in (store.sessions() if empty else ())
+        for pool in view.pools
+        for share in pool.report.queues
+    }
     return [one for one in empty if one.queue not in served]
 
 
@@ -40,10 +49,12 @@ def drop_unused(store: JobStore, epoch: Epoch) -> list[str]:
     unchanged = {one.id: one.position for one in found.entries[0] if unused.get(one.id) == one.data}
     due = [name for name, since_ms in unchanged.items() if found.now_ms - since_ms >= UNUSED_MS][:_DROPS_MAX]
     dropped = [queue for name in due if store.drop_queue(queue := name.removeprefix(_LIST))]
-    writes: list[Put | Drop] = [Drop(RETENTION, one.id) for one in found.entries[0]
-                                if one.id not in unused or one.id in due]
-    writes += [Put(RETENTION, name, data, _LIST, found.now_ms) for name, data in unused.items()
-               if name not in unchanged]
+    writes: list[Put | Drop] = [
+        Drop(RETENTION, one.id) for one in found.entries[0] if one.id not in unused or one.id in due
+    ]
+    writes += [
+        Put(RETENTION, name, data, _LIST, found.now_ms) for name, data in unused.items() if name not in unchanged
+    ]
     if writes:
         store.apply_changes([Change(writes)], epoch)
     return dropped

@@ -23,10 +23,17 @@ def is_wrapper(job_id: str, name: str) -> bool:
     return name == FLOW_NAME and job_id.startswith(CHILD)
 
 
-def without_wrappers(counts: Iterable[QueueCounts], waiting: Mapping[str, int], failed: Mapping[str, int],
-                     ) -> tuple[QueueCounts, ...]:
+def without_wrappers(
+    counts: Iterable[QueueCounts],
+    waiting: Mapping[str, int],
+    failed: Mapping[str, int],
+) -> tuple[QueueCounts, ...]:
     """Move each queue's waiting and failed wrappers out of its `delayed` and `failed`, into fields of their own."""
-    found = (one._replace(waiting_wrappers=waiting.get(one.queue, 0), failed_wrappers=failed.get(one.queue, 0))
-             for one in counts)
-    return tuple(one._replace(delayed=one.delayed - one.waiting_wrappers, failed=one.failed - one.failed_wrappers)
-                 for one in found)
+    found = (
+        one._replace(waiting_wrappers=waiting.get(one.queue, 0), failed_wrappers=failed.get(one.queue, 0))
+        for one in counts
+    )
+    return tuple(
+        one._replace(delayed=one.delayed - one.waiting_wrappers, failed=one.failed - one.failed_wrappers)
+        for one in found
+    )

@@ -31,8 +31,9 @@ def json_text(value: object, *, indent: int | None = None, compact: bool = False
 
     Values that JSON lacks become strings. JSON itself escapes only ASCII control characters.
     """
-    encoder = json.JSONEncoder(default=str, ensure_ascii=False, allow_nan=False, indent=indent,
-                               separators=(",", ":") if compact else None)
+    encoder = json.JSONEncoder(
+        default=str, ensure_ascii=False, allow_nan=False, indent=indent, separators=(",", ":") if compact else None
+    )
     try:
         text = encoder.encode(value)
     except (TypeError, ValueError):
@@ -45,8 +46,10 @@ def json_text(value: object, *, indent: int | None = None, compact: bool = False
 def _for_json(value: Any) -> Any:
     """Replace the keys and numbers that JSON lacks by text; the encoder's `default` sees neither."""
     if isinstance(value, dict):
-        return {_for_json(key) if isinstance(key, str | int | float | None) else str(key): _for_json(part)
-                for key, part in value.items()}
+        return {
+            _for_json(key) if isinstance(key, str | int | float | None) else str(key): _for_json(part)
+            for key, part in value.items()
+        }
     if isinstance(value, list | tuple):
         return list(map(_for_json, value))
     return json.dumps(value) if isinstance(value, float) and not math.isfinite(value) else value

@@ -16,8 +16,15 @@ _POSTGRESQL_DRIVERS: Final = ("psycopg", "psycopg_async", "psycopg2", "psycopg2c
 _SCHEMES: Final = {
     **{f"{server}+{driver}": server for server in ("mysql", "mariadb") for driver in _MYSQL_DRIVERS},
     **{f"{server}+{driver}": server for server in ("postgresql", "postgres") for driver in _POSTGRESQL_DRIVERS},
-    "sqlite+pysqlite": "sqlite", "sqlite+aiosqlite": "sqlite", "postgis": "postgresql", "pgsql": "postgresql",
-    "psql": "postgresql", "mysql2": "mysql", "valkey": "redis", "valkeys": "rediss", "redis+socket": "redis+unix",
+    "sqlite+pysqlite": "sqlite",
+    "sqlite+aiosqlite": "sqlite",
+    "postgis": "postgresql",
+    "pgsql": "postgresql",
+    "psql": "postgresql",
+    "mysql2": "mysql",
+    "valkey": "redis",
+    "valkeys": "rediss",
+    "redis+socket": "redis+unix",
 }
 """Other clients' schemes. Each driver is listed, since another suffix may ask for encryption, as `pysqlcipher` does."""
 _UNITS_S: Final = {"ms": 0.001, "s": 1.0, "m": 60.0, "min": 60.0, "h": 3_600.0, "d": 86_400.0}

@@ -41,8 +41,10 @@ def extension_name(name: str, by: str, before: int, jobs: Sequence[NewJob]) -> s
     digest = blake2s(b"".join([by.encode(), digests_of(jobs)]), digest_size=4).hexdigest()
     found = f"{name}{MORE}{before:05}{digest}"
     if len(found) > STEP_NAME_MAX:
-        raise InvalidArgument(f"a running job can add jobs to steps whose names have up to "
-                              f"{STEP_NAME_MAX - len(found) + len(name)} characters, not to {name!r}")
+        raise InvalidArgument(
+            f"a running job can add jobs to steps whose names have up to "
+            f"{STEP_NAME_MAX - len(found) + len(name)} characters, not to {name!r}"
+        )
     return found
 
 
@@ -99,11 +101,15 @@ def not_yet_added(jobs: Iterable[NewJob], added: Counter[bytes]) -> list[NewJob]
 def check_room(plan: FlowPlan, steps: int, jobs: int) -> None:
     """Refuse what would make a workflow too large. Raises InvalidArgument."""
     if len(plan.steps) + steps > STEPS_MAX - _SPARE:
-        raise InvalidArgument(f"the workflow has {len(plan.steps):,} steps, and running jobs may add to it until it "
-                              f"has {STEPS_MAX - _SPARE:,}; each call of add() makes one: give it many jobs at once")
+        raise InvalidArgument(
+            f"the workflow has {len(plan.steps):,} steps, and running jobs may add to it until it "
+            f"has {STEPS_MAX - _SPARE:,}; each call of add() makes one: give it many jobs at once"
+        )
     if (total := sum(len(step.jobs) for step in plan.steps)) + jobs > JOBS_EVER_MAX:
-        raise InvalidArgument(f"the workflow has {total:,} jobs, and {jobs:,} more don't fit: it may have "
-                              f"{JOBS_EVER_MAX:,}; give jobs workflows of their own, by job.run(name, workflow)")
+        raise InvalidArgument(
+            f"the workflow has {total:,} jobs, and {jobs:,} more don't fit: it may have "
+            f"{JOBS_EVER_MAX:,}; give jobs workflows of their own, by job.run(name, workflow)"
+        )
 
 
 def check_extension(plan: FlowPlan, first: FlowPlan, by: str, name: str) -> None:
@@ -120,18 +126,21 @@ def check_extension(plan: FlowPlan, first: FlowPlan, by: str, name: str) -> None
     """
     step = plan.step(name)
     if step is None or not step.many:
-        raise InvalidArgument(f"the workflow has a step {name!r} already, and no list of jobs in it: give this one "
-                              "another name")
+        raise InvalidArgument(
+            f"the workflow has a step {name!r} already, and no list of jobs in it: give this one another name"
+        )
     before = ahead(plan, [by])
     declared = first.step(name)
     for one in first.steps if declared is not None else ():
         if name in one.after and by not in ahead(plan, [one.name]) - {one.name}:
-            raise InvalidArgument(f"step {one.name!r} waits for {name!r} and not for {by!r}, whose job adds to it: it "
-                                  f"may begin, or have begun, without what is added; give it after={by!r}, too")
+            raise InvalidArgument(
+                f"step {one.name!r} waits for {name!r} and not for {by!r}, whose job adds to it: it "
+                f"may begin, or have begun, without what is added; give it after={by!r}, too"
+            )
     found = stages(plan)
     for other in () if declared is None else declared.after:
         if other not in before and found.get(other) is not Stage.DONE:
-            raise InvalidArgument(f"step {name!r} waits for {other!r}, and what a running job adds begins at once: "
-                                  f"give it a name of its own, or add it in a job of {other!r}")
-
-
+            raise InvalidArgument(
+                f"step {name!r} waits for {other!r}, and what a running job adds begins at once: "
+                f"give it a name of its own, or add it in a job of {other!r}"
+            )

@@ -24,8 +24,10 @@ def with_id(jobs: Iterable[NewJob], flow_id: str) -> list[NewJob]:
     Raises:
         CodecError: A job's body can't be read, for example because it is encrypted.
     """
-    return [replace(job, id=within(flow_id, job.id), body=_body(job.body, flow_id) if is_member(job.id) else job.body)
-            for job in jobs]
+    return [
+        replace(job, id=within(flow_id, job.id), body=_body(job.body, flow_id) if is_member(job.id) else job.body)
+        for job in jobs
+    ]
 
 
 def _body(body: bytes, flow_id: str) -> bytes:
@@ -33,9 +35,14 @@ def _body(body: bytes, flow_id: str) -> bytes:
     span = _inputs_in(body)
     if span is None:
         return body
-    inputs = {name: one._replace(sources=tuple(
-        (path, source._replace(step_id=within(flow_id, source.step_id))) for path, source in one.sources))
-        for name, one in inputs_of(decode(body[span])).items()}
+    inputs = {
+        name: one._replace(
+            sources=tuple(
+                (path, source._replace(step_id=within(flow_id, source.step_id))) for path, source in one.sources
+            )
+        )
+        for name, one in inputs_of(decode(body[span])).items()
+    }
     return body[: span.start] + encode(pack_inputs(inputs)) + body[span.stop :]
 
 

@@ -12,8 +12,9 @@ if TYPE_CHECKING:
     from callboard.core.definitions.definition import JobDefinition
 
 
-def _await_event(name: str, timeout: float | None = None, default: Any = None, question: Any = None,
-                 details: Any = None) -> Any:
+def _await_event(
+    name: str, timeout: float | None = None, default: Any = None, question: Any = None, details: Any = None
+) -> Any:
     """Wait for an event that is sent to the workflow."""
     return current_job().receive(name, timeout, default, question=question, details=details)
 

@@ -67,8 +67,12 @@ class Input(NamedTuple):
 
 def pack_inputs(inputs: Mapping[str, Input]) -> dict[str, object]:
     """Convert inputs to their form in a body."""
-    return {name: {"of": one.of, "in": [[list(path), _pack(source)] for path, source in one.sources]} if one.of
-            else _pack(one.sources[0][1]) for name, one in inputs.items()}
+    return {
+        name: {"of": one.of, "in": [[list(path), _pack(source)] for path, source in one.sources]}
+        if one.of
+        else _pack(one.sources[0][1])
+        for name, one in inputs.items()
+    }
 
 
 def _pack(source: Source) -> list[object]:
@@ -112,8 +116,9 @@ def _unreadable() -> CodecError:
     return CodecError("the job's body says where an argument comes from, and that can't be read")
 
 
-def read_inputs(inputs: Mapping[str, Input], results: Callable[[str], Mapping[int, bytes]],
-                result: Callable[[str], bytes | None]) -> dict[str, Any]:
+def read_inputs(
+    inputs: Mapping[str, Input], results: Callable[[str], Mapping[int, bytes]], result: Callable[[str], bytes | None]
+) -> dict[str, Any]:
     """Load the arguments, with each result `Packed`. A job that did not complete or has no result gives None.
 
     Args:

@@ -145,8 +145,19 @@ class FlowPlan:
 
 def pack_steps(steps: Sequence[StepPlan]) -> list[list[object]]:
     """Convert steps to plain data. All jobs of a step must be in the same state."""
-    return [[step.name, list(step.after), step.always, step.many, step.delay_s, len(step.jobs),
-             step.jobs[0] if step.jobs else 0, *_pack_optional(step)] for step in steps]
+    return [
+        [
+            step.name,
+            list(step.after),
+            step.always,
+            step.many,
+            step.delay_s,
+            len(step.jobs),
+            step.jobs[0] if step.jobs else 0,
+            *_pack_optional(step),
+        ]
+        for step in steps
+    ]
 
 
 def _pack_optional(step: StepPlan) -> list[object]:
@@ -164,11 +175,19 @@ def _with_optional(step: StepPlan, more: Sequence[Any]) -> StepPlan:
         case []:
             return step
         case [bool(each), float() | int() as may_fail, float() | int() as start_s, bool(rerun), *rest] if (
-                may_fail >= 0 and 0 <= start_s <= DELAY_MAX_S):
+            may_fail >= 0 and 0 <= start_s <= DELAY_MAX_S
+        ):
             eta_ms = rest[0] if rest and isinstance(rest[0], int) and 0 < rest[0] <= INSTANT_MAX_MS else None
             cancelled_only = rest[1:2] == [True]
-            return replace(step, each=each, may_fail=may_fail, start_s=float(start_s), eta_ms=eta_ms,
-                           rerun=rerun or cancelled_only, cancelled_only=cancelled_only)
+            return replace(
+                step,
+                each=each,
+                may_fail=may_fail,
+                start_s=float(start_s),
+                eta_ms=eta_ms,
+                rerun=rerun or cancelled_only,
+                cancelled_only=cancelled_only,
+            )
         case _:
             raise CodecError("a step of a workflow can't be read")
 
@@ -186,8 +205,16 @@ def unpack_steps(found: object, before: Sequence[StepPlan] = ()) -> list[StepPla
 
 def _unpack_step(found: Any) -> StepPlan:
     match found:
-        case [str(name), list(after), bool(always), bool(many), float() | int() as delay_s, int(count), int(at),
-              *more] if 0 <= count <= JOBS_EVER_MAX and at in _STATES:
+        case [
+            str(name),
+            list(after),
+            bool(always),
+            bool(many),
+            float() | int() as delay_s,
+            int(count),
+            int(at),
+            *more,
+        ] if 0 <= count <= JOBS_EVER_MAX and at in _STATES:
             jobs = bytearray([at]) * count
             return _with_optional(StepPlan(name, tuple(map(str, after)), always, many, float(delay_s), jobs), more)
         case _:
@@ -212,8 +239,10 @@ def _checked(steps: list[StepPlan], before: Sequence[StepPlan] = ()) -> list[Ste
 
 def encode_plan(plan: FlowPlan) -> bytes:
     """Encode a plan."""
-    steps = [[step.name, list(step.after), step.always, step.many, step.delay_s, bytes(step.jobs),
-              *_pack_optional(step)] for step in plan.steps]
+    steps = [
+        [step.name, list(step.after), step.always, step.many, step.delay_s, bytes(step.jobs), *_pack_optional(step)]
+        for step in plan.steps
+    ]
     return encode([_VERSION, int(plan.root), steps], max_bytes=PLAN_MAX_BYTES, what="a workflow's plan", flat=True)
 
 
@@ -229,7 +258,8 @@ def decode_plan(data: bytes) -> FlowPlan:
 def _decode_step(found: Any) -> StepPlan:
     match found:
         case [str(name), list(after), bool(always), bool(many), float() | int() as delay_s, bytes(jobs), *more] if (
-                _STATES.issuperset(jobs)):
+            _STATES.issuperset(jobs)
+        ):
             step = StepPlan(name, tuple(map(str, after)), always, many, float(delay_s), bytearray(jobs))
             return _with_optional(step, more)
         case _:

@@ -46,8 +46,22 @@ from callboard.core.workflows.rerun import states_to_reset
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
-__all__ = ["AGAIN_S", "CHECK_ENDED_S", "CHECK_S", "Stage", "all_to_check", "first_plan", "flows_of", "move_of",
-           "moves_of", "pack_addition", "pack_body", "plan_of", "stages", "to_check"]
+__all__ = [
+    "AGAIN_S",
+    "CHECK_ENDED_S",
+    "CHECK_S",
+    "Stage",
+    "all_to_check",
+    "first_plan",
+    "flows_of",
+    "move_of",
+    "moves_of",
+    "pack_addition",
+    "pack_body",
+    "plan_of",
+    "stages",
+    "to_check",
+]
 
 _NOTHING: Final[Mapping[str, Any]] = MappingProxyType({})
 _STEPS: Final = "w"
@@ -89,8 +103,15 @@ def plan_of(row: FlowRow) -> FlowPlan:
     return FlowPlan([], Root.GONE)
 
 
-def move_of(row: FlowRow, feed: Sequence[JobChange], limit: int, *, more: bool = False,
-            states: Mapping[str, JobState] | None = None, fit: Mapping[str, bool] = _NOTHING) -> FlowMove:
+def move_of(
+    row: FlowRow,
+    feed: Sequence[JobChange],
+    limit: int,
+    *,
+    more: bool = False,
+    states: Mapping[str, JobState] | None = None,
+    fit: Mapping[str, bool] = _NOTHING,
+) -> FlowMove:
     """Compute the next update of one workflow.
 
     Args:
@@ -108,12 +129,14 @@ def move_of(row: FlowRow, feed: Sequence[JobChange], limit: int, *, more: bool =
     found = () if states is None else _reconcile(plan, row, states)
     rerun.after_retries(plan, failed)
     move = Mover(row, plan, limit, more=more, checked=states is not None, fit=fit).move()
-    return move._replace(acks=tuple(one.n for one in feed), keep=_with_results(feed), found=found,
-                         rests=move.rests or states is not None)
+    return move._replace(
+        acks=tuple(one.n for one in feed), keep=_with_results(feed), found=found, rests=move.rests or states is not None
+    )
 
 
-def moves_of(found: FlowChanges, states: Mapping[str, JobState], limit: int, least: int = 1,
-             fit: Mapping[str, bool] = _NOTHING) -> list[FlowMove]:
+def moves_of(
+    found: FlowChanges, states: Mapping[str, JobState], limit: int, least: int = 1, fit: Mapping[str, bool] = _NOTHING
+) -> list[FlowMove]:
     """Compute the next update of each workflow that was read.
 
     Args:
@@ -128,7 +151,7 @@ def moves_of(found: FlowChanges, states: Mapping[str, JobState], limit: int, lea
     decided: dict[object, FlowMove] = {}  # a backlog has many workflows at the same point of the same plan
     for row in found.flows:
         own, is_due = feed.get(row.flow, ()), row.flow in found.due_checks and row.flow not in feed
-        case = is_due, row.plan, row.body, *[(one.job_id[len(row.flow):], one.state, one.data) for one in own]
+        case = is_due, row.plan, row.body, *[(one.job_id[len(row.flow) :], one.state, one.data) for one in own]
         if (alike := decided.get(case)) is not None and len(alike.begin) < max(least, left):
             move = _repeated(alike, row, own)
         else:
@@ -142,21 +165,40 @@ def moves_of(found: FlowChanges, states: Mapping[str, JobState], limit: int, lea
 
 def _is_reusable(move: FlowMove) -> bool:
     """Return True if an update depends neither on its workflow's id nor on the limit: it begins jobs, or concludes."""
-    return not (move.plan is None or move.check_s == AGAIN_S or move.stop or move.error or move.retry or move.cancel
-                or move.rerun or move.asks or move.etas_ms)
+    return not (
+        move.plan is None
+        or move.check_s == AGAIN_S
+        or move.stop
+        or move.error
+        or move.retry
+        or move.cancel
+        or move.rerun
+        or move.asks
+        or move.etas_ms
+    )
 
 
 def _repeated(move: FlowMove, row: FlowRow, feed: Sequence[JobChange]) -> FlowMove:
     """Return the same update for another workflow with the same plan and changes."""
-    begin = tuple([(row.flow + job_id[len(move.flow):], delay_s) for job_id, delay_s in move.begin])
-    return FlowMove(row.flow, row.version, move.plan, move.check_s, tuple([one.n for one in feed]), _with_results(feed),
-                    rests=move.rests, begin=begin, end=move.end)
+    begin = tuple([(row.flow + job_id[len(move.flow) :], delay_s) for job_id, delay_s in move.begin])
+    return FlowMove(
+        row.flow,
+        row.version,
+        move.plan,
+        move.check_s,
+        tuple([one.n for one in feed]),
+        _with_results(feed),
+        rests=move.rests,
+        begin=begin,
+        end=move.end,
+    )
 
 
 def _with_results(feed: Sequence[JobChange]) -> tuple[tuple[int, str], ...]:
     """Return the changes that carry a result. A job that returned nothing needs no entry."""
-    return tuple([(one.n, one.job_id) for one in feed
-                  if one.data and one.state is JobState.COMPLETED and is_member(one.job_id)])
+    return tuple(
+        [(one.n, one.job_id) for one in feed if one.data and one.state is JobState.COMPLETED and is_member(one.job_id)]
+    )
 
 
 def all_to_check(found: FlowChanges) -> list[str]:
@@ -202,7 +244,8 @@ def _root_state(plan: FlowPlan, state: JobState | None) -> Root:
     if state is None or state is JobState.FORGOTTEN:
         return Root.GONE
     return {JobState.CANCELLED: Root.CANCELLED, JobState.COMPLETED: Root.DONE, JobState.FAILED: Root.FAILED}.get(
-        state, plan.root)
+        state, plan.root
+    )
 
 
 def _job_state(before: At, state: JobState) -> At:
@@ -231,8 +274,11 @@ def _add(plan: FlowPlan, by: StepPlan, data: bytes) -> None:
     later = {step.name for step in behind(plan, names)}
     at = 1 + max(at for at, step in enumerate(plan.steps) if step is by or step.name in before)
     head = plan.steps[:at]
-    plan.steps[:at] = [*(step for step in head if step.name not in later), *new,
-                       *(step for step in head if step.name in later)]
+    plan.steps[:at] = [
+        *(step for step in head if step.name not in later),
+        *new,
+        *(step for step in head if step.name in later),
+    ]
 
 
 def _reconcile(plan: FlowPlan, row: FlowRow, states: Mapping[str, JobState]) -> tuple[str, ...]:
@@ -264,8 +310,9 @@ def flows_of(feed: Iterable[JobChange]) -> dict[str, list[JobChange]]:
 class Mover:
     """The builder of one workflow update."""
 
-    def __init__(self, row: FlowRow, plan: FlowPlan, limit: int, *, more: bool, checked: bool,
-                 fit: Mapping[str, bool]) -> None:
+    def __init__(
+        self, row: FlowRow, plan: FlowPlan, limit: int, *, more: bool, checked: bool, fit: Mapping[str, bool]
+    ) -> None:
         """Take the arguments of `move_of`. `checked` means that the plan was reconciled with its jobs."""
         self._row = row
         self._plan = plan
@@ -295,10 +342,21 @@ class Mover:
         over = gone and not self._has_unfinished()
         check_s = AGAIN_S if self._is_deferred or self._left <= 0 else CHECK_ENDED_S if self._ended() else CHECK_S
         return FlowMove(
-            row.flow, row.version, None if over else encode_plan(plan), check_s, rests=self._needs_whole_feed,
-            begin=tuple(self._begin), retry=tuple(self._retry), cancel=tuple(self._cancel),
-            stop=plan.root is Root.CANCELLED, end=end, error=error, rerun=tuple(self._reruns), asks=tuple(self._asks),
-            etas_ms=tuple(self._etas_ms))
+            row.flow,
+            row.version,
+            None if over else encode_plan(plan),
+            check_s,
+            rests=self._needs_whole_feed,
+            begin=tuple(self._begin),
+            retry=tuple(self._retry),
+            cancel=tuple(self._cancel),
+            stop=plan.root is Root.CANCELLED,
+            end=end,
+            error=error,
+            rerun=tuple(self._reruns),
+            asks=tuple(self._asks),
+            etas_ms=tuple(self._etas_ms),
+        )
 
     def _take(self, step: StepPlan, positions: Iterable[int], after: At) -> list[str]:
         """Set as many of these jobs to `after` as the limit allows, and return their ids."""
@@ -325,14 +383,21 @@ class Mover:
         steps, flow = [step for step in self._plan.steps if step.rerun], self._row.flow
         if not steps or any(step.count(At.OPEN, At.STOPS) for step in steps) or not self._require_whole_feed():
             return
-        self._asks = [job_id for step in steps for position in step.positions(*states_to_reset(step))
-                      if (job_id := step.job_id(flow, position)) not in self._fit]
+        self._asks = [
+            job_id
+            for step in steps
+            for position in step.positions(*states_to_reset(step))
+            if (job_id := step.job_id(flow, position)) not in self._fit
+        ]
         if self._asks:
             self._is_deferred = True
             return
         for step in steps:
-            positions = [position for position in step.positions(*states_to_reset(step))
-                         if self._fit[step.job_id(flow, position)]]
+            positions = [
+                position
+                for position in step.positions(*states_to_reset(step))
+                if self._fit[step.job_id(flow, position)]
+            ]
             taken = self._take(step, positions, At.WAITS)
             self._reruns += taken
             step.rerun, step.start_s = len(taken) < len(positions), 0.0 if positions else step.start_s
@@ -402,8 +467,9 @@ class Mover:
 def _describe_failures(flow: str, plan: FlowPlan, found: Mapping[str, Stage]) -> str:
     """Describe the failed steps for an error message."""
     failed = [step for step in plan.steps if found[step.name] is Stage.FAILED]
-    return "; ".join(_describe(flow, step) for step in failed[:5]) + (f"; and {len(failed) - 5:,} more steps"
-                                                                 if len(failed) > 5 else "")  # noqa: PLR2004 - as above
+    return "; ".join(_describe(flow, step) for step in failed[:5]) + (
+        f"; and {len(failed) - 5:,} more steps" if len(failed) > 5 else ""  # noqa: PLR2004 - as above
+    )
 
 
 def _describe(flow: str, step: StepPlan) -> str:

@@ -46,22 +46,29 @@ def reported(plan: FlowPlan) -> list[tuple[StepPlan, list[int]]]:
     if not any(step.always and step.count(*BEGUN) for step in plan.steps):
         return []
     lenient = tolerated(plan)
-    return [(step, list(step.positions(At.FAILED))) for step in plan.steps
-            if At.FAILED in step.jobs and step.name not in lenient]
+    return [
+        (step, list(step.positions(At.FAILED)))
+        for step in plan.steps
+        if At.FAILED in step.jobs and step.name not in lenient
+    ]
 
 
 def after_retries(plan: FlowPlan, failed: Sequence[tuple[StepPlan, list[int]]]) -> None:
     """Mark for rerun the started `always` steps that depend on a failed job which has since been retried."""
-    retried = {step.name for step, positions in failed
-               if any(step.jobs[position] in (At.OPEN, At.AGAIN, At.DONE) for position in positions)}
+    retried = {
+        step.name
+        for step, positions in failed
+        if any(step.jobs[position] in (At.OPEN, At.AGAIN, At.DONE) for position in positions)
+    }
     _mark_reports(plan, retried)
 
 
 def mark_cancelled(plan: FlowPlan) -> None:
     """Mark for rerun the cancelled jobs that would fail a retried workflow again."""
     found = stages(plan)
-    steps = [step for step in plan.steps
-             if At.NEVER in step.jobs and found[step.name] is not Stage.DONE and not step.rerun]
+    steps = [
+        step for step in plan.steps if At.NEVER in step.jobs and found[step.name] is not Stage.DONE and not step.rerun
+    ]
     for step in steps:
         step.rerun = step.cancelled_only = True
     _mark_reports(plan, {step.name for step in steps})
@@ -85,6 +92,7 @@ def _mark(plan: FlowPlan, steps: Iterable[StepPlan]) -> None:
 
 # Checks of the stored state that decides whether a workflow's jobs can be rerun.
 
+
 def ended(store: JobStore, job_ids: Sequence[str]) -> set[str]:
     """Return the jobs that have finished and are not pruned."""
     return {job_id for job_id, state in states_of(store, job_ids).items() if state in FINISHED}
@@ -92,8 +100,9 @@ def ended(store: JobStore, job_ids: Sequence[str]) -> set[str]:
 
 def remembering(store: JobStore, job_ids: Sequence[str]) -> list[str]:
     """Return the jobs that have recorded durable steps."""
-    return [entry.id for part in in_parts(job_ids, _PART)
-            for entry in store.read_entries([ByIds(STEP, part)]).entries[0]]
+    return [
+        entry.id for part in in_parts(job_ids, _PART) for entry in store.read_entries([ByIds(STEP, part)]).entries[0]
+    ]
 
 
 def has_added(names: Iterable[str]) -> bool:

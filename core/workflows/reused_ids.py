@@ -36,8 +36,11 @@ def remove_earlier_jobs(store: JobStore, job_ids: Sequence[str]) -> None:
     for job in (job for part in in_parts(job_ids) for job in store.records(part) if job.pushed_ms <= until_ms):
         if job.state is JobState.FAILED or job.state in LIVE:
             state, command = ("has not ended", "cancel") if job.state in LIVE else ("has failed", "failed forget")
-            raise Conflict(f"job {job.id} of an earlier workflow with the id {flow!r} {state}, so nothing was pushed: "
-                           f"use another id, or run `callboard {command} {job.id}` first", job.id)
+            raise Conflict(
+                f"job {job.id} of an earlier workflow with the id {flow!r} {state}, so nothing was pushed: "
+                f"use another id, or run `callboard {command} {job.id}` first",
+                job.id,
+            )
     for part in in_parts(job_ids):
         store.erase(part, until_ms)
 
@@ -47,8 +50,12 @@ def drop_earlier_plans(store: FlowStore, epoch: Epoch, found: FlowChanges) -> bo
     feed = flows_of(found.feed)
     rows = {row.flow: row for row in found.flows if _may_be_replaced(row, feed.get(row.flow, ()))}
     # A retry or a rerun also makes a workflow wait again, but leaves a record in its history.
-    changes = [_drop(rows[root.id], root, feed[root.id]) for part in in_parts(list(rows))
-               for root in store.records(part) if root.name == FLOW_NAME and not root.history]
+    changes = [
+        _drop(rows[root.id], root, feed[root.id])
+        for part in in_parts(list(rows))
+        for root in store.records(part)
+        if root.name == FLOW_NAME and not root.history
+    ]
     if changes:
         store.apply_changes(changes, epoch)
     return bool(changes)
@@ -62,13 +69,19 @@ def _may_be_replaced(row: FlowRow, feed: Sequence[JobChange]) -> bool:
 
 def _drop(row: FlowRow, root: JobRecord, feed: Sequence[JobChange]) -> Change:
     """Return the change that ends the earlier workflow. The new one's push may be beyond these changes."""
-    last = max(at for at, one in enumerate(feed)
-               if one.job_id == row.flow and one.state in (JobState.WAITING, JobState.FORGOTTEN))
+    last = max(
+        at
+        for at, one in enumerate(feed)
+        if one.job_id == row.flow and one.state in (JobState.WAITING, JobState.FORGOTTEN)
+    )
     earlier = feed[:last] if feed[last].state is JobState.WAITING else feed
     left_over = _unfinished(row) - _unfinished(row._replace(version=ABSENT, body=root.body))
-    return Change([Drop(PLAN, row.flow), Sweep(RESULT, row.flow + MEMBER, prefix=True)],
-                  [Expect(PLAN, row.flow, row.version)], [one.n for one in earlier],
-                  [Move(job_id, Event.CANCEL) for job_id in sorted(left_over)])
+    return Change(
+        [Drop(PLAN, row.flow), Sweep(RESULT, row.flow + MEMBER, prefix=True)],
+        [Expect(PLAN, row.flow, row.version)],
+        [one.n for one in earlier],
+        [Move(job_id, Event.CANCEL) for job_id in sorted(left_over)],
+    )
 
 
 def _unfinished(row: FlowRow) -> set[str]:

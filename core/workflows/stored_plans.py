@@ -38,8 +38,12 @@ CHECKS_MAX: Final = 10
 CALLS_MAX: Final = 200
 NEW_MANY: Final = 50
 """The number of new workflows whose read takes so long that the change feed is read again."""
-_ENDS: Final = {FlowEnd.CONCLUDE: Event.CONCLUDE, FlowEnd.GIVE_UP: Event.GIVE_UP, FlowEnd.REOPEN: Event.REOPEN,
-                FlowEnd.RESUME: Event.RESUME}
+_ENDS: Final = {
+    FlowEnd.CONCLUDE: Event.CONCLUDE,
+    FlowEnd.GIVE_UP: Event.GIVE_UP,
+    FlowEnd.REOPEN: Event.REOPEN,
+    FlowEnd.RESUME: Event.RESUME,
+}
 
 
 class FlowStore(KvStore, StateReader, Protocol):
@@ -49,27 +53,39 @@ class FlowStore(KvStore, StateReader, Protocol):
         """See `OperatorStore.records`, which the store implements."""
         ...
 
-    def read_feed(self, epoch: Epoch, limit: int, also: Sequence[str] = (), *, routine: bool = True,
-                  heads: Sequence[Waiters] = ()) -> FlowChanges:
+    def read_feed(
+        self, epoch: Epoch, limit: int, also: Sequence[str] = (), *, routine: bool = True, heads: Sequence[Waiters] = ()
+    ) -> FlowChanges:
         """Read up to `limit` change-feed entries, their workflows, and the workflows in `also`.
 
         The result also has up to `CHECKS_MAX` workflows that are due for a check, and the first wake-up requests for
         sleeping jobs (`core/durable/events.py`). After `NEW_MANY` new workflows it has one more entry for each, and
         these may be of workflows that only the next call returns. Without `routine`, only urgent checks are due.
         """
-        asks = [InList(PLAN, limit=CHECKS_MAX, last=None if routine else URGENT), InList(WAKES, limit=CALLS_MAX),
-                InList(SAGA, limit=1)]
+        asks = [
+            InList(PLAN, limit=CHECKS_MAX, last=None if routine else URGENT),
+            InList(WAKES, limit=CALLS_MAX),
+            InList(SAGA, limit=1),
+        ]
         found = self.read_entries([*asks, *heads], epoch, feed_max=limit + 1)
         due, calls, sagas = found.entries[: len(asks)]
-        rows = _rows(self, list(dict.fromkeys([*flows_in(found.feed[:limit]), *also, *(entry.id for entry in due)])),
-                     due)
+        rows = _rows(
+            self, list(dict.fromkeys([*flows_in(found.feed[:limit]), *also, *(entry.id for entry in due)])), due
+        )
         if (new := sum(row.body is not None for row in rows)) >= NEW_MANY:
             # Their first jobs may have ended during that read, which saves each a write of its plan.
             limit += new
             found = self.read_entries([], epoch, feed_max=limit + 1)
-        return FlowChanges(found.feed[:limit], rows, len(found.feed) > limit,
-                           frozenset(entry.id for entry in due).difference(also), calls, found.now_ms,
-                           sagas[0].position if sagas else None, found.entries[len(asks) :])
+        return FlowChanges(
+            found.feed[:limit],
+            rows,
+            len(found.feed) > limit,
+            frozenset(entry.id for entry in due).difference(also),
+            calls,
+            found.now_ms,
+            sagas[0].position if sagas else None,
+            found.entries[len(asks) :],
+        )
 
     def flow(self, flow_id: str) -> FlowRow | None:
         """Return a workflow as the leader last wrote it or as it was pushed, or None if it does not exist."""
@@ -92,8 +108,7 @@ class FlowStore(KvStore, StateReader, Protocol):
         found = _records(self, [job_id for move in moves for job_id in move.found])
         return tuple(_change(move, found) for move in moves)
 
-    def add_steps(self, job_id: str, token: Token, jobs: Sequence[NewJob], data: bytes, *,
-                  fresh: bool = False) -> bool:
+    def add_steps(self, job_id: str, token: Token, jobs: Sequence[NewJob], data: bytes, *, fresh: bool = False) -> bool:
         """Durably push waiting jobs on behalf of a running workflow job, and announce them in the change feed.
 
         Args:
@@ -142,8 +157,12 @@ def _rows(store: FlowStore, flows: Sequence[str], known: Sequence[KvEntry] = ())
     if unread := [flow for flow in flows if flow not in plans]:
         plans.update((entry.id, entry) for entry in store.read_entries([ByIds(PLAN, unread)]).entries[0])
     own = _records(store, [flow for flow in flows if flow not in plans])
-    return tuple(FlowRow(flow, plans[flow].version, plans[flow].data, None) if flow in plans
-                 else FlowRow(flow, ABSENT, b"", own[flow].body if flow in own else None) for flow in flows)
+    return tuple(
+        FlowRow(flow, plans[flow].version, plans[flow].data, None)
+        if flow in plans
+        else FlowRow(flow, ABSENT, b"", own[flow].body if flow in own else None)
+        for flow in flows
+    )
 
 
 def _records(store: FlowStore, job_ids: Sequence[str]) -> dict[str, JobRecord]:
@@ -163,16 +182,23 @@ def _change(move: FlowMove, found: Mapping[str, JobRecord]) -> Change:
         ]
     if move.end is not None:
         moves.append(Move(move.flow, _ENDS[move.end], error=move.error))
-    return Change(_writes(move, found), [Expect(PLAN, move.flow, move.version)], move.acks, moves,
-                  unless_feed_of=move.flow if move.rests else "")
+    return Change(
+        _writes(move, found),
+        [Expect(PLAN, move.flow, move.version)],
+        move.acks,
+        moves,
+        unless_feed_of=move.flow if move.rests else "",
+    )
 
 
 def _writes(move: FlowMove, found: Mapping[str, JobRecord]) -> list[Put | Drop | Sweep]:
     if move.plan is None:
         return [Drop(PLAN, move.flow), Sweep(RESULT, move.flow + MEMBER, prefix=True)]
     usual: list[Put | Drop | Sweep] = [
-        put_plan(move.flow, move.plan, URGENT) if move.check_s == AGAIN_S
-        else put_plan(move.flow, move.plan, round(move.check_s * 1000), from_now=True)]
+        put_plan(move.flow, move.plan, URGENT)
+        if move.check_s == AGAIN_S
+        else put_plan(move.flow, move.plan, round(move.check_s * 1000), from_now=True)
+    ]
     usual += [put_result(job_id, AckChanges(n)) for n, job_id in move.keep]
     if not (move.found or move.rerun):
         return usual

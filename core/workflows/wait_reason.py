@@ -16,8 +16,9 @@ if TYPE_CHECKING:
 def describe_waiting(job_id: str, plan: FlowPlan | None, advice: str = "", *, hints: bool = True) -> tuple[str, str]:
     """Return a reason code for scripts, and a sentence. `advice` replaces the advice to retry a failed workflow."""
     if plan is None:
-        return "no_workflow", (f"it waits for workflow {flow_of(job_id)}, which is gone; the leader cancels it within "
-                               "some minutes")
+        return "no_workflow", (
+            f"it waits for workflow {flow_of(job_id)}, which is gone; the leader cancels it within some minutes"
+        )
     found = stages(plan)
     if not is_member(job_id):
         return _workflow(job_id, plan, found)
@@ -28,8 +29,9 @@ def describe_waiting(job_id: str, plan: FlowPlan | None, advice: str = "", *, hi
     return _member(job_id, plan, found, position, advice or hint)
 
 
-def _member(job_id: str, plan: FlowPlan, found: Mapping[str, Stage], position: tuple[StepPlan, int],
-            advice: str) -> tuple[str, str]:
+def _member(
+    job_id: str, plan: FlowPlan, found: Mapping[str, Stage], position: tuple[StepPlan, int], advice: str
+) -> tuple[str, str]:
     step, at = position
     before = [plan.step(name) for name in step.after]
     if found[step.name] is Stage.BLOCKED:
@@ -54,12 +56,17 @@ def describe_step(flow: str, step: StepPlan, plan: FlowPlan) -> tuple[str, str]:
         return "completed", f"it does not wait: all of its {len(step.jobs):,} jobs are done"
     if stage not in (Stage.OPEN, Stage.FAILED):
         return describe_waiting(step.job_id(flow, 0), plan)
-    first = next(position for at in (At.FAILED, At.NEVER, At.OPEN, At.STOPS, At.AGAIN, At.WAITS)
-                 for position in step.positions(at))
+    first = next(
+        position
+        for at in (At.FAILED, At.NEVER, At.OPEN, At.STOPS, At.AGAIN, At.WAITS)
+        for position in step.positions(at)
+    )
     bad = step.count(At.FAILED, At.NEVER)
     failed = f", {bad:,} did not complete" if bad else ""
-    return "jobs", (f"it is a step: {step.count(At.DONE):,} of its {len(step.jobs):,} jobs are done{failed}; "
-                    f"`callboard why {step.job_id(flow, first)}` says more of the first of the others")
+    return "jobs", (
+        f"it is a step: {step.count(At.DONE):,} of its {len(step.jobs):,} jobs are done{failed}; "
+        f"`callboard why {step.job_id(flow, first)}` says more of the first of the others"
+    )
 
 
 def _workflow(flow: str, plan: FlowPlan, found: Mapping[str, Stage]) -> tuple[str, str]:
@@ -69,9 +76,11 @@ def _workflow(flow: str, plan: FlowPlan, found: Mapping[str, Stage]) -> tuple[st
         return "steps", "it is a workflow, and its next step begins within a second"
     first = next(going[0].positions(At.OPEN, At.STOPS, At.AGAIN, At.WAITS))
     done = sum(stage is Stage.DONE for stage in found.values())
-    return "steps", (f"it is a workflow, and {done:,} of its {len(found):,} steps are done; it waits for "
-                     f"{'; '.join(_progress(step) for step in going[:5])}: `callboard why "
-                     f"{going[0].job_id(flow, first)}` says what that waits for")
+    return "steps", (
+        f"it is a workflow, and {done:,} of its {len(found):,} steps are done; it waits for "
+        f"{'; '.join(_progress(step) for step in going[:5])}: `callboard why "
+        f"{going[0].job_id(flow, first)}` says what that waits for"
+    )
 
 
 def _progress(step: StepPlan) -> str:

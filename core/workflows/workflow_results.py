@@ -43,8 +43,13 @@ def results_of(store: JobStore, step_id: str) -> dict[int, bytes]:
     own = store.step_results(step_id)
     flow, _, name = step_id.partition(MEMBER)
     row = None if SINGLE in own else store.flow(flow)  # a single-job step can't be extended
-    found = own if row is None else all_results(
-        plan_of(row), name, lambda one: own if one == name else store.step_results(f"{flow}{MEMBER}{one}"))
+    found = (
+        own
+        if row is None
+        else all_results(
+            plan_of(row), name, lambda one: own if one == name else store.step_results(f"{flow}{MEMBER}{one}")
+        )
+    )
     return {position: data and whole(store, data) for position, data in found.items()}
 
 
@@ -68,8 +73,11 @@ def early_results(store: JobStore, jobs: Sequence[JobRecord]) -> dict[str, bytes
     has added steps or has no readable result, the workflow was cancelled, or the feed is too long to tell.
     """
     results: dict[str, bytes] = {}
-    completed = {flow_of(job.id): job for job in jobs
-                 if job.state is JobState.COMPLETED and not (job.result or b"").startswith(SEALED)}
+    completed = {
+        flow_of(job.id): job
+        for job in jobs
+        if job.state is JobState.COMPLETED and not (job.result or b"").startswith(SEALED)
+    }
     if not completed:
         return results
     feed_max = _CHANGES_MAX + _CHANGES_PER_JOB * (len(completed) - 1)
@@ -79,9 +87,12 @@ def early_results(store: JobStore, jobs: Sequence[JobRecord]) -> dict[str, bytes
     for flow, job in completed.items():
         plan = plans.get(flow)
         usual = {(flow, JobState.WAITING), (job.id, JobState.COMPLETED), (flow, JobState.COMPLETED)}
-        if (len(found.feed) >= feed_max or found.now_ms >= (job.result_until_ms or 0)
-                or any((one.job_id, one.state) not in usual for one in feed.get(flow, ()))
-                or (plan is not None and (len(plan.steps) != 1 or plan.root not in (Root.OPEN, Root.DONE)))):
+        if (
+            len(found.feed) >= feed_max
+            or found.now_ms >= (job.result_until_ms or 0)
+            or any((one.job_id, one.state) not in usual for one in feed.get(flow, ()))
+            or (plan is not None and (len(plan.steps) != 1 or plan.root not in (Root.OPEN, Root.DONE)))
+        ):
             continue
         with suppress(CodecError, ResultLost):  # whoever reads the workflow's result gets the error
             results[job.id] = whole(store, job.result) if job.result else b""
@@ -94,8 +105,11 @@ def small_results(store: JobStore, flows: Iterable[JobRecord]) -> dict[str, byte
     Empty bytes mean that the job returned nothing.
     """
     last_step, sealing = cache(_last_single_step), sealing_of(store)
-    ids = [f"{flow.id}{MEMBER}{step}" for flow in flows
-           if flow.state is JobState.COMPLETED and (step := last_step(flow.body))]
+    ids = [
+        f"{flow.id}{MEMBER}{step}"
+        for flow in flows
+        if flow.state is JobState.COMPLETED and (step := last_step(flow.body))
+    ]
     results: dict[str, bytes] = {}
     for part in in_parts(ids, _RESULTS_MAX):
         stored = {entry.id: entry.data for entry in store.read_entries([ByIds(RESULT, part)]).entries[0]}

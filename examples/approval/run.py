@@ -17,8 +17,12 @@ ANSWERED_S = 3_600.0
 
 
 @click.command(help=__doc__)
-@click.option("--work", type=click.Path(file_okay=False, path_type=Path), default=HERE / "work",
-              help="Folder for the book and the jobs' store.")
+@click.option(
+    "--work",
+    type=click.Path(file_okay=False, path_type=Path),
+    default=HERE / "work",
+    help="Folder for the book and the jobs' store.",
+)
 @click.option("--claims", type=click.IntRange(1, 10_000), default=3, show_default=True)
 @click.option("--wait", type=click.FloatRange(0), default=2.0, show_default=True, help="Seconds that you have.")
 def main(work: Path, claims: int, wait: float) -> None:

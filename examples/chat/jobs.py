@@ -9,9 +9,12 @@ from scripted import SCRIPTED, note
 import callboard
 from callboard.pydantic_ai import CallboardDurability, chat_history
 
-agent = Agent(os.environ.get("CHAT_MODEL") or SCRIPTED, name="support",
-              instructions="You help the customers of a tea shop. Look an order up before you refund it.",
-              capabilities=[CallboardDurability(approval_timeout=timedelta(days=1))])
+agent = Agent(
+    os.environ.get("CHAT_MODEL") or SCRIPTED,
+    name="support",
+    instructions="You help the customers of a tea shop. Look an order up before you refund it.",
+    capabilities=[CallboardDurability(approval_timeout=timedelta(days=1))],
+)
 
 
 @agent.tool_plain

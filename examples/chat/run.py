@@ -37,8 +37,21 @@ class Node:
         """Restart the node after each kill -9. Return if it ends in another way."""
         while True:
             self.process = await asyncio.create_subprocess_exec(
-                sys.executable, "-m", "callboard", "node", "--app", "jobs", "--executor", "asyncio", "--queue",
-                "default:20", "--log-level", "warning", "--stop-grace", "1")
+                sys.executable,
+                "-m",
+                "callboard",
+                "node",
+                "--app",
+                "jobs",
+                "--executor",
+                "asyncio",
+                "--queue",
+                "default:20",
+                "--log-level",
+                "warning",
+                "--stop-grace",
+                "1",
+            )
             if await self.process.wait() != -signal.SIGKILL:
                 return
             note("kill -9")
@@ -73,11 +86,16 @@ def application(node: Node) -> Starlette:
     def status(_request: Request) -> JSONResponse:
         return JSONResponse({"pid": node.process and node.process.pid, "calls": CALLS.read_text().splitlines()})
 
-    return Starlette(routes=[
-        Route("/chats/{chat:uuid}", say, methods=["POST"]), Route("/kill", kill, methods=["POST"]),
-        Route("/status", status), Mount("/api", callboard.web.api(jobs=[])),
-        Mount("/", StaticFiles(directory=HERE / "static", html=True)),
-    ], middleware=[Middleware(TrustedHostMiddleware, allowed_hosts=["127.0.0.1", "localhost"])])
+    return Starlette(
+        routes=[
+            Route("/chats/{chat:uuid}", say, methods=["POST"]),
+            Route("/kill", kill, methods=["POST"]),
+            Route("/status", status),
+            Mount("/api", callboard.web.api(jobs=[])),
+            Mount("/", StaticFiles(directory=HERE / "static", html=True)),
+        ],
+        middleware=[Middleware(TrustedHostMiddleware, allowed_hosts=["127.0.0.1", "localhost"])],
+    )
 
 
 async def serve(listener: socket.socket, url: str) -> None:
@@ -103,13 +121,22 @@ def main() -> None:
     parser.add_argument("--model", default="", help="a real one, such as openai:gpt-6.2-sol; default: a script")
     options = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))
-    with (socket.create_server(("127.0.0.1", options.port)) as listener, tempfile.TemporaryDirectory() as folder,
-          chdir(folder), suppress(KeyboardInterrupt)):
+    with (
+        socket.create_server(("127.0.0.1", options.port)) as listener,
+        tempfile.TemporaryDirectory() as folder,
+        chdir(folder),
+        suppress(KeyboardInterrupt),
+    ):
         url = f"http://127.0.0.1:{listener.getsockname()[1]}"
         os.environ.update(
-            CALLBOARD_STORE=f"sqlite:///{folder}/chat.db", CALLBOARD_API_KEY=secrets.token_hex(32),
-            CALLBOARD_API_URL=f"{url}/api", CHAT_MODEL=options.model, PYTHONPATH=os.pathsep.join(sys.path),
-            PYDANTIC_AI_NO_BANNER="1", PYDANTIC_AI_NO_VERSION_CHECK="1")
+            CALLBOARD_STORE=f"sqlite:///{folder}/chat.db",
+            CALLBOARD_API_KEY=secrets.token_hex(32),
+            CALLBOARD_API_URL=f"{url}/api",
+            CHAT_MODEL=options.model,
+            PYTHONPATH=os.pathsep.join(sys.path),
+            PYDANTIC_AI_NO_BANNER="1",
+            PYDANTIC_AI_NO_VERSION_CHECK="1",
+        )
         CALLS.touch()
         asyncio.run(serve(listener, url))
 

@@ -29,15 +29,19 @@ def reply(messages: list[ModelMessage]) -> tuple[str, DeltaToolCall | None]:
     if last.part_kind == "user-prompt":
         return f"Let me look at order {order}.", DeltaToolCall("look_up", json.dumps({"order": order}))
     if last.tool_name == "look_up" and "refund" in said[-1].lower():
-        return (f"That was {last.content}. A refund needs approval.",
-                DeltaToolCall("refund", json.dumps({"order": order, "euros": 48})))
+        return (
+            f"That was {last.content}. A refund needs approval.",
+            DeltaToolCall("refund", json.dumps({"order": order, "euros": 48})),
+        )
     if last.tool_name == "look_up":
         return f"Order {order} was {last.content}.", None
     if last.content != "refunded":
         return f"The refund was not approved, so order {order} stays as it is.", None
-    return (f"Done: 48 euros for order {order} are on their way back to your card, and should arrive within three "
-            "working days. You need not return the teapot. I hear that a cracked one makes a fine home for basil, "
-            "as the water drains by itself. Is there anything else I can do for you?"), None
+    return (
+        f"Done: 48 euros for order {order} are on their way back to your card, and should arrive within three "
+        "working days. You need not return the teapot. I hear that a cracked one makes a fine home for basil, "
+        "as the water drains by itself. Is there anything else I can do for you?"
+    ), None
 
 
 async def stream(messages: list[ModelMessage], _info: AgentInfo) -> AsyncIterator[str | dict[int, DeltaToolCall]]:

@@ -91,18 +91,31 @@ class Show:
 @click.option("--jobs", "count", type=click.IntRange(1, 100_000), default=300, show_default=True, help="How many jobs.")
 @click.option("--seconds", type=click.FloatRange(0, 10), default=0.2, show_default=True, help="How long each works.")
 @click.option("--kill-leader-after", type=click.FloatRange(0), help="Kill the leader so many seconds after the push.")
-@click.option("--work", type=click.Path(file_okay=False, path_type=Path), default=HERE / "work", show_default=False,
-              help="Folder for the jobs' lines and the SQLite file; made anew.")
-def main(store: str | None, cluster: str | None, nodes: int, count: int, seconds: float,
-         kill_leader_after: float | None, work: Path) -> None:
+@click.option(
+    "--work",
+    type=click.Path(file_okay=False, path_type=Path),
+    default=HERE / "work",
+    show_default=False,
+    help="Folder for the jobs' lines and the SQLite file; made anew.",
+)
+def main(
+    store: str | None,
+    cluster: str | None,
+    nodes: int,
+    count: int,
+    seconds: float,
+    kill_leader_after: float | None,
+    work: Path,
+) -> None:
     """Show it, and end with 0 if no job was lost."""
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     done = prepare(work.resolve())
     store = store or f"sqlite:///{work.resolve() / 'jobs.db'}"
     run = secrets.token_hex(2)  # a store that others use too stays theirs
     try:
-        made = [make_node(f"node{number}-{run}", f"cluster-example-{run}", store, cluster)
-                for number in range(1, nodes + 1)]
+        made = [
+            make_node(f"node{number}-{run}", f"cluster-example-{run}", store, cluster) for number in range(1, nodes + 1)
+        ]
         with ExitStack() as ending:
             for node in made:
                 ending.enter_context(node)
@@ -131,9 +144,18 @@ def prepare(work: Path) -> Path:
 def make_node(name: str, queue: str, store: str, cluster: str | None) -> callboard.DistributedQueue:
     """A node as a process of its own: it dies with this program, or before it, and then stays dead."""
     worker = callboard.WorkerConfig(log_level="error", stop_grace=5, restarts=0)
-    return callboard.DistributedQueue(callboard.DistributedConfig(
-        node_id=name, store=store, cluster=cluster, queue=queue, election_timeout=LEASE_S, heartbeat_interval=BEAT_S,
-        worker_count=4, worker=worker))
+    return callboard.DistributedQueue(
+        callboard.DistributedConfig(
+            node_id=name,
+            store=store,
+            cluster=cluster,
+            queue=queue,
+            election_timeout=LEASE_S,
+            heartbeat_interval=BEAT_S,
+            worker_count=4,
+            worker=worker,
+        )
+    )
 
 
 def watch(show: Show, ids: list[str], kill_leader_after: float | None, wait_s: float) -> None:

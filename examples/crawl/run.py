@@ -16,8 +16,12 @@ SLOTS = 8
 
 
 @click.command(help=__doc__)
-@click.option("--work", type=click.Path(file_okay=False, path_type=Path), default=HERE / "work",
-              help="Folder for the jobs' store.")
+@click.option(
+    "--work",
+    type=click.Path(file_okay=False, path_type=Path),
+    default=HERE / "work",
+    help="Folder for the jobs' store.",
+)
 @click.option("--pages", type=click.IntRange(1, 10_000), default=200, show_default=True)
 @click.option("--rate", type=click.IntRange(1, 10_000), default=200, show_default=True, help="Requests a second.")
 def main(work: Path, pages: int, rate: int) -> None:
@@ -37,8 +41,10 @@ def main(work: Path, pages: int, rate: int) -> None:
             click.echo(queue.result(queue.push(jobs.crawl(site.lists))))
         finally:
             site.shutdown()
-    click.echo(f"the site served {len(site.served):,} pages in {site.served.total():,} answers, and refused "
-               f"{len(site.refused):,} with 429")
+    click.echo(
+        f"the site served {len(site.served):,} pages in {site.served.total():,} answers, and refused "
+        f"{len(site.refused):,} with 429"
+    )
 
 
 if __name__ == "__main__":

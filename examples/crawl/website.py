@@ -35,8 +35,9 @@ class Site(ThreadingHTTPServer):
         if kind not in {"list", "page"} or not digits.isdecimal() or (number := int(digits[:9])) >= self.pages:
             return HTTPStatus.NOT_FOUND, ""
         if kind == "list":
-            return HTTPStatus.OK, "".join(f'<a href="/page/{page}"></a>\n'
-                                          for page in range(number, min(number + LINKS, self.pages)))
+            return HTTPStatus.OK, "".join(
+                f'<a href="/page/{page}"></a>\n' for page in range(number, min(number + LINKS, self.pages))
+            )
         with self._lock:
             if number % BUSY_EVERY == 0 and path not in self.refused:
                 self.refused.add(path)

@@ -12,8 +12,13 @@ import callboard
 QUALITY = 85
 
 
-@callboard.job(queue="thumbnails", max_attempts=3, retry_after=1, timeout=60,
-               permanent=(UnidentifiedImageError, Image.DecompressionBombError, FileNotFoundError))
+@callboard.job(
+    queue="thumbnails",
+    max_attempts=3,
+    retry_after=1,
+    timeout=60,
+    permanent=(UnidentifiedImageError, Image.DecompressionBombError, FileNotFoundError),
+)
 def make_thumbnail(source: str, target: str, size: int = 160) -> None:
     """Write a JPEG of at most size x size pixels to target.
 

@@ -23,8 +23,12 @@ SEED = 7
 
 @click.command(help=__doc__)
 @click.argument("pictures", type=click.Path(exists=True, file_okay=False, path_type=Path), required=False)
-@click.option("--work", type=click.Path(file_okay=False, path_type=Path), default=HERE / "work",
-              help="Folder for the thumbnails and the jobs' store.")
+@click.option(
+    "--work",
+    type=click.Path(file_okay=False, path_type=Path),
+    default=HERE / "work",
+    help="Folder for the thumbnails and the jobs' store.",
+)
 @click.option("--count", type=click.IntRange(1, 1_000), default=40, show_default=True, help="Pictures to paint.")
 def main(pictures: Path | None, work: Path, count: int) -> None:
     """Push a job for each picture, start a node, and say what came of it."""
@@ -52,8 +56,7 @@ def run(store: str, sources: list[Path], target: Path) -> callboard.Queue:
     queue = callboard.connect(store, queue="thumbnails")
     config = callboard.WorkerConfig(concurrency=len(os.sched_getaffinity(0)), log_level="error")
     with callboard.Worker(queue, config) as worker:
-        queue.push_many(jobs.make_thumbnail.bind(str(path.resolve()), str(thumbnail(target, path)))
-                        for path in sources)
+        queue.push_many(jobs.make_thumbnail.bind(str(path.resolve()), str(thumbnail(target, path))) for path in sources)
         look = threading.Event()
         with click.progressbar(length=len(sources), label="Thumbnails", show_pos=True) as bar:
             while bar.pos < len(sources):

@@ -45,8 +45,9 @@ class Module(NamedTuple):
 
 
 # No further attempt makes Python of what is none: such a file goes to the failed list at once.
-@callboard.job(queue="index", max_attempts=3, retry_after=1, timeout=60,
-               permanent=(SyntaxError, ValueError, RecursionError))
+@callboard.job(
+    queue="index", max_attempts=3, retry_after=1, timeout=60, permanent=(SyntaxError, ValueError, RecursionError)
+)
 def index_module(index: str, root: str, path: str) -> None:
     """Index the module at root/path."""
     module = parse((Path(root) / path).read_bytes(), path)
@@ -115,8 +116,11 @@ def save(connection: sqlite3.Connection, path: str, module: Module) -> None:
         connection.execute("BEGIN IMMEDIATE")
         for table in ("definitions", "imports"):
             connection.execute(f"DELETE FROM {table} WHERE path = ?", (path,))  # noqa: S608 - the two names above
-        connection.execute("INSERT OR REPLACE INTO modules VALUES (?, ?, ?, ?)",
-                           (path, module.lines, module.count("function"), module.count("class")))
-        connection.executemany("INSERT INTO definitions VALUES (?, ?, ?, ?)",
-                               [(path, *row) for row in module.definitions])
+        connection.execute(
+            "INSERT OR REPLACE INTO modules VALUES (?, ?, ?, ?)",
+            (path, module.lines, module.count("function"), module.count("class")),
+        )
+        connection.executemany(
+            "INSERT INTO definitions VALUES (?, ?, ?, ?)", [(path, *row) for row in module.definitions]
+        )
         connection.executemany("INSERT INTO imports VALUES (?, ?, ?)", [(path, *row) for row in module.imports])

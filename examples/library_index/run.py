@@ -49,11 +49,20 @@ class Place:
 
 
 @click.command(help=__doc__)
-@click.option("--work", type=click.Path(file_okay=False, path_type=Path), default=HERE / "work",
-              help="Folder for the index and the jobs' store.")
+@click.option(
+    "--work",
+    type=click.Path(file_okay=False, path_type=Path),
+    default=HERE / "work",
+    help="Folder for the index and the jobs' store.",
+)
 @click.option("--fresh", is_flag=True, help="Begin anew, also where a run was interrupted.")
-@click.option("--workers", type=click.IntRange(1, 64), default=len(os.sched_getaffinity(0)), show_default=True,
-              help="Modules that are parsed side by side.")
+@click.option(
+    "--workers",
+    type=click.IntRange(1, 64),
+    default=len(os.sched_getaffinity(0)),
+    show_default=True,
+    help="Modules that are parsed side by side.",
+)
 @click.option("--only", default="", help="Only modules below this folder of the library, such as 'json'.")
 def main(work: Path, fresh: bool, workers: int, only: str) -> None:  # noqa: FBT001 - click's flag
     """Index the library and say what came of it."""
@@ -122,15 +131,16 @@ def run(place: Place, root: Path, paths: list[str], workers: int) -> tuple[float
     """Push a job for each module and wait until all have ended: seconds, and jobs done by this run."""
     queue = callboard.connect(place.store, queue=QUEUE)
     # Short times to live: what was killed is given up, and its jobs go to this run, within some seconds.
-    config = callboard.WorkerConfig(concurrency=workers, stop_grace=2, lease_ttl=1.5, session_ttl=3,
-                                    log_level="error")
+    config = callboard.WorkerConfig(concurrency=workers, stop_grace=2, lease_ttl=1.5, session_ttl=3, log_level="error")
     before = ended(queue)
     with callboard.Worker(queue, config) as worker:
         click.echo(f"Node {worker.node_id} runs; pushing {len(paths):,} jobs, one for each module in {root}.")
         started_s = time.monotonic()
         # The ids say which module it is: pushed again by a second run, it is the same job.
-        queue.push_many([jobs.index_module.bind(place.index, str(root), path) for path in paths],
-                        ids=[f"index:{path}" for path in paths])
+        queue.push_many(
+            [jobs.index_module.bind(place.index, str(root), path) for path in paths],
+            ids=[f"index:{path}" for path in paths],
+        )
         watch(queue, worker, len(paths))
         return time.monotonic() - started_s, ended(queue) - before
 

@@ -46,8 +46,9 @@ class Mail(callboard.Job, abstract=True):
         message["Message-ID"] = f"<{self.context.job_id}@callboard.example>"
         message.set_content(self.body())
         try:
-            with smtplib.SMTP(os.environ.get("MAIL_HOST", "127.0.0.1"), int(os.environ.get("MAIL_PORT", "25")),
-                              timeout=SMTP_TIMEOUT_S) as server:
+            with smtplib.SMTP(
+                os.environ.get("MAIL_HOST", "127.0.0.1"), int(os.environ.get("MAIL_PORT", "25")), timeout=SMTP_TIMEOUT_S
+            ) as server:
                 server.send_message(message)
         except smtplib.SMTPRecipientsRefused as error:
             code, reason = error.recipients[self.to]

@@ -41,8 +41,14 @@ class Mailbox:
         self._seen: set[str] = set()
         folder.mkdir(exist_ok=True)
 
-    async def handle_RCPT(self, _server: SMTP, _session: Session, envelope: Envelope, address: str,  # noqa: N802 - aiosmtpd's name and arguments
-                          _options: list[str]) -> str:
+    async def handle_RCPT(  # noqa: N802 - aiosmtpd's name and arguments
+        self,
+        _server: SMTP,
+        _session: Session,
+        envelope: Envelope,
+        address: str,
+        _options: list[str],
+    ) -> str:
         """Refuse one domain permanently, and another one at its first try."""
         if address.endswith("@refused.example"):
             return "550 5.1.1 no such user"
@@ -102,8 +108,12 @@ class Watch:
 
 
 @click.command(help=__doc__)
-@click.option("--work", type=click.Path(file_okay=False, path_type=Path), default=HERE / "work",
-              help="Folder for the mails and the jobs' store; made anew.")
+@click.option(
+    "--work",
+    type=click.Path(file_okay=False, path_type=Path),
+    default=HERE / "work",
+    help="Folder for the mails and the jobs' store; made anew.",
+)
 def main(work: Path) -> None:
     """Push the mails, start a node, and only then the mail server."""
     signal.signal(signal.SIGTERM, signal.default_int_handler)

@@ -14,8 +14,12 @@ HERE = Path(__file__).resolve().parent
 
 
 @click.command(help=__doc__)
-@click.option("--work", type=click.Path(file_okay=False, path_type=Path), default=HERE / "work",
-              help="Folder for the shops' files, the report and the jobs' store.")
+@click.option(
+    "--work",
+    type=click.Path(file_okay=False, path_type=Path),
+    default=HERE / "work",
+    help="Folder for the shops' files, the report and the jobs' store.",
+)
 @click.option("--parts", type=click.IntRange(1, 1_000), default=10, show_default=True, help="Shops.")
 @click.option("--broken", type=click.IntRange(0), default=1, show_default=True, help="Shops whose files are broken.")
 def main(work: Path, parts: int, broken: int) -> None:

@@ -22,8 +22,11 @@ PASSAGE_CHARS = 500
 TOKENS_MAX = 512  # the model's limit, which a passage of that length stays within
 BATCH = 16
 
-callboard.register_type(np.ndarray, encode=lambda array: [array.dtype.str, array.shape, array.tobytes()],
-                        decode=lambda data: np.frombuffer(data[2], data[0]).reshape(data[1]))
+callboard.register_type(
+    np.ndarray,
+    encode=lambda array: [array.dtype.str, array.shape, array.tobytes()],
+    decode=lambda data: np.frombuffer(data[2], data[0]).reshape(data[1]),
+)
 
 
 def model_file(name: str) -> str:
@@ -37,8 +40,10 @@ def model() -> tuple[CompiledTokenizer, onnxruntime.InferenceSession]:
     """Return this process's tokenizer and model."""
     options = onnxruntime.SessionOptions()
     options.intra_op_num_threads = 1  # there is a slot for each core
-    return (Tokenizer.from_file(model_file("tokenizer.json")).compile(),
-            onnxruntime.InferenceSession(model_file("onnx/model.onnx"), options))
+    return (
+        Tokenizer.from_file(model_file("tokenizer.json")).compile(),
+        onnxruntime.InferenceSession(model_file("onnx/model.onnx"), options),
+    )
 
 
 @callboard.on_child_start
@@ -79,8 +84,9 @@ def open_index(path: Path) -> sqlite3.Connection:
     return index
 
 
-@callboard.job(strict=True, unique="{digest}", retry_after=1,
-               permanent=(UnicodeError, FileNotFoundError, pypdf.errors.PyPdfError))
+@callboard.job(
+    strict=True, unique="{digest}", retry_after=1, permanent=(UnicodeError, FileNotFoundError, pypdf.errors.PyPdfError)
+)
 def index_document(path: Path, digest: str, index_path: Path) -> int:
     """Embed a document, add it to the index in one transaction, and return the number of its passages."""
     job = callboard.current_job()
@@ -90,6 +96,8 @@ def index_document(path: Path, digest: str, index_path: Path) -> int:
         job.progress(start / len(passages))
         vectors.extend(job.step(f"embed {start}", embed, passages[start : start + BATCH]))
     with closing(open_index(index_path)) as index, index:  # it may be repeated, so it need not be a step
-        index.executemany("INSERT OR REPLACE INTO passages VALUES (?, ?, ?, ?)",
-                          [(digest, number, text, vectors[number].tobytes()) for number, text in enumerate(passages)])
+        index.executemany(
+            "INSERT OR REPLACE INTO passages VALUES (?, ?, ?, ?)",
+            [(digest, number, text, vectors[number].tobytes()) for number, text in enumerate(passages)],
+        )
     return len(passages)

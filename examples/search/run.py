@@ -21,11 +21,19 @@ REPORT_S = 5
 
 
 @click.command(help=__doc__)
-@click.option("--folder", type=click.Path(exists=True, file_okay=False, resolve_path=True, path_type=Path),
-              default=HERE.parents[1] / "docs", help="The documents. Defaults to callboard's manual.")
+@click.option(
+    "--folder",
+    type=click.Path(exists=True, file_okay=False, resolve_path=True, path_type=Path),
+    default=HERE.parents[1] / "docs",
+    help="The documents. Defaults to callboard's manual.",
+)
 @click.option("--ask", default="What happens to a job that runs too long?", show_default=True)
-@click.option("--work", type=click.Path(file_okay=False, resolve_path=True, path_type=Path), default=HERE / "work",
-              help="Folder for the index and the jobs' store.")
+@click.option(
+    "--work",
+    type=click.Path(file_okay=False, resolve_path=True, path_type=Path),
+    default=HERE / "work",
+    help="Folder for the index and the jobs' store.",
+)
 @click.option("--slots", type=click.IntRange(1, 64), default=min(os.cpu_count() or 1, 4), show_default=True)
 def main(folder: Path, ask: str, work: Path, slots: int) -> None:
     """Bring the index up to date, and search it."""
@@ -43,8 +51,11 @@ def main(folder: Path, ask: str, work: Path, slots: int) -> None:
         new = {digest: path for digest, path in documents.items() if digest not in known}
         click.echo(f"{len(documents):,} different documents, {len(new):,} to index")
         failed += index_all(new, work, slots) if new else 0
-        found = [(np.frombuffer(vector, np.float32) @ question, documents[digest], text) for digest, text, vector
-                 in index.execute("SELECT digest, text, vector FROM passages") if digest in documents]
+        found = [
+            (np.frombuffer(vector, np.float32) @ question, documents[digest], text)
+            for digest, text, vector in index.execute("SELECT digest, text, vector FROM passages")
+            if digest in documents
+        ]
     click.echo(f"\n{ask}")
     for score, path, text in sorted(found, reverse=True)[:MATCHES]:
         click.echo(f"\n{score:.2f}  {click.format_filename(path.relative_to(folder))}")
@@ -69,11 +80,15 @@ def find_documents(folder: Path) -> tuple[dict[str, Path], int]:
 def index_all(documents: dict[str, Path], work: Path, slots: int) -> int:
     """Run a job for each document, and return the number of those that failed."""
     queue = callboard.connect(f"sqlite:///{work / 'jobs.db'}")
-    ids = {queue.push(jobs.index_document.bind(path, digest, work / "index.db")): path
-           for digest, path in documents.items()}
+    ids = {
+        queue.push(jobs.index_document.bind(path, digest, work / "index.db")): path
+        for digest, path in documents.items()
+    }
     with callboard.Worker(queue, callboard.WorkerConfig(concurrency=slots, log_level="error", stop_grace=1)):
-        return sum(not follow(queue, job_id, f"[{number}/{len(ids)}] {click.format_filename(path.name)}")
-                   for number, (job_id, path) in enumerate(ids.items(), 1))
+        return sum(
+            not follow(queue, job_id, f"[{number}/{len(ids)}] {click.format_filename(path.name)}")
+            for number, (job_id, path) in enumerate(ids.items(), 1)
+        )
 
 
 def follow(queue: callboard.Queue, job_id: str, label: str) -> bool:

@@ -91,8 +91,11 @@ class FakeExecutor:
                 completed, others = (), (RunEnd(job.token, EndKind.COMPLETED, result=result),)
         except Exception as error:  # noqa: BLE001 - whatever a job raises ends its run
             completed = ()
-            others = (error.args[0] if error.args and isinstance(error.args[0], RunEnd)
-                      else RunEnd(job.token, EndKind.RAISED),)
+            others = (
+                error.args[0]
+                if error.args and isinstance(error.args[0], RunEnd)
+                else RunEnd(job.token, EndKind.RAISED),
+            )
         with self.lock:
             if generation != self.generation:
                 return
@@ -138,8 +141,9 @@ class FakeExecutor:
 
     def running(self):
         with self.lock:
-            return tuple(RunningJob(job.token, job.id, job.name, 0, self.started[job.token])
-                         for job in self.current.values())
+            return tuple(
+                RunningJob(job.token, job.id, job.name, 0, self.started[job.token]) for job in self.current.values()
+            )
 
     def abandon(self):
         with self.lock:

@@ -31,9 +31,27 @@ from callboard.core.records import (
     Token,
 )
 
-ASSIGNMENT = AssignedRange(TakenJob(4096, f"{0:012x}f{7:015x}0000", Token(3, 8192), "work", "q", b"", 1, 0, Step.HANDLE,
-                                    None, None,
-                           None, None, has_failed_hook=False, pushed_ms=0, due_ms=99_000), (b"",) * 5)
+ASSIGNMENT = AssignedRange(
+    TakenJob(
+        4096,
+        f"{0:012x}f{7:015x}0000",
+        Token(3, 8192),
+        "work",
+        "q",
+        b"",
+        1,
+        0,
+        Step.HANDLE,
+        None,
+        None,
+        None,
+        None,
+        has_failed_hook=False,
+        pushed_ms=0,
+        due_ms=99_000,
+    ),
+    (b"",) * 5,
+)
 RUN = Completed(ASSIGNMENT.held(0), 5)
 SLOW_BEATS = {"lease_ttl_s": 30.0, "session_ttl_s": 30.0}
 
@@ -77,8 +95,9 @@ def test_late_dispatch_restarts_no_job_of_a_reconciled_assignment(bench, submitt
     node.events.wait("dispatcher.term_begun")
     directory, late = node.parts.directory, []
     tell = directory.tell
-    directory.tell = lambda name, message: late.append(message) or True if type(message) is Taken else tell(
-        name, message)
+    directory.tell = lambda name, message: (
+        late.append(message) or True if type(message) is Taken else tell(name, message)
+    )
     bench.push_batch(6)
     bench.wait_completed(6)  # the Worker has found them by itself
     directory.tell = tell
@@ -90,9 +109,10 @@ def test_late_dispatch_restarts_no_job_of_a_reconciled_assignment(bench, submitt
     assert sum(len(assignment.bodies) for assignment in submitted) == 7
 
 
-@pytest.mark.parametrize(("gather_s", "pushed", "reported"),
-                         [(3_600.0, "batch", 0), (0.02, "batch", 2), (3_600.0, "one", 2), (3_600.0, "once", 0),
-                          (0.02, "once", 2)])
+@pytest.mark.parametrize(
+    ("gather_s", "pushed", "reported"),
+    [(3_600.0, "batch", 0), (0.02, "batch", 2), (3_600.0, "one", 2), (3_600.0, "once", 0), (0.02, "once", 2)],
+)
 def test_batch_completions_are_briefly_coalesced_in_a_backlog(bench, monkeypatch, gather_s, pushed, reported):
     monkeypatch.setattr(worker, "CAREFUL_GATHER_S" if pushed == "once" else "GATHER_S", gather_s)
     turns, go = threading.Semaphore(2), threading.Event()
@@ -128,24 +148,34 @@ def test_no_outcome_that_a_reader_limit_or_workflow_waits_for_is_buffered():
         return outbox.may_wait
 
     single = RUN.each()[0]._replace(held=Held(1, "single", Token(1, 1)))
-    urgent = [single._replace(result=b"x"), single._replace(kind=OutcomeKind.RETRY),
-              single._replace(held=Held(1, "flow~step", Token(1, 1)))]
+    urgent = [
+        single._replace(result=b"x"),
+        single._replace(kind=OutcomeKind.RETRY),
+        single._replace(held=Held(1, "flow~step", Token(1, 1))),
+    ]
     assert [may_wait(end) for end in (RUN, single, *urgent)] == [True, True, False, False, False]
     assert not may_wait(single, limited=True)
 
 
 def test_only_what_frees_nothing_may_wait():
     plain = RUN.each()[0]
-    urgent = [plain._replace(result=b"x"), plain._replace(kind=OutcomeKind.RETRY),
-              plain._replace(held=Held(1, "flow~step", Token(1, 1)))]
+    urgent = [
+        plain._replace(result=b"x"),
+        plain._replace(kind=OutcomeKind.RETRY),
+        plain._replace(held=Held(1, "flow~step", Token(1, 1))),
+    ]
     assert [frees_nothing(end) for end in (RUN, plain, *urgent)] == [True, True, False, False, False]
 
 
 def settle(*, detail, stale=()):
     """A run of five has ended at 100 s, of which the third was seen running; the store answers."""
     events, minutes, meter, held = [], [], Meter(), HeldJobs()
-    reported = CompletionLog(lambda event, **fields: events.append((event, fields)), lambda: detail,
-                     SimpleNamespace(count=lambda _queue, _name, _kind, jobs, _error="": minutes.append(jobs)), meter)
+    reported = CompletionLog(
+        lambda event, **fields: events.append((event, fields)),
+        lambda: detail,
+        SimpleNamespace(count=lambda _queue, _name, _kind, jobs, _error="": minutes.append(jobs)),
+        meter,
+    )
     held.add(ASSIGNMENT)
     reported.ended([RUN], [], {ASSIGNMENT.at(2).token: 99.5}, 100.0)
     reported.settled([RUN], held, FinishReceipt(5 - len(stale), stale))
@@ -168,7 +198,9 @@ def test_job_follower_gets_an_event_for_each_job_of_a_range():
 def test_stale_job_of_a_range_is_reported_and_not_counted():
     stale = ASSIGNMENT.held(4)
     assert settle(detail=False, stale=(stale,)) == [
-        ("job.stale_token", {"job": stale.id, "token": list(stale.token)}), ("worker.completed", {"jobs": 4})]
+        ("job.stale_token", {"job": stale.id, "token": list(stale.token)}),
+        ("worker.completed", {"jobs": 4}),
+    ]
 
 
 def test_last_progress_of_a_job_in_a_range_is_stored_with_its_outcome():
@@ -177,4 +209,6 @@ def test_last_progress_of_a_job_in_a_range_is_stored_with_its_outcome():
     other = Completed(ASSIGNMENT.held(2), 3)
     assert ends.with_progress([Completed(ASSIGNMENT.held(0), 2), other]) == [
         Outcome(ASSIGNMENT.held(0), OutcomeKind.COMPLETED),
-        Outcome(ASSIGNMENT.held(1), OutcomeKind.COMPLETED, progress=(0.5, "half")), other]
+        Outcome(ASSIGNMENT.held(1), OutcomeKind.COMPLETED, progress=(0.5, "half")),
+        other,
+    ]

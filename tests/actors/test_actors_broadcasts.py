@@ -58,15 +58,17 @@ class Caller:
     def send(self, node, message, kind=Kind.REQUEST, *, timeout_s=5.0, correlation="c", data=None):
         target = "" if node is None else node.parts.info.boot_id
         body = encode_message(message) if data is None else data
-        sealed = self._sender.seal(kind, body, self.bench.clock.wall_s(), target=target, correlation=correlation,
-                                   timeout_s=timeout_s)
+        sealed = self._sender.seal(
+            kind, body, self.bench.clock.wall_s(), target=target, correlation=correlation, timeout_s=timeout_s
+        )
         self.bench.cluster.broadcast(sealed)
         return sealed
 
     def wait(self, count=1, timeout_s=10.0):
         with self._changed:
-            assert self._changed.wait_for(lambda: len(self.received) >= count,
-                                          timeout_s), f"{len(self.received)} of {count}"
+            assert self._changed.wait_for(lambda: len(self.received) >= count, timeout_s), (
+                f"{len(self.received)} of {count}"
+            )
             return list(self.received)
 
     def ask(self, node, message, **fields):
@@ -79,6 +81,7 @@ class Caller:
 @pytest.fixture
 def listening(bench):
     """Starts nodes, and waits until they have subscribed."""
+
     def start(name="n1", **settings):
         node = bench.node(name, **settings)
         node.events.wait("cluster.listening")
@@ -122,8 +125,9 @@ def test_one_broadcast_asks_every_node(bench, listening):
 
 def refusal(bench, node, reason, *, kind=Kind.REQUEST, message=None, data=None, target=True, **fields):
     """Say something that must be refused for this reason, and have the node answer something good behind it."""
-    Caller(bench, **fields).send(node if target else None, message or SetPaused("default", paused=True), kind,
-                                 data=data)
+    Caller(bench, **fields).send(
+        node if target else None, message or SetPaused("default", paused=True), kind, data=data
+    )
     eventually(lambda: reason in {line["reason"] for line in node.events.named("cluster.message_refused")}, 5.0, reason)
     assert not any(row.paused for row in bench.store.counts())
 
@@ -158,7 +162,8 @@ def test_hostile_bytes_are_all_refused_and_the_node_lives(bench, listening, capl
     seed = random.SystemRandom().randrange(2**32)
     draw, node, caller = random.Random(seed), listening(), Caller(bench, keys=(KEY,))
     good = Sender(bench.cluster.cluster_id, f"{CLIENT}2", ClusterKeys((KEY,))).seal(
-        Kind.REQUEST, encode_message(Scale("default", 3)), bench.clock.wall_s(), target=node.parts.info.boot_id)
+        Kind.REQUEST, encode_message(Scale("default", 3)), bench.clock.wall_s(), target=node.parts.info.boot_id
+    )
     inner = unseal(good).inner
     for n in range(1_000):
         flipped = bytearray(inner)
@@ -189,8 +194,11 @@ def test_a_replayed_command_is_carried_out_once_also_after_the_actor_was_restart
     sealed = caller.send(node, Scale("default", 3))
     caller.wait()
     bench.cluster.broadcast(sealed)
-    eventually(lambda: {"replay"} <= {line["reason"] for line in node.events.named("cluster.message_refused")}, 5.0,
-               "a refusal")
+    eventually(
+        lambda: {"replay"} <= {line["reason"] for line in node.events.named("cluster.message_refused")},
+        5.0,
+        "a refusal",
+    )
     node.tell("cluster", post_crash())
     node.events.wait("supervisor.restarted")
     node.events.wait("cluster.listening", count=2)
@@ -224,8 +232,11 @@ def test_a_flood_is_bounded_and_the_node_answers_behind_it(bench, listening, mon
     assert first.wait(10.0)  # the I/O thread waits for the backend
     for _ in range(100):
         stranger.send(node, AskStatus())
-    eventually(lambda: {"too many at once"} <= {e["reason"] for e in node.events.named("cluster.message_refused")}, 5.0,
-               "a refusal")
+    eventually(
+        lambda: {"too many at once"} <= {e["reason"] for e in node.events.named("cluster.message_refused")},
+        5.0,
+        "a refusal",
+    )
     go.set()
     eventually(lambda: sum(e["times"] for e in node.events.named("cluster.message_refused")) == 101, 10.0, "logged")
     assert len(node.events.named("cluster.message_refused")) < 10  # coalesced
@@ -269,7 +280,7 @@ def test_a_nudge_from_no_member_is_refused(bench, listening):
     threading.Event().wait(broadcast.MEMBERS_EVERY_S)  # the backend is asked again after that
     Caller(bench, me="boot-other").send(None, Nudge(), Kind.TELL)
     assert isinstance(Caller(bench).ask(node, AskStatus()), NodeStatus)
-    assert [line["reason"] for line in node.events.named("cluster.message_refused")[len(before):]] == []
+    assert [line["reason"] for line in node.events.named("cluster.message_refused")[len(before) :]] == []
 
 
 def test_a_backend_that_is_away_at_the_start_is_subscribed_to_later(bench, monkeypatch):

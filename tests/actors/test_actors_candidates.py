@@ -90,8 +90,11 @@ def test_the_others_lead_when_the_five_are_gone(crowd, bench):
         node.stop(0.0)
     for node in nodes[:5]:
         assert node.wait(20.0) is not None
-    eventually(lambda: (term := bench.cluster.leader()) and term.owner in boot_ids(nodes[5:]), 20.0,
-               "one of the two youngest leads")
+    eventually(
+        lambda: (term := bench.cluster.leader()) and term.owner in boot_ids(nodes[5:]),
+        20.0,
+        "one of the two youngest leads",
+    )
     bench.push(1)
     bench.wait_runs(1)
 

@@ -26,8 +26,10 @@ def test_an_override_holds_within_the_bounds_of_a_pool(ordered, holds, bench):
 def test_a_pool_of_several_queues_obeys_the_newest_override_for_any_of_them(bench):
     node = bench.node(queue="emails,default")
     node.events.wait("heartbeat.session_opened")
-    for count, order in enumerate((Desired("emails", "*", 9), Desired("default", "*", 5), Desired("emails", "n1", 7),
-                                   Desired("default", "*", 6)), 1):
+    for count, order in enumerate(
+        (Desired("emails", "*", 9), Desired("default", "*", 5), Desired("emails", "n1", 7), Desired("default", "*", 6)),
+        1,
+    ):
         bench.store.set_desired(order)
         assert node.events.wait("worker.scaled", count)[-1]["slots"] == order.slots
 
@@ -50,8 +52,11 @@ def test_owner_settings_outlive_the_actor_and_overrides_of_other_queues(bench):
     before = node.parts.host.executors["default"]
     node.tell("worker:default", Crash())
     node.events.wait("supervisor.restarted")
-    executor = eventually(lambda: before is not (now := node.parts.host.executors["default"]) and now.timeout_s and now,
-                          10.0, "its successor has begun")
+    executor = eventually(
+        lambda: before is not (now := node.parts.host.executors["default"]) and now.timeout_s and now,
+        10.0,
+        "its successor has begun",
+    )
     assert (executor.slots, executor.timeout_s) == (7, 1.5)
     node.tell("worker:default", DesiredChanged((Desired("emails", "*", 4),)))
     node.tell("worker:default", Adjust(timeout_s=2.0))

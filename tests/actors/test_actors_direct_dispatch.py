@@ -16,8 +16,23 @@ ONE, TWO = SessionId(1), SessionId(2)
 
 
 def taken(seq, body=b""):
-    return TakenJob(seq, f"j{seq}", Token(1, seq), "app.work", "q", body, 1, 0, Step.HANDLE, None, None, None, None,
-                    has_failed_hook=False, pushed_ms=0)
+    return TakenJob(
+        seq,
+        f"j{seq}",
+        Token(1, seq),
+        "app.work",
+        "q",
+        body,
+        1,
+        0,
+        Step.HANDLE,
+        None,
+        None,
+        None,
+        None,
+        has_failed_hook=False,
+        pushed_ms=0,
+    )
 
 
 class Store:
@@ -112,8 +127,9 @@ def test_new_session_receives_only_its_own_dispatches(store, takes):
 def test_a_job_that_begins_and_ends_while_its_worker_fetches_ends_is_completed(bench, monkeypatch):
     node = bench.node()
     table = bench.store._table
-    eventually(lambda: table.waiting and "default" in table.dispatch_rules[1], 10.0,
-               "an order that its push carries out")
+    eventually(
+        lambda: table.waiting and "default" in table.dispatch_rules[1], 10.0, "an order that its push carries out"
+    )
     drain, within = CompletionBuffer.drain, []
 
     def slowly(buffer):

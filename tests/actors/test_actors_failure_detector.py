@@ -70,8 +70,11 @@ def all_go_to_the_living(bench, node):
 
 def wait_suspected(leader, session):
     """Others may be suspected, too: who has just come or left."""
-    eventually(lambda: session in {event["session"] for event in leader.events.named("dispatcher.session_suspected")},
-               10.0, f"session {session} is suspected")
+    eventually(
+        lambda: session in {event["session"] for event in leader.events.named("dispatcher.session_suspected")},
+        10.0,
+        f"session {session} is suspected",
+    )
 
 
 def test_a_node_that_is_no_member_gets_nothing_not_even_in_the_first_round_of_a_term(bench, ghost):

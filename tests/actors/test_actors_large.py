@@ -17,7 +17,8 @@ JOBS = 40
 def test_pool_holds_at_most_two_byte_budgets_of_large_jobs(bench):
     held = []
     bench.handler = lambda _job: eventually(
-        lambda: not any(row.ready for row in bench.store.counts()), 20, "all are assigned")
+        lambda: not any(row.ready for row in bench.store.counts()), 20, "all are assigned"
+    )
     node = bench.node(slots=2, per_slot=JOBS)
     node.parts.directory._roundtrip = False  # a message that is encoded has a limit
     executor = node.parts.host.executors["default"]
@@ -35,8 +36,23 @@ def test_pool_holds_at_most_two_byte_budgets_of_large_jobs(bench):
 
 
 def test_no_fetch_follows_a_full_one_until_the_worker_has_seen_it():
-    job = TakenJob(1, "j", Token(1, 1), "work", "q", bytes(TAKE_MAX_BYTES), 1, 0, Step.HANDLE, None, None, None, None,
-                   has_failed_hook=False, pushed_ms=0)
+    job = TakenJob(
+        1,
+        "j",
+        Token(1, 1),
+        "work",
+        "q",
+        bytes(TAKE_MAX_BYTES),
+        1,
+        0,
+        Step.HANDLE,
+        None,
+        None,
+        None,
+        None,
+        has_failed_hook=False,
+        pushed_ms=0,
+    )
     answers, io = [], SimpleNamespace(run=lambda call: call())
     store = SimpleNamespace(take=lambda *_: TakenJobs([AssignedRange.of(job)]))
     fetcher = Fetcher(store, ("q",), answers.append, answers.append)

@@ -171,8 +171,9 @@ def test_the_leader_folds_the_minutes_that_are_over(bench):
 def test_minute_omits_error_kinds_with_a_payload_key():
     clock = Clock(60.0 * MINUTE)
     store = MemoryStore(clock=clock)
-    parts = SimpleNamespace(clock=clock, store=sealed(store, PayloadKeys(["k" * 32])),
-                            info=SimpleNamespace(boot_id="b", node="n1"))
+    parts = SimpleNamespace(
+        clock=clock, store=sealed(store, PayloadKeys(["k" * 32])), info=SimpleNamespace(boot_id="b", node="n1")
+    )
     pool = PoolMinutes(parts, "worker:p", "p", {})
     pool.count("q", "charge", OutcomeKind.FAILED, 1, "CardStolen")
     pool.end(1, None)

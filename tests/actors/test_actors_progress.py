@@ -139,11 +139,18 @@ def test_progress_between_sessions_does_not_delay_the_next_session(bench, job):
     done.set()
 
 
-@pytest.mark.parametrize(("fields", "reported"), [
-    ({"fraction": 0.5, "message": "m"}, (0.5, "m")), ({}, (None, "")), ({"fraction": 2.0}, (None, "")),
-    ({"fraction": "x", "message": 7}, (None, "")), ({"fraction": float("nan")}, (None, "")),
-    ({"message": "m" * 900}, (None, "m" * 500)), ({"message": "\0" * 900}, (None, "\\x00" * 125)),
-    ({"message": "a\0b\udcff\n\xa0"}, (None, "a\\x00b\\udcff\n\xa0")),
-])
+@pytest.mark.parametrize(
+    ("fields", "reported"),
+    [
+        ({"fraction": 0.5, "message": "m"}, (0.5, "m")),
+        ({}, (None, "")),
+        ({"fraction": 2.0}, (None, "")),
+        ({"fraction": "x", "message": 7}, (None, "")),
+        ({"fraction": float("nan")}, (None, "")),
+        ({"message": "m" * 900}, (None, "m" * 500)),
+        ({"message": "\0" * 900}, (None, "\\x00" * 125)),
+        ({"message": "a\0b\udcff\n\xa0"}, (None, "a\\x00b\\udcff\n\xa0")),
+    ],
+)
 def test_progress_from_a_worker_process_is_bounded(fields, reported):
     assert progress_of(fields) == reported

@@ -69,8 +69,9 @@ def test_pruning_outruns_the_jobs_although_rounds_delay_each_batch(monkeypatch):
         return limit
 
     monkeypatch.setattr(store, "prune", prune)
-    pruner = Pruner(SimpleNamespace(store=store, clock=store.clock, config=NodeConfig("n", ()),
-                                    emit=lambda *_, **__: None))
+    pruner = Pruner(
+        SimpleNamespace(store=store, clock=store.clock, config=NodeConfig("n", ()), emit=lambda *_, **__: None)
+    )
     until_s = store.clock.boot_s() + 30
     while store.clock.boot_s() < until_s:
         store.clock.advance(pruner.prune(Epoch(1, "boot")) + 0.2)

@@ -25,8 +25,15 @@ def go(bench, monkeypatch):
     bench.store.set_key("k", KeyLimit(10))
     bench.push(3, gate=pack_key_spec(KeySpec("default", ("k",))))
     node = bench.node(slots=1, per_slot=3, lease_ttl_s=30.0, session_ttl_s=30.0)
-    eventually(lambda: (pool := node.parts.host.executors.get("default")) and len(pool.backlog) == 2
-               and bench.store.job("j0").started_ms, 20.0, "one runs, and two wait")
+    eventually(
+        lambda: (
+            (pool := node.parts.host.executors.get("default"))
+            and len(pool.backlog) == 2
+            and bench.store.job("j0").started_ms
+        ),
+        20.0,
+        "one runs, and two wait",
+    )
     yield may_end
     may_end.set()
 

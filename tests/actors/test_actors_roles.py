@@ -27,7 +27,9 @@ def test_a_worker_never_campaigns_and_works_for_a_leader_that_runs_nothing(bench
     bench.wait_completed(3)
     assert leader_of(bench) == leader.parts.info.boot_id
     assert {view.info.node: [pool.report.name for pool in view.pools] for view in bench.store.sessions()} == {
-        "w1": ["default"], "l1": []}
+        "w1": ["default"],
+        "l1": [],
+    }
     worker.events.wait("job.completed", 3)
     assert not leader.events.named("job.completed")
     assert worker.parts.info.boot_id not in asked

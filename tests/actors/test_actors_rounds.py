@@ -36,8 +36,11 @@ def run_under_one_key(bench):
 def test_a_permit_is_read_only_under_a_rate(bench, began, monkeypatch, rate):
     asked, take = [], start_permits.take_permits
     monkeypatch.setattr("callboard.actors.pool.intake.Intake.reconcile", lambda _self: None)  # it may find a job first
-    monkeypatch.setattr(start_permits, "take_permits",
-                        lambda store, jobs, *more: asked.extend(job.id for job in jobs) or take(store, jobs, *more))
+    monkeypatch.setattr(
+        start_permits,
+        "take_permits",
+        lambda store, jobs, *more: asked.extend(job.id for job in jobs) or take(store, jobs, *more),
+    )
     bench.store.set_key("k", KeyLimit(1, rate))
     run_under_one_key(bench)
     assert began == IDS

@@ -15,8 +15,9 @@ def overdue(bench):
     """A schedule whose last minute was missed."""
     now_ms = bench.store.store_now_ms()
     last_ms = now_ms - now_ms % MINUTE_MS - 2 * MINUTE_MS
-    bench.store.put_schedule(ScheduleRow("tick", "* * * * *", "UTC", "once", 3_600.0,
-                                         NewJob("j", "work", "default", b""), last_ms))
+    bench.store.put_schedule(
+        ScheduleRow("tick", "* * * * *", "UTC", "once", 3_600.0, NewJob("j", "work", "default", b""), last_ms)
+    )
 
 
 @pytest.mark.usefixtures("overdue")
@@ -30,8 +31,11 @@ def test_tick_reports_its_epoch_when_the_scheduler_begins_the_term_first(bench, 
 @pytest.mark.usefixtures("overdue")
 def test_a_tick_into_a_full_queue_waits_for_room_and_holds_up_nothing_else(bench):
     now_ms = bench.store.store_now_ms()
-    bench.store.put_schedule(ScheduleRow("full", "* * * * *", "UTC", "once", 3_600.0,
-                                         NewJob("j", "work", "narrow", b""), now_ms - 3 * MINUTE_MS))
+    bench.store.put_schedule(
+        ScheduleRow(
+            "full", "* * * * *", "UTC", "once", 3_600.0, NewJob("j", "work", "narrow", b""), now_ms - 3 * MINUTE_MS
+        )
+    )
     bench.store.set_limits("narrow", QueueLimits(max_depth=0))
     node = bench.node(lease_ttl_s=30.0, poll_s=0.05)
     event = node.events.wait("scheduler.queue_full")[0]

@@ -27,8 +27,11 @@ class Key:
         nodes = [bench.node(name, lease_ttl_s=30.0, session_ttl_s=30.0) for name in ("n1", "n2")]
         bench.push(len(IDS), gate=pack_key_spec(KeySpec("default", may_wait=True, serial="k")))
         workers = [node._parts.directory.ref("worker:default")._actor_weakref() for node in nodes]
-        eventually(lambda: "j3" in self.began and any(one._pool.starts.prefetched == 3 for one in workers), 20.0,
-                   "one runs, and three wait")
+        eventually(
+            lambda: "j3" in self.began and any(one._pool.starts.prefetched == 3 for one in workers),
+            20.0,
+            "one runs, and three wait",
+        )
 
     def run(self, job):
         self.then(job)

@@ -36,8 +36,11 @@ def test_stop_finishes_running_jobs_and_releases_waiting_ones_uncharged(bench):
     held.wait_started()
     node.stop(grace_s=20.0)
     node.events.wait("elector.stepped_down")
-    eventually(lambda: not any(pool.report.capacity for view in bench.store.sessions() for pool in view.pools), 10.0,
-               "the worker starts nothing more")
+    eventually(
+        lambda: not any(pool.report.capacity for view in bench.store.sessions() for pool in view.pools),
+        10.0,
+        "the worker starts nothing more",
+    )
     held.latch.set()
     assert node.wait(20.0) == 0
     bench.nodes.remove(node)

@@ -93,8 +93,11 @@ def test_a_worker_that_dies_while_the_store_is_away_leaves_its_outcomes_to_the_n
     bench.push(3)
     bench.wait_runs(2)  # what this pool takes, before the store has an outcome
     assert tried.wait(10)
-    eventually(lambda: not node.parts.pools["worker:default"].executor.running(), 10.0,
-               "both have ended: one that runs is lost")
+    eventually(
+        lambda: not node.parts.pools["worker:default"].executor.running(),
+        10.0,
+        "both have ended: one that runs is lost",
+    )
     crash(node, "worker:default", 1)
     bench.store.finish = real
     bench.wait_completed(3)

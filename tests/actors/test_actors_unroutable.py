@@ -41,8 +41,11 @@ class Finishes:
 
 def wait_unroutable(bench, count):
     """Wait until jobs are unroutable."""
-    eventually(lambda: sum(group.jobs for group in bench.store.unroutable_jobs().groups) == count, 10.0,
-               f"{count} on shelves: {bench.store.unroutable_jobs()}")
+    eventually(
+        lambda: sum(group.jobs for group in bench.store.unroutable_jobs().groups) == count,
+        10.0,
+        f"{count} on shelves: {bench.store.unroutable_jobs()}",
+    )
 
 
 def test_unroutable_jobs_of_a_closed_queue_wait_until_it_opens(bench):

@@ -93,8 +93,12 @@ def test_a_running_job_is_cancelled_on_request(bench):
 def test_a_cancel_that_heartbeats_repeat_is_logged_once():
     first, second = (SimpleNamespace(id=f"j{number}", token=Token(1, number)) for number in range(2))
     logged = []
-    worker = SimpleNamespace(_pool=SimpleNamespace(held={first.token, second.token}), _cancelling=set(),
-                             _cancel=lambda _: None, emit=lambda _event, job: logged.append(job))
+    worker = SimpleNamespace(
+        _pool=SimpleNamespace(held={first.token, second.token}),
+        _cancelling=set(),
+        _cancel=lambda _: None,
+        emit=lambda _event, job: logged.append(job),
+    )
     for cancels in ((first,), (first, second), (first, second)):
         Recalls.cancel_jobs(worker, CancelJobs(cancels))
     assert logged == ["j0", "j1"]
@@ -183,8 +187,9 @@ def test_jobs_prefetched_while_jobs_were_quick_move_to_a_node_with_a_free_slot(b
     bench.push(40)
     eventually(lambda: (row := bench.store.counts()[0]).completed and row.ready, 10.0, "most are back in the store")
     other = bench.node("n2", slots=1)
-    eventually(lambda: (pool := other.parts.host.executors.get("default")) and pool.current, 10.0,
-               "the other node runs one")
+    eventually(
+        lambda: (pool := other.parts.host.executors.get("default")) and pool.current, 10.0, "the other node runs one"
+    )
     goes_on.release(40)
     bench.wait_completed(40)
     assert {bench.store.job(f"j{n}").node for n in range(40)} == {"n1", "n2"}

@@ -25,6 +25,7 @@ class AgentLab(Lab):
 
     def twice(self, function, **options):
         """Start a job that sleeps after this coroutine function, so that its result is that of a replay."""
+
         async def job():
             result = await function()
             await callboard.current_job().asleep("replay", 5)

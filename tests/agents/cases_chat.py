@@ -15,6 +15,7 @@ REFUND = [("refund", {"order": 7})]
 @pytest.fixture
 def chat(lab, real):
     """Return a function that makes a chat, which is a function that sends a message."""
+
     def chat(*turns, max_bytes=200_000):
         def broken(_context):
             raise ConnectionError
@@ -30,8 +31,13 @@ def chat(lab, real):
             lab.id = lab.queue.push(job.bind(text))
             return lab.work()
 
-        agent = Agent(real.model(*turns), name="support", system_prompt="Be kind", capabilities=[CallboardDurability()],
-                      tools=[lab.refund, real.tool(broken), real.tool(close, approval=True)])
+        agent = Agent(
+            real.model(*turns),
+            name="support",
+            system_prompt="Be kind",
+            capabilities=[CallboardDurability()],
+            tools=[lab.refund, real.tool(broken), real.tool(close, approval=True)],
+        )
         job = as_job(answer, serial="chat", strict=True)
         return send
 

@@ -42,6 +42,7 @@ class Chat:
 @pytest.fixture
 def compare(lab, provider):
     """Run a coroutine function in all three ways, and return its outcome. `text` is what readers must be left with."""
+
     def compare(function, text):
         async def record():
             outcomes.append(await function())
@@ -71,8 +72,19 @@ async def caught(kind, run):
 
 @pytest.mark.parametrize("model_step", [None, {"max_attempts": 2, "timeout": 120}])
 def test_text_tool_results_and_usage(real, compare, lab, model_step):
-    values = [Order(orderId=7), {"all": [Order(orderId=8)]}, None, date(2030, 1, 2), (1, Decimal("2.50")), "text",
-              {"raw": b"\xff"}, b"abc", {"ratio": float("inf")}, float("nan"), {1: 2}]
+    values = [
+        Order(orderId=7),
+        {"all": [Order(orderId=8)]},
+        None,
+        date(2030, 1, 2),
+        (1, Decimal("2.50")),
+        "text",
+        {"raw": b"\xff"},
+        b"abc",
+        {"ratio": float("inf")},
+        float("nan"),
+        {1: 2},
+    ]
 
     def look_up(_chat, n: int):
         lab.do(n)
@@ -91,8 +103,10 @@ def test_files_and_metadata_in_tool_results(real, compare):
     def look_up(_chat, n: int):
         return values[n]
 
-    compare(partial(real.run, real.model([("look_up", {"n": n}) for n in range(3)], "Yes"), tools=[real.tool(look_up)]),
-            "Yes")
+    compare(
+        partial(real.run, real.model([("look_up", {"n": n}) for n in range(3)], "Yes"), tools=[real.tool(look_up)]),
+        "Yes",
+    )
 
 
 def test_approved_tool_sees_the_context_that_earlier_tools_left(real, compare, lab, provider):
@@ -107,8 +121,12 @@ def test_approved_tool_sees_the_context_that_earlier_tools_left(real, compare, l
     def close(chat):
         return lab.do(f"closed {chat.account} with {chat.total}")
 
-    model = real.model([("choose", {"account": "savings"}), ("add", {"order": 1}), ("add", {"order": 1})],
-                       [("add", {"order": 3})], [("close", {})], "Done")
+    model = real.model(
+        [("choose", {"account": "savings"}), ("add", {"order": 1}), ("add", {"order": 1})],
+        [("add", {"order": 3})],
+        [("close", {})],
+        "Done",
+    )
     tools = [real.tool(choose), real.tool(add), real.tool(close, approval=True)]
     compare(lambda: real.run(model, Chat(client=provider.client), tools=tools), "Done")
     assert lab.did == ["closed savings with 5"]
@@ -151,8 +169,11 @@ def is_useless(response: pydantic_ai.ModelResponse) -> bool:
 
 @only_pydantic
 @pytest.mark.parametrize("way", ["model", "wrapped", "capability"])
-@pytest.mark.parametrize(("first", "second"), [("Sorry, no.", "Paris"), (Failure(400), "Paris"), (Broken, "Paris"),
-                                               (Failure(503), "Sorry.")], ids=str)
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [("Sorry, no.", "Paris"), (Failure(400), "Paris"), (Broken, "Paris"), (Failure(503), "Sorry.")],
+    ids=str,
+)
 def test_fallback_model(real, compare, way, first, second):
     models, rule = [real.model(first), real.model(second)], [pydantic_ai.ModelAPIError, is_useless]
     chain = FallbackModel(*models, fallback_on=rule)

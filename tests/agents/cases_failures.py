@@ -30,8 +30,9 @@ def test_job_holds_no_slot_until_retry_after(lab, real, provider, model_step):
 @with_and_without_attempts
 @pytest.mark.parametrize("failure", [Failure(400), Failure(401), Failure(429, code="insufficient_quota")], ids=str)
 def test_refused_request_is_repeated_only_by_an_operator(lab, real, provider, model_step, failure):
-    lab.twice(partial(output, real, real.model(["Hello", failure].pop), model_step=model_step),
-              strict=failure.status != 400)
+    lab.twice(
+        partial(output, real, real.model(["Hello", failure].pop), model_step=model_step), strict=failure.status != 400
+    )
     lab.refused(str(failure.status))
     assert len(provider.requests) == 1
     lab.queue.failed.retry(lab.id)
@@ -52,8 +53,9 @@ def test_fallback_chain_is_retried_if_one_model_may_recover(lab, real, model_ste
     assert lab.finish() == "Hello"
 
 
-@pytest.mark.parametrize(("real", "is_async"), [("Pydantic", True), ("OpenAI", True), ("OpenAI", False)],
-                         indirect=["real"])
+@pytest.mark.parametrize(
+    ("real", "is_async"), [("Pydantic", True), ("OpenAI", True), ("OpenAI", False)], indirect=["real"]
+)
 def test_tool_reports_a_compensated_saga(lab, real, provider, is_async):
     def pay():
         callboard.current_job().compensate("release", release.bind())

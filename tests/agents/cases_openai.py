@@ -66,13 +66,26 @@ def test_the_model_gets_the_same_input_as_from_the_plain_runner(lab):
         lab.do("slow")
         await asyncio.Event().wait()
 
-    values = [None, (1, b"\xff"), {1: date(2030, 1, 2)}, object(), float("nan"), "\ud800", typed(),
-              [agents.ToolOutputText(text="a"), agents.ToolOutputImage(file_id="f")], {"type": "text", "text": "b"}]
-    tools = [function_tool(typed), function_tool(broken), function_tool(slow, timeout=0.01),
-             *(function_tool(one, name_override=f"schema_{one.__name__}", output_type=Verdict)
-               for one in (typed, broken))]
-    model = Model(lab.do, [*((tool.name, {}) for tool in tools), *(("value", {"n": n}) for n in range(len(values)))],
-                  "done")
+    values = [
+        None,
+        (1, b"\xff"),
+        {1: date(2030, 1, 2)},
+        object(),
+        float("nan"),
+        "\ud800",
+        typed(),
+        [agents.ToolOutputText(text="a"), agents.ToolOutputImage(file_id="f")],
+        {"type": "text", "text": "b"},
+    ]
+    tools = [
+        function_tool(typed),
+        function_tool(broken),
+        function_tool(slow, timeout=0.01),
+        *(function_tool(one, name_override=f"schema_{one.__name__}", output_type=Verdict) for one in (typed, broken)),
+    ]
+    model = Model(
+        lab.do, [*((tool.name, {}) for tool in tools), *(("value", {"n": n}) for n in range(len(values)))], "done"
+    )
 
     def value(n: int):
         return values[n]
@@ -92,8 +105,17 @@ def test_structured_output_of_the_model_or_of_a_tool_has_its_type(lab, turn):
         return Verdict(day=date(2030, 1, 2))
 
     async def job():
-        return (await output(Agent("a", model=Model(lab.do, turn), tools=[decide], output_type=Verdict,
-                                   tool_use_behavior="stop_on_first_tool"))).day.year
+        return (
+            await output(
+                Agent(
+                    "a",
+                    model=Model(lab.do, turn),
+                    tools=[decide],
+                    output_type=Verdict,
+                    tool_use_behavior="stop_on_first_tool",
+                )
+            )
+        ).day.year
 
     lab.twice(job)
     assert lab.finish() == 2030
@@ -106,8 +128,13 @@ def test_an_agent_as_a_tool_is_one_step(lab, guarded):
             return Model(lab.do, [REFUND if name == "inner" else ("ask", {"input": "sub"})], "{results}")
 
     inner = Agent("inner", model="inner", tools=[function_tool(lab.refund, needs_approval=guarded)])
-    lab.twice(partial(output, Agent("outer", model="outer", tools=[inner.as_tool("ask", "")]),
-                      run_config={"model_provider": Provider()}))
+    lab.twice(
+        partial(
+            output,
+            Agent("outer", model="outer", tools=[inner.as_tool("ask", "")]),
+            run_config={"model_provider": Provider()},
+        )
+    )
     if guarded:
         lab.refused("'refund' needs approval within the step 'ask'")
     else:
@@ -134,7 +161,11 @@ def test_a_session_gets_each_item_once(lab):
     lab.answer([True])
     assert lab.finish() == "done"
     assert [item.get("role") or item["type"] for item in asyncio.run(session.get_items())] == [
-        "user", "function_call", "function_call_output", "assistant"]
+        "user",
+        "function_call",
+        "function_call_output",
+        "assistant",
+    ]
 
 
 @pytest.mark.parametrize("verdict", ["fine", "bad"])
@@ -157,11 +188,21 @@ def test_a_guardrail_asks_its_agent_once(lab, verdict):
 
 def test_the_tools_of_an_mcp_server_are_steps(lab):
     async def job():
-        async with MCPServerStdio({"command": sys.executable, "args": ["-c", MCP_SERVER], "env": {
-                "PYTHONPATH": ":".join(sys.path)}}, client_session_timeout_seconds=500,
-                require_approval="always") as server:
-            drawn.append(await output(Agent("a", model=Model(lab.do, [("draw", {})]), mcp_servers=[server],
-                                            tool_use_behavior="stop_on_first_tool")))
+        async with MCPServerStdio(
+            {"command": sys.executable, "args": ["-c", MCP_SERVER], "env": {"PYTHONPATH": ":".join(sys.path)}},
+            client_session_timeout_seconds=500,
+            require_approval="always",
+        ) as server:
+            drawn.append(
+                await output(
+                    Agent(
+                        "a",
+                        model=Model(lab.do, [("draw", {})]),
+                        mcp_servers=[server],
+                        tool_use_behavior="stop_on_first_tool",
+                    )
+                )
+            )
 
     drawn = []
     lab.twice(job, max_attempts=1)
@@ -183,8 +224,9 @@ def test_unreplayable_features_are_refused_by_name(lab):
 
 
 def test_a_model_may_go_on_after_a_message_and_must_end_its_stream(lab):
-    model = ScriptedModel([ModelStep([assistant_message("Wait. ")], end_turn=False), [assistant_message("Done.")],
-                           ModelStep.stream([])])
+    model = ScriptedModel(
+        [ModelStep([assistant_message("Wait. ")], end_turn=False), [assistant_message("Done.")], ModelStep.stream([])]
+    )
     lab.twice(partial(output, Agent("a"), run_config=agents.RunConfig(model=model)))
     assert (lab.finish(), lab.text) == ("Done.", "Wait. Done.")
     lab.twice(partial(output, Agent("a", model=model)), max_attempts=1)
@@ -194,19 +236,46 @@ def test_a_model_may_go_on_after_a_message_and_must_end_its_stream(lab):
 @pytest.mark.parametrize("responses", [True, False])
 def test_the_real_client_with_the_sdks_retries_over_a_transport_in_memory(lab, responses):
     message = assistant_message("Hello").to_dict()
-    events = [{"type": "response.output_text.delta", "delta": "Hello"}, {"type": "response.completed", "response": {
-        "id": "r1", "status": "completed", "output": [{"type": "reasoning", "id": "t", "summary": []}, message]}},
-    ] if responses else [{"id": "r", "choices": [{"index": 0, "delta": {"content": "Hello"}, "finish_reason": "stop"}]}]
+    events = (
+        [
+            {"type": "response.output_text.delta", "delta": "Hello"},
+            {
+                "type": "response.completed",
+                "response": {
+                    "id": "r1",
+                    "status": "completed",
+                    "output": [{"type": "reasoning", "id": "t", "summary": []}, message],
+                },
+            },
+        ]
+        if responses
+        else [{"id": "r", "choices": [{"index": 0, "delta": {"content": "Hello"}, "finish_reason": "stop"}]}]
+    )
 
     def answer(request):
         lab.did.append(json.loads(request.content))
-        return httpx2.Response(429 if len(lab.did) == 1 else 200, headers={"content-type": "text/event-stream"},
-                               text="".join(f"data: {json.dumps(event)}\n\n" for event in events))
+        return httpx2.Response(
+            429 if len(lab.did) == 1 else 200,
+            headers={"content-type": "text/event-stream"},
+            text="".join(f"data: {json.dumps(event)}\n\n" for event in events),
+        )
 
-    client = openai.AsyncOpenAI(api_key="none", base_url="http://model.invalid", max_retries=0,
-                                http_client=httpx2.AsyncClient(transport=httpx2.MockTransport(answer)))
+    client = openai.AsyncOpenAI(
+        api_key="none",
+        base_url="http://model.invalid",
+        max_retries=0,
+        http_client=httpx2.AsyncClient(transport=httpx2.MockTransport(answer)),
+    )
     retry = agents.ModelRetrySettings(max_retries=1, backoff={"initial_delay": 0}, policy=lambda _: True)
-    lab.twice(partial(output, Agent("a", model="gpt-5"), run_config=agents.RunConfig(
-        model_provider=agents.OpenAIProvider(openai_client=client, use_responses=responses),
-        model_settings=agents.ModelSettings(retry=retry))), max_attempts=1)
+    lab.twice(
+        partial(
+            output,
+            Agent("a", model="gpt-5"),
+            run_config=agents.RunConfig(
+                model_provider=agents.OpenAIProvider(openai_client=client, use_responses=responses),
+                model_settings=agents.ModelSettings(retry=retry),
+            ),
+        ),
+        max_attempts=1,
+    )
     assert (lab.finish(), lab.text, len(lab.did)) == ("Hello", "Hello", 2)

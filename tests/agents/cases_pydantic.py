@@ -54,16 +54,23 @@ def steps_of(lab):
 
 def test_steps_keep_the_names_by_which_sleeping_jobs_find_them(lab):
     lab.twice(Scripted(lab.do, [LOOK_UP], [LOOK_UP], "done", tools=[lab.look_up]).run)
-    assert sorted(steps_of(lab)) == [f"support.1 {name}" for name in (
-        "model 1", "model 2", "model 3", "tool look_up 1.c0 1", "tool look_up 2.c0 1")]
+    assert sorted(steps_of(lab)) == [
+        f"support.1 {name}" for name in ("model 1", "model 2", "model 3", "tool look_up 1.c0 1", "tool look_up 2.c0 1")
+    ]
 
 
 def test_retries_of_tools_and_of_structured_output_are_replayed(lab):
     def check():
         raise ModelRetry(lab.do("check"))
 
-    agent = agent_of(lab, [("check", {})], [("final_result", {"cents": "x"})], [("final_result", {"cents": 5})],
-                     tools=[check], output_type=Verdict)
+    agent = agent_of(
+        lab,
+        [("check", {})],
+        [("final_result", {"cents": "x"})],
+        [("final_result", {"cents": 5})],
+        tools=[check],
+        output_type=Verdict,
+    )
 
     async def job():
         result = await agent.run("go")
@@ -103,8 +110,14 @@ def test_a_handler_gets_each_event_once(lab):
 
 def test_a_capability_that_answers_approvals_goes_first(lab):
     approver = HandleDeferredToolCalls(lambda _ctx, requests: requests.build_results(approve_all=True))
-    lab.twice(partial(output, agent_of(lab, [REFUND], "{results}", capabilities=[approver],
-                                       tools=[Tool(lab.refund, requires_approval=True)])))
+    lab.twice(
+        partial(
+            output,
+            agent_of(
+                lab, [REFUND], "{results}", capabilities=[approver], tools=[Tool(lab.refund, requires_approval=True)]
+            ),
+        )
+    )
     assert (lab.finish(), lab.questions) == ("refund 7", [])
 
 
@@ -169,8 +182,9 @@ def test_override_replaces_a_named_model_and_the_deps(lab, other):
     def account(ctx: RunContext) -> str:
         return ctx.deps
 
-    agent = Agent("openai:unused", name="a", tools=[account], capabilities=[CallboardDurability()],
-                  defer_model_check=True)
+    agent = Agent(
+        "openai:unused", name="a", tools=[account], capabilities=[CallboardDurability()], defer_model_check=True
+    )
     with agent.override(model=other, deps="savings"):
         lab.twice(partial(output, agent))
         assert lab.finish() == lab.text == '{"account":"savings"}'
@@ -204,8 +218,9 @@ class Engine:
     async def _after(self, work):
         self.output = None
         await asyncio.to_thread(work)
-        return conformance.EngineRun(self.lab.id, self.output or self.lab.queue.job(self.lab.id).error,
-                                     steps_of(self.lab))
+        return conformance.EngineRun(
+            self.lab.id, self.output or self.lab.queue.job(self.lab.id).error, steps_of(self.lab)
+        )
 
 
 class TestConformance(conformance.DurableEngineSuite):

@@ -24,11 +24,13 @@ def test_steps_have_names_values_and_tokens(lab, real, provider):
     model = real.model([("look_up", {"order": 7, "api_key": "sk-1"})], "It has shipped")
     steps = steps_of(lab, real, model, tools=[real.tool(look_up)])
     (name,), arguments = provider.scripts, {"order": 7, "api_key": "***"}
-    assert [(one.label, one.arguments, one.preview(), one.model, one.input_tokens, one.output_tokens)
-            for one in steps] == [
+    assert [
+        (one.label, one.arguments, one.preview(), one.model, one.input_tokens, one.output_tokens) for one in steps
+    ] == [
         ("support, call 1", None, {"call": "look_up", "arguments": arguments}, name, 30, 20),
         ("look_up", arguments, {"order": 7, "access_token": "***"}, None, 0, 0),
-        ("support, call 2", None, "It has shipped", name, 30, 20)]
+        ("support, call 2", None, "It has shipped", name, 30, 20),
+    ]
 
 
 @pytest.mark.parametrize("provider", ["chat"], indirect=True)
@@ -37,11 +39,16 @@ def test_errors_of_model_and_tool_are_recorded_even_if_the_library_handles_them(
     asked, tool, *_ = steps_of(lab, real, model, tools=[real.tool(broken)], model_step={"retry_after": 0})
     assert ["503" in error.message for error in asked.errors] == [True]
     assert [(*error[:3], "in broken" in error.traceback) for error in tool.errors] == [
-        (1, "ConnectionError", "the bank is down", True)]
+        (1, "ConnectionError", "the bank is down", True)
+    ]
 
 
 @pytest.mark.parametrize("provider", ["chat"], indirect=True)
 def test_tokens_of_an_agent_within_a_tool_count_once(lab, real, provider):
-    steps = steps_of(lab, real, real.model([("expert", {"input": "why"})], "Done"),
-                     tools=[real.delegate("expert", real.model("Because"))])
+    steps = steps_of(
+        lab,
+        real,
+        real.model([("expert", {"input": "why"})], "Done"),
+        tools=[real.delegate("expert", real.model("Because"))],
+    )
     assert sum(step.input_tokens for step in steps) == 30 * len(provider.requests) == 90

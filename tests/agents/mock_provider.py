@@ -33,14 +33,21 @@ def words(text):
 
 
 def chat_reply(request, text, calls, *, cut):
-    calls = [{"index": n, "id": call_id, "type": "function", "function": {"name": name, "arguments": arguments}}
-             for n, (call_id, name, arguments) in enumerate(calls)]
+    calls = [
+        {"index": n, "id": call_id, "type": "function", "function": {"name": name, "arguments": arguments}}
+        for n, (call_id, name, arguments) in enumerate(calls)
+    ]
     head = {"id": "r", "created": 1, "model": request["model"], "object": "chat.completion"}
     usage = {"prompt_tokens": 30, "completion_tokens": 20, "total_tokens": 50}
     end = {"index": 0, "finish_reason": "length" if cut else "tool_calls" if calls else "stop"}
     if not request.get("stream"):
-        return {**head, "usage": usage, "choices": [
-            {**end, "message": {"role": "assistant", "content": text or None, "tool_calls": calls or None}}]}
+        return {
+            **head,
+            "usage": usage,
+            "choices": [
+                {**end, "message": {"role": "assistant", "content": text or None, "tool_calls": calls or None}}
+            ],
+        }
     deltas = [*({"content": word} for word in words(text)), *({"tool_calls": [call]} for call in calls)]
     chunks = [*({"choices": [{"index": 0, "delta": delta}]} for delta in deltas), {"choices": [{**end, "delta": {}}]}]
     if (request.get("stream_options") or {}).get("include_usage"):
@@ -50,23 +57,55 @@ def chat_reply(request, text, calls, *, cut):
 
 def responses_reply(request, text, calls, *, cut):
     message_id = f"msg_{len(request['input'])}"
-    output = [{"type": "message", "id": message_id, "role": "assistant", "status": "completed",
-               "content": [{"type": "output_text", "text": text, "annotations": []}]}] * bool(text)
-    output += [{"type": "function_call", "id": f"fc_{call_id}", "call_id": call_id, "name": name,
-                "arguments": arguments} for call_id, name, arguments in calls]
+    output = [
+        {
+            "type": "message",
+            "id": message_id,
+            "role": "assistant",
+            "status": "completed",
+            "content": [{"type": "output_text", "text": text, "annotations": []}],
+        }
+    ] * bool(text)
+    output += [
+        {"type": "function_call", "id": f"fc_{call_id}", "call_id": call_id, "name": name, "arguments": arguments}
+        for call_id, name, arguments in calls
+    ]
     head = {"id": "r", "created_at": 1, "model": request["model"], "object": "response", "output": []}
-    whole = {**head, "output": output, "status": "incomplete" if cut else "completed",
-             "incomplete_details": {"reason": "max_output_tokens"} if cut else None,
-             "usage": {"input_tokens": 30, "output_tokens": 20, "total_tokens": 50,
-                       "input_tokens_details": {"cached_tokens": 4}, "output_tokens_details": {"reasoning_tokens": 5}}}
+    whole = {
+        **head,
+        "output": output,
+        "status": "incomplete" if cut else "completed",
+        "incomplete_details": {"reason": "max_output_tokens"} if cut else None,
+        "usage": {
+            "input_tokens": 30,
+            "output_tokens": 20,
+            "total_tokens": 50,
+            "input_tokens_details": {"cached_tokens": 4},
+            "output_tokens_details": {"reasoning_tokens": 5},
+        },
+    }
     if not request.get("stream"):
         return whole
-    return [{"type": "response.created", "response": {**head, "status": "in_progress"}},
-            *({"type": "response.output_text.delta", "item_id": message_id, "output_index": 0, "content_index": 0,
-               "delta": word} for word in words(text)),
-            *({"type": f"response.output_item.{state}", "output_index": n, "item": item}
-              for n, item in enumerate(output) if "call_id" in item for state in ("added", "done")),
-            {"type": f"response.{whole['status']}", "response": whole}]
+    return [
+        {"type": "response.created", "response": {**head, "status": "in_progress"}},
+        *(
+            {
+                "type": "response.output_text.delta",
+                "item_id": message_id,
+                "output_index": 0,
+                "content_index": 0,
+                "delta": word,
+            }
+            for word in words(text)
+        ),
+        *(
+            {"type": f"response.output_item.{state}", "output_index": n, "item": item}
+            for n, item in enumerate(output)
+            if "call_id" in item
+            for state in ("added", "done")
+        ),
+        {"type": f"response.{whole['status']}", "response": whole},
+    ]
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -83,8 +122,9 @@ class Handler(BaseHTTPRequestHandler):
             return
         parts = [] if turn is Cut else ["Half an answer"] if turn is Broken else [turn] if type(turn) is str else turn
         text = "".join(part for part in parts if isinstance(part, str))
-        calls = [(f"c{number}_{n}", part[0], json.dumps(part[1])) for n, part in enumerate(parts)
-                 if isinstance(part, tuple)]
+        calls = [
+            (f"c{number}_{n}", part[0], json.dumps(part[1])) for n, part in enumerate(parts) if isinstance(part, tuple)
+        ]
         reply = responses_reply if self.path.endswith("responses") else chat_reply
         self.close_connection = turn is Broken
         self.reply(reply(request, text, calls, cut=turn is Cut), 200, {})
@@ -93,8 +133,11 @@ class Handler(BaseHTTPRequestHandler):
         streams = isinstance(body, list)
         data = ("".join(f"data: {json.dumps(one)}\n\n" for one in body) if streams else json.dumps(body)).encode()
         self.send_response_only(status)
-        for name, value in {"content-type": "text/event-stream" if streams else "application/json",
-                            "content-length": len(data), **headers}.items():
+        for name, value in {
+            "content-type": "text/event-stream" if streams else "application/json",
+            "content-length": len(data),
+            **headers,
+        }.items():
             self.send_header(name, value)
         self.end_headers()
         self.wfile.write(data[: len(data) // 2] if self.close_connection else data)
@@ -108,8 +151,12 @@ class Provider(ThreadingHTTPServer):
     def __init__(self, api):
         super().__init__(("127.0.0.1", 0), Handler)
         self.api, self.scripts, self.requests = api, {}, []
-        self.client = openai.AsyncOpenAI(api_key="none", base_url=f"http://127.0.0.1:{self.server_port}", max_retries=0,
-                                         http_client=openai.DefaultAsyncHttpxClient(trust_env=False))
+        self.client = openai.AsyncOpenAI(
+            api_key="none",
+            base_url=f"http://127.0.0.1:{self.server_port}",
+            max_retries=0,
+            http_client=openai.DefaultAsyncHttpxClient(trust_env=False),
+        )
         threading.Thread(target=self.serve_forever, args=[0.01], daemon=True).start()
 
     def script(self, *turns):

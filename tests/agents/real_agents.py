@@ -24,6 +24,7 @@ agents.set_trace_processors([])
 
 def with_context(function, annotation, attribute):
     """Return a tool that passes the run's context as the first argument."""
+
     def plain(ctx, *args, **kwargs):
         return function(getattr(ctx, attribute), *args, **kwargs)
 
@@ -47,8 +48,12 @@ class Pydantic:
         return kind(self.provider.script(*turns), provider=OpenAIProvider(openai_client=self.provider.client))
 
     def tool(self, function, *, approval=False, waits=False):
-        return pydantic_ai.Tool(with_context(function, pydantic_ai.RunContext, "deps"), takes_ctx=True,
-                                requires_approval=approval, **{"durable": False} if waits else {})
+        return pydantic_ai.Tool(
+            with_context(function, pydantic_ai.RunContext, "deps"),
+            takes_ctx=True,
+            requires_approval=approval,
+            **{"durable": False} if waits else {},
+        )
 
     def delegate(self, name, model):
         async def ask(ctx: pydantic_ai.RunContext, input: str) -> str:  # noqa: A002 - as in the other library
@@ -57,8 +62,11 @@ class Pydantic:
         return pydantic_ai.Tool(ask, name=name)
 
     def agent(self, model, model_step=None, capabilities=(), **options):
-        ours = CallboardDurability(model_step=model_step) if job_here() else HandleDeferredToolCalls(
-            lambda _ctx, requests: requests.build_results(approve_all=True))
+        ours = (
+            CallboardDurability(model_step=model_step)
+            if job_here()
+            else HandleDeferredToolCalls(lambda _ctx, requests: requests.build_results(approve_all=True))
+        )
         return pydantic_ai.Agent(model, name="support", capabilities=[ours, *capabilities], **options)
 
     async def run(self, model, context=None, **options):
@@ -78,16 +86,18 @@ class OpenAI:
         return kind(self.provider.script(*turns), self.provider.client)
 
     def tool(self, function, *, approval=False, waits=False):
-        tool = agents.function_tool(with_context(function, agents.RunContextWrapper, "context"),
-                                    needs_approval=approval)
+        tool = agents.function_tool(
+            with_context(function, agents.RunContextWrapper, "context"), needs_approval=approval
+        )
         return may_wait(tool) if waits else tool
 
     def delegate(self, name, model):
         return agents.Agent(name, model=model).as_tool(name, "")
 
     async def run(self, model, context=None, model_step=None, **options):
-        agent = agents.Agent("support", model=model, model_settings=agents.ModelSettings(preserve_raw_usage=True),
-                             **options)
+        agent = agents.Agent(
+            "support", model=model, model_settings=agents.ModelSettings(preserve_raw_usage=True), **options
+        )
         if job_here():
             result = await CallboardRunner.run(agent, "go", context=context, model_step=model_step)
         else:

@@ -11,8 +11,11 @@ import callboard
 from callboard.pydantic_ai import CallboardDurability
 
 PACE_S = float(os.environ.get("PACE_S") or 0)
-TURNS = [[ToolCallPart("look_up", {"order": 60}), ToolCallPart("track", {"parcel": "JD0146"})],
-         [ToolCallPart("refund", {"order": 60, "cents": 500})], [TextPart("I have refunded 5.00 euros.")]]
+TURNS = [
+    [ToolCallPart("look_up", {"order": 60}), ToolCallPart("track", {"parcel": "JD0146"})],
+    [ToolCallPart("refund", {"order": 60, "cents": 500})],
+    [TextPart("I have refunded 5.00 euros.")],
+]
 OUTAGES = [TimeoutError("the provider is overloaded")]
 
 
@@ -23,8 +26,11 @@ async def respond(messages, _info):
     return ModelResponse(TURNS[sum(message.kind == "response" for message in messages)])
 
 
-agent = Agent(FunctionModel(respond, model_name="scripted"), name="support",
-              capabilities=[CallboardDurability(stream=False, model_step={"retry_after": PACE_S})])
+agent = Agent(
+    FunctionModel(respond, model_name="scripted"),
+    name="support",
+    capabilities=[CallboardDurability(stream=False, model_step={"retry_after": PACE_S})],
+)
 
 
 @agent.tool_plain

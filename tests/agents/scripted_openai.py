@@ -22,8 +22,11 @@ class Model(agents.Model):
         results = sorted(str(item["output"]) for item in items if item.get("type") == "function_call_output")
         number = len({item["call_id"].partition(".")[0] for item in items if "call_id" in item})
         turn = self.script[number]
-        output = [assistant_message(turn.format(prompt=prompt, results=", ".join(results)))] if isinstance(
-            turn, str) else [function_call(*call, call_id=f"c{number}.{n}") for n, call in enumerate(turn)]
+        output = (
+            [assistant_message(turn.format(prompt=prompt, results=", ".join(results)))]
+            if isinstance(turn, str)
+            else [function_call(*call, call_id=f"c{number}.{n}") for n, call in enumerate(turn)]
+        )
         usage = agents.Usage(requests=1, input_tokens=3, output_tokens=2, total_tokens=5)
         return f"model {prompt} {number + 1}", ScriptedModel([output], default_usage=usage)
 
@@ -45,9 +48,14 @@ class Scripted:
 
     def __init__(self, did, *script, tools=(), guarded=(), **options):
         self.options = options
-        self.agent = agents.Agent("support", model=Model(did, *script), tools=[
-            agents.function_tool(tool, needs_approval=tool in guarded, failure_error_function=None)
-            for tool in (*tools, *guarded)])
+        self.agent = agents.Agent(
+            "support",
+            model=Model(did, *script),
+            tools=[
+                agents.function_tool(tool, needs_approval=tool in guarded, failure_error_function=None)
+                for tool in (*tools, *guarded)
+            ],
+        )
 
     async def run(self, prompt="go", **named):
         return (await CallboardRunner.run(self.agent, prompt, **self.options, **named)).final_output

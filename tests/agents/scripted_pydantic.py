@@ -26,19 +26,28 @@ def model(did, *script):
         number = sum(message.kind == "response" for message in messages)
         turn = script[number]
         return f"model {prompt} {number + 1}", (
-            turn.format(prompt=prompt, results=", ".join(results)) if isinstance(turn, str) else turn)
+            turn.format(prompt=prompt, results=", ".join(results)) if isinstance(turn, str) else turn
+        )
 
     async def whole(messages, _info):
         name, turn = turn_of(messages)
         did(name)
-        return ModelResponse([TextPart(turn)] if isinstance(turn, str) else [
-            ToolCallPart(tool, arguments, f"c{n}") for n, (tool, arguments) in enumerate(turn)])
+        return ModelResponse(
+            [TextPart(turn)]
+            if isinstance(turn, str)
+            else [ToolCallPart(tool, arguments, f"c{n}") for n, (tool, arguments) in enumerate(turn)]
+        )
 
     async def streamed(messages, _info):
         name, turn = turn_of(messages)
-        first, *rest = re.findall(r"\S+\s*", turn) if isinstance(turn, str) else [
-            {n: DeltaToolCall(tool, json.dumps(arguments), tool_call_id=f"c{n}")}
-            for n, (tool, arguments) in enumerate(turn)]
+        first, *rest = (
+            re.findall(r"\S+\s*", turn)
+            if isinstance(turn, str)
+            else [
+                {n: DeltaToolCall(tool, json.dumps(arguments), tool_call_id=f"c{n}")}
+                for n, (tool, arguments) in enumerate(turn)
+            ]
+        )
         yield first
         did(name)
         for part in rest:
@@ -51,8 +60,12 @@ class Scripted:
     """`guarded` are the tools that need approval."""
 
     def __init__(self, did, *script, tools=(), guarded=(), **options):
-        self.agent = Agent(model(did, *script), name="support", capabilities=[CallboardDurability(**options)],
-                           tools=[*tools, *(Tool(tool, requires_approval=True) for tool in guarded)])
+        self.agent = Agent(
+            model(did, *script),
+            name="support",
+            capabilities=[CallboardDurability(**options)],
+            tools=[*tools, *(Tool(tool, requires_approval=True) for tool in guarded)],
+        )
 
     async def run(self, prompt="go", **named):
         return (await self.agent.run(prompt, metadata=named)).output

@@ -107,8 +107,9 @@ def locked(table: str):
     """Hold up all writes to a table. Yield a function that returns the waiting sessions."""
     with psycopg.connect(os.environ["APP_DATABASE"]) as holder:
         holder.execute(f"LOCK {table} IN EXCLUSIVE MODE")
-        yield lambda: [pid for (pid,) in sql(
-            "SELECT pid FROM pg_locks WHERE NOT granted AND relation = %s::regclass", table)]
+        yield lambda: [
+            pid for (pid,) in sql("SELECT pid FROM pg_locks WHERE NOT granted AND relation = %s::regclass", table)
+        ]
 
 
 @contextmanager

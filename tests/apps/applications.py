@@ -31,55 +31,85 @@ _BROKER_AND_BACKEND = {**_BROKER, "CELERY_RESULT_BACKEND": "callboard://"}
 
 
 def _database(prefix: str, password_name: str) -> dict[str, str]:
-    return {f"{prefix}_NAME": "{PGDATABASE}", f"{prefix}_USER": "{PGUSER}", f"{prefix}_HOST": "{PGHOST}",
-            f"{prefix}_PORT": "{PGPORT}", f"{prefix}_{password_name}": "{PGPASSWORD}"}
+    return {
+        f"{prefix}_NAME": "{PGDATABASE}",
+        f"{prefix}_USER": "{PGUSER}",
+        f"{prefix}_HOST": "{PGHOST}",
+        f"{prefix}_PORT": "{PGPORT}",
+        f"{prefix}_{password_name}": "{PGPASSWORD}",
+    }
 
 
 APPLICATIONS = {
-    "pretalx": Application("3.13", {
-        "DJANGO_SETTINGS_MODULE": "pretalx.settings",
-        "PRETALX_DATA_DIR": "{APP_FOLDER}",
-        "PRETALX_SITE_URL": "http://localhost:{WEB_PORT}",
-        "PRETALX_DB_TYPE": "postgresql",
-        **_database("PRETALX_DB", "PASS"),
-        "PRETALX_REDIS": "{APP_REDIS}/0",
-        "PRETALX_CELERY_BROKER": "{APP_REDIS}/1",
-        "PRETALX_CELERY_BACKEND": "{APP_REDIS}/2",
-        "PRETALX_MAIL_HOST": "127.0.0.1",
-        "PRETALX_MAIL_PORT": "{MAIL_PORT}",
-    }, ("python -m pretalx migrate",), _BROKER),
-    "pretix": Application("3.12", {
-        "DJANGO_SETTINGS_MODULE": "pretix.settings",
-        "DATA_DIR": "{APP_FOLDER}",
-        "PRETIX_PRETIX_URL": "http://localhost:{WEB_PORT}",
-        "PRETIX_PRETIX_ECB_RATES": "off",
-        "PRETIX_PRETIX_ALLOW_HTTP_TO_PRIVATE_NETWORKS": "on",
-        "PRETIX_DATABASE_BACKEND": "postgresql",
-        **_database("PRETIX_DATABASE", "PASSWORD"),
-        "PRETIX_REDIS_LOCATION": "{APP_REDIS}/0",
-        "PRETIX_CELERY_BROKER": "{APP_REDIS}/1",
-        "PRETIX_CELERY_BACKEND": "{APP_REDIS}/2",
-        "PRETIX_MAIL_HOST": "127.0.0.1",
-        "PRETIX_MAIL_PORT": "{MAIL_PORT}",
-    }, ("python -m create_tables pretix.settings",), _BROKER_AND_BACKEND),
-    "superset": Application("3.11", {
-        "FLASK_APP": "superset",
-        "SUPERSET_HOME": "{APP_FOLDER}",
-        "SCARF_ANALYTICS": "false",
-    }, ("superset db upgrade", "superset init"), _BROKER_AND_BACKEND),
-    "nautobot": Application("3.12", {
-        "NAUTOBOT_ROOT": "{APP_FOLDER}",
-        "NAUTOBOT_CONFIG": "{APP_FOLDER}/nautobot_config.py",
-        "NAUTOBOT_ALLOWED_HOSTS": "localhost",
-        "NAUTOBOT_INSTALLATION_METRICS_ENABLED": "False",
-        "NAUTOBOT_CELERY_BEAT_HEARTBEAT_FILE": "{APP_FOLDER}/beat-heartbeat",
-        **_database("NAUTOBOT_DB", "PASSWORD"),
-        "NAUTOBOT_REDIS_HOST": "127.0.0.1",
-        "NAUTOBOT_REDIS_PORT": "{REDIS_PORT}",
-        "NAUTOBOT_REDIS_USERNAME": "{REDIS_USER}",
-        "NAUTOBOT_REDIS_PASSWORD": "{REDIS_PASSWORD}",
-    }, ("nautobot-server init --disable-installation-metrics", "python -m create_tables nautobot_celery"), _BROKER),
-    "wagtail": Application("3.12", {
-        "DJANGO_SETTINGS_MODULE": "wagtail_settings",
-    }, ("env -u DJANGO_SETTINGS_MODULE wagtail start mysite .", "python manage.py migrate"), {}),
+    "pretalx": Application(
+        "3.13",
+        {
+            "DJANGO_SETTINGS_MODULE": "pretalx.settings",
+            "PRETALX_DATA_DIR": "{APP_FOLDER}",
+            "PRETALX_SITE_URL": "http://localhost:{WEB_PORT}",
+            "PRETALX_DB_TYPE": "postgresql",
+            **_database("PRETALX_DB", "PASS"),
+            "PRETALX_REDIS": "{APP_REDIS}/0",
+            "PRETALX_CELERY_BROKER": "{APP_REDIS}/1",
+            "PRETALX_CELERY_BACKEND": "{APP_REDIS}/2",
+            "PRETALX_MAIL_HOST": "127.0.0.1",
+            "PRETALX_MAIL_PORT": "{MAIL_PORT}",
+        },
+        ("python -m pretalx migrate",),
+        _BROKER,
+    ),
+    "pretix": Application(
+        "3.12",
+        {
+            "DJANGO_SETTINGS_MODULE": "pretix.settings",
+            "DATA_DIR": "{APP_FOLDER}",
+            "PRETIX_PRETIX_URL": "http://localhost:{WEB_PORT}",
+            "PRETIX_PRETIX_ECB_RATES": "off",
+            "PRETIX_PRETIX_ALLOW_HTTP_TO_PRIVATE_NETWORKS": "on",
+            "PRETIX_DATABASE_BACKEND": "postgresql",
+            **_database("PRETIX_DATABASE", "PASSWORD"),
+            "PRETIX_REDIS_LOCATION": "{APP_REDIS}/0",
+            "PRETIX_CELERY_BROKER": "{APP_REDIS}/1",
+            "PRETIX_CELERY_BACKEND": "{APP_REDIS}/2",
+            "PRETIX_MAIL_HOST": "127.0.0.1",
+            "PRETIX_MAIL_PORT": "{MAIL_PORT}",
+        },
+        ("python -m create_tables pretix.settings",),
+        _BROKER_AND_BACKEND,
+    ),
+    "superset": Application(
+        "3.11",
+        {
+            "FLASK_APP": "superset",
+            "SUPERSET_HOME": "{APP_FOLDER}",
+            "SCARF_ANALYTICS": "false",
+        },
+        ("superset db upgrade", "superset init"),
+        _BROKER_AND_BACKEND,
+    ),
+    "nautobot": Application(
+        "3.12",
+        {
+            "NAUTOBOT_ROOT": "{APP_FOLDER}",
+            "NAUTOBOT_CONFIG": "{APP_FOLDER}/nautobot_config.py",
+            "NAUTOBOT_ALLOWED_HOSTS": "localhost",
+            "NAUTOBOT_INSTALLATION_METRICS_ENABLED": "False",
+            "NAUTOBOT_CELERY_BEAT_HEARTBEAT_FILE": "{APP_FOLDER}/beat-heartbeat",
+            **_database("NAUTOBOT_DB", "PASSWORD"),
+            "NAUTOBOT_REDIS_HOST": "127.0.0.1",
+            "NAUTOBOT_REDIS_PORT": "{REDIS_PORT}",
+            "NAUTOBOT_REDIS_USERNAME": "{REDIS_USER}",
+            "NAUTOBOT_REDIS_PASSWORD": "{REDIS_PASSWORD}",
+        },
+        ("nautobot-server init --disable-installation-metrics", "python -m create_tables nautobot_celery"),
+        _BROKER,
+    ),
+    "wagtail": Application(
+        "3.12",
+        {
+            "DJANGO_SETTINGS_MODULE": "wagtail_settings",
+        },
+        ("env -u DJANGO_SETTINGS_MODULE wagtail start mysite .", "python manage.py migrate"),
+        {},
+    ),
 }

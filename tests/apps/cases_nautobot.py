@@ -97,8 +97,9 @@ def test_a_killed_job_fails_and_one_command_repeats_it(api, node):
 def test_a_job_from_a_git_repository_runs_its_latest_commit(api, tmp_path):
     """The sync broadcasts a remote control command of Nautobot's own."""
     (tmp_path / "__init__.py").touch()
-    repository = GitRepository.objects.create(name="Greetings", slug="greetings", remote_url=tmp_path.as_uri(),
-                                              provided_contents=["extras.job"])
+    repository = GitRepository.objects.create(
+        name="Greetings", slug="greetings", remote_url=tmp_path.as_uri(), provided_contents=["extras.job"]
+    )
     for word in ("hello", "good morning"):
         (tmp_path / "jobs.py").write_text(GREETING_JOB.replace("hello", word))
         for line in ("init -b main", "add .", "-c user.name=tests -c user.email=tests@net.test commit -m Greet"):

@@ -26,8 +26,11 @@ SPEAKERS = [f"speaker{number:02}@talks.test" for number in range(12)]
 @pytest.fixture(scope="module", autouse=True)
 def node():
     GlobalSettings().settings.update_check_enabled = False
-    with scopes_disabled(), serving(WebServer(application)), \
-            Node(f"callboard node --celery pretalx.celery_app --queue celery:{SLOTS}") as started:
+    with (
+        scopes_disabled(),
+        serving(WebServer(application)),
+        Node(f"callboard node --celery pretalx.celery_app --queue celery:{SLOTS}") as started,
+    ):
         yield started
 
 
@@ -35,8 +38,15 @@ def node():
 def event():
     user = User.objects.create(email="chair@talks.test", name="Chair", is_administrator=True)
     organiser = create_organiser_with_team(name="Talks", slug="talks", users=[user])[0]
-    return create_event(organiser=organiser, locales=["en"], name="Talks", slug="talks", email=user.email,
-                        date_from=localdate(), date_to=localdate())
+    return create_event(
+        organiser=organiser,
+        locales=["en"],
+        name="Talks",
+        slug="talks",
+        email=user.email,
+        date_from=localdate(),
+        date_to=localdate(),
+    )
 
 
 @pytest.fixture

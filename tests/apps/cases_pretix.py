@@ -29,23 +29,33 @@ class Session(requests.Session):
 @pytest.fixture(scope="module", autouse=True)
 def node():
     GlobalSettingsObject().settings.update_check_perform = False
-    with scopes_disabled(), serving(WebServer(application)), \
-            Node(f"callboard node --celery pretix.celery_app --queue {QUEUES}:{SLOTS}") as started:
+    with (
+        scopes_disabled(),
+        serving(WebServer(application)),
+        Node(f"callboard node --celery pretix.celery_app --queue {QUEUES}:{SLOTS}") as started,
+    ):
         yield started
 
 
 @pytest.fixture(scope="module")
 def event():
     organizer = models.Organizer.objects.create(name="Club", slug="club")
-    made = organizer.events.create(name="Concert", slug="concert", live=True, currency="EUR",
-                                   date_from=now() + timedelta(days=30), plugins="pretix.plugins.ticketoutputpdf")
+    made = organizer.events.create(
+        name="Concert",
+        slug="concert",
+        live=True,
+        currency="EUR",
+        date_from=now() + timedelta(days=30),
+        plugins="pretix.plugins.ticketoutputpdf",
+    )
     made.settings.ticket_download = made.settings.ticketoutput_pdf__enabled = True
     made.settings.mail_attach_tickets = False
     for name, size in (("Ticket", 1000), ("Sold out", 0)):
         item = made.items.create(name=name, default_price=10, admission=True)
         made.quotas.create(name=name, size=size).items.add(item)
-    team = organizer.teams.create(name="All", all_events=True, all_event_permissions=True,
-                                  all_organizer_permissions=True)
+    team = organizer.teams.create(
+        name="All", all_events=True, all_event_permissions=True, all_organizer_permissions=True
+    )
     team.members.add(models.User.objects.create_user(**LOGIN, notifications_send=False))
     return made
 
@@ -59,8 +69,9 @@ def api(event):
 
 def post(browser, path: str, **fields):
     del browser.cookies["pretix_csrftoken"]
-    return browser.post(SITE + path, {**fields, "csrfmiddlewaretoken": CSRF}, cookies={"pretix_csrftoken": CSRF},
-                        allow_redirects=False)
+    return browser.post(
+        SITE + path, {**fields, "csrfmiddlewaretoken": CSRF}, cookies={"pretix_csrftoken": CSRF}, allow_redirects=False
+    )
 
 
 def submit(browser, path: str, **fields) -> dict:
@@ -72,8 +83,16 @@ def submit(browser, path: str, **fields) -> dict:
 
 
 def order(api, event, email: str, **fields) -> str:
-    answer = api.post(f"{API}/orders/", json={"email": email, "payment_provider": "manual", "locale": "en",
-                                              "positions": [{"item": event.items.earliest("pk").pk}], **fields})
+    answer = api.post(
+        f"{API}/orders/",
+        json={
+            "email": email,
+            "payment_provider": "manual",
+            "locale": "en",
+            "positions": [{"item": event.items.earliest("pk").pk}],
+            **fields,
+        },
+    )
     assert answer.ok, answer.text
     return answer.json()["code"]
 
@@ -81,16 +100,23 @@ def order(api, event, email: str, **fields) -> str:
 def test_a_fresh_node_runs_a_task_that_a_view_defines(event):
     with Session() as browser:
         post(browser, "/control/login", **LOGIN)
-        outcome = submit(browser, "/control/event/club/concert/vouchers/bulk_add", max_usages=1, min_usages=1,
-                         codes="\n".join(f"CODE{number:04}" for number in range(20)), price_mode="none",
-                         itemvar=event.items.earliest("pk").pk)
+        outcome = submit(
+            browser,
+            "/control/event/club/concert/vouchers/bulk_add",
+            max_usages=1,
+            min_usages=1,
+            codes="\n".join(f"CODE{number:04}" for number in range(20)),
+            price_mode="none",
+            itemvar=event.items.earliest("pk").pk,
+        )
     assert (outcome["success"], event.vouchers.count()) == (True, 20)
 
 
 def test_the_cart_gets_a_tasks_result_or_its_error(event):
     with Session() as browser:
-        added, refused = (submit(browser, "/club/concert/cart/add", **{f"item_{item.pk}": 1})
-                          for item in event.items.order_by("pk"))
+        added, refused = (
+            submit(browser, "/club/concert/cart/add", **{f"item_{item.pk}": 1}) for item in event.items.order_by("pk")
+        )
     assert (added["success"], refused["success"]) == (True, False)
     assert "no longer available" in refused["message"]
     assert failed_when_idle() == [], "an error in `throws` is no failure"

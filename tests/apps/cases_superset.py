@@ -29,8 +29,14 @@ def api():
     with serving(WebServer(app)), requests.Session() as session:
         token = create(session, "security/login", **LOGIN, provider="db")["access_token"]
         session.headers["Authorization"] = f"Bearer {token}"
-        create(session, "database/", database_name="own", sqlalchemy_uri=os.environ["APP_DATABASE"],
-               allow_run_async=True, allow_dml=True)
+        create(
+            session,
+            "database/",
+            database_name="own",
+            sqlalchemy_uri=os.environ["APP_DATABASE"],
+            allow_run_async=True,
+            allow_dml=True,
+        )
         yield session
 
 
@@ -41,14 +47,18 @@ def create(api, path: str, **fields) -> dict:
 
 
 def start_query(api, text: str) -> int:
-    return create(api, "sqllab/execute/", database_id=1, sql=text, runAsync=True, schema="public",
-                  client_id=secrets.token_hex(5))["query"]["serverId"]
+    return create(
+        api, "sqllab/execute/", database_id=1, sql=text, runAsync=True, schema="public", client_id=secrets.token_hex(5)
+    )["query"]["serverId"]
 
 
 def rows_or_error(api, query_id: int):
-    ((key, error),) = eventually(lambda: sql(
-        "SELECT results_key, error_message FROM query WHERE id = %s AND status IN ('success', 'failed')", query_id),
-        "the query's end")
+    ((key, error),) = eventually(
+        lambda: sql(
+            "SELECT results_key, error_message FROM query WHERE id = %s AND status IN ('success', 'failed')", query_id
+        ),
+        "the query's end",
+    )
     return error or api.get(f"{API}/sqllab/results/?q=(key:'{key}')").json()["data"]
 
 
@@ -76,10 +86,22 @@ def test_each_alert_is_sent_once_though_all_slots_are_busy_at_its_minute(api):
             eventually(lambda: len(waiting()) == SLOTS, "all slots are busy")
             first_s = (time.time() + 80) // 60 * 60
             for name, due in (("first", time.gmtime(first_s)), ("second", time.gmtime(first_s + 60))):
-                create(api, "report/", type="Alert", name=name, crontab=f"{due.tm_min} {due.tm_hour} * * *",
-                       timezone="UTC", dashboard=dashboard, database=1, sql="SELECT 1", validator_type="not null",
-                       owners=[1], working_timeout=600, creation_method="alerts_reports",
-                       recipients=[{"type": "Email", "recipient_config_json": {"target": f"{name}@bi.test"}}])
+                create(
+                    api,
+                    "report/",
+                    type="Alert",
+                    name=name,
+                    crontab=f"{due.tm_min} {due.tm_hour} * * *",
+                    timezone="UTC",
+                    dashboard=dashboard,
+                    database=1,
+                    sql="SELECT 1",
+                    validator_type="not null",
+                    owners=[1],
+                    working_timeout=600,
+                    creation_method="alerts_reports",
+                    recipients=[{"type": "Email", "recipient_config_json": {"target": f"{name}@bi.test"}}],
+                )
             eventually(lambda: time.time() > first_s + 40, "the first alert is overdue")
         eventually(lambda: "second@bi.test" in mail.recipients, "the second alert")
         assert "reports.execute" not in failed_when_idle()

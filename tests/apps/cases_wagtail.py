@@ -51,16 +51,23 @@ def browser():
 
 
 def post(browser, path: str, fields: dict, **files) -> None:
-    answer = browser.post(f"{SITE}/admin/{path}", {**fields, "csrfmiddlewaretoken": browser.cookies["csrftoken"]},
-                          files=files, allow_redirects=False)
+    answer = browser.post(
+        f"{SITE}/admin/{path}",
+        {**fields, "csrfmiddlewaretoken": browser.cookies["csrftoken"]},
+        files=files,
+        allow_redirects=False,
+    )
     assert answer.status_code == 302, answer.text
 
 
 def publish_ten(browser, word: str) -> set[str]:
     """Return the new pages' paths."""
     for number in range(10):
-        post(browser, f"pages/add/home/homepage/{Page.objects.get(slug='home').pk}/",
-             {"title": f"{word} {number}", "slug": f"{word}-{number}", "action-publish": "1"})
+        post(
+            browser,
+            f"pages/add/home/homepage/{Page.objects.get(slug='home').pk}/",
+            {"title": f"{word} {number}", "slug": f"{word}-{number}", "action-publish": "1"},
+        )
     return {f"/{word}-{number}/" for number in range(10)}
 
 

@@ -41,8 +41,9 @@ def run(*command: object, **options: object) -> None:
 
 def find_python(version: str) -> str:
     """Return an interpreter of this version, from PATH or pyenv."""
-    for path in filter(None, (shutil.which(f"python{version}"),
-                              *Path.home().glob(f".pyenv/versions/{version}.*/bin/python"))):
+    for path in filter(
+        None, (shutil.which(f"python{version}"), *Path.home().glob(f".pyenv/versions/{version}.*/bin/python"))
+    ):
         if subprocess.run([path, "-c", "import ssl"], capture_output=True, check=False).returncode == 0:
             return str(path)
     raise SetupError(f"python{version} is not on PATH. `{UV} python install {version}` installs it.")
@@ -51,8 +52,13 @@ def find_python(version: str) -> str:
 def build_wheel(folder: Path) -> Path:
     """Build callboard from a copy, since setuptools writes into the source tree."""
     source = folder / "source"
-    shutil.copytree(ROOT, source, ignore=shutil.ignore_patterns(
-        ".*", "__pycache__", "*.egg-info", "build", "dist", "tests", "docs", "benchmarks", "examples"))
+    shutil.copytree(
+        ROOT,
+        source,
+        ignore=shutil.ignore_patterns(
+            ".*", "__pycache__", "*.egg-info", "build", "dist", "tests", "docs", "benchmarks", "examples"
+        ),
+    )
     run(UV, "build", "--wheel", "--no-build-isolation", "--python", sys.executable, "--out-dir", folder, source)
     return next(folder.glob("*.whl"))
 
@@ -66,8 +72,9 @@ def install(name: str, wheel: Path) -> None:
     run(UV, "pip", "check", "--python", home)
 
 
-def shared_variables(name: str, folder: Path, postgresql: servers.PostgresqlServer,
-                     redis: servers.RedisServer) -> dict[str, str]:
+def shared_variables(
+    name: str, folder: Path, postgresql: servers.PostgresqlServer, redis: servers.RedisServer
+) -> dict[str, str]:
     """Return the addresses that every application gets. Of the caller's environment, only PATH is passed on."""
     with socket.create_server(("127.0.0.1", 0)) as web, socket.create_server(("127.0.0.1", 0)) as mail:
         ports = {"WEB_PORT": str(web.getsockname()[1]), "MAIL_PORT": str(mail.getsockname()[1])}
@@ -75,11 +82,21 @@ def shared_variables(name: str, folder: Path, postgresql: servers.PostgresqlServ
     return {
         "PATH": os.pathsep.join([*map(str, programs), os.environ["PATH"]]),
         "PYTHONPATH": os.pathsep.join(map(str, (HERE / "settings", folder))),
-        "HOME": str(folder), "LANG": "C.UTF-8", "PYTHONUNBUFFERED": "1", **ports,
-        "APP_FOLDER": str(folder), "APP_DATABASE": postgresql.url, "APP_REDIS": redis.url.removesuffix("/0"),
-        "PGHOST": "127.0.0.1", "PGPORT": str(postgresql.port), "PGDATABASE": postgresql.database,
-        "PGUSER": postgresql.user, "PGPASSWORD": postgresql.password,
-        "REDIS_PORT": str(redis.port), "REDIS_USER": redis.user, "REDIS_PASSWORD": redis.password,
+        "HOME": str(folder),
+        "LANG": "C.UTF-8",
+        "PYTHONUNBUFFERED": "1",
+        **ports,
+        "APP_FOLDER": str(folder),
+        "APP_DATABASE": postgresql.url,
+        "APP_REDIS": redis.url.removesuffix("/0"),
+        "PGHOST": "127.0.0.1",
+        "PGPORT": str(postgresql.port),
+        "PGDATABASE": postgresql.database,
+        "PGUSER": postgresql.user,
+        "PGPASSWORD": postgresql.password,
+        "REDIS_PORT": str(redis.port),
+        "REDIS_USER": redis.user,
+        "REDIS_PASSWORD": redis.password,
     }
 
 
@@ -124,9 +141,25 @@ def passes(name: str, wheel: Path, folder: Path, pytest_arguments: list[str]) ->
 def lock(uv_arguments: list[str]) -> None:
     """Pin each application together with callboard's dependencies. This fails if a bound of ours excludes it."""
     for name, application in APPLICATIONS.items():
-        run(UV, "pip", "compile", "--python-version", application.python, "--extra", "postgresql", "--generate-hashes",
-            "--no-annotate", "--custom-compile-command", "make lock", *uv_arguments, "--output-file",
-            LOCKS / f"{name}.txt", ROOT / "setup.cfg", LOCKS / "common.in", LOCKS / f"{name}.in")
+        run(
+            UV,
+            "pip",
+            "compile",
+            "--python-version",
+            application.python,
+            "--extra",
+            "postgresql",
+            "--generate-hashes",
+            "--no-annotate",
+            "--custom-compile-command",
+            "make lock",
+            *uv_arguments,
+            "--output-file",
+            LOCKS / f"{name}.txt",
+            ROOT / "setup.cfg",
+            LOCKS / "common.in",
+            LOCKS / f"{name}.in",
+        )
 
 
 def main() -> int:

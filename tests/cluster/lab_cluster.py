@@ -48,8 +48,21 @@ class Cluster:
         """Start a node. As under a service manager, it is restarted if it exits by itself."""
         path = os.pathsep.join(filter(None, (release, str(Path(__file__).parent))))
         process = self.nodes[host] = self.network.start(
-            host, sys.executable, "-m", "callboard", "node", "--app", "lab_app", "--node-id", host, "--retry-after",
-            "3", *flags, PYTHONPATH=path, **variables)
+            host,
+            sys.executable,
+            "-m",
+            "callboard",
+            "node",
+            "--app",
+            "lab_app",
+            "--node-id",
+            host,
+            "--retry-after",
+            "3",
+            *flags,
+            PYTHONPATH=path,
+            **variables,
+        )
 
         def supervise():
             code = process.wait()
@@ -121,8 +134,10 @@ class Cluster:
         yield
         self.wait_for_progress()
         self.wait_for_nodes()
-        self.excuses += [Excuse(one["of_node"], from_s - IN_FLIGHT_S, time.time())
-                         for one in self.events("dispatcher.session_ended")[known:]]
+        self.excuses += [
+            Excuse(one["of_node"], from_s - IN_FLIGHT_S, time.time())
+            for one in self.events("dispatcher.session_ended")[known:]
+        ]
         self.report.append(f"{what}: {stalled_s(self.effects(), from_s, time.time()):.0f} s without progress")
 
     def check(self, may_lose=frozenset(), ejected=()):
@@ -130,17 +145,24 @@ class Cluster:
         load = self.load
         load.stop()
         load.insist(lambda queue: callboard.Scheduler(queue).sync("lab"))
-        self.wait(lambda: not (stats := load.insist(lambda queue: queue.stats())).pending_jobs + stats.processing_jobs,
-                  "all jobs end")
+        self.wait(
+            lambda: not (stats := load.insist(lambda queue: queue.stats())).pending_jobs + stats.processing_jobs,
+            "all jobs end",
+        )
         optional = {one for one in load.expected if one[0] != "long" and one[1] in may_lose}
         optional |= {("long", number) for at in may_lose for number in load.long_numbers(at)}
         deadline_s = time.monotonic() + 20  # a compensation is no job until the leader has seen the failure
-        self.wait(lambda: load.expected - optional <= {one[:2] for one in self.effects()}
-                  or time.monotonic() > deadline_s, "the last compensations")
+        self.wait(
+            lambda: load.expected - optional <= {one[:2] for one in self.effects()} or time.monotonic() > deadline_s,
+            "the last compensations",
+        )
         effects = self.effects()
         errors = ledger_errors(effects, load.expected, self.excuses, optional) + load.errors(may_lose)
-        errors += [f"{one['of_node']} was ejected" for one in self.events("dispatcher.node_ejected")
-                   if one["of_node"] not in ejected]
+        errors += [
+            f"{one['of_node']} was ejected"
+            for one in self.events("dispatcher.node_ejected")
+            if one["of_node"] not in ejected
+        ]
         if not self.may_exit:
             errors += self._exits
         if not any(one.kind == "tick" for one in effects):
@@ -150,7 +172,8 @@ class Cluster:
             f"ledger: {len(effects):,} effects on {len({one.host for one in effects})} nodes, "
             f"{len(load.expected - {one[:2] for one in effects})} missing, {len(repeated(effects))} repeated; "
             f"terms: {len(self.events('dispatcher.term_begun'))}, expired sessions: "
-            f"{len(self.events('dispatcher.session_ended'))}, exits: {len(self._exits)}")
+            f"{len(self.events('dispatcher.session_ended'))}, exits: {len(self._exits)}"
+        )
 
 
 class Load:
@@ -216,5 +239,8 @@ class Load:
             seen = self.insist(lambda queue, key=key: queue.state(key)).get("seen", [])
             if seen != [number for number in numbers if number in seen or number not in may_lose]:
                 errors.append(f"the state of {key} is {seen}")
-        return errors + [f"{one.id} failed with {one.error_kind}" for one in self.queue.failed.list(limit=1_000)
-                         if one.error_kind != "PermanentError"]
+        return errors + [
+            f"{one.id} failed with {one.error_kind}"
+            for one in self.queue.failed.list(limit=1_000)
+            if one.error_kind != "PermanentError"
+        ]

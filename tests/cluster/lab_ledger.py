@@ -37,14 +37,17 @@ def ledger_errors(effects, expected, excuses=(), optional=frozenset()):
     excused = {one for one in effects if one[:2] in twice and any(excuse.covers(one) for excuse in excuses)}
     errors = [f"missing: {one}" for one in sorted(expected - seen - optional)]
     errors += [f"unexpected: {one}" for one in sorted(seen - expected)]
-    errors += [f"repeated without a cause: {one}"
-               for one in repeated([one for one in effects if one not in excused])]
+    errors += [f"repeated without a cause: {one}" for one in repeated([one for one in effects if one not in excused])]
     holders = {}
     for one in effects:
         if one.kind in {"keyed", "deposit"} and one not in excused:
             holders.setdefault("one" if one.kind == "keyed" else one.number % 2, []).append(one)
-    return errors + [f"a key was held twice: {first}, {second}" for runs in holders.values()
-                     for first, second in pairwise(runs) if second.began_s < first.ended_s]
+    return errors + [
+        f"a key was held twice: {first}, {second}"
+        for runs in holders.values()
+        for first, second in pairwise(runs)
+        if second.began_s < first.ended_s
+    ]
 
 
 def stalled_s(effects, from_s, until_s):

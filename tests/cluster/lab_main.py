@@ -22,8 +22,10 @@ from servers.packages import Missing
 
 TIMEOUT_S = 900
 TOOLS = ("unshare", "setpriv", "ip", "ss", "nft")
-NEEDS = ("make cluster needs Linux, root (in a container: --privileged), and the packages iproute2, nftables and "
-         "util-linux. It creates network namespaces, and leaves the machine's own network unchanged.")
+NEEDS = (
+    "make cluster needs Linux, root (in a container: --privileged), and the packages iproute2, nftables and "
+    "util-linux. It creates network namespaces, and leaves the machine's own network unchanged."
+)
 
 
 def show(text):
@@ -59,14 +61,34 @@ def launch(name, size, logs):
     """Run a scenario, show its report, and return whether it passed."""
     logs.mkdir()
     (logs / "report").write_text(f"it crashed, or took over {TIMEOUT_S} s")
-    variables = {key: value for key, value in os.environ.items() if key.startswith("CALLBOARD_TEST_")
-                 or not (key.startswith(("CALLBOARD_", "QUEUE_", "PG")) or key.lower().endswith("_proxy"))}
+    variables = {
+        key: value
+        for key, value in os.environ.items()
+        if key.startswith("CALLBOARD_TEST_")
+        or not (key.startswith(("CALLBOARD_", "QUEUE_", "PG")) or key.lower().endswith("_proxy"))
+    }
     began_s = time.monotonic()
     with (logs / "scenario.log").open("w") as log:
         try:
             passed = not subprocess.run(
-                ["setpriv", "--pdeathsig=KILL", *UNSHARE, sys.executable, __file__, name, f"--nodes={size}", "--inside",
-                 logs, *namespaces()], stdout=log, stderr=log, env=variables, timeout=TIMEOUT_S, check=False).returncode
+                [
+                    "setpriv",
+                    "--pdeathsig=KILL",
+                    *UNSHARE,
+                    sys.executable,
+                    __file__,
+                    name,
+                    f"--nodes={size}",
+                    "--inside",
+                    logs,
+                    *namespaces(),
+                ],
+                stdout=log,
+                stderr=log,
+                env=variables,
+                timeout=TIMEOUT_S,
+                check=False,
+            ).returncode
         except subprocess.TimeoutExpired:
             passed = False
     head = f"{name}: {'passed' if passed else 'FAILED'} in {time.monotonic() - began_s:.0f} s"
@@ -101,8 +123,10 @@ def main():
     show(f"Scenarios: {len(names)}. Their logs are in {logs}, and stay if one fails.")
     for alone in (False, True):
         with ThreadPoolExecutor(1 if alone else options.jobs) as pool:
-            results += pool.map(lambda name: launch(name, options.nodes, logs / name),
-                                [name for name in names if SCENARIOS[name].runs_alone is alone])
+            results += pool.map(
+                lambda name: launch(name, options.nodes, logs / name),
+                [name for name in names if SCENARIOS[name].runs_alone is alone],
+            )
     show(f"{sum(results)} of {len(results)} passed")
     if all(results) and not options.keep:
         shutil.rmtree(logs)

@@ -54,22 +54,40 @@ class Network:
         run("mkdir", "-m", "1777", HOME, _PRIVATE)
         os.environ.update(XDG_RUNTIME_DIR=_PRIVATE, TMPDIR=_PRIVATE)
         os.chdir(HOME)
-        for name, text in (("hosts", f"127.0.0.1 localhost {socket.gethostname()}\n"),
-                           ("nsswitch.conf", "hosts: files\n")):
+        for name, text in (
+            ("hosts", f"127.0.0.1 localhost {socket.gethostname()}\n"),
+            ("nsswitch.conf", "hosts: files\n"),
+        ):
             (HOME / name).write_text(text)
             run("mount", "--bind", HOME / name, f"/etc/{name}")
-        run("ip", "-batch", "-", stdin="link set lo up\nlink add name switch address 02:00:00:00:00:01 type bridge\n"
-                                       "address add 10.77.0.1/16 dev switch\nlink set switch up\n")
+        run(
+            "ip",
+            "-batch",
+            "-",
+            stdin="link set lo up\nlink add name switch address 02:00:00:00:00:01 type bridge\n"
+            "address add 10.77.0.1/16 dev switch\nlink set switch up\n",
+        )
 
     def address(self, host):
         """Return a host's address. The first call creates the host."""
         if host not in self._addresses:
             block, number = divmod(len(self._addresses), 150)
             address = self._addresses[host] = f"10.77.{block + 1}.{number + 100}"
-            run("ip", "-batch", "-", stdin=f"netns add {host}\nlink add name to-{host} type veth peer name eth0 netns "
-                                           f"{host}\nlink set to-{host} master switch up\n")
-            run("ip", "-netns", host, "-batch", "-",
-                stdin=f"link set lo up\naddress add {address}/16 dev eth0\nlink set eth0 up\n")
+            run(
+                "ip",
+                "-batch",
+                "-",
+                stdin=f"netns add {host}\nlink add name to-{host} type veth peer name eth0 netns "
+                f"{host}\nlink set to-{host} master switch up\n",
+            )
+            run(
+                "ip",
+                "-netns",
+                host,
+                "-batch",
+                "-",
+                stdin=f"link set lo up\naddress add {address}/16 dev eth0\nlink set eth0 up\n",
+            )
             self.point(host, host)
         return self._addresses[host]
 
@@ -87,14 +105,34 @@ class Network:
         script = f'hostname {host} && mount -t tmpfs tmpfs {_PRIVATE} && exec "$@"'
         with (self.logs / f"{host}.log").open("ab") as log:
             return subprocess.Popen(
-                ["ip", "netns", "exec", host, "unshare", "--uts", "--pid", "--mount-proc", "--kill-child", "sh", "-c",
-                 script, "sh", *map(str, command)], stdout=log, stderr=log, env=os.environ | variables,
-                start_new_session=True)
+                [
+                    "ip",
+                    "netns",
+                    "exec",
+                    host,
+                    "unshare",
+                    "--uts",
+                    "--pid",
+                    "--mount-proc",
+                    "--kill-child",
+                    "sh",
+                    "-c",
+                    script,
+                    "sh",
+                    *map(str, command),
+                ],
+                stdout=log,
+                stderr=log,
+                env=os.environ | variables,
+                start_new_session=True,
+            )
 
     def drop(self, host, match="", hooks=("input", "output"), table="fault"):
         """Make a host silently drop the packets that match an nftables expression."""
-        chains = "".join(f"chain {hook} {{ type filter hook {hook} priority 0; {hook[0]}ifname eth0 {match} drop; }}\n"
-                         for hook in hooks)
+        chains = "".join(
+            f"chain {hook} {{ type filter hook {hook} priority 0; {hook[0]}ifname eth0 {match} drop; }}\n"
+            for hook in hooks
+        )
         run("ip", "netns", "exec", host, "nft", "-f", "-", stdin=f"table ip {table} {{\n{chains}}}\n")
 
     @contextmanager

@@ -44,8 +44,10 @@ def partitions(cluster, store):
     with cluster.fault("a NAT forgets all connections"):
         network.forget_connections("db1")
     silence(cluster, "the store", "db1")
-    with (cluster.fault("the leader loses 5 % of its packets"),
-          network.dropping(cluster.leader(), "numgen random mod 100 < 5")):
+    with (
+        cluster.fault("the leader loses 5 % of its packets"),
+        network.dropping(cluster.leader(), "numgen random mod 100 < 5"),
+    ):
         cluster.wait_for_progress(6)
     cluster.check()
 
@@ -57,8 +59,10 @@ def backend_partitions(cluster, backend):
     cut_off_leader(cluster, "the leader is cut off")
     for what, host in ((backend, "backend"), ("the store", "db1")):
         leader = cluster.leader()
-        with (cluster.fault(f"the leader can't reach {what}"),
-              network.dropping(leader, f"ip daddr {network.address(host)}", ["output"])):
+        with (
+            cluster.fault(f"the leader can't reach {what}"),
+            network.dropping(leader, f"ip daddr {network.address(host)}", ["output"]),
+        ):
             cluster.wait(lambda old=leader: cluster.leader() != old, "another node leads")
     silence(cluster, backend, "backend")
     cluster.check()
@@ -92,9 +96,14 @@ def sentinel(cluster, *, is_planned):
     start_redis(network, "db2", f"replicaof {network.address('db1')} 6379")
     replicates("db2")
     for host in sentinels:
-        start_redis(network, host, f"sentinel monitor jobs {network.address('db1')} 6379 2",
-                    "sentinel down-after-milliseconds jobs 5000", "sentinel failover-timeout jobs 10000",
-                    is_sentinel=True)
+        start_redis(
+            network,
+            host,
+            f"sentinel monitor jobs {network.address('db1')} 6379 2",
+            "sentinel down-after-milliseconds jobs 5000",
+            "sentinel failover-timeout jobs 10000",
+            is_sentinel=True,
+        )
     answers(lambda: all(len(ask(host, "SENTINEL", "SENTINELS", "jobs")) == 2 for host in sentinels), "they meet")
     cluster.open("redis+sentinel://s1,s2,s3/jobs/0")
     cluster.begin_load()
@@ -102,8 +111,10 @@ def sentinel(cluster, *, is_planned):
     with cluster.fault("SENTINEL FAILOVER" if is_planned else "the primary and a Sentinel are silent"):
         if is_planned:
             ask("s1", "SENTINEL", "FAILOVER", "jobs")
-            answers(lambda: ask("s1", "SENTINEL", "GET-MASTER-ADDR-BY-NAME", "jobs")[0] == network.address("db2"),
-                    "Sentinel names the new primary")
+            answers(
+                lambda: ask("s1", "SENTINEL", "GET-MASTER-ADDR-BY-NAME", "jobs")[0] == network.address("db2"),
+                "Sentinel names the new primary",
+            )
             time.sleep(1)  # for which writes may still go to the old one
         else:
             network.drop("db1")
@@ -222,11 +233,13 @@ def broken_leader(cluster, store):
     with cluster.fault("the leader fails all jobs of one name"):
         ids = queue.push_many([app.thumbnail.bind(number) for number in range(300)])
         cluster.load.expected.update(("thumbnail", number) for number in range(300))
-        cluster.wait(lambda: [one.node for one in callboard.Client().status().outliers if one.ejected] == ["n1"],
-                     "it is ejected")
+        cluster.wait(
+            lambda: [one.node for one in callboard.Client().status().outliers if one.ejected] == ["n1"], "it is ejected"
+        )
     cluster.check(ejected={"n1"})
-    cluster.report.append(f"all 300 completed, after {sum(one.attempts - 1 for one in queue.store.records(ids))} "
-                          "failed runs")
+    cluster.report.append(
+        f"all 300 completed, after {sum(one.attempts - 1 for one in queue.store.records(ids))} failed runs"
+    )
 
 
 def work_on_each_node(cluster):
@@ -262,13 +275,21 @@ class Scenario(NamedTuple):
     runs_alone: bool = False
 
 
-_NEEDS = {"pgbouncer": ("pgbouncer", "postgresql"), "etcd": ("etcd", "redis"), "consul": ("consul", "redis"),
-          "zookeeper": ("zookeeper", "java", "redis")}
+_NEEDS = {
+    "pgbouncer": ("pgbouncer", "postgresql"),
+    "etcd": ("etcd", "redis"),
+    "consul": ("consul", "redis"),
+    "zookeeper": ("zookeeper", "java", "redis"),
+}
 
 
 def _on_each(name, play, *servers, runs_alone=False):
-    return {f"{name}-{server}": Scenario(lambda cluster, server=server: play(cluster, server),
-                                         _NEEDS.get(server, (server,)), runs_alone) for server in servers}
+    return {
+        f"{name}-{server}": Scenario(
+            lambda cluster, server=server: play(cluster, server), _NEEDS.get(server, (server,)), runs_alone
+        )
+        for server in servers
+    }
 
 
 SCENARIOS = {  # the longest first

@@ -20,8 +20,10 @@ from servers.packages import Programs, find
 WAIT_S = 120.0
 NOBODY = ("setpriv", "--reuid=65534", "--regid=65534", "--clear-groups")
 SENTINEL_PORT = 26379
-_RECIPES = {module.RECIPE.name: module.RECIPE
-            for module in (consulserver, etcdserver, pgbouncerserver, postgresqlserver, redisserver, zookeepers)}
+_RECIPES = {
+    module.RECIPE.name: module.RECIPE
+    for module in (consulserver, etcdserver, pgbouncerserver, postgresqlserver, redisserver, zookeepers)
+}
 
 
 def programs(name):
@@ -33,6 +35,7 @@ def programs(name):
 
 def answers(ask, what):
     """Wait until a server gives a true answer, and return it."""
+
     def attempt():
         try:
             return ask()
@@ -67,11 +70,29 @@ def start_postgresql(network, host="db1", standby_of=None):
     found, data = programs("postgresql"), HOME / host
     if standby_of:
         shutil.rmtree(data, ignore_errors=True)
-        run(*NOBODY, Path(found["postgres"]).with_name("pg_basebackup"), "--host", standby_of, "--username=admin",
-            "--pgdata", data, "--write-recovery-conf", "--checkpoint=fast", env=found.environment())
+        run(
+            *NOBODY,
+            Path(found["postgres"]).with_name("pg_basebackup"),
+            "--host",
+            standby_of,
+            "--username=admin",
+            "--pgdata",
+            data,
+            "--write-recovery-conf",
+            "--checkpoint=fast",
+            env=found.environment(),
+        )
     else:
-        run(*NOBODY, found["initdb"], data, "--username=admin", "--auth=trust", "--encoding=UTF8", "--no-locale",
-            env=found.environment())
+        run(
+            *NOBODY,
+            found["initdb"],
+            data,
+            "--username=admin",
+            "--auth=trust",
+            "--encoding=UTF8",
+            "--no-locale",
+            env=found.environment(),
+        )
         _file(f"{host}/pg_hba.conf", "local all all trust\nhost all,replication all samenet trust\n")
     process = network.start(host, *NOBODY, found["postgres"], "-D", data, "-k", data, "-h", host, **found.variables)
     answers(lambda: sql(host, "SELECT 1"), f"{host} answers")
@@ -105,9 +126,22 @@ def _postgresql(network):
 def _pgbouncer(network):
     start_postgresql(network)
     found, users = programs("pgbouncer"), _file("users", '"app" ""\n')
-    config = _file("pgbouncer.ini", "\n".join((
-        "[databases]", f"jobs = host={network.address('db1')}", "[pgbouncer]", "listen_addr = *", "unix_socket_dir =",
-        "auth_type = trust", f"auth_file = {users}", "pool_mode = transaction", "max_client_conn = 2000")))
+    config = _file(
+        "pgbouncer.ini",
+        "\n".join(
+            (
+                "[databases]",
+                f"jobs = host={network.address('db1')}",
+                "[pgbouncer]",
+                "listen_addr = *",
+                "unix_socket_dir =",
+                "auth_type = trust",
+                f"auth_file = {users}",
+                "pool_mode = transaction",
+                "max_client_conn = 2000",
+            )
+        ),
+    )
     network.start("pooler", *NOBODY, found["pgbouncer"], config, **found.variables)
     _listens("pooler", 6432)
     return "postgresql://app@pooler:6432/jobs"
@@ -122,8 +156,15 @@ def _mysql(network):
     server = programs("mysql")["mysqld"], "--no-defaults", "--user=root", f"--datadir={HOME}/db1"
     run(*server, "--initialize-insecure")
     users = _file("users", "CREATE DATABASE jobs;\nCREATE USER app;\nGRANT ALL ON *.* TO app;\n")
-    network.start("db1", *server, f"--init-file={users}", f"--socket={HOME}/mysql", "--mysqlx=OFF",
-                  "--skip-name-resolve", f"--bind-address={network.address('db1')}")
+    network.start(
+        "db1",
+        *server,
+        f"--init-file={users}",
+        f"--socket={HOME}/mysql",
+        "--mysqlx=OFF",
+        "--skip-name-resolve",
+        f"--bind-address={network.address('db1')}",
+    )
     answers(lambda: "ready for connections" in (network.logs / "db1.log").read_text(), "MySQL is ready")
     return "mysql://app@db1/jobs"
 
@@ -131,16 +172,27 @@ def _mysql(network):
 def _etcd(network):
     found, url = programs("etcd"), f"http://{network.address('backend')}:2379"
     arch = {"ETCD_UNSUPPORTED_ARCH": "arm64"} if platform.machine() == "aarch64" else {}
-    network.start("backend", found["etcd"], "--listen-client-urls", url, "--advertise-client-urls", url,
-                  **found.variables, **arch)
+    network.start(
+        "backend", found["etcd"], "--listen-client-urls", url, "--advertise-client-urls", url, **found.variables, **arch
+    )
     answers(lambda: http_json(f"{url}/version")["etcdcluster"] != "not_decided", "etcd is ready")
     return "etcd://backend"
 
 
 def _consul(network):
     found, address = programs("consul"), network.address("backend")
-    network.start("backend", found["consul"], "agent", "-server", "-bootstrap", f"-data-dir={HOME}/consul",
-                  f"-bind={address}", f"-client={address}", "-hcl=disable_update_check=true", **found.variables)
+    network.start(
+        "backend",
+        found["consul"],
+        "agent",
+        "-server",
+        "-bootstrap",
+        f"-data-dir={HOME}/consul",
+        f"-bind={address}",
+        f"-client={address}",
+        "-hcl=disable_update_check=true",
+        **found.variables,
+    )
     answers(lambda: http_json("http://backend:8500/v1/health/node/backend"), "Consul is ready")
     return "consul://backend:8500"
 
@@ -148,13 +200,30 @@ def _consul(network):
 def _zookeeper(network):
     java, jars = programs("java"), os.pathsep.join(map(str, programs("zookeeper").paths.values()))
     config = _file("zoo.cfg", f"dataDir={HOME}/zookeeper\nclientPort=2181\ntickTime=2000\nadmin.enableServer=false\n")
-    network.start("backend", java["java"], "-Xmx128m", "-XX:-UsePerfData", "-XX:TieredStopAtLevel=1", "-cp", jars,
-                  "org.apache.zookeeper.server.ZooKeeperServerMain", config, **java.variables)
+    network.start(
+        "backend",
+        java["java"],
+        "-Xmx128m",
+        "-XX:-UsePerfData",
+        "-XX:TieredStopAtLevel=1",
+        "-cp",
+        jars,
+        "org.apache.zookeeper.server.ZooKeeperServerMain",
+        config,
+        **java.variables,
+    )
     _listens("backend", 2181)
     return "zookeeper://backend:2181"
 
 
 def start(network, name):
     """Start a store on the host `db1`, or a cluster backend on `backend`, and return its address."""
-    return {"postgresql": _postgresql, "pgbouncer": _pgbouncer, "redis": _redis, "mysql": _mysql, "etcd": _etcd,
-            "consul": _consul, "zookeeper": _zookeeper}[name](network)
+    return {
+        "postgresql": _postgresql,
+        "pgbouncer": _pgbouncer,
+        "redis": _redis,
+        "mysql": _mysql,
+        "etcd": _etcd,
+        "consul": _consul,
+        "zookeeper": _zookeeper,
+    }[name](network)

@@ -8,15 +8,18 @@ FIRST, SECOND = Effect("keyed", 1, "n1", 0.0, 1.0), Effect("keyed", 2, "n2", 1.0
 AGAIN = Effect("keyed", 1, "n2", 8.0, 9.0)
 
 
-@pytest.mark.parametrize(("effects", "excuses", "errors"), [
-    ([FIRST, SECOND], [], []),
-    ([FIRST], [], ["missing"]),
-    ([FIRST, SECOND, AGAIN._replace(kind="refund")], [], ["unexpected"]),
-    ([FIRST, SECOND, AGAIN], [Excuse("n1", 0.5, 3.0)], []),
-    ([FIRST, SECOND, AGAIN], [Excuse("n2", 7.0, 9.5)], []),
-    ([FIRST, SECOND, AGAIN], [Excuse("n2", 0.5, 3.0), Excuse("n1", 2.0, 9.0)], ["repeated without a cause"]),
-    ([FIRST, SECOND._replace(began_s=0.5)], [], ["a key was held twice"]),
-])
+@pytest.mark.parametrize(
+    ("effects", "excuses", "errors"),
+    [
+        ([FIRST, SECOND], [], []),
+        ([FIRST], [], ["missing"]),
+        ([FIRST, SECOND, AGAIN._replace(kind="refund")], [], ["unexpected"]),
+        ([FIRST, SECOND, AGAIN], [Excuse("n1", 0.5, 3.0)], []),
+        ([FIRST, SECOND, AGAIN], [Excuse("n2", 7.0, 9.5)], []),
+        ([FIRST, SECOND, AGAIN], [Excuse("n2", 0.5, 3.0), Excuse("n1", 2.0, 9.0)], ["repeated without a cause"]),
+        ([FIRST, SECOND._replace(began_s=0.5)], [], ["a key was held twice"]),
+    ],
+)
 def test_a_ledger_has_each_effect_once_unless_its_host_was_lost(effects, excuses, errors):
     assert [text.split(":")[0] for text in ledger_errors(effects, {FIRST[:2], SECOND[:2]}, excuses)] == errors
 

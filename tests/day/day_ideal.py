@@ -53,8 +53,11 @@ class _Scheduler:
         state = self._state
         free = state.free_slots(now_s)
         queues = {queue for node in free for queue in node.queues}
-        firsts = [runs[0] for runs in state.waiting.values()
-                  if runs[0].job.queue in queues and state.allowed_since_s(runs[0], now_s) <= now_s]
+        firsts = [
+            runs[0]
+            for runs in state.waiting.values()
+            if runs[0].job.queue in queues and state.allowed_since_s(runs[0], now_s) <= now_s
+        ]
         if not firsts:
             return False
         run = min(firsts, key=lambda run: (state.served[run.job.queue, run.job.tenant], rank(run)))

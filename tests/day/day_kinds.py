@@ -181,8 +181,15 @@ def parents(plan):
     """More parents wait for children than there are slots."""
     plan.join(2)
     child_s = plan.weighted({0.01: 8, 2: 1})
-    plan.stream("parent", 0.8, 0, 18, (0.01, 0.01), between="children",
-                children=lambda: [child_s() for _ in range(plan.chance.choice((1, 1, 4)))])
+    plan.stream(
+        "parent",
+        0.8,
+        0,
+        18,
+        (0.01, 0.01),
+        between="children",
+        children=lambda: [child_s() for _ in range(plan.chance.choice((1, 1, 4)))],
+    )
     plan.push("parent", 8, [(0.01, 0.01)] * 10, between="children", children=[0.05])
     plan.stream("plain", 2, 0, 18, 0.02, name="other")
 
@@ -276,8 +283,12 @@ _BACKLOG_JOB_S = 0.1
 _SPARE_SLOTS = 6
 _PLAIN_JOB_S = 0.2
 _BEHIND_S = 4
-_BACKLOG_LIMITS = {"rate": {"running": 6, "rate": 2}, "limit1": {"running": 1}, "limit3": {"running": 3},
-                   "limit20": {"running": 20}}
+_BACKLOG_LIMITS = {
+    "rate": {"running": 6, "rate": 2},
+    "limit1": {"running": 1},
+    "limit3": {"running": 3},
+    "limit20": {"running": 20},
+}
 
 
 def backlog(plan, limits, nodes, *, is_behind):

@@ -69,6 +69,7 @@ def play_day(options, name):
 
 def exit_on_signals():
     """Unwind on SIGTERM and Ctrl-C, so that nodes and servers are stopped. A second signal does not cut that short."""
+
     def unwind(number, _frame):
         for one in signal.SIGTERM, signal.SIGINT:
             signal.signal(one, lambda *_: None)
@@ -79,17 +80,32 @@ def exit_on_signals():
 
 
 def parse_options():
-    parser = argparse.ArgumentParser(prog="make day", description=f"{__doc__} Give these arguments in ARGS.",
-                                     epilog=f"Days: {', '.join(DAYS)}.")
+    parser = argparse.ArgumentParser(
+        prog="make day", description=f"{__doc__} Give these arguments in ARGS.", epilog=f"Days: {', '.join(DAYS)}."
+    )
     parser.add_argument("days", nargs="*", metavar="DAY", help="a name, or a pattern such as 'limit*' (default: all)")
     parser.add_argument("--store", choices=STORES, default="postgresql", help="default: %(default)s")
-    parser.add_argument("--executor", choices=list(APPS), default="process",
-                        help="celery-late is Celery with acks_late (default: %(default)s)")
+    parser.add_argument(
+        "--executor",
+        choices=list(APPS),
+        default="process",
+        help="celery-late is Celery with acks_late (default: %(default)s)",
+    )
     parser.add_argument("--seed", type=int, default=1, help="default: %(default)s")
-    parser.add_argument("--bound", type=float, default=BOUND_S, metavar="SECONDS",
-                        help="how long a job may wait beside an idle slot (default: %(default)s)")
-    parser.add_argument("--parallel", type=int, default=1, metavar="N",
-                        help="days that play at once, each with its own server (default: %(default)s)")
+    parser.add_argument(
+        "--bound",
+        type=float,
+        default=BOUND_S,
+        metavar="SECONDS",
+        help="how long a job may wait beside an idle slot (default: %(default)s)",
+    )
+    parser.add_argument(
+        "--parallel",
+        type=int,
+        default=1,
+        metavar="N",
+        help="days that play at once, each with its own server (default: %(default)s)",
+    )
     parser.add_argument("--keep", action="store_true", help="keep the runs and logs of days that passed, too")
     options = parser.parse_intermixed_args()
     if not options.bound > 0 or options.parallel < 1:

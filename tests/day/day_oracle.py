@@ -55,8 +55,11 @@ def judge(plan, runs, end_s, bound_s=BOUND_S):
 
 def deliveries(plan, runs):
     """Return for each backlogged key the share of its allowance that was used between its first and last start."""
-    return {key: _delivery(limit, [run for run in runs if run.job.limit == key and run.start_s < NEVER])
-            for key, limit in plan.limits.items() if limit.backlogged}
+    return {
+        key: _delivery(limit, [run for run in runs if run.job.limit == key and run.start_s < NEVER])
+        for key, limit in plan.limits.items()
+        if limit.backlogged
+    }
 
 
 def _delivery(limit, runs):
@@ -81,12 +84,21 @@ class _Oracle:
         self._found = {}
 
     def judge(self, runs):
-        steps = {_END: self._state.end, _DUE: self._state.add, _EXPIRY: self._state.remove, _START: self._start,
-                 _SAMPLE: self._sample}
+        steps = {
+            _END: self._state.end,
+            _DUE: self._state.add,
+            _EXPIRY: self._state.remove,
+            _START: self._start,
+            _SAMPLE: self._sample,
+        }
         timeline = [(number * _SAMPLE_S, _SAMPLE, number * _SAMPLE_S) for number in range(int(self._end_s / _SAMPLE_S))]
         for run in runs:
-            timeline += [(run.due_s, _DUE, run), (run.job.expired_s, _EXPIRY, run), (run.start_s, _START, run),
-                         (run.end_s, _END, run)]
+            timeline += [
+                (run.due_s, _DUE, run),
+                (run.job.expired_s, _EXPIRY, run),
+                (run.start_s, _START, run),
+                (run.end_s, _END, run),
+            ]
         for _, step, subject in sorted((one for one in timeline if one[0] < NEVER), key=lambda one: one[:2]):
             steps[step](subject)
         for run in runs:

@@ -22,8 +22,13 @@ from kit import eventually
 import callboard
 
 STORES = ("sqlite", "postgresql", "mariadb", "mysql", "redis")
-APPS = {"process": "day_app", "thread": "day_app", "asyncio": "day_app_asyncio", "celery": "day_app_celery",
-        "celery-late": "day_app_celery"}
+APPS = {
+    "process": "day_app",
+    "thread": "day_app",
+    "asyncio": "day_app_asyncio",
+    "celery": "day_app_celery",
+    "celery-late": "day_app_celery",
+}
 """The app of each executor. `celery-late` is Celery with acks_late."""
 _HERE = Path(__file__).parent
 _LAUNCH = _HERE.parent / "servers" / "launch.py"
@@ -88,13 +93,26 @@ class _Nodes:
     def start(self, node):
         app = APPS[self._executor]
         how = ["--celery", app] if self._executor.startswith("celery") else ["--app", app, "--executor", self._executor]
-        command = [sys.executable, "-m", "callboard", "node", *how, "--node-id", node.name,
-                   "--queue", f"{','.join(node.queues)}:{node.events[0].slots}"]
+        command = [
+            sys.executable,
+            "-m",
+            "callboard",
+            "node",
+            *how,
+            "--node-id",
+            node.name,
+            "--queue",
+            f"{','.join(node.queues)}:{node.events[0].slots}",
+        ]
         ends_with_us = [sys.executable, "-I", "-S", _LAUNCH, os.getpid(), os.getuid(), os.getgid(), int(signal.SIGKILL)]
         with self._log(node).open("w") as log:
             self._processes[node] = subprocess.Popen(
-                [*map(str, ends_with_us), *command], cwd=self._folder, stdout=log, stderr=log,
-                env=os.environ | {"DAY_NODE": node.name})
+                [*map(str, ends_with_us), *command],
+                cwd=self._folder,
+                stdout=log,
+                stderr=log,
+                env=os.environ | {"DAY_NODE": node.name},
+            )
 
     def ready_at(self, node):
         """Return the wall time at which a node logged that it is ready, or None."""
@@ -209,8 +227,15 @@ class _Player:
         first = jobs[0]
         definition = _undeployed if first.name == UNDEPLOYED else getattr(self._app, first.name)
         calls = [definition.bind(*_arguments(job)) for job in jobs]
-        options = {"queue": first.queue, "priority": first.priority, "delay": first.delay_s, "tenant": first.tenant,
-                   "limit": first.limit, "serial": first.serial, "expires": first.expires_s}
+        options = {
+            "queue": first.queue,
+            "priority": first.priority,
+            "delay": first.delay_s,
+            "tenant": first.tenant,
+            "limit": first.limit,
+            "serial": first.serial,
+            "expires": first.expires_s,
+        }
         options = {name: value for name, value in options.items() if value and value != NEVER}
         sent_s = self._now_s()
         if len(calls) == 1:
@@ -226,8 +251,12 @@ class _Player:
             job.tenant = None
             job.sent_s = self._now_s()
             getattr(self._app, job.name).apply_async(
-                (job.number, job.durations_s, job.gap_s), queue=job.queue, priority=0 if job.priority else 5,
-                countdown=job.delay_s or None, expires=None if job.expires_s == NEVER else job.expires_s)
+                (job.number, job.durations_s, job.gap_s),
+                queue=job.queue,
+                priority=0 if job.priority else 5,
+                countdown=job.delay_s or None,
+                expires=None if job.expires_s == NEVER else job.expires_s,
+            )
             job.pushed_s = self._now_s()
 
     def _is_complete(self):

@@ -13,8 +13,10 @@ _ROW = "  {:<20}{:>6}  {:>7}{:>7}{:>9}    {:>12}{:>7}{:>9}"
 def report_lines(plan, runs, ideal_runs, findings):
     lines = [_ROW.format("waits in seconds", "starts", "median", "p95", "longest", "ideal median", "p95", "longest")]
     waits_s, ideal_waits_s = _waits_s(runs), _waits_s(ideal_runs)
-    lines += [_ROW.format(group, len(waits_s[group]), *_spread(waits_s[group]), *_spread(ideal_waits_s[group]))
-              for group in ideal_waits_s | waits_s]
+    lines += [
+        _ROW.format(group, len(waits_s[group]), *_spread(waits_s[group]), *_spread(ideal_waits_s[group]))
+        for group in ideal_waits_s | waits_s
+    ]
     ideal_shares = deliveries(plan, ideal_runs)
     for key, share in deliveries(plan, runs).items():
         lines.append(f"  the limit delivered {share:.1%} of what it allows (ideal: {ideal_shares[key]:.1%})")

@@ -22,8 +22,10 @@ def notes_of(plan, *starts_s, node="n0"):
     notes = []
     for job, start_s in zip(plan.jobs, starts_s, strict=True):
         if start_s < NEVER:
-            notes += [Note("start", job.number, 0, start_s, node),
-                      Note("end", job.number, 0, start_s + job.durations_s[0], node)]
+            notes += [
+                Note("start", job.number, 0, start_s, node),
+                Note("end", job.number, 0, start_s + job.durations_s[0], node),
+            ]
     return notes
 
 
@@ -62,8 +64,12 @@ BROKEN = [  # the finding, a plan, the starts of a right schedule, and those of 
     ("overtaken", with_later_push({"tenant": "quiet"}, {"tenant": "noisy"}), (0, 4, 7), (0, 7, 4)),
     ("unused", small_day(20, [1] * 20), [0.6] * 20, [1.9] * 20),
     ("underdelivered", small_day(2, [1] * 3, Limit(running=1, backlogged=True)), (0, 1.1, 2.2), (0, 1.1, 2.3)),
-    ("underdelivered", small_day(2, [0.1] * 4, Limit(running=9, rate=2, backlogged=True)),
-     (0, 0, 1.1, 1.1), (0, 0, 1.1, 1.2)),
+    (
+        "underdelivered",
+        small_day(2, [0.1] * 4, Limit(running=9, rate=2, backlogged=True)),
+        (0, 0, 1.1, 1.1),
+        (0, 0, 1.1, 1.2),
+    ),
     ("incomplete", small_day(1, [1, 1]), (0, 1), (0, NEVER)),
     ("early", small_day(1, [1], delay_s=5), (5,), (4.9,)),
     ("expired", small_day(1, [5, 1], expires_s=2), (0, NEVER), (0, 5)),
@@ -105,9 +111,16 @@ def test_a_second_run_is_a_finding():
     assert kinds_found(plan, notes_of(plan, 0) + notes_of(plan, 2)) == {"twice"}
 
 
-@pytest.mark.parametrize(("again_s", "kinds"), [
-    ((11, 11), set()), ((14.9, 14.9), set()), ((15.2, 15.2), {"idle"}), ((2, 4.2), {"idle"}),
-    ((NEVER, NEVER), {"incomplete"})])
+@pytest.mark.parametrize(
+    ("again_s", "kinds"),
+    [
+        ((11, 11), set()),
+        ((14.9, 14.9), set()),
+        ((15.2, 15.2), {"idle"}),
+        ((2, 4.2), {"idle"}),
+        ((NEVER, NEVER), {"incomplete"}),
+    ],
+)
 def test_lost_jobs_are_owed_a_start_once_their_nodes_session_has_ended(again_s, kinds):
     plan = small_day(2, [5, 5])
     plan.join(2)

@@ -56,8 +56,9 @@ class Fleets:
         self.shown = []
         self._made, self._homes, self._numbers = [], [], itertools.count()
 
-    def __call__(self, *plants, kind="sqlite", clock_s=None, proxied=False, cluster=STORE, cluster_options=None,
-                 **settings):
+    def __call__(
+        self, *plants, kind="sqlite", clock_s=None, proxied=False, cluster=STORE, cluster_options=None, **settings
+    ):
         """Make one."""
         folder = self.home / f"fleet-{next(self._numbers)}"
         if kind != "sqlite":

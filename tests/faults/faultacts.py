@@ -47,8 +47,9 @@ class Reader:
             self._read[path] = self._read.get(path, 0) + len(whole[0]) + len(whole[1])
             for line in whole[0].decode().splitlines():
                 name, epoch, sent_s, answered_s, outcome, jobs = line.split()
-                self._operations.append(Operation(label, name, int(epoch), float(sent_s), float(answered_s),
-                                                  outcome, int(jobs)))
+                self._operations.append(
+                    Operation(label, name, int(epoch), float(sent_s), float(answered_s), outcome, int(jobs))
+                )
         self._operations.sort(key=lambda operation: operation.answered_s)
         return list(self._operations)
 
@@ -67,14 +68,18 @@ def check_one_leader(operations):
     by_epoch = {}
     for operation in accepted:
         first = by_epoch.setdefault(operation.epoch, operation.label)
-        hold(first == operation.label, "G4",
-             f"two nodes acted in epoch {operation.epoch}: {first} and {operation.label}")
+        hold(
+            first == operation.label, "G4", f"two nodes acted in epoch {operation.epoch}: {first} and {operation.label}"
+        )
     answered = [action.answered_s for action in accepted]
     newest = list(itertools.accumulate((action.epoch for action in accepted), max))
     for operation in accepted:
         before = bisect.bisect_left(answered, operation.sent_s)
-        hold(not before or newest[before - 1] <= operation.epoch, "G4",
-             f"epoch {newest[max(0, before - 1)]} was acting when an act of an older one was accepted: {operation}")
+        hold(
+            not before or newest[before - 1] <= operation.epoch,
+            "G4",
+            f"epoch {newest[max(0, before - 1)]} was acting when an act of an older one was accepted: {operation}",
+        )
 
 
 def refused(operations):
@@ -84,15 +89,26 @@ def refused(operations):
 
 def first_assign(operations, after_s, epoch=0):
     """The first act after that instant, of that epoch or a later one, that gave jobs to nodes; or None."""
-    return next((operation for operation in operations
-                 if operation.accepted and operation.jobs and operation.sent_s > after_s and operation.epoch >= epoch),
-                None)
+    return next(
+        (
+            operation
+            for operation in operations
+            if operation.accepted and operation.jobs and operation.sent_s > after_s and operation.epoch >= epoch
+        ),
+        None,
+    )
 
 
 def first_term(operations, epoch):
     """The first term that began behind an epoch; or None."""
-    return next((operation for operation in operations
-                 if operation.accepted and operation.name == "begin_term" and operation.epoch > epoch), None)
+    return next(
+        (
+            operation
+            for operation in operations
+            if operation.accepted and operation.name == "begin_term" and operation.epoch > epoch
+        ),
+        None,
+    )
 
 
 def caught_assigning(nodes):

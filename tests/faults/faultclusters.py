@@ -15,8 +15,17 @@ from servers.proxy import Proxy
 STORE = "store"
 """The cluster is in the job store's own database."""
 SERVICES = ("redis", "etcd", "consul", "zookeeper")
-PAIRS = (("sqlite", STORE), ("postgresql", STORE), ("mariadb", STORE), ("redis", STORE), ("mysql", STORE),
-         ("sqlite", "redis"), ("postgresql", "etcd"), ("sqlite", "consul"), ("postgresql", "zookeeper"))
+PAIRS = (
+    ("sqlite", STORE),
+    ("postgresql", STORE),
+    ("mariadb", STORE),
+    ("redis", STORE),
+    ("mysql", STORE),
+    ("sqlite", "redis"),
+    ("postgresql", "etcd"),
+    ("sqlite", "consul"),
+    ("postgresql", "zookeeper"),
+)
 """A kind of store, and where its cluster is: each backend once, on a store that is none of its own."""
 
 
@@ -63,10 +72,14 @@ def on_clusters(*short: str, services: bool = False, mutants: tuple[tuple[str, s
         services: no cluster in a store.
         mutants: further cases (kind, cluster, mutant); `mutant` is parametrized too then.
     """
-    cases = [(kind, cluster, "") for kind, cluster in PAIRS
-             if (FULL or (f"{STORE}:{kind}" if cluster == STORE else cluster) in short)
-             and not (services and cluster == STORE)]
+    cases = [
+        (kind, cluster, "")
+        for kind, cluster in PAIRS
+        if (FULL or (f"{STORE}:{kind}" if cluster == STORE else cluster) in short)
+        and not (services and cluster == STORE)
+    ]
     names, width = ("kind", "cluster", "mutant"), 3 if mutants else 2
     cases += mutants
-    return pytest.mark.parametrize(names[:width], [case[:width] for case in cases],
-                                   ids=["-".join(filter(None, case)) for case in cases])
+    return pytest.mark.parametrize(
+        names[:width], [case[:width] for case in cases], ids=["-".join(filter(None, case)) for case in cases]
+    )

@@ -88,13 +88,17 @@ class StoreFile:
     def rows(self):
         """Every job by its id."""
         sql = f"SELECT id, state, attempts, losses, epoch, seq, error FROM {JOBS}"  # noqa: S608 - ours
-        return {row[0]: Row(*row[:4], None if row[4] is None else (row[4], row[5]), row[6] or b"")
-                for row in self._db.execute(sql)}
+        return {
+            row[0]: Row(*row[:4], None if row[4] is None else (row[4], row[5]), row[6] or b"")
+            for row in self._db.execute(sql)
+        }
 
     def unfinished(self):
         """Jobs that have not ended."""
-        sql = ("SELECT (SELECT coalesce(sum(till - first), 0) FROM callboard_waits) "
-               "+ (SELECT coalesce(sum(till - first), 0) FROM callboard_hands)")
+        sql = (
+            "SELECT (SELECT coalesce(sum(till - first), 0) FROM callboard_waits) "
+            "+ (SELECT coalesce(sum(till - first), 0) FROM callboard_hands)"
+        )
         return self._db.execute(sql).fetchone()[0]
 
     def states(self):
@@ -197,8 +201,12 @@ class History:
     def check_once(self, promise):
         """No job started twice."""
         twice = {job: runs for job, runs in self.by_job.items() if len(runs) > 1}
-        hold(not twice, promise, f"{len(twice)} jobs started more than once: {list(twice.values())[:3]}; "
-                                 f"sessions of living nodes that were ended: {self.ended_alive()}")
+        hold(
+            not twice,
+            promise,
+            f"{len(twice)} jobs started more than once: {list(twice.values())[:3]}; "
+            f"sessions of living nodes that were ended: {self.ended_alive()}",
+        )
 
     def check_tokens(self, promise):
         """A token names one start of one job; a later start has a higher one; a higher one has started last."""
@@ -206,8 +214,11 @@ class History:
         hold(len(tokens) == len(set(tokens)), promise, "a token was used for two starts")
         for job, runs in self.by_job.items():
             by_time = sorted(runs, key=lambda run: run.start_s)
-            hold([run.token for run in by_time] == sorted(run.token for run in runs), promise,
-                 f"an older assignment of {job} started after a newer one: {by_time}")
+            hold(
+                [run.token for run in by_time] == sorted(run.token for run in runs),
+                promise,
+                f"an older assignment of {job} started after a newer one: {by_time}",
+            )
 
     def check_epochs(self, promise):
         """Each epoch had one node; and what the store accepted, in the order of its numbers, is of epochs that rise."""
@@ -264,12 +275,21 @@ class History:
             hold(not wrong, promise, f"{row.id} is charged for a run that never started: {wrong}; {row}")
             free = (started & dropped) - lost
             late = row.losses - len(lost) if self._file.lands_late else 0
-            hold(0 <= late <= len(free) and row.losses == len(lost) + late, promise,
-                 f"{row.id} has {row.losses} losses, but had started on {len(lost)} nodes that died: {row}")
-            hold(row.attempts == len(started - dropped), promise,
-                 f"{row.id} has {row.attempts} attempts, but {len(started - dropped)} starts ended otherwise: {row}")
-            hold(len(free) - late <= 1, promise,
-                 f"{row.id} started {len(free) - late} times on nodes that died, and paid nothing")
+            hold(
+                0 <= late <= len(free) and row.losses == len(lost) + late,
+                promise,
+                f"{row.id} has {row.losses} losses, but had started on {len(lost)} nodes that died: {row}",
+            )
+            hold(
+                row.attempts == len(started - dropped),
+                promise,
+                f"{row.id} has {row.attempts} attempts, but {len(started - dropped)} starts ended otherwise: {row}",
+            )
+            hold(
+                len(free) - late <= 1,
+                promise,
+                f"{row.id} started {len(free) - late} times on nodes that died, and paid nothing",
+            )
 
 
 def read_evidence(folder, last_bytes=0):

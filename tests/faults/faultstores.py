@@ -57,9 +57,9 @@ class Home:
 def with_mutants(*mutants: str, kinds: tuple[str, ...] = KINDS):
     """Parametrize `kind` and `mutant`: each store as it is, and the mutants, which are bugs of the SQLite store."""
     cases = [(kind, "") for kind in kinds] + [("sqlite", mutant) for mutant in mutants]
-    return pytest.mark.parametrize(("kind", "mutant"), cases, ids=[f"{kind}-{mutant}" if mutant else kind
-                                                                  for kind, mutant in cases])
-
+    return pytest.mark.parametrize(
+        ("kind", "mutant"), cases, ids=[f"{kind}-{mutant}" if mutant else kind for kind, mutant in cases]
+    )
 
 
 def on_stores(*short: str, settable: bool = False):

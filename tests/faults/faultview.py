@@ -22,8 +22,11 @@ class StoreView:
 
     def rows(self):
         """Every job by its id."""
-        return {job.id: Row(job.id, int(job.state), job.attempts, job.losses, job.token, job.error or b"")
-                for state in KEPT for job in self._jobs(state)}
+        return {
+            job.id: Row(job.id, int(job.state), job.attempts, job.losses, job.token, job.error or b"")
+            for state in KEPT
+            for job in self._jobs(state)
+        }
 
     def unfinished(self):
         """Jobs that have not ended. Stores count those that wait for keys, tenants or steps as delayed."""
@@ -62,14 +65,19 @@ class StoreView:
         view = self._view(process.pid)
         if view is None:
             return Death(process.label, None)
-        running, assigned = ([job for job in self._jobs(JobState(state)) if job.node == view.info.node]
-                             for state in (RUNNING, ASSIGNED))
+        running, assigned = (
+            [job for job in self._jobs(JobState(state)) if job.node == view.info.node] for state in (RUNNING, ASSIGNED)
+        )
         after = self._view(process.pid)
         if after is None or after.session != view.session:  # it ended while its jobs were read
             return Death(process.label, None)
-        return Death(process.label, view.session, {job.id: tuple(job.token) for job in running},
-                     {job.id: tuple(job.token) for job in assigned},
-                     frozenset(job.id for job in running if job.started_ms is not None))
+        return Death(
+            process.label,
+            view.session,
+            {job.id: tuple(job.token) for job in running},
+            {job.id: tuple(job.token) for job in assigned},
+            frozenset(job.id for job in running if job.started_ms is not None),
+        )
 
     def close(self):
         """The fleet's own queue is the same client, and is closed by it."""
@@ -82,4 +90,3 @@ class StoreView:
         while page := self._store.jobs(state, None, PAGE, before):
             yield from page
             before = page[-1].id
-

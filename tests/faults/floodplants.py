@@ -50,8 +50,12 @@ class Flood:
             seen = now
             self.sample()
             time.sleep(max(0.0, BURST_S - (time.monotonic() - begun_s)))
-        figures = {"sent": self.number, "refused": self.refused, "longest": self.longest,
-                   "handled": self.handled[0] - first}
+        figures = {
+            "sent": self.number,
+            "refused": self.refused,
+            "longest": self.longest,
+            "handled": self.handled[0] - first,
+        }
         part = self.figures.with_suffix(".part")
         part.write_text(json.dumps(figures))
         part.rename(self.figures)  # whole, or not there

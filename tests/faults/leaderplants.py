@@ -116,5 +116,11 @@ def all_jobs_are_brief():
     prefetch.BRIEF_MS = 600_000
 
 
-LEADER_PLANTS = (leader_operations, no_epoch_check, epoch_checked_apart, any_cluster_leads, keeps_its_lease,
-                 all_jobs_are_brief)
+LEADER_PLANTS = (
+    leader_operations,
+    no_epoch_check,
+    epoch_checked_apart,
+    any_cluster_leads,
+    keeps_its_lease,
+    all_jobs_are_brief,
+)

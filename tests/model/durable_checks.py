@@ -17,8 +17,12 @@ FIRST_SEED = int(os.environ.get("MODEL_SEED", "0"))
 def disturbed_variants(model):
     """Return the disturbances that can be added to a program: at the point of its last one, or later."""
     points, earlier = list(model.points), model.program.disturbances
-    return [(action, point) for point in points[points.index(earlier[-1].point) if earlier else 0:]
-            for action in model.points[point] if (action, point) not in earlier]
+    return [
+        (action, point)
+        for point in points[points.index(earlier[-1].point) if earlier else 0 :]
+        for action in model.points[point]
+        if (action, point) not in earlier
+    ]
 
 
 def model_of(seed, *, transactions=True, disturbances=(0, 1, 1, 2, 2, 3, 4)):
@@ -38,7 +42,7 @@ def restarted_models(seed):
     """Return a program with a fork, and with a rerun, at a random point after its other disturbances."""
     model, rng = model_of(seed, disturbances=(0, 0, 1, 2)), random.Random(seed)
     points, earlier = list(model.points), model.program.disturbances
-    later = points[points.index(earlier[-1].point) + 1:] if earlier else points
+    later = points[points.index(earlier[-1].point) + 1 :] if earlier else points
     chosen = dict(one for one in rng.sample(model.restarts, len(model.restarts)) if one[1] in later)
     return [one for one in (Model(model.program.disturbed(*pair)) for pair in chosen.items()) if one.is_determined]
 
@@ -52,8 +56,14 @@ def differences_at_writes(model):
     """Lose a node before and after each write. That has to look like no loss, or like one at some point."""
     with executed(model) as world:
         writes = world.writes
-    allowed = [model, *(Model(model.program.disturbed("lose", point))
-                        for point, actions in model.points.items() if "crash" in actions)]
+    allowed = [
+        model,
+        *(
+            Model(model.program.disturbed("lose", point))
+            for point, actions in model.points.items()
+            if "crash" in actions
+        ),
+    ]
     for write in range(1, writes + 1):
         with executed(model, write) as world:
             if all(map(world.differences, allowed)):
@@ -71,8 +81,9 @@ def shrunk(model, differences, differences_of):
 
 def report(seed, model, differences):
     disturbances = [f"# {action}: {' '.join(point).strip()}" for action, point in model.program.disturbances]
-    return "\n".join([f"seed {seed} differs from the model", "", source_of(model.program), "", *disturbances,
-                      *differences])
+    return "\n".join(
+        [f"seed {seed} differs from the model", "", source_of(model.program), "", *disturbances, *differences]
+    )
 
 
 def check(seed, model, differences_of=differences_in_memory):

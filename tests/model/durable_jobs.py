@@ -50,8 +50,14 @@ def never_due():
 @lru_cache(maxsize=64)
 def compiled(source):
     defined = {}
-    names = {"asyncio": asyncio, "charge": charge, "event": callboard.event, "PermanentError": PermanentError,
-             "Snooze": Snooze, "TimeLimitExceeded": TimeLimitExceeded}
+    names = {
+        "asyncio": asyncio,
+        "charge": charge,
+        "event": callboard.event,
+        "PermanentError": PermanentError,
+        "Snooze": Snooze,
+        "TimeLimitExceeded": TimeLimitExceeded,
+    }
     exec(source, names, defined)  # noqa: S102 - the test's own program
     return defined.popitem()[1]
 
@@ -184,9 +190,12 @@ class StepFunction:
         if not step.attempts:
             return function
         begin = self.transaction if step.blocks else self.atransaction
-        return callboard.step(max_attempts=step.attempts, retry_after=int(step.backoff),
-                              **{"timeout": self.run.timer_s} if step.by == "timeout" else {},
-                              **{"transaction": begin} if step.transaction else {})(function)
+        return callboard.step(
+            max_attempts=step.attempts,
+            retry_after=int(step.backoff),
+            **{"timeout": self.run.timer_s} if step.by == "timeout" else {},
+            **{"transaction": begin} if step.transaction else {},
+        )(function)
 
     def begin(self):
         count = self.run.call("effect", self.step.name)
@@ -298,8 +307,14 @@ def define(is_async, strict, timeout_s):
         return await compiled(run.source)(run.job, run)
 
     name = definition_name(is_async, strict, timeout_s)
-    return name, callboard.job(awaiting if is_async else plain, name=name, strict=strict, timeout=timeout_s,
-                               max_attempts=JOB_ATTEMPTS, retry_after=0)
+    return name, callboard.job(
+        awaiting if is_async else plain,
+        name=name,
+        strict=strict,
+        timeout=timeout_s,
+        max_attempts=JOB_ATTEMPTS,
+        retry_after=0,
+    )
 
 
 def definition_name(is_async, strict, timeout_s):

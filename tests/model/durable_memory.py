@@ -167,8 +167,11 @@ class MemoryWorld(World):
     def guarded_write(self, changes, epoch=None, **options):
         run = changes[0].run if changes else None
         if threading.current_thread().name == "callboard-emit":  # one write for several runs, of which some may live
-            return self.write([one._replace(run=(one.run[0], Token(0, 0))) if one.run[1] in self.dead else one
-                               for one in changes], epoch, **options)
+            return self.write(
+                [one._replace(run=(one.run[0], Token(0, 0))) if one.run[1] in self.dead else one for one in changes],
+                epoch,
+                **options,
+            )
         counts = run or epoch
         if counts:
             self.count_write(run)

@@ -169,8 +169,9 @@ class Model:
         for action in chosen:
             if action not in (*self.points[point], "lose"):
                 return
-            self.operate("resume" if (phase, action) == ("refused", "retry") else action, job,
-                         is_running="crash" in actions)
+            self.operate(
+                "resume" if (phase, action) == ("refused", "retry") else action, job, is_running="crash" in actions
+            )
             more = action in OPERATIONS and phase != "refused" and (job.state == "live" or "crash" not in actions)
             self.points[point] = self.determined(job, phase, actions) if more else []
         stops = "timeout" in chosen or (was_live and job.state != "live")
@@ -197,8 +198,9 @@ class Model:
         possible = {
             "cancel": not is_undo and job.state == "live",
             "cancel main": job is not main and main.state == "live",
-            "retry": main.state == "failed" and not self.races_on_retry and (
-                phase == "settled" or (is_undo and main.undone)),
+            "retry": main.state == "failed"
+            and not self.races_on_retry
+            and (phase == "settled" or (is_undo and main.undone)),
             "reuse id": main.state != "live",
             "purge": LEFT not in main.waits,
         }
@@ -277,8 +279,12 @@ class Model:
 
     def rewind(self, job, kept):  # F1
         job.published = None  # P3
-        job.mailbox = {name: event for name, event in job.mailbox.items() if name in kept or not (
-            name in job.waits or (event.taker not in (None, job) and job.children.keys() - kept))}
+        job.mailbox = {
+            name: event
+            for name, event in job.mailbox.items()
+            if name in kept
+            or not (name in job.waits or (event.taker not in (None, job) and job.children.keys() - kept))
+        }
         job.results = {name: value for name, value in job.results.items() if name in kept}
         job.errors = {name: error for name, error in job.errors.items() if name in kept}
         job.children = {name if name in kept else f"earlier {name}": child for name, child in job.children.items()}
@@ -338,7 +344,7 @@ class Model:
         return job.code.strict
 
     def run_once(self, job, run):
-        del job.stream[max((at + 1 for at, (step, _) in enumerate(job.stream) if step), default=0):]  # V4
+        del job.stream[max((at + 1 for at, (step, _) in enumerate(job.stream) if step), default=0) :]  # V4
         try:
             self.function(job, run)
         except (Error, Stop) as error:
@@ -616,7 +622,7 @@ class Model:
 
     def emit(self, job, _, name):  # V4
         earlier = [value for step, value in job.stream if not step]
-        if earlier[job.run.emitted:][:1] != [name]:
+        if earlier[job.run.emitted :][:1] != [name]:
             job.stream.append(("", name))
         job.run.emitted += 1
 
@@ -700,7 +706,7 @@ class Model:
                 self.point(job, "asleep in", name, OPERATIONS)
                 self.wake(job)
                 job.inbox += batch
-            job.results[name], job.inbox = job.inbox[:statement.count], job.inbox[statement.count:]
+            job.results[name], job.inbox = job.inbox[: statement.count], job.inbox[statement.count :]
             job.takes.append(name)
         return job.results[name]
 
@@ -764,8 +770,16 @@ class Model:
 
 
 STATEMENTS = {
-    programs.Step: Model.step, programs.Miswritten: Model.miswritten, programs.Drift: Model.drift,
-    programs.Sleep: Model.timer, programs.Receive: Model.receive, programs.Compensate: Model.compensate,
-    programs.Emit: Model.emit, programs.ChangeState: Model.change_state, programs.Raise: Model.throw,
-    programs.Child: Model.child, programs.Race: Model.race, programs.Take: Model.take,
+    programs.Step: Model.step,
+    programs.Miswritten: Model.miswritten,
+    programs.Drift: Model.drift,
+    programs.Sleep: Model.timer,
+    programs.Receive: Model.receive,
+    programs.Compensate: Model.compensate,
+    programs.Emit: Model.emit,
+    programs.ChangeState: Model.change_state,
+    programs.Raise: Model.throw,
+    programs.Child: Model.child,
+    programs.Race: Model.race,
+    programs.Take: Model.take,
 }

@@ -41,6 +41,7 @@ class NodeWorld(World):
 
     def begin(self, label, *more):
         """Hold a race's slow child until the fast one sleeps, so that no cancel finds that one running."""
+
         def is_ready():
             has_started = (self.ids.get(fast), (fast, "gate", "start")) in self.sent
             return has_started or (fast in self.questions and self.status(fast) in ASLEEP)
@@ -87,8 +88,10 @@ class NodeWorld(World):
             self.wait_until(lambda n=effects: self.answer() or len(self.log) > n or condition(), "the program goes on")
 
     def is_idle(self):
-        return not any(row.delayed or row.ready or row.running or row.assigned
-                       for row in self.queue.store.counts([self.queue_name]))
+        return not any(
+            row.delayed or row.ready or row.running or row.assigned
+            for row in self.queue.store.counts([self.queue_name])
+        )
 
     def rows(self):
         if self.cluster.database is None:
@@ -127,8 +130,11 @@ class Cluster(ExitStack):
         for name in (names := [f"queue-{number}" for number in range(AT_A_TIME)]):
             self.queues.put(name)
         pool = ",".join(f"{name}=1" for name in (*names, SPARED)) + f":{AT_A_TIME}"
-        env = Place(Path.cwd()).env | {"CALLBOARD_STORE": url, "DATABASE_URL": url,
-                                       "PYTHONPATH": str(Path(__file__).parent)}
+        env = Place(Path.cwd()).env | {
+            "CALLBOARD_STORE": url,
+            "DATABASE_URL": url,
+            "PYTHONPATH": str(Path(__file__).parent),
+        }
         self.nodes = []
         for name in ("first", "second"):
             flags = ("--app", "durable_node_app", "--node-id", name, "--queue", pool, "--stop-grace", "1")
@@ -149,6 +155,7 @@ class Cluster(ExitStack):
 
     def differences_of_all(self, models):
         """Run the programs of these seeds. One that prunes runs alone, because a prune reaches every queue."""
+
         def run(seed):
             return seed, self.differences(f"seed-{seed}", models[seed])
 

@@ -205,8 +205,23 @@ class Generator:
     def __init__(self, rng, *, transactions):
         self.rng, self.transactions, self.numbers = rng, transactions, itertools.count(1)
         self.serial, self.strictness = self.chance(0.3), rng.choice((0, 0.5, 1))
-        weights = {Step: 8, Miswritten: 0.6, Drift: 0.6, Sleep: 1, Receive: 4, Compensate: 5, Emit: 2, Raise: 1,
-                   ChangeState: 4 * self.serial, Except: 4, Finally: 2, Loop: 1, Child: 4, Take: 3, Race: 1}
+        weights = {
+            Step: 8,
+            Miswritten: 0.6,
+            Drift: 0.6,
+            Sleep: 1,
+            Receive: 4,
+            Compensate: 5,
+            Emit: 2,
+            Raise: 1,
+            ChangeState: 4 * self.serial,
+            Except: 4,
+            Finally: 2,
+            Loop: 1,
+            Child: 4,
+            Take: 3,
+            Race: 1,
+        }
         self.weights = {kind: weight * rng.choice((0.2, 1, 3)) for kind, weight in weights.items()}
         self.statements_left = rng.randint(3, 10)
 
@@ -220,8 +235,9 @@ class Generator:
         return Program(self.job("main", 0), self.serial)
 
     def job(self, name, depth):
-        job = Job(name, (), self.chance(0.4), self.chance(self.strictness),
-                  self.pick(*["commits"] * 6, "fails", "swallows"))
+        job = Job(
+            name, (), self.chance(0.4), self.chance(self.strictness), self.pick(*["commits"] * 6, "fails", "swallows")
+        )
         kinds = [kind for kind in self.weights if not (depth and kind is ChangeState)]
         last = (Raise("end", permanent=True, times=self.pick(1, ALWAYS)),) * self.chance(0.15 if depth else 0.3)
         return replace(job, body=self.block(job, depth, kinds, 1 if depth else 2) + last)
@@ -247,9 +263,13 @@ class Generator:
         return {
             Step: lambda: self.step(name, job, may_sleep=Sleep in kinds),
             Miswritten: lambda: Miswritten(name, self.pick("lambda", "direct", *["unawaited"] * job.is_async)),
-            Receive: lambda: Receive(name, self.pick("early", "late", "late", "never"), self.chance(0.6),
-                                     self.pick("receive", "wait_first", *["wait_for"] * job.is_async),
-                                     self.pick("", "approved", "approved")),
+            Receive: lambda: Receive(
+                name,
+                self.pick("early", "late", "late", "never"),
+                self.chance(0.6),
+                self.pick("receive", "wait_first", *["wait_for"] * job.is_async),
+                self.pick("", "approved", "approved"),
+            ),
             Drift: lambda: Drift(name, numbered=number % 3 > 0, explicit=number % 4 > 0, becomes_take=number % 5 == 0),
             Take: lambda: Take(name, self.pick(1, 1, 2), self.pick(0, 1, 3), self.chance(0.5)),
             Compensate: lambda: Compensate(name, self.pick(0, 0, 0, 1, ALWAYS)),
@@ -258,8 +278,9 @@ class Generator:
             Finally: lambda: Finally(name, block(), block(0, (Sleep, Receive, Take, Drift, Child, Race))),
             Loop: lambda: Loop(name, block(without=(Loop,))),
             Child: lambda: Child(name, self.job(name, depth), self.chance(0.65)),
-            Race: lambda: Race(name, self.job(f"{name}_slow", depth), self.job(f"{name}_fast", depth),
-                               self.chance(0.5)),
+            Race: lambda: Race(
+                name, self.job(f"{name}_slow", depth), self.job(f"{name}_fast", depth), self.chance(0.5)
+            ),
         }.get(kind, lambda: kind(name))()
 
     def step(self, name, job, *, may_sleep):
@@ -267,13 +288,22 @@ class Generator:
         ways = ["error"] * 3 + ["snooze"] * (fails < ALWAYS) + ["timeout"] * bool(attempts)
         by = self.pick(*ways, *["wait_for"] * job.is_async) if fails else "error"
         transaction = self.chance(0.4) and attempts > 0
-        return Step(name, fails, by, attempts, self.chance(0.2) and attempts > 1 and may_sleep and by != "wait_for",
-                    transaction and self.transactions, self.chance(0.25) and not transaction, self.chance(0.2),
-                    self.pick("plain", "async", "thread") if job.is_async else "plain")
+        return Step(
+            name,
+            fails,
+            by,
+            attempts,
+            self.chance(0.2) and attempts > 1 and may_sleep and by != "wait_for",
+            transaction and self.transactions,
+            self.chance(0.25) and not transaction,
+            self.chance(0.2),
+            self.pick("plain", "async", "thread") if job.is_async else "plain",
+        )
 
 
 def is_valid(program):
     """Return False if shrinking has removed what another part needs."""
+
     def fits(part, job):
         options = set(vars(part).values())
         if not job.is_async and options & {"wait_for", "async", "thread", "unawaited"}:
@@ -300,7 +330,7 @@ def smaller(node):
         for index, part in enumerate(node):
             unwrapped = [part.body] if hasattr(part, "body") else []
             for middle in ((), *unwrapped, *((one,) for one in smaller(part))):
-                yield node[:index] + middle + node[index + 1:]
+                yield node[:index] + middle + node[index + 1 :]
     elif is_dataclass(node):
         for field in fields(node):
             value = getattr(node, field.name)

@@ -39,8 +39,11 @@ def indented(lines):
 
 
 def options_of(statement):
-    return "".join(f", {field.name}={value!r}" for field in fields(statement)[1:]
-                   if (value := getattr(statement, field.name)) != field.default)
+    return "".join(
+        f", {field.name}={value!r}"
+        for field in fields(statement)[1:]
+        if (value := getattr(statement, field.name)) != field.default
+    )
 
 
 class Writer:
@@ -75,8 +78,13 @@ class Writer:
         return [f"run.saw({self.step_call(step, name)})"]
 
     def miswritten(self, statement, name):
-        return [{"lambda": self.call("step", name, "lambda: charge()"), "direct": "charge()",
-                 "unawaited": f"job.astep({name}, charge)"}[statement.form]]
+        return [
+            {
+                "lambda": self.call("step", name, "lambda: charge()"),
+                "direct": "charge()",
+                "unawaited": f"job.astep({name}, charge)",
+            }[statement.form]
+        ]
 
     def drift(self, statement, name):
         name += " + ' 7'" * statement.numbered
@@ -84,8 +92,12 @@ class Writer:
         call = f"{function}, {argument}" if statement.explicit else f"lambda n={argument}, f={function}: f(n)"
         lines = [self.call("step", name, call)]
         if statement.becomes_take:
-            lines = [f"if run.has_passed('replay ' + {name}):", *indented([self.call("take", name, "0")]),
-                     "else:", *indented(lines)]
+            lines = [
+                f"if run.has_passed('replay ' + {name}):",
+                *indented([self.call("take", name, "0")]),
+                "else:",
+                *indented(lines),
+            ]
         return [*lines, self.call("receive", f"run.gate('replay ' + {name})")]
 
     def sleep(self, _, name):
@@ -119,18 +131,23 @@ class Writer:
         return [f"job.state[{name}] = job.state.get({name}, 0) + 1", "run.saw(sum(job.state.values()))"]
 
     def throw(self, statement, _):
-        return [f"if run.count('hook rolls back') < {statement.times}:",
-                f"    raise {'PermanentError' if statement.permanent else 'ValueError'}({statement.name!r})"]
+        return [
+            f"if run.count('hook rolls back') < {statement.times}:",
+            f"    raise {'PermanentError' if statement.permanent else 'ValueError'}({statement.name!r})",
+        ]
 
     def child(self, statement, name):
         policy = ["parent_close_policy='cancel'"] * statement.bound
         return [f"run.saw({self.call('run', name, f'run.bind({statement.name!r}, {name})', *policy)})"]
 
     def race(self, statement, name):
-        choices = ", ".join(f"{key!r}: run.bind('{statement.name}_{key}', {name} + ' {key}')"
-                            for key in ("slow", "fast"))
-        return [f"run.saw(({self.call('wait_first', name, f'{{{choices}}}')})[1])"
-                + "  # both complete" * statement.both_complete]
+        choices = ", ".join(
+            f"{key!r}: run.bind('{statement.name}_{key}', {name} + ' {key}')" for key in ("slow", "fast")
+        )
+        return [
+            f"run.saw(({self.call('wait_first', name, f'{{{choices}}}')})[1])"
+            + "  # both complete" * statement.both_complete
+        ]
 
     def loop(self, statement, _):
         self.in_loop = True
@@ -139,19 +156,36 @@ class Writer:
 
     def try_except(self, statement, _):
         kinds = WITH_STOPS if statement.catches_stop else "Exception"
-        return ["try:", *indented(self.block(statement.body)), f"except {kinds} as error:",
-                *indented(["run.caught(error)", *self.block(statement.handler)])]
+        return [
+            "try:",
+            *indented(self.block(statement.body)),
+            f"except {kinds} as error:",
+            *indented(["run.caught(error)", *self.block(statement.handler)]),
+        ]
 
     def try_finally(self, statement, name):
-        return ["try:", *indented(self.block(statement.body)), "finally:",
-                *indented([self.step_call(Step(statement.name), name), *self.block(statement.cleanup)])]
+        return [
+            "try:",
+            *indented(self.block(statement.body)),
+            "finally:",
+            *indented([self.step_call(Step(statement.name), name), *self.block(statement.cleanup)]),
+        ]
 
 
 WRITERS = {
     programs.Take: Writer.take,
-    programs.Step: Writer.step, programs.Miswritten: Writer.miswritten, programs.Drift: Writer.drift,
-    programs.Sleep: Writer.sleep, programs.Receive: Writer.receive, programs.Compensate: Writer.compensate,
-    programs.Emit: Writer.emit, programs.ChangeState: Writer.change_state, programs.Raise: Writer.throw,
-    programs.Child: Writer.child, programs.Race: Writer.race, programs.Loop: Writer.loop,
-    programs.Except: Writer.try_except, programs.Finally: Writer.try_finally,
+    programs.Step: Writer.step,
+    programs.Miswritten: Writer.miswritten,
+    programs.Drift: Writer.drift,
+    programs.Sleep: Writer.sleep,
+    programs.Receive: Writer.receive,
+    programs.Compensate: Writer.compensate,
+    programs.Emit: Writer.emit,
+    programs.ChangeState: Writer.change_state,
+    programs.Raise: Writer.throw,
+    programs.Child: Writer.child,
+    programs.Race: Writer.race,
+    programs.Loop: Writer.loop,
+    programs.Except: Writer.try_except,
+    programs.Finally: Writer.try_finally,
 }

@@ -33,8 +33,9 @@ class World:
     def __init__(self, model, client, name, queue_name):
         self.model, self.program, self.client, self.queue = model, model.program, client, client.queue
         self.name, self.queue_name = name, queue_name
-        self.code = {part.name: part for part in parts_of((self.program, self.program.reuser, FOLLOWER))
-                     if isinstance(part, Job)}
+        self.code = {
+            part.name: part for part in parts_of((self.program, self.program.reuser, FOLLOWER)) if isinstance(part, Job)
+        }
         self.ties = {part.name for part in parts_of(self.program) if isinstance(part, Race) and part.both_complete}
         self.effects, self.log, self.operations, self.errors = defaultdict(list), [], [], []
         self.ids, self.questions, self.reached, self.sent = {}, {}, set(), set()
@@ -49,8 +50,11 @@ class World:
     def status(self, label):
         state = self.queue.store.job_states([job_id := self.ids.get(label, "unknown")]).get(job_id)
         is_gone = state is None or state.name == "FORGOTTEN" or (label == "main" and "reuser" in self.ids)
-        if not is_gone and state.name == "FAILED" and self.queue.store.read_entries(
-                [ByIds("refused", [job_id])]).entries[0]:
+        if (
+            not is_gone
+            and state.name == "FAILED"
+            and self.queue.store.read_entries([ByIds("refused", [job_id])]).entries[0]
+        ):
             return "refused"
         return "gone" if is_gone else state.name.lower()
 
@@ -129,8 +133,11 @@ class World:
         return "crash" if "crash" in actions else "stop" * cue.stops_job
 
     def has_caught_up(self, label, cue):
-        return (all(len(self.effects[one]) >= count for one, count in cue.effects.items())
-                and all(self.status(one) in ENDED for one in cue.ended) and self.ancestors_rest(label))
+        return (
+            all(len(self.effects[one]) >= count for one, count in cue.effects.items())
+            and all(self.status(one) in ENDED for one in cue.ended)
+            and self.ancestors_rest(label)
+        )
 
     def ancestors_rest(self, label):
         return all(self.status(one) in ASLEEP + ENDED for one in list(self.ids) if label.startswith(f"{one}/"))
@@ -194,8 +201,9 @@ class World:
 
     def restart(self, action, step, kept):
         new_id, own = self.name + "-fork" * (action == "fork"), {one for one in self.sent if one[0] == self.name}
-        self.sent = (self.sent - own) | {(new_id, point) for _, point in own
-                                         if "pause " * (point.phase == "asleep before") + point.name in kept}
+        self.sent = (self.sent - own) | {
+            (new_id, point) for _, point in own if "pause " * (point.phase == "asleep before") + point.name in kept
+        }
         try:
             getattr(self.queue, action)(self.name, step, **{"id": new_id} if action == "fork" else {})
             self.operations.append(action)
@@ -242,8 +250,12 @@ class World:
     def is_due(self, label, question):
         if question.point.name == "start":
             slow = self.questions.get(label.removesuffix("fast") + "slow")
-            if not (slow and slow.point.name == "finish" and self.status(slow.point.job) in ASLEEP
-                    and self.ancestors_rest(label)):
+            if not (
+                slow
+                and slow.point.name == "finish"
+                and self.status(slow.point.job) in ASLEEP
+                and self.ancestors_rest(label)
+            ):
                 return False
         return question.point.name != "finish" and self.status(label) in ASLEEP
 
@@ -254,15 +266,22 @@ class World:
 
     def differences(self, model):
         """Return a line for each way in which the engine's outcome is not the model's."""
-        pairs = [(f"effects of {label}", model.effects.get(label, []), self.effects.get(label, []))
-                 for label in sorted({*model.effects, *self.effects})]
-        pairs += [("operator's retries and restarts", model.operations, self.operations),
-                  ("committed rows", sorted(model.rows), sorted(self.rows())),
-                  ("state", model.state, self.queue.state(self.name))]
+        pairs = [
+            (f"effects of {label}", model.effects.get(label, []), self.effects.get(label, []))
+            for label in sorted({*model.effects, *self.effects})
+        ]
+        pairs += [
+            ("operator's retries and restarts", model.operations, self.operations),
+            ("committed rows", sorted(model.rows), sorted(self.rows())),
+            ("state", model.state, self.queue.state(self.name)),
+        ]
         for job in model.jobs.values():
             pairs += self.compare_job(job)
-        lines = [f"{what}:\n    model:  {expected}\n    engine: {found}" for what, expected, found in pairs
-                 if expected != found] or list(self.out_of_order(model))
+        lines = [
+            f"{what}:\n    model:  {expected}\n    engine: {found}"
+            for what, expected, found in pairs
+            if expected != found
+        ] or list(self.out_of_order(model))
         return lines and lines + self.errors
 
     def out_of_order(self, model):
@@ -293,12 +312,15 @@ class World:
             pairs.append((f"{job.label} was replaced", job.is_replaced, view.error_kind == "Replaced"))
         if status == "completed" and job.left_child:
             children = [one.state for one in self.queue.children(view.id) if one.name == LEFT]
-            pairs.append(("the left child goes on", [job.left_child == "live"],
-                          [state not in ENDED for state in children[-1:]]))
+            pairs.append(
+                ("the left child goes on", [job.left_child == "live"], [state not in ENDED for state in children[-1:]])
+            )
         if status == "completed":
-            pairs += [(f"result of {job.label}", job.result, view.result),
-                      (f"messages left for {job.label}", job.inbox, self.queue.inbox(view.id).messages),
-                      (f"stream of {job.label}", [value for _, value in job.stream], self.stream(view.id))]
+            pairs += [
+                (f"result of {job.label}", job.result, view.result),
+                (f"messages left for {job.label}", job.inbox, self.queue.inbox(view.id).messages),
+                (f"stream of {job.label}", [value for _, value in job.stream], self.stream(view.id)),
+            ]
         return pairs
 
     def value(self, job_id):
@@ -314,5 +336,6 @@ class World:
 
 def with_stops_alike(published):
     """The class of a caught stop depends on the executor."""
-    return published and ["stop" if one in ("CancelledError", "Snooze", "TimeLimitExceeded") else one
-                          for one in published]
+    return published and [
+        "stop" if one in ("CancelledError", "Snooze", "TimeLimitExceeded") else one for one in published
+    ]

@@ -44,7 +44,7 @@ class InboxModel:
             if reader.taken is None:
                 if len(self.messages) < reader.count:
                     return
-                reader.taken, self.messages = self.messages[:reader.count], self.messages[reader.count:]
+                reader.taken, self.messages = self.messages[: reader.count], self.messages[reader.count :]
             order = reader.taken[-1]
             if "fail" in order and not reader.has_failed:
                 reader.has_failed = True

@@ -27,15 +27,18 @@ PROGRAMS = int(os.environ.get("MODEL_PROGRAMS", "1000"))
 EXHAUSTIVE = range(FIRST_SEED, FIRST_SEED + int(os.environ.get("MODEL_EXHAUSTIVE_PROGRAMS", "10")))
 
 
-@pytest.mark.parametrize("offset", [
-    pytest.param(offset, marks=[pytest.mark.slow] * bool(offset)) for offset in range(0, PROGRAMS, QUICK)])
+@pytest.mark.parametrize(
+    "offset", [pytest.param(offset, marks=[pytest.mark.slow] * bool(offset)) for offset in range(0, PROGRAMS, QUICK)]
+)
 def test_random_programs_agree_with_the_model(offset):
     for seed in range(FIRST_SEED + offset, FIRST_SEED + min(offset + QUICK, PROGRAMS)):
         check(seed, model_of(seed))
 
 
-@pytest.mark.parametrize("offset", [
-    pytest.param(offset, marks=[pytest.mark.slow] * bool(offset)) for offset in range(0, PROGRAMS // 2, QUICK // 4)])
+@pytest.mark.parametrize(
+    "offset",
+    [pytest.param(offset, marks=[pytest.mark.slow] * bool(offset)) for offset in range(0, PROGRAMS // 2, QUICK // 4)],
+)
 def test_forks_and_reruns_agree_with_the_model(offset):
     for seed in range(FIRST_SEED + offset, FIRST_SEED + offset + QUICK // 4):
         for model in restarted_models(seed):

@@ -36,7 +36,9 @@ def test_random_programs_agree_with_the_model_on_nodes(store, tmp_path, monkeypa
     database = shared.redis_database() if store == "redis" else shared.database(store, no_tables)
     with database as url, Cluster() as cluster:
         cluster.start(url)
-        reports = [report(seed, *shrunk(models[seed], lines, still_differs))
-                   for seed, lines in cluster.differences_of_all(models).items()]
+        reports = [
+            report(seed, *shrunk(models[seed], lines, still_differs))
+            for seed, lines in cluster.differences_of_all(models).items()
+        ]
     if reports:
         pytest.fail("\n\n".join(reports), pytrace=False)

@@ -56,8 +56,17 @@ class Terminal:
 
     def __init__(self, words, folder, env):
         own = {"creationflags": subprocess.CREATE_NO_WINDOW} if WINDOWS else {"start_new_session": True}
-        self.process = subprocess.Popen(words, cwd=folder, env=env, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
-                                        stderr=subprocess.STDOUT, encoding="utf-8", errors="replace", **own)
+        self.process = subprocess.Popen(
+            words,
+            cwd=folder,
+            env=env,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            encoding="utf-8",
+            errors="replace",
+            **own,
+        )
         self.text = ""
         self._changed = threading.Condition()
         self._over = False
@@ -85,8 +94,13 @@ class Terminal:
 
     def ctrl_c(self):
         if WINDOWS:
-            subprocess.run([sys.executable, "-c", _PRESS, str(self.process.pid)], check=True,
-                           stdin=subprocess.DEVNULL, creationflags=subprocess.CREATE_NO_WINDOW, timeout=WAIT_S)
+            subprocess.run(
+                [sys.executable, "-c", _PRESS, str(self.process.pid)],
+                check=True,
+                stdin=subprocess.DEVNULL,
+                creationflags=subprocess.CREATE_NO_WINDOW,
+                timeout=WAIT_S,
+            )
         else:
             os.killpg(self.process.pid, signal.SIGINT)
 
@@ -115,8 +129,11 @@ class Laptop:
     def __init__(self, folder):
         self.folder = folder
         self.store = f"sqlite:///{folder / 'callboard.db'}"
-        self.env = {name: value for name, value in os.environ.items()
-                    if not name.startswith(("CALLBOARD_", "QUEUE_")) or name == "CALLBOARD_TEST_RUN"}
+        self.env = {
+            name: value
+            for name, value in os.environ.items()
+            if not name.startswith(("CALLBOARD_", "QUEUE_")) or name == "CALLBOARD_TEST_RUN"
+        }
         self._ending = ExitStack()
         shutil.copy(Path(__file__).with_name("laptop_app.py"), folder / "jobs.py")
 

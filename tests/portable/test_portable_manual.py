@@ -46,8 +46,11 @@ class Shop:
 
     def ask(self, path, data=None):
         """The answer; None while there is no server."""
-        request = Request(f"http://127.0.0.1:{self.port}/{path}", data and json.dumps(data).encode(),
-                          {"Content-Type": "application/json"})
+        request = Request(
+            f"http://127.0.0.1:{self.port}/{path}",
+            data and json.dumps(data).encode(),
+            {"Content-Type": "application/json"},
+        )
         try:
             with urlopen(request, timeout=WAIT_S) as answer:  # noqa: S310 - as above
                 return json.load(answer)

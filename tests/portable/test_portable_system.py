@@ -31,8 +31,9 @@ sys.stdin.read()
 
 def test_processes_agree_on_boot_and_clock_and_see_each_other_end():
     before_ns = system.boot_ns()
-    with subprocess.Popen([sys.executable, "-c", NOTIFIES], stdin=subprocess.PIPE, stdout=subprocess.PIPE,
-                          text=True) as other:
+    with subprocess.Popen(
+        [sys.executable, "-c", NOTIFIES], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+    ) as other:
         boot, now_ns, node = other.stdout.readline().split()
         assert boot == system.boot_id()
         assert before_ns < int(now_ns) < system.boot_ns()
@@ -55,8 +56,10 @@ def test_leases_end_with_the_boot(tmp_path):
 
 
 def test_sqlite_asks_for_the_disk_itself_where_fsync_does_not(tmp_path):
-    with closing(open_sqlite(str(tmp_path / "jobs.db"), clock=SystemClock())) as store, \
-            store._database.write(durable=True) as (connection, _):
+    with (
+        closing(open_sqlite(str(tmp_path / "jobs.db"), clock=SystemClock())) as store,
+        store._database.write(durable=True) as (connection, _),
+    ):
         assert connection.execute("PRAGMA fullfsync").fetchone()[0] == (sys.platform == "darwin")
 
 
@@ -64,8 +67,10 @@ def test_two_spellings_of_a_file_are_one_store(tmp_path):
     (tmp_path / "Shop").mkdir()
     if not (tmp_path / "SHOP").exists():
         pytest.skip("names have a case here")
-    with closing(open_sqlite(str(tmp_path / "Shop" / "Jobs.db"), clock=SystemClock())) as one, \
-            closing(open_sqlite(str(tmp_path / "SHOP" / "jobs.DB"), clock=SystemClock())) as other:
+    with (
+        closing(open_sqlite(str(tmp_path / "Shop" / "Jobs.db"), clock=SystemClock())) as one,
+        closing(open_sqlite(str(tmp_path / "SHOP" / "jobs.DB"), clock=SystemClock())) as other,
+    ):
         assert one._database.turn is other._database.turn  # its path names the notification sockets, too
     assert system.common.stored_spelling(str(tmp_path / "shop" / "JOBS.db")) == str(tmp_path / "Shop" / "Jobs.db")
 

@@ -24,13 +24,16 @@ HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent.parent
 COMMITS = {"1.0.0": "54a949fb", "1.1.0": "c44886c6", "1.2.0": "1e68a9ed"}
 SOURCES = ("core", "actors", "backends", "bootstrap")
-PUBLIC = re.compile(r"callboard(\.(testing|messages|web|django|sentry|tracing|pydantic_ai|openai_agents|celery"
-                    r"|core\.errors))?")
+PUBLIC = re.compile(
+    r"callboard(\.(testing|messages|web|django|sentry|tracing|pydantic_ai|openai_agents|celery"
+    r"|core\.errors))?"
+)
 """The modules of docs/api.md, and the one that defines the public errors."""
 OF_THE_MANUAL = re.compile(r"test_docs_\w+|test_\w+_manual")
 IN_PROCESS = re.compile(r"testing\.(drain|inline)\(|open_lab")
-PATTERNS = [pattern for group in tomllib.loads((HERE / "exclusions.toml").read_text())["exclude"]
-            for pattern in group["tests"]]
+PATTERNS = [
+    pattern for group in tomllib.loads((HERE / "exclusions.toml").read_text())["exclude"] for pattern in group["tests"]
+]
 
 
 def is_excluded(name: str) -> bool:
@@ -48,17 +51,20 @@ def names_bound(statement: ast.stmt) -> set[str]:
     if hasattr(statement, "decorator_list"):
         return {statement.name}
     nodes = list(ast.walk(statement))
-    return ({node.asname or node.name for node in nodes if isinstance(node, ast.alias)}
-            | {node.id for node in nodes if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store)})
+    return {node.asname or node.name for node in nodes if isinstance(node, ast.alias)} | {
+        node.id for node in nodes if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store)
+    }
 
 
 def names_used(statement: ast.stmt) -> set[str]:
     """Arguments and `usefixtures` count, since they name fixtures."""
     nodes = list(ast.walk(statement))
     marks = [node for node in nodes if isinstance(node, ast.Call) and getattr(node.func, "attr", "") == "usefixtures"]
-    return ({node.id for node in nodes if isinstance(node, ast.Name)}
-            | {node.arg for node in nodes if isinstance(node, ast.arg)}
-            | {ast.literal_eval(name) for mark in marks for name in mark.args})
+    return (
+        {node.id for node in nodes if isinstance(node, ast.Name)}
+        | {node.arg for node in nodes if isinstance(node, ast.arg)}
+        | {ast.literal_eval(name) for mark in marks for name in mark.args}
+    )
 
 
 def public_part(source: str) -> str:
@@ -94,8 +100,12 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 def check_out(commit: str, folder: Path) -> None:
     """Lay out a release with today's source in place of its own."""
-    archive = subprocess.run(["git", "archive", commit, ".", *(f":(exclude){name}" for name in SOURCES)], cwd=ROOT,
-                             stdout=subprocess.PIPE, check=False)
+    archive = subprocess.run(
+        ["git", "archive", commit, ".", *(f":(exclude){name}" for name in SOURCES)],
+        cwd=ROOT,
+        stdout=subprocess.PIPE,
+        check=False,
+    )
     if archive.returncode:
         sys.exit(f"commit {commit} is not here: use a whole clone (`git fetch --unshallow`)")
     subprocess.run(["tar", "-x"], input=archive.stdout, cwd=folder, check=True)
@@ -116,11 +126,23 @@ def check_out(commit: str, folder: Path) -> None:
 def passes(version: str, options: list[str]) -> bool:
     with tempfile.TemporaryDirectory(prefix=f"callboard-{version}-") as name:
         check_out(COMMITS[version], folder := Path(name))
-        files = [str(file.relative_to(folder)) for file in sorted(folder.glob("tests/**/test_*.py"))
-                 if not is_excluded(str(file.relative_to(folder))) and prepare(file)]
+        files = [
+            str(file.relative_to(folder))
+            for file in sorted(folder.glob("tests/**/test_*.py"))
+            if not is_excluded(str(file.relative_to(folder))) and prepare(file)
+        ]
         print(f"{len(files)} test files of {version}, on today's code", flush=True)  # noqa: T201 - a script
-        command = [sys.executable, "-m", "pytest", "-p", "released_suite", *files, *options,
-                   "-W", "ignore::DeprecationWarning"]  # their helpers import modules that have moved
+        command = [
+            sys.executable,
+            "-m",
+            "pytest",
+            "-p",
+            "released_suite",
+            *files,
+            *options,
+            "-W",
+            "ignore::DeprecationWarning",
+        ]  # their helpers import modules that have moved
         code = subprocess.run(command, cwd=folder, env=os.environ | {"PYTHONPATH": str(HERE)}, check=False).returncode
         return code == pytest.ExitCode.OK
 

@@ -135,8 +135,11 @@ def test_job_output_and_errors_are_encrypted_in_cluster_messages(url, tmp_path, 
     monkeypatch.setenv(VARIABLE, KEY)
     monkeypatch.setattr(socket, "gethostname", lambda: "another-machine")
     output, secret = [], f"told {secrets.token_hex(16)}"
-    with (Place(tmp_path).node("--log-level", "debug", app="sealing", CALLBOARD_STORE=url, CALLBOARD_PAYLOAD_KEY=KEY),
-          closing(open_cluster(url, SystemClock())) as cluster, closing(cluster.subscribe(output.append))):
+    with (
+        Place(tmp_path).node("--log-level", "debug", app="sealing", CALLBOARD_STORE=url, CALLBOARD_PAYLOAD_KEY=KEY),
+        closing(open_cluster(url, SystemClock())) as cluster,
+        closing(cluster.subscribe(output.append)),
+    ):
         client = Client(url)
         job = client.dispatcher.ask(PushJobs((_job("fail", secret),))).ids[0]
         eventually(lambda: client.store.job(job).state is JobState.FAILED, 20.0, "it failed")
@@ -218,10 +221,12 @@ def test_keys_change_and_begin_without_a_stop():
     assert ready.open(begun.seal(b"x", "result", "a"), "result", "a") == b"x"
 
 
-STEPS = {"a change": (OTHER, f"{OTHER},{KEY}", f"{KEY},{OTHER}", KEY),
-         "a change in two steps": (OTHER, f"{KEY},{OTHER}", KEY),
-         "a beginning": ("", f"plain,{KEY}", f"{KEY},plain", KEY),
-         "a beginning in two steps": ("", f"{KEY},plain", KEY)}
+STEPS = {
+    "a change": (OTHER, f"{OTHER},{KEY}", f"{KEY},{OTHER}", KEY),
+    "a change in two steps": (OTHER, f"{KEY},{OTHER}", KEY),
+    "a beginning": ("", f"plain,{KEY}", f"{KEY},plain", KEY),
+    "a beginning in two steps": ("", f"{KEY},plain", KEY),
+}
 
 
 @pytest.mark.slow
@@ -231,10 +236,12 @@ def test_while_keys_change_node_by_node_each_job_runs_at_its_first_attempt(steps
     (tmp_path / "sealing.py").write_text(APP)
     place = Place(tmp_path)
     with ExitStack() as nodes, closing(open_store(url, SystemClock())) as bare:
+
         def node(name: str, key: str):
             found = ExitStack()
-            found.enter_context(place.node("--node-id", name, app="sealing", CALLBOARD_STORE=url,
-                                           **({VARIABLE: key} if key else {})))
+            found.enter_context(
+                place.node("--node-id", name, app="sealing", CALLBOARD_STORE=url, **({VARIABLE: key} if key else {}))
+            )
             return nodes.enter_context(found)
 
         behind = node("behind", steps[0])
@@ -290,10 +297,12 @@ def test_keys_change_as_documented_while_jobs_arrive_all_the_time(steps, url, tm
     (tmp_path / "sealing.py").write_text(APP)
     place = Place(tmp_path)
     with ExitStack() as ending:
+
         def node(name: str, key: str) -> ExitStack:
             found = ending.enter_context(ExitStack())
-            found.enter_context(place.node("--node-id", name, app="sealing", CALLBOARD_STORE=url,
-                                           **({VARIABLE: key} if key else {})))
+            found.enter_context(
+                place.node("--node-id", name, app="sealing", CALLBOARD_STORE=url, **({VARIABLE: key} if key else {}))
+            )
             return found
 
         bare = ending.enter_context(closing(open_store(url, SystemClock())))

@@ -33,10 +33,16 @@ from callboard.core.storage.batches import BatchOptions
 
 LARGE = 2**62
 BODIES = {
-    "empty": b"", "no msgpack": b"\xc1\xc1", "cut": b"\x81\xa1", "a number": b"\x07", "a list": b"\x93\x01\x02\x03",
-    "a bomb": b"\xdd\xff\xff\xff\xff", "nested": b"\x91" * 5_000,
+    "empty": b"",
+    "no msgpack": b"\xc1\xc1",
+    "cut": b"\x81\xa1",
+    "a number": b"\x07",
+    "a list": b"\x93\x01\x02\x03",
+    "a bomb": b"\xdd\xff\xff\xff\xff",
+    "nested": b"\x91" * 5_000,
     "an extension": msgpack.packb(msgpack.ExtType(5, b"x")),
-    "a pickle": b"cos\nsystem\n(S'true'\ntR.", "arguments that are no map": b"\x81\xa1a\xc3",
+    "a pickle": b"cos\nsystem\n(S'true'\ntR.",
+    "arguments that are no map": b"\x81\xa1a\xc3",
     "too large": b"\xc6" + bytes(2 << 20),
 }
 """Not among them: arguments that the job does not take. Newer code may, so these wait (test_rolling_deploy.py)."""
@@ -47,14 +53,29 @@ OPTIONS = {
     "result_ttl_ms": (-LARGE, LARGE, 2**64 - 1),
     "sealed_name": ("\x1b[31m",),
 }
-UNREADABLE = (b"", b"\xc1", b"\xdd\xff\xff\xff\xff", b"\x91" * 4_000, b"\x90", bytes(100_000),
-              *(msgpack.packb(BatchOptions()._replace(**{option: value})) for option, value in (
-                  ("at_most_once", 99), ("at_most_once", -1), ("has_failed_hook", 77), ("unique_until", 77))))
+UNREADABLE = (
+    b"",
+    b"\xc1",
+    b"\xdd\xff\xff\xff\xff",
+    b"\x91" * 4_000,
+    b"\x90",
+    bytes(100_000),
+    *(
+        msgpack.packb(BatchOptions()._replace(**{option: value}))
+        for option, value in (("at_most_once", 99), ("at_most_once", -1), ("has_failed_hook", 77), ("unique_until", 77))
+    ),
+)
 """Options with which a job must not run."""
 COLUMNS = {
     "packs.name": ("os:system", "os.system", "../x", "\x1b[31mred\x1b[0m", "x" * 100_000, ""),
-    "packs.options": (*UNREADABLE, *(msgpack.packb(BatchOptions()._replace(**{option: value}))
-                                     for option, values in OPTIONS.items() for value in values)),
+    "packs.options": (
+        *UNREADABLE,
+        *(
+            msgpack.packb(BatchOptions()._replace(**{option: value}))
+            for option, values in OPTIONS.items()
+            for value in values
+        ),
+    ),
     "packs.pushed_ms": (-LARGE, LARGE),
     "packs.priority": (-LARGE, LARGE),
     "packs.gate": (b"\xc1",),
@@ -67,8 +88,12 @@ COLUMNS = {
     "lives.error": (b"\xc1",),
     "lives.node": ("\x1b[31m",),
 }
-ENTRIES = (("progress", "job-0", "job-0"), ("expires", "job-0", ""), ("expires", "9" * 30, ""),
-           ("expires", "999999", ""))
+ENTRIES = (
+    ("progress", "job-0", "job-0"),
+    ("expires", "job-0", ""),
+    ("expires", "9" * 30, ""),
+    ("expires", "999999", ""),
+)
 """Kind, id and list of entries that no store operation wrote."""
 
 
@@ -106,18 +131,26 @@ class Planted:
         ids = [f"job-{n}" for n in range(len(hostile) + GOOD)]
         with closing(open_sqlite(str(path), clock=SystemClock())) as store:
             store.push([NewJob(one, "send_email", "emails", msgpack.packb({"a": {"to": one}})) for one in ids])
-        self.path, self.good = path, ids[len(hostile):]
+        self.path, self.good = path, ids[len(hostile) :]
         self.bodies = dict(zip(ids, BODIES.values(), strict=False))
-        self.unreadable = [one for one, (column, value) in zip(ids, hostile, strict=False)
-                           if column == "packs.options" and value in UNREADABLE]
-        self.others = {one: f"{column.partition('.')[2]}={value!r}"[:80]
-                       for one, (column, value) in zip(ids, hostile, strict=False) if one not in self.bodies}
+        self.unreadable = [
+            one
+            for one, (column, value) in zip(ids, hostile, strict=False)
+            if column == "packs.options" and value in UNREADABLE
+        ]
+        self.others = {
+            one: f"{column.partition('.')[2]}={value!r}"[:80]
+            for one, (column, value) in zip(ids, hostile, strict=False)
+            if one not in self.bodies
+        }
         with closing(sqlite3.connect(path)) as db:
             for one, (column, value) in zip(ids, hostile, strict=False):
                 spoil(db, one, column, "?", value)
             spoil(db, "job-0", "lives.flags", "4")
-            db.executemany("INSERT INTO callboard_notes (kind, id, line, version, place, data) "
-                           "VALUES (?, ?, ?, 1, 1, x'c1')", ENTRIES)
+            db.executemany(
+                "INSERT INTO callboard_notes (kind, id, line, version, place, data) VALUES (?, ?, ?, 1, 1, x'c1')",
+                ENTRIES,
+            )
             db.commit()
 
     def of(self, what: str) -> str:
@@ -134,6 +167,7 @@ class Planted:
 def test_hostile_rows_fail_alone_and_the_node_and_other_jobs_go_on(place):
     planted = Planted(place.folder / "callboard.db")
     with place.node("--queue", "emails:4") as node:
+
         def done(ids):
             states = planted.states()
             return all(states[one] in TERMINAL for one in ids)
@@ -166,14 +200,26 @@ ROWS = {
     "callboard_queues (queue)": NOT_UTF8,
     "callboard_keys (unique_key, id)": f"{NOT_UTF8}, {NOT_UTF8}",
     "callboard_notes (kind, id, version, line, place, data)": "), (".join(
-        f"'{kind}', {NOT_UTF8}, 1, '', 0, x'c1'" for kind in ("cron", "desired", "draining", "minute")),
-    "callboard_sessions (node, boot_id, host, pid, version, socket, started_ms, counter, ttl_s, opened_ms)":
-        f"{NOT_UTF8}, {NOT_UTF8}, {NOT_UTF8}, 1, {NOT_UTF8}, {NOT_UTF8}, 0, 1, 1.0, 0",
+        f"'{kind}', {NOT_UTF8}, 1, '', 0, x'c1'" for kind in ("cron", "desired", "draining", "minute")
+    ),
+    "callboard_sessions (node, boot_id, host, pid, version, socket, started_ms, counter, ttl_s, opened_ms)": (
+        f"{NOT_UTF8}, {NOT_UTF8}, {NOT_UTF8}, 1, {NOT_UTF8}, {NOT_UTF8}, 0, 1, 1.0, 0"
+    ),
     "callboard_notes (id, kind, version, line, place, data)": ", 1, '', 1 << 50, x'c1'), (".join(
-        (f"{NOT_UTF8}, 'lock'", f"{NOT_UTF8}, 'member'", "'term', 'term', 1, '', 1 << 50, x'c1'")),
+        (f"{NOT_UTF8}, 'lock'", f"{NOT_UTF8}, 'member'", "'term', 'term', 1, '', 1 << 50, x'c1'")
+    ),
 }
-COMMANDS = (("status",), ("status", "--json"), ("jobs",), ("jobs", "--json"), ("failed", "list"),
-            ("failed", "list", "--json"), ("schedule", "list"), ("doctor",), ("events", "--last", "5"))
+COMMANDS = (
+    ("status",),
+    ("status", "--json"),
+    ("jobs",),
+    ("jobs", "--json"),
+    ("failed", "list"),
+    ("failed", "list", "--json"),
+    ("schedule", "list"),
+    ("doctor",),
+    ("events", "--last", "5"),
+)
 
 
 @pytest.mark.slow
@@ -181,8 +227,12 @@ def test_texts_that_are_not_utf8_fail_alone_and_every_command_works(place):
     path, spoiled = place.folder / "callboard.db", {f"spoiled-{column[6:]}": column for column in OF_JOBS}
     good = [f"good-{number}" for number in range(GOOD)]
     with closing(open_sqlite(str(path), clock=SystemClock())) as store:
-        store.push([NewJob(one, "send_email", "emails", msgpack.packb({"a": {"to": one}}), unique=one)
-                    for one in (*spoiled, *good)])
+        store.push(
+            [
+                NewJob(one, "send_email", "emails", msgpack.packb({"a": {"to": one}}), unique=one)
+                for one in (*spoiled, *good)
+            ]
+        )
     with closing(sqlite3.connect(path)) as db:
         for one, column in spoiled.items():
             spoil(db, one, column, NOT_UTF8)
@@ -202,8 +252,9 @@ def test_texts_that_are_not_utf8_fail_alone_and_every_command_works(place):
         assert "no node serves queue" in place.ok("why", "spoiled-queue")
         place.ok("failed", "forget", r"A\xff", "spoiled-name")
         assert place.run("failed", "list", "--json").json == []
-        assert [event for event in node.events if event["event"].startswith(("supervisor.actor", "dispatcher.term_e"))
-                ] == []
+        assert [
+            event for event in node.events if event["event"].startswith(("supervisor.actor", "dispatcher.term_e"))
+        ] == []
     with closing(sqlite3.connect(path)) as db:
         left = [key for (key,) in db.execute("SELECT CAST(unique_key AS BLOB) FROM callboard_keys")]
     assert left == [b"spoiled-queue"], "the keys of jobs that have ended are free"
@@ -215,8 +266,10 @@ def test_programs_see_the_other_jobs_beside_one_with_an_absurd_time_or_result(tm
         queue.store.push([NewJob(one, "n", "q", b"\x80") for one in ids])
         with closing(sqlite3.connect(tmp_path / "jobs.db")) as db:
             db.execute("DELETE FROM callboard_waits WHERE pack < 4")
-            db.executemany("INSERT INTO callboard_ends (pack, first, till, state, finished_ms) VALUES (?, 0, 1, ?, ?)",
-                           [(1, FAILED, LARGE), (2, FAILED, LARGE), (3, COMPLETED, 1)])
+            db.executemany(
+                "INSERT INTO callboard_ends (pack, first, till, state, finished_ms) VALUES (?, 0, 1, ?, ?)",
+                [(1, FAILED, LARGE), (2, FAILED, LARGE), (3, COMPLETED, 1)],
+            )
             spoil(db, "c", "ends.results", "x'c1', results_until_ms = ?", LARGE)
             spoil(db, "d", "packs.pushed_ms", "?", -LARGE)
             db.commit()
@@ -224,10 +277,20 @@ def test_programs_see_the_other_jobs_beside_one_with_an_absurd_time_or_result(tm
         assert {job.id: job.result for job in queue.jobs()} == dict.fromkeys(ids)
 
 
-@pytest.mark.parametrize(("column", "number"), [
-    ("epoch", LARGE), ("epoch", -1), ("term_number", 2**63 - 1), ("seq", 2**63 - 1), ("seq", LARGE),
-    ("boot_s", 1e308),
-    ("wall_s", 1e308), ("wall_s", -math.inf), ("wall_s", 1e18)])
+@pytest.mark.parametrize(
+    ("column", "number"),
+    [
+        ("epoch", LARGE),
+        ("epoch", -1),
+        ("term_number", 2**63 - 1),
+        ("seq", 2**63 - 1),
+        ("seq", LARGE),
+        ("boot_s", 1e308),
+        ("wall_s", 1e308),
+        ("wall_s", -math.inf),
+        ("wall_s", 1e18),
+    ],
+)
 def test_an_absurd_number_in_the_stores_own_row_is_a_clear_error(tmp_path, column, number):
     path = str(tmp_path / "jobs.db")
     with closing(open_sqlite(path, clock=SystemClock())) as store:

@@ -22,14 +22,28 @@ from callboard.core.kv.values import InList
 from callboard.core.revocations import revoke
 
 OTHER_KEY = "another key of another installation"
-OF_A_JOB = [("GET", ""), ("GET", "/result"), ("GET", "/stream?after=end"), ("POST", "/events/approved"),
-            ("POST", "/cancel")]
-TOKEN_ROUTES = [*((method, "/v1/jobs/{id}" + rest) for method, rest in OF_A_JOB), ("GET", "/v1/jobs/{id}/why"),
-                ("POST", "/v1/jobs"), ("GET", "/v1/openapi.json")]
+OF_A_JOB = [
+    ("GET", ""),
+    ("GET", "/result"),
+    ("GET", "/stream?after=end"),
+    ("POST", "/events/approved"),
+    ("POST", "/cancel"),
+]
+TOKEN_ROUTES = [
+    *((method, "/v1/jobs/{id}" + rest) for method, rest in OF_A_JOB),
+    ("GET", "/v1/jobs/{id}/why"),
+    ("POST", "/v1/jobs"),
+    ("GET", "/v1/openapi.json"),
+]
 LINK_ROUTES = [(method, "/v1/links/{link}" + rest) for method, rest in [*OF_A_JOB, ("GET", "/why"), ("POST", "")]]
-APPROVAL_ROUTES = [("GET", "/v1/approvals"), *(
-    (method, base + rest) for base in ("/v1/jobs/{id}", "/v1/links/{link}")
-    for method, rest in [("GET", "/approvals"), ("POST", "/approvals/approved")])]
+APPROVAL_ROUTES = [
+    ("GET", "/v1/approvals"),
+    *(
+        (method, base + rest)
+        for base in ("/v1/jobs/{id}", "/v1/links/{link}")
+        for method, rest in [("GET", "/approvals"), ("POST", "/approvals/approved")]
+    ),
+]
 MESSAGE_ROUTES = [("POST", "/v1/jobs/{id}/messages"), ("POST", "/v1/links/{link}/messages")]
 VALUE_ROUTES = [("GET", "/v1/jobs/{id}/values/approved"), ("GET", "/v1/links/{link}/values/approved")]
 FOREVER_MS = 1 << 50
@@ -50,16 +64,16 @@ def forged(claims, signature):
 
 
 TOKENS = {  #                                                job  result stream send cancel why push openapi
-    "everything": (token(),                                  [200, 202, 204, 200, 202, 200, 201, 200]),
-    "no read": (token(read=False),                           [403, 403, 403, 200, 202, 403, 201, 200]),
-    "no send": (token(send=()),                              [200, 202, 204, 403, 202, 200, 201, 200]),
-    "another event": (token(send=("approve",)),              [200, 202, 204, 403, 202, 200, 201, 200]),
-    "no cancel": (token(cancel=False),                       [200, 202, 204, 200, 403, 200, 201, 200]),
-    "no push": (token(push=(), jobs=("http.*",)),            [200, 202, 204, 200, 202, 200, 403, 200]),
-    "pushes another": (token(push=("x",), jobs=("*",)),      [200, 202, 204, 200, 202, 200, 403, 200]),
-    "another job": (token(push=("http.add",)),               [404, 404, 404, 404, 404, 404, 403, 200]),
-    "its tenant": (token(tenant="acme"),                     [200, 202, 204, 200, 202, 403, 201, 200]),
-    "another tenant": (token(tenant="acme2"),                [404, 404, 404, 404, 404, 403, 403, 200]),
+    "everything": (token(), [200, 202, 204, 200, 202, 200, 201, 200]),
+    "no read": (token(read=False), [403, 403, 403, 200, 202, 403, 201, 200]),
+    "no send": (token(send=()), [200, 202, 204, 403, 202, 200, 201, 200]),
+    "another event": (token(send=("approve",)), [200, 202, 204, 403, 202, 200, 201, 200]),
+    "no cancel": (token(cancel=False), [200, 202, 204, 200, 403, 200, 201, 200]),
+    "no push": (token(push=(), jobs=("http.*",)), [200, 202, 204, 200, 202, 200, 403, 200]),
+    "pushes another": (token(push=("x",), jobs=("*",)), [200, 202, 204, 200, 202, 200, 403, 200]),
+    "another job": (token(push=("http.add",)), [404, 404, 404, 404, 404, 404, 403, 200]),
+    "its tenant": (token(tenant="acme"), [200, 202, 204, 200, 202, 403, 201, 200]),
+    "another tenant": (token(tenant="acme2"), [404, 404, 404, 404, 404, 403, 403, 200]),
     "none": ("", [401] * 8),
     "expired": (token(expires_ms=1), [401] * 8),
     "revoked": (token(name="gone"), [401] * 8),
@@ -70,13 +84,13 @@ TOKENS = {  #                                                job  result stream 
     "a relabelled link": (link().replace("cbl_", "cbt_"), [401] * 8),
 }
 LINKS = {  #                                                 job  result stream send cancel why form
-    "everything": (link(),                                   [200, 202, 204, 200, 202, 403, 200]),
-    "read": (link(send=(), cancel=False),                    [200, 202, 204, 403, 403, 403, 403]),
-    "mail": (link(read=False, cancel=False),                 [200, 403, 403, 200, 403, 403, 200]),
-    "cancel": (link(read=False, send=()),                    [403, 403, 403, 403, 202, 403, 403]),
-    "other events": (link(read=False, send=("approve *",)),  [403, 403, 403, 403, 202, 403, 403]),
-    "another job": (link(job_id="theirs"),                   [404, 404, 404, 404, 404, 403, 404]),
-    "an earlier job of this id": (link(issued_ms=0),         [404, 404, 404, 404, 404, 403, 404]),
+    "everything": (link(), [200, 202, 204, 200, 202, 403, 200]),
+    "read": (link(send=(), cancel=False), [200, 202, 204, 403, 403, 403, 403]),
+    "mail": (link(read=False, cancel=False), [200, 403, 403, 200, 403, 403, 200]),
+    "cancel": (link(read=False, send=()), [403, 403, 403, 403, 202, 403, 403]),
+    "other events": (link(read=False, send=("approve *",)), [403, 403, 403, 403, 202, 403, 403]),
+    "another job": (link(job_id="theirs"), [404, 404, 404, 404, 404, 403, 404]),
+    "an earlier job of this id": (link(issued_ms=0), [404, 404, 404, 404, 404, 403, 404]),
     "expired": (link(expires_ms=1), [401] * 7),
     "another key": (link(OTHER_KEY), [401] * 7),
     "changed": (forged(link(), link(job_id="theirs")), [401] * 7),
@@ -87,6 +101,7 @@ LINKS = {  #                                                 job  result stream 
 
 def status_of(make_api, method, route, signed):
     with testing.as_default(testing.memory_queue(cron=False)) as queue:
+
         def facts():
             return list(queue.jobs()), list(queue.store.read_entries([InList(EVENT, "ours", 9)]).entries[0])
 
@@ -128,30 +143,55 @@ def question():
     return callboard.current_job().receive("approved", question="Refund order 60?")
 
 
-@pytest.mark.parametrize(("signed", "sees", "answers"), [
-    (token(jobs=("*",)), True, True), (token(jobs=("*",), tenant="acme", read=False), True, True),
-    (token(jobs=("*",), send=()), True, False), (token(jobs=("*",), send=("paid",), read=False), False, False),
-    (token(jobs=("*",), tenant="acme2"), False, False), (token(), False, False),
-    (token(OTHER_KEY, jobs=("*",)), False, False), (token(jobs=("*",), expires_ms=1), False, False),
-    (link(read=False), True, True), (link(read=False, send=()), False, False), (link(job_id="theirs"), False, False),
-    (link(issued_ms=0), False, False), (link(expires_ms=1), False, False), (link(OTHER_KEY), False, False),
-], ids=count())
+@pytest.mark.parametrize(
+    ("signed", "sees", "answers"),
+    [
+        (token(jobs=("*",)), True, True),
+        (token(jobs=("*",), tenant="acme", read=False), True, True),
+        (token(jobs=("*",), send=()), True, False),
+        (token(jobs=("*",), send=("paid",), read=False), False, False),
+        (token(jobs=("*",), tenant="acme2"), False, False),
+        (token(), False, False),
+        (token(OTHER_KEY, jobs=("*",)), False, False),
+        (token(jobs=("*",), expires_ms=1), False, False),
+        (link(read=False), True, True),
+        (link(read=False, send=()), False, False),
+        (link(job_id="theirs"), False, False),
+        (link(issued_ms=0), False, False),
+        (link(expires_ms=1), False, False),
+        (link(OTHER_KEY), False, False),
+    ],
+    ids=count(),
+)
 def test_approvals_are_shown_and_answered_only_within_the_grant(http, queue, signed, sees, answers):
     queue.push(question.bind(), id="ours")
     testing.drain(queue)
     for method, route in APPROVAL_ROUTES:
         if ("{link}" in route) == signed.startswith("cbl_"):
-            response = http.ask(method, route.format(id="ours", link=signed), content='{"approved": true}',
-                                headers={"Authorization": f"Bearer {signed}"})
+            response = http.ask(
+                method,
+                route.format(id="ours", link=signed),
+                content='{"approved": true}',
+                headers={"Authorization": f"Bearer {signed}"},
+            )
             assert ("order 60" in response.text) == (sees and method == "GET"), route
     assert (not queue.approvals()) == answers
 
 
-@pytest.mark.parametrize(("signed", "status"), [
-    (token(send=("*",)), 200), (token(send=("messages",), tenant="acme"), 200), (token(), 403),
-    (token(send=("*",), tenant="acme2"), 404), (token(send=("*",), push=("x",)), 404),
-    (link(send=("messages",)), 200), (link(), 403), (link(send=("*",), issued_ms=0), 404),
-], ids=count())
+@pytest.mark.parametrize(
+    ("signed", "status"),
+    [
+        (token(send=("*",)), 200),
+        (token(send=("messages",), tenant="acme"), 200),
+        (token(), 403),
+        (token(send=("*",), tenant="acme2"), 404),
+        (token(send=("*",), push=("x",)), 404),
+        (link(send=("messages",)), 200),
+        (link(), 403),
+        (link(send=("*",), issued_ms=0), 404),
+    ],
+    ids=count(),
+)
 def test_messages_are_posted_only_within_the_grant(http, queue, signed, status):
     queue.push(apijobs.ask.bind("acme"), id="ours")
     url = MESSAGE_ROUTES[signed.startswith("cbl_")][1].format(id="ours", link=signed)
@@ -186,8 +226,10 @@ def test_tenants_learn_nothing_of_each_other(http, queue):
 
 def test_a_revoked_name_can_be_used_again(http, queue):
     revoke(queue.store, "shop", 5)
-    assert [http.get("/v1/jobs/x", headers={"Authorization": f"Bearer {token(issued_ms=at_ms)}"}).json()["error"]
-            for at_ms in (5, 6)] == ["Revoked", "NotFound"]
+    assert [
+        http.get("/v1/jobs/x", headers={"Authorization": f"Bearer {token(issued_ms=at_ms)}"}).json()["error"]
+        for at_ms in (5, 6)
+    ] == ["Revoked", "NotFound"]
 
 
 def test_the_first_key_signs_and_both_verify():
@@ -202,7 +244,11 @@ def test_a_link_allows_for_clock_skew_and_for_debouncing(queue):
     late_ms = made.issued_ms + SKEW_MS + 1
     assert made.covers(late_ms - 1)
     assert [replace(made, job_id=one).covers(late_ms) for one in ("ours", "0" * 32, "f" * 32, debounced)] == [
-        False, False, False, True]
+        False,
+        False,
+        False,
+        True,
+    ]
 
 
 def test_only_the_star_is_special_in_patterns():
@@ -218,8 +264,18 @@ def test_nothing_works_without_a_good_key(monkeypatch, make_api, queue, key):
             attempt()
 
 
-@pytest.mark.parametrize("given", [{"expires": 0}, {"expires": 31 * 86_400}, {"read": False}, {"send": True},
-                                   {"send": ""}, {"cancel": "no"}, {"send": ["x" * 200] * 20}])
+@pytest.mark.parametrize(
+    "given",
+    [
+        {"expires": 0},
+        {"expires": 31 * 86_400},
+        {"read": False},
+        {"send": True},
+        {"send": ""},
+        {"cancel": "no"},
+        {"send": ["x" * 200] * 20},
+    ],
+)
 def test_a_senseless_link_is_refused(queue, given):
     with pytest.raises(callboard.InvalidArgument):
         queue.link("a", **given)
@@ -242,8 +298,10 @@ def test_secrets_stay_out_of_logs_and_of_jobs_environments(http, queue, caplog):
 @pytest.mark.usefixtures("queue")
 def test_only_listed_origins_get_cors(make_api):
     ours = "https://shop.example.org"
-    asking = {"Access-Control-Request-Method": "POST",
-              "Access-Control-Request-Headers": "authorization,content-type,traceparent,cache-control"}
+    asking = {
+        "Access-Control-Request-Method": "POST",
+        "Access-Control-Request-Headers": "authorization,content-type,traceparent,cache-control",
+    }
     for origins, origin, allowed in [([ours], ours, ours), ([ours], f"{ours}.test", None), ([], ours, None)]:
         http = Http(make_api(origins=origins), {"Origin": origin})
         for response in (http.ask("OPTIONS", "/v1/jobs", headers=asking), http.post("/v1/jobs")):

@@ -29,8 +29,16 @@ from callboard.core.scheduling.schedule import tick_job_id
 from callboard.workflows import children
 
 SEEDS = int(os.environ.get("TENANT_SEEDS", "40"))
-PATTERNS = ["{shop}-{item}", "{shop}-{item}", "{item}-{shop}", "{shop}{item}", "{shop}", "{item}", "a-{shop}",
-            "k:{shop}:{item}"]
+PATTERNS = [
+    "{shop}-{item}",
+    "{shop}-{item}",
+    "{item}-{shop}",
+    "{shop}{item}",
+    "{shop}",
+    "{item}",
+    "a-{shop}",
+    "k:{shop}:{item}",
+]
 TENANTS = [("a", "a-b"), ("a", "b-a"), ("a", "ab"), ("a", "a:b"), ("a", "b")]
 ITEMS = ["1", "1", "1", "b", "a", "b-1", "b-1", "1-b", "b:1", "b1", "", "x" * 250, "b-" + "x" * 250, "\n"]
 
@@ -97,8 +105,12 @@ def observe(make_api, requests, tenants):
                 with pytest.raises(Conflict):
                     queue.push_many([details.bind(tenant, "1")], ids=[f"id:{number}"])
             elif tenant in tenants:
-                response = http.ask(method, f"/v1/jobs/{ids.get(details[0], 'unknown')}/{details[1]}", json=tenant,
-                                    headers=bearer(tenant=tenant))
+                response = http.ask(
+                    method,
+                    f"/v1/jobs/{ids.get(details[0], 'unknown')}/{details[1]}",
+                    json=tenant,
+                    headers=bearer(tenant=tenant),
+                )
                 seen[tenant].append((number, response.status_code, response.text))
     return seen, names
 
@@ -111,11 +123,20 @@ def random_requests(rng, tenants, python_job=None):
         if python_job and tenant == tenants[0] and rng.random() < 0.6:
             requests.append((tenant, "python", python_job))
             continue
-        requests.append((tenant, "push", {
-            "job": rng.choice(["x", "y", "x", "y", "parent"]), "item": rng.choice(ITEMS), "waits": rng.random() < 0.2,
-            "tags": [f"shop:{rng.choice(tenants)}"] if rng.random() < 0.2 else None,
-            "id": "chosen" if rng.random() < 0.1 else None,
-            "headers": {"Idempotency-Key": "k"} if rng.random() < 0.2 else None}))
+        requests.append(
+            (
+                tenant,
+                "push",
+                {
+                    "job": rng.choice(["x", "y", "x", "y", "parent"]),
+                    "item": rng.choice(ITEMS),
+                    "waits": rng.random() < 0.2,
+                    "tags": [f"shop:{rng.choice(tenants)}"] if rng.random() < 0.2 else None,
+                    "id": "chosen" if rng.random() < 0.1 else None,
+                    "headers": {"Idempotency-Key": "k"} if rng.random() < 0.2 else None,
+                },
+            )
+        )
         if rng.random() < 0.5:
             method, route = rng.choice([("POST", "cancel"), ("POST", "events/go"), ("GET", "result"), ("drain", "")])
             requests.append((tenant, method, (rng.choice(pushes)[1], route)))
@@ -139,10 +160,18 @@ def test_each_tenant_gets_the_responses_that_it_would_get_alone(make_api, seed):
         assert together[tenant] == observe(make_api, requests, [tenant])[0][tenant]
 
 
-@pytest.mark.parametrize(("pattern", "shop", "item"), [
-    ("{shop}-{item}", "acme", "1"), ("{shop}-{item}", "acme-eu", 1), ("{item}-{shop}", "acme-eu", 1),
-    ("chat:{shop}:{item}", "acme-eu", "a-b"), ("{shop}-{item}", "acme", uuid.UUID(int=7)), ("ledger", "acme", "1"),
-    ("{{{shop}}}{item}", "acme", "1")])
+@pytest.mark.parametrize(
+    ("pattern", "shop", "item"),
+    [
+        ("{shop}-{item}", "acme", "1"),
+        ("{shop}-{item}", "acme-eu", 1),
+        ("{item}-{shop}", "acme-eu", 1),
+        ("chat:{shop}:{item}", "acme-eu", "a-b"),
+        ("{shop}-{item}", "acme", uuid.UUID(int=7)),
+        ("ledger", "acme", "1"),
+        ("{{{shop}}}{item}", "acme", "1"),
+    ],
+)
 def test_token_continues_the_state_under_its_stored_key(http, queue, pattern, shop, item):
     define(item_type=type(item), serial=pattern).push(shop, item)
     assert push(http, shop, msgspec.to_builtins(item)).status_code == 201
@@ -151,9 +180,10 @@ def test_token_continues_the_state_under_its_stored_key(http, queue, pattern, sh
 
 
 @pytest.mark.parametrize("option", ["serial", "limit"])
-@pytest.mark.parametrize(("pattern", "item"), [("{shop}-{item}", "eu-1"), ("{item}-{shop}", "1-eu"),
-                                               ("{shop}{item}", "1"),
-                                               ("{shop}-{item}", "x#" + "0" * 24)])
+@pytest.mark.parametrize(
+    ("pattern", "item"),
+    [("{shop}-{item}", "eu-1"), ("{item}-{shop}", "1-eu"), ("{shop}{item}", "1"), ("{shop}-{item}", "x#" + "0" * 24)],
+)
 def test_key_that_could_be_another_tenants_is_refused_unless_shared(http, queue, make_api, option, pattern, item):
     define(**{option: pattern})
     assert push(http, "acme", item).json()["error"] == "KeyOutOfScope"
@@ -174,8 +204,10 @@ def test_limit_without_the_tenant_is_shared_unless_it_reads_as_a_tenants(http):
 
 
 @pytest.mark.parametrize("how", ["run", "arun", "push", "apush", "push_many"])
-@pytest.mark.parametrize(("pattern", "shared", "runs"), [
-    ("chat:{item}", [], 1), ("chat:{item}", ["chat:{item}"], 2), ("chat:{shop}:{item}", [], 2)])
+@pytest.mark.parametrize(
+    ("pattern", "shared", "runs"),
+    [("chat:{item}", [], 1), ("chat:{item}", ["chat:{item}"], 2), ("chat:{shop}:{item}", [], 2)],
+)
 def test_descendants_of_a_tokens_job_use_only_its_tenants_keys(make_api, queue, how, pattern, shared, runs):
     parent = define_parent("parent", define_parent("child", define(tenant=None, serial=pattern), how), how)
     parent.push("a", "1")
@@ -211,8 +243,9 @@ def test_token_does_not_reach_the_keys_of_a_job_that_it_does_not_cover(http, que
     assert queue.job(bill.push("a", "7")).name == "http.bill"
 
 
-@pytest.mark.parametrize("unique", ["page:{item}", callboard.Unique("page:{item}", debounce=60),
-                                    callboard.Unique("page", debounce=60)])
+@pytest.mark.parametrize(
+    "unique", ["page:{item}", callboard.Unique("page:{item}", debounce=60), callboard.Unique("page", debounce=60)]
+)
 def test_unique_key_without_the_tenant_counts_per_tenant(http, caplog, unique):
     define(unique=unique)
     assert [push(http, shop, "1").status_code for shop in "abab"] == [201, 201, 200, 200]
@@ -240,8 +273,14 @@ def test_ids_that_callboard_derives_are_refused(http, queue):
     scheduler = callboard.Scheduler(queue)
     scheduler.add(callboard.job(name=beat.job_name("bill"))(lambda: None).bind(), "@daily", name="bill")
     scheduler.sync("shop")
-    for job_id in (tick_job_id("bill", 0), tick_job_id("b" * 200, 0), undo_workflow_id("a"), derived,
-                   children.new_id(SimpleNamespace(job_id="a", name="a")), beat.task_id("bill", 1)):
+    for job_id in (
+        tick_job_id("bill", 0),
+        tick_job_id("b" * 200, 0),
+        undo_workflow_id("a"),
+        derived,
+        children.new_id(SimpleNamespace(job_id="a", name="a")),
+        beat.task_id("bill", 1),
+    ):
         assert push(http, "a", "1", headers=bearer(), id=job_id).status_code == 403, job_id
 
 
@@ -257,8 +296,9 @@ def test_push_whose_id_a_token_took_for_another_job_raises(http, queue):
 
 def test_token_with_id_patterns_chooses_only_those(http):
     define()
-    assert [push(http, "a", "1", headers=bearer(ids=["web:*"]), id=one).status_code
-            for one in ("web:1", "refund:1", None)] == [201, 403, 201]
+    assert [
+        push(http, "a", "1", headers=bearer(ids=["web:*"]), id=one).status_code for one in ("web:1", "refund:1", None)
+    ] == [201, 403, 201]
 
 
 def test_token_without_id_patterns_has_the_nine_fields_that_older_servers_accept():

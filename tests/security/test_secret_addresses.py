@@ -19,8 +19,13 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 READERS: dict[str, Callable[[str], object]] = {
-    "consul": consul_address, "etcd": etcd_address, "zookeeper": zookeeper_address, "redis": redis_address,
-    "rediss": redis_address, "mariadb": mariadb_address, "postgresql": lambda url: PostgresqlAddress(url, 1.0),
+    "consul": consul_address,
+    "etcd": etcd_address,
+    "zookeeper": zookeeper_address,
+    "redis": redis_address,
+    "rediss": redis_address,
+    "mariadb": mariadb_address,
+    "postgresql": lambda url: PostgresqlAddress(url, 1.0),
 }
 
 

@@ -25,8 +25,23 @@ def conda(package: str, version: str, program: str) -> Programs:
 def create(home: Path, what: str, system: str = "") -> None:
     """Install a package and what it needs into a new folder; for another system, too: win-64. Raises Missing."""
     if shutil.which("micromamba") is None:
-        raise Missing(f"{what}: comes from conda-forge, and this machine has no micromamba to install it (see "
-                      "https://mamba.readthedocs.io/)")
-    run(["micromamba", "create", "--yes", "--quiet", "--prefix", str(home), "--override-channels", "--channel",
-         "conda-forge", *([f"--platform={system}"] if system else []), what],
-        variables={"MAMBA_ROOT_PREFIX": str(cache() / "conda")})
+        raise Missing(
+            f"{what}: comes from conda-forge, and this machine has no micromamba to install it (see "
+            "https://mamba.readthedocs.io/)"
+        )
+    run(
+        [
+            "micromamba",
+            "create",
+            "--yes",
+            "--quiet",
+            "--prefix",
+            str(home),
+            "--override-channels",
+            "--channel",
+            "conda-forge",
+            *([f"--platform={system}"] if system else []),
+            what,
+        ],
+        variables={"MAMBA_ROOT_PREFIX": str(cache() / "conda")},
+    )

@@ -96,26 +96,46 @@ class ConsulServer(Server):
         http, rpc, serf = self._ports
         peers = self.options.peers
         settings: dict[str, Any] = {
-            "server": True, "node_name": f"server-{self.options.number}", "data_dir": str(self.folder / "data"),
-            "bind_addr": HOST, "client_addr": HOST, "disable_update_check": True, "log_level": "warn",
+            "server": True,
+            "node_name": f"server-{self.options.number}",
+            "data_dir": str(self.folder / "data"),
+            "bind_addr": HOST,
+            "client_addr": HOST,
+            "disable_update_check": True,
+            "log_level": "warn",
             "performance": {"raft_multiplier": 1},
             "ports": {"http": http, "server": rpc, "serf_lan": serf, "serf_wan": -1, "dns": -1, "grpc": -1},
-            "acl": {"enabled": True, "default_policy": "deny",
-                    "tokens": {"master": self.password, "agent": self.password}},
-            **({"bootstrap_expect": len(peers), "retry_join": [f"{HOST}:{port}" for port in peers if port != serf],
-                "retry_interval": "1s"} if peers else {"bootstrap": True}),
+            "acl": {
+                "enabled": True,
+                "default_policy": "deny",
+                "tokens": {"master": self.password, "agent": self.password},
+            },
+            **(
+                {
+                    "bootstrap_expect": len(peers),
+                    "retry_join": [f"{HOST}:{port}" for port in peers if port != serf],
+                    "retry_interval": "1s",
+                }
+                if peers
+                else {"bootstrap": True}
+            ),
         }
         if self.options.tls:
             settings["ports"] |= {"http": -1, "https": http}
-            settings |= {"ca_file": str(self.ca), "cert_file": str(self.folder / "server.pem"),
-                         "key_file": str(self.folder / "server.key")}
+            settings |= {
+                "ca_file": str(self.ca),
+                "cert_file": str(self.folder / "server.pem"),
+                "key_file": str(self.folder / "server.key"),
+            }
         return json.dumps(settings)
 
     def ask(self, path: str, body: object = None, verb: str = "GET") -> Any:
         """Say something to its HTTP interface, as who may do everything; what it answers."""
         request = urllib.request.Request(  # noqa: S310 - of our own server
-            f"{'https' if self.options.tls else 'http'}://{HOST}:{self.port}/v1/{path}", method=verb,
-            data=None if body is None else json.dumps(body).encode(), headers={"X-Consul-Token": self.password},
+            f"{'https' if self.options.tls else 'http'}://{HOST}:{self.port}/v1/{path}",
+            method=verb,
+            data=None if body is None else json.dumps(body).encode(),
+            headers={"X-Consul-Token": self.password},
         )
         trust = ssl.create_default_context(cafile=str(self.ca)) if self.options.tls else None
         with urllib.request.urlopen(request, timeout=5.0, context=trust) as answer:  # noqa: S310 - of our own server
@@ -141,6 +161,7 @@ class ConsulServer(Server):
 
     def _await_expiry(self) -> bool:
         """Let a check expire. Return False if it expired so early that its registration may have reported that."""
+
         def statuses() -> list[str]:
             return [check["Status"] for check in self.ask(f"health/checks/{_PROBE}")]
 
@@ -168,8 +189,9 @@ class ConsulEnsemble:
         peers = tuple(free_port() for _ in range(3))
         token = str(uuid.uuid4())
         self._ending = ExitStack()
-        self.servers = [self._ending.enter_context(_Unstarted(ConsulOptions(peers=peers, number=n, token=token)))
-                        for n in range(3)]
+        self.servers = [
+            self._ending.enter_context(_Unstarted(ConsulOptions(peers=peers, number=n, token=token))) for n in range(3)
+        ]
 
     def __enter__(self) -> Self:
         for server in self.servers:

@@ -157,11 +157,15 @@ class Postgresql:
 
     def _sessions(self, url: str, name: str) -> list[Any]:
         """End the sessions in a database; those that are not gone yet (PostgreSQL's own wait looks every 100 ms)."""
-        return self._on(url).execute(
-            "SELECT pid, pg_terminate_backend(pid) FROM pg_stat_activity "
-            "WHERE datname = %s AND application_name <> %s AND pid <> ALL(%s)",
-            [name, _OURS, list(self.spared)],
-        ).fetchall()
+        return (
+            self._on(url)
+            .execute(
+                "SELECT pid, pg_terminate_backend(pid) FROM pg_stat_activity "
+                "WHERE datname = %s AND application_name <> %s AND pid <> ALL(%s)",
+                [name, _OURS, list(self.spared)],
+            )
+            .fetchall()
+        )
 
     def clean(self, url: str, name: str, picture: Any, *, fixed: bool) -> bool:
         """Delete, copy in, and set sequences back; all with triggers off, so in any order."""
@@ -228,10 +232,14 @@ class Mariadb:
     def _columns(self, url: str, name: str) -> list[Any]:
         """One row: its driver reads a hundred of them more slowly than the server cleans the tables."""
         self._asked(url, "SET group_concat_max_len = 1000000")
-        return self._asked(url, """
+        return self._asked(
+            url,
+            """
             SELECT count(*), crc32(group_concat(table_name, ' ', column_name, ' ', column_type
                                                 ORDER BY table_name, ordinal_position))
-            FROM information_schema.columns WHERE table_schema = %s""", name)
+            FROM information_schema.columns WHERE table_schema = %s""",
+            name,
+        )
 
     def clean(self, url: str, name: str, picture: Any, *, fixed: bool) -> bool:
         """Delete, copy from the template, and set counters back."""
@@ -242,8 +250,16 @@ class Mariadb:
         deleted = [f"DELETE FROM `{name}`.`{table}`" for table in tables]
         copied = [f"INSERT INTO `{name}`.`{table}` SELECT * FROM `{template}`.`{table}`" for table in filled]
         self._asked(url, ";".join(["SET foreign_key_checks = 0", "START TRANSACTION", *deleted, *copied, "COMMIT"]))
-        moved = () if fixed else self._asked(url, """
-            SELECT table_name FROM information_schema.tables WHERE table_schema = %s AND auto_increment > 1""", name)
+        moved = (
+            ()
+            if fixed
+            else self._asked(
+                url,
+                """
+            SELECT table_name FROM information_schema.tables WHERE table_schema = %s AND auto_increment > 1""",
+                name,
+            )
+        )
         for (table,) in moved:
             self._asked(url, f"ALTER TABLE `{name}`.`{table}` AUTO_INCREMENT = 1")
         return True

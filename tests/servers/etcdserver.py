@@ -199,8 +199,17 @@ class EtcdProxy(Server):
 
     def command(self) -> list[str]:
         """No secret is in it: clients bring theirs."""
-        return [self.programs["etcd"], "grpc-proxy", "start", "--endpoints", f"{HOST}:{self.behind.port}",
-                "--listen-addr", f"{HOST}:{self.port}", "--data-dir", f"{self.folder}/data"]
+        return [
+            self.programs["etcd"],
+            "grpc-proxy",
+            "start",
+            "--endpoints",
+            f"{HOST}:{self.behind.port}",
+            "--listen-addr",
+            f"{HOST}:{self.port}",
+            "--data-dir",
+            f"{self.folder}/data",
+        ]
 
     def answers(self) -> bool:
         """Return whether it serves; of the server behind it, it tells nothing where that has users."""

@@ -30,13 +30,15 @@ class ServerClock:
         self._server = server
         server.leaves += ["/dev/shm/faketime_shm_{pid}", "/dev/shm/sem.faketime_sem_{pid}"]  # noqa: S108 - where it has them
         self.set(offset_s)
-        server.variables.update({
-            "LAUNCH_PRELOAD": str(libraries[0]),
-            "FAKETIME_TIMESTAMP_FILE": str(server.folder / "clock"),
-            "FAKETIME_CACHE_DURATION": str(_CACHE_S),
-            "FAKETIME_DONT_FAKE_MONOTONIC": "1",
-            "FAKETIME_FORCE_MONOTONIC_FIX": "0",  # with it, timed waits return at once, and MySQL's threads spin
-        })
+        server.variables.update(
+            {
+                "LAUNCH_PRELOAD": str(libraries[0]),
+                "FAKETIME_TIMESTAMP_FILE": str(server.folder / "clock"),
+                "FAKETIME_CACHE_DURATION": str(_CACHE_S),
+                "FAKETIME_DONT_FAKE_MONOTONIC": "1",
+                "FAKETIME_FORCE_MONOTONIC_FIX": "0",  # with it, timed waits return at once, and MySQL's threads spin
+            }
+        )
 
     def set(self, offset_s: int) -> None:
         """Let the clock be so many seconds ahead of the machine's; noticed within a second or two."""

@@ -30,7 +30,11 @@ class Host:
         self.address = str(Path(folder) / "servers")
         command = [sys.executable, "-m", "servers.host", self.address]
         self._process = subprocess.Popen(
-            command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, cwd=Path(__file__).parent.parent, env=environment,
+            command,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            cwd=Path(__file__).parent.parent,
+            env=environment,
             start_new_session=True,  # a Ctrl-C is for the run, which then ends it
         )
         self._process.stdout.readline()  # it listens

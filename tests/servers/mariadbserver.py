@@ -17,8 +17,13 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Mapping
 
 RECIPE = Recipe("mariadb", ("mariadbd", "mariadb-install-db"), ("mariadb-server-core", "mariadb-client-core"))
-GALERA = Recipe("galera", (), ("galera-4",), skip="mariadb.*|lib(c6|gcc.*|stdc.*|ssl.*|crypt.*)|gcc-.*",
-                files=("usr/lib/galera/libgalera_smm.so",))
+GALERA = Recipe(
+    "galera",
+    (),
+    ("galera-4",),
+    skip="mariadb.*|lib(c6|gcc.*|stdc.*|ssl.*|crypt.*)|gcc-.*",
+    files=("usr/lib/galera/libgalera_smm.so",),
+)
 _SETTINGS = {
     "bind_address": HOST,
     "skip_name_resolve": "1",
@@ -50,8 +55,13 @@ def connect(url: str, **options: Any) -> Any:
     import pymysql  # noqa: PLC0415 - only who uses this server needs its driver
 
     at = urlsplit(url)
-    where = {"host": at.hostname, "port": at.port or 3306, "user": unquote(at.username or ""),
-             "password": unquote(at.password or ""), "database": unquote(at.path[1:])}
+    where = {
+        "host": at.hostname,
+        "port": at.port or 3306,
+        "user": unquote(at.username or ""),
+        "password": unquote(at.password or ""),
+        "database": unquote(at.path[1:]),
+    }
     return pymysql.connect(**{**where, "autocommit": True, "ssl_disabled": True, **options})
 
 
@@ -129,11 +139,24 @@ class MariadbServer(Server):
     def prepare(self) -> None:
         """Make the data, with its one user."""
         program, size = self.programs["mariadb-install-db"], _SETTINGS["innodb_log_file_size"]
-        begin(self.folder / "data", program, lambda: self.run([
-            program, "--no-defaults", *self._places(), f"--datadir={self.folder / 'data'}",
-            "--auth-root-authentication-method=socket", "--skip-test-db", "--skip-name-resolve",
-            f"--innodb_log_file_size={size}", *(f"--{name}={value}" for name, value in HASTY.items()),
-        ]), size)
+        begin(
+            self.folder / "data",
+            program,
+            lambda: self.run(
+                [
+                    program,
+                    "--no-defaults",
+                    *self._places(),
+                    f"--datadir={self.folder / 'data'}",
+                    "--auth-root-authentication-method=socket",
+                    "--skip-test-db",
+                    "--skip-name-resolve",
+                    f"--innodb_log_file_size={size}",
+                    *(f"--{name}={value}" for name, value in HASTY.items()),
+                ]
+            ),
+            size,
+        )
         self.write("users", USERS.format(database=self.database, user=self.user, password=self.password))
 
     def _places(self) -> list[str]:
@@ -159,9 +182,13 @@ class MariadbServer(Server):
 
     def _galera(self) -> dict[str, str]:
         return {
-            "wsrep_on": "ON", "wsrep_provider": find(GALERA)["libgalera_smm.so"], "wsrep_cluster_address": "gcomm://",
-            "wsrep_provider_options": f"gmcast.listen_addr=tcp://{HOST}:{self._peers}", "wsrep_node_address": HOST,
-            "binlog_format": "ROW", "innodb_autoinc_lock_mode": "2",
+            "wsrep_on": "ON",
+            "wsrep_provider": find(GALERA)["libgalera_smm.so"],
+            "wsrep_cluster_address": "gcomm://",
+            "wsrep_provider_options": f"gmcast.listen_addr=tcp://{HOST}:{self._peers}",
+            "wsrep_node_address": HOST,
+            "binlog_format": "ROW",
+            "innodb_autoinc_lock_mode": "2",
         }
 
     def answers(self) -> bool:

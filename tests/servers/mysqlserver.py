@@ -16,13 +16,20 @@ if TYPE_CHECKING:
 
 RELEASE = os.environ.get("CALLBOARD_TEST_MYSQL_RELEASE", "8.4.2")
 MANAGED = {
-    "gtid_mode": "ON", "enforce_gtid_consistency": "ON", "sql_require_primary_key": "ON",
+    "gtid_mode": "ON",
+    "enforce_gtid_consistency": "ON",
+    "sql_require_primary_key": "ON",
     "disabled_storage_engines": "MyISAM,MEMORY,BLACKHOLE,ARCHIVE",
 }
 """Restrictions of managed services. All tests run under them, with the row-based binary log that is the default."""
 _SETTINGS = {
-    "bind_address": HOST, "skip_name_resolve": "1", "mysqlx": "OFF", "max_connections": "200",
-    "innodb_buffer_pool_size": "64M", "performance_schema": "0", "secure_file_priv": "NULL",
+    "bind_address": HOST,
+    "skip_name_resolve": "1",
+    "mysqlx": "OFF",
+    "max_connections": "200",
+    "innodb_buffer_pool_size": "64M",
+    "performance_schema": "0",
+    "secure_file_priv": "NULL",
 }
 
 
@@ -64,9 +71,19 @@ class MysqlServer(Server):
     def prepare(self) -> None:
         """Make the data, with its one user."""
         data, program = self.folder / "data", self.programs["mysqld"]
-        begin(data, program, lambda: self.run([
-            program, "--no-defaults", f"--datadir={data}", "--initialize-insecure",
-            *(f"--{name}={value}" for name, value in HASTY.items())]))
+        begin(
+            data,
+            program,
+            lambda: self.run(
+                [
+                    program,
+                    "--no-defaults",
+                    f"--datadir={data}",
+                    "--initialize-insecure",
+                    *(f"--{name}={value}" for name, value in HASTY.items()),
+                ]
+            ),
+        )
         (data / "auto.cnf").unlink()  # the template's UUID: a replica needs its own
         users = USERS.format(database=self.database, user=self.user, password=self.password)
         self.write("users", f"SET sql_log_bin = 0;\n{users}DROP USER IF EXISTS root@localhost;\n")
@@ -74,9 +91,16 @@ class MysqlServer(Server):
     def command(self) -> list[str]:
         """Return its command line; the password is in a file."""
         settings = {
-            **_SETTINGS, **MANAGED, **({} if self.options.durable else {**HASTY, "sync_binlog": "0"}),
-            **self.options.settings, "port": self.port, "server_id": self.port, "socket": self.folder / "s",
-            "datadir": self.folder / "data", "pid_file": self.folder / "pid", "tmpdir": self.folder,
+            **_SETTINGS,
+            **MANAGED,
+            **({} if self.options.durable else {**HASTY, "sync_binlog": "0"}),
+            **self.options.settings,
+            "port": self.port,
+            "server_id": self.port,
+            "socket": self.folder / "s",
+            "datadir": self.folder / "data",
+            "pid_file": self.folder / "pid",
+            "tmpdir": self.folder,
             "init_file": self.folder / "users",
         }
         return [self.programs["mysqld"], "--no-defaults", *(f"--{name}={value}" for name, value in settings.items())]

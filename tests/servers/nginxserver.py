@@ -59,9 +59,16 @@ class NginxServer(Server):
         """Sign a certificate."""
         key = ec.generate_private_key(ec.SECP256R1())
         name, now = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "test")]), datetime.now(UTC)
-        certificate = (x509.CertificateBuilder().subject_name(name).issuer_name(name).public_key(key.public_key())
-                       .serial_number(x509.random_serial_number()).not_valid_before(now - timedelta(days=1))
-                       .not_valid_after(now + timedelta(days=1)).sign(key, hashes.SHA256()))
+        certificate = (
+            x509.CertificateBuilder()
+            .subject_name(name)
+            .issuer_name(name)
+            .public_key(key.public_key())
+            .serial_number(x509.random_serial_number())
+            .not_valid_before(now - timedelta(days=1))
+            .not_valid_after(now + timedelta(days=1))
+            .sign(key, hashes.SHA256())
+        )
         pem, plain = serialization.Encoding.PEM, serialization.NoEncryption()
         self.write("certificate.pem", certificate.public_bytes(pem).decode())
         self.write("key.pem", key.private_bytes(pem, serialization.PrivateFormat.PKCS8, plain).decode())
@@ -70,8 +77,13 @@ class NginxServer(Server):
 
     def command(self) -> list[str]:
         """With settings of its own."""
-        settings = _SETTINGS.format(folder=self.folder, host=HOST, port=self.port, secure_port=self.secure_port,
-                                    locations=self._locations.replace("{folder}", str(self.folder)))
+        settings = _SETTINGS.format(
+            folder=self.folder,
+            host=HOST,
+            port=self.port,
+            secure_port=self.secure_port,
+            locations=self._locations.replace("{folder}", str(self.folder)),
+        )
         return [self.programs["nginx"], "-p", str(self.folder), "-c", str(self.write("nginx.conf", settings))]
 
     def answers(self) -> bool:

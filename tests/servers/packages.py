@@ -225,8 +225,10 @@ def _wrap(tree: Path, root: Path) -> None:
         here = root / program.relative_to(tree)
         program.rename(program.with_name(f"{program.name}.real"))
         libraries = f"{root}/usr/lib/{loader.parent.name}"
-        program.write_text(f'#!/bin/sh\nexec "{root / loader.relative_to(tree)}" --library-path "{libraries}" '
-                           f'--argv0 "$0" "{here}.real" "$@"\n')  # some programs have several names, and go by them
+        program.write_text(
+            f'#!/bin/sh\nexec "{root / loader.relative_to(tree)}" --library-path "{libraries}" '
+            f'--argv0 "$0" "{here}.real" "$@"\n'
+        )  # some programs have several names, and go by them
         program.chmod(0o755)
 
 
@@ -363,8 +365,11 @@ def base_system(status: str) -> str:
     for entry, fields in installed.items():
         for name in _package_names(f"{fields['Package']}, {fields.get('Provides', '')}"):
             providers.setdefault(name, []).append(entry)
-    base = [entry for entry, fields in installed.items()
-            if fields.get("Essential") == "yes" or fields.get("Priority") == "required"]
+    base = [
+        entry
+        for entry, fields in installed.items()
+        if fields.get("Essential") == "yes" or fields.get("Priority") == "required"
+    ]
     for entry in base:  # grows as it goes
         needs = ", ".join(installed[entry].get(field, "") for field in ("Pre-Depends", "Depends"))
         for name in _package_names(needs):
@@ -387,8 +392,9 @@ def run(command: list[str], folder: Path | None = None, variables: dict[str, str
     """Return a program's output. Raises Missing with its error message."""
     environment = {**os.environ, **(variables or {}), "LC_ALL": "C", "DEBIAN_FRONTEND": "noninteractive"}
     try:
-        done = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, timeout=_APT_S,
-                              check=True)
+        done = subprocess.run(
+            command, cwd=folder, env=environment, capture_output=True, text=True, timeout=_APT_S, check=True
+        )
     except subprocess.CalledProcessError as error:
         raise Missing(f"{' '.join(command)}: {error.stderr.strip()[-2_000:]}") from error
     except subprocess.TimeoutExpired as error:

@@ -71,9 +71,23 @@ class Pgbouncer(Server):
         """Settings and password in files."""
         behind = self.options.behind
         self.write("users", f'"{behind.user}" "{behind.password}"\n')
-        return [self.programs["pgbouncer"], str(self.write("pgbouncer.ini", _CONFIG.format(
-            host=HOST, port=self.port, behind=behind.port, folder=self.folder, mode=self.options.mode,
-            size=self.options.size, ignored=self.options.ignored)))]
+        return [
+            self.programs["pgbouncer"],
+            str(
+                self.write(
+                    "pgbouncer.ini",
+                    _CONFIG.format(
+                        host=HOST,
+                        port=self.port,
+                        behind=behind.port,
+                        folder=self.folder,
+                        mode=self.options.mode,
+                        size=self.options.size,
+                        ignored=self.options.ignored,
+                    ),
+                )
+            ),
+        ]
 
     def answers(self) -> bool:
         """Return whether it takes connections."""

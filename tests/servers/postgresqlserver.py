@@ -50,7 +50,8 @@ def _verifier(password: str) -> str:
     salted = hashlib.pbkdf2_hmac("sha256", password.encode(), salt, 1)
     stored = hashlib.sha256(hmac.digest(salted, b"Client Key", "sha256")).digest()
     salt64, stored64, server64 = (
-        b64encode(part).decode() for part in (salt, stored, hmac.digest(salted, b"Server Key", "sha256")))
+        b64encode(part).decode() for part in (salt, stored, hmac.digest(salted, b"Server Key", "sha256"))
+    )
     return f"SCRAM-SHA-256$1:{salt64}${stored64}:{server64}"
 
 

@@ -123,7 +123,11 @@ class Server:
         with self.log.open("ab") as log:
             self._popen = subprocess.Popen(
                 self._launched(self.command(), self.death_signal),
-                stdin=subprocess.DEVNULL, stdout=log, stderr=log, cwd=self.folder, start_new_session=True,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                cwd=self.folder,
+                start_new_session=True,
                 env={**self._environment(), **self.variables},
             )
         self.pid = self._popen.pid
@@ -171,8 +175,14 @@ class Server:
             Broken: Raised when it fails.
         """
         done = subprocess.run(
-            self._launched(command, signal.SIGKILL), input=text, capture_output=True, text=True,
-            cwd=self.folder, env=self._environment(), timeout=_READY_S, check=False,
+            self._launched(command, signal.SIGKILL),
+            input=text,
+            capture_output=True,
+            text=True,
+            cwd=self.folder,
+            env=self._environment(),
+            timeout=_READY_S,
+            check=False,
         )
         if done.returncode:
             raise Broken(f"{command[0]} ended with {done.returncode}: {(done.stdout + done.stderr)[-_LOG_TAIL_BYTES:]}")
@@ -212,8 +222,11 @@ class Server:
         everyone: list[int] = []
         while spawned := [pid for pid in family(self.pid) if pid not in everyone]:
             _signal(spawned, signal.SIGSTOP)
-            eventually(lambda new_pids=spawned: all(state_of(pid) in "TZX" for pid in new_pids), _END_S,
-                       f"{self.name} has stopped")
+            eventually(
+                lambda new_pids=spawned: all(state_of(pid) in "TZX" for pid in new_pids),
+                _END_S,
+                f"{self.name} has stopped",
+            )
             everyone += spawned
         return everyone
 
@@ -288,5 +301,3 @@ def _signal(pids: list[int], which: int) -> None:
     for pid in pids:
         with suppress(ProcessLookupError):
             os.kill(pid, which)
-
-

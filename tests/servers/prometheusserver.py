@@ -36,11 +36,19 @@ class PrometheusServer(Server):
     def command(self) -> list[str]:
         """Scrape these targets."""
         rules = self.write("alerts.yml", self._rules.read_text())
-        settings = {"global": {"scrape_interval": "1s", "evaluation_interval": "1s"}, "rule_files": [str(rules)],
-                    "scrape_configs": [{"job_name": "callboard", "static_configs": [{"targets": list(self._targets)}]}]}
+        settings = {
+            "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
+            "rule_files": [str(rules)],
+            "scrape_configs": [{"job_name": "callboard", "static_configs": [{"targets": list(self._targets)}]}],
+        }
         file = self.write("prometheus.yml", json.dumps(settings))  # JSON is YAML
-        return [self.programs["prometheus"], f"--config.file={file}", f"--storage.tsdb.path={self.folder / 'data'}",
-                f"--web.listen-address={HOST}:{self.port}", "--log.level=warn"]
+        return [
+            self.programs["prometheus"],
+            f"--config.file={file}",
+            f"--storage.tsdb.path={self.folder / 'data'}",
+            f"--web.listen-address={HOST}:{self.port}",
+            "--log.level=warn",
+        ]
 
     def ask(self, path: str, **query: str) -> Any:
         """Query its API."""
@@ -58,12 +66,23 @@ class PrometheusServer(Server):
 
     def test_rules(self, tests: Sequence[dict[str, Any]]) -> subprocess.CompletedProcess[str]:
         """Run these rule tests with promtool, in simulated time; the server need not run."""
-        file = self.write("tests.yml", json.dumps(
-            {"rule_files": [str(self._rules)], "evaluation_interval": "1m", "tests": tests}))
-        return subprocess.run([self.programs["promtool"], "test", "rules", str(file)], check=False, text=True,
-                              capture_output=True, env=self.programs.environment())
+        file = self.write(
+            "tests.yml", json.dumps({"rule_files": [str(self._rules)], "evaluation_interval": "1m", "tests": tests})
+        )
+        return subprocess.run(
+            [self.programs["promtool"], "test", "rules", str(file)],
+            check=False,
+            text=True,
+            capture_output=True,
+            env=self.programs.environment(),
+        )
 
     def check_rules(self, rules: Path) -> subprocess.CompletedProcess[str]:
         """Check a rule file with promtool."""
-        return subprocess.run([self.programs["promtool"], "check", "rules", str(rules)], check=False, text=True,
-                              capture_output=True, env=self.programs.environment())
+        return subprocess.run(
+            [self.programs["promtool"], "check", "rules", str(rules)],
+            check=False,
+            text=True,
+            capture_output=True,
+            env=self.programs.environment(),
+        )

@@ -99,6 +99,7 @@ class Proxy:
 
     def _do(self, what: Callable[[], object]) -> None:
         """On the proxy's thread; returns when it is done."""
+
         async def call() -> None:
             what()
 
@@ -144,8 +145,12 @@ class Proxy:
         connection = _Connection(self, writer, back)
         self.connections.add(connection)
         with suppress(asyncio.CancelledError):  # the proxy is closed
-            await asyncio.wait([asyncio.ensure_future(way) for way in (
-                connection.pass_on(THERE, reader, back), connection.pass_on(BACK, there, writer))])
+            await asyncio.wait(
+                [
+                    asyncio.ensure_future(way)
+                    for way in (connection.pass_on(THERE, reader, back), connection.pass_on(BACK, there, writer))
+                ]
+            )
         self.connections.discard(connection)
         for end in (writer, back):  # whichever of them broke
             end.close()

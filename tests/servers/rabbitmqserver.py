@@ -24,14 +24,22 @@ class RabbitmqServer(Server):
 
     def command(self) -> list[str]:
         program = Path(self.programs["rabbitmq-server"])
-        config = self.write("rabbitmq.conf", f"listeners.tcp.1 = {HOST}:{self.port}\ndefault_user = callboard\n"
-                                             f"default_pass = {self.password}\n")
+        config = self.write(
+            "rabbitmq.conf",
+            f"listeners.tcp.1 = {HOST}:{self.port}\ndefault_user = callboard\ndefault_pass = {self.password}\n",
+        )
         self.variables = {
-            "PATH": f"{program.parent}{os.pathsep}{os.defpath}", "HOME": str(self.folder),
-            "ERL_EPMD_ADDRESS": HOST, "ERL_EPMD_PORT": str(free_port()), "RABBITMQ_DIST_PORT": str(free_port()),
+            "PATH": f"{program.parent}{os.pathsep}{os.defpath}",
+            "HOME": str(self.folder),
+            "ERL_EPMD_ADDRESS": HOST,
+            "ERL_EPMD_PORT": str(free_port()),
+            "RABBITMQ_DIST_PORT": str(free_port()),
             "ERL_FLAGS": "+S 1 +sbwt none -kernel inet_dist_use_interface {127,0,0,1}",
-            "RABBITMQ_NODENAME": "rabbit@localhost", "RABBITMQ_CONFIG_FILE": str(config), "RABBITMQ_LOGS": "-",
-            "RABBITMQ_MNESIA_BASE": str(self.folder / "data"), "RABBITMQ_LOG_BASE": str(self.folder),
+            "RABBITMQ_NODENAME": "rabbit@localhost",
+            "RABBITMQ_CONFIG_FILE": str(config),
+            "RABBITMQ_LOGS": "-",
+            "RABBITMQ_MNESIA_BASE": str(self.folder / "data"),
+            "RABBITMQ_LOG_BASE": str(self.folder),
             "RABBITMQ_ENABLED_PLUGINS_FILE": str(self.write("plugins", "[].")),
         }
         # Erlang would start epmd as a daemon, which outlives the test.

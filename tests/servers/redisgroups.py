@@ -39,8 +39,14 @@ class Sentinel(Server):
 
     def command(self) -> list[str]:
         """It writes into its own configuration."""
-        text = _WATCH.format(host=HOST, port=self.port, folder=self.folder, primary=self._primary.port,
-                             user=self._primary.user, password=self._primary.password)
+        text = _WATCH.format(
+            host=HOST,
+            port=self.port,
+            folder=self.folder,
+            primary=self._primary.port,
+            user=self._primary.user,
+            password=self._primary.password,
+        )
         return [self.programs["redis-server"], str(self.write("sentinel.conf", text)), "--sentinel"]
 
     def answers(self) -> bool:

@@ -124,8 +124,12 @@ class RedisServer(Server):
         """Settings in a file: a command line is seen by everyone."""
         options = self.options
         text = (_CONFIG + (_TLS if options.tls else "port {port}\n")).format(
-            host=HOST, port=self.port, folder=self.folder, databases=options.databases,
-            appendonly="yes" if options.appendonly else "no", appendfsync="always" if options.durable else "everysec",
+            host=HOST,
+            port=self.port,
+            folder=self.folder,
+            databases=options.databases,
+            appendonly="yes" if options.appendonly else "no",
+            appendfsync="always" if options.durable else "everysec",
         )
         text += options.settings
         users = {self.user: "~* &* +@all", **({"limited": options.limited} if options.limited else {})}

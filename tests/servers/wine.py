@@ -46,8 +46,26 @@ def _forwarder(name: str, target: str) -> bytes:
     exports = struct.pack("<12x7I2IH", at + 50, 1, 1, 1, at + 40, at + 44, at + 48, at + 51 + len(name), at + 50, 0)
     exports += f"{name}\0{target}\0".encode()
     file = struct.pack("<2s58xI4s2H12x2H", b"MZ", 64, b"PE", 0x8664, 1, 240, 0x2022)
-    image = struct.pack("<H22xQ2I6H4x2I4x2H36x3I120x", 0x20B, 0x1_8000_0000, at, size, 6, 0, 0, 0, 6, 0, 2 * at, size,
-                        3, 0x140, 16, at, len(exports))
+    image = struct.pack(
+        "<H22xQ2I6H4x2I4x2H36x3I120x",
+        0x20B,
+        0x1_8000_0000,
+        at,
+        size,
+        6,
+        0,
+        0,
+        0,
+        6,
+        0,
+        2 * at,
+        size,
+        3,
+        0x140,
+        16,
+        at,
+        len(exports),
+    )
     section = struct.pack("<8s4I12xI", b".edata", size, at, size, size, 0x4000_0040)
     return (file + image + section).ljust(size, b"\0") + exports.ljust(size, b"\0")
 
@@ -60,23 +78,38 @@ class Windows:
         self._server = shutil.which("wineserver") or str(Path(wine).with_name("wineserver"))
         self.drive = home / "prefix" / "drive_c"
         self._packages = self.drive / "my project" / ".venv" / "Lib" / "site-packages"
-        ours = {name: value for name, value in os.environ.items()
-                if name in {"PATH", "HOME", "CI", "CALLBOARD_TEST_RUN"}}  # without DISPLAY Wine wants no screen
+        ours = {
+            name: value for name, value in os.environ.items() if name in {"PATH", "HOME", "CI", "CALLBOARD_TEST_RUN"}
+        }  # without DISPLAY Wine wants no screen
         self.env = ours | {
-            "WINEPREFIX": str(home / "prefix"), "WINEDEBUG": "-all", "WINEDLLOVERRIDES": "mscoree=;mshtml=",
-            "LANG": "C.UTF-8", "WINEPATH": rf"{VENV}\Scripts", "PIP_NO_INDEX": "1",
-            "PIP_DISABLE_PIP_VERSION_CHECK": "1", "PIP_FIND_LINKS": windows_path(home / "wheels")}
+            "WINEPREFIX": str(home / "prefix"),
+            "WINEDEBUG": "-all",
+            "WINEDLLOVERRIDES": "mscoree=;mshtml=",
+            "LANG": "C.UTF-8",
+            "WINEPATH": rf"{VENV}\Scripts",
+            "PIP_NO_INDEX": "1",
+            "PIP_DISABLE_PIP_VERSION_CHECK": "1",
+            "PIP_FIND_LINKS": windows_path(home / "wheels"),
+        }
 
-    def run(self, *command: str, folder: Path | None = None, timeout_s: float = _RUN_S,
-            **env: str) -> subprocess.CompletedProcess[str]:
+    def run(
+        self, *command: str, folder: Path | None = None, timeout_s: float = _RUN_S, **env: str
+    ) -> subprocess.CompletedProcess[str]:
         """A program of Windows', to its end. Its streams are pipes: Python there takes no file of Linux' for them.
 
         If it overruns its time, or leaves processes that hold its output, Wine restarts, and it has failed.
         """
         output: list[str] = []
-        with subprocess.Popen([self.wine, *command], cwd=folder or self.drive, env=self.env | env, text=True,
-                              errors="replace", stdin=subprocess.PIPE, stdout=subprocess.PIPE,
-                              stderr=subprocess.STDOUT) as process:
+        with subprocess.Popen(
+            [self.wine, *command],
+            cwd=folder or self.drive,
+            env=self.env | env,
+            text=True,
+            errors="replace",
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+        ) as process:
             process.stdin.close()
             reader = threading.Thread(target=output.extend, args=(process.stdout,), daemon=True)
             reader.start()
@@ -101,8 +134,15 @@ class Windows:
         return done.stdout
 
     def _quietly(self, *command: str, check: bool = False) -> None:
-        subprocess.run(command, check=check, env=self.env, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL,
-                       stderr=subprocess.DEVNULL, timeout=_RUN_S)
+        subprocess.run(
+            command,
+            check=check,
+            env=self.env,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+            timeout=_RUN_S,
+        )
 
     def _boot(self) -> None:
         self._quietly(self._server, "--persistent")
@@ -128,8 +168,20 @@ class Windows:
         wheels = self.home / "wheels"
         with tempfile.TemporaryDirectory() as tools:  # the project's own environment may have no pip
             run([sys.executable, "-m", "venv", tools])
-            run([f"{tools}/bin/pip", "download", "--quiet", "--only-binary=:all:", "--no-deps", "--require-hashes",
-                 "--platform=win_amd64", f"--python-version={VERSION}", f"--dest={wheels}", f"--requirement={LOCK}"])
+            run(
+                [
+                    f"{tools}/bin/pip",
+                    "download",
+                    "--quiet",
+                    "--only-binary=:all:",
+                    "--no-deps",
+                    "--require-hashes",
+                    "--platform=win_amd64",
+                    f"--python-version={VERSION}",
+                    f"--dest={wheels}",
+                    f"--requirement={LOCK}",
+                ]
+            )
         with self.booted():
             create(self.drive / "Python", f"python={VERSION}", "win-64")
             self.must("winecfg", "-v", "win10")

@@ -18,21 +18,48 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 _JARS = (
-    "zookeeper-jute", "slf4j-api", "slf4j-simple", "netty-common", "netty-buffer", "netty-codec",
-    "netty-handler", "netty-resolver", "netty-transport", "netty-transport-native-epoll",
-    "netty-transport-native-unix-common", "metrics-core",
-    "commons-cli", "snappy-java", "jackson-annotations", "jackson-core", "jackson-databind", "zookeeper",
+    "zookeeper-jute",
+    "slf4j-api",
+    "slf4j-simple",
+    "netty-common",
+    "netty-buffer",
+    "netty-codec",
+    "netty-handler",
+    "netty-resolver",
+    "netty-transport",
+    "netty-transport-native-epoll",
+    "netty-transport-native-unix-common",
+    "metrics-core",
+    "commons-cli",
+    "snappy-java",
+    "jackson-annotations",
+    "jackson-core",
+    "jackson-databind",
+    "zookeeper",
 )
 """In the order in which Java looks: the last two name others by their places on this machine, where another release's
 may be."""
 RECIPE = Recipe(
-    "zookeeper", (),
-    ("libzookeeper-java", "libslf4j-java", "libnetty-java", "libdropwizard-metrics-java", "libcommons-cli-java",
-     "libsnappy-java", "libjackson2-annotations-java", "libjackson2-core-java", "libjackson2-databind-java"),
-    files=tuple(f"usr/share/java/{jar}.jar" for jar in _JARS), skip="ca-certificates-java|openjdk-.*|default-jre.*",
+    "zookeeper",
+    (),
+    (
+        "libzookeeper-java",
+        "libslf4j-java",
+        "libnetty-java",
+        "libdropwizard-metrics-java",
+        "libcommons-cli-java",
+        "libsnappy-java",
+        "libjackson2-annotations-java",
+        "libjackson2-core-java",
+        "libjackson2-databind-java",
+    ),
+    files=tuple(f"usr/share/java/{jar}.jar" for jar in _JARS),
+    skip="ca-certificates-java|openjdk-.*|default-jre.*",
 )
 JAVA = Recipe(
-    "java", ("java",), ("default-jre-headless",),
+    "java",
+    ("java",),
+    ("default-jre-headless",),
     skip="ca-certificates.*|java-common|libcups.*|libavahi.*|libpcsclite.*",
 )
 _CONFIG = """\
@@ -134,26 +161,39 @@ class ZookeeperServer(Server):
         self.write("ca.pem", authority.cert_pem.bytes().decode())
         # Java reads no other form of a key
         key = serialization.load_pem_private_key(server.private_key_pem.bytes(), None).private_bytes(
-            serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
+            serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
+        )
         self.write("server.pem", "".join(pem.decode() for pem in (key, *(c.bytes() for c in server.cert_chain_pems))))
 
     def command(self) -> list[str]:
         """A small heap, and the collector that starts fastest."""
         options = self.options
         text = (_CONFIG + (_TLS if options.tls else _PLAIN) + _SASL * options.sasl).format(
-            folder=self.folder, host=HOST, port=self.port, tick_ms=options.tick_ms,
+            folder=self.folder,
+            host=HOST,
+            port=self.port,
+            tick_ms=options.tick_ms,
             session_min_ms=options.session_min_ms,
         )
-        text += "".join(f"server.{n}={HOST}:{peers}:{elections}\n" for n, (peers, elections) in
-                        enumerate(options.ports, 1))
+        text += "".join(
+            f"server.{n}={HOST}:{peers}:{elections}\n" for n, (peers, elections) in enumerate(options.ports, 1)
+        )
         users = self.write("users", _USERS.format(password=self.password))
         jars = os.pathsep.join(self.programs[f"{jar}.jar"] for jar in _JARS)
         return [
-            self.java["java"], "-Xmx128m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto",
+            self.java["java"],
+            "-Xmx128m",
+            "-XX:+UseSerialGC",
+            "-XX:TieredStopAtLevel=1",
+            "-Xshare:auto",
             "-XX:-UsePerfData",  # a file in /tmp for each server, which stays when it is killed
-            "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", f"-Djava.io.tmpdir={self.folder}",
+            "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
+            f"-Djava.io.tmpdir={self.folder}",
             *[f"-Djava.security.auth.login.config={users}"] * options.sasl,
-            "-cp", jars, "org.apache.zookeeper.server.quorum.QuorumPeerMain", str(self.write("zoo.cfg", text)),
+            "-cp",
+            jars,
+            "org.apache.zookeeper.server.quorum.QuorumPeerMain",
+            str(self.write("zoo.cfg", text)),
         ]
 
     def _environment(self) -> dict[str, str]:
@@ -193,6 +233,7 @@ class ZookeeperEnsemble:
 
     def leader(self) -> ZookeeperServer:
         """The server that leads the ensemble now."""
+
         def poll():
             alive = [one for one in self.servers if one.alive]
             with suppress(OSError):
@@ -223,8 +264,9 @@ def _session(port: int, ca: Path | None, password: str) -> bool:
     from kazoo.client import KazooClient  # noqa: PLC0415 - only who uses this server needs its driver
 
     login = {"mechanism": "DIGEST-MD5", "username": "callboard", "password": password} if password else None
-    client = KazooClient(f"{HOST}:{port}", timeout=2.0, use_ssl=ca is not None, ca=ca and str(ca), logger=_SILENT,
-                         sasl_options=login)
+    client = KazooClient(
+        f"{HOST}:{port}", timeout=2.0, use_ssl=ca is not None, ca=ca and str(ca), logger=_SILENT, sasl_options=login
+    )
     try:
         client.start(timeout=1.0)
         client.exists("/")

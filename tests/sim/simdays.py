@@ -136,8 +136,21 @@ class SimulatedDay:
 
 
 def _new_job(job):
-    spec = KeySpec(job.queue, (job.limit,) if job.limit else (), job.tenant and Tenant(job.tenant), job.priority,
-                   may_wait=True, serial=job.serial or "")
-    return NewJob(str(job.number), job.name, job.queue, b"", priority=job.priority, delay_s=job.delay_s,
-                  expires_s=None if job.expires_s == NEVER else job.expires_s,
-                  gate=pack_key_spec(spec) if job.limit or job.tenant or job.serial else None)
+    spec = KeySpec(
+        job.queue,
+        (job.limit,) if job.limit else (),
+        job.tenant and Tenant(job.tenant),
+        job.priority,
+        may_wait=True,
+        serial=job.serial or "",
+    )
+    return NewJob(
+        str(job.number),
+        job.name,
+        job.queue,
+        b"",
+        priority=job.priority,
+        delay_s=job.delay_s,
+        expires_s=None if job.expires_s == NEVER else job.expires_s,
+        gate=pack_key_spec(spec) if job.limit or job.tenant or job.serial else None,
+    )

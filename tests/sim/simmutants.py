@@ -115,8 +115,9 @@ CAUGHT_BY = {
 
 def each(mutants):
     """Parameter `mutant` of a test, with time to try all seeds on a busy machine."""
-    return pytest.mark.parametrize("mutant", [
-        pytest.param(mutant, id=mutant.__name__, marks=pytest.mark.timeout(1_200)) for mutant in mutants])
+    return pytest.mark.parametrize(
+        "mutant", [pytest.param(mutant, id=mutant.__name__, marks=pytest.mark.timeout(1_200)) for mutant in mutants]
+    )
 
 
 def expect_caught(mutant, patch, seeds=SEEDS):
@@ -134,8 +135,12 @@ def expect_caught(mutant, patch, seeds=SEEDS):
 
 def renew_seeds(pytest_args):
     """Run the mutants, rewrite `CAUGHT_BY`, and return pytest's status. A whole, green run drops obsolete names."""
-    run = subprocess.run([sys.executable, "-m", "pytest", "-q", "-rPf", "-k", "mutant", "tests/sim", *pytest_args],
-                         stdout=subprocess.PIPE, text=True, check=False)
+    run = subprocess.run(
+        [sys.executable, "-m", "pytest", "-q", "-rPf", "-k", "mutant", "tests/sim", *pytest_args],
+        stdout=subprocess.PIPE,
+        text=True,
+        check=False,
+    )
     sys.stdout.write(run.stdout)
     found = dict(re.findall(r"^(\w+) is caught by seed (\d+):", run.stdout, re.MULTILINE))
     seeds = CAUGHT_BY | found if pytest_args or run.returncode else found

@@ -27,8 +27,11 @@ OWNER = "boot-1"
 
 attempts = st.integers(0, 12)
 terms = st.builds(
-    Term, st.integers(1, 5), st.sampled_from([OWNER, OWNER, OWNER, "boot-2"]),
-    st.sampled_from([TTL_S, TTL_S, 3.0, 0.0, float("nan")]), st.sampled_from(["a", "b"]),
+    Term,
+    st.integers(1, 5),
+    st.sampled_from([OWNER, OWNER, OWNER, "boot-2"]),
+    st.sampled_from([TTL_S, TTL_S, 3.0, 0.0, float("nan")]),
+    st.sampled_from(["a", "b"]),
 )
 events = st.one_of(
     st.just(ElectionTick()),
@@ -172,6 +175,5 @@ def test_left_alone_with_a_quiet_backend_it_campaigns_again(moves, draw):
             return
         now_s = now_s if state.wake_at_s is None else max(now_s, state.wake_at_s)
         state, actions = el.step(state, ElectionTick(), now_s, draw)
-        state = state if state.progress > state.progress_used else el.step(
-            state, Progress(), now_s, draw)[0]
+        state = state if state.progress > state.progress_used else el.step(state, Progress(), now_s, draw)[0]
     raise AssertionError(f"it never campaigned again: {state}")

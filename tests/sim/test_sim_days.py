@@ -18,8 +18,14 @@ QUICK = {"grow", "shrink", "shared", "undeployed"}
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-@pytest.mark.parametrize("name", [pytest.param(name, marks=[] if name in QUICK else [pytest.mark.slow])
-                                  for name in DAYS if can_play(plan_of(name, 1))])
+@pytest.mark.parametrize(
+    "name",
+    [
+        pytest.param(name, marks=[] if name in QUICK else [pytest.mark.slow])
+        for name in DAYS
+        if can_play(plan_of(name, 1))
+    ],
+)
 def test_a_day_has_no_finding(name, seed, monkeypatch):
     plan = plan_of(name, seed)
     notes, end_s = SimulatedDay(plan, seed, monkeypatch).play()

@@ -146,8 +146,9 @@ def paused_processes_count_as_dead(patch):
     observe = failure_detector.observe
 
     def impatient(watch, readings, *args, **more):
-        return observe(watch, {session: one._replace(ttl_s=one.ttl_s / 2) for session, one in readings.items()},
-                       *args, **more)
+        return observe(
+            watch, {session: one._replace(ttl_s=one.ttl_s / 2) for session, one in readings.items()}, *args, **more
+        )
 
     patch(failure_detector, "observe", impatient)
 
@@ -157,13 +158,30 @@ def processes_of_other_machines_count_as_dead(patch):
 
 
 MUTANTS = (
-    paused_processes_count_as_dead, processes_of_other_machines_count_as_dead,
-    marks_do_not_arrive, careful_jobs_do_not_wait_for_their_mark, all_that_was_taken_is_charged,
-    nothing_is_ever_charged, doubts_are_not_counted, once_is_as_often_as_others,
-    no_epoch_check, trust_from_the_reply, begin_term_for_anybody, executors_ignore_the_lease,
-    lease_from_the_reply, finish_by_id_alone, token_used_again,
-    token_goes_round, charge_at_assign, losses_not_counted, assigned_rows_are_charged,
-    session_ends_without_its_rows, no_rescue, no_isolation, lost_replies_do_not_heal, known_ids_are_pushed_again,
+    paused_processes_count_as_dead,
+    processes_of_other_machines_count_as_dead,
+    marks_do_not_arrive,
+    careful_jobs_do_not_wait_for_their_mark,
+    all_that_was_taken_is_charged,
+    nothing_is_ever_charged,
+    doubts_are_not_counted,
+    once_is_as_often_as_others,
+    no_epoch_check,
+    trust_from_the_reply,
+    begin_term_for_anybody,
+    executors_ignore_the_lease,
+    lease_from_the_reply,
+    finish_by_id_alone,
+    token_used_again,
+    token_goes_round,
+    charge_at_assign,
+    losses_not_counted,
+    assigned_rows_are_charged,
+    session_ends_without_its_rows,
+    no_rescue,
+    no_isolation,
+    lost_replies_do_not_heal,
+    known_ids_are_pushed_again,
     a_leader_never_checks_its_trust,
 )
 

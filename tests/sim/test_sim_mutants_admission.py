@@ -43,8 +43,13 @@ def what_waits_for_a_key_holds_up_others(patch):
 
 
 def tenants_come_in_the_order_of_their_names(patch):
-    patch(Admission, "_turns", lambda self, after_keys: [] if after_keys else [
-        (name, 10) for name in sorted(self.waiting.lengths) if name.startswith(TENANT)][:1])
+    patch(
+        Admission,
+        "_turns",
+        lambda self, after_keys: (
+            [] if after_keys else [(name, 10) for name in sorted(self.waiting.lengths) if name.startswith(TENANT)][:1]
+        ),
+    )
 
 
 def a_rate_counts_nothing(patch):
@@ -78,10 +83,17 @@ def a_start_costs_one(patch):
 
 
 MUTANTS = (
-    rule_1_what_has_ended_holds_its_key, rule_2_a_key_is_free_though_its_job_may_begin_again_at_any_time,
-    rule_3_one_key_with_room_is_enough, rule_6_the_leader_never_polls, what_waits_for_a_key_holds_up_others,
-    tenants_come_in_the_order_of_their_names, a_rate_counts_nothing, rule_8_a_rate_counts_at_admission,
-    rule_9_a_returning_job_starts_without_a_permit, a_holder_costs_one, a_start_costs_one,
+    rule_1_what_has_ended_holds_its_key,
+    rule_2_a_key_is_free_though_its_job_may_begin_again_at_any_time,
+    rule_3_one_key_with_room_is_enough,
+    rule_6_the_leader_never_polls,
+    what_waits_for_a_key_holds_up_others,
+    tenants_come_in_the_order_of_their_names,
+    a_rate_counts_nothing,
+    rule_8_a_rate_counts_at_admission,
+    rule_9_a_returning_job_starts_without_a_permit,
+    a_holder_costs_one,
+    a_start_costs_one,
 )
 
 

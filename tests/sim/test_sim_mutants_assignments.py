@@ -22,8 +22,9 @@ def a_run_names_its_first_job_only(patch):
 
 def all_jobs_of_a_range_have_one_id(patch):
     held = AssignedRange.held
-    patch(AssignedRange, "held", lambda self,
-          offset: Held(self.job.ref + offset, self.job.id, held(self, offset).token))
+    patch(
+        AssignedRange, "held", lambda self, offset: Held(self.job.ref + offset, self.job.id, held(self, offset).token)
+    )
 
 
 def a_range_begins_with_its_assignment(patch):
@@ -42,8 +43,11 @@ def a_range_is_dropped_at_its_first_outcome(patch):
 
 def a_held_range_is_started_again(patch):
     lacks = HeldJobs.lacks
-    patch(HeldJobs, "lacks",
-          lambda self, assignment: [assignment] if len(assignment.bodies) > 1 else lacks(self, assignment))
+    patch(
+        HeldJobs,
+        "lacks",
+        lambda self, assignment: [assignment] if len(assignment.bodies) > 1 else lacks(self, assignment),
+    )
 
 
 def runs_are_not_sent(patch):
@@ -52,9 +56,13 @@ def runs_are_not_sent(patch):
 
 
 MUTANTS = (
-    a_run_names_one_job_more, a_run_names_its_first_job_only, all_jobs_of_a_range_have_one_id,
-    a_range_begins_with_its_assignment, a_range_is_dropped_at_its_first_outcome,
-    a_held_range_is_started_again, runs_are_not_sent,
+    a_run_names_one_job_more,
+    a_run_names_its_first_job_only,
+    all_jobs_of_a_range_have_one_id,
+    a_range_begins_with_its_assignment,
+    a_range_is_dropped_at_its_first_outcome,
+    a_held_range_is_started_again,
+    runs_are_not_sent,
 )
 
 

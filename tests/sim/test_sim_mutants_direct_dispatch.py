@@ -22,8 +22,9 @@ def a_dispatch_rule_outlives_its_epoch(patch):
 
 
 def a_job_overtakes_one_that_is_ready(patch):
-    patch(direct_dispatch, "_in_force", lambda table,
-          epoch: table.epoch == epoch)  # else that job's notification ends the rule
+    patch(
+        direct_dispatch, "_in_force", lambda table, epoch: table.epoch == epoch
+    )  # else that job's notification ends the rule
     patch(direct_dispatch, "_overtakes", lambda *_: False)
 
 
@@ -55,8 +56,12 @@ def a_late_dispatch_restarts_a_job(patch):
 
 
 MUTANTS = (
-    a_dispatch_rule_outlives_its_epoch, a_job_overtakes_one_that_is_ready, a_silent_node_is_given_jobs,
-    pauses_and_drains_do_not_count, what_waits_for_others_is_given, a_late_dispatch_restarts_a_job,
+    a_dispatch_rule_outlives_its_epoch,
+    a_job_overtakes_one_that_is_ready,
+    a_silent_node_is_given_jobs,
+    pauses_and_drains_do_not_count,
+    what_waits_for_others_is_given,
+    a_late_dispatch_restarts_a_job,
 )
 
 

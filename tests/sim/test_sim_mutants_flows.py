@@ -31,8 +31,7 @@ def nobody_polls(patch):
 def rule_1_outcomes_skip_the_feed(patch):
     nobody_polls(patch)
     add_to_feed = Table.add_to_feed
-    patch(Table, "add_to_feed",
-          lambda self, job_id, *more: None if "~" in job_id else add_to_feed(self, job_id, *more))
+    patch(Table, "add_to_feed", lambda self, job_id, *more: None if "~" in job_id else add_to_feed(self, job_id, *more))
 
 
 def rule_2_results_are_not_kept(patch):
@@ -53,8 +52,11 @@ def rule_4_nobody_waits_for_what_was_added(patch):
 
 def rule_4_any_run_adds_steps(patch):
     add = MemoryStore.add_steps
-    patch(MemoryStore, "add_steps", lambda self, job_id, _token, *more: add(
-        self, job_id, self._table.by_id[job_id].token, *more))
+    patch(
+        MemoryStore,
+        "add_steps",
+        lambda self, job_id, _token, *more: add(self, job_id, self._table.by_id[job_id].token, *more),
+    )
 
 
 def rule_4_a_run_that_has_ended_adds_steps(patch):
@@ -70,8 +72,9 @@ def rule_4_a_run_that_has_ended_adds_steps(patch):
 
 def rule_5_the_leader_never_polls(patch):
     read = MemoryStore.read_feed
-    patch(MemoryStore, "read_feed",
-          lambda self, *args, **more: read(self, *args, **more)._replace(due_checks=frozenset()))
+    patch(
+        MemoryStore, "read_feed", lambda self, *args, **more: read(self, *args, **more)._replace(due_checks=frozenset())
+    )
 
 
 def rule_6_jobs_are_pushed_without_their_workflow(patch):
@@ -87,10 +90,15 @@ def failed_steps_are_done(patch):
 
 
 MUTANTS = (
-    rule_1_outcomes_skip_the_feed, rule_2_results_are_not_kept,
-    rule_4_nobody_waits_for_what_was_added, rule_4_any_run_adds_steps,
-    rule_4_a_run_that_has_ended_adds_steps, rule_5_the_leader_never_polls,
-    rule_6_jobs_are_pushed_without_their_workflow, cancelled_workflows_go_on, failed_steps_are_done,
+    rule_1_outcomes_skip_the_feed,
+    rule_2_results_are_not_kept,
+    rule_4_nobody_waits_for_what_was_added,
+    rule_4_any_run_adds_steps,
+    rule_4_a_run_that_has_ended_adds_steps,
+    rule_5_the_leader_never_polls,
+    rule_6_jobs_are_pushed_without_their_workflow,
+    cancelled_workflows_go_on,
+    failed_steps_are_done,
 )
 
 

@@ -28,8 +28,12 @@ def a_queue_with_hours_has_an_eager_plan(patch):
     patch(dispatch, "eager_plan", lambda survey, own, **_: eager_plan(survey, own))
 
 
-MUTANTS = (the_leader_sees_jobs_of_closed_queues, a_closing_is_noticed_only_by_the_next_read,
-           a_queue_with_hours_has_a_dispatch_rule, a_queue_with_hours_has_an_eager_plan)
+MUTANTS = (
+    the_leader_sees_jobs_of_closed_queues,
+    a_closing_is_noticed_only_by_the_next_read,
+    a_queue_with_hours_has_a_dispatch_rule,
+    a_queue_with_hours_has_an_eager_plan,
+)
 
 
 @each(MUTANTS)

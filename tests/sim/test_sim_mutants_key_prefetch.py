@@ -16,8 +16,9 @@ SEEDS = tuple(filter(has_prefetching, range(400)))
 
 def rule_17_a_prefetched_job_starts_at_once(patch):
     start_of = start_permits.start_of
-    patch(start_permits, "start_of",
-          lambda flags, **more: Start.NOW if flags == PREFETCHED else start_of(flags, **more))
+    patch(
+        start_permits, "start_of", lambda flags, **more: Start.NOW if flags == PREFETCHED else start_of(flags, **more)
+    )
 
 
 def rule_17_any_key_will_do(patch):
@@ -38,8 +39,11 @@ def rule_19_the_leader_does_not_read_who_has_taken_over(patch):
 
 
 MUTANTS = (
-    rule_17_a_prefetched_job_starts_at_once, rule_17_any_key_will_do, rule_18_a_handover_is_not_reported,
-    rule_18_the_giver_keeps_its_permit, rule_19_the_leader_does_not_read_who_has_taken_over,
+    rule_17_a_prefetched_job_starts_at_once,
+    rule_17_any_key_will_do,
+    rule_18_a_handover_is_not_reported,
+    rule_18_the_giver_keeps_its_permit,
+    rule_19_the_leader_does_not_read_who_has_taken_over,
 )
 
 

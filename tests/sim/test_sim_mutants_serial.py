@@ -19,8 +19,14 @@ SEEDS = tuple(filter(has_entities, range(1_000)))
 
 def rule_1_priority_counts(patch):
     first_list = placement.first_wait_list
-    patch(placement, "first_wait_list", lambda key_spec, delay_ms: (
-        first_list(key_spec, delay_ms)[0], delay_ms or NO_TICKET - 60_000 * spec_of(key_spec).priority))
+    patch(
+        placement,
+        "first_wait_list",
+        lambda key_spec, delay_ms: (
+            first_list(key_spec, delay_ms)[0],
+            delay_ms or NO_TICKET - 60_000 * spec_of(key_spec).priority,
+        ),
+    )
 
 
 def rule_1_a_delayed_job_joins_the_head(patch):
@@ -34,8 +40,15 @@ def rule_2_a_new_leader_reads_no_tickets(patch):
 
 def rule_2_a_delayed_job_needs_no_ticket(patch):
     await_turn = Admission._await_turn
-    patch(Admission, "_await_turn", lambda self, row, key, asked_ms: await_turn(self, row, key, asked_ms)
-          if row.id in self.serial.ids else self._try_keys(row, spec_of(row.key_spec), row.position, asked_ms))
+    patch(
+        Admission,
+        "_await_turn",
+        lambda self, row, key, asked_ms: (
+            await_turn(self, row, key, asked_ms)
+            if row.id in self.serial.ids
+            else self._try_keys(row, spec_of(row.key_spec), row.position, asked_ms)
+        ),
+    )
 
 
 def rule_3_a_pause_ends_the_turn(patch):
@@ -56,13 +69,21 @@ def rule_3_an_end_during_a_pause_keeps_the_turn(patch):
 
 def rule_4_any_end_starts_the_follower(patch):
     confirmed = StartPermits.confirmed
-    patch(StartPermits, "confirmed", lambda self, batch, *more: confirmed(
-        self, [Outcome(one.held, OutcomeKind.COMPLETED) for one in batch], *more))
+    patch(
+        StartPermits,
+        "confirmed",
+        lambda self, batch, *more: confirmed(self, [Outcome(one.held, OutcomeKind.COMPLETED) for one in batch], *more),
+    )
 
 
 def rule_4_a_follower_does_not_wait_for_the_store(patch):
-    patch(StartPermits, "completed", lambda self, runs: self.confirmed(
-        [Outcome(run, OutcomeKind.COMPLETED) for run in runs], FinishReceipt(0, ()), 0.0))
+    patch(
+        StartPermits,
+        "completed",
+        lambda self, runs: self.confirmed(
+            [Outcome(run, OutcomeKind.COMPLETED) for run in runs], FinishReceipt(0, ()), 0.0
+        ),
+    )
 
 
 def rule_5_a_follower_never_returns(patch):
@@ -70,8 +91,11 @@ def rule_5_a_follower_never_returns(patch):
 
 
 def rule_5_a_follower_returns_to_the_back(patch):
-    patch(Admission, "_await_turn", lambda self, row, key,
-          asked_ms: self.waiting.move(row, SERIAL + key, NO_TICKET + asked_ms))
+    patch(
+        Admission,
+        "_await_turn",
+        lambda self, row, key, asked_ms: self.waiting.move(row, SERIAL + key, NO_TICKET + asked_ms),
+    )
 
 
 def _saving(patch, spoil):

@@ -39,14 +39,19 @@ def sessions_that_ended_are_kept(patch):
     merge = rounds.merge
 
     def trusting(kept, survey):
-        return merge(kept, survey) or merge(kept, survey._replace(live=len({*kept.views, *(
-            view.session for view in survey.sessions)})))
+        return merge(kept, survey) or merge(
+            kept, survey._replace(live=len({*kept.views, *(view.session for view in survey.sessions)}))
+        )
 
     patch(rounds, "merge", trusting)
 
 
-MUTANTS = (assignments_are_not_recorded, freed_jobs_are_not_recorded, a_drained_node_is_not_recorded,
-           sessions_that_ended_are_kept)
+MUTANTS = (
+    assignments_are_not_recorded,
+    freed_jobs_are_not_recorded,
+    a_drained_node_is_not_recorded,
+    sessions_that_ended_are_kept,
+)
 
 
 @each(MUTANTS)

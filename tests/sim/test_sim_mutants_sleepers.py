@@ -81,9 +81,14 @@ def who_was_cancelled_is_woken(patch):
 
 
 MUTANTS = (
-    an_event_is_written_over_another, the_deadline_leaves_no_trace, a_registered_waiter_does_not_check_again,
-    a_call_does_not_stay_for_who_runs, a_call_does_not_stay_for_who_has_just_fallen_asleep,
-    an_event_goes_when_it_was_used, instants_are_decided_at_each_run, a_woken_job_does_not_check_the_time,
+    an_event_is_written_over_another,
+    the_deadline_leaves_no_trace,
+    a_registered_waiter_does_not_check_again,
+    a_call_does_not_stay_for_who_runs,
+    a_call_does_not_stay_for_who_has_just_fallen_asleep,
+    an_event_goes_when_it_was_used,
+    instants_are_decided_at_each_run,
+    a_woken_job_does_not_check_the_time,
     who_was_cancelled_is_woken,
 )
 

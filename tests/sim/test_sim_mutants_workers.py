@@ -27,8 +27,10 @@ def a_death_while_stopping_is_charged(patch):
 
 
 MUTANTS = (
-    the_late_delivery_restarts_a_reconciled_job, what_the_store_did_not_take_is_not_sent_again,
-    a_session_that_ended_is_not_replaced, a_death_while_stopping_is_charged,
+    the_late_delivery_restarts_a_reconciled_job,
+    what_the_store_did_not_take_is_not_sent_again,
+    a_session_that_ended_is_not_replaced,
+    a_death_while_stopping_is_charged,
 )
 
 

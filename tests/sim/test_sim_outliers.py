@@ -49,8 +49,10 @@ class Cluster:
         return RunEnd(job.token, EndKind.COMPLETED)
 
     def push(self, names, max_attempts=1):
-        jobs = [NewJob(f"j{number}", name, "a", b"", max_attempts=max_attempts, backoff=Backoff(1.0))
-                for number, name in enumerate(names, self._pushed)]
+        jobs = [
+            NewJob(f"j{number}", name, "a", b"", max_attempts=max_attempts, backoff=Backoff(1.0))
+            for number, name in enumerate(names, self._pushed)
+        ]
         self._pushed += len(jobs)
         self.world.spawn(self.simulation.outside, self.simulation.push(jobs))
 
@@ -79,8 +81,10 @@ def start(monkeypatch, seed):
         cluster.world.threads.close()
 
 
-@pytest.mark.parametrize(("slots", "broken"), [
-    ((4, 8, 2), 1), *(pytest.param(slots, 0, marks=pytest.mark.slow) for slots in [(4, 4, 4), (2, 8, 4)])])
+@pytest.mark.parametrize(
+    ("slots", "broken"),
+    [((4, 8, 2), 1), *(pytest.param(slots, 0, marks=pytest.mark.slow) for slots in [(4, 4, 4), (2, 8, 4)])],
+)
 def test_other_jobs_in_the_queue_do_not_hide_a_broken_node(start, slots, broken):
     cluster = start(slots, [broken])
     cluster.push(["convert", "mail"] * 100)
@@ -91,6 +95,7 @@ def test_other_jobs_in_the_queue_do_not_hide_a_broken_node(start, slots, broken)
 
 def test_a_broken_leader_is_not_freed_by_the_other_jobs_that_it_had_begun(start, monkeypatch):
     """The load of the cluster scenario `broken-leader`: a few other jobs, and then a backlog that fails."""
+
     def capacity(executor, _ahead_s):
         """A real pool prefetches 20 ms of work for each slot, which is hundreds of runs that fail at once."""
         return 3 + (200 if cluster.failures[executor._node.name] >= 5 else 0)
@@ -126,7 +131,10 @@ def test_a_node_that_is_too_large_to_spare_gets_one_warning(start):
         cluster.push(["convert"] * 4, max_attempts=2)
         cluster.wait(1.0)
     assert [cluster.nodes_in(event) for event in ("ejection_skipped", "node_on_probation", "node_ejected")] == [
-        [0], [], []]
+        [0],
+        [],
+        [],
+    ]
 
 
 @pytest.mark.slow

@@ -31,8 +31,9 @@ def happened_in(seed):
     return Counter(what for _, _, what, _ in simulate(seed, STEPS).world.story)
 
 
-@pytest.mark.parametrize("start", [pytest.param(start, marks=[pytest.mark.slow] if start > SEEDS.start else [])
-                                   for start in SEEDS[::PART]])
+@pytest.mark.parametrize(
+    "start", [pytest.param(start, marks=[pytest.mark.slow] if start > SEEDS.start else []) for start in SEEDS[::PART]]
+)
 def test_every_promise_holds(start):
     for seed in range(start, min(start + PART, SEEDS.stop)):
         happened_in(seed)
@@ -59,12 +60,37 @@ def test_the_faults_take_effect():
     """A run in which nothing went wrong shows nothing."""
     happened = sum(map(happened_in, (*range(15), 32)), Counter())  # few seeds have a stale result
     needed = (
-        "CRASH", "is paused", "is frozen", "has stopped", "is forgotten", "end_session", "heartbeat.session_ended",
-        "elector.stepped_down", "assign: StaleEpoch", "survey: StaleEpoch", "begin_term: TermRefused",
-        "beat: SessionEnded", "take: SessionEnded", "open_session: Conflict", "job.stale_token", "may not start",
-        "mark_started", "is in doubt", "goes back uncharged", "fire_ticks", "retry", "buries", "worker.abandoned",
-        "worker.store_away", "worker.cancelling", "job.interrupted", "dispatcher.session_suspected",
-        "add_steps", "read_feed: StaleEpoch", "round", "ends a run",
+        "CRASH",
+        "is paused",
+        "is frozen",
+        "has stopped",
+        "is forgotten",
+        "end_session",
+        "heartbeat.session_ended",
+        "elector.stepped_down",
+        "assign: StaleEpoch",
+        "survey: StaleEpoch",
+        "begin_term: TermRefused",
+        "beat: SessionEnded",
+        "take: SessionEnded",
+        "open_session: Conflict",
+        "job.stale_token",
+        "may not start",
+        "mark_started",
+        "is in doubt",
+        "goes back uncharged",
+        "fire_ticks",
+        "retry",
+        "buries",
+        "worker.abandoned",
+        "worker.store_away",
+        "worker.cancelling",
+        "job.interrupted",
+        "dispatcher.session_suspected",
+        "add_steps",
+        "read_feed: StaleEpoch",
+        "round",
+        "ends a run",
     )
     assert [what for what in needed if not happened[what]] == []
 
@@ -72,9 +98,16 @@ def test_the_faults_take_effect():
 @pytest.mark.slow
 def test_one_seed_gives_one_trace():
     """Also in another process, whose sets of strings have another order."""
-    output = [subprocess.run([sys.executable, "-m", "callboard.testing.simulation", "--seeds", "3", "--steps", "1000",
-                              "--story"], env={**os.environ, "PYTHONHASHSEED": str(order)}, capture_output=True,
-                             text=True, check=True).stdout.splitlines()[:-1] for order in (1, 2)]
+    output = [
+        subprocess.run(
+            [sys.executable, "-m", "callboard.testing.simulation", "--seeds", "3", "--steps", "1000", "--story"],
+            env={**os.environ, "PYTHONHASHSEED": str(order)},
+            capture_output=True,
+            text=True,
+            check=True,
+        ).stdout.splitlines()[:-1]
+        for order in (1, 2)
+    ]
     story = simulate(3, 1000).world.story
     here = [f"{at_s:9.3f}  {who:<6} {what} {detail}".rstrip() for at_s, who, what, detail in story]
     assert output[0] == output[1] == "\n".join(here).splitlines()

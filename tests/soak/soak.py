@@ -30,8 +30,12 @@ LEASE_TTL_S = 20
 """Long enough that a busy machine does not end the term of the leader that is measured."""
 SAMPLES = 120
 GROWTH_MINUTES_MIN = 30
-RESTARTS = {2: (True, signal.SIGTERM), 4: (True, signal.SIGKILL), SAMPLES: (True, signal.SIGKILL),
-            **{number: (False, signal.SIGKILL if number % 20 else signal.SIGTERM) for number in range(10, SAMPLES, 10)}}
+RESTARTS = {
+    2: (True, signal.SIGTERM),
+    4: (True, signal.SIGKILL),
+    SAMPLES: (True, signal.SIGKILL),
+    **{number: (False, signal.SIGKILL if number % 20 else signal.SIGTERM) for number in range(10, SAMPLES, 10)},
+}
 """After which sample a node is restarted: whether the leader, and how. One leader lives long, so its growth shows."""
 
 
@@ -52,8 +56,24 @@ class Nodes:
 
     def _start(self):
         name = f"v{next(self._versions)}"
-        command = [sys.executable, "-m", "callboard", "node", "--app", "soak_app", "--queue", f"default:{SLOTS}",
-                   "--node-id", name, "--app-version", name, "--log-level", "warning", "--lease-ttl", str(LEASE_TTL_S)]
+        command = [
+            sys.executable,
+            "-m",
+            "callboard",
+            "node",
+            "--app",
+            "soak_app",
+            "--queue",
+            f"default:{SLOTS}",
+            "--node-id",
+            name,
+            "--app-version",
+            name,
+            "--log-level",
+            "warning",
+            "--lease-ttl",
+            str(LEASE_TTL_S),
+        ]
         env = os.environ | {"CALLBOARD_STORE": self._url, "SHOP_DATABASE": self._url}
         with (self._folder / "nodes.log").open("a") as log:
             self._processes[name] = subprocess.Popen(command, cwd=self._folder, stdout=log, stderr=log, env=env)
@@ -98,8 +118,10 @@ def store_mb(url):
     if url.startswith("redis"):
         with redis.Redis.from_url(url, protocol=2) as server:
             return server.info("memory")["used_memory_dataset"] / 1e6
-    return sum(query(url, "SELECT pg_total_relation_size(relid) FROM pg_stat_user_tables "
-                          "WHERE relname <> 'invoices'")) / 1e6
+    return (
+        sum(query(url, "SELECT pg_total_relation_size(relid) FROM pg_stat_user_tables WHERE relname <> 'invoices'"))
+        / 1e6
+    )
 
 
 def sample_and_restart(nodes, url, minutes):

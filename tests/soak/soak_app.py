@@ -65,8 +65,9 @@ def answer(text: str):
 @job
 async def quote(items: int):
     current = current_job()
-    cents, discount = await asyncio.gather(current.arun("price", price.bind(items)),
-                                           current.areceive("coupon", timeout=1, default=0))
+    cents, discount = await asyncio.gather(
+        current.arun("price", price.bind(items)), current.areceive("coupon", timeout=1, default=0)
+    )
     return cents - discount
 
 

@@ -29,8 +29,9 @@ def ledger_errors(lines, expected, repeats_max):
 def last_quarters(samples):
     """Return the means of the third and the fourth quarter."""
     half, three_quarters = len(samples) // 2, len(samples) * 3 // 4
-    return [Sample(*map(mean, zip(*part, strict=True)))
-            for part in (samples[half:three_quarters], samples[three_quarters:])]
+    return [
+        Sample(*map(mean, zip(*part, strict=True))) for part in (samples[half:three_quarters], samples[three_quarters:])
+    ]
 
 
 def growth_errors(samples):

@@ -13,11 +13,20 @@ WAIT_S = 300.0
 
 def push_options(number):
     """Return options with keys that no other scenario has, since those are what leaks."""
-    return random.Random(number).choice([
-        {}, {"limit": f"shop:{number}"}, {"limit": f"rate:{number}"}, {"tenant": f"customer-{number}"},
-        {"serial": f"cart:{number}"}, {"tags": ["shop", f"order:{number}"]}, {"unique": f"once:{number}"},
-        {"unique": Unique(f"daily:{number}", period=10)}, {"delay": 1},
-        {"limit": {f"rate:{number}": 3, "tokens": 1 + number % 100}}])
+    return random.Random(number).choice(
+        [
+            {},
+            {"limit": f"shop:{number}"},
+            {"limit": f"rate:{number}"},
+            {"tenant": f"customer-{number}"},
+            {"serial": f"cart:{number}"},
+            {"tags": ["shop", f"order:{number}"]},
+            {"unique": f"once:{number}"},
+            {"unique": Unique(f"daily:{number}", period=10)},
+            {"delay": 1},
+            {"limit": {f"rate:{number}": 3, "tokens": 1 + number % 100}},
+        ]
+    )
 
 
 class Shop:
@@ -30,10 +39,25 @@ class Shop:
 
     def mix(self, store):
         """Return the scenarios; a common one stands several times."""
-        return [*[self.single] * 8, *[self.saga] * 3, self.batch, self.debounce, self.retry, self.large_step,
-                self.async_waits, self.stream, self.entity, self.workflows, self.fork, self.erase,
-                self.updates, self.continue_as_new, self.replace, self.costs,
-                *([self.transaction] if store == "postgresql" else [])]
+        return [
+            *[self.single] * 8,
+            *[self.saga] * 3,
+            self.batch,
+            self.debounce,
+            self.retry,
+            self.large_step,
+            self.async_waits,
+            self.stream,
+            self.entity,
+            self.workflows,
+            self.fork,
+            self.erase,
+            self.updates,
+            self.continue_as_new,
+            self.replace,
+            self.costs,
+            *([self.transaction] if store == "postgresql" else []),
+        ]
 
     def returns(self, job_id, expected):
         returned = self.queue.result(job_id, WAIT_S)

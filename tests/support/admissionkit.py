@@ -29,8 +29,9 @@ class Leader:
         return workflows.settle(self._store or self.rig.store, self.rig.epoch, 500, self.admission_control)
 
 
-def limited(*job_ids: str, keys: tuple[str, ...] = ("k",), tenant: str | None = None,
-            **options: object) -> list[NewJob]:
+def limited(
+    *job_ids: str, keys: tuple[str, ...] = ("k",), tenant: str | None = None, **options: object
+) -> list[NewJob]:
     spec = pack_key_spec(KeySpec("q", keys, tenant and Tenant(tenant), 0))
     return [job(job_id, gate=spec, **options) for job_id in job_ids]
 

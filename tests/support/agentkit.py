@@ -21,6 +21,11 @@ def import_path() -> list[str]:
 
 def variables(*more: Path) -> dict[str, str]:
     """Return the variables with which a process has the libraries, and neither traces nor a provider's key."""
-    return {"PYTHONPATH": os.pathsep.join([*import_path(), *map(str, more)]), "PYTHONDONTWRITEBYTECODE": "",
-            "OPENAI_AGENTS_DISABLE_TRACING": "1", "OPENAI_API_KEY": "", "PYDANTIC_AI_NO_BANNER": "1",
-            "PYDANTIC_AI_NO_VERSION_CHECK": "1"}
+    return {
+        "PYTHONPATH": os.pathsep.join([*import_path(), *map(str, more)]),
+        "PYTHONDONTWRITEBYTECODE": "",
+        "OPENAI_AGENTS_DISABLE_TRACING": "1",
+        "OPENAI_API_KEY": "",
+        "PYDANTIC_AI_NO_BANNER": "1",
+        "PYDANTIC_AI_NO_VERSION_CHECK": "1",
+    }

@@ -45,8 +45,16 @@ def add(a: int, b: int = 1) -> int:
 
 
 @callboard.job(name="http.typed")
-def typed(items: list[Item], who: Person | None = None, either: Item | Problem | None = None, data: bytes = b"",
-          at: datetime | None = None, price: Decimal = Decimal(0), path: Path = Path(), anything=None) -> list:
+def typed(
+    items: list[Item],
+    who: Person | None = None,
+    either: Item | Problem | None = None,
+    data: bytes = b"",
+    at: datetime | None = None,
+    price: Decimal = Decimal(0),
+    path: Path = Path(),
+    anything=None,
+) -> list:
     return [repr(one) for one in (items, who, either, data, at and at.isoformat(), price, path.name, anything)]
 
 

@@ -89,8 +89,9 @@ class Served(NamedTuple):
 @contextmanager
 def served(place: Place, *args: str, address: str = "127.0.0.1:0") -> Iterator[Served]:
     """Run `callboard api`. Its log must have no traceback, token, link or key."""
-    process = commandhost.start("callboard", ("api", "--address", address, *args), place.folder,
-                                {"CALLBOARD_API_KEY": KEY} | place.env)
+    process = commandhost.start(
+        "callboard", ("api", "--address", address, *args), place.folder, {"CALLBOARD_API_KEY": KEY} | place.env
+    )
     log: list[str] = []
     reader = threading.Thread(target=log.extend, args=(process.stderr,))
     reader.start()

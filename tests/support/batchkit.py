@@ -25,8 +25,17 @@ if TYPE_CHECKING:
 
     from callboard.core.records import NewJob, PushReceipt, SessionId, TakenJob, TakenJobs
 
-LETTERS = {JobState.DELAYED: "d", JobState.READY: "r", JobState.ASSIGNED: "a", JobState.RUNNING: "R",
-           JobState.COMPLETED: "C", JobState.FAILED: "F", JobState.CANCELLED: "X", JobState.WAITING: "w", None: "-"}
+LETTERS = {
+    JobState.DELAYED: "d",
+    JobState.READY: "r",
+    JobState.ASSIGNED: "a",
+    JobState.RUNNING: "R",
+    JobState.COMPLETED: "C",
+    JobState.FAILED: "F",
+    JobState.CANCELLED: "X",
+    JobState.WAITING: "w",
+    None: "-",
+}
 """For `states`; `-`: the store has no such job."""
 
 

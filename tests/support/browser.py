@@ -65,16 +65,35 @@ class Browser:
         """`host`: a name that leads to this machine."""
         self._driver = driver
         hosts = f"MAP {host} 127.0.0.1, " if host else ""
-        arguments = ["--headless=new", "--no-sandbox", "--disable-gpu", "--hide-scrollbars", "--disable-dev-shm-usage",
-                     "--no-first-run", "--disable-background-networking", "--disable-component-update", "--no-pings",
-                     "--no-proxy-server", f"--host-resolver-rules={hosts}MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
-                     f"--user-data-dir={folder}"]
-        options: dict[str, Any] = {"binary": str(folder.parent / "chromium"),
-                                   "args": [*arguments, *(["--force-dark-mode"] if dark else [])]}
+        arguments = [
+            "--headless=new",
+            "--no-sandbox",
+            "--disable-gpu",
+            "--hide-scrollbars",
+            "--disable-dev-shm-usage",
+            "--no-first-run",
+            "--disable-background-networking",
+            "--disable-component-update",
+            "--no-pings",
+            "--no-proxy-server",
+            f"--host-resolver-rules={hosts}MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
+            f"--user-data-dir={folder}",
+        ]
+        options: dict[str, Any] = {
+            "binary": str(folder.parent / "chromium"),
+            "args": [*arguments, *(["--force-dark-mode"] if dark else [])],
+        }
         if not script:
             options["prefs"] = {"profile.managed_default_content_settings.javascript": 2}
-        wanted = {"capabilities": {"alwaysMatch": {"goog:chromeOptions": options, "acceptInsecureCerts": True,
-                                                   "goog:loggingPrefs": {"browser": "ALL"}}}}
+        wanted = {
+            "capabilities": {
+                "alwaysMatch": {
+                    "goog:chromeOptions": options,
+                    "acceptInsecureCerts": True,
+                    "goog:loggingPrefs": {"browser": "ALL"},
+                }
+            }
+        }
         self._session = self._send("POST", "/session", wanted)["sessionId"]
         self.size(*WIDE)
 
@@ -102,13 +121,17 @@ class Browser:
 
     def all(self, css: str) -> list[Element]:
         """The elements that match now."""
-        return [Element(self, found[ELEMENT]) for found in
-                self.ask("POST", "/elements", using="css selector", value=css)]
+        return [
+            Element(self, found[ELEMENT]) for found in self.ask("POST", "/elements", using="css selector", value=css)
+        ]
 
     def one(self, css: str, text: str = "") -> Element:
         """The first element that matches and has this text, as soon as there is one."""
-        return eventually(lambda: next((one for one in self.all(css) if text in one.text), None), WAIT_S,
-                          f"{css} says {text!r} on {self.url}")
+        return eventually(
+            lambda: next((one for one in self.all(css) if text in one.text), None),
+            WAIT_S,
+            f"{css} says {text!r} on {self.url}",
+        )
 
     def until(self, css: str, text: str) -> None:
         """Wait until an element says this: without loading the page again."""
@@ -164,8 +187,11 @@ class Browser:
 
     def complaints(self) -> list[str]:
         """Return the console's messages since the last call: script errors and policy violations."""
-        return [line["message"] for line in self.ask("POST", "/se/log", type="browser")
-                if line["level"] in {"SEVERE", "WARNING"}]
+        return [
+            line["message"]
+            for line in self.ask("POST", "/se/log", type="browser")
+            if line["level"] in {"SEVERE", "WARNING"}
+        ]
 
     def close(self) -> None:
         """End it."""
@@ -187,8 +213,14 @@ def browsers(folder: Path) -> Iterator[Any]:
     chromium.chmod(0o755)
     launch = [sys.executable, str(LAUNCH), str(os.getpid()), *user.split()]
     port = free_port()  # by itself it takes one that is free for IPv6, and ends if IPv4 has it in use
-    driver = subprocess.Popen([*launch, program, f"--port={port}"], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL,
-                              text=True, env={**os.environ, "HOME": str(folder)}, start_new_session=True)
+    driver = subprocess.Popen(
+        [*launch, program, f"--port={port}"],
+        stdout=subprocess.PIPE,
+        stderr=subprocess.DEVNULL,
+        text=True,
+        env={**os.environ, "HOME": str(folder)},
+        start_new_session=True,
+    )
     try:
         output = [line := driver.stdout.readline()]
         while "successfully on port" not in line:

@@ -34,9 +34,11 @@ def a_bad_night(store):
         bad, done = ago <= 15, 260 + ago * 7 % 40
         others = [("emails", "mail_receipt", 700 + ago * 13 % 90, 0.1), ("imports", "import_rows", 40, 2.0)]
         charge = ("payments", "charge", 20, 9.8, 60, "TimeoutError") if bad else ("payments", "charge", done, 0.4)
-        entries += [pasts.pools_minute(now - ago, [charge, *others], "pg-1"),
-                    pasts.pools_minute(now - ago, [("payments", "charge", 130 if bad else done, 0.4)], "pg-2"),
-                    pasts.leaders_minute(now - ago, {"payments": (16 - ago) * 330 if bad else 20 + ago % 7})]
+        entries += [
+            pasts.pools_minute(now - ago, [charge, *others], "pg-1"),
+            pasts.pools_minute(now - ago, [("payments", "charge", 130 if bad else done, 0.4)], "pg-2"),
+            pasts.leaders_minute(now - ago, {"payments": (16 - ago) * 330 if bad else 20 + ago % 7}),
+        ]
     pasts.write(store, entries)
     for name, version, ago in (("pg-2", "2.13.2", 3 * DAY), ("pg-1", "2.14.0", 18)):
         pool = PoolReport("payments", (QueueShare("payments"),), 4, 0)

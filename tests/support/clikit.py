@@ -66,13 +66,22 @@ class Done(NamedTuple):
 class NodeProcess:
     """`callboard node`, its events read from standard error."""
 
-    def __init__(self, folder: Path, args: tuple[str, ...], env: dict[str, str],
-                 program: tuple[str, ...] = ()) -> None:
+    def __init__(self, folder: Path, args: tuple[str, ...], env: dict[str, str], program: tuple[str, ...] = ()) -> None:
         """Start it: by a fork of what is loaded, or in earnest as `python *program`."""
         args = ("node", "--log-format", "json", *args)
-        self.process: commandhost.Forked | subprocess.Popen[str] = subprocess.Popen(
-            [sys.executable, *program, *args], cwd=folder, env=env, stdout=subprocess.PIPE, stderr=subprocess.PIPE,
-            text=True, start_new_session=True) if program else commandhost.start("callboard", args, folder, env)
+        self.process: commandhost.Forked | subprocess.Popen[str] = (
+            subprocess.Popen(
+                [sys.executable, *program, *args],
+                cwd=folder,
+                env=env,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.PIPE,
+                text=True,
+                start_new_session=True,
+            )
+            if program
+            else commandhost.start("callboard", args, folder, env)
+        )
         self.events: list[dict[str, Any]] = []
         self.other: list[str] = []
         self._changed = threading.Condition()
@@ -92,6 +101,7 @@ class NodeProcess:
 
     def wait_event(self, event: str, timeout_s: float = READY_S, **fields: Any) -> dict[str, Any]:
         """The first event of that name with these fields."""
+
         def find() -> dict[str, Any] | None:
             return next((e for e in self.events if e.get("event") == event and fields.items() <= e.items()), None)
 
@@ -134,8 +144,11 @@ class Place:
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
-        self.env = {key: value for key, value in os.environ.items()
-                    if not key.startswith(("CALLBOARD_", "QUEUE_")) or key == "CALLBOARD_TEST_RUN"}
+        self.env = {
+            key: value
+            for key, value in os.environ.items()
+            if not key.startswith(("CALLBOARD_", "QUEUE_")) or key == "CALLBOARD_TEST_RUN"
+        }
         self.env |= {"NO_COLOR": "", "CALLBOARD_QUEUES": "default:2"}  # each slot's worker process costs time
         (folder / "shop.py").write_text(JOBS)
 
@@ -182,6 +195,7 @@ class Place:
 
     def until(self, what: str, predicate: Any, deadline_s: float = 20.0) -> dict[str, Any]:
         """Wait for a status of which the predicate is true."""
+
         def poll() -> dict[str, Any] | None:
             found = self.status()
             return found if predicate(found) else None

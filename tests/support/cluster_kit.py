@@ -175,6 +175,7 @@ def write(cluster: ClusterBackend, *writes: Put | Drop | Sweep) -> None:
 
 def kv_place(name: str, opener: Callable[[], ClusterBackend], ttl_s: float = 0.4, **more: Any) -> Place:
     """A cluster in a store's own database."""
+
     def client() -> AbstractContextManager[ClusterBackend]:
         return closing(opener()) if more.get("shared", True) else nullcontext(opener())
 

@@ -31,17 +31,29 @@ _REQUEST_MAX: Final = 1 << 20
 _LISTENS: Final = b"listening\n"
 _END_S: Final = 30.0
 _SERVERS: Final = (
-    "structlog", "callboard.backends.cluster.sql", "callboard.backends.cluster.server.postgresql",
-    "callboard.backends.cluster.server.mariadb", "callboard.backends.cluster.redis",
-    "callboard.backends.cluster.consul", "callboard.backends.cluster.zookeeper",
-    "callboard.backends.store.sql.postgresql.store", "callboard.backends.store.sql.mariadb.store",
+    "structlog",
+    "callboard.backends.cluster.sql",
+    "callboard.backends.cluster.server.postgresql",
+    "callboard.backends.cluster.server.mariadb",
+    "callboard.backends.cluster.redis",
+    "callboard.backends.cluster.consul",
+    "callboard.backends.cluster.zookeeper",
+    "callboard.backends.store.sql.postgresql.store",
+    "callboard.backends.store.sql.mariadb.store",
 )
 """Not etcd: what grpc has begun does not go on in a fork."""
 PROGRAMS: Final = {
     "callboard": (
-        "callboard.__main__", "callboard.runtime.serve", "callboard.runtime.node", "callboard.runtime.node",
-        "callboard.client", "callboard.failed", "callboard.cli.app_import", "callboard.control.event_stream",
-        "callboard.status", *_SERVERS,
+        "callboard.__main__",
+        "callboard.runtime.serve",
+        "callboard.runtime.node",
+        "callboard.runtime.node",
+        "callboard.client",
+        "callboard.failed",
+        "callboard.cli.app_import",
+        "callboard.control.event_stream",
+        "callboard.status",
+        *_SERVERS,
     ),
     "fault_node": ("fault_node", "callboard.runtime.node", "callboard.runtime.node", *_SERVERS),
     "standalone_elector": ("standalone_elector", *_SERVERS),
@@ -110,8 +122,12 @@ class Host:
         """
         self._folder = tempfile.TemporaryDirectory(prefix="callboard-commands-")
         self.address = str(Path(self._folder.name) / "s")
-        self._process = subprocess.Popen([sys.executable, __file__, self.address, program, *args],
-                                         stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True)
+        self._process = subprocess.Popen(
+            [sys.executable, __file__, self.address, program, *args],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            start_new_session=True,
+        )
         output = self._process.stdout.readline()
         if output != _LISTENS:
             output += self._process.stdout.read()
@@ -141,8 +157,13 @@ def _address(program: str) -> str:
     return _hosts[-1].address
 
 
-def fork(address: str, args: tuple[str, ...], folder: Path, env: dict[str, str], streams: tuple[int, int, int],
-         ) -> socket.socket:
+def fork(
+    address: str,
+    args: tuple[str, ...],
+    folder: Path,
+    env: dict[str, str],
+    streams: tuple[int, int, int],
+) -> socket.socket:
     """Have the host at this address run its program with these arguments and streams; where it answers `Forked`."""
     asking = socket.socket(socket.AF_UNIX)
     asking.connect(address)
@@ -152,11 +173,15 @@ def fork(address: str, args: tuple[str, ...], folder: Path, env: dict[str, str],
     return asking
 
 
-def run(args: tuple[str, ...], folder: Path, env: dict[str, str], stdin: str | None,
-        timeout_s: float) -> tuple[int, str, str]:
+def run(
+    args: tuple[str, ...], folder: Path, env: dict[str, str], stdin: str | None, timeout_s: float
+) -> tuple[int, str, str]:
     """Exit code and output of a command; raises TimeoutExpired, with the command killed, when it takes longer."""
-    with tempfile.TemporaryFile("w+") as given, tempfile.TemporaryFile("w+") as out, \
-            tempfile.TemporaryFile("w+") as err:
+    with (
+        tempfile.TemporaryFile("w+") as given,
+        tempfile.TemporaryFile("w+") as out,
+        tempfile.TemporaryFile("w+") as err,
+    ):
         given.write(stdin or "")
         given.seek(0)
         command = Forked(fork(_address("callboard"), args, folder, env, (given.fileno(), out.fileno(), err.fileno())))
@@ -171,10 +196,18 @@ def run(args: tuple[str, ...], folder: Path, env: dict[str, str], stdin: str | N
         return code, out.read(), err.read()
 
 
-def start(program: str, args: tuple[str, ...], folder: Path, env: dict[str, str], *, out: IO[str] | None = None,
-          err: IO[str] | None = None) -> Forked:
+def start(
+    program: str,
+    args: tuple[str, ...],
+    folder: Path,
+    env: dict[str, str],
+    *,
+    out: IO[str] | None = None,
+    err: IO[str] | None = None,
+) -> Forked:
     """Start a program with a pipe for its standard input, and for what it writes unless there are files for that."""
     with ExitStack() as ending:
+
         def pipe(*, written: bool) -> tuple[int, IO[str]]:
             """The fork's end and ours."""
             ends = os.pipe()

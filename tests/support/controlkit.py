@@ -65,6 +65,7 @@ class Events:
 
     def wait(self, event: str, timeout_s: float = 10.0, **fields: Any) -> dict[str, Any]:
         """The first event of that name with these fields."""
+
         def found() -> dict[str, Any] | None:
             return next((line for line in self.seen if line["event"] == event and fields.items() <= line.items()), None)
 
@@ -91,8 +92,11 @@ class Served:
 
 
 @contextmanager
-def serving(answer: Callable[[Any], Any] = lambda _message: Done(), node: str = "n1", clock: Any = None,
-            ) -> Iterator[Served]:
+def serving(
+    answer: Callable[[Any], Any] = lambda _message: Done(),
+    node: str = "n1",
+    clock: Any = None,
+) -> Iterator[Served]:
     """A server of node `node` on the store "test"."""
     clock = clock or SystemClock()
     log = EventLog(node, clock, style="off")

@@ -75,8 +75,11 @@ def add_customer(engine, name):
     def push(label, then="", **options):
         return queue.push(chat.bind(name, then), id=f"{label}:{name}", **options)
 
-    for command in (SetKeyLimit(f"api:{name}", 5, 100, 60.0), StopKey(f"api:{name}", reason=name),
-                    StopKey(f"api:{name}", stopped=False)):
+    for command in (
+        SetKeyLimit(f"api:{name}", 5, 100, 60.0),
+        StopKey(f"api:{name}", reason=name),
+        StopKey(f"api:{name}", stopped=False),
+    ):
         obey(store, command, "ada", print)
     push("completed", unique=callboard.Unique(f"welcome:{name}", period=30 * 86_400))
     push("failed", "fail")
@@ -121,14 +124,23 @@ def raw_rows(rig):
     if rig.place.name == "memory":
         store = getattr(rig.store, "_inner", rig.store)
         table = store._table
-        rows = [*store.records(list(table.by_id)), *table.remembered.items(), *table.feed.values(), *table.wait_lists,
-                table.unique.holders(), *(one for some in entries(rig.store).values() for one in some)]
+        rows = [
+            *store.records(list(table.by_id)),
+            *table.remembered.items(),
+            *table.feed.values(),
+            *table.wait_lists,
+            table.unique.holders(),
+            *(one for some in entries(rig.store).values() for one in some),
+        ]
     elif rig.place.name == "redis":
         import redis  # noqa: PLC0415
 
         with redis.Redis.from_url(shared.url("redis")) as admin:
-            rows = [(key, one) for key, value in everything(rig, admin).items()
-                    for one in (value.items() if isinstance(value, dict) else value)]
+            rows = [
+                (key, one)
+                for key, value in everything(rig, admin).items()
+                for one in (value.items() if isinstance(value, dict) else value)
+            ]
     else:
         schema = ROOT / f"backends/store/sql/schemas/{rig.place.name.replace('mysql', 'mariadb')}.sql"
         with closing(_connect(rig.place)) as connection:
@@ -149,5 +161,6 @@ def _connect(place):
     import pymysql  # noqa: PLC0415
 
     url = urlsplit(place.address)
-    return pymysql.connect(host=url.hostname, port=url.port, user=url.username, password=url.password,
-                           database=url.path[1:])
+    return pymysql.connect(
+        host=url.hostname, port=url.port, user=url.username, password=url.password, database=url.path[1:]
+    )

@@ -55,8 +55,18 @@ def _install(base: str, home: Path, locks: list[Path]) -> None:
     python = str(home / "bin" / "python")
     _run(base, "-m", "venv", str(home))
     pins = [part for lock in locks for part in ("-r", str(lock))]
-    _run(python, "-m", "pip", "--disable-pip-version-check", "--quiet", "--no-input", "install", "--no-deps",
-         "--require-hashes", *pins)
+    _run(
+        python,
+        "-m",
+        "pip",
+        "--disable-pip-version-check",
+        "--quiet",
+        "--no-input",
+        "install",
+        "--no-deps",
+        "--require-hashes",
+        *pins,
+    )
     (home / "whole").touch()
 
 
@@ -65,8 +75,11 @@ def _newer() -> Iterator[str]:
     on_path = filter(None, map(shutil.which, ("python3.12", "python3.13", "python3.14")))
     of_pyenv = sorted(map(str, Path.home().glob(".pyenv/versions/3.*/bin/python")))
     for candidate in (sys.executable, *on_path, *of_pyenv):
-        done = subprocess.run([candidate, "-c", f"import ssl, sqlite3, sys; sys.exit(sys.version_info < {_OLDEST})"],
-                              capture_output=True, check=False)  # a program may stand for one that is not installed
+        done = subprocess.run(
+            [candidate, "-c", f"import ssl, sqlite3, sys; sys.exit(sys.version_info < {_OLDEST})"],
+            capture_output=True,
+            check=False,
+        )  # a program may stand for one that is not installed
         if done.returncode == 0:
             yield candidate
 
@@ -78,8 +91,11 @@ def _run(*command: str) -> None:
 
 def environment(**more: str) -> dict[str, str]:
     """Without settings of whoever runs the tests; callboard is that of this tree, for every interpreter."""
-    own = {name: value for name, value in os.environ.items()
-           if not name.startswith(("CALLBOARD_", "QUEUE_", "DJANGO_")) or name == "CALLBOARD_TEST_RUN"}
+    own = {
+        name: value
+        for name, value in os.environ.items()
+        if not name.startswith(("CALLBOARD_", "QUEUE_", "DJANGO_")) or name == "CALLBOARD_TEST_RUN"
+    }
     return {**own, "PYTHONPATH": str(ROOT / "build"), **more}
 
 

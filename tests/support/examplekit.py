@@ -30,8 +30,14 @@ class Program:
         mark = uuid.uuid4().hex
         self._mark = f"CALLBOARD_EXAMPLE_RUN={mark}".encode()
         self.process = subprocess.Popen(
-            [sys.executable, *command], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, cwd=folder,
-            env={**(os.environ if env is None else env), "CALLBOARD_EXAMPLE_RUN": mark}, start_new_session=True)
+            [sys.executable, *command],
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            cwd=folder,
+            env={**(os.environ if env is None else env), "CALLBOARD_EXAMPLE_RUN": mark},
+            start_new_session=True,
+        )
 
     def wait(self, code: int = 0) -> str:
         """Its output, once it ended with this code and nothing that it started runs."""

@@ -44,10 +44,13 @@ def page(outcomes: Iterable[Outcome], started_s: float, took_s: float) -> str:
     at = time.strftime("%Y-%m-%d %H:%M", time.gmtime(started_s))
     machine = f"{os.cpu_count()} cores, Python {platform.python_version()}"
     lines = [
-        "# The last whole run of the fault tests", "",
+        "# The last whole run of the fault tests",
+        "",
         "Written by `make faults`: real processes and servers, with full loads. docs/internals/promises.md says what",
-        "each test shows.", "",
-        f"{at} UTC, {took_s / 60:.0f} minutes, {machine}: {_describe(found)}.", "",
+        "each test shows.",
+        "",
+        f"{at} UTC, {took_s / 60:.0f} minutes, {machine}: {_describe(found)}.",
+        "",
     ]
     return "\n".join([*lines, *_table(found)]) + "\n"
 

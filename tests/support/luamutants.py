@@ -23,6 +23,7 @@ def fresh_scripts() -> Iterator[None]:
 
 def in_lua(file: str, old: str, new: str) -> Callable[[Patch], None]:
     """A change of a script's text, which must occur there once."""
+
     def plant(patch: Patch) -> None:
         read = scripts._read
         assert read(file).count(old) == 1, f"{file}.lua has changed: plant {old!r} anew"

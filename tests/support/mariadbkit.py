@@ -45,8 +45,12 @@ def tls_server(kind: str = "mariadb") -> Iterator[servers.Server]:
     own = authority.issue_cert("127.0.0.1")
     settings: dict[str, str] = {"require_secure_transport": "ON"}
     server = getattr(servers, kind)(settings=settings)
-    files = {"ca.pem": authority.cert_pem, "other.pem": stranger.cert_pem, "server.pem": own.cert_chain_pems[0],
-             "server.key": own.private_key_pem}
+    files = {
+        "ca.pem": authority.cert_pem,
+        "other.pem": stranger.cert_pem,
+        "server.pem": own.cert_chain_pems[0],
+        "server.key": own.private_key_pem,
+    }
     for name, pem in files.items():
         server.write(name, pem.bytes().decode())
     settings.update(ssl_cert=str(server.folder / "server.pem"), ssl_key=str(server.folder / "server.key"))

@@ -54,10 +54,12 @@ LOST_NOTIFICATION_S = 2.0
 RULES: dict[str, Check] = {
     "finish matches the token, not the id alone": finishing.check_a_token_of_an_older_run_is_stale,
     "an old epoch may not assign": partial(terms.test_a_deposed_leader_is_refused, operation_names=["assign"]),
-    "an old epoch may not end a session": partial(terms.test_a_deposed_leader_is_refused,
-                                                  operation_names=["end_session"]),
-    "an epoch of another owner may not act": partial(terms.test_an_epoch_of_another_owner_is_refused,
-                                                     operation_names=["assign"]),
+    "an old epoch may not end a session": partial(
+        terms.test_a_deposed_leader_is_refused, operation_names=["end_session"]
+    ),
+    "an epoch of another owner may not act": partial(
+        terms.test_an_epoch_of_another_owner_is_refused, operation_names=["assign"]
+    ),
     "no token is used again": finishing.check_token_is_stale_after_release,
     "tokens grow": assigning.test_each_token_is_higher_than_any_before,
     "a unique key is held by one job": pushing.check_unique_key_is_held_by_one_job,
@@ -71,11 +73,13 @@ RULES: dict[str, Check] = {
     "the leader that waits is rung": notifying.test_push_notifies_only_after_an_empty_assign,
     "an operator's retry compares the token": operators.test_retry_of_a_job_that_ran_again_is_a_conflict,
     "what never began is not charged": partial(marks.check_what_never_began_is_not_charged, how="by the leader"),
-    "what never began is not charged when a node closes": partial(marks.check_what_never_began_is_not_charged,
-                                                                  how="its own"),
+    "what never began is not charged when a node closes": partial(
+        marks.check_what_never_began_is_not_charged, how="its own"
+    ),
     "a doubt makes careful": marks.check_unconfirmed_start_makes_careful,
-    "a careful job without a mark has not begun": partial(marks.check_a_careful_job_without_a_mark_has_not_begun,
-                                                          how="by the leader"),
+    "a careful job without a mark has not begun": partial(
+        marks.check_a_careful_job_without_a_mark_has_not_begun, how="by the leader"
+    ),
     "a mark needs the token": marks.check_a_mark_of_an_older_run_is_refused,
     "the first mark stays": marks.test_a_mark_is_an_instant_and_the_first_one_stays,
     "a new run is not marked": marks.test_a_new_run_is_not_marked_by_the_one_before,
@@ -87,30 +91,37 @@ RULES: dict[str, Check] = {
     "a result ends": results.check_a_result_ends_with_its_time,
     "stale progress is dropped": progress.check_a_stale_report_is_dropped,
     "who waits for an end is rung": partial(awaiting.check_each_end_notifies, how="completed"),
-    "who waits for an end is rung when the job expires": partial(awaiting.check_each_end_notifies,
-                                                                 how="expired before"),
+    "who waits for an end is rung when the job expires": partial(
+        awaiting.check_each_end_notifies, how="expired before"
+    ),
     "until started is free once taken": unique.check_it_is_free_once_it_was_taken,
     "a period ends": unique.check_it_is_held_for_its_period,
     "a period outlives its job": partial(unique.test_key_period_outlives_its_job, end=unique.complete),
-    "an expired job keeps its key from nobody": partial(unique.check_the_next_one_is_a_job, form=UniqueUntil.DONE,
-                                                        end=unique.expire),
+    "an expired job keeps its key from nobody": partial(
+        unique.check_the_next_one_is_a_job, form=UniqueUntil.DONE, end=unique.expire
+    ),
     "a job that is being cancelled keeps its key from nobody": partial(
-        unique.check_the_next_one_is_a_job, form=UniqueUntil.DONE, end=unique.ask_to_stop),
+        unique.check_the_next_one_is_a_job, form=UniqueUntil.DONE, end=unique.ask_to_stop
+    ),
     "a period ends with a job that was cancelled": partial(
-        unique.check_the_next_one_is_a_job, form=UniqueUntil.PERIOD, end=unique.cancel),
+        unique.check_the_next_one_is_a_job, form=UniqueUntil.PERIOD, end=unique.cancel
+    ),
     "an expired job is not assigned": expiring.check_an_expired_job_is_not_assigned,
-    "an expired job is not taken by the leader's node": partial(expiring.check_an_expired_job_is_not_assigned,
-                                                                take_for=True),
+    "an expired job is not taken by the leader's node": partial(
+        expiring.check_an_expired_job_is_not_assigned, take_for=True
+    ),
     "what waits expires": expiring.check_promote_expires_what_waits,
     "failed() never expires": partial(expiring.test_a_failed_step_never_expires, snoozed_s=0.0),
     "a queue's depth holds": limits.check_a_push_beyond_the_depth_is_refused_whole,
-    "a retry is not refused for depth": partial(limits.test_depth_limit_never_refuses_a_rerun, kind=OutcomeKind.RETRY,
-                                                delay_s=0.0),
+    "a retry is not refused for depth": partial(
+        limits.test_depth_limit_never_refuses_a_rerun, kind=OutcomeKind.RETRY, delay_s=0.0
+    ),
     "a queue's aging counts": limits.test_waiting_makes_up_for_priority,
     "a run is told": partial(history.check_run_outcome_is_recorded, kind=OutcomeKind.RETRY),
     "an operator's retry is told": history.check_operator_retry_is_recorded,
-    "the last run stays on the row": partial(history.test_the_last_run_stays_when_it_has_ended,
-                                             kind=OutcomeKind.COMPLETED),
+    "the last run stays on the row": partial(
+        history.test_the_last_run_stays_when_it_has_ended, kind=OutcomeKind.COMPLETED
+    ),
     "the old cluster is out": adopting.check_the_old_cluster_is_out,
     "what its node does not know goes to nobody else": unroutable.check_nobody_else_is_given_it,
     "a shelf is of one name": unroutable.check_unroutable_list_per_queue_and_name,

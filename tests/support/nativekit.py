@@ -10,5 +10,9 @@ PROGRAM = ("-m", "callboard")
 
 def variables(lock: str = "native") -> dict[str, str]:
     """Return the variables with which a process has the libraries. The first call installs them."""
-    return {"PYTHONPATH": pinned.packages(lock), "PYTHONDONTWRITEBYTECODE": "", "HF_HUB_DISABLE_TELEMETRY": "1",
-            "ORT_DISABLE_TELEMETRY": "1"}
+    return {
+        "PYTHONPATH": pinned.packages(lock),
+        "PYTHONDONTWRITEBYTECODE": "",
+        "HF_HUB_DISABLE_TELEMETRY": "1",
+        "ORT_DISABLE_TELEMETRY": "1",
+    }

@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING
 from storekit import WAIT_S, Rig
 
 if TYPE_CHECKING:
-
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord
 

@@ -46,8 +46,12 @@ class MadeUp:
         key_spec = pack_key_spec(KeySpec(queue, (key,))) if key else None
         self._pushed += jobs
         body = encode_body("charge", {"text": text}, {})
-        self.store.push([NewJob(f"j{number:06}", "charge", queue, body, max_attempts=1, gate=key_spec)
-                         for number in range(self._pushed - jobs, self._pushed)])
+        self.store.push(
+            [
+                NewJob(f"j{number:06}", "charge", queue, body, max_attempts=1, gate=key_spec)
+                for number in range(self._pushed - jobs, self._pushed)
+            ]
+        )
 
     def take(self, queue, jobs):
         """The node has so many of those that are ready."""
@@ -62,8 +66,10 @@ class MadeUp:
         """So many complete, or fail permanently with this kind of error."""
         kind = OutcomeKind.FAILED if error else OutcomeKind.COMPLETED
         record = encode_error(ErrorRecord(error, "no answer")) if error else None
-        self.store.finish(self._session, [Outcome(Held(one.ref, one.id, one.token), kind, error=record)
-                                          for one in self.take(queue, jobs)])
+        self.store.finish(
+            self._session,
+            [Outcome(Held(one.ref, one.id, one.token), kind, error=record) for one in self.take(queue, jobs)],
+        )
 
     def fail(self, queue, jobs, error):
         """So many new ones, in a queue in which none is ready."""
@@ -75,5 +81,10 @@ class MadeUp:
         last = self.store.store_now_ms() // 60_000 - 1
         for ago in range(20):
             waiting = {queue: max(0, jobs - ago * more) for queue, (jobs, more) in queues.items()}
-            write(self.store, [leaders_minute(last - ago, waiting),
-                               pools_minute(last - ago, [(queue, "charge", 80, 1.0) for queue in queues])])
+            write(
+                self.store,
+                [
+                    leaders_minute(last - ago, waiting),
+                    pools_minute(last - ago, [(queue, "charge", 80, 1.0) for queue in queues]),
+                ],
+            )

@@ -42,7 +42,7 @@ def write(store, entries):
     """As they are: nothing is swept, and nothing folded."""
     puts = [minute_put(entry) for entry in entries]
     for start in range(0, len(puts), 500):
-        store.apply_changes([Change(puts[start:start + 500])])
+        store.apply_changes([Change(puts[start : start + 500])])
 
 
 def fold_all(store):

@@ -36,5 +36,8 @@ def edit(url: str, *statements: str) -> list[tuple[Any, ...]]:
 
 def cut(url: str) -> None:
     """End every session of callboard's in the database, as an administrator would."""
-    edit(url, "SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity "
-              "WHERE datname = current_database() AND application_name LIKE 'callboard'")
+    edit(
+        url,
+        "SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity "
+        "WHERE datname = current_database() AND application_name LIKE 'callboard'",
+    )

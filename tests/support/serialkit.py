@@ -13,10 +13,17 @@ from callboard.core.records import NewJob, OutcomeKind
 from callboard.why import reason_of
 
 
-def serial(*job_ids: str, key: str = "k", keys: tuple[str, ...] = (), tenant: str | None = None,
-           may_wait: bool = True, **options: Any) -> list[NewJob]:
-    spec = KeySpec(options.get("queue", "q"), keys, tenant and Tenant(tenant), options.get("priority", 0), may_wait,
-                   key)
+def serial(
+    *job_ids: str,
+    key: str = "k",
+    keys: tuple[str, ...] = (),
+    tenant: str | None = None,
+    may_wait: bool = True,
+    **options: Any,
+) -> list[NewJob]:
+    spec = KeySpec(
+        options.get("queue", "q"), keys, tenant and Tenant(tenant), options.get("priority", 0), may_wait, key
+    )
     return [job(job_id, gate=pack_key_spec(spec), **options) for job_id in job_ids]
 
 

@@ -121,14 +121,26 @@ def check_counters(path: Path | str) -> None:
         rows: dict[tuple[str, int], int] = {
             (queue, state): count
             for queue, state, count in connection.execute(
-                f"SELECT queue, state, count(*) FROM {JOBS} GROUP BY queue, state")}  # noqa: S608 - ours
+                f"SELECT queue, state, count(*) FROM {JOBS} GROUP BY queue, state"  # noqa: S608 - ours
+            )
+        }
         assert connection.execute(MISPLACED).fetchall() == []
         for (queue,) in connection.execute("SELECT queue FROM callboard_queues").fetchall():
             for column, states in STATES.items():
                 (counted,) = connection.execute(
-                    f"SELECT {column} FROM callboard_queues WHERE queue = ?", (queue,)).fetchone()  # noqa: S608 - ours
+                    f"SELECT {column} FROM callboard_queues WHERE queue = ?",  # noqa: S608 - ours
+                    (queue,),
+                ).fetchone()
                 assert counted == sum(rows.get((queue, state), 0) for state in states), (queue, column)
-        held = {(session, queue): count for session, queue, count in connection.execute(
-            "SELECT session, queue, held FROM callboard_held WHERE held <> 0")}
-        assert held == {(session, queue): count for session, queue, count in connection.execute(
-            "SELECT session, queue, sum(till - first) FROM callboard_hands GROUP BY session, queue")}
+        held = {
+            (session, queue): count
+            for session, queue, count in connection.execute(
+                "SELECT session, queue, held FROM callboard_held WHERE held <> 0"
+            )
+        }
+        assert held == {
+            (session, queue): count
+            for session, queue, count in connection.execute(
+                "SELECT session, queue, sum(till - first) FROM callboard_hands GROUP BY session, queue"
+            )
+        }

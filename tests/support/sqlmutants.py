@@ -55,8 +55,11 @@ def match_by_id_only(patch: Patch) -> None:
 
     def mutant(self: SqlStore, session: Any, outcomes: Any) -> Any:
         now = {outcome.held.id: self.job(outcome.held.id) for outcome in outcomes}
-        return finish(self, session, [
-            outcome._replace(held=outcome.held._replace(token=now[outcome.held.id].token)) for outcome in outcomes])
+        return finish(
+            self,
+            session,
+            [outcome._replace(held=outcome.held._replace(token=now[outcome.held.id].token)) for outcome in outcomes],
+        )
 
     patch.setattr(SqlStore, "finish", mutant)
 
@@ -64,8 +67,11 @@ def match_by_id_only(patch: Patch) -> None:
 def unknown_job_is_released(patch: Patch) -> None:
     """A job unknown to its node becomes ready again."""
     event = node._event
-    patch.setattr(node, "_event", lambda kind, *rest: event(
-        OutcomeKind.HANDED_BACK if kind is OutcomeKind.NOT_KNOWN else kind, *rest))
+    patch.setattr(
+        node,
+        "_event",
+        lambda kind, *rest: event(OutcomeKind.HANDED_BACK if kind is OutcomeKind.NOT_KNOWN else kind, *rest),
+    )
 
 
 def leader_polls_once(patch: Patch) -> None:
@@ -90,6 +96,7 @@ def read_before_the_lock(patch: Patch) -> None:
 
 def later_at_once(connection: type, patch: Patch) -> None:
     """Work meant for after the commit runs within the transaction."""
+
     def at_once(self: Any, statement: str, values: Any, sink: Any, /) -> None:
         sink(self.run(statement, values).fetchall())
 

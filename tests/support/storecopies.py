@@ -32,8 +32,9 @@ def tool(*command: Any, programs: Any = None, given: Path | None = None, **varia
     env = {**(programs.environment() if programs else {}), **variables} or None
     with ExitStack() as ending:
         text = ending.enter_context(given.open()) if given else None
-        done = subprocess.run(list(map(str, command)), stdin=text, capture_output=True, text=True, env=env,
-                              timeout=WAIT_S, check=False)
+        done = subprocess.run(
+            list(map(str, command)), stdin=text, capture_output=True, text=True, env=env, timeout=WAIT_S, check=False
+        )
     assert done.returncode == 0, done.stderr
 
 
@@ -66,8 +67,14 @@ class Postgresql:
     def restored(self) -> Iterator[str]:
         with shared.database("postgresql", left_empty) as url:
             edit(url, "DROP SCHEMA public CASCADE", "CREATE SCHEMA public")
-            tool(self._programs["psql"], "--quiet", "--set=ON_ERROR_STOP=1", f"--file={self.copy}", url,
-                 programs=self._programs)
+            tool(
+                self._programs["psql"],
+                "--quiet",
+                "--set=ON_ERROR_STOP=1",
+                f"--file={self.copy}",
+                url,
+                programs=self._programs,
+            )
             yield url
 
 
@@ -81,8 +88,15 @@ class Mariadb:
     def _tool(self, name: str, url: str, *options: str, given: Path | None = None) -> None:
         at = urlsplit(url)
         to = f"--host={at.hostname}", f"--port={at.port}", f"--user={at.username}", at.path[1:]
-        tool(self._programs[name], "--no-defaults", *options, *to, programs=self._programs, given=given,
-             MYSQL_PWD=unquote(at.password or ""))
+        tool(
+            self._programs[name],
+            "--no-defaults",
+            *options,
+            *to,
+            programs=self._programs,
+            given=given,
+            MYSQL_PWD=unquote(at.password or ""),
+        )
 
     def save(self) -> None:
         self._tool("mariadb-dump", self.url, "--single-transaction", f"--result-file={self.copy}")
@@ -104,8 +118,19 @@ class Redis:
 
     def save(self) -> None:
         at = urlsplit(self.url)
-        tool(self._programs["redis-cli"], "-h", at.hostname, "-p", at.port, "--user", at.username, "--rdb", self.copy,
-             programs=self._programs, REDISCLI_AUTH=unquote(at.password or ""))
+        tool(
+            self._programs["redis-cli"],
+            "-h",
+            at.hostname,
+            "-p",
+            at.port,
+            "--user",
+            at.username,
+            "--rdb",
+            self.copy,
+            programs=self._programs,
+            REDISCLI_AUTH=unquote(at.password or ""),
+        )
 
     @contextmanager
     def restored(self) -> Iterator[str]:

@@ -144,8 +144,9 @@ class Rig:
 
     def mark_unroutable(self, session: SessionId, *jobs: TakenJob) -> None:
         """The node does not know these."""
-        outcomes = [Outcome(held(one), OutcomeKind.NOT_KNOWN, shelf=unroutable_list(one.queue, one.name))
-                    for one in jobs]
+        outcomes = [
+            Outcome(held(one), OutcomeKind.NOT_KNOWN, shelf=unroutable_list(one.queue, one.name)) for one in jobs
+        ]
         assert self.store.finish(session, outcomes) == FinishReceipt(len(jobs), ())
 
     def reroute(self, session: SessionId, count: int = 1, queue: str = "q", name: str = "app.work") -> AssignReceipt:
@@ -167,8 +168,14 @@ class Rig:
 
     # Nodes --------------------------------------------------------------------------------------------------------
 
-    def node(self, name: str = "n1", *queues: str, capacity: int = 10, boot_id: str | None = None,
-             known: tuple[str, ...] = ()) -> SessionId:
+    def node(
+        self,
+        name: str = "n1",
+        *queues: str,
+        capacity: int = 10,
+        boot_id: str | None = None,
+        known: tuple[str, ...] = (),
+    ) -> SessionId:
         """Open a session with one pool for each queue ("q" if none is given)."""
         return self.store.open_session(info(name, boot_id), 5.0, pools(*queues or ("q",), capacity=capacity), known)
 
@@ -208,15 +215,31 @@ class Rig:
         self.begin(session, job)
         return job
 
-    def finish(self, session: SessionId, job: TakenJob | Held, kind: OutcomeKind = OutcomeKind.COMPLETED, *,
-               delay_s: float = 0.0, error: bytes | None = None, result: bytes | None = None,
-               progress: tuple[float | None, str] | None = None) -> FinishReceipt:
+    def finish(
+        self,
+        session: SessionId,
+        job: TakenJob | Held,
+        kind: OutcomeKind = OutcomeKind.COMPLETED,
+        *,
+        delay_s: float = 0.0,
+        error: bytes | None = None,
+        result: bytes | None = None,
+        progress: tuple[float | None, str] | None = None,
+    ) -> FinishReceipt:
         """One outcome."""
         wait_list = unroutable_list("q", "app.work") if kind is OutcomeKind.NOT_KNOWN else ""
         return self.store.finish(session, [Outcome(held(job), kind, delay_s, error, result, progress, wait_list)])
 
-    def succeed(self, session: SessionId, job: TakenJob, kind: OutcomeKind = OutcomeKind.COMPLETED, *,
-                delay_s: float = 0.0, error: bytes | None = None, result: bytes | None = None) -> None:
+    def succeed(
+        self,
+        session: SessionId,
+        job: TakenJob,
+        kind: OutcomeKind = OutcomeKind.COMPLETED,
+        *,
+        delay_s: float = 0.0,
+        error: bytes | None = None,
+        result: bytes | None = None,
+    ) -> None:
         """One outcome that must be applied."""
         receipt = self.finish(session, job, kind, delay_s=delay_s, error=error, result=result)
         assert receipt == FinishReceipt(1, ())

@@ -38,8 +38,12 @@ def sqlite_place(settings: Settings, clock: FakeClock, folder: Path) -> Place:
     """A store in a SQLite file: a second client has connections of its own."""
     path = folder / f"jobs-{len(list(folder.iterdir()))}.db"
     path.write_bytes(_sqlite_tables())
-    return Place("sqlite", lambda: open_sqlite(str(path), clock=clock, options=sql_options(settings)), shared=True,
-                 address=str(path))
+    return Place(
+        "sqlite",
+        lambda: open_sqlite(str(path), clock=clock, options=sql_options(settings)),
+        shared=True,
+        address=str(path),
+    )
 
 
 @cache
@@ -56,7 +60,10 @@ def _make_tables(open_store: Callable[[str], JobStore], url: str) -> None:
 
 
 _SERVERS: dict[str, Callable[..., JobStore]] = {
-    "postgresql": open_postgresql, "mariadb": open_mariadb, "mysql": open_mariadb}
+    "postgresql": open_postgresql,
+    "mariadb": open_mariadb,
+    "mysql": open_mariadb,
+}
 _PREPARE = {kind: partial(_make_tables, open_store) for kind, open_store in _SERVERS.items()}
 
 
@@ -68,11 +75,18 @@ def _server_place(kind: str, settings: Settings, clock: FakeClock, _folder: Path
 
     def open_store() -> JobStore:
         with kept_links():
-            return _SERVERS[kind](url, options=sql_options(settings),
-                                  time_ms=lambda _server_ms: round((start + clock.boot) * 1000))
+            return _SERVERS[kind](
+                url, options=sql_options(settings), time_ms=lambda _server_ms: round((start + clock.boot) * 1000)
+            )
 
-    return Place(kind, open_store, shared=True, own_clock=True, address=url,
-                 close=lambda: database.__exit__(None, None, None) or None)
+    return Place(
+        kind,
+        open_store,
+        shared=True,
+        own_clock=True,
+        address=url,
+        close=lambda: database.__exit__(None, None, None) or None,
+    )
 
 
 postgresql_place = partial(_server_place, "postgresql")
@@ -109,8 +123,12 @@ def sealed_place(settings: Settings, clock: FakeClock, folder: Path) -> Place:
 
 
 PLACES: dict[str, Callable[[Settings, FakeClock, Path], Place]] = {
-    "memory": memory_place, "sqlite": sqlite_place, "postgresql": postgresql_place, "mariadb": mariadb_place,
-    "mysql": partial(_server_place, "mysql"), "redis": redis_place,
+    "memory": memory_place,
+    "sqlite": sqlite_place,
+    "postgresql": postgresql_place,
+    "mariadb": mariadb_place,
+    "mysql": partial(_server_place, "mysql"),
+    "redis": redis_place,
 }
 
 

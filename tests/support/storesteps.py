@@ -30,8 +30,9 @@ def claim(number: int = 1, owner: str = "boot-1") -> TermClaim:
 
 def node_of(store: Any, name: str = "n1", capacity: int = 10, queue: str = "q") -> SessionId:
     """Open a session with one pool."""
-    return store.open_session(NodeInfo(name, f"boot-of-{name}"), 5.0,
-                              (PoolReport(queue, (QueueShare(queue),), capacity, capacity),))
+    return store.open_session(
+        NodeInfo(name, f"boot-of-{name}"), 5.0, (PoolReport(queue, (QueueShare(queue),), capacity, capacity),)
+    )
 
 
 def plan(session: SessionId, count: int, queue: str = "q") -> Plan:

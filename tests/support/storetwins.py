@@ -97,26 +97,43 @@ class Twins(RuleBasedStateMachine):
         self.push_limited([("k",), ("k",), ("k", "two")], tenant=None, delay_s=0.0)
         self.push_pack(3, 0.0, None, None)
 
-    @rule(shape=st.sampled_from(SHAPES), gated=st.frozensets(st.sampled_from("abc")),
-          unique=st.sampled_from([None, None, "u"]), expires_s=st.sampled_from([None, None, 5.0]))
+    @rule(
+        shape=st.sampled_from(SHAPES),
+        gated=st.frozensets(st.sampled_from("abc")),
+        unique=st.sampled_from([None, None, "u"]),
+        expires_s=st.sampled_from([None, None, 5.0]),
+    )
     def push_flow(self, shape: Any, gated: frozenset[str], unique: str | None, expires_s: float | None) -> None:
         flow = self.name()
         steps = [replace(one, jobs=bytearray(len(one.jobs)) if one.name in gated else one.jobs[:]) for one in shape]
         jobs = jobs_of(flow, *steps, unique=unique, expires_s=expires_s)
-        jobs = [replace(one, gate=about(("k",))) if one.id.split("~")[1:2] and one.id.split("~")[1] in gated else one
-                for one in jobs]
+        jobs = [
+            replace(one, gate=about(("k",))) if one.id.split("~")[1:2] and one.id.split("~")[1] in gated else one
+            for one in jobs
+        ]
         self.push(jobs)
         self.flows.append(flow)
 
-    @rule(keys=st.lists(st.sampled_from(KEYS), min_size=1, max_size=4), tenant=st.sampled_from([None, "t", "u"]),
-          delay_s=st.sampled_from([0.0, 0.0, 3.0]))
+    @rule(
+        keys=st.lists(st.sampled_from(KEYS), min_size=1, max_size=4),
+        tenant=st.sampled_from([None, "t", "u"]),
+        delay_s=st.sampled_from([0.0, 0.0, 3.0]),
+    )
     def push_limited(self, keys: list[tuple[str, ...]], tenant: str | None, delay_s: float) -> None:
         first = int(self.name()[1:])
-        self.push([job(f"n{first + number:03}", gate=about(one, tenant) if one or tenant else None, delay_s=delay_s)
-                   for number, one in enumerate(keys)])
+        self.push(
+            [
+                job(f"n{first + number:03}", gate=about(one, tenant) if one or tenant else None, delay_s=delay_s)
+                for number, one in enumerate(keys)
+            ]
+        )
 
-    @rule(jobs=st.integers(2, 6), delay_s=st.sampled_from([0.0, 0.0, 3.0]), expires_s=st.sampled_from([None, 5.0]),
-          again=st.none() | st.integers(0, 50))
+    @rule(
+        jobs=st.integers(2, 6),
+        delay_s=st.sampled_from([0.0, 0.0, 3.0]),
+        expires_s=st.sampled_from([None, 5.0]),
+        again=st.none() | st.integers(0, 50),
+    )
     def push_pack(self, jobs: int, delay_s: float, expires_s: float | None, again: int | None) -> None:
         """Push a batch among limited jobs; `again`: of a head that may be known."""
         number = len(self.ids) if again is None else again
@@ -147,6 +164,7 @@ class Twins(RuleBasedStateMachine):
     @rule()
     def decide_and_apply_later(self) -> None:
         """A leader's act that is on its way while others go on."""
+
         def decide(twin: Twin) -> None:
             found: FlowChanges = twin.store.read_feed(twin.rig.epoch, 500)
             moves = moves_of(found, twin.store.job_states(all_to_check(found)), 500)
@@ -177,8 +195,17 @@ class Twins(RuleBasedStateMachine):
     def finish(self, kinds: list[OutcomeKind], delay_s: float) -> None:
         """Finish a current or former run: some outcomes are late."""
         ended = list(zip(sorted(self.twins[0].running), kinds, strict=False))
-        self.both(lambda twin: twin.store.finish(twin.session, [Outcome(
-            held(twin.running[job_id]), kind, delay_s, BOOM, job_id.encode()) for job_id, kind in ended]).applied)
+        self.both(
+            lambda twin: (
+                twin.store.finish(
+                    twin.session,
+                    [
+                        Outcome(held(twin.running[job_id]), kind, delay_s, BOOM, job_id.encode())
+                        for job_id, kind in ended
+                    ],
+                ).applied
+            )
+        )
         for twin in self.twins:
             for job_id, kind in ended:
                 if kind is not OutcomeKind.RETRY:  # whose outcome comes once more
@@ -215,14 +242,20 @@ class Twins(RuleBasedStateMachine):
             more = step("more", jobs=2)
             more.jobs[:] = bytes([At.WAITS] * 2)
             jobs = [replace(job(f"{flow_of(job_id)}~more~{place}"), waits=True) for place in range(2)]
-            if self.both(lambda twin: twin.store.add_steps(
-                    job_id, twin.running[job_id].token, jobs, pack_addition([more]))) is True:
+            if (
+                self.both(
+                    lambda twin: twin.store.add_steps(job_id, twin.running[job_id].token, jobs, pack_addition([more]))
+                )
+                is True
+            ):
                 self.ids += [one.id for one in jobs if one.id not in self.ids]
 
     # Operators --------------------------------------------------------------------------------------------------------
 
-    @rule(what=st.sampled_from(["cancel", "retry_failed", "forget", "throttle", "purge", "limit", "prune"]),
-          data=st.data())
+    @rule(
+        what=st.sampled_from(["cancel", "retry_failed", "forget", "throttle", "purge", "limit", "prune"]),
+        data=st.data(),
+    )
     def operate(self, what: str, data: st.DataObject) -> None:
         job_id = data.draw(st.sampled_from(self.ids))
         failed = [one for one in self.ids if self.twins[0].rig.state(one) is JobState.FAILED]
@@ -242,10 +275,24 @@ class Twins(RuleBasedStateMachine):
 
     @invariant()
     def jobs_are_alike(self) -> None:
-        self.both(lambda twin: {
-            one.id: (one.state, one.attempts, one.losses, one.doubts, one.due_ms, one.expires_ms, one.error,
-                     one.list_name, one.position, one.body)
-            for state in JobState for one in twin.store.jobs(state, None, 1_000)})
+        self.both(
+            lambda twin: {
+                one.id: (
+                    one.state,
+                    one.attempts,
+                    one.losses,
+                    one.doubts,
+                    one.due_ms,
+                    one.expires_ms,
+                    one.error,
+                    one.list_name,
+                    one.position,
+                    one.body,
+                )
+                for state in JobState
+                for one in twin.store.jobs(state, None, 1_000)
+            }
+        )
         self.both(lambda twin: twin.store.job_states(self.ids))
         self.both(lambda twin: twin.store.counts(["q"]))
 
@@ -279,7 +326,10 @@ def feed_summary(found: FlowChanges) -> tuple[object, ...]:
         if one.job_id == LIMITED and (new := unpack_joined(one.data)):
             lines[new.wait_list] += new.jobs
         else:
-            waits = (one.job_id.startswith(LIMITED)
-                     and one.state in {JobState.DELAYED, JobState.WAITING, JobState.RUNNING})
+            waits = one.job_id.startswith(LIMITED) and one.state in {
+                JobState.DELAYED,
+                JobState.WAITING,
+                JobState.RUNNING,
+            }
             jobs[one.job_id].append((one.state, one.data if waits else None))
     return dict(jobs), dict(lines), unversioned(found.flows), found.due_checks

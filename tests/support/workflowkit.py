@@ -21,8 +21,14 @@ def step(name: str, *after: str, jobs: int = 1, always: bool = False, many: bool
 def jobs_of(flow: str, *steps: StepPlan, **options: object) -> list[NewJob]:
     """Return the jobs that a push of the workflow writes."""
     root = NewJob(flow, FLOW_NAME, "q", pack_body(steps), waits=True, **options)
-    return [root, *(replace(job(one.job_id(flow, place)), waits=at is At.WAITS)
-                    for one in steps for place, at in enumerate(map(At, one.jobs)))]
+    return [
+        root,
+        *(
+            replace(job(one.job_id(flow, place)), waits=at is At.WAITS)
+            for one in steps
+            for place, at in enumerate(map(At, one.jobs))
+        ),
+    ]
 
 
 def settle(rig: Rig) -> int:

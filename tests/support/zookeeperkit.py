@@ -23,8 +23,12 @@ SILENT = logging.Logger("kazoo of the tests", logging.CRITICAL + 1)  # noqa: LOG
 @contextmanager
 def another(url, login=None):
     """A client of somebody else's."""
-    client = KazooClient(url.partition("://")[2].rpartition("@")[2].partition("/")[0].partition("?")[0], timeout=10.0,
-                         logger=SILENT, auth_data=[("digest", login)] if login else None)
+    client = KazooClient(
+        url.partition("://")[2].rpartition("@")[2].partition("/")[0].partition("?")[0],
+        timeout=10.0,
+        logger=SILENT,
+        auth_data=[("digest", login)] if login else None,
+    )
     client.start(timeout=10.0)
     try:
         yield client
@@ -80,12 +84,20 @@ def open_place(ttl_s=1.0):
     """A cluster of its own name on the shared server."""
     ending = ExitStack()
     address = ending.enter_context(name())
+
     def kept():
         with another(address) as client:
             return len(below(client, base(address)))
 
-    return Place("zookeeper", lambda: open_zookeeper_cluster(address), ttl_s, lambda: wipe(address, base(address)),
-                 done=ending.close, kept=kept, forks=False)
+    return Place(
+        "zookeeper",
+        lambda: open_zookeeper_cluster(address),
+        ttl_s,
+        lambda: wipe(address, base(address)),
+        done=ending.close,
+        kept=kept,
+        forks=False,
+    )
 
 
 @pytest.fixture

@@ -40,8 +40,21 @@ def windows():
 
 def passes(windows, *args, **env):
     """Up to the first that fails: each of them may have waited for minutes."""
-    done = windows.run("python", "-m", "pytest", "--noconftest", "-vx", "--tb=short", "-p", "no:cacheprovider",
-                       "--timeout=200", *args, folder=ROOT, timeout_s=1_200, **env)
+    done = windows.run(
+        "python",
+        "-m",
+        "pytest",
+        "--noconftest",
+        "-vx",
+        "--tb=short",
+        "-p",
+        "no:cacheprovider",
+        "--timeout=200",
+        *args,
+        folder=ROOT,
+        timeout_s=1_200,
+        **env,
+    )
     assert done.returncode == 0, done.stdout[-12_000:]
     return re.search(r"\d+ passed.*", done.stdout)[0].strip(" =")
 
@@ -70,8 +83,11 @@ def test_push_wait_schedule_and_inspect_work_with_a_server(windows, kind):
         else:
             url = shared.url(kind)
             place = ["", f"{url}{'&' if '?' in url else '?'}name=w{uuid.uuid4().hex[:8]}"]
-        passes(windows, f"tests/portable/test_portable_stores.py::test_push_wait_schedule_and_inspect_work[{kind}]",
-               CALLBOARD_TEST_PLACES=json.dumps({kind: place}))
+        passes(
+            windows,
+            f"tests/portable/test_portable_stores.py::test_push_wait_schedule_and_inspect_work[{kind}]",
+            CALLBOARD_TEST_PLACES=json.dumps({kind: place}),
+        )
 
 
 class Console:
@@ -81,9 +97,14 @@ class Console:
         self._terminal, its_end = pty.openpty()
         fcntl.ioctl(its_end, termios.TIOCSWINSZ, struct.pack("4H", 50, 600, 0, 0))  # no line is broken
         words = line.partition("#")[0].split()
-        self.process = subprocess.Popen(["setsid", "--ctty", "--wait", windows.wine, *words], cwd=folder,
-                                        env=windows.env | {"TERM": "xterm"} | env, stdin=its_end, stdout=its_end,
-                                        stderr=its_end)
+        self.process = subprocess.Popen(
+            ["setsid", "--ctty", "--wait", windows.wine, *words],
+            cwd=folder,
+            env=windows.env | {"TERM": "xterm"} | env,
+            stdin=its_end,
+            stdout=its_end,
+            stderr=its_end,
+        )
         os.close(its_end)
         self._seen = b""
 
@@ -123,6 +144,7 @@ def test_the_first_example_word_for_word_in_consoles(windows, tmp_path):
     (tmp_path / "myjobs.py").write_text(re.search(r"^```python\n(.*?)^```$", readme, re.DOTALL | re.MULTILINE)[1])
     windows.must(r"C:\Python\python.exe", "-m", "venv", "--clear", r"C:\new")
     with ExitStack() as ending:
+
         def typed(line, folder=tmp_path):
             return ending.enter_context(closing(Console(windows, line, folder, WINEPATH=r"C:\new\Scripts")))
 

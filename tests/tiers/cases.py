@@ -49,8 +49,13 @@ def case_of(item: pytest.Item) -> Case:
     params = item.callspec.params if hasattr(item, "callspec") else {}
     runs_on = tuple(value for value in params.values() if type(value) is str and value in IMPLEMENTATIONS)
     of_mutants = "mutants" in item.path.name and item.name != "test_every_mutant_applies"
-    return Case(item.nodeid, runs_on, slow=_holds(item, "slow", runs_on), smoke=_holds(item, "smoke", runs_on),
-                mutant=of_mutants or bool(params.get("mutant")))
+    return Case(
+        item.nodeid,
+        runs_on,
+        slow=_holds(item, "slow", runs_on),
+        smoke=_holds(item, "smoke", runs_on),
+        mutant=of_mutants or bool(params.get("mutant")),
+    )
 
 
 def _holds(item: pytest.Item, marker: str, runs_on: tuple[str, ...]) -> bool:

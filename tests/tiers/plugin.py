@@ -63,17 +63,27 @@ def _choose(config: pytest.Config, cases: list[Case]) -> list[Case]:
         summary.append(f"--slice {option.slice % extra.SLICES} of 0 to {extra.SLICES - 1}: {len(chosen)} cases")
     if option.changed_since:
         sliced = set(chosen)
-        changed = extra.of_change([case for case in cases if case not in sliced],
-                                  _changed_paths(config.rootpath, option.changed_since), costs.recorded())
+        changed = extra.of_change(
+            [case for case in cases if case not in sliced],
+            _changed_paths(config.rootpath, option.changed_since),
+            costs.recorded(),
+        )
         chosen += changed.chosen
-        summary.append(f"--changed-since {option.changed_since}: {len(changed.chosen)} cases, and no time for "
-                       f"{changed.left_out} more; features: {', '.join(changed.features) or 'none'}")
+        summary.append(
+            f"--changed-since {option.changed_since}: {len(changed.chosen)} cases, and no time for "
+            f"{changed.left_out} more; features: {', '.join(changed.features) or 'none'}"
+        )
     return chosen
 
 
 def _changed_paths(root: Path, commit: str) -> list[str]:
-    done = subprocess.run(["git", "diff", "--name-only", "-z", "--end-of-options", commit, "--"], cwd=root,
-                          capture_output=True, text=True, check=False)
+    done = subprocess.run(
+        ["git", "diff", "--name-only", "-z", "--end-of-options", commit, "--"],
+        cwd=root,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
     if done.returncode:
         raise pytest.UsageError(f"--changed-since {commit}: {done.stderr.strip()}")
     return [path for path in done.stdout.split("\0") if path]

@@ -16,12 +16,42 @@ SLOW_FOLDERS = ("faults", "upgrade", "systems")
 WHOLE_FOLDERS = ("unit", "actors", "scenarios", "sim")
 """Their parameters are values: a store's name there starts no server."""
 IN_PROCESS = frozenset(("memory", "sqlite"))
-CORE_FEATURES = frozenset(f"test_store_{name}.py" for name in (
-    "admission_late", "admission_prefetch", "admission_starts", "admission_stops", "admission_turns", "admission_waits",
-    "causes", "celery_runs", "cron_flows", "debounce", "durable", "durable_answers", "durable_ending",
-    "durable_parents", "durable_sagas", "durable_shown", "durable_woken", "job_output", "periods", "recalls", "reruns",
-    "restarts", "results_large", "results_passed_on", "serial", "state", "streams", "tags", "what_changed",
-    "erasure", "kv_ends"))
+CORE_FEATURES = frozenset(
+    f"test_store_{name}.py"
+    for name in (
+        "admission_late",
+        "admission_prefetch",
+        "admission_starts",
+        "admission_stops",
+        "admission_turns",
+        "admission_waits",
+        "causes",
+        "celery_runs",
+        "cron_flows",
+        "debounce",
+        "durable",
+        "durable_answers",
+        "durable_ending",
+        "durable_parents",
+        "durable_sagas",
+        "durable_shown",
+        "durable_woken",
+        "job_output",
+        "periods",
+        "recalls",
+        "reruns",
+        "restarts",
+        "results_large",
+        "results_passed_on",
+        "serial",
+        "state",
+        "streams",
+        "tags",
+        "what_changed",
+        "erasure",
+        "kv_ends",
+    )
+)
 """Tests of features that are written once, on top of store operations which other files test on each server."""
 
 

@@ -80,6 +80,7 @@ def env_of(tmp_path_factory):
 @pytest.fixture(scope="session")
 def source_of(tmp_path_factory):
     """From a commit to a folder with its package."""
+
     @cache
     def lay_out(commit):
         files = old_version.from_history(commit)

@@ -13,8 +13,12 @@ from side_app import report, version
 import callboard
 from callboard import current_job, event
 
-DRIVERS = {"sqlite": "sqlite", "postgresql": "postgresql+psycopg", "mariadb": "mariadb+pymysql",
-           "mysql": "mysql+pymysql"}
+DRIVERS = {
+    "sqlite": "sqlite",
+    "postgresql": "postgresql+psycopg",
+    "mariadb": "mariadb+pymysql",
+    "mysql": "mysql+pymysql",
+}
 SCHEME, _, ADDRESS = os.environ["DATABASE_URL"].partition(":")
 # The upgrade may come with strict=True, which turns a false warning into a failure.
 durable = callboard.job(max_attempts=1, **{"strict": True} if os.environ.get("STRICT") else {})
@@ -56,8 +60,11 @@ def sleeping() -> None:
 @durable
 def waiting() -> list:
     job = current_job()
-    answers = [job.receive("early"), job.receive("never", timeout=0.01, default="timed out"),
-               job.wait_first("first", {"yes": event("yes"), "no": event("no")})[0]]
+    answers = [
+        job.receive("early"),
+        job.receive("never", timeout=0.01, default="timed out"),
+        job.wait_first("first", {"yes": event("yes"), "no": event("no")})[0],
+    ]
     return [*answers, step("waiting before"), job.receive("go", timeout=86_400)]
 
 

@@ -113,7 +113,12 @@ def jobs() -> None:
     ids = [queue.push(job.bind(), eta=clock.now()) for job in (shy, stepwise, awaits)]
     push = PUSHES[0]
     assert (push.names, push.queue, push.count, push.headers, push.ids) == (
-        ("shy",), "default", 1, {"trace": "1"}, (ids[0],))
+        ("shy",),
+        "default",
+        1,
+        {"trace": "1"},
+        (ids[0],),
+    )
     with testing.as_default(queue):
         asyncio.run(testing.adrain(queue, max_jobs=100, delayed=True))
     assert queue.results(job_ids=ids, timeout=0, return_exceptions=False) == ["at last", 1, 4]
@@ -128,9 +133,16 @@ def workflows() -> None:
     flow = callboard.Workflow(name="sums").add("parts", [double.bind(1), double.bind(2)], priority=1)
     flow.add(name="sum", jobs=total.bind(callboard.result(step="parts"))).add("find", finds.bind(), after="sum")
     flow.add("tidy", total.bind([]), after=["find"], always=True)
-    ids = [queue.push(one) for one in (
-        flow, callboard.chain(double.bind(1), double.bind(callboard.result())), callboard.group(jobs=[double.bind(3)]),
-        callboard.chord([double.bind(4), double.bind(5)], callback=total.bind(callboard.result())), breaks.bind())]
+    ids = [
+        queue.push(one)
+        for one in (
+            flow,
+            callboard.chain(double.bind(1), double.bind(callboard.result())),
+            callboard.group(jobs=[double.bind(3)]),
+            callboard.chord([double.bind(4), double.bind(5)], callback=total.bind(callboard.result())),
+            breaks.bind(),
+        )
+    ]
     with testing.as_default(queue):
         testing.drain(queue)
     *returned, error = asyncio.run(queue.aresults(ids, timeout=0, return_exceptions=True))
@@ -138,14 +150,37 @@ def workflows() -> None:
     steps = queue.steps(flow_id=ids[0])
     step = steps["sum"]
     assert (step.name, step.state, step.after, step.always, step.jobs, step.done, step.failed, step.result()) == (
-        "sum", "done", ("parts",), False, 1, 1, 0, 6)
+        "sum",
+        "done",
+        ("parts",),
+        False,
+        1,
+        1,
+        0,
+        6,
+    )
     assert steps["found"].result() == [2, 4]
     job = queue.job(job_id=ids[-1])
     assert isinstance(job, callboard.JobView)
     assert (job.id, job.name, job.queue, job.state, job.arguments, job.headers, job.tags, job.priority) == (
-        ids[-1], "breaks", "default", "failed", {}, {"trace": "1"}, (), 0)
+        ids[-1],
+        "breaks",
+        "default",
+        "failed",
+        {},
+        {"trace": "1"},
+        (),
+        0,
+    )
     assert (job.attempts, job.losses, job.max_attempts, job.progress, job.error_kind, job.error, job.result) == (
-        1, 0, 1, None, "ValueError", "it broke", None)
+        1,
+        0,
+        1,
+        None,
+        "ValueError",
+        "it broke",
+        None,
+    )
     assert "it broke" in job.traceback
     assert job.pushed_at <= job.due_at <= (job.started_at or job.due_at) <= job.finished_at
     assert job.node
@@ -186,6 +221,7 @@ def orders() -> None:
 
 def failures(client: callboard.Client) -> None:
     """The failed list, and orders as messages."""
+
     def failed() -> callboard.FailedJob:
         with refused(callboard.JobFailed):
             client.queue.result("bad", 30)
@@ -198,10 +234,14 @@ def failures(client: callboard.Client) -> None:
     failed()
     assert client.order(messages.ForgetFailed(job_ids=("bad",), queue=None, until_ms=None)).count == 1
     assert client.failed.retry_all() == 0
-    for order in (messages.SetKeyLimit(key="api", running=1, rate=2, per_s=3.0),
-                  messages.SetLimits(queue="bounded", max_depth=2, aging_s=5.0),
-                  messages.RunSchedule(name="entry", job_id="by-hand"), messages.PauseSchedule("entry", paused=True),
-                  messages.RemoveSchedule(name="entry"), messages.PruneFinished(until_ms=None)):
+    for order in (
+        messages.SetKeyLimit(key="api", running=1, rate=2, per_s=3.0),
+        messages.SetLimits(queue="bounded", max_depth=2, aging_s=5.0),
+        messages.RunSchedule(name="entry", job_id="by-hand"),
+        messages.PauseSchedule("entry", paused=True),
+        messages.RemoveSchedule(name="entry"),
+        messages.PruneFinished(until_ms=None),
+    ):
         assert isinstance(client.order(order), messages.Done)
     assert messages.AdoptCluster(cluster_id="id", backend="etcd") == messages.AdoptCluster("id", "etcd")
 

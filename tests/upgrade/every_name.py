@@ -28,9 +28,22 @@ def plain(number: int, *, times: int = 2) -> int:
     return number * times
 
 
-@callboard.job(name="named", version="7", queue="letters", delay=0, max_attempts=4, timeout=timedelta(minutes=1),
-               retry_after=lambda attempt: 2.0 ** attempt, permanent=(LookupError, TypeError), priority=3, unique=None,
-               at_most_once=None, expires=3600, result_ttl=timedelta(hours=2), tags=["a", "b"])
+@callboard.job(
+    name="named",
+    version="7",
+    queue="letters",
+    delay=0,
+    max_attempts=4,
+    timeout=timedelta(minutes=1),
+    retry_after=lambda attempt: 2.0**attempt,
+    permanent=(LookupError, TypeError),
+    priority=3,
+    unique=None,
+    at_most_once=None,
+    expires=3600,
+    result_ttl=timedelta(hours=2),
+    tags=["a", "b"],
+)
 async def slow(text: str) -> str:
     await asyncio.sleep(0)
     return text.upper()
@@ -137,9 +150,20 @@ def errors() -> None:
     assert issubclass(callboard.PushOutcomeUnknown, callboard.StoreUnavailable)
     failed = callboard.JobFailed("m", "j", kind="ValueError", traceback="t")
     assert (failed.kind, failed.traceback) == ("ValueError", "t")
-    for kind in (callboard.ClusterUnavailable, callboard.StoreUnavailable, callboard.StaleToken, callboard.NotFound,
-                 callboard.ResultLost, callboard.TimeLimitExceeded, callboard.AppImportFailed, callboard.CodecError,
-                 callboard.UnknownJob, callboard.InvalidJob, callboard.PayloadTooLarge, callboard.QueueFull):
+    for kind in (
+        callboard.ClusterUnavailable,
+        callboard.StoreUnavailable,
+        callboard.StaleToken,
+        callboard.NotFound,
+        callboard.ResultLost,
+        callboard.TimeLimitExceeded,
+        callboard.AppImportFailed,
+        callboard.CodecError,
+        callboard.UnknownJob,
+        callboard.InvalidJob,
+        callboard.PayloadTooLarge,
+        callboard.QueueFull,
+    ):
         assert issubclass(kind, callboard.QueueError)
     queue = testing.memory_queue(max_jobs=1)
     with refused(callboard.UnknownOption, callboard.UsageError, ValueError):
@@ -171,10 +195,18 @@ def tests() -> None:
     run = report.completed[0]
     assert isinstance(run, testing.Run)
     assert (run.name, run.queue, run.arguments, run.attempt, run.step, run.outcome) == (
-        "plain", "tests", {"number": 3}, 1, "handle", "completed")
+        "plain",
+        "tests",
+        {"number": 3},
+        1,
+        "handle",
+        "completed",
+    )
     assert (run.delay_s, run.error, run.exception, run.progress) == (0.0, None, None, ())
-    assert [len(runs) for runs in (report.runs, report.failed, report.failed_hooks, report.retried, report.snoozed,
-                                   report.errors)] == [5, 1, 1, 1, 1, 2]
+    assert [
+        len(runs)
+        for runs in (report.runs, report.failed, report.failed_hooks, report.retried, report.snoozed, report.errors)
+    ] == [5, 1, 1, 1, 1, 2]
     assert report.failed[0].progress == ({"fraction": 0.5, "message": "half"}, {"fraction": None, "message": "more"})
     clock.advance(timedelta(seconds=5))
     clock.advance(by=1)
@@ -183,9 +215,20 @@ def tests() -> None:
     assert clock.wall_s() - clock.now().timestamp() == 0 < clock.boot_s()
     (pushed,) = testing.assert_pushed(queue, plain, count=1, number=3)
     assert isinstance(pushed, testing.PushedJob)
-    assert (pushed.name, pushed.queue, pushed.arguments, pushed.headers, pushed.delay_s, pushed.priority, pushed.unique,
-            pushed.max_attempts, pushed.timeout_s, pushed.tags, pushed.at_most_once, pushed.expires_s) == (
-        "plain", "tests", {"number": 3}, {}, 0.0, 0, None, None, None, (), False, None)
+    assert (
+        pushed.name,
+        pushed.queue,
+        pushed.arguments,
+        pushed.headers,
+        pushed.delay_s,
+        pushed.priority,
+        pushed.unique,
+        pushed.max_attempts,
+        pushed.timeout_s,
+        pushed.tags,
+        pushed.at_most_once,
+        pushed.expires_s,
+    ) == ("plain", "tests", {"number": 3}, {}, 0.0, 0, None, None, None, (), False, None)
     testing.assert_not_pushed(queue, "plain", number=4)
     assert len(testing.pushed(queue)) == 4
     assert len(testing.pushed(queue, Resize, path="a.png")) == 1
@@ -207,9 +250,23 @@ def queues() -> None:
     assert callboard.connect("memory://names", queue="q", max_jobs=5).name == "q"
     assert callboard.driver("memory", queue="m").name == "m"
     assert (queue.name, queue.url.endswith("every.db")) == ("default", True)
-    job_id = queue.push(plain.bind(1), queue="options", delay=0, max_attempts=2, timeout=30, retry_after=5, priority=7,
-                        unique="u", headers={"h": "1"}, tags=["t"], at_most_once=False, expires=timedelta(days=1),
-                        result_ttl=60, id="first", connection=None)
+    job_id = queue.push(
+        plain.bind(1),
+        queue="options",
+        delay=0,
+        max_attempts=2,
+        timeout=30,
+        retry_after=5,
+        priority=7,
+        unique="u",
+        headers={"h": "1"},
+        tags=["t"],
+        at_most_once=False,
+        expires=timedelta(days=1),
+        result_ttl=60,
+        id="first",
+        connection=None,
+    )
     assert job_id == "first" == queue.push(plain.bind(1), unique=callboard.Unique("u"))
     later = [queue.later(3600, plain.bind(2)), queue.later(delay=timedelta(hours=1), job=Resize("b.png"))]
     many = queue.push_many([plain.bind(3), Resize("c.png")], ids=["third", "fourth"], queue="many", connection=None)
@@ -223,7 +280,12 @@ def queues() -> None:
     assert len({*later, *many, *calls}) == 11
     stats = queue.stats()
     assert (stats.total_jobs, stats.pending_jobs, stats.processing_jobs, stats.failed_jobs, stats.completed_jobs) == (
-        12, 12, 0, 0, 0)
+        12,
+        12,
+        0,
+        0,
+        0,
+    )
     assert isinstance(stats, callboard.QueueStats)
     thresholds = callboard.Thresholds(failed_warning=1, failed_critical=2, pending=3, processing=4)
     health = queue.named("many").health(thresholds)
@@ -240,22 +302,39 @@ def queues() -> None:
 async def awaited(queue: callboard.Queue) -> list[str]:
     with refused(callboard.ResultTimeout):
         await queue.aresult("first", timeout=0)
-    return [await queue.apush(plain.bind(8)), await queue.alater(3600, plain.bind(9)),
-            *await queue.apush_many(jobs=[plain.bind(10)], ids=None), await plain.apush(11),
-            await plain.alater(3600, 12)]
+    return [
+        await queue.apush(plain.bind(8)),
+        await queue.alater(3600, plain.bind(9)),
+        *await queue.apush_many(jobs=[plain.bind(10)], ids=None),
+        await plain.apush(11),
+        await plain.alater(3600, 12),
+    ]
 
 
 def schedules(queue: callboard.Queue) -> None:
     config = callboard.SchedulerConfig(timezone="Europe/Berlin", log_level="error")
     scheduler = callboard.Scheduler(queue, config=config)
-    name = scheduler.add(plain.bind(1), "0 9 * * 1", "weekly", timezone="UTC", missed="once", window=timedelta(hours=1),
-                         queue="cron", priority=1)
+    name = scheduler.add(
+        plain.bind(1),
+        "0 9 * * 1",
+        "weekly",
+        timezone="UTC",
+        missed="once",
+        window=timedelta(hours=1),
+        queue="cron",
+        priority=1,
+    )
     assert name == "weekly"
     assert scheduler.add(plain.bind(2), cron="@daily") == "plain@daily"
     with scheduler:
         daily, weekly = scheduler.list()
     assert (weekly.name, weekly.cron, weekly.timezone, weekly.missed, weekly.window_s) == (
-        "weekly", "0 9 * * 1", "UTC", "once", 3600.0)
+        "weekly",
+        "0 9 * * 1",
+        "UTC",
+        "once",
+        3600.0,
+    )
     assert (weekly.job, weekly.queue, weekly.arguments) == ("plain", "cron", {"number": 1})
     assert daily.last_tick < daily.next_tick
     assert scheduler.remove("weekly")
@@ -266,8 +345,12 @@ def schedules(queue: callboard.Queue) -> None:
 
 def checks(queue: callboard.Queue) -> None:
     told = []
-    with callboard.HealthChecker({"all": queue}, on_alert=lambda *alert: told.append(alert), interval=300,
-                                 thresholds=callboard.Thresholds(pending=5)) as checker:
+    with callboard.HealthChecker(
+        {"all": queue},
+        on_alert=lambda *alert: told.append(alert),
+        interval=300,
+        thresholds=callboard.Thresholds(pending=5),
+    ) as checker:
         found = checker.check_now()
     ((name, alert),) = found
     assert (name, alert.kind, alert.count, alert.threshold, alert.status) == ("all", "backlog", 12, 5, "warning")

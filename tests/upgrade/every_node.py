@@ -15,17 +15,41 @@ from callboard import messages
 
 def nodes() -> None:
     config = callboard.DistributedConfig(
-        node_id="node-1", cluster=None, store=STORE, queue="default", queues=("default", "pictures", "letters"),
-        election_timeout=2, lock_timeout=timedelta(seconds=5), heartbeat_interval=0.5, enable_leader_election=True,
-        enable_job_distribution=True, worker_count=2, max_concurrency=4,
+        node_id="node-1",
+        cluster=None,
+        store=STORE,
+        queue="default",
+        queues=("default", "pictures", "letters"),
+        election_timeout=2,
+        lock_timeout=timedelta(seconds=5),
+        heartbeat_interval=0.5,
+        enable_leader_election=True,
+        enable_job_distribution=True,
+        worker_count=2,
+        max_concurrency=4,
         worker=callboard.WorkerConfig(
-            concurrency=2, timeout=30, sleep=1, max_attempts=1, retry_after=1, executor="process", app=("every_name",),
-            stop_grace=5, lease_ttl=2, session_ttl=2, log_level="error", log_style="off", cluster=None, restarts=0))
+            concurrency=2,
+            timeout=30,
+            sleep=1,
+            max_attempts=1,
+            retry_after=1,
+            executor="process",
+            app=("every_name",),
+            stop_grace=5,
+            lease_ttl=2,
+            session_ttl=2,
+            log_level="error",
+            log_style="off",
+            cluster=None,
+            restarts=0,
+        ),
+    )
     ends = []
     callboard.connect(STORE).push_many([plain.bind(1), plain.bind(2)], queue="many")
     with callboard.DistributedQueue(config) as queue:
         queue.worker_pool.set_on_completed(
-            lambda end: ends.append((end.name, end.queue, end.attempt, end.payload, end.id)))
+            lambda end: ends.append((end.name, end.queue, end.attempt, end.payload, end.id))
+        )
         queue.worker_pool.set_on_failed(callback=lambda end, error: ends.append((end.name, str(error))))
         done = queue.push(slow.bind("abc"))
         assert queue.result(done, timeout=30) == "ABC"
@@ -37,7 +61,13 @@ def nodes() -> None:
         stats = queue.distributed_stats()
         assert isinstance(stats, callboard.DistributedStats)
         assert (stats.node_id, stats.status, stats.is_leader, stats.leader, stats.epoch, stats.nodes) == (
-            "node-1", "running", True, "node-1", 1, 1)
+            "node-1",
+            "running",
+            True,
+            "node-1",
+            1,
+            1,
+        )
         assert (stats.active_workers, queue.node_id) == (0, "node-1")
         pool = queue.worker_pool.stats()
         assert isinstance(queue.worker_pool, callboard.WorkerPool)
@@ -60,7 +90,12 @@ def client(bad: str) -> None:
         assert (status.leader, status.epoch, status.paused, status.unknown) == ("node-1", 1, (), ())
         assert status.health in {"healthy", "warning"}  # 0.1.0 did not mind jobs in a queue that no node serves
         assert (node.node, node.leader, node.reachable, node.draining, node.isolating) == (
-            "node-1", True, True, False, False)
+            "node-1",
+            True,
+            True,
+            False,
+            False,
+        )
         assert node.pools[0].queues == {"default": 1, "pictures": 1, "letters": 1}
         client.scale("default", 2, node="node-1")
         client.scale("default", slots=2)
@@ -94,9 +129,22 @@ def told(client: callboard.Client) -> None:
     assert ask(messages.DrainNode("node-3")) == ask(messages.DrainNode(node="node-3", draining=False))
     assert ask(messages.PurgeQueue("later")).count == 0
     assert isinstance(status, messages.Message)
-    new = messages.NewJob("by-message", "plain", "later", body=b"\x81\xa1a\x81\xa6number\x01", priority=1,
-                          delay_s=3600.0, max_attempts=2, timeout_s=30.0, backoff=callboard.Backoff(1.0), unique="k",
-                          expires_s=7200.0, has_failed_hook=False, at_most_once=False, result_ttl_s=60.0)
+    new = messages.NewJob(
+        "by-message",
+        "plain",
+        "later",
+        body=b"\x81\xa1a\x81\xa6number\x01",
+        priority=1,
+        delay_s=3600.0,
+        max_attempts=2,
+        timeout_s=30.0,
+        backoff=callboard.Backoff(1.0),
+        unique="k",
+        expires_s=7200.0,
+        has_failed_hook=False,
+        at_most_once=False,
+        result_ttl_s=60.0,
+    )
     assert ask(messages.PushJobs((new,))) == messages.Pushed(("by-message",))
     assert ask(messages.CancelJob("by-message")).count == 0
     with refused(callboard.NotFound):
@@ -109,7 +157,15 @@ def failed_list(queue: callboard.Queue, bad: str) -> None:
     (job,) = queue.failed.list(limit=10, before=None)
     assert isinstance(job, callboard.FailedJob)
     assert (job.id, job.name, job.queue, job.arguments, job.attempts, job.losses, job.error_kind, job.error) == (
-        bad, "resize", "pictures", {"path": "a.png", "width": 0}, 1, 0, "ValueError", "too narrow")
+        bad,
+        "resize",
+        "pictures",
+        {"path": "a.png", "width": 0},
+        1,
+        0,
+        "ValueError",
+        "too narrow",
+    )
     assert "too narrow" in job.traceback
     assert job.failed_at <= datetime.now(UTC)
     assert isinstance(job.token, callboard.Token)
@@ -122,8 +178,12 @@ def failed_list(queue: callboard.Queue, bad: str) -> None:
 
 def workers() -> None:
     queue = callboard.connect("memory://workers")
-    worker = callboard.Worker(queue, callboard.WorkerConfig(concurrency=1, executor="thread", app=("every_name",),
-                                                            log_style="off"), queues=["default"], node_id="w")
+    worker = callboard.Worker(
+        queue,
+        callboard.WorkerConfig(concurrency=1, executor="thread", app=("every_name",), log_style="off"),
+        queues=["default"],
+        node_id="w",
+    )
     worker.start()
     worker.set_concurrency(2)
     worker.set_timeout(timedelta(seconds=20))

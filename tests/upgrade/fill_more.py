@@ -72,19 +72,24 @@ class Shop(fill_store.Shop):
         plus, gather = more.plus.bind, more.gather.bind
         flows = {
             "over": chord([plus(f"over {n}", n, n) for n in range(3)], gather("over end", result())),
-            "chain": Workflow("chain").add("a", plus("chain a", 1, 2)).add(
-                "b", plus("chain b", result("a"), 10, "hold")).add("c", plus("chain c", result("b"), result("a"))),
-            "chord": Workflow("chord").add("parts", [
-                (more.slow_plus if n % 2 else more.plus).bind(f"chord {n}", n, 10) for n in range(5)]).add(
-                "end", gather("chord end", result("parts"))),
-            "broken": Workflow("broken").add("a", plus("broken a", 2, 3)).add(
-                "b", more.brittle.bind("broken b", result("a"))).add(
-                "c", plus("broken c", result("a"), result("b"))).add(
-                "tidy", report.bind("broken tidy"), after="c", always=True, queue="flows"),
-            "grown": Workflow("grown").add("find", more.find.bind("grown")).add(
-                "end", plus("grown end", result("find"), 0)),
-            "unheard": Workflow().add("a", plus("unheard a", 20, 1, "hold-news")).add(
-                "b", plus("unheard b", result("a"), result("a")), limit="stripe-of-flows"),
+            "chain": Workflow("chain")
+            .add("a", plus("chain a", 1, 2))
+            .add("b", plus("chain b", result("a"), 10, "hold"))
+            .add("c", plus("chain c", result("b"), result("a"))),
+            "chord": Workflow("chord")
+            .add("parts", [(more.slow_plus if n % 2 else more.plus).bind(f"chord {n}", n, 10) for n in range(5)])
+            .add("end", gather("chord end", result("parts"))),
+            "broken": Workflow("broken")
+            .add("a", plus("broken a", 2, 3))
+            .add("b", more.brittle.bind("broken b", result("a")))
+            .add("c", plus("broken c", result("a"), result("b")))
+            .add("tidy", report.bind("broken tidy"), after="c", always=True, queue="flows"),
+            "grown": Workflow("grown")
+            .add("find", more.find.bind("grown"))
+            .add("end", plus("grown end", result("find"), 0)),
+            "unheard": Workflow()
+            .add("a", plus("unheard a", 20, 1, "hold-news"))
+            .add("b", plus("unheard b", result("a"), result("a")), limit="stripe-of-flows"),
         }
         for name, flow in flows.items():
             self.push(name, flow, tags=["flow"])
@@ -95,8 +100,21 @@ class Shop(fill_store.Shop):
         until(lambda: self.queue.steps("chord")["parts"].done == 3, "three parts are done")
         until(lambda: self.queue.steps("grown")["find"].done, "pages are found")
         self.wait("grown~pages~2", "READY")
-        self.ids += ["chain~a", "chain~b", "chain~c", "chord~parts~0", "chord~parts~1", "chord~end",
-                     "broken~b", "broken~c", "broken~tidy", "grown~pages~0", "grown~end", "unheard~a", "unheard~b"]
+        self.ids += [
+            "chain~a",
+            "chain~b",
+            "chain~c",
+            "chord~parts~0",
+            "chord~parts~1",
+            "chord~end",
+            "broken~b",
+            "broken~c",
+            "broken~tidy",
+            "grown~pages~0",
+            "grown~end",
+            "unheard~a",
+            "unheard~b",
+        ]
 
     def limits(self) -> None:
         """Jobs that hold keys, and some in each kind of line."""
@@ -140,9 +158,14 @@ class Shop(fill_store.Shop):
 
     def questions(self) -> list[tuple[str, ...]]:
         """Commands that tell of all this."""
-        return [*super().questions(), ("limit",), ("limit", "bounded"), ("failed", "show", "broken"),
-                ("jobs", "--tag", "flow"), *(("jobs", "--state", state, "--limit", "1000")
-                                             for state in ("waiting", "completed", "cancelled"))]
+        return [
+            *super().questions(),
+            ("limit",),
+            ("limit", "bounded"),
+            ("failed", "show", "broken"),
+            ("jobs", "--tag", "flow"),
+            *(("jobs", "--state", state, "--limit", "1000") for state in ("waiting", "completed", "cancelled")),
+        ]
 
 
 if __name__ == "__main__":

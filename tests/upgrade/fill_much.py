@@ -41,14 +41,22 @@ def line_up(client: callboard.Client, lined: int) -> None:
     client.limit_key("one", running=1)
     for first in range(lined, AHEAD, -BATCH):
         numbers = range(first, max(AHEAD, first - BATCH), -1)
-        client.queue.push_many([app.add.bind(number, 0) for number in numbers], queue="keyed", limit="one",
-                               ids=[f"keyed-{number}" for number in numbers])
+        client.queue.push_many(
+            [app.add.bind(number, 0) for number in numbers],
+            queue="keyed",
+            limit="one",
+            ids=[f"keyed-{number}" for number in numbers],
+        )
     for number in range(1, AHEAD + 1):
         client.queue.push(app.add.bind(number, 0), queue="keyed", limit="one", id=f"keyed-{number}", priority=number)
     for tenant in range(TENANTS):
         numbers = range(tenant + 1, lined + 1, TENANTS)
-        client.queue.push_many([app.add.bind(number, 0) for number in numbers], queue="shared", tenant=f"t{tenant}",
-                               ids=[f"shared-{number}" for number in numbers])
+        client.queue.push_many(
+            [app.add.bind(number, 0) for number in numbers],
+            queue="shared",
+            tenant=f"t{tenant}",
+            ids=[f"shared-{number}" for number in numbers],
+        )
 
 
 def fail(client: callboard.Client, jobs: int) -> None:
@@ -60,11 +68,13 @@ def fail(client: callboard.Client, jobs: int) -> None:
     session = store.open_session(NodeInfo("node-2", "boot"), 600, (pool,))
     for first in range(1, jobs, BATCH):
         numbers = range(first, min(jobs, first + BATCH))
-        client.queue.push_many([app.fail.bind(f"job {number}") for number in numbers],
-                               ids=[f"failed-{number}" for number in numbers])
+        client.queue.push_many(
+            [app.fail.bind(f"job {number}") for number in numbers], ids=[f"failed-{number}" for number in numbers]
+        )
         taken = store.assign(epoch, Plan((Assignment(session, "default", "default", BATCH),)), session).taken
-        store.finish(session, [Outcome(Held(job.ref, job.id, job.token), OutcomeKind.FAILED, error=error)
-                               for job in taken])
+        store.finish(
+            session, [Outcome(Held(job.ref, job.id, job.token), OutcomeKind.FAILED, error=error) for job in taken]
+        )
     store.close_session(session)
 
 

@@ -33,8 +33,15 @@ if TYPE_CHECKING:
 RUN = "import socket; socket.gethostname = lambda: 'shop.example'; from callboard.__main__ import main; main()"
 FOR_YEARS_S = 300_000_000  # until the summer of 2036
 EVERYTHING = {
-    "none": None, "yes": True, "small": -1, "large": 2**63, "part": 0.1, "text": "Grüße, 世界 \N{WAVING HAND SIGN}",
-    "bytes": b"\x00\xff", "list": [1, [2, [3]]], "dict": {"a b": {"1": []}},
+    "none": None,
+    "yes": True,
+    "small": -1,
+    "large": 2**63,
+    "part": 0.1,
+    "text": "Grüße, 世界 \N{WAVING HAND SIGN}",
+    "bytes": b"\x00\xff",
+    "list": [1, [2, [3]]],
+    "dict": {"a b": {"1": []}},
     "instant": datetime(2026, 2, 28, 23, 59, 59, 123456, tzinfo=UTC),
 }
 
@@ -46,8 +53,9 @@ def later() -> None:
 
 def start_node(name: str, *queues: str, flags: tuple[str, ...] = ()) -> subprocess.Popen[bytes]:
     flags = (*flags, "--lease-ttl=2", "--session-ttl=2", *(f"--queue={queue}" for queue in queues))
-    node = subprocess.Popen([sys.executable, "-c", RUN, "node", "--app", "upgrade_app", "--node-id", name, *flags],
-                            start_new_session=True)
+    node = subprocess.Popen(
+        [sys.executable, "-c", RUN, "node", "--app", "upgrade_app", "--node-id", name, *flags], start_new_session=True
+    )
     atexit.register(node.kill)
     return node
 
@@ -123,8 +131,14 @@ class Shop:
         self.push("running", app.hold.bind(), queue="held")
         self.push("running-once", app.hold.bind(), queue="held", at_most_once=True)
         self.push("at-node-2", app.add.bind(1, 1), queue="given")
-        for job_id, state in (("everything", "COMPLETED"), ("failed", "FAILED"), ("failed-order", "FAILED"),
-                              ("retried", "DELAYED"), ("expired", "CANCELLED"), ("at-node-2", "COMPLETED")):
+        for job_id, state in (
+            ("everything", "COMPLETED"),
+            ("failed", "FAILED"),
+            ("failed-order", "FAILED"),
+            ("retried", "DELAYED"),
+            ("expired", "CANCELLED"),
+            ("at-node-2", "COMPLETED"),
+        ):
             self.wait(job_id, state)
         for job_id in ("running", "running-once"):
             self.wait(job_id, "RUNNING", begun=True)
@@ -144,10 +158,14 @@ class Shop:
         self.push("ready", app.Order(8, ["tea", "cups"]), timeout=20, max_attempts=5, retry_after=3)
         self.push("careful", app.add.bind(7, 7), at_most_once=True, expires=FOR_YEARS_S, result_ttl=0)
         for priority in (-5, 5, 0):
-            self.push(f"priority{priority:+}", app.report.bind(f"priority {priority:+}"), queue="ranks",
-                      priority=priority)
-        for job_id, key in (("holds-key", "invoice:1"), ("holds-key-for-years", Unique("year", period=FOR_YEARS_S)),
-                            ("holds-key-until-started", Unique("next", until="started"))):
+            self.push(
+                f"priority{priority:+}", app.report.bind(f"priority {priority:+}"), queue="ranks", priority=priority
+            )
+        for job_id, key in (
+            ("holds-key", "invoice:1"),
+            ("holds-key-for-years", Unique("year", period=FOR_YEARS_S)),
+            ("holds-key-until-started", Unique("next", until="started")),
+        ):
             self.push(job_id, app.add.bind(8, 8), unique=key, queue="keys")
         self.client.pause("paused")
         self.push("in-paused-queue", app.report.bind("paused"), queue="paused")
@@ -158,8 +176,15 @@ class Shop:
         self.client.scale("orders", 2, "node-1")
         self.client.drain("node-9")
         with callboard.Scheduler(self.queue) as scheduler:
-            scheduler.add(app.report.bind("cron"), "* * * * *", "every-minute", missed="once", window=FOR_YEARS_S,
-                          queue="cron", tags=["cron"])
+            scheduler.add(
+                app.report.bind("cron"),
+                "* * * * *",
+                "every-minute",
+                missed="once",
+                window=FOR_YEARS_S,
+                queue="cron",
+                tags=["cron"],
+            )
             scheduler.add(app.add.bind(9, b=9), "30 2 29 2 *", timezone="Europe/Berlin")
 
 

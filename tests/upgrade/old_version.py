@@ -26,13 +26,17 @@ def archive_of(release: str) -> Path:
 
 def from_history(release: str) -> dict[str, bytes] | None:
     """Its files as installed, or None where this clone does not have the commit."""
-    done = subprocess.run(["git", "archive", release, *PLACES], cwd=HERE.parent.parent, capture_output=True,
-                          check=False)
+    done = subprocess.run(
+        ["git", "archive", release, *PLACES], cwd=HERE.parent.parent, capture_output=True, check=False
+    )
     if done.returncode:
         return None
     with tarfile.open(fileobj=io.BytesIO(done.stdout)) as archive:
-        files = {tuple(member.name.split("/", 1)): archive.extractfile(member).read() for member in archive
-                 if member.isfile()}
+        files = {
+            tuple(member.name.split("/", 1)): archive.extractfile(member).read()
+            for member in archive
+            if member.isfile()
+        }
     return {f"{PLACES[top]}/{rest}": content for (top, rest), content in files.items()}
 
 

@@ -28,8 +28,10 @@ except ImportError:  # bd7c242
     from callboard.config import SETTINGS
 
 
-OLD = {release: json.loads((Path(__file__).parent / "stored" / release / "public_names.json").read_text())
-       for release in RELEASES}
+OLD = {
+    release: json.loads((Path(__file__).parent / "stored" / release / "public_names.json").read_text())
+    for release in RELEASES
+}
 """This script's output for each release."""
 MODULES = ("callboard", "callboard.messages", "callboard.testing", "callboard.web", "callboard.celery")
 BY_NAME = {"KEYWORD_ONLY", "POSITIONAL_OR_KEYWORD"}
@@ -64,8 +66,11 @@ def described(name: str, thing: Any) -> Iterator[tuple[str, Any]]:
 
 def arguments(thing: Any) -> list[list[str | None]]:
     """Name, how it is given, and its default (None: it has none)."""
-    return [[one.name, one.kind.name, None if one.default is one.empty else re.sub(" at 0x.*", "", repr(one.default))]
-            for one in inspect.signature(thing).parameters.values() if one.name != "self"]
+    return [
+        [one.name, one.kind.name, None if one.default is one.empty else re.sub(" at 0x.*", "", repr(one.default))]
+        for one in inspect.signature(thing).parameters.values()
+        if one.name != "self"
+    ]
 
 
 def commands(command: click.Command, path: str, parent: click.Context | None = None) -> Iterator[tuple[str, Any]]:
@@ -74,8 +79,16 @@ def commands(command: click.Command, path: str, parent: click.Context | None = N
     context = click.Context(command, parent=parent, **command.context_settings)
     for one in command.get_params(context):
         for name in one.opts if isinstance(one, click.Option) else (str(one.name).upper(),):
-            yield f"{path} {name}", [one.nargs, one.multiple, getattr(one, "is_flag", False), one.required,
-                                     *getattr(one.type, "choices", ())]
+            yield (
+                f"{path} {name}",
+                [
+                    one.nargs,
+                    one.multiple,
+                    getattr(one, "is_flag", False),
+                    one.required,
+                    *getattr(one.type, "choices", ()),
+                ],
+            )
     if isinstance(command, click.Group):
         for name in command.list_commands(context):
             yield from commands(command.get_command(context, name), f"{path} {name}", context)

@@ -19,11 +19,14 @@ DEADLINE_S = 120.0
 PROGRAMS = ("side_app.py", "side_producer.py")
 _PATIENT = ("--lease-ttl", "600", "--session-ttl", "600", "--timeout", "3600")
 """A machine that stalls ends no term, no session and no job."""
-_PRINTS_ITS_SOURCE = ("-c", """
+_PRINTS_ITS_SOURCE = (
+    "-c",
+    """
 import json, runpy, sys, callboard
 print(json.dumps({"event": "source", "level": "info", "file": callboard.__file__}), file=sys.stderr, flush=True)
 runpy.run_module("callboard", run_name="__main__")
-""")
+""",
+)
 
 
 class Producer:
@@ -32,8 +35,14 @@ class Producer:
     def __init__(self, version: str, env: dict[str, str]) -> None:
         self._errors = Path(f"{version}-producer.txt")
         with self._errors.open("w") as errors:
-            self._process = subprocess.Popen([sys.executable, "side_producer.py"], env=env, text=True,
-                                             stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=errors)
+            self._process = subprocess.Popen(
+                [sys.executable, "side_producer.py"],
+                env=env,
+                text=True,
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=errors,
+            )
 
     def __call__(self, *call: object) -> Any:
         """Call the function of that name there, and return its result."""
@@ -111,5 +120,9 @@ class Cluster(ExitStack):
     def complaints(self) -> list[object]:
         """Errors that nodes have logged, what they could not read, and what they printed that is no event."""
         found: list[object] = [(name, line) for name, node in self.nodes.items() for line in node.other]
-        return found + [event for node in self.nodes.values() for event in node.events
-                        if event["level"] in {"error", "critical"} or "unreadable" in event["event"]]
+        return found + [
+            event
+            for node in self.nodes.values()
+            for event in node.events
+            if event["level"] in {"error", "critical"} or "unreadable" in event["event"]
+        ]

@@ -55,14 +55,24 @@ def from_another_machine(slots: int) -> list:
         except callboard.Unavailable as error:  # these have short timeouts, and the test asks again
             return [str(error)]
         status = client.status()
-        return [status.leader, [node.node for node in status.nodes if node.reachable], sorted(scaled),
-                [info.node for info in cluster.nodes()]]
+        return [
+            status.leader,
+            [node.node for node in status.nodes if node.reachable],
+            sorted(scaled),
+            [info.node for info in cluster.nodes()],
+        ]
 
 
 CALLS = {
     "from_another_machine": from_another_machine,
-    "version": side_app.version, "push": push, "push_many": push_many, "push_workflow": push_workflow, "ends": ends,
-    "send": queue.send, "results": queue.results, "push_named": client.push_named,
+    "version": side_app.version,
+    "push": push,
+    "push_many": push_many,
+    "push_workflow": push_workflow,
+    "ends": ends,
+    "send": queue.send,
+    "results": queue.results,
+    "push_named": client.push_named,
     "state": lambda job_id: queue.job(job_id).state,
     "limit": lambda key, running: client.limit_key(key, running=running),
     "drain": lambda node, draining: client.drain(node, draining=draining),

@@ -60,9 +60,19 @@ def _postgresql(url: str) -> str:
 def _mariadb(url: str) -> str:
     at = urlsplit(url)
     programs = find(Recipe("mariadb-dump", ("mariadb-dump",), ("mariadb-client",)))
-    text = _run(programs["mariadb-dump"], "--no-defaults", "--compact", "--hex-blob", "--skip-extended-insert",
-                f"--host={at.hostname}", f"--port={at.port}", f"--user={at.username}", at.path[1:],
-                **programs.variables, MYSQL_PWD=unquote(at.password or ""))
+    text = _run(
+        programs["mariadb-dump"],
+        "--no-defaults",
+        "--compact",
+        "--hex-blob",
+        "--skip-extended-insert",
+        f"--host={at.hostname}",
+        f"--port={at.port}",
+        f"--user={at.username}",
+        at.path[1:],
+        **programs.variables,
+        MYSQL_PWD=unquote(at.password or ""),
+    )
     lines = [line for line in text.splitlines() if not line.startswith("/*")]
     return "\n".join([_MARIADB_MODE, *lines]) + "\n"
 
@@ -89,8 +99,10 @@ def _redis_commands(url: str) -> Iterator[tuple[bytes, ...]]:
             elif kind == b"hash":
                 yield from ((b"HSET", key, *item) for item in sorted(server.hgetall(key).items()))
             elif kind == b"zset":
-                yield from ((b"ZADD", key, repr(score).encode(), member)
-                            for member, score in server.zrange(key, 0, -1, withscores=True))
+                yield from (
+                    (b"ZADD", key, repr(score).encode(), member)
+                    for member, score in server.zrange(key, 0, -1, withscores=True)
+                )
             elif kind == b"list":
                 yield b"RPUSH", key, *server.lrange(key, 0, -1)
             elif kind == b"set":

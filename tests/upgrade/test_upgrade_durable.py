@@ -18,11 +18,17 @@ from upgradekit import WAIT_S, becomes, reports, run_command
 import callboard
 
 RESULTS = {
-    "sleeping": None, "completing": None, "streaming": None, "parent": ["early", "go"],
+    "sleeping": None,
+    "completing": None,
+    "streaming": None,
+    "parent": ["early", "go"],
     "waiting": ["early", "timed out", "yes", "waiting before on old", "go"],
     "gathering": ["gathering before on old", "go"],
     "catching": [402, "DeclinedError", "catching invoice on old", "go"],
-    "looping": [7, 8, 9], "deposit-1": 1, "deposit-20": 21, "deposit-300": 321,
+    "looping": [7, 8, 9],
+    "deposit-1": 1,
+    "deposit-20": 21,
+    "deposit-300": 321,
 }
 RESULTS_OF_1_1 = {"taking": ["tea", ["milk", "rice"], "go", "salt"]}
 EFFECTS = {
@@ -64,8 +70,11 @@ def leave_in_mid_flight(env, answered):
     def awake():
         queue = callboard.connect()
         children = [job.id for job in queue.jobs(name="child") if job.arguments["awaited"] == "go"]
-        return len(children), [job_id for job_id in (*answered, *children, "cancelled", "unsettled")
-                               if "the event go" not in str(run_command(f"why {job_id}"))]
+        return len(children), [
+            job_id
+            for job_id in (*answered, *children, "cancelled", "unsettled")
+            if "the event go" not in str(run_command(f"why {job_id}"))
+        ]
 
     run("import durable_app; durable_app.push_all()")
     with running_node(env):
@@ -90,8 +99,10 @@ def install_app(old_source, url):
 @pytest.mark.parametrize("kind", ["sqlite"])
 def test_old_leader_undoes_a_refused_job_only_after_its_cancel(source_of, empty_url):
     env = install_app(old_source := source_of(V1_1), empty_url)
-    with (running_node(env | {"PYTHONPATH": str(old_source)}, "other:1") as leader,
-          running_node(env, event="node.ready")):
+    with (
+        running_node(env | {"PYTHONPATH": str(old_source)}, "other:1") as leader,
+        running_node(env, event="node.ready"),
+    ):
         push = "import callboard, durable_app; callboard.connect().push(durable_app.repeating.bind(), id='refused')"
         subprocess.run([sys.executable, "-c", push], env=env, check=True, timeout=WAIT_S)
         leader.wait_event("dispatcher.compensation_delayed", WAIT_S)
@@ -101,18 +112,27 @@ def test_old_leader_undoes_a_refused_job_only_after_its_cancel(source_of, empty_
 
 
 @pytest.mark.timeout(400)
-@pytest.mark.parametrize(("commit", "kind", "was_strict", "strict"), [
-    *((V1_0, kind, "", "") for kind in ("sqlite", "sealed", "postgresql", "mariadb", "redis")),
-    *((V1_1, kind, "strict", "strict") for kind in ("sealed", "postgresql", "redis")),
-    (V1_2, "sqlite", "", ""), (V1_2, "postgresql", "strict", "strict"), (V1_2, "redis", "", "strict"),
-    (V1_0, "sqlite", "", "strict"), (V1_1, "sqlite", "", ""), (V1_1, "mariadb", "", "strict")])
+@pytest.mark.parametrize(
+    ("commit", "kind", "was_strict", "strict"),
+    [
+        *((V1_0, kind, "", "") for kind in ("sqlite", "sealed", "postgresql", "mariadb", "redis")),
+        *((V1_1, kind, "strict", "strict") for kind in ("sealed", "postgresql", "redis")),
+        (V1_2, "sqlite", "", ""),
+        (V1_2, "postgresql", "strict", "strict"),
+        (V1_2, "redis", "", "strict"),
+        (V1_0, "sqlite", "", "strict"),
+        (V1_1, "sqlite", "", ""),
+        (V1_1, "mariadb", "", "strict"),
+    ],
+)
 def test_jobs_stored_by_a_release_end_rightly_without_warnings(commit, kind, was_strict, strict, source_of, empty_url):
     old_source = source_of(commit)
     env = install_app(old_source, empty_url)
     of_sql = {} if kind == "redis" else {"booking": ["first on old", "second on new"]}
     more = of_sql | (RESULTS_OF_1_1 if commit != V1_0 else {})
-    leave_in_mid_flight(env | {"PYTHONPATH": str(old_source), "PYTHONDONTWRITEBYTECODE": "", "STRICT": was_strict},
-                        (*ANSWERED, *more))
+    leave_in_mid_flight(
+        env | {"PYTHONPATH": str(old_source), "PYTHONDONTWRITEBYTECODE": "", "STRICT": was_strict}, (*ANSWERED, *more)
+    )
 
     expected = dict(EFFECTS)
     if was_strict:  # a strict parent also undoes its completed child
@@ -135,5 +155,8 @@ def test_jobs_stored_by_a_release_end_rightly_without_warnings(commit, kind, was
     assert visible_pieces(queue, "streaming") == ["first on old", "between", "second on new"]
     changed = ["check 0", "check 1"] if commit == V1_2 else []  # their client differs, and 1.2.0 stored its checksum
     assert [event["subject"] for event in node.events if event["event"] == "job.warning"] == changed
-    assert [event for event in node.events if "unreadable" in event["event"]
-            or (event["level"] in {"error", "critical"} and event.get("job") != "failing")] == []
+    assert [
+        event
+        for event in node.events
+        if "unreadable" in event["event"] or (event["level"] in {"error", "critical"} and event.get("job") != "failing")
+    ] == []

@@ -28,7 +28,8 @@ import callboard.web
 
 PROGRAMS = {FIRST: ("every_name.py", "every_node.py"), SECOND: ("every_name.py", "every_node.py", "every_more.py")}
 COMMANDS = HERE / "every_command.txt"
-INNER = re.compile(r"""
+INNER = re.compile(
+    r"""
     \.(QueueStats|QueueHealth|DistributedStats|PoolStats|JobContext|Run|PushedJob|Report|BoundJob|FunctionJob|InlineQueue|NodeStatus|NewJob
        |LockToken|Term|Token|PushOutcomeUnknown|DistributedQueue\.prepare|Queue)$  # who gets one makes none
     | \.(control|coalesced|prepare|only|holds|period_s|definition|node_settings|on_event|finish_calls|role|watch|holder
@@ -36,7 +37,9 @@ INNER = re.compile(r"""
     | \.(by_place|first|living|steps_of|follow|has_callbacks|gate|scraped|Cron\.entry|FailedJob|JobView|JobPage|Push)$
     | Workflow\.(definitions|has|jobs|plan)$
     | ^callboard\.(celery|web)\.  # Celery's own programs are in tests/integration; the board is asked below
-    | Term\.handle$ | Job\.(handle|failed)$ | NodeStatus\.""", re.VERBOSE)
+    | Term\.handle$ | Job\.(handle|failed)$ | NodeStatus\.""",
+    re.VERBOSE,
+)
 """Public by their spelling, and never shown to users: they must stay all the same, but no program has them."""
 
 
@@ -52,15 +55,24 @@ def test_the_packed_version_is_the_released_one(release):
 
 @pytest.mark.parametrize("commit", [old_version.V1_0, old_version.V1_1, old_version.V1_2])
 def test_no_public_name_of_a_later_release_is_gone_or_takes_less(commit, source_of):
-    released = json.loads(subprocess.run([sys.executable, HERE / "public_names.py"], stdout=subprocess.PIPE, check=True,
-                                         env=os.environ | {"PYTHONPATH": str(source_of(commit))}).stdout)
+    released = json.loads(
+        subprocess.run(
+            [sys.executable, HERE / "public_names.py"],
+            stdout=subprocess.PIPE,
+            check=True,
+            env=os.environ | {"PYTHONPATH": str(source_of(commit))},
+        ).stdout
+    )
     now, broken = public_names(), suite("test_released").broken
     released.pop("$ callboard rerun STEP", None)  # it is given by position, and only its variable was renamed
     for argument in released["callboard.on_node_start"]:
         if argument[0] == "once":  # the releases disagree on a hook without it, so that now differs from once=False
             argument[2] = "None"
-    assert [what for name, old in released.items()
-            for what in (broken(name, old, now[name]) if name in now else [f"{name} is gone"])] == []
+    assert [
+        what
+        for name, old in released.items()
+        for what in (broken(name, old, now[name]) if name in now else [f"{name} is gone"])
+    ] == []
 
 
 def test_the_program_uses_every_name(release):
@@ -68,21 +80,36 @@ def test_the_program_uses_every_name(release):
     names = {node.attr for node in tree if isinstance(node, ast.Attribute)}
     names |= {node.id for node in tree if isinstance(node, ast.Name)}
     arguments = {node.arg for node in tree if isinstance(node, ast.keyword)} | {"password", "user"}  # given by **
-    public = {name: {one for one, kind, _ in call or () if kind in BY_NAME} for name, call in OLD[release].items()
-              if name.startswith("callboard.") and not name.endswith(" is") and not INNER.search(name)}
+    public = {
+        name: {one for one, kind, _ in call or () if kind in BY_NAME}
+        for name, call in OLD[release].items()
+        if name.startswith("callboard.") and not name.endswith(" is") and not INNER.search(name)
+    }
     assert [name for name in public if name.rpartition(".")[2] not in names | arguments] == []
     assert {name: left for name, taken in public.items() if (left := taken - arguments)} == {}
 
 
-@pytest.mark.parametrize(("program", "version"), [
-    *((program, FIRST) for program in PROGRAMS[FIRST]), ("every_more.py", SECOND),
-    *((program, "today") for program in PROGRAMS[SECOND])])
+@pytest.mark.parametrize(
+    ("program", "version"),
+    [
+        *((program, FIRST) for program in PROGRAMS[FIRST]),
+        ("every_more.py", SECOND),
+        *((program, "today") for program in PROGRAMS[SECOND]),
+    ],
+)
 def test_the_program_runs(program, version, tmp_path, env_of):
     for one in PROGRAMS[SECOND]:
         shutil.copy(HERE / one, tmp_path)
     env = {name: value for name, value in os.environ.items() if not name.startswith(("QUEUE_", "CALLBOARD_STORE"))}
-    done = subprocess.run([sys.executable, program], cwd=tmp_path, capture_output=True, text=True, check=False,
-                          timeout=100, env=env | ({} if version == "today" else env_of(version)))
+    done = subprocess.run(
+        [sys.executable, program],
+        cwd=tmp_path,
+        capture_output=True,
+        text=True,
+        check=False,
+        timeout=100,
+        env=env | ({} if version == "today" else env_of(version)),
+    )
     assert done.returncode == 0, done.stderr
 
 
@@ -98,8 +125,13 @@ def lines():
 
 
 def test_the_commands_have_every_flag(release):
-    there = {" ".join(["$ callboard", *words[:depth], flag]) for _, words in lines() for depth in range(3)
-             for flag in words if flag.startswith("-")}
+    there = {
+        " ".join(["$ callboard", *words[:depth], flag])
+        for _, words in lines()
+        for depth in range(3)
+        for flag in words
+        if flag.startswith("-")
+    }
     flags = {name for name in OLD[release] if name.startswith("$ ") and " -" in name}
     assert flags - there - {flag for flag in flags if flag.endswith((" --help", " -h"))} == set()
 
@@ -151,6 +183,10 @@ def hourly(queue):
 def test_each_page_of_the_board_shows_a_migrated_store(url, release):
     pages = {name.removeprefix("route GET ") for name in OLD[release] if name.startswith("route GET ")}
     board = Http(callboard.web.app(url, login=lambda _request: ("ada", "read")))
-    asked = {"/queue": "/queue?name=limited", "/job": "/job?id=stripe-2", "/workflow": "/workflow?id=chord",
-             "/static/{name}": "/static/board.css"}
+    asked = {
+        "/queue": "/queue?name=limited",
+        "/job": "/job?id=stripe-2",
+        "/workflow": "/workflow?id=chord",
+        "/static/{name}": "/static/board.css",
+    }
     assert {page: board.get(asked.get(page, page)).status_code for page in pages} == dict.fromkeys(pages, 200)

@@ -48,8 +48,11 @@ def a_job_that_replaces_itself_lives_on(_cluster, queue):
 def ticks_are_deduplicated(cluster, queue):
     with callboard.Scheduler(queue) as scheduler:
         scheduler.add(build.bind("cron"), "@every 1s", queue="unserved")
-        eventually(lambda: sum(one["event"] == "scheduler.fired" for one in cluster.nodes["old-1"].events) > 1,
-                   DEADLINE_S, "two ticks")
+        eventually(
+            lambda: sum(one["event"] == "scheduler.fired" for one in cluster.nodes["old-1"].events) > 1,
+            DEADLINE_S,
+            "two ticks",
+        )
         (first,) = queue.jobs(queue="unserved")
         yield
         eventually(lambda: queue.jobs(queue="unserved", state="cancelled"), DEADLINE_S, "a tick replaces another")
@@ -65,8 +68,9 @@ def the_next_reader_waits(_cluster, queue):
     second = queue.post(read.bind(), "c")  # without a post, the leader's sweep takes a minute or more
     queue.send(second, "go")
     wait_state(queue, second, "completed")
-    (third,) = eventually(lambda: {job.id for job in queue.jobs(name="primitives.read")} - {first, second}, DEADLINE_S,
-                          "the next reader")
+    (third,) = eventually(
+        lambda: {job.id for job in queue.jobs(name="primitives.read")} - {first, second}, DEADLINE_S, "the next reader"
+    )
     queue.send(third, "go")
     assert [queue.query(job_id, "message", DEADLINE_S) for job_id in (second, third)] == ["b", "c"]
 
@@ -74,8 +78,10 @@ def the_next_reader_waits(_cluster, queue):
 def each_cost_counts_as_one(cluster, queue):
     def push_two(key):
         cluster.producers[NEW]("limit", key, 3)
-        return [cluster.producers[NEW]("push", "hold", f"{key}-{number}", {"gate": key},
-                                       {"queue": OLD, "limit": {key: 2}}) for number in range(2)]
+        return [
+            cluster.producers[NEW]("push", "hold", f"{key}-{number}", {"gate": key}, {"queue": OLD, "limit": {key: 2}})
+            for number in range(2)
+        ]
 
     for job_id in push_two("before"):
         wait_state(queue, job_id, "running")
@@ -106,9 +112,17 @@ def test_primitives_lose_nothing_under_an_old_leader_and_work_under_a_new_one(em
             cluster.start_worker(version)
         cluster.hand_over_to("old-1")
         cluster.start_candidate(NEW, "new-2")
-        checks = [check(cluster, callboard.connect(empty_url)) for check in (
-            values_and_replacing_pushes_work, an_old_program_takes_the_key_as_a_plain_one, the_next_reader_waits,
-            a_job_that_replaces_itself_lives_on, each_cost_counts_as_one, ticks_are_deduplicated)]
+        checks = [
+            check(cluster, callboard.connect(empty_url))
+            for check in (
+                values_and_replacing_pushes_work,
+                an_old_program_takes_the_key_as_a_plain_one,
+                the_next_reader_waits,
+                a_job_that_replaces_itself_lives_on,
+                each_cost_counts_as_one,
+                ticks_are_deduplicated,
+            )
+        ]
         for check in checks:
             next(check)
         cluster.hand_over_to("new-2")

@@ -169,12 +169,20 @@ class Work:
 
 
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize(("kind", "old_source"), [
-    pytest.param("postgresql", NEIGHBOURS[3], marks=pytest.mark.smoke), ("redis", NEIGHBOURS[3]),
-    ("postgresql", NEIGHBOURS[2]), ("redis", NEIGHBOURS[2]),
-    ("postgresql", NEIGHBOURS[1]), ("redis", NEIGHBOURS[1]),
-    pytest.param("redis", NEIGHBOURS[0], marks=pytest.mark.smoke), ("postgresql", NEIGHBOURS[0]),
-], indirect=["old_source"])
+@pytest.mark.parametrize(
+    ("kind", "old_source"),
+    [
+        pytest.param("postgresql", NEIGHBOURS[3], marks=pytest.mark.smoke),
+        ("redis", NEIGHBOURS[3]),
+        ("postgresql", NEIGHBOURS[2]),
+        ("redis", NEIGHBOURS[2]),
+        ("postgresql", NEIGHBOURS[1]),
+        ("redis", NEIGHBOURS[1]),
+        pytest.param("redis", NEIGHBOURS[0], marks=pytest.mark.smoke),
+        ("postgresql", NEIGHBOURS[0]),
+    ],
+    indirect=["old_source"],
+)
 def test_two_versions_share_all_work_while_the_leader_changes(cluster):
     # As in an upgrade, the old version makes the store, and is there first.
     cluster.start_producer(OLD)
@@ -265,8 +273,11 @@ def test_either_version_leads_and_resumes_a_parent_of_gathered_children(cluster)
         for first in BOTH:
             cluster.give_jobs_to(first)
             cluster.producers[NEW]("push", "gatherer", name := f"{leader}-{first}", {}, {"queue": "shared"})
-            eventually(lambda name=name: sum(line.startswith(f"+{name}/") for line in reports()) == 3, DEADLINE_S,
-                       "all children have begun")
+            eventually(
+                lambda name=name: sum(line.startswith(f"+{name}/") for line in reports()) == 3,
+                DEADLINE_S,
+                "all children have begun",
+            )
             cluster.give_jobs_to(OTHER[first])
             Work(cluster).wait_asleep(name)
             Path(name).touch()

@@ -22,7 +22,9 @@ pytestmark = pytest.mark.parametrize("kind", STORES)
 
 CALLBOARD = ("-m", "callboard")
 NODE = (*CALLBOARD, "node", "--app", "upgrade_app", "--queue", "default:1", "--log-level", "error")
-PROGRAM = ("-c", """
+PROGRAM = (
+    "-c",
+    """
 import sys, callboard, upgrade_app
 try:
     queue = callboard.driver()
@@ -30,15 +32,23 @@ try:
         print(queue.push(upgrade_app.add.bind(1, 2), id=job_id.strip()), flush=True)
 except callboard.QueueError as error:
     sys.exit(str(error))
-""")
+""",
+)
 """Opens the store, and pushes a job for each line that it reads."""
 TOO_NEW, TOO_OLD = "upgrade callboard", "callboard migrate"
 
 
 def python(args, env, given=""):
     """Run it to its end, in the test's folder."""
-    return subprocess.run([sys.executable, *args], env=os.environ | env, input=given, capture_output=True, text=True,
-                          check=False, timeout=500)
+    return subprocess.run(
+        [sys.executable, *args],
+        env=os.environ | env,
+        input=given,
+        capture_output=True,
+        text=True,
+        check=False,
+        timeout=500,
+    )
 
 
 def succeeds(args, env, given=""):
@@ -55,8 +65,11 @@ def is_refused(env, remedy):
     """A node, a program and a command each end with one line."""
     for args in (NODE, PROGRAM, (*CALLBOARD, "status")):
         done = python(args, env, "refused\n")
-        assert (done.returncode, done.stdout,
-                [remedy in line for line in output_lines(done.stderr)]) == (1, "", [True]), done
+        assert (done.returncode, done.stdout, [remedy in line for line in output_lines(done.stderr)]) == (
+            1,
+            "",
+            [True],
+        ), done
 
 
 # Who is refused -------------------------------------------------------------------------------------------------------
@@ -98,8 +111,14 @@ def test_a_release_refuses_a_new_store_and_makes_no_second_one(kind, empty_url, 
 
 
 def test_a_program_that_was_open_before_ends_at_its_next_push(kind, empty_url, release, env_of):
-    with subprocess.Popen([sys.executable, *PROGRAM], env=os.environ | env_of(release), text=True,
-                          stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as program:
+    with subprocess.Popen(
+        [sys.executable, *PROGRAM],
+        env=os.environ | env_of(release),
+        text=True,
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+    ) as program:
         print("before", file=program.stdin, flush=True)
         assert program.stdout.readline() == "before\n"
         run_command("migrate")
@@ -112,7 +131,9 @@ def test_a_program_that_was_open_before_ends_at_its_next_push(kind, empty_url, r
 
 # What does not keep, and so can't be in stored/ -----------------------------------------------------------------------
 
-FRESH = ("-c", """
+FRESH = (
+    "-c",
+    """
 import os, callboard, upgrade_app
 client = callboard.Client(os.environ["CALLBOARD_STORE"])
 worker = callboard.Worker(client.queue, callboard.WorkerConfig(app=("upgrade_app",), executor="thread"), node_id="w")
@@ -122,7 +143,8 @@ worker.stop()
 client.order(callboard.messages.PruneFinished())
 now = client.store.store_now_ms() // 60_000
 print([tuple(note) for note in client.store.minutes(now - 60, now + 1)])
-""")
+""",
+)
 
 
 def test_the_last_minutes_and_the_ids_of_pruned_jobs_are_kept(empty_url, env_of):
@@ -139,7 +161,9 @@ def test_the_last_minutes_and_the_ids_of_pruned_jobs_are_kept(empty_url, env_of)
 # Much, and a migration that is killed ---------------------------------------------------------------------------------
 
 FAILED, LINED = 100_000, 4_000
-KILLED = ("-c", """
+KILLED = (
+    "-c",
+    """
 import os, signal, sys, threading, time
 from callboard.cli.main import run
 
@@ -158,7 +182,8 @@ signal.signal(signal.SIGPROF, lambda *_: time.sleep(0.25))
 sys.stderr = Watched()
 run(["migrate"])
 signal.setitimer(signal.ITIMER_PROF, 0)
-""")
+""",
+)
 """`callboard migrate`, killed just after it has first said how far it is. It says so once a second: from its first
 line on it is slowed down, so that no machine is done by then."""
 
@@ -185,7 +210,8 @@ def all_have_failed(client):
     while page := client.failed.list(1_000, before):
         assert [(job.id, job.arguments, job.error_kind, job.attempts) for job in page] == [
             (f"failed-{number}", {"text": f"job {number}"}, "ValueError", 1)
-            for number in range(left - 1, left - 1 - len(page), -1)]
+            for number in range(left - 1, left - 1 - len(page), -1)
+        ]
         left, before = left - len(page), page[-1].id
     assert (left, client.queue.stats().failed_jobs) == (0, FAILED)
 
@@ -194,7 +220,9 @@ def all_go_on(queue):
     """Each that waited runs once, those of the key in wait list order; each result that was kept is passed on."""
     numbers = list(range(LINED, 0, -1))
     assert {one["queue"]: one["in_line"] for one in run_command("status")["queues"] if one["in_line"]} == {
-        "keyed": LINED, "shared": LINED}
+        "keyed": LINED,
+        "shared": LINED,
+    }
     with leading("today", "keyed=1,shared=1,ends=1:50", flags=("--executor", "thread")):
         assert queue.result("wide", WAIT_S) == numbers[::-1]
         queue.result("keyed-1", WAIT_S)
@@ -204,4 +232,8 @@ def all_go_on(queue):
         for name in ("keyed", "shared"):
             assert queue.results([f"{name}-{number}" for number in numbers], 300) == numbers
     assert {one["queue"]: one["completed"] for one in run_command("status")["queues"]} == {
-        "default": LINED + 2, "ends": 1, "keyed": LINED, "shared": LINED}
+        "default": LINED + 2,
+        "ends": 1,
+        "keyed": LINED,
+        "shared": LINED,
+    }

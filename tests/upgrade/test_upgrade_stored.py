@@ -37,8 +37,19 @@ def states(queue, job_ids):
 
 OTHERWISE = {"store", "next", "why", "health", "nodes", "leader", "slots", "empty_in_s"}
 """Output that varies with time or place; and bd7c242 counted on nodes that were dead."""
-OF_A_JOB = {"id", "name", "queue", "priority", "max_attempts", "at_most_once", "unique", "pushed_ms", "expires_ms",
-            "arguments", "headers"}
+OF_A_JOB = {
+    "id",
+    "name",
+    "queue",
+    "priority",
+    "max_attempts",
+    "at_most_once",
+    "unique",
+    "pushed_ms",
+    "expires_ms",
+    "arguments",
+    "headers",
+}
 UNDER_WAY = ("delayed", "ready", "assigned", "running", "failed")
 
 
@@ -68,21 +79,35 @@ def lasting(line, answer, loose):
         return sorted(answer, key=lambda job: job["id"])
     if line != "status":
         return answer
-    queues = [{key: value for key, value in queue.items() if key not in UNDER_WAY}
-              | {"under way": sum(queue[state] for state in UNDER_WAY)} if queue["queue"] in loose.values() else queue
-              for queue in answer["queues"]]
-    return {"epoch": answer["epoch"], "paused": answer["paused"], "queues": queues,
-            "jobs": [answer["jobs"]["total_jobs"], answer["jobs"]["completed_jobs"]]}
+    queues = [
+        {key: value for key, value in queue.items() if key not in UNDER_WAY}
+        | {"under way": sum(queue[state] for state in UNDER_WAY)}
+        if queue["queue"] in loose.values()
+        else queue
+        for queue in answer["queues"]
+    ]
+    return {
+        "epoch": answer["epoch"],
+        "paused": answer["paused"],
+        "queues": queues,
+        "jobs": [answer["jobs"]["total_jobs"], answer["jobs"]["completed_jobs"]],
+    }
 
 
 @pytest.mark.smoke("sqlite")
 @pytest.mark.usefixtures("url")
 def test_commands_print_the_same_as_in_the_release(kind, release):
     output = dict(json.loads(output_file(kind, release).read_text()))
-    loose = {job["id"]: job["queue"] for line, job in output.items()
-             if line.startswith("job ") and (job["state"] in {"assigned", "running"} or job["id"] == "unknown")}
-    assert [found for line, old in output.items() for found in lost(
-        lasting(line, run_command(line), loose), lasting(line, old, loose), f"callboard {line}: ")] == []
+    loose = {
+        job["id"]: job["queue"]
+        for line, job in output.items()
+        if line.startswith("job ") and (job["state"] in {"assigned", "running"} or job["id"] == "unknown")
+    }
+    assert [
+        found
+        for line, old in output.items()
+        for found in lost(lasting(line, run_command(line), loose), lasting(line, old, loose), f"callboard {line}: ")
+    ] == []
 
 
 def test_results_keys_limits_and_the_failed_list_go_on(url):
@@ -98,23 +123,36 @@ def test_results_keys_limits_and_the_failed_list_go_on(url):
     queue.failed.retry(listed.pop("failed"))
     assert [job.id for job in queue.failed.list()] == list(listed)
     assert queue.push(add.bind(1, 1), id="ready") == "ready"
-    for key, holder in (("invoice:1", "holds-key"), ("year", "holds-key-for-years"),
-                        ("next", "holds-key-until-started")):
+    for key, holder in (
+        ("invoice:1", "holds-key"),
+        ("year", "holds-key-for-years"),
+        ("next", "holds-key-until-started"),
+    ):
         assert queue.push(add.bind(1, 1), unique=key) == holder
     with pytest.raises(callboard.QueueFull):
         queue.push(report.bind(), queue="bounded")
     assert {entry.name: (entry.arguments, entry.missed) for entry in callboard.Scheduler(queue).list()}.items() >= {
-        "every-minute": ({"day": "cron"}, "once"), "add@30_2_29_2_any": ({"a": 9, "b": 9}, "skip")}.items()
+        "every-minute": ({"day": "cron"}, "once"),
+        "add@30_2_29_2_any": ({"a": 9, "b": 9}, "skip"),
+    }.items()
 
 
 # What a node does -----------------------------------------------------------------------------------------------------
 
 POOLS = ("default:1", "orders=1,held=1,given=1,ranks=1,keys=1,bounded=1,paused=1,cron=1:1")
 ENDS = {
-    "retried": ("completed", 2, 0), "running": ("completed", 1, 1), "running-once": ("failed", 0, 1),
-    "assigned": ("completed", 1, 0), "delayed": ("completed", 1, 0), "for-years": ("delayed", 0, 0),
-    "ready": ("completed", 1, 0), "careful": ("completed", 1, 0), "unknown": ("completed", 1, 0),
-    "failed": ("completed", 1, 0), "failed-order": ("failed", 1, 0), "in-paused-queue": ("ready", 0, 0),
+    "retried": ("completed", 2, 0),
+    "running": ("completed", 1, 1),
+    "running-once": ("failed", 0, 1),
+    "assigned": ("completed", 1, 0),
+    "delayed": ("completed", 1, 0),
+    "for-years": ("delayed", 0, 0),
+    "ready": ("completed", 1, 0),
+    "careful": ("completed", 1, 0),
+    "unknown": ("completed", 1, 0),
+    "failed": ("completed", 1, 0),
+    "failed-order": ("failed", 1, 0),
+    "in-paused-queue": ("ready", 0, 0),
     **{f"priority{priority}": ("completed", 1, 0) for priority in ("-5", "+5", "+0")},
     **{f"holds-key{until}": ("completed", 1, 0) for until in ("", "-for-years", "-until-started")},
     **{f"in-bounded-queue-{number}": ("completed", 1, 0) for number in (1, 2)},
@@ -133,8 +171,14 @@ def test_a_node_of_today_runs_what_waits_and_what_is_retried(client):
         client.queue.failed.retry(job_id)
     Path("mended").touch()
     with leading("node-9", *POOLS):
-        becomes(lambda: [(one.draining, {pool.name: pool.slots for pool in one.pools}.get("default"))
-                         for one in client.status().nodes if one.node == "node-9"], [(True, 3)])
+        becomes(
+            lambda: [
+                (one.draining, {pool.name: pool.slots for pool in one.pools}.get("default"))
+                for one in client.status().nodes
+                if one.node == "node-9"
+            ],
+            [(True, 3)],
+        )
         assert client.status().epoch > 1
         assert reports() == []
         client.drain("node-9", draining=False)
@@ -158,8 +202,24 @@ def test_a_job_that_lost_two_nodes_runs_alone(client):
 
 
 FLOWS = {"chain": 16, "chord": [10, 11, 12, 13, 14], "broken": 10, "grown": 3, "unheard": 42, "unseen": 7}
-LEFT = ("chain b", "chain c", "chord 1", "chord 3", "chord end", "broken b", "broken c", "grown page 0", "grown page 1",
-        "grown page 2", "grown end", "unheard b", "unseen a", "unseen b", "mail 7", "mail 8")
+LEFT = (
+    "chain b",
+    "chain c",
+    "chord 1",
+    "chord 3",
+    "chord end",
+    "broken b",
+    "broken c",
+    "grown page 0",
+    "grown page 1",
+    "grown page 2",
+    "grown end",
+    "unheard b",
+    "unseen a",
+    "unseen b",
+    "mail 7",
+    "mail 8",
+)
 """The remaining work of workflows and of jobs with steps."""
 
 
@@ -177,15 +237,20 @@ def test_workflows_and_steps_go_on_where_they_were(client):
         assert queue.steps("grown")["pages"].result() == [100, 101, 102]
         for job_id, order in (("steps-failed", 7), ("steps-running", 8)):
             assert queue.result(job_id, WAIT_S) == [
-                f"reserve {order}, before the upgrade", f"charge {order}, before the upgrade",
-                f"mail {order}, after the upgrade"]
+                f"reserve {order}, before the upgrade",
+                f"charge {order}, before the upgrade",
+                f"mail {order}, after the upgrade",
+            ]
     repeated = ["broken tidy"] if "broken tidy" in reports() else []  # an always step does, unless it is pruned first
     assert Counter(reports()) == Counter([*LEFT, *repeated])
     assert reports().index("grown end") > max(reports().index(f"grown page {page}") for page in range(3))
 
 
-HOLDERS = {f"{key}-{number}": "running" if number < 2 else "waiting"
-           for key, jobs in (("stripe", 4), ("account:1", 4), ("account:2", 3)) for number in range(jobs)}
+HOLDERS = {
+    f"{key}-{number}": "running" if number < 2 else "waiting"
+    for key, jobs in (("stripe", 4), ("account:1", 4), ("account:2", 3))
+    for number in range(jobs)
+}
 """Each key lets two run: those that had it. The fourth has the highest priority, and would be admitted first."""
 
 

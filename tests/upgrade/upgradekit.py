@@ -36,8 +36,9 @@ def leading(name: str, *pools: str, flags: tuple[str, ...] = ()) -> Iterator[Nod
         node.wait_event("dispatcher.term_begun")
         yield node
         assert node.stop() == 0
-    assert [event for event in node.events
-            if event["level"] in {"error", "critical"} or "unreadable" in event["event"]] == []
+    assert [
+        event for event in node.events if event["level"] in {"error", "critical"} or "unreadable" in event["event"]
+    ] == []
 
 
 def becomes(poll: Callable[[], object], expected: object) -> None:

@@ -35,20 +35,44 @@ def main(arguments: list[str]) -> int:
         for file in files:
             file.write_text(_ONLY_REDIS.sub(r'\1"callboard"', file.read_text("utf-8")), "utf-8")
         (folder / "pytest.ini").write_text(
-            "[pytest]\npython_classes = test_*\ntimeout = 300\nmarkers =\n flaky\n amqp\n")
+            "[pytest]\npython_classes = test_*\ntimeout = 300\nmarkers =\n flaky\n amqp\n"
+        )
         store = f"redis://127.0.0.1:{port}/1" if "--on-redis" in arguments else f"sqlite:///{folder}/callboard.db"
         env = {key: value for key, value in os.environ.items() if not key.startswith(("CALLBOARD_", "CELERY_"))} | {
-            "CALLBOARD_STORE": store, "REDIS_HOST": "127.0.0.1", "REDIS_PORT": str(port),
-            "TEST_BROKER": "callboard://", "TEST_BACKEND": "callboard://", "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",
-            "PYTHONPATH": os.pathsep.join((name, str(HERE), pinned.packages("broker")))}
+            "CALLBOARD_STORE": store,
+            "REDIS_HOST": "127.0.0.1",
+            "REDIS_PORT": str(port),
+            "TEST_BROKER": "callboard://",
+            "TEST_BACKEND": "callboard://",
+            "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",
+            "PYTHONPATH": os.pathsep.join((name, str(HERE), pinned.packages("broker"))),
+        }
         programs = packages.find(redisserver.RECIPE)
         redis = [programs["redis-server"], "--bind", "127.0.0.1", "--port", str(port), "--save", ""]
         node = [sys.executable, "-m", "callboard", "node", "--celery", "broker_suite_app"]
         with running(redis, folder, programs.environment(), folder / "redis.log"), running(node, folder, env, log):
             code = subprocess.run(  # noqa: S603 - the caller's own arguments
-                [sys.executable, "-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider", "-p", "pytest_timeout",
-                 "-p", "celery.contrib.pytest", "-p", "broker_plugin", *files,
-                 *(one for one in arguments if one != "--on-redis")], cwd=folder, env=env, check=False).returncode
+                [
+                    sys.executable,
+                    "-m",
+                    "pytest",
+                    "-q",
+                    "--tb=short",
+                    "-p",
+                    "no:cacheprovider",
+                    "-p",
+                    "pytest_timeout",
+                    "-p",
+                    "celery.contrib.pytest",
+                    "-p",
+                    "broker_plugin",
+                    *files,
+                    *(one for one in arguments if one != "--on-redis"),
+                ],
+                cwd=folder,
+                env=env,
+                check=False,
+            ).returncode
     sys.stdout.write(f"The node's log is {log}\n")
     return code
 

@@ -36,8 +36,9 @@ def _relay(app: Any) -> None:
             state.successful_requests.add(task_id)
             continue
         body, headers, properties = parts
-        message = kombu.Message(body, None, "application/json", "utf-8", properties["delivery_info"], properties,
-                                headers)
+        message = kombu.Message(
+            body, None, "application/json", "utf-8", properties["delivery_info"], properties, headers
+        )
         if headers["task"] in app.tasks:
             signals.task_received.send(sender=None, request=Request(message, app=app))
         redis.rpush(f"relayed {task_id}", "")

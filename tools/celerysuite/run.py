@@ -35,8 +35,22 @@ def fetched() -> Path:
     build = HERE.parents[1] / "build"
     source = build / f"celery-{VERSION}"
     if not source.is_dir():
-        subprocess.run([sys.executable, "-m", "pip", "download", "--quiet", "--no-deps", "--no-binary", "celery",  # noqa: S603 - no input
-                        "--dest", str(build), f"celery=={VERSION}"], check=True)
+        subprocess.run(  # noqa: S603 - no input
+            [
+                sys.executable,
+                "-m",
+                "pip",
+                "download",
+                "--quiet",
+                "--no-deps",
+                "--no-binary",
+                "celery",
+                "--dest",
+                str(build),
+                f"celery=={VERSION}",
+            ],
+            check=True,
+        )
         with tarfile.open(build / f"celery-{VERSION}.tar.gz") as archive:
             archive.extractall(build, filter="data")
     return source
@@ -44,10 +58,12 @@ def fetched() -> Path:
 
 def adapted(text: str) -> str:
     """A file of Celery's, which takes its names from `standins` and waits less long."""
+
     def taken(found: re.Match[str]) -> str:
         names = [name.strip().split(" as ") for name in found[3].split(",")]
-        return found[1] + "; ".join(f"{name[-1]} = __import__('standins').taken({found[2]!r}, {name[0]!r})"
-                                    for name in names)
+        return found[1] + "; ".join(
+            f"{name[-1]} = __import__('standins').taken({found[2]!r}, {name[0]!r})" for name in names
+        )
 
     text = _IMPORT.sub(taken, text)
     text = re.sub(r"^import celery$", "from callboard import celery", text, flags=re.MULTILINE)
@@ -62,8 +78,13 @@ def lay_out(source: Path, folder: Path) -> None:
     """Celery's tests and tasks, beside our fixtures."""
     tests = folder / "t" / "integration"
     tests.mkdir(parents=True)
-    for name in ("__init__", "canvas_helpers", "integration/__init__", "integration/tasks",
-                 *(f"integration/test_{suite}" for suite in SUITES)):
+    for name in (
+        "__init__",
+        "canvas_helpers",
+        "integration/__init__",
+        "integration/tasks",
+        *(f"integration/test_{suite}" for suite in SUITES),
+    ):
         text = (source / "t" / f"{name}.py").read_text(encoding="utf-8")
         (folder / "t" / f"{name}.py").write_text(adapted(text), encoding="utf-8")
     shutil.copy(HERE / "fixtures.py", tests / "conftest.py")
@@ -73,8 +94,16 @@ def lay_out(source: Path, folder: Path) -> None:
 @contextlib.contextmanager
 def running(command: list[str], folder: Path, env: dict[str, str], log: Path) -> Generator[None]:
     """A process, for so long."""
-    with log.open("wb") as output, subprocess.Popen(command, cwd=folder, env=env, stdout=output,  # noqa: S603 - ours
-                                                    stderr=subprocess.STDOUT) as process:
+    with (
+        log.open("wb") as output,
+        subprocess.Popen(  # noqa: S603 - ours
+            command,
+            cwd=folder,
+            env=env,
+            stdout=output,
+            stderr=subprocess.STDOUT,
+        ) as process,
+    ):
         try:
             yield
         finally:
@@ -104,15 +133,35 @@ def main(arguments: list[str]) -> int:
         lay_out(source, folder)
         store = f"redis://127.0.0.1:{port}/1" if "--on-redis" in arguments else f"sqlite:///{folder}/callboard.db"
         env = {key: value for key, value in os.environ.items() if not key.startswith("CALLBOARD_")} | {
-            "CALLBOARD_STORE": store, "REDIS_HOST": "127.0.0.1", "REDIS_PORT": str(port),
-            "PYTHONPATH": os.pathsep.join((name, str(HERE))), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+            "CALLBOARD_STORE": store,
+            "REDIS_HOST": "127.0.0.1",
+            "REDIS_PORT": str(port),
+            "PYTHONPATH": os.pathsep.join((name, str(HERE))),
+            "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",
+        }
         redis = ["redis-server", "--bind", "127.0.0.1", "--port", str(port), "--save", ""]
         node = [sys.executable, "-m", "callboard", "node", "--app", "suiteapp", "--queue", "default:4"]
         with running(redis, folder, env, folder / "redis.log"), running(node, folder, env, log):
             code = subprocess.run(  # noqa: S603 - the caller's own arguments
-                [sys.executable, "-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider", "-p",
-                 "pytest_timeout", "-p", "verdicts", *(f"t/integration/test_{suite}.py" for suite in suites),
-                 *(one for one in arguments if one != "--on-redis")], cwd=folder, env=env, check=False).returncode
+                [
+                    sys.executable,
+                    "-m",
+                    "pytest",
+                    "-q",
+                    "--tb=short",
+                    "-p",
+                    "no:cacheprovider",
+                    "-p",
+                    "pytest_timeout",
+                    "-p",
+                    "verdicts",
+                    *(f"t/integration/test_{suite}.py" for suite in suites),
+                    *(one for one in arguments if one != "--on-redis"),
+                ],
+                cwd=folder,
+                env=env,
+                check=False,
+            ).returncode
     sys.stdout.write(f"The node's log is {log}\n")
     return code
 

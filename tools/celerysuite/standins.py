@@ -14,6 +14,7 @@ if TYPE_CHECKING:
 
 def refused(why: str) -> Any:
     """A class that can be derived from, and be used for nothing else."""
+
     class Refusing(type):
         def __call__(cls, *_: Any, **__: Any) -> NoReturn:
             raise Unsupported(why)

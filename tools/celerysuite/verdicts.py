@@ -42,6 +42,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 @pytest.fixture
 def subtests() -> Any:
     """A test fails with its first part that does."""
+
     def test(*_: Any, **__: Any) -> contextlib.nullcontext[None]:
         return contextlib.nullcontext()
 
@@ -49,8 +50,10 @@ def subtests() -> Any:
 
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)
-def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None],
-                              ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+def pytest_runtest_makereport(
+    item: pytest.Item,
+    call: pytest.CallInfo[None],
+) -> Generator[None, pytest.TestReport, pytest.TestReport]:
     """A refusal is no failure."""
     report = yield
     if report.failed and call.excinfo is not None and isinstance(call.excinfo.value, Unsupported):

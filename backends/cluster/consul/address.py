@@ -67,8 +67,9 @@ def parse_address(url: str) -> ConsulAddress:
     if "key" in files and "cert" not in files:
         raise InvalidArgument("key= in a Consul address goes with cert=")
     shown = f"{parts.scheme}://{joined(parts.servers)}"
-    return ConsulAddress(shown, name, SCHEMES[parts.scheme], parts.servers, dc, _token(parts.login or ""), Login(url),
-                         **files)
+    return ConsulAddress(
+        shown, name, SCHEMES[parts.scheme], parts.servers, dc, _token(parts.login or ""), Login(url), **files
+    )
 
 
 def _token(secret: str) -> str:
@@ -76,6 +77,7 @@ def _token(secret: str) -> str:
     user, colon, password = secret.partition(":")
     token = unquote(password if colon else user)
     if (colon and user) or len(token) > _TOKEN_MAX or not token.isascii() or (token and not token.isprintable()):
-        raise InvalidArgument(f"a Consul address has only a token before the @, up to {_TOKEN_MAX} "
-                              "printable ASCII characters")
+        raise InvalidArgument(
+            f"a Consul address has only a token before the @, up to {_TOKEN_MAX} printable ASCII characters"
+        )
     return token

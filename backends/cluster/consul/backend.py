@@ -35,7 +35,6 @@ if TYPE_CHECKING:
     from .address import ConsulAddress
 
 
-
 TIMEOUT_S: Final = 2.0
 POLL_S: Final = 1.0
 TERMS_MAX: Final = 64
@@ -137,8 +136,15 @@ class ConsulCluster(ClusterBase):
         """Return a lock's key path. Its name may have any characters, so it is hashed and stored in the value."""
         return f"{self._keys.root}locks/{hashlib.sha256(key.encode()).hexdigest()}"
 
-    def _take(self, path: str, key: str, holder: str, ttl_s: float, lease: Lease, old: HeldKey | None = None,
-              ) -> HeldKey | None:
+    def _take(
+        self,
+        path: str,
+        key: str,
+        holder: str,
+        ttl_s: float,
+        lease: Lease,
+        old: HeldKey | None = None,
+    ) -> HeldKey | None:
         """Acquire a key with an unused lease. On failure, end the lease."""
         held = None
         try:
@@ -275,11 +281,13 @@ def _check_datacenter(client: ConsulClient, address: ConsulAddress) -> None:
     answer = client.get("catalog/datacenters")
     own = answer.data[0] if answer.status == OK and isinstance(answer.data, list) and answer.data else ""
     if own != address.dc:
-        raise ClusterUnavailable(f"cluster on {address.shown}: its agents are not in the datacenter {address.dc}: "
-                                 "name agents that are")
+        raise ClusterUnavailable(
+            f"cluster on {address.shown}: its agents are not in the datacenter {address.dc}: name agents that are"
+        )
 
 
 # Members, each a service with a TTL check that its node passes. Only joining, leaving or changing is a write.
+
 
 class _OwnMember(NamedTuple):
     """A registration that this client made."""

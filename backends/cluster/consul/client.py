@@ -91,8 +91,9 @@ class ConsulClient:
         self._used = address.login.address
         self._headers = _headers(address)
         self._transports: list[Transport] = []
-        self._clients = [self._client(host, port, timeout_s + hold_s * 17 / 16, connections)
-                         for host, port in address.endpoints]
+        self._clients = [
+            self._client(host, port, timeout_s + hold_s * 17 / 16, connections) for host, port in address.endpoints
+        ]
 
     def _client(self, host: str, port: int, timeout_s: float, connections: int) -> Any:
         """Create the HTTP client of either Consul library. This layer reads no environment variables."""
@@ -100,7 +101,11 @@ class ConsulClient:
         timeout = "connections_timeout" if "connections_timeout" in known else "timeout"
         cert, key = self.address.cert, self.address.key
         client: Any = HTTPClient(
-            host, port, self.address.scheme, self.address.ca or True, ((cert, key) if key else cert) if cert else None,
+            host,
+            port,
+            self.address.scheme,
+            self.address.ca or True,
+            ((cert, key) if key else cert) if cert else None,
             **{timeout: timeout_s},
         )
         transport = Transport(connections)
@@ -148,16 +153,19 @@ class ConsulClient:
         if self.address.dc:
             params = (*params, ("dc", self.address.dc))
         more = {"data": body} if verb == "put" else {}
-        raw = getattr(self._clients[at], verb)(lambda response: response, f"/v1/{path}", params=list(params),
-                                                    headers=dict(self._headers), **more)
+        raw = getattr(self._clients[at], verb)(
+            lambda response: response, f"/v1/{path}", params=list(params), headers=dict(self._headers), **more
+        )
         text = str(raw.body)
         if raw.code == FORBIDDEN and self.address.login.has_newer(self._used):
             self._used = self.address.login.address
             self._headers = _headers(parse_address(self._used))
             return self._once(verb, path, params, body, at)
         if raw.code == FORBIDDEN:
-            raise self.unavailable(f"the token may not do this: {verb.upper()} {path.partition('/')[0]}: "
-                                   f"{Answer(raw.code, text, 0, at).error_text()}")
+            raise self.unavailable(
+                f"the token may not do this: {verb.upper()} {path.partition('/')[0]}: "
+                f"{Answer(raw.code, text, 0, at).error_text()}"
+            )
         index = str(raw.headers.get("X-Consul-Index") or "0")
         number = int(index) if index.isascii() and index.isdecimal() else 0
         data: Any = text
@@ -237,6 +245,7 @@ def rows(answer: Answer, client: ConsulClient, most: int) -> Sequence[dict[str, 
 
 
 # The HTTP transport to an agent: size-limited responses, no redirects, and connections that can be aborted.
+
 
 class Transport(HTTPAdapter):
     """The adapter for one agent's session. It never retries, as only the caller knows whether that is safe."""

@@ -25,7 +25,6 @@ from callboard.core.errors import CodecError
 from .client import CONFLICT, OK, Answer, rows
 
 if TYPE_CHECKING:
-
     from .client import ConsulClient
     from .leases import Lease
 
@@ -107,7 +106,8 @@ class Keys:
                 name = row.value.decode("ascii", "replace")
                 if not 0 < len(name) <= _ID or not name.isalnum():
                     raise self.client.unavailable(
-                        f"the key {self._id_key} is not callboard's; delete it, or choose a name=")
+                        f"the key {self._id_key} is not callboard's; delete it, or choose a name="
+                    )
                 return name, row.modified
             new = {"Verb": "cas", "Key": self._id_key, "Index": 0, "Value": b64(secrets.token_hex(16).encode())}
             self.write([new], checked=False)
@@ -120,8 +120,11 @@ class Keys:
             ClusterUnavailable: Consul does not answer, or was emptied.
         """
         answer = (client or self.client).get(f"kv/{self.root}state/", ("recurse", ""), *[CONSISTENT] * consistent)
-        found = {key: row for each in rows(answer, self.client, _STATE_KEYS_MAX) if (key := each.get("Key")) is not None
-                 and (row := row_of(each)) is not None}
+        found = {
+            key: row
+            for each in rows(answer, self.client, _STATE_KEYS_MAX)
+            if (key := each.get("Key")) is not None and (row := row_of(each)) is not None
+        }
         own = found.get(self._id_key)
         if own is None or own.value != self.cluster_id.encode():
             raise self.client.unavailable("was emptied or replaced; start the node again")
@@ -149,8 +152,9 @@ class Keys:
         taken = row_of(done[-1])
         if taken is None:
             raise self.client.unavailable("did not say where in its log a key was taken")
-        return HeldKey(key, holder, lease.handle, ttl_s, old.number if old else taken.modified, lease.session,
-                    taken.modified)
+        return HeldKey(
+            key, holder, lease.handle, ttl_s, old.number if old else taken.modified, lease.session, taken.modified
+        )
 
     def free(self, path: str, held: HeldKey) -> bool:
         """Delete a key if it is unchanged since `held` was read."""
@@ -186,8 +190,11 @@ def held_of(row: KeyValue, key: str) -> HeldKey | None:
     try:
         match decode(row.value, max_bytes=_HELD_MAX_BYTES):
             case [str(its_key), str(holder), str(handle), int(ttl_ms), int(number)] if (
-                its_key == key and holder and _HANDLE.match(handle)
-                and 0 < ttl_ms <= _TTL_MAX_MS and 0 <= number < _NUMBER_MAX
+                its_key == key
+                and holder
+                and _HANDLE.match(handle)
+                and 0 < ttl_ms <= _TTL_MAX_MS
+                and 0 <= number < _NUMBER_MAX
             ):
                 return HeldKey(key, holder, handle, ttl_ms / 1000, number or row.modified, row.session, row.modified)
             case _:
@@ -211,8 +218,9 @@ def row_of(found: dict[str, Any]) -> KeyValue | None:
         case {"Value": (str() | None) as value, "ModifyIndex": int(index)} if 0 < index < _NUMBER_MAX:
             session = found.get("Session")
             try:
-                return KeyValue(base64.b64decode(value or "", validate=True), index,
-                           session if isinstance(session, str) else "")
+                return KeyValue(
+                    base64.b64decode(value or "", validate=True), index, session if isinstance(session, str) else ""
+                )
             except (binascii.Error, ValueError):
                 return None
         case _:
@@ -242,6 +250,7 @@ def b64(value: bytes) -> str:
 
 # Broadcasts: one key each, numbered by a sequence that senders increment. The last thousand are retained. Identical
 # messages get separate keys, because rewriting a value does not wake Consul's watchers.
+
 
 class Bus:
     """The sender and reader of broadcasts."""
@@ -275,8 +284,12 @@ class Bus:
 
     def _begin(self) -> None:
         """Create the sequence, and delete the broadcasts of any earlier one."""
-        self._keys.write([{"Verb": "cas", "Key": self._keys.sequence, "Index": 0, "Value": b64(b"0")},
-                          {"Verb": "delete-tree", "Key": self._root}])
+        self._keys.write(
+            [
+                {"Verb": "cas", "Key": self._keys.sequence, "Index": 0, "Value": b64(b"0")},
+                {"Verb": "delete-tree", "Key": self._root},
+            ]
+        )
 
     def _operations(self, number: int, index: int, message: bytes) -> list[dict[str, Any]]:
         operations: list[dict[str, Any]] = [
@@ -317,5 +330,6 @@ class Bus:
     def _read(self, number: int) -> dict[str, KeyValue]:
         answer = self._keys.client.get(f"kv/{self._bucket(number)}", ("recurse", ""))
         found = rows(answer, self._keys.client, BUCKET)
-        return {key: row for each in found if isinstance(key := each.get("Key"), str)
-                and (row := row_of(each)) is not None}
+        return {
+            key: row for each in found if isinstance(key := each.get("Key"), str) and (row := row_of(each)) is not None
+        }

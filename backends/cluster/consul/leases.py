@@ -26,8 +26,10 @@ if TYPE_CHECKING:
 
 REMOVED_AFTER: Final = "1m"
 """The time after which Consul removes a critical service. It is Consul's minimum, and is checked every 30 s."""
-BALANCED: Final = ("is a load balancer before several agents? A lease belongs to one agent: name that one, as in "
-                   "consul://127.0.0.1:8500")
+BALANCED: Final = (
+    "is a load balancer before several agents? A lease belongs to one agent: name that one, as in "
+    "consul://127.0.0.1:8500"
+)
 AGAIN_S: Final = 0.005
 _UNKNOWN_CHECK: Final = ("does not have associated TTL", "Unknown check")
 """Error texts for an unknown check. Consul 1.8 sends status 500, later versions 404."""
@@ -79,8 +81,13 @@ class Leases:
     def _session(self, handle: str, ttl_s: float, endpoint: int) -> str:
         """Create a session for the check, retrying until the agent has synced the check to Consul's servers."""
         check = f"service:{self._service(handle)}"
-        body = {"Name": self._name, "LockDelay": "0s", "Behavior": "delete", "NodeChecks": ["serfHealth"],
-                "ServiceChecks": [{"ID": check}]}
+        body = {
+            "Name": self._name,
+            "LockDelay": "0s",
+            "Behavior": "delete",
+            "NodeChecks": ["serfHealth"],
+            "ServiceChecks": [{"ID": check}],
+        }
         end_s = time.monotonic() + min(ttl_s, self._client.timeout_s)
         while True:
             answer = self._client.put("session/create", body, endpoint=endpoint)
@@ -104,8 +111,11 @@ class Leases:
             register(self._renewals, self._service(lease.handle), self._name, ttl_s, endpoint=lease.endpoint)
         known = pass_check(self._renewals, self._service(lease.handle), lease.endpoint)
         if not known:
-            _LOG.warning("cluster on %s: knows nothing of a lease that was made there: it was over, or %s",
-                         self._client.address.shown, BALANCED)
+            _LOG.warning(
+                "cluster on %s: knows nothing of a lease that was made there: it was over, or %s",
+                self._client.address.shown,
+                BALANCED,
+            )
         return known
 
     def end(self, session: str, handle: str, endpoint: int | None = None) -> None:
@@ -138,15 +148,25 @@ class Leases:
         self._closed.set()
 
 
-def register(client: ConsulClient, service: str, name: str, ttl_s: float, *, meta: dict[str, str] | None = None,
-             endpoint: int | None = None) -> int:
+def register(
+    client: ConsulClient,
+    service: str,
+    name: str,
+    ttl_s: float,
+    *,
+    meta: dict[str, str] | None = None,
+    endpoint: int | None = None,
+) -> int:
     """Register or update a service with a passing TTL check, and return its agent's number.
 
     Raises:
         ClusterUnavailable: It refuses, or does not answer.
     """
-    check = {"TTL": f"{max(1, round(ttl_s * 1000))}ms", "Status": "passing",
-             "DeregisterCriticalServiceAfter": REMOVED_AFTER}
+    check = {
+        "TTL": f"{max(1, round(ttl_s * 1000))}ms",
+        "Status": "passing",
+        "DeregisterCriticalServiceAfter": REMOVED_AFTER,
+    }
     body = {"ID": service, "Name": name, "Meta": meta or {}, "Check": check}
     answer = client.put("agent/service/register", body, endpoint=endpoint)
     if answer.status != OK:
@@ -176,6 +196,7 @@ def deregister(client: ConsulClient, service: str, endpoint: int | None) -> None
 
 
 # A candidate's standby lease, renewed while another node leads, so that taking over needs only one key write.
+
 
 class _Ready(NamedTuple):
     """An unused lease, whose TTL check can't expire before sure_s on the local clock."""

@@ -52,8 +52,10 @@ class EtcdAddress:
             if "cert" in self.files:
                 context.load_cert_chain(self.files["cert"], self.files["key"], password="")
         except (OSError, ValueError) as error:  # ssl's errors are OSErrors
-            raise InvalidArgument(f"the certificates {', '.join(self.files.values())} of an etcd address can't be "
-                                  f"used: {error}", cause=error) from error
+            raise InvalidArgument(
+                f"the certificates {', '.join(self.files.values())} of an etcd address can't be used: {error}",
+                cause=error,
+            ) from error
         if found != (self.pem("ca"), self.pem("key"), self.pem("cert")):
             raise InvalidArgument("the certificates of an etcd address are being written")
         return found
@@ -68,8 +70,9 @@ class EtcdAddress:
         try:
             return None if path is None else Path(path).read_bytes()
         except OSError as error:
-            raise InvalidArgument(f"{option}={path} in an etcd address can't be read: {error.strerror}",
-                                  cause=error) from error
+            raise InvalidArgument(
+                f"{option}={path} in an etcd address can't be read: {error.strerror}", cause=error
+            ) from error
 
 
 def parse_address(url: str) -> EtcdAddress:
@@ -93,5 +96,12 @@ def parse_address(url: str) -> EtcdAddress:
     files = parts.files(tls=parts.scheme == "etcds")
     if ("cert" in files) != ("key" in files):
         raise InvalidArgument("cert= and key= in an etcd address go together")
-    return EtcdAddress(f"{parts.scheme}://{joined(parts.servers)}/", name, parts.servers, parts.scheme == "etcds",
-                       files, unquote(user), unquote(password))
+    return EtcdAddress(
+        f"{parts.scheme}://{joined(parts.servers)}/",
+        name,
+        parts.servers,
+        parts.scheme == "etcds",
+        files,
+        unquote(user),
+        unquote(password),
+    )

@@ -55,8 +55,11 @@ class EtcdCluster(EtcdTerms, ClusterBase):
         self._leases: dict[str, tuple[int, int]] = {}  # by boot id: the seconds that were asked for, and the lease
         self._message_lease = (0, 0.0)  # the lease for new messages, and until when it is used
         self._follower = Follower(self, "callboard-etcd-cluster", POLL_S)
-        watched = [ask.watch(self._term_key, prefix=False), ask.watch(self._nodes, prefix=True),
-                   ask.watch(self._sent, prefix=False)]
+        watched = [
+            ask.watch(self._term_key, prefix=False),
+            ask.watch(self._nodes, prefix=True),
+            ask.watch(self._sent, prefix=False),
+        ]
         self._notifier = EtcdNotifier(watch_client, watched, self._follower.notify)
 
     @property
@@ -163,8 +166,9 @@ class EtcdCluster(EtcdTerms, ClusterBase):
 
     def _release_lock(self, token: LockToken) -> bool:
         at = self._locks + token.key.encode()
-        done = self._transact(ask.created(at, token.number), ask.has_value(at, token.holder.encode()),
-                              do=[ask.delete(at)])
+        done = self._transact(
+            ask.created(at, token.number), ask.has_value(at, token.holder.encode()), do=[ask.delete(at)]
+        )
         for gone in done.parts[0].prev_kvs if done.held else ():
             self._revoke(gone.lease)
         return done.held
@@ -176,8 +180,10 @@ class EtcdCluster(EtcdTerms, ClusterBase):
         for _ in range(ROUNDS):
             lease = self._lease_of_messages()
             try:
-                done = self._transact(ask.created(at, 0), do=[ask.put(at, message, lease), ask.put(self._sent, b""),
-                                                              ask.count(self._messages)])
+                done = self._transact(
+                    ask.created(at, 0),
+                    do=[ask.put(at, message, lease), ask.put(self._sent, b""), ask.count(self._messages)],
+                )
             except LeaseGone:
                 self._message_lease = (0, 0.0)
                 continue
@@ -220,8 +226,9 @@ class EtcdCluster(EtcdTerms, ClusterBase):
         except AnswerTooLarge:
             found = self._transact(do=[ask.oldest(self._messages, min(limit, _LARGE), number)]).parts[0].kvs
             self._follower.notify()  # to read the rest
-        return [(int(kv.create_revision), bytes(kv.value) if len(kv.value) <= BROADCAST_MAX_BYTES else None)
-                for kv in found]
+        return [
+            (int(kv.create_revision), bytes(kv.value) if len(kv.value) <= BROADCAST_MAX_BYTES else None) for kv in found
+        ]
 
     def poll(self) -> tuple[object, float | None]:
         """Return the snapshot that watchers compare. There is no expiry to await, as etcd notifies of it."""

@@ -66,6 +66,7 @@ class Login:
 
     def ask(self, server: Server, timeout_s: float) -> None:
         """Get an authentication token from this server. Raises grpc.RpcError."""
+
         def authenticate() -> Any:
             request = etcdrpc.AuthenticateRequest(name=self.address.user, password=self.address.password)
             return server.auth.Authenticate(request, timeout=timeout_s)
@@ -88,8 +89,9 @@ class Server:
             ("grpc.keepalive_timeout_ms", int(timeout_s * 1_000)),
             ("grpc.enable_http_proxy", 0),
         )
-        self.endpoint = etcd3.Endpoint(host, port, secure=credentials is not None, creds=credentials,
-                                       time_retry=RETRY_S, opts=options)
+        self.endpoint = etcd3.Endpoint(
+            host, port, secure=credentials is not None, creds=credentials, time_retry=RETRY_S, opts=options
+        )
         channel = self.endpoint.channel
         self.kv = etcdrpc.KVStub(channel)
         self.lease = etcdrpc.LeaseStub(channel)
@@ -230,8 +232,7 @@ class EtcdClient:
             raise AnswerTooLarge(f"etcd at {self.login.address.shown} sent too large a reply", cause=error) from error
         if "authentication failed" in text:
             raise self._unavailable("knows no such user and password", error) from error
-        stale = code is grpc.StatusCode.UNAUTHENTICATED or (
-            "auth" in text and code is grpc.StatusCode.INVALID_ARGUMENT)
+        stale = code is grpc.StatusCode.UNAUTHENTICATED or ("auth" in text and code is grpc.StatusCode.INVALID_ARGUMENT)
         if stale and self.login.needed:
             self.login.token = ""
             return text

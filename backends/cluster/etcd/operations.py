@@ -23,8 +23,11 @@ if TYPE_CHECKING:
 
 ROUNDS: Final = 4
 """The number of tries of an operation whose keys are changed concurrently."""
-_ANSWERS: Final = {"request_range": "response_range", "request_put": "response_put",
-                   "request_delete_range": "response_delete_range"}
+_ANSWERS: Final = {
+    "request_range": "response_range",
+    "request_put": "response_put",
+    "request_delete_range": "response_delete_range",
+}
 _ID: Final = re.compile(rb"[0-9a-f]{32}\Z")
 _LOG: Final = logging.getLogger(__name__)
 _TERM_MAX_BYTES: Final = 4_096
@@ -69,8 +72,9 @@ class EtcdOperations:
 
     def _open(self) -> bytes:
         fresh = secrets.token_hex(16).encode()
-        answer = self._client.txn([ask.created(self._id_key, 0)], [ask.put(self._id_key, fresh)],
-                                [ask.get(self._id_key)])
+        answer = self._client.txn(
+            [ask.created(self._id_key, 0)], [ask.put(self._id_key, fresh)], [ask.get(self._id_key)]
+        )
         if answer.succeeded:
             return fresh
         found = [bytes(kv.value) for part in answer.responses for kv in part.response_range.kvs]
@@ -83,8 +87,9 @@ class EtcdOperations:
     def _shown(self) -> str:
         return self._client.login.address.shown
 
-    def _transact(self, *compare: Any, do: Sequence[Any] = (), other: Sequence[Any] = (),
-                  client: EtcdClient | None = None) -> Done:
+    def _transact(
+        self, *compare: Any, do: Sequence[Any] = (), other: Sequence[Any] = (), client: EtcdClient | None = None
+    ) -> Done:
         """Run `do`, or `other` if a comparison fails. Raise if the cluster's id has changed since it was opened."""
         either = [*do], [ask.get(self._id_key), *other]
         answer = (client or self._client).txn([ask.has_value(self._id_key, self._id), *compare], *either)
@@ -124,6 +129,7 @@ def sent_before(kv: Any, lease: int) -> int:
 
 # Elections on etcd: the leader's key lives as long as its lease; the revision that made it is the term's number.
 
+
 class _Held(NamedTuple):
     """A current term, its key as read, and etcd's Raft term at that time."""
 
@@ -154,8 +160,11 @@ class EtcdTerms(EtcdOperations):
         lease, granted_s = self._client.grant(whole_s(ttl_s))
         handle = secrets.token_hex(16)
         try:
-            done = self._transact(ask.created(self._term_key, 0), other=[ask.get(self._term_key)],
-                                  do=[ask.put(self._term_key, _packed(owner, handle, granted_s), lease)])
+            done = self._transact(
+                ask.created(self._term_key, 0),
+                other=[ask.get(self._term_key)],
+                do=[ask.put(self._term_key, _packed(owner, handle, granted_s), lease)],
+            )
         except ClusterUnavailable:
             self._doubtful.add(lease)
             raise
@@ -211,8 +220,12 @@ class EtcdTerms(EtcdOperations):
         """Move the term to a lease with another TTL. Return that lease, or 0 if the key changed meanwhile."""
         lease, granted_s = self._renewals.grant(whole_s(ttl_s))
         value = _packed(held.term.owner, held.term.handle, granted_s)
-        done = self._transact(ask.modified(self._term_key, held.kv.mod_revision), other=[ask.get(self._term_key)],
-                              do=[ask.put(self._term_key, value, lease)], client=self._renewals)
+        done = self._transact(
+            ask.modified(self._term_key, held.kv.mod_revision),
+            other=[ask.get(self._term_key)],
+            do=[ask.put(self._term_key, value, lease)],
+            client=self._renewals,
+        )
         won = done.held or bool(sent_before(done.found(), lease))
         self._revoke(held.kv.lease if won else lease, self._renewals)
         return lease if won else 0

@@ -14,8 +14,9 @@ def end_of(prefix: bytes) -> bytes:
 
 def created(key: bytes, revision: int) -> Any:
     """Require that a key was created at this revision or, for 0, does not exist."""
-    return etcdrpc.Compare(key=key, target=etcdrpc.Compare.CREATE, result=etcdrpc.Compare.EQUAL,
-                           create_revision=revision)
+    return etcdrpc.Compare(
+        key=key, target=etcdrpc.Compare.CREATE, result=etcdrpc.Compare.EQUAL, create_revision=revision
+    )
 
 
 def modified(key: bytes, revision: int) -> Any:
@@ -50,16 +51,31 @@ def scan(prefix: bytes, limit: int) -> Any:
 
 def newest(prefix: bytes) -> Any:
     """Read the last written key with a prefix, without its value, and count all such keys."""
-    return etcdrpc.RequestOp(request_range=etcdrpc.RangeRequest(
-        key=prefix, range_end=end_of(prefix), limit=1, keys_only=True, sort_target=etcdrpc.RangeRequest.MOD,
-        sort_order=etcdrpc.RangeRequest.DESCEND))
+    return etcdrpc.RequestOp(
+        request_range=etcdrpc.RangeRequest(
+            key=prefix,
+            range_end=end_of(prefix),
+            limit=1,
+            keys_only=True,
+            sort_target=etcdrpc.RangeRequest.MOD,
+            sort_order=etcdrpc.RangeRequest.DESCEND,
+        )
+    )
 
 
 def oldest(prefix: bytes, limit: int, after: int = 0, *, keys_only: bool = False) -> Any:
     """Read the keys with a prefix that were created after a revision, oldest first."""
-    return etcdrpc.RequestOp(request_range=etcdrpc.RangeRequest(
-        key=prefix, range_end=end_of(prefix), limit=limit, keys_only=keys_only, min_create_revision=after + 1,
-        sort_target=etcdrpc.RangeRequest.CREATE, sort_order=etcdrpc.RangeRequest.ASCEND))
+    return etcdrpc.RequestOp(
+        request_range=etcdrpc.RangeRequest(
+            key=prefix,
+            range_end=end_of(prefix),
+            limit=limit,
+            keys_only=keys_only,
+            min_create_revision=after + 1,
+            sort_target=etcdrpc.RangeRequest.CREATE,
+            sort_order=etcdrpc.RangeRequest.ASCEND,
+        )
+    )
 
 
 def put(key: bytes, value: bytes, lease: int = 0) -> Any:

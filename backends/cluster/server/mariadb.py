@@ -40,9 +40,7 @@ class _Link(Link, MariadbStore):
 class MariadbCluster(ServerCluster):
     """The cluster in a MariaDB or MySQL database."""
 
-    def __init__(
-        self, url: str, *, prefix: str = PREFIX, timeout_s: float = TIMEOUT_S, poll_s: float = POLL_S
-    ) -> None:
+    def __init__(self, url: str, *, prefix: str = PREFIX, timeout_s: float = TIMEOUT_S, poll_s: float = POLL_S) -> None:
         """Connect, and create the tables if necessary.
 
         Args:

@@ -42,9 +42,7 @@ class _Link(Link, PostgresqlStore):
 class PostgresqlCluster(ServerCluster):
     """The cluster in a PostgreSQL database."""
 
-    def __init__(
-        self, url: str, *, prefix: str = PREFIX, timeout_s: float = TIMEOUT_S, poll_s: float = POLL_S
-    ) -> None:
+    def __init__(self, url: str, *, prefix: str = PREFIX, timeout_s: float = TIMEOUT_S, poll_s: float = POLL_S) -> None:
         """Connect, and create the tables if necessary.
 
         Args:

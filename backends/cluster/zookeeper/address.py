@@ -67,8 +67,17 @@ def parse_address(url: str) -> ZookeeperAddress:
     parents = _parents(parts.path)
     base = f"{parents[-1] if parents else ''}/{name}"
     hosts = joined(parts.servers)
-    return ZookeeperAddress(f"{parts.scheme}://{hosts}{base}", hosts, parents, base, parts.scheme == "zookeepers",
-                            files, "" if parts.login is None else _login(parts.login), Login(url), auth == "sasl")
+    return ZookeeperAddress(
+        f"{parts.scheme}://{hosts}{base}",
+        hosts,
+        parents,
+        base,
+        parts.scheme == "zookeepers",
+        files,
+        "" if parts.login is None else _login(parts.login),
+        Login(url),
+        auth == "sasl",
+    )
 
 
 def _login(text: str) -> str:
@@ -81,8 +90,9 @@ def _login(text: str) -> str:
 def _parents(path: str) -> tuple[str, ...]:
     names = [unquote(part) for part in path.split("/") if part]
     if len(names) > _PARTS_MAX or not all(_NAME.match(part) for part in names):
-        raise InvalidArgument(f"the path in a ZooKeeper address has at most {_PARTS_MAX} parts of letters, digits "
-                              "and _.:-")
+        raise InvalidArgument(
+            f"the path in a ZooKeeper address has at most {_PARTS_MAX} parts of letters, digits and _.:-"
+        )
     if names[:1] == ["zookeeper"]:
         raise InvalidArgument("/zookeeper is ZooKeeper's own: name another path")
     return tuple("/" + "/".join(names[: n + 1]) for n in range(len(names)))

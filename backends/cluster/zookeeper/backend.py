@@ -93,8 +93,9 @@ class ZookeeperCluster(ClusterBase):
             if count >= NODES_MAX:
                 raise too_many_nodes()
 
-        self._leases.take(self._paths.named(self._paths.members, info.boot_id), pack_info(info), ttl_s, full,
-                          lambda _: True)
+        self._leases.take(
+            self._paths.named(self._paths.members, info.boot_id), pack_info(info), ttl_s, full, lambda _: True
+        )
 
     def _unregister(self, boot_id: str) -> None:
         self._leases.drop(self._paths.named(self._paths.members, boot_id), lambda _: True)
@@ -122,14 +123,16 @@ class ZookeeperCluster(ClusterBase):
             if count >= LOCKS_MAX:
                 raise too_many_locks()
 
-        held = self._leases.take(self._paths.named(self._paths.locks, key), body, ttl_s, full,
-                                 lambda grant: grant.body == body)
+        held = self._leases.take(
+            self._paths.named(self._paths.locks, key), body, ttl_s, full, lambda grant: grant.body == body
+        )
         return None if held is None else LockToken(key, holder, *held)
 
     def _release_lock(self, token: LockToken) -> bool:
         whose = (token.holder.encode(), token.number)
-        return self._leases.drop(self._paths.named(self._paths.locks, token.key),
-                                 lambda grant: (grant.body, grant.number) == whose)
+        return self._leases.drop(
+            self._paths.named(self._paths.locks, token.key), lambda grant: (grant.body, grant.number) == whose
+        )
 
     # Election
 
@@ -255,6 +258,7 @@ def _info_of(name: str, found: Any) -> NodeInfo | None:
 
 
 # Broadcasts as sequential znodes, which subscribers list and senders prune.
+
 
 class Messages:
     """One cluster's broadcasts."""

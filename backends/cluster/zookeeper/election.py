@@ -84,7 +84,10 @@ class Election:
             return False
         grant = None if failure(checked) or isinstance(found, Exception) else read_grant(found)
         ours = grant is not None and (grant.nonce, grant.number, grant.session) == (
-            term.handle, term.number, held.session.id)
+            term.handle,
+            term.number,
+            held.session.id,
+        )
         if not ours or held.session.over:
             self._forget(held)
             return False

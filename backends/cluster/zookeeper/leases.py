@@ -152,8 +152,9 @@ class Leases:
         self._sessions: dict[float, Session] = {}
         self._held: dict[str, Lease] = {}
 
-    def take(self, path: str, body: bytes, ttl_s: float, full: Callable[[int], None],
-             free: Callable[[Grant], bool]) -> tuple[int, float] | None:
+    def take(
+        self, path: str, body: bytes, ttl_s: float, full: Callable[[int], None], free: Callable[[Grant], bool]
+    ) -> tuple[int, float] | None:
         """Hold a znode for `ttl_s` from now. Return its number and trusted TTL, or None if another holds it.
 
         Args:
@@ -240,8 +241,9 @@ class Leases:
             return 0
         return grant.number
 
-    def _create(self, session: Session, path: str, body: bytes, ttl_s: float,
-                before: tuple[Any, str, int]) -> tuple[int, str]:
+    def _create(
+        self, session: Session, path: str, body: bytes, ttl_s: float, before: tuple[Any, str, int]
+    ) -> tuple[int, str]:
         """Create or replace a znode. Return its number or, on failure, 0 and the nonce of any missing grant znode."""
         node, old, kept = before
         lease = Lease(path, secrets.token_hex(16), body, session, _clock.boot_s() + ttl_s, self._end)

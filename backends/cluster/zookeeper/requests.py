@@ -17,8 +17,22 @@ from kazoo.exceptions import (  # type: ignore[import-untyped]  # kazoo has no t
 from callboard.core.errors import ClusterUnavailable
 
 __all__ = [
-    "ANSWERS", "NoNodeError", "NodeExistsError", "NotEmptyError", "Request", "add", "change", "check", "children",
-    "create", "delete", "emptied", "exists", "failure", "get", "sync",
+    "ANSWERS",
+    "NoNodeError",
+    "NodeExistsError",
+    "NotEmptyError",
+    "Request",
+    "add",
+    "change",
+    "check",
+    "children",
+    "create",
+    "delete",
+    "emptied",
+    "exists",
+    "failure",
+    "get",
+    "sync",
 ]
 
 Request: TypeAlias = Callable[[Any], Any]
@@ -26,7 +40,13 @@ Request: TypeAlias = Callable[[Any], Any]
 Watch: TypeAlias = Callable[[object], None]
 
 ANSWERS: tuple[type[Exception], ...] = (
-    NoNodeError, NodeExistsError, BadVersionError, NotEmptyError, RolledBackError, RuntimeInconsistency)
+    NoNodeError,
+    NodeExistsError,
+    BadVersionError,
+    NotEmptyError,
+    RolledBackError,
+    RuntimeInconsistency,
+)
 """Errors that concern znodes rather than the connection."""
 
 

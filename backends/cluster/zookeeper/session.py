@@ -139,8 +139,9 @@ class _Handler(SequentialThreadingHandler):  # type: ignore[misc]  # kazoo has n
 class Session:
     """A session with one ensemble; after its end kazoo begins another with the same client, with another id."""
 
-    def __init__(self, address: ZookeeperAddress, asked_s: float, timeout_s: float,
-                 changed: Callable[[], None] | None = None) -> None:
+    def __init__(
+        self, address: ZookeeperAddress, asked_s: float, timeout_s: float, changed: Callable[[], None] | None = None
+    ) -> None:
         """Create the session without connecting.
 
         Args:
@@ -198,11 +199,17 @@ class Session:
         except SessionExpiredError as error:
             raise SessionOver(f"the session with {self._address.shown} is over", cause=error) from error
         except SessionClosedRequireSaslError as error:
-            raise Refused(f"{self._address.shown} wants users to log in by SASL: add ?auth=sasl to the address, with "
-                          "user and password", cause=error) from error
+            raise Refused(
+                f"{self._address.shown} wants users to log in by SASL: add ?auth=sasl to the address, with "
+                "user and password",
+                cause=error,
+            ) from error
         except (NoAuthError, InvalidACLError, AuthFailedError) as error:
-            raise Refused(f"{self._address.shown} refuses: check user, password and the rights of the nodes there "
-                          f"({type(error).__name__})", cause=error) from error
+            raise Refused(
+                f"{self._address.shown} refuses: check user, password and the rights of the nodes there "
+                f"({type(error).__name__})",
+                cause=error,
+            ) from error
         except (KazooException, client.handler.timeout_exception) as error:
             raise self._unreachable(type(error).__name__) from error
 
@@ -214,8 +221,9 @@ class Session:
         """
         doubted_s = self._client._connection.doubted_s  # noqa: SLF001 - our own handler's
         if _clock.boot_s() - doubted_s < self.granted_s * _DOUBT_SHARE:
-            raise ClusterUnavailable("the session was silent for so long that ZooKeeper may be about to end it; the "
-                                     "next tries will tell")
+            raise ClusterUnavailable(
+                "the session was silent for so long that ZooKeeper may be about to end it; the next tries will tell"
+            )
 
     def send(self, request: Request, done: Callable[[Any], None]) -> None:
         """Send, and do not wait: `done` is called with kazoo's result, from a thread of kazoo's; it must not block."""
@@ -262,15 +270,26 @@ class Session:
             address = self._address = parse_address(address.filed.address)
         handler = _Handler(self._timeout_s / (address.hosts.count(",") + 1))
         client: Any = KazooClient(
-            address.hosts, timeout=self._asked_s, handler=handler, connection_retry=_RETRY, logger=self._reasons,
+            address.hosts,
+            timeout=self._asked_s,
+            handler=handler,
+            connection_retry=_RETRY,
+            logger=self._reasons,
             default_acl=CREATOR_ALL_ACL if address.login else None,
             auth_data=[("digest", address.login)] if address.login and not address.sasl else None,
-            use_ssl=address.tls, ca=address.files.get("ca"), certfile=address.files.get("cert"),
-            keyfile=address.files.get("key"), verify_certs=True, check_hostname=address.tls,
+            use_ssl=address.tls,
+            ca=address.files.get("ca"),
+            certfile=address.files.get("cert"),
+            keyfile=address.files.get("key"),
+            verify_certs=True,
+            check_hostname=address.tls,
         )
         client._connection = _Connection(  # noqa: SLF001 - kazoo has no other way to learn what was granted
-            client, client._connection.retry_sleeper, logger=self._reasons,  # noqa: SLF001 - as above
-            sasl_options=_sasl(address.login) if address.sasl else None)
+            client,
+            client._connection.retry_sleeper,  # noqa: SLF001 - as above
+            logger=self._reasons,
+            sasl_options=_sasl(address.login) if address.sasl else None,
+        )
         client.add_listener(self._state_changed)
         client.start_async()
         self._client = client

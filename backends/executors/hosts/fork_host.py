@@ -48,7 +48,7 @@ if TYPE_CHECKING:
 _FORK_SERVER: Final = "callboard.backends.executors.hosts.fork_server"
 _EFFECT_OF_THREADS: Final = {
     "spawn": "each worker process imports the app again: start these threads in on_child_start, or choose a "
-             "--start-method",
+    "--start-method",
     "fork": "worker processes are forked without these threads, and a job that needs one hangs",
 }
 _STOP_S: Final = 10.0
@@ -65,8 +65,9 @@ _SPARE_FDS: Final = 200
 _ORPHANS_POLL_S: Final = 10.0
 
 
-def start_fork_server(variables: Mapping[str, str],
-                      secrets: Secrets) -> tuple[subprocess.Popen[bytes], socket.socket, int]:
+def start_fork_server(
+    variables: Mapping[str, str], secrets: Secrets
+) -> tuple[subprocess.Popen[bytes], socket.socket, int]:
     """Start the fork server. It is signalled to exit when the calling thread ends.
 
     Returns its process, our end of its socket, and the reading end of its output. Raises OSError, and nothing is left
@@ -83,10 +84,21 @@ def start_fork_server(variables: Mapping[str, str],
         ours.callback(os.close, output)
         its.callback(os.close, its_output)
         process = subprocess.Popen(  # noqa: S603 - our own interpreter, our own module
-            [sys.executable, "-P", "-m", _FORK_SERVER, str(its_sock.fileno()), str(os.getpid()),
-             str(raise_file_limit())],
-            pass_fds=[its_sock.fileno()], stdin=subprocess.DEVNULL, stdout=its_output, stderr=its_output,
-            env=environment, start_new_session=True,
+            [
+                sys.executable,
+                "-P",
+                "-m",
+                _FORK_SERVER,
+                str(its_sock.fileno()),
+                str(os.getpid()),
+                str(raise_file_limit()),
+            ],
+            pass_fds=[its_sock.fileno()],
+            stdin=subprocess.DEVNULL,
+            stdout=its_output,
+            stderr=its_output,
+            env=environment,
+            start_new_session=True,
         )
         ours.pop_all()
     return process, sock, output
@@ -214,8 +226,14 @@ class ForkHost(HostBase):
         ours.setsockopt(socket.SOL_SOCKET, socket.SO_SNDTIMEO, _SEND_TIMEVAL)
         self._channel = FdChannel(ours)
         self._tail = []
-        output = RawOutput(output_fd, self.io_loop, self.clock, self.options.output_lines_per_s,
-                           self.options.output_line_max, self._log_output)
+        output = RawOutput(
+            output_fd,
+            self.io_loop,
+            self.clock,
+            self.options.output_lines_per_s,
+            self.options.output_line_max,
+            self._log_output,
+        )
         self._outputs.append(output)
         output.start()
         self.io_loop.watch(ours.fileno(), self._on_readable)
@@ -279,8 +297,12 @@ class ForkHost(HostBase):
         self._imported.set()
         self._log_event("template.started", start_method=method)
         if threads:
-            self._log_event("template.threads", threads=len(threads) + 1,
-                            names=", ".join(sorted(set(threads)))[:WHY_MAX], effect=_EFFECT_OF_THREADS[method])
+            self._log_event(
+                "template.threads",
+                threads=len(threads) + 1,
+                names=", ".join(sorted(set(threads)))[:WHY_MAX],
+                effect=_EFFECT_OF_THREADS[method],
+            )
         self._tend()
 
     def _answered(self, ident: int) -> None:
@@ -425,6 +447,7 @@ def _wait_or_kill(process: subprocess.Popen[bytes], timeout_s: float) -> None:
 
 # The file descriptors of a worker process: each takes five of those that its node may have open.
 
+
 def open_files() -> ProcessFiles:
     """Open a worker process's socket, shared memory and pipes. On OSError, nothing is left open."""
     with ExitStack() as opened:
@@ -458,6 +481,7 @@ def _check_room(fd: int) -> None:
 
 # The node's side of a guard (guard.py): an unloaded fork server that only watches its one worker process.
 
+
 class Guard:
     """One guard process. Except for `wait`, call its methods in the I/O thread, or after that has ended.
 
@@ -465,8 +489,15 @@ class Guard:
         link: The link to the guarded worker process.
     """
 
-    def __init__(self, process: subprocess.Popen[bytes], channel: FdChannel, outputs: Sequence[RawOutput],
-                 link: ProcessLink, io_loop: IoLoop, clock: Clock) -> None:
+    def __init__(
+        self,
+        process: subprocess.Popen[bytes],
+        channel: FdChannel,
+        outputs: Sequence[RawOutput],
+        link: ProcessLink,
+        io_loop: IoLoop,
+        clock: Clock,
+    ) -> None:
         """Take over these resources from the fork server."""
         self.link = link
         self._process = process
@@ -478,6 +509,7 @@ class Guard:
 
     def watch(self, exited: Callable[[int], None], gone: Callable[[int], None]) -> None:
         """Call `exited` with the process's status once all that it started is dead too; `gone` with the guard's own."""
+
         def on_readable() -> None:
             frames = self._channel.arrived()
             for message in frames or ():

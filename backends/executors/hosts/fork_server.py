@@ -231,7 +231,12 @@ class ForkServer:
 
         process = subprocess.Popen(
             [sys.executable, "-P", "-m", "callboard.backends.executors.hosts.spawned"],
-            stdin=subprocess.PIPE, stdout=fds[2], stderr=fds[3], pass_fds=fds, cwd=self._folder, start_new_session=True,
+            stdin=subprocess.PIPE,
+            stdout=fds[2],
+            stderr=fds[3],
+            pass_fds=fds,
+            cwd=self._folder,
+            start_new_session=True,
         )
         if process.stdin is not None:
             with contextlib.suppress(BrokenPipeError), process.stdin:

@@ -19,8 +19,9 @@ if TYPE_CHECKING:
     from callboard.backends.interpreter.inherited_connections import Inherited
 
 
-def run_worker_process(fds: list[int], ident: int, settings: ProcessSettings, output: Output, fork_server: int,
-                       inherited: Inherited) -> None:
+def run_worker_process(
+    fds: list[int], ident: int, settings: ProcessSettings, output: Output, fork_server: int, inherited: Inherited
+) -> None:
     """Run as a worker process until it exits. Never returns.
 
     Args:

@@ -93,8 +93,12 @@ class HostBase:
     @property
     def source(self) -> list[object]:
         """The fields of an `AppSource`, for a process that prepares the app."""
-        return [list(self.app), [folder for folder in sys.path if folder], dict(self.options.secrets),
-                list(self.options.disabled_patches)]
+        return [
+            list(self.app),
+            [folder for folder in sys.path if folder],
+            dict(self.options.secrets),
+            list(self.options.disabled_patches),
+        ]
 
     def _launch(self) -> None:
         """Start the app's import, and set `_imported` when it ends. Runs in the I/O thread."""

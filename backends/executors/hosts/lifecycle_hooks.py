@@ -68,12 +68,19 @@ def start_node(wait: Wait, *, is_first: bool = True, skipped: Container[str] = (
             # A repeated hook that starts a server finds its first run on the port.
             if is_first or not (isinstance(error.__cause__, OSError) and error.__cause__.errno == errno.EADDRINUSE):
                 raise
-            warnings.append(f"{error} in a spawned worker process, whose jobs lack what the rest of that hook sets up: "
-                            "start servers in a separate hook, with @callboard.on_node_start(once=True)")
+            warnings.append(
+                f"{error} in a spawned worker process, whose jobs lack what the rest of that hook sets up: "
+                "start servers in a separate hook, with @callboard.on_node_start(once=True)"
+            )
         if once is None:
             started[name] = set(threading.enumerate()) - before
-    return NodeStart(warnings, {name: sorted({thread.name for thread in threads if _does_app_work(thread)})
-                                for name, threads in started.items()})
+    return NodeStart(
+        warnings,
+        {
+            name: sorted({thread.name for thread in threads if _does_app_work(thread)})
+            for name, threads in started.items()
+        },
+    )
 
 
 def _named_node_hooks() -> Iterator[tuple[str, NodeStartHook]]:
@@ -86,18 +93,23 @@ def _named_node_hooks() -> Iterator[tuple[str, NodeStartHook]]:
 
 def _does_app_work(thread: threading.Thread) -> bool:
     """Return False for a thread that has ended, and for those that merely loading data leaves behind."""
-    return (thread.is_alive() and not thread.name.startswith(_HELPER_THREADS)
-            and type(thread).__module__ != "tqdm._monitor")
+    return (
+        thread.is_alive() and not thread.name.startswith(_HELPER_THREADS) and type(thread).__module__ != "tqdm._monitor"
+    )
 
 
 def warning_for_unmarked(hook: str, threads: Sequence[str]) -> str:
     """Say what spawned worker processes do with a hook that has no `once=`, and what to write."""
     if threads:
-        return (f"the on_node_start hook {hook} has left threads running ({first_names(threads, _THREADS_SHOWN)}), so "
-                "it runs only once, and jobs lack what it loads or connects. If that is right, write "
-                "@callboard.on_node_start(once=True); if jobs need it, once=False runs it in each worker process")
-    return (f"the on_node_start hook {hook} runs again in each worker process, as those are spawned. If jobs need what "
-            "it loads, write @callboard.on_node_start(once=False); if it pushes or sends something, once=True")
+        return (
+            f"the on_node_start hook {hook} has left threads running ({first_names(threads, _THREADS_SHOWN)}), so "
+            "it runs only once, and jobs lack what it loads or connects. If that is right, write "
+            "@callboard.on_node_start(once=True); if jobs need it, once=False runs it in each worker process"
+        )
+    return (
+        f"the on_node_start hook {hook} runs again in each worker process, as those are spawned. If jobs need what "
+        "it loads, write @callboard.on_node_start(once=False); if it pushes or sends something, once=True"
+    )
 
 
 def start_child(wait: Wait, limit_s: float | None) -> None:

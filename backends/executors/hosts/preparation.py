@@ -59,8 +59,9 @@ def prepare_app(source: AppSource, output: Output, *, is_first: bool) -> Prepare
     warnings, unmarked_hooks = start_node(AsyncRunner().run, is_first=is_first, skipped=source.skipped_hooks)
     error = import_django_urls()  # after the hooks, one of which may set Django up
     if error is not None and is_first:
-        warnings.append(f"Django's URLs can't be imported, so tasks that only they import are unknown: "
-                        f"{in_a_line(error)}")
+        warnings.append(
+            f"Django's URLs can't be imported, so tasks that only they import are unknown: {in_a_line(error)}"
+        )
     load_asyncio(registry)
     surroundings.watch_loaded()
     specs = registry.specs()

@@ -37,7 +37,6 @@ if TYPE_CHECKING:
     from callboard.backends.executors.worker_process.base import ProcessSettings
     from callboard.core.ports import Clock
 
-
     OnOutput = Callable[[str, list[str], int], None]
 
 _IMPORTS_MAX: Final = max(2, os.cpu_count() or 1)
@@ -157,6 +156,7 @@ class SpawnHost(HostBase):
 
     def _await(self, process: SpawnedProcess) -> None:
         """Start a thread that waits for a worker process's exit, as not every system has pidfds."""
+
         def wait() -> None:
             status = process.process.wait()
             if process.link is not None:
@@ -305,9 +305,16 @@ class SpawnedProcess:
     def _read_output(self, host: HostBase) -> None:
         for name, pipe in (("stdout", self.process.stdout), ("stderr", self.process.stderr)):
             if pipe is not None:
-                self.outputs.append(ThreadedOutput(os.dup(pipe.fileno()), host.io_loop, host.clock,
-                                                   host.options.output_lines_per_s, host.options.output_line_max,
-                                                   partial(self._on_output, name)))
+                self.outputs.append(
+                    ThreadedOutput(
+                        os.dup(pipe.fileno()),
+                        host.io_loop,
+                        host.clock,
+                        host.options.output_lines_per_s,
+                        host.options.output_line_max,
+                        partial(self._on_output, name),
+                    )
+                )
                 pipe.close()
                 self.outputs[-1].start()
 

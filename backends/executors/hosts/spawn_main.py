@@ -29,6 +29,7 @@ if TYPE_CHECKING:
 
 def _one_frame(take: Callable[[int], bytes]) -> list[Any]:
     """Read exactly one frame, leaving later bytes for another reader."""
+
     def exactly(count: int) -> bytes:
         data = b""
         while len(data) < count:
@@ -64,6 +65,7 @@ def _prepare(sock: socket.socket, source: AppSource, output: Output, *, is_first
 
 def _settings(sock: socket.socket) -> ProcessSettings:
     """Wait until this process is wanted as a worker process."""
+
     def take(count: int) -> bytes:
         try:
             return sock.recv(count)

@@ -140,7 +140,11 @@ class ProcessLink:
         self._pipes = {"stdout": files.stdout, "stderr": files.stderr}
 
     def read_output(
-        self, clock: Clock, lines_per_s: int, line_max: int, on_output: Callable[[str, list[str], int], None],
+        self,
+        clock: Clock,
+        lines_per_s: int,
+        line_max: int,
+        on_output: Callable[[str, list[str], int], None],
     ) -> None:
         """Begin to read the worker process's descriptors 1 and 2."""
         for name, fd in self._pipes.items():
@@ -184,5 +188,8 @@ class ProcessLink:
 
 def extras_among(links: Iterable[ProcessLink]) -> dict[ProcessLink, Extra]:
     """Return the extra processes that are starting or accept jobs, each with its state."""
-    return {link: Extra(link.ready, link.work.taken, link.work.alone) for link in links
-            if link.is_extra and not (link.draining or link.killed_for)}
+    return {
+        link: Extra(link.ready, link.work.taken, link.work.alone)
+        for link in links
+        if link.is_extra and not (link.draining or link.killed_for)
+    }

@@ -107,7 +107,11 @@ class PendingJobs:
         return [job.losses for job, _ in self._suspects if job.losses]
 
     def groups(
-        self, expected: Callable[[str], float | None], *, suspect: bool, has_extra: bool,
+        self,
+        expected: Callable[[str], float | None],
+        *,
+        suspect: bool,
+        has_extra: bool,
     ) -> Iterator[tuple[float, Need, int]]:
         """Yield groups of placeable jobs in order. `placement.place` consumes only as many as it needs.
 

@@ -146,9 +146,11 @@ class ProcessPool:
         with self.lock:
             return tuple(
                 RunningJob(job.token, job.id, job.name, link.pid, start_s, entry.number in begun)
-                for link in self.processes.links if not link.dead
+                for link in self.processes.links
+                if not link.dead
                 for begun in (link.work.begun(),)
-                for entry, start_s in link.work.runs() for job in (entry.job,)
+                for entry, start_s in link.work.runs()
+                for job in (entry.job,)
             )
 
     def abandon(self) -> int:

@@ -131,11 +131,17 @@ class PoolContext:
     def attend(self, link: ProcessLink) -> None:
         """Schedule a poll of a busy process, unless it reports every outcome and a timely check is scheduled."""
         limit = link.polls.limit
-        covered = limit is not None and limit.call is not None and (
-            limit.due_s <= self.host.clock.boot_s() + link.polls.shortest_s)
+        covered = (
+            limit is not None
+            and limit.call is not None
+            and (limit.due_s <= self.host.clock.boot_s() + link.polls.shortest_s)
+        )
         has_queue = link.work.held > link.work.slots
-        if not covered or self.prefers_polls(link) or (
-                has_queue and (link.polls.relies or not link.polls.watches_queue)):
+        if (
+            not covered
+            or self.prefers_polls(link)
+            or (has_queue and (link.polls.relies or not link.polls.watches_queue))
+        ):
             self.poll_soon(link)
 
     def prefers_polls(self, link: ProcessLink) -> bool:
@@ -177,7 +183,11 @@ class PoolContext:
         self._poll(links)
 
     def log_event(
-        self, event: str, link: ProcessLink | None, token: Token | None = None, **fields: str | float | None,
+        self,
+        event: str,
+        link: ProcessLink | None,
+        token: Token | None = None,
+        **fields: str | float | None,
     ) -> None:
         """Queue an event for delivery."""
         self.queue_event(ChildEvent(event, link.pid if link else self.host.fork_server_pid, token, dict(fields)))
@@ -203,8 +213,11 @@ class PoolContext:
         with self.lock:
             completed, self.jobs.completed = self.jobs.completed, []
             others, self.jobs.others = self.jobs.others, []
-            events = ([self._pending_events.popleft() for _ in range(len(self._pending_events))]
-                      if self._pending_events else [])
+            events = (
+                [self._pending_events.popleft() for _ in range(len(self._pending_events))]
+                if self._pending_events
+                else []
+            )
             reserved, self.jobs.reserved = self.jobs.reserved, []
             self._delivering = True
         try:

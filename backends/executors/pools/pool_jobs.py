@@ -97,8 +97,15 @@ class PoolJobs:
         Return that process and the job's time limit, or None if this fast path does not apply and nothing was done.
         """
         job, bodies = assigned
-        if (len(bodies) > 1 or self.holding or self._pending or self._withheld or job.careful or job.error is not None
-                or len(job.body) > FRAME_MAX_BYTES):
+        if (
+            len(bodies) > 1
+            or self.holding
+            or self._pending
+            or self._withheld
+            or job.careful
+            or job.error is not None
+            or len(job.body) > FRAME_MAX_BYTES
+        ):
             return None
         for link in links:
             if not link.work.held and not link.work.kept and link.work.slots > 0 and link.accepts_jobs:
@@ -174,7 +181,10 @@ class PoolJobs:
         return self._pending.losses()
 
     def admit(
-        self, tokens: Iterable[Token], refused: Iterable[Token], links: Iterable[ProcessLink],
+        self,
+        tokens: Iterable[Token],
+        refused: Iterable[Token],
+        links: Iterable[ProcessLink],
     ) -> list[tuple[ProcessLink, float]]:
         """Start `careful` jobs and release refused ones, ignoring any without a reservation. Return as `place` does."""
         keepers = {token: link for link in links for token in link.work.kept}
@@ -203,15 +213,21 @@ class PoolJobs:
         (epoch, seq), completed, cancelled = span.token, EndKind.COMPLETED, link.work.cancelled
         for offset, (reported_s, result) in enumerate(link.memory.results(span.number, span.jobs)):
             token, duration_s = Token(epoch, seq + offset), reported_s if 0.0 <= reported_s < math.inf else 0.0
-            self.others.append(RunEnd(token, EndKind.CANCELLED, duration_s=duration_s)
-                               if span.number + offset in cancelled
-                               else RunEnd(token, completed, duration_s=duration_s, result=result))
+            self.others.append(
+                RunEnd(token, EndKind.CANCELLED, duration_s=duration_s)
+                if span.number + offset in cancelled
+                else RunEnd(token, completed, duration_s=duration_s, result=result)
+            )
 
     def _passed(self, link: ProcessLink, passed: Sequence[Span]) -> None:
         """Handle revoked jobs that the worker process has skipped. Most were requeued long before."""
         held = [span for span in passed if not span.piece.taken_back]
-        cancelled = [entry.token for index in link.work.cancelled for span in held
-                     if 0 <= index - span.number < span.jobs and (entry := link.work.jobs.one(index)) is not None]
+        cancelled = [
+            entry.token
+            for index in link.work.cancelled
+            for span in held
+            if 0 <= index - span.number < span.jobs and (entry := link.work.jobs.one(index)) is not None
+        ]
         for span in passed:
             link.work.forget(span)
         self.accept_again([span.assigned for span in held], cancelled)
@@ -231,7 +247,14 @@ class PoolJobs:
         """Record an outcome that a worker process reported, and return its effective kind. Raises CodecError."""
         match message:
             case [
-                int(index), int(kind), error, bool(permanent), retry_after_s, snooze_s, float(duration_s), result,
+                int(index),
+                int(kind),
+                error,
+                bool(permanent),
+                retry_after_s,
+                snooze_s,
+                float(duration_s),
+                result,
                 state,
             ] if EndKind.COMPLETED <= kind <= EndKind.ASLEEP:
                 entry = link.work.jobs.one(index)
@@ -245,8 +268,17 @@ class PoolJobs:
                 if cancelled:
                     end = RunEnd(entry.token, EndKind.CANCELLED, duration_s=duration_s, state=_state(state))
                 else:
-                    end = RunEnd(entry.token, EndKind(kind), _record(error), permanent, _seconds(retry_after_s),
-                                 _seconds(snooze_s), duration_s, _result(result), _state(state))
+                    end = RunEnd(
+                        entry.token,
+                        EndKind(kind),
+                        _record(error),
+                        permanent,
+                        _seconds(retry_after_s),
+                        _seconds(snooze_s),
+                        duration_s,
+                        _result(result),
+                        _state(state),
+                    )
                 self.others.append(end)
                 return None if end.kind is EndKind.CANCELLED and not cancelled else end.kind  # a Discard left nothing
             case _:
@@ -270,7 +302,9 @@ class PoolJobs:
         entries = {entry.number: entry for entry in link.work.jobs.each()}
         starts = {entry.number: start_s for entry, start_s in link.work.runs()}
         verdict = death_outcomes(
-            link.work.states(), overran=link.work.overran, cancelled=link.work.cancelled,
+            link.work.states(),
+            overran=link.work.overran,
+            cancelled=link.work.cancelled,
             interrupted=link.killed_for == "stop" or (maybe_stop and self.holding),
             displaced=link.killed_for == "cancel",
         )
@@ -329,16 +363,21 @@ class PoolJobs:
     def withdraw(self, tokens: frozenset[Token], links: Iterable[ProcessLink]) -> None:
         """End those of these jobs as NOT_STARTED that wait; the others that wait keep their order."""
         self._withdrawn = tokens  # kept: where there is no barrier, a worker process returns its jobs later
-        self.accept_again([*(assigned for link in links if not link.dead for assigned in link.work.take_back()),
-                           *self._pending.clear()])
+        self.accept_again(
+            [
+                *(assigned for link in links if not link.dead for assigned in link.work.take_back()),
+                *self._pending.clear(),
+            ]
+        )
 
     def _without_withdrawn(self, ranges: Sequence[AssignedRange]) -> list[AssignedRange]:
         kept: list[AssignedRange] = []
         for assigned in ranges:
             named = assigned.tokens.among(self._withdrawn)
             self.others += [RunEnd(token, EndKind.NOT_STARTED) for token in sorted(named)]
-            kept += (ranges_of(job for job in assigned.each() if job.token not in self._withdrawn) if named
-                     else [assigned])
+            kept += (
+                ranges_of(job for job in assigned.each() if job.token not in self._withdrawn) if named else [assigned]
+            )
         return kept
 
     def drop(self) -> int:
@@ -362,7 +401,8 @@ def _death_error(kind: EndKind, how: str, limit_s: float, steps: str, stack: str
     where = f", in step {steps}" if steps else ""
     return {
         EndKind.TIMED_OUT: error_record(
-            "Timeout", f"the job ran longer than its timeout of {limit_s:g} s and its process was killed{where}"),
+            "Timeout", f"the job ran longer than its timeout of {limit_s:g} s and its process was killed{where}"
+        ),
         EndKind.CHILD_DIED: error_record("ChildDied", f"the job's process {how}{where}", stack),
         EndKind.NEIGHBOUR_DIED: error_record("ChildDied", f"the process that it shared with other jobs {how}", stack),
         EndKind.DISPLACED: error_record("ChildDied", "its process was killed to stop another job"),

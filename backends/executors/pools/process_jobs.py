@@ -135,8 +135,11 @@ class ProcessJobs:
 
     def each(self) -> list[Span]:
         """Return each job that was not revoked, in order."""
-        return in_order(Span(piece.first & ~MASK | at, piece) for at, piece in enumerate(self._pieces)
-                        if piece is not None and not piece.taken_back)
+        return in_order(
+            Span(piece.first & ~MASK | at, piece)
+            for at, piece in enumerate(self._pieces)
+            if piece is not None and not piece.taken_back
+        )
 
     def find(self, token: Token) -> Span | None:
         """Return the job with this token, or None if it is absent or revoked."""

@@ -93,8 +93,13 @@ class MemoryWatch:
         elif block is None and (lift := block_allocations(pid)) is not None:
             used = max(used, used_bytes(pid))  # it has run on meanwhile
             self._blocks[pid] = _Block(used + max(_MARGIN_MIN_BYTES, self._limit_bytes // 4), lift)
-            self._context.log_event("child.memory_limit", self._link, of_pid=pid, used_mb=used // MIB,
-                                    child_memory_max_mb=self._limit_bytes // MIB)
+            self._context.log_event(
+                "child.memory_limit",
+                self._link,
+                of_pid=pid,
+                used_mb=used // MIB,
+                child_memory_max_mb=self._limit_bytes // MIB,
+            )
             self._context.host.io_loop.call(self._context.deliver)
         elif block is None or used > block.kill_at_bytes:
             self._kill(self._link, f"{OVER_MEMORY} {self._limit_bytes // MIB:,} MiB (child_memory_max_mb)")

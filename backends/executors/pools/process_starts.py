@@ -73,6 +73,11 @@ class ProcessStarts:
                 self._kill(link, "stop")
             elif min(waited_s, now_s - self._logged_s) >= PROGRESS_S:
                 self._logged_s = now_s
-                context.log_event("child.starting", link, processes=len(starting), waited_s=round(waited_s),
-                                  timeout_s=host.options.start_timeout_s)
+                context.log_event(
+                    "child.starting",
+                    link,
+                    processes=len(starting),
+                    waited_s=round(waited_s),
+                    timeout_s=host.options.start_timeout_s,
+                )
                 host.io_loop.call(context.deliver)

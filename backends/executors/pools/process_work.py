@@ -205,9 +205,13 @@ class ProcessWork:
     def runs(self) -> list[tuple[Span, float]]:
         """Return the running jobs with their start times."""
         ring_buffer, one = self._memory.ring_buffer, self.jobs.one
-        return [(entry, start_s) for index, start_s in self._memory.running(self._slots_ever)
-                if ring_buffer[index & MASK] not in _OVER and (entry := one(index)) is not None
-                and not entry.piece.taken_back]
+        return [
+            (entry, start_s)
+            for index, start_s in self._memory.running(self._slots_ever)
+            if ring_buffer[index & MASK] not in _OVER
+            and (entry := one(index)) is not None
+            and not entry.piece.taken_back
+        ]
 
     def extensions_s(self) -> dict[int, float]:
         """Return the time that steps have added to their jobs' time limits, by index."""

@@ -42,11 +42,23 @@ _STOP_ACK_S: Final = 1.0
 _RSS_EVERY_S: Final = 1.0
 _FEW_JOBS: Final = 100
 _TEXT_MAX: Final = 40_000  # a line of 8,192 bytes, each of them escaped
-_FROM_PROCESSES: Final = frozenset({
-    "child.import_failed", "template.warning",
-    "child.hook_failed", "job.hook_failed", "job.left_behind", "job.output", "job.output_dropped", "job.progress",
-    "job.result_lost", "job.retry_after_failed", "job.step_failed", "job.usage", "job.warning",
-})
+_FROM_PROCESSES: Final = frozenset(
+    {
+        "child.import_failed",
+        "template.warning",
+        "child.hook_failed",
+        "job.hook_failed",
+        "job.left_behind",
+        "job.output",
+        "job.output_dropped",
+        "job.progress",
+        "job.result_lost",
+        "job.retry_after_failed",
+        "job.step_failed",
+        "job.usage",
+        "job.warning",
+    }
+)
 
 
 class WorkerProcesses:
@@ -233,9 +245,15 @@ class WorkerProcesses:
         marker = new_marker(link.memory)
         for output in link.outputs:
             output.marker = marker
-        settings = ProcessSettings(context.host.kind, link.work.slots,
-                                   options.output_lines_per_s, options.output_line_max, self.starts.deadline_s(link),
-                                   link.start.slot, link.standby_for is not None and not self._single)
+        settings = ProcessSettings(
+            context.host.kind,
+            link.work.slots,
+            options.output_lines_per_s,
+            options.output_line_max,
+            self.starts.deadline_s(link),
+            link.start.slot,
+            link.standby_for is not None and not self._single,
+        )
         context.host.fork(link, settings)
 
     def _flush(self, link: ProcessLink) -> None:
@@ -478,8 +496,9 @@ class WorkerProcesses:
                 return
             if host.kind == "asyncio" and not interrupted:
                 host.signal(link, SOFT_SIGNAL)
-                host.io_loop.later(host.clock.boot_s() + _INTERRUPTED_S,
-                                   lambda: self._kill_unresponsive(link, interrupted=True))
+                host.io_loop.later(
+                    host.clock.boot_s() + _INTERRUPTED_S, lambda: self._kill_unresponsive(link, interrupted=True)
+                )
                 return
             blocker = link.memory.words[BLOCKER]
             if link.work.jobs.one(blocker) is not None:
@@ -535,8 +554,13 @@ class WorkerProcesses:
         if grown_bytes <= self._context.host.options.rss_max_bytes:
             return is_full
         if link.work.ended <= _FEW_JOBS:
-            self._context.log_event("child.recycled_early", link, jobs=link.work.ended, grown_mb=grown_bytes // MIB,
-                                    remedy="load models and caches in on_child_start, or raise --recycle-rss-mb")
+            self._context.log_event(
+                "child.recycled_early",
+                link,
+                jobs=link.work.ended,
+                grown_mb=grown_bytes // MIB,
+                remedy="load models and caches in on_child_start, or raise --recycle-rss-mb",
+            )
         return True
 
 

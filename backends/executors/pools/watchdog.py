@@ -49,8 +49,11 @@ class Watchdog:
         context = self._context
         now_s, is_shared = context.host.clock.boot_s(), context.host.kind != "process"
         with context.lock:
-            due = [(link, link.work.runs()) for link in self._processes.links
-                   if link.work.held and link.usage.due_s <= now_s]
+            due = [
+                (link, link.work.runs())
+                for link in self._processes.links
+                if link.work.held and link.usage.due_s <= now_s
+            ]
         events = [event for link, runs in due for event in link.usage.read(link.pid, runs, now_s, is_shared=is_shared)]
         for event in events:
             context.queue_event(event)
@@ -83,8 +86,13 @@ class Watchdog:
         late = any(start_s + entry.piece.timeout_s <= now_s for entry, start_s in runs)
         extra_s = link.work.extensions_s() if late else {}
         decision = overruns(
-            (Run(entry.number, start_s, entry.piece.timeout_s + extra_s.get(entry.number, 0.0))
-             for entry, start_s in runs), link.work.warned, now_s, context.host.options.kill_grace_s,
+            (
+                Run(entry.number, start_s, entry.piece.timeout_s + extra_s.get(entry.number, 0.0))
+                for entry, start_s in runs
+            ),
+            link.work.warned,
+            now_s,
+            context.host.options.kill_grace_s,
         )
         for index in decision.soft:
             self._warn(link, index, now_s)

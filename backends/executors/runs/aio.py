@@ -93,8 +93,9 @@ class AsyncRunner:
     @property
     def is_waiting(self) -> bool:
         """True if the job awaits something, and its own code is not executing. For a signal handler in its thread."""
-        return self._task is not None and (sys.modules["asyncio"].current_task(self._task.get_loop()) is None
-                                           or job_here() is not self._job)
+        return self._task is not None and (
+            sys.modules["asyncio"].current_task(self._task.get_loop()) is None or job_here() is not self._job
+        )
 
     def cancel(self, message: str) -> bool:
         """Stop what is awaited with a TimeLimitExceeded, from any thread. Return False if nothing is."""

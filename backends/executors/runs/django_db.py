@@ -74,8 +74,10 @@ def _notice_death(connection: Any, **_: object) -> None:
     if connection.vendor != "postgresql" or connection.pg_version < _CHECKS_SINCE:
         return
     with suppress(sys.modules["django.db"].DatabaseError), connection.cursor() as cursor:
-        cursor.execute("SELECT set_config(name, %s, false) FROM pg_settings WHERE name = %s AND setting = '0'",
-                       [_CHECK_EVERY, "client_connection_check_interval"])
+        cursor.execute(
+            "SELECT set_config(name, %s, false) FROM pg_settings WHERE name = %s AND setting = '0'",
+            [_CHECK_EVERY, "client_connection_check_interval"],
+        )
 
 
 def _begin_request() -> None:

@@ -29,8 +29,9 @@ class Wait(Protocol):
 class Around:
     """A wrapper that runs jobs within the hooks' context managers, the first one outermost."""
 
-    def __init__(self, functions: Sequence[Callable[..., Any]],
-                 leave_fork: Callable[[BaseException | None], None]) -> None:
+    def __init__(
+        self, functions: Sequence[Callable[..., Any]], leave_fork: Callable[[BaseException | None], None]
+    ) -> None:
         """Store the hooks. `leave_fork` ends a process forked by the job, so that it does not exit them again."""
         self._functions = functions
         self._leave_fork = leave_fork
@@ -115,9 +116,11 @@ class _Manager:
             raise
         self.is_async = hasattr(self._manager, "__aenter__")
         if not self.is_async and not hasattr(self._manager, "__enter__"):
-            misfit = InvalidArgument(f"the around_job hook {name_of_hook(function)} returned "
-                                    f"{type(self._manager).__name__}, not a context manager: it needs one yield, where "
-                                     "the job runs")
+            misfit = InvalidArgument(
+                f"the around_job hook {name_of_hook(function)} returned "
+                f"{type(self._manager).__name__}, not a context manager: it needs one yield, where "
+                "the job runs"
+            )
             self._blame(misfit)
             raise misfit
 
@@ -128,8 +131,9 @@ class _Manager:
             self._blame(error)
             raise
 
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None,
-                 trace: TracebackType | None) -> Any:
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> Any:
         try:
             return self._manager.__exit__(kind, error, trace)
         except BaseException as raised:
@@ -143,8 +147,9 @@ class _Manager:
             self._blame(error)
             raise
 
-    async def __aexit__(self, kind: type[BaseException] | None, error: BaseException | None,
-                        trace: TracebackType | None) -> Any:
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> Any:
         try:
             return await self._manager.__aexit__(kind, error, trace)
         except BaseException as raised:
@@ -175,6 +180,7 @@ class _Blocking:
             if variable.get(None) is not value:
                 variable.set(value)
 
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None,
-                 trace: TracebackType | None) -> Any:
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> Any:
         return self._wait(self._manager.__aexit__(kind, error, trace), self._context)

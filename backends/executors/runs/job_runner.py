@@ -51,9 +51,18 @@ if TYPE_CHECKING:
 
 engine: Final = providers.engine()
 _PACKAGE: Final = __file__.rpartition("/backends/")[0]
-_OURS: Final = tuple(f"{_PACKAGE}/{path}" for path in (
-    "backends/executors/", "backends/durable/", "backends/interpreter/", "core/definitions/definition.py", "testing/",
-    "celery", "django/task_jobs.py"))
+_OURS: Final = tuple(
+    f"{_PACKAGE}/{path}"
+    for path in (
+        "backends/executors/",
+        "backends/durable/",
+        "backends/interpreter/",
+        "core/definitions/definition.py",
+        "testing/",
+        "celery",
+        "django/task_jobs.py",
+    )
+)
 """Files whose frames only lead to a job's own code."""
 _LAZY: Final = (GeneratorType, AsyncGeneratorType, map, filter)
 """Lazy iterators, which run nothing until they are consumed."""
@@ -148,10 +157,21 @@ class Run(Execution):
             batch.runs.progress(token, fields)
 
         context = JobContext(
-            id_after(job.id, self.index - batch.first), token, batch.definition.name, job.queue, job.attempt,
-            job.losses, batch.timeout_s, self.started_ns / NS + batch.timeout_s, options.get("headers", {}),
-            RunParts(self, report), options.get("tags", ()), engine.prepare_run(is_new=self._is_new),
-            options.get("tenant"), job.at_most_once, options.get("serial"),
+            id_after(job.id, self.index - batch.first),
+            token,
+            batch.definition.name,
+            job.queue,
+            job.attempt,
+            job.losses,
+            batch.timeout_s,
+            self.started_ns / NS + batch.timeout_s,
+            options.get("headers", {}),
+            RunParts(self, report),
+            options.get("tags", ()),
+            engine.prepare_run(is_new=self._is_new),
+            options.get("tenant"),
+            job.at_most_once,
+            options.get("serial"),
         )
         first: JobContext = vars(self).setdefault("made", context)
         return first
@@ -218,8 +238,9 @@ class Run(Execution):
         self.leftovers.programs.kill(only_awaited=True)
         pids, tasks = self.leftovers.programs.left, [task for task in self.leftovers.tasks if not task.done()]
         if pids or tasks:
-            engine.steps_of_run(self.context).add_warning("left_running", self.definition.name,
-                                                          left_running("the job", pids, len(tasks)))
+            engine.steps_of_run(self.context).add_warning(
+                "left_running", self.definition.name, left_running("the job", pids, len(tasks))
+            )
 
     def before_program(self) -> None:
         """See `Execution`."""
@@ -313,8 +334,16 @@ class Run(Execution):
             if steps is not None or self._is_cancelled or self.is_strict:
                 raise self.stopped
             # Programs catch the timeout of a plain job to return what they have so far.
-            self.log_event("job.warning", {"code": "timeout_ignored", "subject": self.definition.name, "message": (
-                "the job went on after its timeout, and counts as completed (with strict=True it times out)")})
+            self.log_event(
+                "job.warning",
+                {
+                    "code": "timeout_ignored",
+                    "subject": self.definition.name,
+                    "message": (
+                        "the job went on after its timeout, and counts as completed (with strict=True it times out)"
+                    ),
+                },
+            )
         if steps is None:
             return None
         steps.check_going()
@@ -394,8 +423,10 @@ class Run(Execution):
     def keep_small(self, value: object) -> bytes | None:
         """Encode the result without using the store. Return the bytes if they must go to `keep_large`."""
         if isinstance(value, _LAZY):
-            raise PermanentError(f"it returned a {type(value).__name__}, which was never iterated: collect what it "
-                                 "yields, and return that")
+            raise PermanentError(
+                f"it returned a {type(value).__name__}, which was never iterated: collect what it "
+                "yields, and return that"
+            )
         batch = self.batch
         if value is None or not batch.job.keeps_result or batch.job.step != _HANDLE or self.result is not None:
             return None
@@ -424,8 +455,12 @@ class Run(Execution):
             self._not_kept(error)
         if self._why_lost:
             with suppress(Exception):  # the work is done, and the result has the reason too
-                engine.store_warning(self.context, "result_lost", "the job completed, but its result was not kept "
-                                     f"(if nobody reads it, set result_ttl=0): {self._why_lost}")
+                engine.store_warning(
+                    self.context,
+                    "result_lost",
+                    "the job completed, but its result was not kept "
+                    f"(if nobody reads it, set result_ttl=0): {self._why_lost}",
+                )
 
     def _not_kept(self, error: Exception) -> None:
         """Handle a result that can't be stored.
@@ -434,11 +469,15 @@ class Run(Execution):
         read; a reader gets the error.
         """
         if isinstance(error, Unserialisable) and self.definition.annotations.returned is None:
-            error = Unserialisable(f"{error.message}, or annotate the function with the type that it returns",
-                                   cause=error)
+            error = Unserialisable(
+                f"{error.message}, or annotate the function with the type that it returns", cause=error
+            )
         if is_member(self.job.id):
-            raise PermanentError("its work was done, but its result can't be stored for its workflow, and a retry "
-                                 f"does the work again: {in_a_line(error)}", cause=error) from error
+            raise PermanentError(
+                "its work was done, but its result can't be stored for its workflow, and a retry "
+                f"does the work again: {in_a_line(error)}",
+                cause=error,
+            ) from error
         self.result, self._why_lost = lost_result(error), in_a_line(error)
         self.log_event("job.result_lost", {"error": in_a_line(error)})
 
@@ -482,8 +521,19 @@ class Batch:
         start_by_ns: The time at which the jobs expire, if they do.
     """
 
-    __slots__ = ("_names", "_required", "definition", "first", "function", "job", "known", "runs", "spent_ns",
-                 "start_by_ns", "timeout_s")
+    __slots__ = (
+        "_names",
+        "_required",
+        "definition",
+        "first",
+        "function",
+        "job",
+        "known",
+        "runs",
+        "spent_ns",
+        "start_by_ns",
+        "timeout_s",
+    )
     spent_ns: list[int]
 
     def __init__(self, runs: Runs, job: TakenJob, first: int, timeout_s: float) -> None:
@@ -511,8 +561,11 @@ class Batch:
         run.index = index
         run.started_ns = started_ns
         arguments, names = plain_arguments(data), self._names
-        if arguments is not None and names is not None and (
-                names.issuperset(arguments) and (len(arguments) == len(names) or arguments.keys() >= self._required)):
+        if (
+            arguments is not None
+            and names is not None
+            and (names.issuperset(arguments) and (len(arguments) == len(names) or arguments.keys() >= self._required))
+        ):
             run.arguments = arguments
             return run
         name = self.job.name
@@ -688,8 +741,10 @@ def is_debugger_exit(error: BaseException) -> bool:
     """Return True if pdb was quit. Since Python 3.14 it calls `sys.exit` for that."""
     if not isinstance(error, SystemExit):
         return type(error).__name__ == "BdbQuit"
-    return any(frame.name == "do_quit" and frame.filename.endswith("pdb.py")
-               for frame in traceback.extract_tb(error.__traceback__, -1))
+    return any(
+        frame.name == "do_quit" and frame.filename.endswith("pdb.py")
+        for frame in traceback.extract_tb(error.__traceback__, -1)
+    )
 
 
 def _captured_stderr(error: BaseException | None) -> list[str]:

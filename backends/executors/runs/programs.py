@@ -60,8 +60,11 @@ class Programs:
     def _live(self, roots: Collection[Popen[Any]]) -> set[int]:
         found = {one.pid for one in roots if _is_alive(one)}
         for one in roots:
-            found |= {pid for pid, started in list(self._descendants.get(one, {}).items())
-                      if started is not None and started >= 0 and process_start(pid) == started}
+            found |= {
+                pid
+                for pid, started in list(self._descendants.get(one, {}).items())
+                if started is not None and started >= 0 and process_start(pid) == started
+            }
         return found
 
     @property
@@ -77,8 +80,11 @@ class Programs:
     @property
     def left(self) -> list[int]:
         """The pids of those that run, and were neither awaited nor killed."""
-        return sorted(self._live([one for one, is_awaited in list(self._started.items())
-                                  if not is_awaited and one not in self._killed]))
+        return sorted(
+            self._live(
+                [one for one, is_awaited in list(self._started.items()) if not is_awaited and one not in self._killed]
+            )
+        )
 
 
 def _is_alive(process: Popen[Any]) -> bool:

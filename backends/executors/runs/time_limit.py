@@ -29,6 +29,7 @@ def raising(due: Sequence[tuple[float, type[BaseException] | Callable[[Interrupt
         return
     begun_s, over, lock = time.monotonic(), threading.Event(), threading.Lock()
     with _interrupter() as interrupt:
+
         def watch() -> None:
             for after_s, kind in due:
                 over.wait(begun_s + after_s - time.monotonic())

@@ -68,8 +68,12 @@ class AsyncProcess(WorkerProcess):
         asyncio.set_event_loop(self._loop)
         super().start(inherited)
         if running_loop() is not None:
-            self._report_failure(RuntimeError("the app's start has left an event loop running, as Playwright's sync "
-                                              "API does: use its async API, or the process executor"))
+            self._report_failure(
+                RuntimeError(
+                    "the app's start has left an event loop running, as Playwright's sync "
+                    "API does: use its async API, or the process executor"
+                )
+            )
             os._exit(NOT_STARTED)
 
     def builtin_hooks(self) -> tuple[list[Callable[..., Any]], list[Callable[..., Any]]]:

@@ -136,8 +136,14 @@ class WorkerProcess:
         self.memory = memory
         self.channel = Channel(sock)
         self.output = output
-        self.runs = Runs(self.channel.log_event, output.progress, self.memory.extend, reports_state=True,
-                         executor=settings.kind, memory=memory)
+        self.runs = Runs(
+            self.channel.log_event,
+            output.progress,
+            self.memory.extend,
+            reports_state=True,
+            executor=settings.kind,
+            memory=memory,
+        )
         self.account = Account(self.channel, memory)
         self.waiting: deque[Queued] = deque()
         self.reader = FrameReader()
@@ -309,8 +315,20 @@ class WorkerProcess:
                 return
             ending = Ending(EndKind.COMPLETED, result=ending)
         memory.ring_buffer[index & MASK] = REPORTED  # first: once the node has the frame, it may reuse the position
-        self.channel.send(frame(FromProcess.END, index, int(ending.kind), ending.error, ending.permanent,
-                                ending.retry_after_s, ending.snooze_s, duration_ns / NS, ending.result, ending.state))
+        self.channel.send(
+            frame(
+                FromProcess.END,
+                index,
+                int(ending.kind),
+                ending.error,
+                ending.permanent,
+                ending.retry_after_s,
+                ending.snooze_s,
+                duration_ns / NS,
+                ending.result,
+                ending.state,
+            )
+        )
 
     def ready(self) -> None:
         """Snapshot the process state that every job should find, and report that this worker process is ready."""

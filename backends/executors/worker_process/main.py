@@ -19,7 +19,8 @@ if TYPE_CHECKING:
     from callboard.backends.interpreter.inherited_connections import Inherited
 
 _KINDS: Final = {
-    "process": ("process_loop", "SingleJobProcess"), "thread": ("thread_loop", "ThreadProcess"),
+    "process": ("process_loop", "SingleJobProcess"),
+    "thread": ("thread_loop", "ThreadProcess"),
     "asyncio": ("async_loop", "AsyncProcess"),
 }
 
@@ -30,8 +31,14 @@ def process_class(kind: str) -> Any:
     return getattr(import_module(f"callboard.backends.executors.worker_process.{module}"), name)
 
 
-def serve_node(sock: socket.socket, memory: SharedState, stop_signal: NodeStopSignal, settings: ProcessSettings,
-               output: Output, inherited: Inherited) -> None:
+def serve_node(
+    sock: socket.socket,
+    memory: SharedState,
+    stop_signal: NodeStopSignal,
+    settings: ProcessSettings,
+    output: Output,
+    inherited: Inherited,
+) -> None:
     """Serve the node until it ends this process. Never returns."""
     Barrier().join()
     _reseed()

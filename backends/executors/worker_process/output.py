@@ -128,8 +128,9 @@ class Output:
         """Replace sys.stdout and sys.stderr; done before the app is imported, as it may keep references to them."""
         for name, fd in (("stdout", 1), ("stderr", 2)):
             stream = _JobStream(self, name, fd)
-            text = io.TextIOWrapper(stream, encoding="utf-8", errors="backslashreplace", newline="\n",
-                                    write_through=True)
+            text = io.TextIOWrapper(
+                stream, encoding="utf-8", errors="backslashreplace", newline="\n", write_through=True
+            )
             setattr(sys, name, text)
         faulthandler.enable(2)  # before the app, so that a library's own handlers, such as a JVM's, come first
 

@@ -107,8 +107,14 @@ class SingleJobProcess(WorkerProcess):
     def _interrupt(self) -> None:
         """Raise TimeLimitExceeded if the job that runs is the one that the node means, once."""
         index, run = self._slot.target.armed, self._slot.run
-        if (not index or run is None or self._shield or self._interrupted == index
-                or self.memory.words[_OVERRUN] != index or self.forked):
+        if (
+            not index
+            or run is None
+            or self._shield
+            or self._interrupted == index
+            or self.memory.words[_OVERRUN] != index
+            or self.forked
+        ):
             return
         self._interrupted = index
         self._cancelled = not run.is_overdue

@@ -40,7 +40,12 @@ class RawOutput:
     """
 
     def __init__(
-        self, fd: int, io_loop: IoLoop, clock: Clock, lines_per_s: int, line_max: int,
+        self,
+        fd: int,
+        io_loop: IoLoop,
+        clock: Clock,
+        lines_per_s: int,
+        line_max: int,
         on_output: Callable[[list[str], int], None],
     ) -> None:
         """Take over the pipe's reading end; `on_output` gets lines and the number of dropped ones."""

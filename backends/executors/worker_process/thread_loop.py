@@ -124,6 +124,7 @@ class ThreadProcess(WorkerProcess):
 # it wakes the next once it has a job. If the others are making quick progress without it, it stands by until they slow
 # down.
 
+
 def held_lock() -> threading.Lock:
     """Return a held lock, which is released to wake the thread that waits on it."""
     wake_lock = threading.Lock()

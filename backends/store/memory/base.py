@@ -75,13 +75,17 @@ class MemoryBase:
             ids.append(job.id)
         check_workflow_ids(sorted(left_out), new)
         if table.live + len(new) > self._max_jobs:
-            raise QueueFull(f"the memory store holds {table.live:,} of at most {self._max_jobs:,} jobs, and "
-                            f"{len(new):,} more don't fit; push again later, or raise its bound")
+            raise QueueFull(
+                f"the memory store holds {table.live:,} of at most {self._max_jobs:,} jobs, and "
+                f"{len(new):,} more don't fit; push again later, or raise its bound"
+            )
         for name, count in Counter(job.queue for job in new.values()).items():
             if (queue := table.queues.get(name)) is not None and queue.refuses(count):
-                raise QueueFull(f"queue {name} may have {queue.limits.max_depth:,} jobs waiting, and {count:,} more "
-                                "don't fit; push again later, or raise its max_depth"
-                                f"{refusals.steps_hint(has_steps=STEP + name in table.wait_lists)}")
+                raise QueueFull(
+                    f"queue {name} may have {queue.limits.max_depth:,} jobs waiting, and {count:,} more "
+                    "don't fit; push again later, or raise its max_depth"
+                    f"{refusals.steps_hint(has_steps=STEP + name in table.wait_lists)}"
+                )
         direct = dispatches and table.waiting and len(new) == len(jobs) and may_dispatch(jobs)
         listened = self._notifier.topics() if direct else ()
         for job in new.values():

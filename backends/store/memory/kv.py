@@ -51,12 +51,14 @@ class KvOperations(MemoryBase):
             if epoch is not None:
                 table.fenced(epoch)
             feed = tuple(map(as_read, islice(table.feed.values(), feed_max)))
-            entries = tuple(_waiters(table, ask) if isinstance(ask, Waiters) else table.entries.find(ask, now_ms)
-                            for ask in asks)
+            entries = tuple(
+                _waiters(table, ask) if isinstance(ask, Waiters) else table.entries.find(ask, now_ms) for ask in asks
+            )
             return Found(now_ms, entries, feed, table.entries.lengths(lengths_of), cursor_after(asks, entries))
 
-    def apply_changes(self, changes: Sequence[Change], epoch: Epoch | None = None, *,
-                      durable: bool = False) -> WriteResult:
+    def apply_changes(
+        self, changes: Sequence[Change], epoch: Epoch | None = None, *, durable: bool = False
+    ) -> WriteResult:
         """Apply the changes whose conditions hold."""
         del durable  # nothing is durable here
         check(changes)
@@ -101,24 +103,42 @@ class KvOperations(MemoryBase):
         rows = [table.by_id[move.job_id] for move in moves]
         for move, row in zip(moves, rows, strict=True):
             if row.state is not JobState.FORGOTTEN:  # a failed job may just have been pruned by another's end
-                table.move(row, move.event, facts.now_ms, delay_s=delay_of(move, facts.now_ms), error=move.error,
-                           ordered=Spot(move.list_name, move.position))
+                table.move(
+                    row,
+                    move.event,
+                    facts.now_ms,
+                    delay_s=delay_of(move, facts.now_ms),
+                    error=move.error,
+                    ordered=Spot(move.list_name, move.position),
+                )
         return sum(row.state is JobState.READY for row in rows)
 
 
 def _waiters(table: Table, ask: Waiters) -> tuple[KvEntry, ...]:
-    joined = [new.wait_list for one in islice(table.feed.values(), JOINED_MAX)
-              if one.job_id == LIMITED and (new := unpack_joined(one.data))]
-    return tuple(KvEntry(row.job.id, ABSENT, list_name, row.position, row.job.key_spec or b"")
-                 for list_name in ([ask.list_name] if ask.list_name else joined[-1:])
-                 for row in table.first_of(list_name, ask.limit))
+    joined = [
+        new.wait_list
+        for one in islice(table.feed.values(), JOINED_MAX)
+        if one.job_id == LIMITED and (new := unpack_joined(one.data))
+    ]
+    return tuple(
+        KvEntry(row.job.id, ABSENT, list_name, row.position, row.job.key_spec or b"")
+        for list_name in ([ask.list_name] if ask.list_name else joined[-1:])
+        for row in table.first_of(list_name, ask.limit)
+    )
 
 
 def _facts(table: Table, changes: Sequence[Change], now_ms: int) -> Facts:
-    entries = {(one.kind, one.id): (entry.version, entry.position) for change in changes for one in change.expects
-               if (entry := table.entries.of_kind(one.kind).get(one.id)) is not None}
-    jobs = {job_id: JobFacts(row.state, row.step, row.token, row.list_name) for job_id in named_jobs(changes)
-            if (row := table.by_id.get(job_id)) is not None}
+    entries = {
+        (one.kind, one.id): (entry.version, entry.position)
+        for change in changes
+        for one in change.expects
+        if (entry := table.entries.of_kind(one.kind).get(one.id)) is not None
+    }
+    jobs = {
+        job_id: JobFacts(row.state, row.step, row.token, row.list_name)
+        for job_id in named_jobs(changes)
+        if (row := table.by_id.get(job_id)) is not None
+    }
     feed_of: dict[str, list[int]] = {}
     if any(change.unless_feed_of for change in changes):
         for one in table.feed.values():

@@ -83,8 +83,11 @@ class NodeOperations(MemoryBase):
             queues = {share.queue for pool in row.pools.values() for share in pool.queues}
             entries = table.entries.find(ByIds(DESIRED, (EVERY_NODE, node)), row.heartbeat_ms)
             desired, unreadable = overrides_of([(entry.id, entry.data) for entry in entries], queues)
-            cancels = [CancelRequest(job.job.id, job.token) for job in row.held.values()
-                       if job.cancel_asked and job.token is not None]
+            cancels = [
+                CancelRequest(job.job.id, job.token)
+                for job in row.held.values()
+                if job.cancel_asked and job.token is not None
+            ]
             waiting = sum(1 for _ in row.rows(JobState.ASSIGNED))
             running = len(row.held) - waiting
             return BeatReply(desired, table.drains(node), tuple(cancels), waiting, running, unreadable)
@@ -118,6 +121,7 @@ class NodeOperations(MemoryBase):
 
     def subscribe_dispatch(self, session: SessionId, pool: str, callback: Callable[[TakenJob], None]) -> Subscription:
         """Call back with each job that is dispatched directly to this pool."""
+
         def deliver() -> None:
             with self._lock:
                 row = self._table.sessions.get(session)
@@ -178,8 +182,9 @@ class NodeOperations(MemoryBase):
 
 
 def _runs(row: JobRow, session: SessionId, held: Held) -> bool:
-    return (row.state is JobState.RUNNING and row.session == session and row.job.id == held.id
-            and row.token == held.token)
+    return (
+        row.state is JobState.RUNNING and row.session == session and row.job.id == held.id and row.token == held.token
+    )
 
 
 def _may_end(row: JobRow, outcome: Outcome) -> bool:
@@ -212,14 +217,22 @@ def _has_ended(row: JobRow, outcome: Outcome) -> bool:
 
 
 def _apply(table: Table, row: JobRow, outcome: Outcome, now_ms: int) -> Event:
-    event = event_of(outcome.kind, row.step, row.losses, has_hook=row.job.has_failed_hook,
-                     cancel_asked=row.cancel_asked, once=row.job.at_most_once)
+    event = event_of(
+        outcome.kind,
+        row.step,
+        row.losses,
+        has_hook=row.job.has_failed_hook,
+        cancel_asked=row.cancel_asked,
+        once=row.job.at_most_once,
+    )
     error = error_at_end(event, outcome.kind, outcome.error)
     if outcome.progress is not None:
         entry = table.entries.of_kind(PROGRESS).get(row.job.id) if has_slept(runs_in(row.history)) else None
-        table.entries.write(put_progress(row.job.id, outcome.held.token, *outcome.progress, entry and entry.data),
-                            now_ms)
-    table.move(row, event, now_ms, delay_s=outcome.delay_s, error=error, result=outcome.result,
-               ordered=Spot(outcome.shelf, 0))
+        table.entries.write(
+            put_progress(row.job.id, outcome.held.token, *outcome.progress, entry and entry.data), now_ms
+        )
+    table.move(
+        row, event, now_ms, delay_s=outcome.delay_s, error=error, result=outcome.result, ordered=Spot(outcome.shelf, 0)
+    )
     row.done = outcome.kind
     return event

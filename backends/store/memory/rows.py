@@ -33,10 +33,34 @@ if TYPE_CHECKING:
 class JobRow:
     """One job. `done` is the outcome applied under its token, which makes a repeated finish harmless."""
 
-    __slots__ = ("assigned_ms", "attempts", "awaited", "cancel_asked", "done", "doubts", "due_ms", "error",
-                 "expires_ms", "finished_ms", "history", "job", "list_name", "losses", "node", "position", "pushed_ms",
-                 "ref", "result", "result_until_ms", "session", "started_ms", "state", "step", "taken_ms",
-                 "token")
+    __slots__ = (
+        "assigned_ms",
+        "attempts",
+        "awaited",
+        "cancel_asked",
+        "done",
+        "doubts",
+        "due_ms",
+        "error",
+        "expires_ms",
+        "finished_ms",
+        "history",
+        "job",
+        "list_name",
+        "losses",
+        "node",
+        "position",
+        "pushed_ms",
+        "ref",
+        "result",
+        "result_until_ms",
+        "session",
+        "started_ms",
+        "state",
+        "step",
+        "taken_ms",
+        "token",
+    )
 
     def __init__(self, ref: int, job: NewJob, now_ms: int) -> None:
         """Create a row that is not indexed yet."""
@@ -88,9 +112,17 @@ class JobRow:
     def holding(self, *, planned: bool) -> Holding:
         """Return the facts that decide the job's fate when its session ends. `planned`: the node was stopping."""
         once = self.job.at_most_once
-        return Holding(self.state, self.step, self.losses, started=self.started_ms is not None,
-                       careful=self.doubts > 0 or once, once=once, has_hook=self.job.has_failed_hook,
-                       cancel_asked=self.cancel_asked, planned=planned)
+        return Holding(
+            self.state,
+            self.step,
+            self.losses,
+            started=self.started_ms is not None,
+            careful=self.doubts > 0 or once,
+            once=once,
+            has_hook=self.job.has_failed_hook,
+            cancel_asked=self.cancel_asked,
+            planned=planned,
+        )
 
     def begin_run(self, token: Token, session: SessionRow, now_ms: int) -> None:
         """Record a new assignment and clear the previous execution."""
@@ -100,8 +132,17 @@ class JobRow:
 
     def record_run(self, event: Event, now_ms: int, error: bytes | None) -> None:
         """Add the end of the current execution to the history."""
-        run = RunRecord(self.token or Token(0, 0), self.node or "", self.assigned_ms or 0, self.taken_ms or 0,
-                        self.started_ms, now_ms, event.value, error, self.due_ms)
+        run = RunRecord(
+            self.token or Token(0, 0),
+            self.node or "",
+            self.assigned_ms or 0,
+            self.taken_ms or 0,
+            self.started_ms,
+            now_ms,
+            event.value,
+            error,
+            self.due_ms,
+        )
         self.history = add_run(self.history, run)
 
     def record_retry(self, now_ms: int) -> None:
@@ -113,10 +154,28 @@ class JobRow:
         """Return the job as its node receives it."""
         job = self.job
         return TakenJob(
-            self.ref, job.id, token, job.name, job.queue, job.body,
-            attempt_number(self.attempts, self.step), self.losses, self.step, job.max_attempts, job.timeout_s,
-            job.backoff, self.error, job.has_failed_hook, self.pushed_ms, self.doubts, job.at_most_once,
-            job.result_ttl_s > 0, self.due_ms, job.name, job.key_spec is not None, not self.history,
+            self.ref,
+            job.id,
+            token,
+            job.name,
+            job.queue,
+            job.body,
+            attempt_number(self.attempts, self.step),
+            self.losses,
+            self.step,
+            job.max_attempts,
+            job.timeout_s,
+            job.backoff,
+            self.error,
+            job.has_failed_hook,
+            self.pushed_ms,
+            self.doubts,
+            job.at_most_once,
+            job.result_ttl_s > 0,
+            self.due_ms,
+            job.name,
+            job.key_spec is not None,
+            not self.history,
             expires_ms=max(self.key_expiry, 0),
         )
 
@@ -125,14 +184,37 @@ class JobRow:
         job = self.job
         over = self.result_until_ms is not None and now_ms >= self.result_until_ms
         return JobRecord(
-            id=job.id, name=job.name, queue=job.queue, state=self.state, priority=job.priority,
-            attempts=self.attempts, losses=self.losses, max_attempts=job.max_attempts, pushed_ms=self.pushed_ms,
-            due_ms=self.due_ms, finished_ms=self.finished_ms, token=self.token, node=self.node, body=job.body,
-            error=self.error, unique=job.unique, doubts=self.doubts, at_most_once=job.at_most_once,
-            expires_ms=known_expiry_ms(self.expires_ms), assigned_ms=self.assigned_ms, taken_ms=self.taken_ms,
-            started_ms=self.started_ms, result=None if over else self.result, result_until_ms=self.result_until_ms,
-            progress=progress, history=decode_history(self.history), ref=self.ref, stored_name=job.name,
-            list_name=self.list_name, position=self.position, key_spec=job.key_spec,
+            id=job.id,
+            name=job.name,
+            queue=job.queue,
+            state=self.state,
+            priority=job.priority,
+            attempts=self.attempts,
+            losses=self.losses,
+            max_attempts=job.max_attempts,
+            pushed_ms=self.pushed_ms,
+            due_ms=self.due_ms,
+            finished_ms=self.finished_ms,
+            token=self.token,
+            node=self.node,
+            body=job.body,
+            error=self.error,
+            unique=job.unique,
+            doubts=self.doubts,
+            at_most_once=job.at_most_once,
+            expires_ms=known_expiry_ms(self.expires_ms),
+            assigned_ms=self.assigned_ms,
+            taken_ms=self.taken_ms,
+            started_ms=self.started_ms,
+            result=None if over else self.result,
+            result_until_ms=self.result_until_ms,
+            progress=progress,
+            history=decode_history(self.history),
+            ref=self.ref,
+            stored_name=job.name,
+            list_name=self.list_name,
+            position=self.position,
+            key_spec=job.key_spec,
             options=pack_options(options_of(job)),
         )
 

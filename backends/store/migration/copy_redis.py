@@ -83,9 +83,16 @@ class CopiedRedis:
     def queues(self) -> Iterator[StoredQueue]:
         for name in self._keys.members("queues"):
             paused, aging_ms, depth, completed, cancelled = self._keys.ask(
-                "HMGET", f"q:{name}", "paused", "aging", "depth", "completed", "cancelled")
-            yield StoredQueue(name, paused == b"1", aging_ms and number(aging_ms), depth and number(depth),
-                              number(completed), number(cancelled))
+                "HMGET", f"q:{name}", "paused", "aging", "depth", "completed", "cancelled"
+            )
+            yield StoredQueue(
+                name,
+                paused == b"1",
+                aging_ms and number(aging_ms),
+                depth and number(depth),
+                number(completed),
+                number(cancelled),
+            )
 
     def unique_keys(self) -> Iterator[StoredKey]:
         return (self._decoded("keys", _unique_key, *field) for field in self._keys.fields("keys"))
@@ -103,8 +110,20 @@ class CopiedRedis:
         if not self.head().half_copied and self._is_used():
             return False
         out = Commands(1)
-        out.add("HDEL", "store", "cluster", "backend", "term", "claimant", "owner", "waiting", "noted", "packed",
-                "spared_completed", "spared_cancelled")  # first, so that a full server accepts the script
+        out.add(
+            "HDEL",
+            "store",
+            "cluster",
+            "backend",
+            "term",
+            "claimant",
+            "owner",
+            "waiting",
+            "noted",
+            "packed",
+            "spared_completed",
+            "spared_cancelled",
+        )  # first, so that a full server accepts the script
         out.add("HSET", "store", "id", self._new_id, "schema", HALF_COPIED)
         if not self._run("write", "writes", writes, out.packed()):
             return False
@@ -120,9 +139,32 @@ class CopiedRedis:
         with self._writing() as out:
             for session, info, counter, ttl_ms, pools in sessions:
                 out.add("HSET", "sessions", info.node, session)
-                out.add("HSET", f"s:{session}", "node", info.node, "boot", info.boot_id, "info", pack_info(info),
-                        "ttl", ttl_ms, "counter", counter, "alone", 0, "host", info.host, "pid", info.pid,
-                        "known", "", "heard", 0, "pools", pack_pools(pools))
+                out.add(
+                    "HSET",
+                    f"s:{session}",
+                    "node",
+                    info.node,
+                    "boot",
+                    info.boot_id,
+                    "info",
+                    pack_info(info),
+                    "ttl",
+                    ttl_ms,
+                    "counter",
+                    counter,
+                    "alone",
+                    0,
+                    "host",
+                    info.host,
+                    "pid",
+                    info.pid,
+                    "known",
+                    "",
+                    "heard",
+                    0,
+                    "pools",
+                    pack_pools(pools),
+                )
         self._advance("session", (one.number for one in sessions))
 
     def write_batches(self, batches: Sequence[StoredBatch]) -> None:
@@ -135,8 +177,13 @@ class CopiedRedis:
         with self._writing() as out:
             for queue in queues:
                 out.add("SADD", "queues", queue.name)
-                for field, value in {"paused": int(queue.paused), "aging": queue.aging_ms, "depth": queue.max_depth,
-                                     "completed": queue.completed, "cancelled": queue.cancelled}.items():
+                for field, value in {
+                    "paused": int(queue.paused),
+                    "aging": queue.aging_ms,
+                    "depth": queue.max_depth,
+                    "completed": queue.completed,
+                    "cancelled": queue.cancelled,
+                }.items():
                     if value is not None:
                         out.add("HSET", f"q:{queue.name}", field, value)
 
@@ -184,8 +231,9 @@ class CopiedRedis:
         self._last[counter] = max([self._last[counter], *numbers])
 
     def _is_used(self) -> bool:
-        return (any(self._keys.ask("EXISTS", f"notes:{kind}") for kind in NEVER_REPLACED)
-                or any(one.state is not JobState.FORGOTTEN for batch in self.batches() for one in batch.ranges))
+        return any(self._keys.ask("EXISTS", f"notes:{kind}") for kind in NEVER_REPLACED) or any(
+            one.state is not JobState.FORGOTTEN for batch in self.batches() for one in batch.ranges
+        )
 
     def _kinds(self) -> set[str]:
         pages = self._keys.names("notes:", "TYPE", "hash")

@@ -43,7 +43,8 @@ if TYPE_CHECKING:
     from .links import Link
 
 _SESSIONS: Final = table(
-    "sessions", "session", "node boot_id host pid version socket started_ms counter ttl_s opened_ms")
+    "sessions", "session", "node boot_id host pid version socket started_ms counter ttl_s opened_ms"
+)
 _POOLS: Final = table("pools", "session pool", "position queues slots capacity")
 _QUEUES: Final = table("queues", "queue", "paused aging_ms max_depth")
 _KEYS: Final = table("keys", "unique_key", "id until_ms")
@@ -70,7 +71,8 @@ class CopiedSql:
         last = f"(SELECT seq FROM {counter})" if counter else "pg_sequence_last_value('callboard_hands_n')"
         with self._link.turn(writes=False):
             ((store_id, version, epoch, assignment),) = self._link.ask(
-                f"SELECT store_id, schema_version, epoch, {last} FROM callboard_store")
+                f"SELECT store_id, schema_version, epoch, {last} FROM callboard_store"
+            )
         return StoreHead(store_id, version == HALF_COPIED, epoch, assignment or 0)
 
     def record_count(self) -> int:
@@ -79,19 +81,29 @@ class CopiedSql:
 
     def cluster_entries(self) -> list[StoredEntry]:
         with self._link.turn(writes=False):
-            return [*map(StoredEntry._make, self._link.ask(
-                "SELECT id, kind, version, line, place, data FROM callboard_notes WHERE kind = ?", counters.KIND))]
+            return [
+                *map(
+                    StoredEntry._make,
+                    self._link.ask(
+                        "SELECT id, kind, version, line, place, data FROM callboard_notes WHERE kind = ?", counters.KIND
+                    ),
+                )
+            ]
 
     def sessions(self) -> list[StoredSession]:
         pools = defaultdict[int, list[PoolReport]](list)
         with self._link.turn(writes=False):
             for session, name, queues, slots, capacity in self._link.ask(
-                    "SELECT session, pool, queues, slots, capacity FROM callboard_pools ORDER BY session, position"):
+                "SELECT session, pool, queues, slots, capacity FROM callboard_pools ORDER BY session, position"
+            ):
                 pools[session].append(PoolReport(name, unpack_queues(queues), slots, capacity))
             rows = self._link.ask(
-                f"SELECT session, {', '.join(_SESSIONS.others)} FROM callboard_sessions WHERE ended_ms IS NULL")
-        return [StoredSession(number, NodeInfo(*info), counter, round(ttl_s * 1000), pools[number])
-                for number, *info, counter, ttl_s, _ in rows]
+                f"SELECT session, {', '.join(_SESSIONS.others)} FROM callboard_sessions WHERE ended_ms IS NULL"
+            )
+        return [
+            StoredSession(number, NodeInfo(*info), counter, round(ttl_s * 1000), pools[number])
+            for number, *info, counter, ttl_s, _ in rows
+        ]
 
     def batches(self) -> Iterator[StoredBatch]:
         return read_batches(self._link)
@@ -99,20 +111,26 @@ class CopiedSql:
     def queues(self) -> Iterator[StoredQueue]:
         link = self._link
         with link.turn(writes=False):
-            totals = {queue: (int(completed), int(cancelled)) for queue, completed, cancelled in link.ask(
-                f"SELECT queue, sum(completed), sum(cancelled) FROM {counts_table(link)} GROUP BY queue")}
+            totals = {
+                queue: (int(completed), int(cancelled))
+                for queue, completed, cancelled in link.ask(
+                    f"SELECT queue, sum(completed), sum(cancelled) FROM {counts_table(link)} GROUP BY queue"
+                )
+            }
         for queue, paused, aging_ms, max_depth in scan(link, _QUEUES):
             yield StoredQueue(queue, bool(paused), aging_ms, max_depth, *totals.pop(queue, (0, 0)))
         for queue, (completed, cancelled) in totals.items():  # a push in a caller's transaction writes only counters
-            yield StoredQueue(queue, paused=False, aging_ms=None, max_depth=None, completed=completed,
-                              cancelled=cancelled)
+            yield StoredQueue(
+                queue, paused=False, aging_ms=None, max_depth=None, completed=completed, cancelled=cancelled
+            )
 
     def unique_keys(self) -> Iterator[StoredKey]:
         return (StoredKey(key, job_id, until_ms or 0) for key, job_id, until_ms in scan(self._link, _KEYS))
 
     def feed(self) -> Iterator[FeedRecord]:
-        return (FeedRecord(number, job_id, state, data or b"")
-                for number, job_id, state, data in scan(self._link, _FEED))
+        return (
+            FeedRecord(number, job_id, state, data or b"") for number, job_id, state, data in scan(self._link, _FEED)
+        )
 
     def entries(self) -> Iterator[StoredEntry]:
         return (entry for entry in map(StoredEntry._make, scan(self._link, ENTRIES)) if entry.kind not in NOT_COPIED)
@@ -137,11 +155,24 @@ class CopiedSql:
     def write_sessions(self, sessions: Sequence[StoredSession]) -> None:
         link = self._link
         with self._writing():
-            insert(link, _SESSIONS, [(number, *astuple(info), counter, ttl_ms / 1000, info.started_ms)
-                                     for number, info, counter, ttl_ms, _ in sessions],
-                   " OVERRIDING SYSTEM VALUE" if link.dialect == "postgresql" else "")
-            insert(link, _POOLS, [(session.number, pool.name, position, pack_queues(pool), pool.slots, pool.capacity)
-                                  for session in sessions for position, pool in enumerate(session.pools)])
+            insert(
+                link,
+                _SESSIONS,
+                [
+                    (number, *astuple(info), counter, ttl_ms / 1000, info.started_ms)
+                    for number, info, counter, ttl_ms, _ in sessions
+                ],
+                " OVERRIDING SYSTEM VALUE" if link.dialect == "postgresql" else "",
+            )
+            insert(
+                link,
+                _POOLS,
+                [
+                    (session.number, pool.name, position, pack_queues(pool), pool.slots, pool.capacity)
+                    for session in sessions
+                    for position, pool in enumerate(session.pools)
+                ],
+            )
 
     def write_batches(self, batches: Sequence[StoredBatch]) -> None:
         with self._writing():
@@ -157,8 +188,13 @@ class CopiedSql:
     def write_queues(self, queues: Sequence[StoredQueue]) -> None:
         with self._writing():
             insert(self._link, _QUEUES, [(one.name, int(one.paused), one.aging_ms, one.max_depth) for one in queues])
-            add_counts(self._link, {one.name: {**self._counts[one.name], "completed": one.completed,
-                                               "cancelled": one.cancelled} for one in queues})
+            add_counts(
+                self._link,
+                {
+                    one.name: {**self._counts[one.name], "completed": one.completed, "cancelled": one.cancelled}
+                    for one in queues
+                },
+            )
 
     def write_unique_keys(self, keys: Sequence[StoredKey]) -> None:
         with self._writing():
@@ -166,8 +202,9 @@ class CopiedSql:
 
     def write_feed(self, records: Sequence[FeedRecord]) -> None:
         with self._writing():
-            insert(self._link, _FEED, [(number, job_id, state, data or None)
-                                       for number, job_id, state, data in records])
+            insert(
+                self._link, _FEED, [(number, job_id, state, data or None) for number, job_id, state, data in records]
+            )
 
     def write_entries(self, entries: Sequence[StoredEntry]) -> None:
         with self._writing():
@@ -184,8 +221,12 @@ class CopiedSql:
             link.many("DELETE FROM callboard_notes WHERE id = ? AND kind = ?", [(one.id, one.kind) for one in entries])
             insert(link, ENTRIES, entries)
             self._continue_numbers(assignment)
-            link.ask("UPDATE callboard_store SET schema_version = ?, epoch = ?, owner = '', cluster_id = '', "
-                     "backend = '', term_number = 0", NEEDS_VERSION, epoch)
+            link.ask(
+                "UPDATE callboard_store SET schema_version = ?, epoch = ?, owner = '', cluster_id = '', "
+                "backend = '', term_number = 0",
+                NEEDS_VERSION,
+                epoch,
+            )
 
     def close(self) -> None:
         self._link.close()
@@ -198,16 +239,25 @@ class CopiedSql:
                     raise taken_over(self.name)
                 yield
         except Denied as error:
-            raise StoreError(f"job store {self.name}: this user may not write all its tables and sequences; run "
-                             "`callboard copy` as their owner", cause=error) from error
+            raise StoreError(
+                f"job store {self.name}: this user may not write all its tables and sequences; run "
+                "`callboard copy` as their owner",
+                cause=error,
+            ) from error
 
     def _is_used(self) -> bool:
         link = self._link
         if link.ask("SELECT 1 FROM callboard_store WHERE schema_version = ?", HALF_COPIED):
             return False
-        return any(link.ask(f"SELECT 1 FROM callboard_{rows} LIMIT 1{link.locking_suffix}") for rows in (
-            "waits", "hands", f"ends WHERE state < {JobState.FORGOTTEN:d}",
-            *(f"notes WHERE kind = '{kind}'" for kind in NEVER_REPLACED)))
+        return any(
+            link.ask(f"SELECT 1 FROM callboard_{rows} LIMIT 1{link.locking_suffix}")
+            for rows in (
+                "waits",
+                "hands",
+                f"ends WHERE state < {JobState.FORGOTTEN:d}",
+                *(f"notes WHERE kind = '{kind}'" for kind in NEVER_REPLACED),
+            )
+        )
 
     def _reserve_heads(self) -> None:
         """Write the empty batches of `producer.claim_heads`, for single jobs with sequential ids."""
@@ -218,8 +268,27 @@ class CopiedSql:
                 if not link.ask("SELECT 1 FROM callboard_packs WHERE id = ?", head):
                     ((last,),), now_ms = link.ask("SELECT max(pack) FROM callboard_packs"), link.now_ms()
                     end = RangeEnd(JobState.FORGOTTEN, now_ms, free=False, results=b"", results_until_ms=0)
-                    write_batches(link, [StoredBatch(last + 1, head, 0, "", "", 0, 0, now_ms, 0, "", None, b"", b"",
-                                                     [StoredRange(0, 0, end, RangeRun(), None)])])
+                    write_batches(
+                        link,
+                        [
+                            StoredBatch(
+                                last + 1,
+                                head,
+                                0,
+                                "",
+                                "",
+                                0,
+                                0,
+                                now_ms,
+                                0,
+                                "",
+                                None,
+                                b"",
+                                b"",
+                                [StoredRange(0, 0, end, RangeRun(), None)],
+                            )
+                        ],
+                    )
 
     def _continue_numbers(self, assignment: int) -> None:
         """Make new rows' numbers follow the copied ones. Only PostgreSQL does not derive them from the rows."""

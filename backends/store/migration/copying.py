@@ -30,9 +30,20 @@ if TYPE_CHECKING:
     from .records import FeedRecord, StoredKey, StoredQueue, StoredSession, StoreHead
     from .run import Bar
 
-NOT_COPIED: Final = frozenset({
-    EXPIRES, counters.KIND, FILE_OWNERS, MIGRATION, broadcasts.MESSAGE, leases.TERM, leases.LOCK, leases.MEMBER,
-    STATUS, REQUEST})
+NOT_COPIED: Final = frozenset(
+    {
+        EXPIRES,
+        counters.KIND,
+        FILE_OWNERS,
+        MIGRATION,
+        broadcasts.MESSAGE,
+        leases.TERM,
+        leases.LOCK,
+        leases.MEMBER,
+        STATUS,
+        REQUEST,
+    }
+)
 """The kinds of entries that are written afresh for the target (the first three), or that end with their processes."""
 NEVER_REPLACED: Final = (STATE, DEBOUNCE)
 """The kinds of entries that make a target count as used, even without jobs."""
@@ -150,8 +161,10 @@ class _Watched(NamedTuple):
     store: CopiedStore
 
     def pulses(self) -> Mapping[str, Pulse]:
-        return {str(session.number): Pulse(f"node {session.info.node}", session.counter, session.ttl_ms / 1000)
-                for session in self.store.sessions()}
+        return {
+            str(session.number): Pulse(f"node {session.info.node}", session.counter, session.ttl_ms / 1000)
+            for session in self.store.sessions()
+        }
 
 
 def refuse_running(store: CopiedStore, report: Callable[[str], None]) -> None:
@@ -169,41 +182,55 @@ def copy_store(source: CopiedStore, target: CopiedStore, bar: Bar) -> Summary:
     if source.head().store_id == target.head().store_id:
         raise Conflict(f"job store {target.name}: it is the source itself, or a backup of it; name an empty store")
     if not target.lock():
-        raise Conflict(f"job store {target.name}: it has jobs or entities' state; name an empty store. Nothing was "
-                       "changed")
+        raise Conflict(
+            f"job store {target.name}: it has jobs or entities' state; name an empty store. Nothing was changed"
+        )
     copied = _read_all(source, bar, "copying", target)
     stored = _read_all(target, bar, "verifying the copy")
     if parts := copied.differences(_read_all(source, bar, "checking that the source is unchanged")):
-        raise Conflict(f"job store {source.name}: its {parts} changed during the copy; stop all nodes, and all "
-                       "programs that push or send, and run `callboard copy` again")
+        raise Conflict(
+            f"job store {source.name}: its {parts} changed during the copy; stop all nodes, and all "
+            "programs that push or send, and run `callboard copy` again"
+        )
     if parts := copied.differences(stored):
-        raise StoreError(f"job store {target.name}: its {parts} differ from what was written, so it stays locked; "
-                         "check its server's log, and run `callboard copy` again")
+        raise StoreError(
+            f"job store {target.name}: its {parts} differ from what was written, so it stays locked; "
+            "check its server's log, and run `callboard copy` again"
+        )
     heads = source.head(), target.head()
-    target.unlock(max(head.epoch for head in heads), max(head.assignment for head in heads),
-                  _own_entries([*source.cluster_entries(), *target.cluster_entries()]))
+    target.unlock(
+        max(head.epoch for head in heads),
+        max(head.assignment for head in heads),
+        _own_entries([*source.cluster_entries(), *target.cluster_entries()]),
+    )
     return copied
 
 
 def taken_over(name: str) -> Conflict:
     """Return the error for a target that this copy no longer holds."""
-    return Conflict(f"job store {name}: another `callboard copy` has begun there, or it has lost writes; run one copy "
-                    "at a time")
+    return Conflict(
+        f"job store {name}: another `callboard copy` has begun there, or it has lost writes; run one copy at a time"
+    )
 
 
 def unreadable(name: str, what: str, error: Exception) -> StoreError:
     """Return the error for malformed data. It quotes none, since that may be a user's."""
-    return StoreError(f"job store {name}: {what} can't be read ({type(error).__name__}): another program wrote it, or "
-                      "the disk is failing; remove it, and run `callboard copy` again", cause=error)
+    return StoreError(
+        f"job store {name}: {what} can't be read ({type(error).__name__}): another program wrote it, or "
+        "the disk is failing; remove it, and run `callboard copy` again",
+        cause=error,
+    )
 
 
 def _parts(store: CopiedStore) -> dict[str, _Part]:
-    return {"sessions": _Part(store.sessions, store.write_sessions),
-            "jobs": _Part(store.batches, store.write_batches),
-            "queues": _Part(store.queues, store.write_queues),
-            "unique keys": _Part(store.unique_keys, store.write_unique_keys),
-            "change feed records": _Part(store.feed, store.write_feed),
-            "entries": _Part(store.entries, store.write_entries)}
+    return {
+        "sessions": _Part(store.sessions, store.write_sessions),
+        "jobs": _Part(store.batches, store.write_batches),
+        "queues": _Part(store.queues, store.write_queues),
+        "unique keys": _Part(store.unique_keys, store.write_unique_keys),
+        "change feed records": _Part(store.feed, store.write_feed),
+        "entries": _Part(store.entries, store.write_entries),
+    }
 
 
 def _read_all(store: CopiedStore, bar: Bar, label: str, target: CopiedStore | None = None) -> Summary:
@@ -236,10 +263,15 @@ def _pages(store: str, part: str, records: Iterable[tuple[Any, ...]], summary: S
 
 def _own_entries(of_clusters: Sequence[StoredEntry]) -> list[StoredEntry]:
     """Return the entries of a new cluster that continues both stores' numbers, and that owns no result files."""
+
     def last(counter: str) -> int:
-        return max((counters.counter_of(KvEntry(entry.id, *entry[2:])).last for entry in of_clusters
-                    if entry.id == counter), default=0)
+        return max(
+            (counters.counter_of(KvEntry(entry.id, *entry[2:])).last for entry in of_clusters if entry.id == counter),
+            default=0,
+        )
 
     puts = [*counters.first_entries(secrets.token_hex(16), last(counters.TERMS), last(counters.LOCKS)), put_owners(())]
-    return [StoredEntry(put.id, put.kind, new_version(), put.list_name, put.position, cast("bytes", put.data))
-            for put in puts]
+    return [
+        StoredEntry(put.id, put.kind, new_version(), put.list_name, put.position, cast("bytes", put.data))
+        for put in puts
+    ]

@@ -47,8 +47,23 @@ _PAUSE_MS: Final = 126_227_808_000_000
 _MINUTE_MS: Final = 60_000
 _ENTRY_MAX_BYTES: Final = 4 << 20
 _JOB_FIELDS: Final = (
-    "id", "name", "queue", "body", "priority", "delay_s", "max_attempts", "timeout_s", "backoff", "unique",
-    "has_failed_hook", "unique_until", "unique_period_s", "at_most_once", "expires_s", "result_ttl_s", "gate",
+    "id",
+    "name",
+    "queue",
+    "body",
+    "priority",
+    "delay_s",
+    "max_attempts",
+    "timeout_s",
+    "backoff",
+    "unique",
+    "has_failed_hook",
+    "unique_until",
+    "unique_period_s",
+    "at_most_once",
+    "expires_s",
+    "result_ttl_s",
+    "gate",
 )
 """The fields of a schedule's job: stored by name on SQL, and in this order on Redis."""
 
@@ -67,20 +82,32 @@ def cron_of_sql(*row: Any) -> Sequence[Put]:
     def read() -> ScheduleRow:
         job = decode(column, max_bytes=_ENTRY_MAX_BYTES)
         program, fired_ms = job.get("entry") or ("", _fired_before(last_tick_ms))
-        return ScheduleRow(name, cron, timezone, missed, window_s, _job(job), last_tick_ms, version, program=program,
-                           fired_ms=fired_ms)
+        return ScheduleRow(
+            name, cron, timezone, missed, window_s, _job(job), last_tick_ms, version, program=program, fired_ms=fired_ms
+        )
 
     return _cron(name, read)
 
 
 def cron_of_redis(name: str, data: bytes, tick: bytes | None, program: str, fired: bytes | None) -> Sequence[Put]:
     """Convert a schedule from its fields in four hashes."""
+
     def read() -> ScheduleRow:
         cron, timezone, missed, window_s, version, job, *_ = decode(data, max_bytes=_ENTRY_MAX_BYTES)
         last_tick_ms = int(tick or 0)
         fired_ms = _fired_before(last_tick_ms) if fired is None else int(fired) or None
-        return ScheduleRow(name, cron, timezone, missed, window_s, _job(dict(zip(_JOB_FIELDS, job, strict=False))),
-                           last_tick_ms, version, program=program, fired_ms=fired_ms)
+        return ScheduleRow(
+            name,
+            cron,
+            timezone,
+            missed,
+            window_s,
+            _job(dict(zip(_JOB_FIELDS, job, strict=False))),
+            last_tick_ms,
+            version,
+            program=program,
+            fired_ms=fired_ms,
+        )
 
     return _cron(name, read, program)
 
@@ -135,8 +162,11 @@ def _cron(name: str, read: Callable[[], ScheduleRow], program: str = "") -> Sequ
         paused, last_tick_ms = divmod(row.last_tick_ms, _PAUSE_MS)
         return [entry_put(row._replace(last_tick_ms=last_tick_ms, paused=paused > 0))]
     except (CodecError, AttributeError, LookupError, TypeError, ValueError) as error:
-        return [entry_put(ScheduleRow.not_read(name, f"it could not be read when the store was migrated: {error!a}",
-                                               program))]
+        return [
+            entry_put(
+                ScheduleRow.not_read(name, f"it could not be read when the store was migrated: {error!a}", program)
+            )
+        ]
 
 
 def _fired_before(last_tick_ms: int) -> int | None:

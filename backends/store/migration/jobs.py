@@ -63,8 +63,13 @@ _NEWER: Final = "~"
 """The old name prefix of jobs with limits or in workflows."""
 _LIST_PREFIXES: Final = {"k:": KEY, "t:": TENANT, "q:": RESTS}
 COUNTERS: Final = {
-    JobState.WAITING: "delayed", JobState.DELAYED: "delayed", JobState.READY: "ready", JobState.FAILED: "failed",
-    JobState.COMPLETED: "finished", JobState.CANCELLED: "finished", JobState.ASSIGNED: "assigned",
+    JobState.WAITING: "delayed",
+    JobState.DELAYED: "delayed",
+    JobState.READY: "ready",
+    JobState.FAILED: "failed",
+    JobState.COMPLETED: "finished",
+    JobState.CANCELLED: "finished",
+    JobState.ASSIGNED: "assigned",
     JobState.RUNNING: "running",
 }
 """The queue counter of each state, on SQL."""
@@ -248,15 +253,40 @@ class Carried(NamedTuple):
     def stored(self, history: bytes) -> StoredBatch:
         """Return it as a batch, given its old history as encoded by `core/storage/history.py`."""
         batch, life, last = self.batch, self.life, self.life.run
-        run = RangeRun() if last is None else RangeRun(
-            *parts_of(last.token), None, last.node, last.assigned_ms or 0, last.taken_ms or 0, last.started_ms or 0)
-        row = JobLife(life.attempts, life.losses, life.doubts, int(life.step), JobFlags(has_entries=self.has_entries),
-                      batch.due_ms, life.error or b"", add_run(history, self.last_run) if self.last_run else history)
+        run = (
+            RangeRun()
+            if last is None
+            else RangeRun(
+                *parts_of(last.token), None, last.node, last.assigned_ms or 0, last.taken_ms or 0, last.started_ms or 0
+            )
+        )
+        row = JobLife(
+            life.attempts,
+            life.losses,
+            life.doubts,
+            int(life.step),
+            JobFlags(has_entries=self.has_entries),
+            batch.due_ms,
+            life.error or b"",
+            add_run(history, self.last_run) if self.last_run else history,
+        )
         where = self.where if isinstance(self.where, Spot) else self.where.stored()
-        return StoredBatch(batch.number, batch.id, 1, batch.queue, batch.name, batch.priority, batch.due_ms,
-                           batch.pushed_ms, batch.expires_ms or 0, batch.unique or "", batch.key_spec,
-                           pack_options(batch.options), batch.body,
-                           [StoredRange(0, 1, where, run, row if self.has_life else None)])
+        return StoredBatch(
+            batch.number,
+            batch.id,
+            1,
+            batch.queue,
+            batch.name,
+            batch.priority,
+            batch.due_ms,
+            batch.pushed_ms,
+            batch.expires_ms or 0,
+            batch.unique or "",
+            batch.key_spec,
+            pack_options(batch.options),
+            batch.body,
+            [StoredRange(0, 1, where, run, row if self.has_life else None)],
+        )
 
 
 def carried(was: OldJob, scene: Scene) -> Carried:
@@ -269,14 +299,31 @@ def carried(was: OldJob, scene: Scene) -> Carried:
     name = job.name if job.name == FLOW_NAME else job.name.removeprefix(_NEWER)
     where = _spot(job, scene) if job.state in LIVE else _end(job, scene)
     ends_now = was.state in LIVE and job.state not in LIVE
-    batch = Batch(job.ref, job.id, job.queue, name, job.priority, job.due_ms if job.due_ms < WAITS_FROM_MS else 0,
-                  job.pushed_ms, job.expires_ms, job.unique,
-                  job.key_spec.key_spec if job.limited and job.key_spec else None,
-                  job.options if name == job.name else job.options._replace(sealed_name=job.name), job.body)
+    batch = Batch(
+        job.ref,
+        job.id,
+        job.queue,
+        name,
+        job.priority,
+        job.due_ms if job.due_ms < WAITS_FROM_MS else 0,
+        job.pushed_ms,
+        job.expires_ms,
+        job.unique,
+        job.key_spec.key_spec if job.limited and job.key_spec else None,
+        job.options if name == job.name else job.options._replace(sealed_name=job.name),
+        job.body,
+    )
     keeps_key = job.options.unique_until is UniqueUntil.PERIOD and job.state not in CALLED_OFF
-    return Carried(was, batch, where, job.life, last_run, _entries(was, batch, where, scene),
-                   in_feed=ends_now and concerns_workflows(job.id, was.state, job.state, flow=name == FLOW_NAME),
-                   frees_key=ends_now and job.unique is not None and not keeps_key)
+    return Carried(
+        was,
+        batch,
+        where,
+        job.life,
+        last_run,
+        _entries(was, batch, where, scene),
+        in_feed=ends_now and concerns_workflows(job.id, was.state, job.state, flow=name == FLOW_NAME),
+        frees_key=ends_now and job.unique is not None and not keeps_key,
+    )
 
 
 def counts_of(jobs: Iterable[Carried]) -> dict[str, Counter[str]]:
@@ -297,11 +344,17 @@ def mended(text: str) -> str:
 
 def with_sound_texts(job: OldJob) -> OldJob:
     """Make a job's strings storable. Mark it as damaged if its id, name or queue is not UTF-8."""
-    spoiled = next((what for what, text in (("id", job.id), ("name", job.name), ("queue", job.queue))
-                    if mended(text) != text), None)
+    spoiled = next(
+        (what for what, text in (("id", job.id), ("name", job.name), ("queue", job.queue)) if mended(text) != text),
+        None,
+    )
     if spoiled is not None:
-        job = job._replace(id=mended(job.id), name=mended(job.name), queue=mended(job.queue),
-                           damage=job.damage or f"its {spoiled} in the store is not UTF-8")
+        job = job._replace(
+            id=mended(job.id),
+            name=mended(job.name),
+            queue=mended(job.queue),
+            damage=job.damage or f"its {spoiled} in the store is not UTF-8",
+        )
     return job if job.unique is None else job._replace(unique=mended(job.unique))
 
 
@@ -317,9 +370,11 @@ def stays_in_feed(job_id: str, state: int) -> bool:
 
 def asked_ms(feed: Sequence[tuple[str, int, bytes | None]]) -> dict[str, int]:
     """Build `Scene.asked_ms` from the old change feed's (id, state, data), given oldest first."""
-    return {job_id.removeprefix(LIMITED): int(data) if data and data.isdigit() and len(data) < DIGITS_MAX else 0
-            for job_id, state, data in feed
-            if state == JobState.WAITING and job_id.startswith(LIMITED) and job_id != LIMITED}
+    return {
+        job_id.removeprefix(LIMITED): int(data) if data and data.isdigit() and len(data) < DIGITS_MAX else 0
+        for job_id, state, data in feed
+        if state == JobState.WAITING and job_id.startswith(LIMITED) and job_id != LIMITED
+    }
 
 
 def _settled(job: OldJob, scene: Scene) -> tuple[OldJob, RunRecord | None]:
@@ -334,12 +389,23 @@ def _settled(job: OldJob, scene: Scene) -> tuple[OldJob, RunRecord | None]:
         return job, None
     life, once, planned = job.life, job.options.at_most_once, job.session in scene.stopping
     run = life.run or LastRun(Token(0, 0))
-    event = release_event(Holding(job.state, life.step, life.losses, started=run.started_ms is not None,
-                                  careful=life.doubts > 0 or once, once=once, has_hook=job.options.has_failed_hook,
-                                  cancel_asked=job.cancel, planned=planned))
+    event = release_event(
+        Holding(
+            job.state,
+            life.step,
+            life.losses,
+            started=run.started_ms is not None,
+            careful=life.doubts > 0 or once,
+            once=once,
+            has_hook=job.options.has_failed_hook,
+            cancel_asked=job.cancel,
+            planned=planned,
+        )
+    )
     error = node_stopped(run.node) if planned else node_lost(run.node, WHY_ENDED)
-    last_run = RunRecord(run.token, run.node, run.assigned_ms or 0, run.taken_ms or 0, run.started_ms, scene.now_ms,
-                         event.value, error)
+    last_run = RunRecord(
+        run.token, run.node, run.assigned_ms or 0, run.taken_ms or 0, run.started_ms, scene.now_ms, event.value, error
+    )
     return _after(job, event, error, scene), last_run if job.state is JobState.RUNNING else None
 
 
@@ -350,9 +416,13 @@ def _after(job: OldJob, event: Event, error: bytes | None, scene: Scene) -> OldJ
     if then is None:
         raise ValueError(f"{event.value} can't happen to a job that is {job.state.name.lower()}")
     attempts, losses = charged(then.charge, life.attempts, life.losses)
-    life = life._replace(attempts=attempts, losses=losses, doubts=doubts_after(then.charge, life.doubts),
-                         step=life.step if then.step is None else then.step,
-                         error={ErrorFate.KEPT: life.error, ErrorFate.SET: error}.get(then.error))
+    life = life._replace(
+        attempts=attempts,
+        losses=losses,
+        doubts=doubts_after(then.charge, life.doubts),
+        step=life.step if then.step is None else then.step,
+        error={ErrorFate.KEPT: life.error, ErrorFate.SET: error}.get(then.error),
+    )
     job = job._replace(state=then.to, life=life, finished_ms=None if then.to in LIVE else scene.now_ms)
     if then.due is Due.KEPT:
         return job
@@ -361,8 +431,10 @@ def _after(job: OldJob, event: Event, error: bytes | None, scene: Scene) -> OldJ
 
 
 def _ready(job: OldJob, scene: Scene) -> Spot:
-    return ready_spot(Placed(job.queue, job.priority, job.pushed_ms, job.due_ms, job.life.losses),
-                      scene.aging_s.get(job.queue, AGING_STRICT_S))
+    return ready_spot(
+        Placed(job.queue, job.priority, job.pushed_ms, job.due_ms, job.life.losses),
+        scene.aging_s.get(job.queue, AGING_STRICT_S),
+    )
 
 
 def _spot(job: OldJob, scene: Scene) -> Spot:
@@ -386,8 +458,12 @@ def _limited_spot(job: OldJob, key_spec: OldKeySpec, scene: Scene) -> Spot:
         wait_list = kind + key_spec.list_name[2:].replace("\n", " ", 1)
         if len(wait_list) <= LIST_NAME_MAX and wait_list.isprintable():
             return Spot(wait_list, key_spec.position)
-    if (key_spec.list_name == "!" and is_member(job.id) and job.due_ms < WAIT_LISTS_FROM_MS
-            and job.id not in scene.asked_ms):
+    if (
+        key_spec.list_name == "!"
+        and is_member(job.id)
+        and job.due_ms < WAIT_LISTS_FROM_MS
+        and job.id not in scene.asked_ms
+    ):
         return Spot(STEP + job.queue, job.pushed_ms)
     return Spot(ADMIT_LATER, scene.asked_ms.get(job.id, scene.now_ms))
 
@@ -406,8 +482,9 @@ def _entries(was: OldJob, batch: Batch, where: Spot | End, scene: Scene) -> list
         puts.append(put_holds(was.id, batch.key_spec))
     if was.progress is not None and was.life.run is not None and was.state not in HELD:
         fraction, message, at_ms = was.progress
-        puts.append(put_progress(was.id, was.life.run.token, fraction, message)._replace(position=at_ms,
-                                                                                         from_now=False))
+        puts.append(
+            put_progress(was.id, was.life.run.token, fraction, message)._replace(position=at_ms, from_now=False)
+        )
     if was.remembered is not None:
         puts.append(put_steps(was.id, was.remembered)._replace(position=scene.now_ms, from_now=False))
     return puts

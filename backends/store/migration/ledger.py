@@ -96,8 +96,11 @@ class Ledger(msgspec.Struct, frozen=True):
         try:
             return msgspec.msgpack.decode(data, type=cls)
         except msgspec.DecodeError as error:
-            raise StoreError(f"job store {store}: the record of its migration can't be read ({error}); restore the "
-                             "backup, and run `callboard migrate` again", cause=error) from error
+            raise StoreError(
+                f"job store {store}: the record of its migration can't be read ({error}); restore the "
+                "backup, and run `callboard migrate` again",
+                cause=error,
+            ) from error
 
     def packed(self) -> bytes:
         """Encode the ledger for `read`."""
@@ -142,11 +145,14 @@ class Ledger(msgspec.Struct, frozen=True):
         progress = sum(job.was.progress is not None for job in held)
         known = sum(job.state is not JobState.FORGOTTEN for job in jobs)
         return jobs, msgspec.structs.replace(
-            self._after(part, page.cursor, known, unreadable), states=_with_states(self.states, jobs),
+            self._after(part, page.cursor, known, unreadable),
+            states=_with_states(self.states, jobs),
             released=_with_states(self.released, held),
             unshelved=self.unshelved + sum(job.was.is_unroutable for job in jobs),
             not_carried={**self.not_carried, PROGRESS: self.not_carried.get(PROGRESS, 0) + progress},
-            damaged=(*self.damaged, *damaged)[:NAMED_MAX], damaged_count=self.damaged_count + len(damaged))
+            damaged=(*self.damaged, *damaged)[:NAMED_MAX],
+            damaged_count=self.damaged_count + len(damaged),
+        )
 
     def moved(self, part: str, cursor: Sequence[Any], unreadable: Iterable[str]) -> Self:
         """Return the ledger after a page of data that belongs to jobs and is not counted separately."""
@@ -154,10 +160,13 @@ class Ledger(msgspec.Struct, frozen=True):
 
     def _after(self, part: str, cursor: Sequence[Any], count: int, unreadable: Sequence[str]) -> Self:
         return msgspec.structs.replace(
-            self, done=self.done if cursor else (*self.done, part), cursor=tuple(cursor),
+            self,
+            done=self.done if cursor else (*self.done, part),
+            cursor=tuple(cursor),
             carried=dict(Counter(self.carried) + Counter({part: count})),
             unreadable=(*self.unreadable, *unreadable)[:NAMED_MAX],
-            unreadable_count=self.unreadable_count + len(unreadable))
+            unreadable_count=self.unreadable_count + len(unreadable),
+        )
 
 
 def _named(part: str, name: str, error: Exception) -> str:

@@ -29,8 +29,11 @@ class Denied(StoreError):
 
 def denied(name: str, text: str, cause: BaseException) -> Denied:
     """Return the error for a missing privilege, with both remedies."""
-    return Denied(f"job store {name}: this user lacks a right ({text}); run `callboard migrate` as the tables' owner, "
-                  "or have the owner run what `callboard migrate --sql` prints, and then run it again", cause=cause)
+    return Denied(
+        f"job store {name}: this user lacks a right ({text}); run `callboard migrate` as the tables' owner, "
+        "or have the owner run what `callboard migrate --sql` prints, and then run it again",
+        cause=cause,
+    )
 
 
 class Link(Protocol):
@@ -99,8 +102,9 @@ class SqliteLink:
         """Open the file."""
         self.name, self.prefix = path, prefix
         try:
-            self._connection = sqlite3.connect(f"{Path(path).absolute().as_uri()}?mode=rw", uri=True, timeout=WAIT_S,
-                                               isolation_level=None)
+            self._connection = sqlite3.connect(
+                f"{Path(path).absolute().as_uri()}?mode=rw", uri=True, timeout=WAIT_S, isolation_level=None
+            )
         except sqlite3.Error as error:
             raise translate(error, path) from error
         self._connection.text_factory = _reversible_text

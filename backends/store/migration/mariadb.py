@@ -78,9 +78,13 @@ class MariadbLink:
 
     def columns(self, table: str) -> set[str]:
         """Return a table's columns, or an empty set if it is missing."""
-        return {name for (name,) in self.ask(
-            "SELECT column_name FROM information_schema.columns WHERE table_schema = database() AND table_name = ?",
-            self.prefix + table)}
+        return {
+            name
+            for (name,) in self.ask(
+                "SELECT column_name FROM information_schema.columns WHERE table_schema = database() AND table_name = ?",
+                self.prefix + table,
+            )
+        }
 
     def now_ms(self) -> int:
         """Return the server's time."""

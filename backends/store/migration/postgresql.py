@@ -73,10 +73,14 @@ class PostgresqlLink:
 
     def columns(self, table: str) -> set[str]:
         """Return a table's columns, or an empty set if it is missing."""
-        return {name for (name,) in self.ask(
-            "SELECT attname::text FROM pg_attribute "
-            "WHERE attrelid = to_regclass(?) AND attnum > 0 AND NOT attisdropped",
-            self.prefix + table)}
+        return {
+            name
+            for (name,) in self.ask(
+                "SELECT attname::text FROM pg_attribute "
+                "WHERE attrelid = to_regclass(?) AND attnum > 0 AND NOT attisdropped",
+                self.prefix + table,
+            )
+        }
 
     def now_ms(self) -> int:
         """Return the server's time."""

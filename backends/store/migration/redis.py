@@ -27,7 +27,6 @@ if TYPE_CHECKING:
     from callboard.core.kv.values import Put
 
 
-
 RELEASED: Final = 1
 LARGE_MAX_FIELDS: Final = 100
 """The page size for hashes whose values can be a megabyte."""
@@ -75,8 +74,10 @@ class OldRedis:
         needed = [*NEW_KEYS, *(kind + queue for queue in keys.members("queues") for kind in NEW_KEYS_OF_A_QUEUE)]
         taken = next((key for key in needed if keys.ask("EXISTS", key)), None)
         if taken is not None and self.stage() is Stage.OLD:
-            raise StoreError(f"job store {self.name}: it needs a key {keys.whole_name(taken)!a}, and another "
-                             "application has one of that name; rename that one. Nothing was changed")
+            raise StoreError(
+                f"job store {self.name}: it needs a key {keys.whole_name(taken)!a}, and another "
+                "application has one of that name; rename that one. Nothing was changed"
+            )
         keys.marks("begin", secrets.token_hex(16), Ledger(RELEASED, not_carried(keys)).packed())
 
     def jobs_in_all(self) -> int:
@@ -112,8 +113,9 @@ class OldRedis:
         """Remove the old keys, and then the ledger."""
         _, schema, packed, _ = self._keys.marks("look")
         if schema < SCHEMA or schema == UNDER_WAY:
-            raise StoreError(f"job store {self.name}: it has lost writes while it was migrated; run `callboard "
-                             "migrate` again")
+            raise StoreError(
+                f"job store {self.name}: it has lost writes while it was migrated; run `callboard migrate` again"
+            )
         if not packed:
             return None
         ledger = Ledger.read(self.name, packed)
@@ -141,6 +143,7 @@ class OldRedis:
 
 # The old Redis keys that become key-value entries, and their readers. The keyspace is never scanned: each key's name
 # comes from another key or from the clock.
+
 
 class Part(NamedTuple):
     """Related data that is migrated together.
@@ -172,8 +175,12 @@ def pulses(keys: Keys) -> dict[str, Pulse]:
 
 def not_carried(keys: Keys) -> dict[str, int]:
     """Count the transient data that is not migrated."""
-    return {entries.LOCKS: keys.ask("ZCARD", "locks"), entries.BROADCASTS: keys.ask("XLEN", "messages"),
-            entries.MEMBERS: keys.ask("ZCARD", "members"), entries.SESSIONS: keys.ask("HLEN", "sessions")}
+    return {
+        entries.LOCKS: keys.ask("ZCARD", "locks"),
+        entries.BROADCASTS: keys.ask("XLEN", "messages"),
+        entries.MEMBERS: keys.ask("ZCARD", "members"),
+        entries.SESSIONS: keys.ask("HLEN", "sessions"),
+    }
 
 
 def absent(keys: Keys) -> tuple[str, ...]:
@@ -186,22 +193,39 @@ def _cluster(keys: Keys, _cursor: Sequence[Any]) -> Page[Sequence[Put]]:
     cluster_id, term, lock = keys.ask("HMGET", "cluster:old", "id", "number", "lock_number")
     if cluster_id is None:  # its cluster is elsewhere
         return Page(())
-    return Page([Entry("its id and numbers",
-                       lambda: entries.cluster(cluster_id.decode(), int(term or 0), int(lock or 0)))])
+    return Page(
+        [Entry("its id and numbers", lambda: entries.cluster(cluster_id.decode(), int(term or 0), int(lock or 0)))]
+    )
 
 
 def _cron(keys: Keys, cursor: Sequence[Any]) -> Page[Sequence[Put]]:
     found, cursor = keys.scan("schedules", cursor, LARGE_MAX_FIELDS)
     ticks, programs, fired = (keys.beside(key, found) for key in ("ticks", "programs", "fired"))
-    return Page([Entry(name, partial(entries.cron_of_redis, name, data, ticks[name],
-                                     (programs[name] or b"").decode(errors="replace"), fired[name]))
-                 for name, data in found.items()], cursor)
+    return Page(
+        [
+            Entry(
+                name,
+                partial(
+                    entries.cron_of_redis,
+                    name,
+                    data,
+                    ticks[name],
+                    (programs[name] or b"").decode(errors="replace"),
+                    fired[name],
+                ),
+            )
+            for name, data in found.items()
+        ],
+        cursor,
+    )
 
 
 def _desired(keys: Keys, _cursor: Sequence[Any]) -> Page[Sequence[Put]]:
     numbers = dict(keys.fields("ordered"))
-    found = sorted((number(numbers.get(order)), *order.partition("\0")[::2], text(slots))
-                   for order, slots in keys.fields("desired"))
+    found = sorted(
+        (number(numbers.get(order)), *order.partition("\0")[::2], text(slots))
+        for order, slots in keys.fields("desired")
+    )
     return Page(entries.desired([(queue, node, slots) for _, queue, node, slots in found]))
 
 
@@ -218,9 +242,14 @@ def _kept_minutes(keys: Keys) -> range:
 def _minutes(keys: Keys, cursor: Sequence[Any]) -> Page[Sequence[Put]]:
     left = [minute for minute in _kept_minutes(keys) if not cursor or minute > cursor[0]]
     some = left[:_MINUTES_AT_ONCE]
-    return Page((Entry(f"{minute} {part}", partial(entries.minute, minute, part, data))
-                 for minute in some for part, data in keys.fields(f"minute:{minute}")),
-                some[-1:] if len(left) > len(some) else ())
+    return Page(
+        (
+            Entry(f"{minute} {part}", partial(entries.minute, minute, part, data))
+            for minute in some
+            for part, data in keys.fields(f"minute:{minute}")
+        ),
+        some[-1:] if len(left) > len(some) else (),
+    )
 
 
 def _limits(keys: Keys, _cursor: Sequence[Any]) -> Page[Sequence[Put]]:
@@ -242,16 +271,27 @@ def _plans(keys: Keys, cursor: Sequence[Any]) -> Page[Sequence[Put]]:
 
     found, cursor = keys.scan("plans", cursor, LARGE_MAX_FIELDS)
     check_times: list[bytes | None] = keys.ask("ZMSCORE", "looks", *found) if found else []
-    return Page([Entry(flow, partial(puts, flow, check_ms, data))
-                 for (flow, data), check_ms in zip(found.items(), check_times, strict=True)], cursor)
+    return Page(
+        [
+            Entry(flow, partial(puts, flow, check_ms, data))
+            for (flow, data), check_ms in zip(found.items(), check_times, strict=True)
+        ],
+        cursor,
+    )
 
 
 def _results(keys: Keys, cursor: Sequence[Any]) -> Page[Sequence[Put]]:
     """Read the step results of a page of workflows. They were retained only while the workflow had a plan."""
     flows, cursor = keys.scan("plans", cursor, LARGE_MAX_FIELDS)
-    return Page((Entry(f"{step} {position}", partial(entries.result, step, position, data))
-                 for flow in flows for step in keys.members(f"steps:{flow}")
-                 for position, data in keys.fields(f"step:{step}", LARGE_MAX_FIELDS)), cursor)
+    return Page(
+        (
+            Entry(f"{step} {position}", partial(entries.result, step, position, data))
+            for flow in flows
+            for step in keys.members(f"steps:{flow}")
+            for position, data in keys.fields(f"step:{step}", LARGE_MAX_FIELDS)
+        ),
+        cursor,
+    )
 
 
 def _results_keys(keys: Keys) -> Iterator[str]:
@@ -272,8 +312,9 @@ PARTS: Final[Mapping[str, Part]] = {
     entries.LIMITS: Part(_limits, _named("limits", "spent")),
     entries.RESULTS: Part(_results, _results_keys),  # before the plans, by which their keys are found
     entries.PLANS: Part(_plans, _named("plans", "looks")),
-    entries.CLUSTER: Part(_cluster, _named("cluster:old", "term", "members", "member_infos", "locks", "lock_holders",
-                                           "messages")),
+    entries.CLUSTER: Part(
+        _cluster, _named("cluster:old", "term", "members", "member_infos", "locks", "lock_holders", "messages")
+    ),
 }
 
 

@@ -28,9 +28,27 @@ if TYPE_CHECKING:
     from .redis_keys import Commands
 
 NEW_KEYS: Final = (
-    "packs", "bodies", "waits", "waits:/later", "moved", "ends", "ends:results", "ends:until", "over:completed",
-    "over:cancelled", "over:failed", "over:forgotten", "lives", "lives:error", "lives:history", "keys", "keys:until",
-    "told", "runs", "more", "counting",
+    "packs",
+    "bodies",
+    "waits",
+    "waits:/later",
+    "moved",
+    "ends",
+    "ends:results",
+    "ends:until",
+    "over:completed",
+    "over:cancelled",
+    "over:failed",
+    "over:forgotten",
+    "lives",
+    "lives:error",
+    "lives:history",
+    "keys",
+    "keys:until",
+    "told",
+    "runs",
+    "more",
+    "counting",
 )
 NEW_KEYS_OF_A_QUEUE: Final = ("waits:", "later:", "asks:")
 """Keys that no earlier release wrote."""
@@ -45,10 +63,27 @@ def write_batch(out: Commands, batch: StoredBatch) -> None:
     """Add the commands that store a batch, and that count its held and failed jobs."""
     where = batch.ranges[0].where
     wait_list = where.list_name if isinstance(where, Spot) and where.list_name != batch.queue else ""
-    out.add("HSET", "packs", batch.id, pack_arguments(
-        batch.number, 0, batch.jobs, batch.queue, batch.name, batch.priority, batch.due_ms, batch.pushed_ms,
-        batch.expires_ms, batch.unique, False if batch.key_spec is None else batch.key_spec, batch.options, wait_list,
-        _write_bodies(out, batch)))
+    out.add(
+        "HSET",
+        "packs",
+        batch.id,
+        pack_arguments(
+            batch.number,
+            0,
+            batch.jobs,
+            batch.queue,
+            batch.name,
+            batch.priority,
+            batch.due_ms,
+            batch.pushed_ms,
+            batch.expires_ms,
+            batch.unique,
+            False if batch.key_spec is None else batch.key_spec,
+            batch.options,
+            wait_list,
+            _write_bodies(out, batch),
+        ),
+    )
     if split_id(batch.id):
         out.add("ZADD", "counting", 0, batch.id)
     for one in batch.ranges:
@@ -117,8 +152,14 @@ class _RangeWriter:
     def _hold(self, holder: Holder) -> None:
         out, one, run, queue = self._out, self._range, self._range.run, self._batch.queue
         key, session = f"hands:{holder.session}{'' if run.taken_ms else ':new'}", f"s:{holder.session}"
-        out.add("HSET", key, f"{run.assignment}:{one.first}" if one.first else run.assignment, pack_arguments(
-            run.epoch, queue, holder.pool, run.assigned_ms, run.taken_ms, run.started_ms, self._name, _TTL_IN_BATCH))
+        out.add(
+            "HSET",
+            key,
+            f"{run.assignment}:{one.first}" if one.first else run.assignment,
+            pack_arguments(
+                run.epoch, queue, holder.pool, run.assigned_ms, run.taken_ms, run.started_ms, self._name, _TTL_IN_BATCH
+            ),
+        )
         out.add("HSET", "moved", self._field, pack_arguments(holder.session, run.assignment))
         out.count("more", key, one.jobs - 1)
         out.count(f"q:{queue}", one.state.name.lower(), one.jobs)
@@ -135,8 +176,12 @@ class _RangeWriter:
         elif end.state is JobState.COMPLETED and (options := unpack_options(self._batch.options)):
             until_ms = options.result_ttl_ms and end.finished_ms + options.result_ttl_ms  # its result is None
         flags = _FREE * end.free | _HAS_RESULTS * bool(end.results)
-        out.add("HSET", "ends", self._field,
-                pack_arguments(one.jobs, int(end.state), end.finished_ms, flags, until_ms, *_run_fields(one.run)))
+        out.add(
+            "HSET",
+            "ends",
+            self._field,
+            pack_arguments(one.jobs, int(end.state), end.finished_ms, flags, until_ms, *_run_fields(one.run)),
+        )
         self._join(f"over:{end.state.name.lower()}", end.finished_ms)
         if end.state is JobState.FAILED:
             out.count(f"q:{self._batch.queue}", "failed", one.jobs)
@@ -148,9 +193,20 @@ class _RangeWriter:
             if value:
                 flags |= flag
                 self._out.add("HSET", key, self._field, value)
-        self._out.add("HSET", "lives", self._field, pack_arguments(
-            life.attempts, life.losses, life.doubts, life.step, flags, life.due_ms,
-            *_run_fields(self._range.run if isinstance(self._range.where, Spot) else _NO_RUN)))
+        self._out.add(
+            "HSET",
+            "lives",
+            self._field,
+            pack_arguments(
+                life.attempts,
+                life.losses,
+                life.doubts,
+                life.step,
+                flags,
+                life.due_ms,
+                *_run_fields(self._range.run if isinstance(self._range.where, Spot) else _NO_RUN),
+            ),
+        )
 
 
 def _run_fields(run: RangeRun) -> RangeRun:
@@ -159,8 +215,19 @@ def _run_fields(run: RangeRun) -> RangeRun:
 
 def _history_fields(run: RunRecord) -> list[object]:
     epoch, assignment, offset = parts_of(run.token)
-    return [epoch, assignment * ASSIGNMENT_SPAN, run.node, run.assigned_ms, run.taken_ms, run.started_ms or 0,
-            run.ended_ms, run.end, run.error or b"", offset, run.due_ms]
+    return [
+        epoch,
+        assignment * ASSIGNMENT_SPAN,
+        run.node,
+        run.assigned_ms,
+        run.taken_ms,
+        run.started_ms or 0,
+        run.ended_ms,
+        run.end,
+        run.error or b"",
+        offset,
+        run.due_ms,
+    ]
 
 
 def portable_history(data: bytes | None) -> bytes:
@@ -179,8 +246,23 @@ def batch_query(batch_id: str, data: bytes) -> tuple[object, ...]:
 
 def batch_record(batch_id: str, data: bytes, reply: Sequence[Any]) -> StoredBatch:
     """Decode a field of `packs` with the reply to its query. Damaged bodies are empty, so their jobs fail."""
-    (number, _, jobs, queue, name, priority, due_ms, pushed_ms, expires_ms, unique, key_spec, options, _, bodies,
-     *_) = of_lua(data)
+    (
+        number,
+        _,
+        jobs,
+        queue,
+        name,
+        priority,
+        due_ms,
+        pushed_ms,
+        expires_ms,
+        unique,
+        key_spec,
+        options,
+        _,
+        bodies,
+        *_,
+    ) = of_lua(data)
     ranges, slices = reply
     if not isinstance(bodies, bytes):
         pieces: list[bytes] = []
@@ -188,9 +270,22 @@ def batch_record(batch_id: str, data: bytes, reply: Sequence[Any]) -> StoredBatc
             size = min(bodies, jobs - len(pieces))
             pieces += split_pieces(joined or b"", size) or [b""] * size
         bodies = join_pieces(pieces) if any(pieces) else b""
-    return StoredBatch(number, batch_id, jobs, queue.decode(), name.decode(), priority, due_ms, pushed_ms, expires_ms,
-                       unique.decode(), None if key_spec is False else key_spec, options, bodies,
-                       [*map(_range, ranges)])
+    return StoredBatch(
+        number,
+        batch_id,
+        jobs,
+        queue.decode(),
+        name.decode(),
+        priority,
+        due_ms,
+        pushed_ms,
+        expires_ms,
+        unique.decode(),
+        None if key_spec is False else key_spec,
+        options,
+        bodies,
+        [*map(_range, ranges)],
+    )
 
 
 def _range(reply: Sequence[Any]) -> StoredRange:
@@ -198,8 +293,19 @@ def _range(reply: Sequence[Any]) -> StoredRange:
     first, till, life, run = int(span[:4], 16), int(span[4:], 16), None, _NO_RUN
     if life_row:
         attempts, losses, doubts, step, flags, due_ms, *run_fields = of_lua(life_row)
-        life, run = JobLife(attempts, losses, doubts, step, JobFlags.unpacked(flags, _FLAG_BITS), due_ms, error or b"",
-                            portable_history(history)), _run(run_fields)
+        life, run = (
+            JobLife(
+                attempts,
+                losses,
+                doubts,
+                step,
+                JobFlags.unpacked(flags, _FLAG_BITS),
+                due_ms,
+                error or b"",
+                portable_history(history),
+            ),
+            _run(run_fields),
+        )
     match location:
         case [bytes(wait_list), bytes(position)]:
             return StoredRange(first, till, Spot(wait_list.decode(), int(float(position))), run, life)
@@ -218,5 +324,6 @@ def _run(fields: Sequence[Any]) -> RangeRun:
     epoch, assignment, offset, outcome, node, assigned_ms, taken_ms, started_ms, *_ = fields
     if not epoch:
         return _NO_RUN
-    return RangeRun(epoch, assignment, offset, outcome - 1 if outcome else None, node.decode(), assigned_ms, taken_ms,
-                    started_ms)
+    return RangeRun(
+        epoch, assignment, offset, outcome - 1 if outcome else None, node.decode(), assigned_ms, taken_ms, started_ms
+    )

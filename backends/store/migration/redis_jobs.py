@@ -68,14 +68,29 @@ class RedisJobs:
         """Use this store's keys."""
         self._keys = keys
         self.parts: Mapping[str, Callable[[Ledger, Commands], Ledger]] = {
-            JOBS: self._jobs, FORGOTTEN: self._forgotten, KEYS: self._unique, FEED: self._feed}
+            JOBS: self._jobs,
+            FORGOTTEN: self._forgotten,
+            KEYS: self._unique,
+            FEED: self._feed,
+        }
 
     def old_keys(self, ledger: Ledger) -> Iterator[str]:
         """Yield the keys to delete after the migration."""
         for queue in self._keys.members("queues"):
             yield from (f"{kind}:{queue}" for kind in ("ready", "alone", "delayed"))
-        yield from ("rows", *BESIDE, "ids", "gone", "results", "failed", "finished", "expiring", "unique", "periods",
-                    "nodes")
+        yield from (
+            "rows",
+            *BESIDE,
+            "ids",
+            "gone",
+            "results",
+            "failed",
+            "finished",
+            "expiring",
+            "unique",
+            "periods",
+            "nodes",
+        )
         if FEED not in ledger.absent:
             yield from (f"line:{wait_list}" for wait_list in self._keys.members("lines"))
             yield from ("lines", "let_in", "gated", "news")
@@ -89,8 +104,13 @@ class RedisJobs:
         rows = {ref: row_of(data) for (ref, data), _ in zip(found.items(), beside, strict=False)}
         nodes = keys.beside("nodes", {str(row.session) for row in rows.values() if row})
         key_specs = keys.beside("gated", (row.id for row in rows.values() if row and row.limited))
-        page = Page([Entry(f"row {ref}", partial(old_job, ref, row, more, nodes, key_specs))
-                     for (ref, row), more in zip(rows.items(), beside, strict=True)], cursor)
+        page = Page(
+            [
+                Entry(f"row {ref}", partial(old_job, ref, row, more, nodes, key_specs))
+                for (ref, row), more in zip(rows.items(), beside, strict=True)
+            ],
+            cursor,
+        )
         if not ledger.cursor:
             self._open(out)
         jobs, ledger = ledger.carry(JOBS, page, self._scene(ledger))
@@ -110,8 +130,11 @@ class RedisJobs:
     def _settings(self) -> tuple[set[int], dict[str, float]]:
         """The stopping sessions and the queues' aging. Like `_asked_ms`, they are fixed until the last job is moved."""
         keys = self._keys
-        stopping = {number(session) for _, session in keys.fields("sessions")
-                    if stops(_slots(keys.ask("HGET", f"s:{text(session)}", "pools")))}
+        stopping = {
+            number(session)
+            for _, session in keys.fields("sessions")
+            if stops(_slots(keys.ask("HGET", f"s:{text(session)}", "pools")))
+        }
         agings = {queue: keys.ask("HGET", f"q:{queue}", "aging") for queue in keys.members("queues")}
         return stopping, {queue: number(aging_ms) / 1000 for queue, aging_ms in agings.items() if aging_ms}
 
@@ -159,14 +182,24 @@ class RedisJobs:
 
     def _forgotten(self, ledger: Ledger, out: Commands) -> Ledger:
         """Move forgotten ids. Half a millisecond in the timestamp marked an id as free."""
+
         def job(job_id: str, since_ms: float) -> OldJob:
-            return with_sound_texts(OldJob(ref_of(text(refs[job_id] or b"")), job_id, JobState.FORGOTTEN,
-                                           finished_ms=int(since_ms), cancel=since_ms % 1 > 0))
+            return with_sound_texts(
+                OldJob(
+                    ref_of(text(refs[job_id] or b"")),
+                    job_id,
+                    JobState.FORGOTTEN,
+                    finished_ms=int(since_ms),
+                    cancel=since_ms % 1 > 0,
+                )
+            )
 
         found = pairs(self._keys.ask("ZRANGE", "gone", 0, BATCH_MAX_JOBS - 1, "WITHSCORES"))
         refs = self._keys.beside("ids", found)
-        page = Page([Entry(job_id, partial(job, job_id, float(since_ms))) for job_id, since_ms in found.items()],
-                    _AGAIN if found else ())
+        page = Page(
+            [Entry(job_id, partial(job, job_id, float(since_ms))) for job_id, since_ms in found.items()],
+            _AGAIN if found else (),
+        )
         jobs, ledger = ledger.carry(FORGOTTEN, page, Scene(0, {}, (), {}))
         out.add("ZREM", "gone", *found)
         out.add("HDEL", "ids", *found)
@@ -194,8 +227,11 @@ class RedisJobs:
             if stays_in_feed(job_id, state):
                 out.add("ZADD", "told", n, data)
         # The count in the cursor makes this ledger differ from the previous one.
-        return ledger.moved(FEED, (len(found) + sum(ledger.cursor),) if found else (),
-                            [text(data[:40]) for data in found if data not in read])
+        return ledger.moved(
+            FEED,
+            (len(found) + sum(ledger.cursor),) if found else (),
+            [text(data[:40]) for data in found if data not in read],
+        )
 
 
 def _holder(value: bytes | None) -> tuple[int, int, str] | None:
@@ -227,6 +263,7 @@ def _slots(pools: bytes | None) -> list[int]:
 
 
 # A job in the old Redis layout: a binary row, and its fields in six other hashes.
+
 
 class JobFields(NamedTuple):
     """A job's fixed-width fields and three strings. A timestamp that is not set is 0."""
@@ -286,8 +323,13 @@ def ref_of(field: str) -> int:
     return int(field)
 
 
-def old_job(ref: str, row: JobFields | None, beside: Sequence[bytes | None], nodes: Mapping[str, bytes | None],
-            key_specs: Mapping[str, bytes | None]) -> OldJob:
+def old_job(
+    ref: str,
+    row: JobFields | None,
+    beside: Sequence[bytes | None],
+    nodes: Mapping[str, bytes | None],
+    key_specs: Mapping[str, bytes | None],
+) -> OldJob:
     """Assemble an old job.
 
     Args:
@@ -306,16 +348,48 @@ def old_job(ref: str, row: JobFields | None, beside: Sequence[bytes | None], nod
         options, damage = options._replace(unique_until=UniqueUntil(row.unique_until)), ""
     except _NOT_OURS:
         body_at, name, options, damage = 0, "", BatchOptions(), "its name and options can't be read"
-    options = options._replace(has_failed_hook=bool(row.flags & _HOOK), at_most_once=bool(row.flags & _ONCE),
-                               result_ttl_ms=row.result_ttl_ms)
-    run = LastRun(Token(row.epoch, row.seq), mended(text(nodes.get(str(row.session)) or b"")), row.assigned_ms or None,
-                  row.taken_ms or None, row.started_ms or None) if row.seq else None
-    return with_sound_texts(OldJob(
-        ref_of(ref), row.id, JobState(row.state), row.queue, name, row.priority, row.rank, row.due_ms, row.pushed_ms,
-        row.finished_ms or None, row.expires_ms or None, row.unique or None, options, (job or b"")[body_at:],
-        Life(row.attempts, row.losses, row.doubts, Step(row.step), error, history, run), row.session,
-        bool(row.flags & _CANCEL), result, row.result_until_ms or None, _progress(progress), remembered, row.limited,
-        _key_spec(key_specs.get(row.id)), damage))
+    options = options._replace(
+        has_failed_hook=bool(row.flags & _HOOK), at_most_once=bool(row.flags & _ONCE), result_ttl_ms=row.result_ttl_ms
+    )
+    run = (
+        LastRun(
+            Token(row.epoch, row.seq),
+            mended(text(nodes.get(str(row.session)) or b"")),
+            row.assigned_ms or None,
+            row.taken_ms or None,
+            row.started_ms or None,
+        )
+        if row.seq
+        else None
+    )
+    return with_sound_texts(
+        OldJob(
+            ref_of(ref),
+            row.id,
+            JobState(row.state),
+            row.queue,
+            name,
+            row.priority,
+            row.rank,
+            row.due_ms,
+            row.pushed_ms,
+            row.finished_ms or None,
+            row.expires_ms or None,
+            row.unique or None,
+            options,
+            (job or b"")[body_at:],
+            Life(row.attempts, row.losses, row.doubts, Step(row.step), error, history, run),
+            row.session,
+            bool(row.flags & _CANCEL),
+            result,
+            row.result_until_ms or None,
+            _progress(progress),
+            remembered,
+            row.limited,
+            _key_spec(key_specs.get(row.id)),
+            damage,
+        )
+    )
 
 
 @lru_cache(maxsize=1024)

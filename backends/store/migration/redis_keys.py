@@ -38,8 +38,9 @@ class Keys:
 
     def run(self, script: str, *arguments: object) -> Sequence[Any]:
         """Run a Lua script of this package, and return its reply."""
-        found: list[Any] = run_script(self.client, _script(script), self.client.address.store_key,
-                                      pack_arguments(*arguments))
+        found: list[Any] = run_script(
+            self.client, _script(script), self.client.address.store_key, pack_arguments(*arguments)
+        )
         return found[1:]
 
     def marks(self, action: str, *arguments: object) -> Sequence[Any]:
@@ -84,8 +85,14 @@ class Keys:
         """Yield pages of the names of the keys with a prefix. `options` are those of SCAN."""
         cursor = None
         while cursor != b"0":
-            cursor, found = self._call("SCAN", prefix, cursor or b"0", b"MATCH", self._head + raw(f"{prefix}*"),
-                                       *map(raw, ("COUNT", _AT_ONCE, *options)))
+            cursor, found = self._call(
+                "SCAN",
+                prefix,
+                cursor or b"0",
+                b"MATCH",
+                self._head + raw(f"{prefix}*"),
+                *map(raw, ("COUNT", _AT_ONCE, *options)),
+            )
             if found:
                 yield [text(key.removeprefix(self._head)) for key in found]
 
@@ -104,9 +111,12 @@ class Keys:
         try:
             return self.client.call(pack(command.encode(), *arguments))
         except Refused as error:
-            raise StoreError(f"job store {self.client.address.shown}: its key {self.whole_name(key)!a} can't be read "
-                             f"({str(error)[:200]}); if another program wrote it, remove it, and run the command "
-                             "again", cause=error) from error
+            raise StoreError(
+                f"job store {self.client.address.shown}: its key {self.whole_name(key)!a} can't be read "
+                f"({str(error)[:200]}); if another program wrote it, remove it, and run the command "
+                "again",
+                cause=error,
+            ) from error
 
 
 class Commands:
@@ -140,11 +150,19 @@ class Commands:
 
     def packed(self) -> list[tuple[str, bytes, list[bytes]]]:
         """Return the commands in the format of marks.lua."""
-        return [*((command, raw(key), arguments[start : start + _AT_ONCE])
-                  for (command, key), arguments in self._lists.items() for start in range(0, len(arguments), _AT_ONCE)),
-                *(("HINCRBY", raw(key), [raw(field), raw(amount)])
-                  for (key, field), amount in self._counts.items() if amount),
-                *self._single]
+        return [
+            *(
+                (command, raw(key), arguments[start : start + _AT_ONCE])
+                for (command, key), arguments in self._lists.items()
+                for start in range(0, len(arguments), _AT_ONCE)
+            ),
+            *(
+                ("HINCRBY", raw(key), [raw(field), raw(amount)])
+                for (key, field), amount in self._counts.items()
+                if amount
+            ),
+            *self._single,
+        ]
 
 
 @cache

@@ -134,11 +134,18 @@ def refuse_live_nodes(stores: Sequence[Watched], log: Callable[[str], None], com
         time.sleep(_POLL_S)  # heartbeats send no notification
         over = time.monotonic() >= deadline_s
         for store, known in zip(stores, before, strict=True):
-            living = sorted({pulse.holder for key, pulse in store.pulses().items()
-                             if key not in known or pulse.value != known[key].value})
+            living = sorted(
+                {
+                    pulse.holder
+                    for key, pulse in store.pulses().items()
+                    if key not in known or pulse.value != known[key].value
+                }
+            )
             if living:
-                raise Conflict(f"job store {store.name}: still at work: {', '.join(living[:_NAMED_MAX])}; stop all "
-                               f"nodes, then run `callboard {command}` again. Nothing was changed")
+                raise Conflict(
+                    f"job store {store.name}: still at work: {', '.join(living[:_NAMED_MAX])}; stop all "
+                    f"nodes, then run `callboard {command}` again. Nothing was changed"
+                )
 
 
 def _carry(store: OldStore, log: Callable[[str], None], bar: Bar | None) -> Report | None:

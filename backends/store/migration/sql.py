@@ -31,8 +31,10 @@ KIND: Final = "migration"
 ID: Final = "ledger"
 """The key-value entry that holds the ledger."""
 _FORGET: Final = f"DELETE FROM callboard_notes WHERE kind = '{KIND}' AND id = '{ID}'"  # noqa: S608 - constants only
-_THEN: Final = ("-- This is not the whole migration. With all nodes stopped and a backup taken, run it, and then\n"
-                "-- `callboard migrate`, which carries the data over: for that, rights to rows are enough.\n")
+_THEN: Final = (
+    "-- This is not the whole migration. With all nodes stopped and a backup taken, run it, and then\n"
+    "-- `callboard migrate`, which carries the data over: for that, rights to rows are enough.\n"
+)
 _CARRIED: Final = "-- What these tables had is carried over.\n"
 _FEED_SINCE: Final = 8
 _TABLE_NAME: Final = re.compile(r"(?:CREATE TABLE(?: IF NOT EXISTS)?|INTO|ON|SEQUENCE) callboard_([a-z]+)")
@@ -80,8 +82,10 @@ class OldSql:
                 source = link.versions().has
                 refuse_foreign_tables(link, source)
                 link.alter(additions(link, source))
-                counts = {what: link.ask(f"SELECT count(*) FROM callboard_{table}")[0][0]  # noqa: S608 - constants only
-                          for what, table in NOT_CARRIED.items()}
+                counts = {
+                    what: link.ask(f"SELECT count(*) FROM callboard_{table}")[0][0]  # noqa: S608 - constants only
+                    for what, table in NOT_CARRIED.items()
+                }
                 self._keep(Ledger(source, counts))
                 link.ask("UPDATE callboard_schema SET version_num = ?", f"{SCHEMA_VERSION:04}")
                 link.ask("UPDATE callboard_store SET schema_version = ?", UNDER_WAY)
@@ -104,8 +108,10 @@ class OldSql:
                 return None
             ledger = self._ledger()
             if ledger is None:
-                raise StoreError(f"job store {self.name}: it is half migrated, and the record of how far is gone; "
-                                 "restore the backup, and run `callboard migrate` again")
+                raise StoreError(
+                    f"job store {self.name}: it is half migrated, and the record of how far is gone; "
+                    "restore the backup, and run `callboard migrate` again"
+                )
             name = ledger.next_of([JOBS, *(name for name, part in PARTS.items() if part.since <= ledger.source)])
             if name is None:
                 return None
@@ -119,8 +125,9 @@ class OldSql:
     def finish(self) -> None:
         """Open the store to the current version."""
         with self._link.turn():
-            self._link.ask("UPDATE callboard_store SET schema_version = ? WHERE schema_version = ?", NEEDS_VERSION,
-                           UNDER_WAY)
+            self._link.ask(
+                "UPDATE callboard_store SET schema_version = ? WHERE schema_version = ?", NEEDS_VERSION, UNDER_WAY
+            )
 
     def remove_old(self) -> Report | None:
         """Drop the old tables; where this user may not, they stay, and the report names them."""
@@ -161,18 +168,28 @@ class OldSql:
         if not found.has:
             return Stage.EMPTY
         if found.has < FIRST_RELEASE:
-            raise StoreError(f"job store {self.name}: has schema version {found.has}, which no release wrote; have "
-                             "callboard 0.1.0 open it first")
+            raise StoreError(
+                f"job store {self.name}: has schema version {found.has}, which no release wrote; have "
+                "callboard 0.1.0 open it first"
+            )
         if found.old:
             return Stage.UNDER_WAY if found.needs == UNDER_WAY else Stage.OLD
         return Stage.CURRENT if self._ledger() is None else Stage.CARRIED
 
     def _pulses(self) -> dict[str, Pulse]:
         ask = self._link.ask
-        pulses = {f"session {session}": Pulse(f"node {node}", counter, ttl_s) for session, node, counter, ttl_s in ask(
-            "SELECT session, node, counter, ttl_s FROM callboard_sessions WHERE ended_ms IS NULL")}
-        members = {boot_id: Pulse(f"node {node}", start_s, ttl_s) for boot_id, node, start_s, ttl_s in ask(
-            "SELECT boot_id, node, start_s, ttl_s FROM callboard_cluster_nodes")}
+        pulses = {
+            f"session {session}": Pulse(f"node {node}", counter, ttl_s)
+            for session, node, counter, ttl_s in ask(
+                "SELECT session, node, counter, ttl_s FROM callboard_sessions WHERE ended_ms IS NULL"
+            )
+        }
+        members = {
+            boot_id: Pulse(f"node {node}", start_s, ttl_s)
+            for boot_id, node, start_s, ttl_s in ask(
+                "SELECT boot_id, node, start_s, ttl_s FROM callboard_cluster_nodes"
+            )
+        }
         for owner, start_s, ttl_s in ask("SELECT owner, start_s, ttl_s FROM callboard_cluster WHERE owner <> ''"):
             pulses["lease"] = Pulse(members[owner].holder if owner in members else f"leader {owner}", start_s, ttl_s)
         return pulses | {f"member {boot_id}": pulse for boot_id, pulse in members.items()}
@@ -187,19 +204,28 @@ class OldSql:
 
     def _write(self, puts: Sequence[Put]) -> None:
         version = new_version()
-        self._link.many("INSERT INTO callboard_notes (kind, id, version, line, place, data) VALUES (?, ?, ?, ?, ?, ?)",
-                        [(put.kind, put.id, version, put.list_name, put.position, put.data) for put in puts])
+        self._link.many(
+            "INSERT INTO callboard_notes (kind, id, version, line, place, data) VALUES (?, ?, ?, ?, ?, ?)",
+            [(put.kind, put.id, version, put.list_name, put.position, put.data) for put in puts],
+        )
 
 
 # The tables and columns to add to an old SQL store, and those to drop after the migration.
 
+
 def additions(link: Link, source: int) -> list[str]:
     """Return the DDL statements still needed. The tables are inspected, since an administrator may have run some."""
     lacking = {table for table in _new_tables(source) if not link.columns(table)}
-    tables = [statement for statement in schema_statements(link.dialect)
-              if (named := _TABLE_NAME.search(statement)) and named[1] in lacking]
-    columns = [f"ALTER TABLE callboard_{table} ADD COLUMN {column} {kind}"
-               for table, column, kind in _COLUMNS[link.dialect] if column not in link.columns(table)]
+    tables = [
+        statement
+        for statement in schema_statements(link.dialect)
+        if (named := _TABLE_NAME.search(statement)) and named[1] in lacking
+    ]
+    columns = [
+        f"ALTER TABLE callboard_{table} ADD COLUMN {column} {kind}"
+        for table, column, kind in _COLUMNS[link.dialect]
+        if column not in link.columns(table)
+    ]
     return [*tables, *columns, *(_sequences(link, made=not lacking) if link.dialect == "postgresql" else ())]
 
 
@@ -215,11 +241,15 @@ def refuse_foreign_tables(link: Link, source: int) -> None:
             continue
         found, table = link.columns(named[1]), link.prefix + named[1]
         if found and found != set(_COLUMN.findall(statement)):
-            raise StoreError(f"job store {link.name}: it needs a table {table}, and another application has one of "
-                             "that name; rename that one. Nothing was changed")
+            raise StoreError(
+                f"job store {link.name}: it needs a table {table}, and another application has one of "
+                "that name; rename that one. Nothing was changed"
+            )
         if found and link.ask(f"SELECT 1 FROM callboard_{named[1]} LIMIT 1"):  # noqa: S608 - constants only
-            raise StoreError(f"job store {link.name}: it needs an empty table {table}, and that has rows; drop it if a "
-                             "migration wrote them before a backup was restored. Nothing was changed")
+            raise StoreError(
+                f"job store {link.name}: it needs an empty table {table}, and that has rows; drop it if a "
+                "migration wrote them before a backup was restored. Nothing was changed"
+            )
 
 
 def old_tables(source: int) -> list[str]:
@@ -230,8 +260,10 @@ def old_tables(source: int) -> list[str]:
 def removals(link: Link, source: int) -> list[str]:
     """Return the statements that drop the migrated tables and sequences."""
     sequences = [old for old, _ in _SEQUENCES.values()] if link.dialect == "postgresql" else []
-    return [*(f"DROP TABLE IF EXISTS callboard_{table}" for table in old_tables(source)),
-            *(f"DROP SEQUENCE IF EXISTS callboard_{name}" for name in sequences)]
+    return [
+        *(f"DROP TABLE IF EXISTS callboard_{table}" for table in old_tables(source)),
+        *(f"DROP SEQUENCE IF EXISTS callboard_{name}" for name in sequences),
+    ]
 
 
 def _new_tables(source: int) -> tuple[str, ...]:
@@ -245,8 +277,10 @@ def _sequences(link: Link, *, made: bool) -> list[str]:
     """
     behind: list[str] = []
     for name, (old, column) in _SEQUENCES.items():
-        last = (f"greatest((SELECT max({column}) FROM callboard_jobs), "  # noqa: S608 - constants only
-                f"pg_sequence_last_value('callboard_{old}'), 1)")
+        last = (
+            f"greatest((SELECT max({column}) FROM callboard_jobs), "  # noqa: S608 - constants only
+            f"pg_sequence_last_value('callboard_{old}'), 1)"
+        )
         if not made or link.ask(f"SELECT pg_sequence_last_value('callboard_{name}') >= {last}") != [(True,)]:
             behind.append(f"SELECT setval('callboard_{name}', {last})")
     return behind

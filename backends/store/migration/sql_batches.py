@@ -38,17 +38,25 @@ def table(name: str, key: str, others: str, large: str = "''") -> Rows[Row]:
 
 
 BATCHES: Final = table(
-    "packs", "pack", "id jobs queue name priority due_ms pushed_ms expires_ms unique_key gate options bodies at",
-    "bodies")
+    "packs",
+    "pack",
+    "id jobs queue name priority due_ms pushed_ms expires_ms unique_key gate options bodies at",
+    "bodies",
+)
 ENTRIES: Final = table("notes", "id kind", "version line place data", "data")
 _WAITS: Final = table("waits", "pack till", "first line place")
 _ASSIGNMENTS: Final = table(
-    "hands", "pack till", "first session pool epoch hand assigned_ms taken_ms started_ms queue plain alone")
+    "hands", "pack till", "first session pool epoch hand assigned_ms taken_ms started_ms queue plain alone"
+)
 _ENDS: Final = table(
-    "ends", "pack till", f"first state finished_ms freed results results_until_ms results_first results_till {_RUN}",
-    "results")
+    "ends",
+    "pack till",
+    f"first state finished_ms freed results results_until_ms results_first results_till {_RUN}",
+    "results",
+)
 _LIVES: Final = table(
-    "lives", "pack place", f"attempts losses doubts step flags due_ms error history {_RUN}", "error history")
+    "lives", "pack place", f"attempts losses doubts step flags due_ms error history {_RUN}", "error history"
+)
 
 
 def scan(link: Link, rows: Rows[Row]) -> Iterator[Row]:
@@ -67,24 +75,46 @@ def insert(link: Link, into: Rows[Row], rows: Sequence[Row], clause: str = "") -
     """Insert rows in the open transaction. `clause` goes before VALUES."""
     if rows:
         columns = *into.key, *into.others
-        link.many(f"INSERT INTO callboard_{into.table} ({', '.join(columns)}){clause} "  # noqa: S608 - constants only
-                  f"VALUES ({', '.join('?' * len(columns))})", rows)
+        link.many(
+            f"INSERT INTO callboard_{into.table} ({', '.join(columns)}){clause} "  # noqa: S608 - constants only
+            f"VALUES ({', '.join('?' * len(columns))})",
+            rows,
+        )
 
 
 def write_batches(link: Link, batches: Sequence[StoredBatch]) -> None:
     """Insert batches with their ranges and expiry entries. The caller updates the counters."""
-    insert(link, BATCHES, [(*batch[:8], batch.expires_ms or None, batch.unique or None, batch.key_spec, batch.options,
-                            batch.bodies, 0) for batch in batches])
+    insert(
+        link,
+        BATCHES,
+        [
+            (*batch[:8], batch.expires_ms or None, batch.unique or None, batch.key_spec, batch.options, batch.bodies, 0)
+            for batch in batches
+        ],
+    )
     ranges = [(batch, one) for batch in batches for one in batch.ranges]
-    insert(link, _WAITS, [(batch.number, one.till, one.first, *one.where)
-                          for batch, one in ranges if isinstance(one.where, Spot)])
+    insert(
+        link,
+        _WAITS,
+        [(batch.number, one.till, one.first, *one.where) for batch, one in ranges if isinstance(one.where, Spot)],
+    )
     insert(link, _ASSIGNMENTS, [_assignment_row(batch, one) for batch, one in ranges if isinstance(one.where, Holder)])
-    insert(link, _ENDS, [(batch.number, *_end_row(one, one.where))
-                         for batch, one in ranges if isinstance(one.where, RangeEnd)])
+    insert(
+        link,
+        _ENDS,
+        [(batch.number, *_end_row(one, one.where)) for batch, one in ranges if isinstance(one.where, RangeEnd)],
+    )
     insert(link, _LIVES, [(batch.number, *_life_row(one, one.life)) for batch, one in ranges if one.life])
     version = new_version()
-    insert(link, ENTRIES, [(str(ref_of(batch.number, one.till - 1)), EXPIRES, version, "", batch.expires_ms, b"")
-                           for batch, one in ranges if batch.expires_ms and one.can_expire])
+    insert(
+        link,
+        ENTRIES,
+        [
+            (str(ref_of(batch.number, one.till - 1)), EXPIRES, version, "", batch.expires_ms, b"")
+            for batch, one in ranges
+            if batch.expires_ms and one.can_expire
+        ],
+    )
 
 
 def counts_table(link: Link) -> str:
@@ -113,27 +143,66 @@ def add_counts(link: Link, by_queue: Mapping[str, Mapping[str, int]]) -> None:
 
 def _assignment_row(batch: StoredBatch, one: StoredRange) -> Row:
     run, plain = one.run, not (one.life or batch.unique or batch.key_spec)
-    return (batch.number, one.till, one.first, *one.where, run.epoch, run.assignment, run.assigned_ms,
-            run.taken_ms or None, run.started_ms or None, batch.queue, int(plain), int(one.is_isolated))
+    return (
+        batch.number,
+        one.till,
+        one.first,
+        *one.where,
+        run.epoch,
+        run.assignment,
+        run.assigned_ms,
+        run.taken_ms or None,
+        run.started_ms or None,
+        batch.queue,
+        int(plain),
+        int(one.is_isolated),
+    )
 
 
 def _end_row(one: StoredRange, end: RangeEnd) -> Row:
     span = (one.first, one.till) if end.results and one.jobs > 1 else (None, None)
-    return (one.till, one.first, int(end.state), end.finished_ms, int(end.free), end.results or None,
-            end.results_until_ms or None, *span, *_run_columns(one))
+    return (
+        one.till,
+        one.first,
+        int(end.state),
+        end.finished_ms,
+        int(end.free),
+        end.results or None,
+        end.results_until_ms or None,
+        *span,
+        *_run_columns(one),
+    )
 
 
 def _life_row(one: StoredRange, life: JobLife) -> Row:
-    return (one.first, life.attempts, life.losses, life.doubts, life.step, life.flags.packed(_FLAG_BITS), life.due_ms,
-            life.error or None, life.history or None, *_run_columns(one))
+    return (
+        one.first,
+        life.attempts,
+        life.losses,
+        life.doubts,
+        life.step,
+        life.flags.packed(_FLAG_BITS),
+        life.due_ms,
+        life.error or None,
+        life.history or None,
+        *_run_columns(one),
+    )
 
 
 def _run_columns(one: StoredRange) -> Row:
     run = one.run
     if not run.epoch:
         return (None,) * len(run)
-    return (run.epoch, run.assignment, run.offset - one.first, run.outcome, run.node or None, run.assigned_ms or None,
-            run.taken_ms or None, run.started_ms or None)
+    return (
+        run.epoch,
+        run.assignment,
+        run.offset - one.first,
+        run.outcome,
+        run.node or None,
+        run.assigned_ms or None,
+        run.taken_ms or None,
+        run.started_ms or None,
+    )
 
 
 class _ByBatch:
@@ -154,11 +223,26 @@ def read_batches(link: Link) -> Iterator[StoredBatch]:
     waits, assignments, ends, lives = (_ByBatch(scan(link, rows)) for rows in (_WAITS, _ASSIGNMENTS, _ENDS, _LIVES))
     for number, batch_id, jobs, *shared, expires_ms, unique, key_spec, options, bodies, _ in scan(link, BATCHES):
         life_rows = {row[1]: row for row in lives.of(number)}
-        found = [*map(_waiting, waits.of(number)), *map(_assigned, assignments.of(number)),
-                 *map(_ended, ends.of(number))]
+        found = [
+            *map(_waiting, waits.of(number)),
+            *map(_assigned, assignments.of(number)),
+            *map(_ended, ends.of(number)),
+        ]
         if ranges := [_with_life(one, life_rows) for one in sorted(found, key=attrgetter("first")) if one.jobs]:
-            yield StoredBatch._make((number, batch_id, jobs, *shared, expires_ms or 0, unique or "", key_spec, options,
-                                     bodies if jobs == 1 else without_pieces(bodies, jobs, ()), ranges))
+            yield StoredBatch._make(
+                (
+                    number,
+                    batch_id,
+                    jobs,
+                    *shared,
+                    expires_ms or 0,
+                    unique or "",
+                    key_spec,
+                    options,
+                    bodies if jobs == 1 else without_pieces(bodies, jobs, ()),
+                    ranges,
+                )
+            )
 
 
 def _waiting(row: Row) -> StoredRange:
@@ -186,8 +270,16 @@ def _with_life(one: StoredRange, rows: Mapping[int, Row]) -> StoredRange:
     if one.first not in rows:
         return one
     _, _, attempts, losses, doubts, step, flags, due_ms, error, history, *run = rows[one.first]
-    life = JobLife(attempts, losses, doubts, step, JobFlags.unpacked(flags, _FLAG_BITS), _exact_in_lua(due_ms),
-                   error or b"", history if runs_in(history) else b"")
+    life = JobLife(
+        attempts,
+        losses,
+        doubts,
+        step,
+        JobFlags.unpacked(flags, _FLAG_BITS),
+        _exact_in_lua(due_ms),
+        error or b"",
+        history if runs_in(history) else b"",
+    )
     return one._replace(life=life, run=_run(one.first, run) if isinstance(one.where, Spot) else one.run)
 
 
@@ -195,8 +287,9 @@ def _run(first: int, columns: Sequence[Any]) -> RangeRun:
     epoch, assignment, offset, outcome, node, assigned_ms, taken_ms, started_ms = columns
     if not epoch:
         return _NO_RUN
-    return RangeRun(epoch, assignment, (offset or 0) + first, outcome, node or "", assigned_ms or 0, taken_ms or 0,
-                    started_ms or 0)
+    return RangeRun(
+        epoch, assignment, (offset or 0) + first, outcome, node or "", assigned_ms or 0, taken_ms or 0, started_ms or 0
+    )
 
 
 def _exact_in_lua(time_ms: int) -> int:

@@ -44,12 +44,45 @@ _LIMITED: Final = 4
 """A bit of the old `awaited`."""
 _BACKOFF: Final = struct.Struct("<4d")
 _READ: Final = (
-    "id", "state", "queue", "name", "priority", "rank", "due_ms", "pushed_ms", "finished_ms", "expires_ms",
-    "unique_key", "body", "session", "cancel", "result", "result_until_ms", "awaited",
-    "max_attempts", "timeout_s", "backoff", "has_failed_hook", "once", "result_ttl_ms", "unique_until",
-    "attempts", "losses", "doubts", "step", "error", "history",
-    "epoch", "seq", "node", "assigned_ms", "taken_ms", "started_ms",
-    "progress_fraction", "progress_message", "progress_ms",
+    "id",
+    "state",
+    "queue",
+    "name",
+    "priority",
+    "rank",
+    "due_ms",
+    "pushed_ms",
+    "finished_ms",
+    "expires_ms",
+    "unique_key",
+    "body",
+    "session",
+    "cancel",
+    "result",
+    "result_until_ms",
+    "awaited",
+    "max_attempts",
+    "timeout_s",
+    "backoff",
+    "has_failed_hook",
+    "once",
+    "result_ttl_ms",
+    "unique_until",
+    "attempts",
+    "losses",
+    "doubts",
+    "step",
+    "error",
+    "history",
+    "epoch",
+    "seq",
+    "node",
+    "assigned_ms",
+    "taken_ms",
+    "started_ms",
+    "progress_fraction",
+    "progress_message",
+    "progress_ms",
 )
 
 
@@ -82,19 +115,29 @@ class SqlJobs:
         for session, count in ask("SELECT session, slots FROM callboard_pools"):
             slots.setdefault(session, []).append(count)
         agings = ask("SELECT queue, aging_ms FROM callboard_queues WHERE aging_ms IS NOT NULL")
-        return Scene(self._link.now_ms(), {queue: aging_ms / 1000 for queue, aging_ms in agings},
-                     {session for session, counts in slots.items() if stops(counts)}, self._asked_ms)
+        return Scene(
+            self._link.now_ms(),
+            {queue: aging_ms / 1000 for queue, aging_ms in agings},
+            {session for session, counts in slots.items() if stops(counts)},
+            self._asked_ms,
+        )
 
     @cached_property
     def _asked_ms(self) -> Mapping[str, int]:
         """The admission requests in the change feed, which are fixed until the last job is copied."""
-        return asked_ms(self._link.ask("SELECT id, state, data FROM callboard_news WHERE state = ? AND id <> ? "
-                                       "ORDER BY n", int(JobState.WAITING), LIMITED))
+        return asked_ms(
+            self._link.ask(
+                "SELECT id, state, data FROM callboard_news WHERE state = ? AND id <> ? ORDER BY n",
+                int(JobState.WAITING),
+                LIMITED,
+            )
+        )
 
     def _write(self, jobs: Sequence[Carried]) -> None:
         write_batches(self._link, [job.stored(job.life.history or b"") for job in jobs])
-        insert(self._link, table("news", "id", "state"),
-               [(job.batch.id, int(job.state)) for job in jobs if job.in_feed])
+        insert(
+            self._link, table("news", "id", "state"), [(job.batch.id, int(job.state)) for job in jobs if job.in_feed]
+        )
         if puts := [put for job in jobs for put in job.entries]:
             self._write_entries(puts)
         if freed := [(job.batch.unique, job.batch.id) for job in jobs if job.frees_key]:
@@ -111,20 +154,30 @@ class SqlJobs:
         else:
             ask("UPDATE callboard_bell SET waiting = 0")
             ask("UPDATE callboard_queues SET standing = NULL")
-        ask("DELETE FROM callboard_news WHERE substr(id, 1, 1) = ? AND (id = ? OR state NOT IN (?, ?))",
-            LIMITED, LIMITED, *map(int, HOLDER_STATES))
+        ask(
+            "DELETE FROM callboard_news WHERE substr(id, 1, 1) = ? AND (id = ? OR state NOT IN (?, ?))",
+            LIMITED,
+            LIMITED,
+            *map(int, HOLDER_STATES),
+        )
         # A job whose id or key was damaged could never free its key.
-        ask("DELETE FROM callboard_keys WHERE until_ms IS NULL AND NOT EXISTS ("
+        ask(
+            "DELETE FROM callboard_keys WHERE until_ms IS NULL AND NOT EXISTS ("
             "SELECT 1 FROM callboard_packs p JOIN callboard_waits w ON w.pack = p.pack "
-            "WHERE p.id = callboard_keys.id AND p.unique_key = callboard_keys.unique_key)")
+            "WHERE p.id = callboard_keys.id AND p.unique_key = callboard_keys.unique_key)"
+        )
 
 
 def _rows(source: int) -> Rows[OldJob]:
     remembered = ["j.remembered"] if source >= _REMEMBERED_SINCE else []
     key_spec = ["g.line", "g.place", "g.about"] if source >= _LIMITED_SINCE else []
-    return Rows("jobs j LEFT JOIN callboard_gated g ON g.id = j.id" if key_spec else "jobs j", ("j.n",),
-                (*(f"j.{column}" for column in _READ), *(remembered or ["NULL"]), *key_spec),
-                ("j.body", "j.result", "j.error", "j.history", *remembered), _old_job)
+    return Rows(
+        "jobs j LEFT JOIN callboard_gated g ON g.id = j.id" if key_spec else "jobs j",
+        ("j.n",),
+        (*(f"j.{column}" for column in _READ), *(remembered or ["NULL"]), *key_spec),
+        ("j.body", "j.result", "j.error", "j.history", *remembered),
+        _old_job,
+    )
 
 
 def job_tables(source: int) -> list[str]:
@@ -133,20 +186,93 @@ def job_tables(source: int) -> list[str]:
 
 
 def _old_job(*row: Any) -> OldJob:
-    (ref, job_id, state, queue, name, priority, rank, due_ms, pushed_ms, finished_ms, expires_ms, unique, body, session,
-     cancel, result, result_until_ms, awaited, max_attempts, timeout_s, backoff, hook, once, result_ttl_ms, until,
-     attempts, losses, doubts, step, error, history, epoch, seq, node, assigned_ms, taken_ms, started_ms, fraction,
-     message, progress_ms, remembered, *key_spec) = row
+    (
+        ref,
+        job_id,
+        state,
+        queue,
+        name,
+        priority,
+        rank,
+        due_ms,
+        pushed_ms,
+        finished_ms,
+        expires_ms,
+        unique,
+        body,
+        session,
+        cancel,
+        result,
+        result_until_ms,
+        awaited,
+        max_attempts,
+        timeout_s,
+        backoff,
+        hook,
+        once,
+        result_ttl_ms,
+        until,
+        attempts,
+        losses,
+        doubts,
+        step,
+        error,
+        history,
+        epoch,
+        seq,
+        node,
+        assigned_ms,
+        taken_ms,
+        started_ms,
+        fraction,
+        message,
+        progress_ms,
+        remembered,
+        *key_spec,
+    ) = row
     sound = 0 <= until < len(UniqueUntil)
-    options = BatchOptions(max_attempts, timeout_s, None if backoff is None else Backoff(*_BACKOFF.unpack(backoff)),
-                           bool(hook), bool(once), result_ttl_ms, UniqueUntil(until) if sound else UniqueUntil.DONE)
-    run = None if epoch is None or seq is None else LastRun(
-        Token(epoch, seq), mended(node or ""), assigned_ms, taken_ms, started_ms)
-    progress = (None if progress_ms is None
-                else ProgressView(fraction, mended(message or "")[:PROGRESS_MAX], progress_ms))
-    return with_sound_texts(OldJob(
-        ref, job_id, JobState(state), queue, name, priority, rank, due_ms, pushed_ms, finished_ms, expires_ms, unique,
-        options, body, Life(attempts, losses, doubts, Step(step), error, history, run), session, bool(cancel), result,
-        result_until_ms, progress, remembered, bool(awaited & _LIMITED),
-        OldKeySpec(*key_spec) if key_spec and key_spec[0] is not None else None,
-        "" if sound else "its options can't be read"))
+    options = BatchOptions(
+        max_attempts,
+        timeout_s,
+        None if backoff is None else Backoff(*_BACKOFF.unpack(backoff)),
+        bool(hook),
+        bool(once),
+        result_ttl_ms,
+        UniqueUntil(until) if sound else UniqueUntil.DONE,
+    )
+    run = (
+        None
+        if epoch is None or seq is None
+        else LastRun(Token(epoch, seq), mended(node or ""), assigned_ms, taken_ms, started_ms)
+    )
+    progress = (
+        None if progress_ms is None else ProgressView(fraction, mended(message or "")[:PROGRESS_MAX], progress_ms)
+    )
+    return with_sound_texts(
+        OldJob(
+            ref,
+            job_id,
+            JobState(state),
+            queue,
+            name,
+            priority,
+            rank,
+            due_ms,
+            pushed_ms,
+            finished_ms,
+            expires_ms,
+            unique,
+            options,
+            body,
+            Life(attempts, losses, doubts, Step(step), error, history, run),
+            session,
+            bool(cancel),
+            result,
+            result_until_ms,
+            progress,
+            remembered,
+            bool(awaited & _LIMITED),
+            OldKeySpec(*key_spec) if key_spec and key_spec[0] is not None else None,
+            "" if sound else "its options can't be read",
+        )
+    )

@@ -94,22 +94,33 @@ def _desired(link: Link, _cursor: Sequence[Any]) -> Page[Sequence[Put]]:
 
 
 PARTS: Final[Mapping[str, Part]] = {
-    entries.CRON: _table(1, Rows(
-        "schedules", ("name",), ("cron", "timezone", "missed", "window_s", "last_tick_ms", "version", "job"),
-        ("job",), entries.cron_of_sql)),
+    entries.CRON: _table(
+        1,
+        Rows(
+            "schedules",
+            ("name",),
+            ("cron", "timezone", "missed", "window_s", "last_tick_ms", "version", "job"),
+            ("job",),
+            entries.cron_of_sql,
+        ),
+    ),
     entries.DESIRED: Part(1, ("desired",), _desired),
     entries.DRAINING: _table(1, Rows("draining", ("node",), (), ("node",), entries.draining)),
     entries.MINUTES: _table(6, Rows("minutes", ("minute", "part"), ("data",), ("data",), entries.minute)),
-    entries.LIMITS: _table(9, Rows(
-        "limits", ("name",), ("running", "rate", "per_s", "spent"), ("spent",), entries.limit)),
+    entries.LIMITS: _table(
+        9, Rows("limits", ("name",), ("running", "rate", "per_s", "spent"), ("spent",), entries.limit)
+    ),
     entries.PLANS: _table(8, Rows("plans", ("id",), ("look_ms", "plan"), ("plan",), entries.plan)),
     entries.RESULTS: _table(8, Rows("results", ("step", "place"), ("data",), ("data",), entries.result)),
     # Last: the store's row locks out a running older program, but not its cluster backend, which never reads it.
-    entries.CLUSTER: Part(2, ("cluster", "cluster_nodes", "cluster_locks", "cluster_messages", "cluster_sent"),
-                          _cluster),
+    entries.CLUSTER: Part(
+        2, ("cluster", "cluster_nodes", "cluster_locks", "cluster_messages", "cluster_sent"), _cluster
+    ),
 }
 NOT_CARRIED: Final = {
-    entries.LOCKS: "cluster_locks", entries.BROADCASTS: "cluster_messages", entries.MEMBERS: "cluster_nodes",
+    entries.LOCKS: "cluster_locks",
+    entries.BROADCASTS: "cluster_messages",
+    entries.MEMBERS: "cluster_nodes",
     entries.SESSIONS: "sessions WHERE ended_ms IS NULL",
 }
 """The rows to count for each kind of data that is not migrated."""

@@ -22,10 +22,23 @@ _NAME: Final = re.compile(r"[A-Za-z0-9_.:-]{1,64}\Z")
 _TLS_FILES: Final = {"ca": "ssl_ca_certs", "cert": "ssl_certfile", "key": "ssl_keyfile"}
 _TLS_OPTIONS: Final = _TLS_FILES | {name: name for name in ("ssl_ca_path", "ssl_password")}
 _ALIASES: Final = {theirs: ours for ours, theirs in _TLS_FILES.items()} | {"virtual_host": "db"}
-_UNUSED: Final = frozenset({
-    "socket_timeout", "socket_connect_timeout", "socket_keepalive", "socket_read_size", "retry_on_timeout", "timeout",
-    "health_check_interval", "max_connections", "decode_responses", "encoding", "protocol", "client_name", "family",
-})
+_UNUSED: Final = frozenset(
+    {
+        "socket_timeout",
+        "socket_connect_timeout",
+        "socket_keepalive",
+        "socket_read_size",
+        "retry_on_timeout",
+        "timeout",
+        "health_check_interval",
+        "max_connections",
+        "decode_responses",
+        "encoding",
+        "protocol",
+        "client_name",
+        "family",
+    }
+)
 """Options that tune another client's connections. None protects one."""
 _PORT: Final = 6379
 _SENTINEL: Final = "+sentinel"
@@ -78,8 +91,9 @@ def parse_address(url: str) -> RedisAddress:
     parts, servers = _split(url)
     socket = parts.scheme in {"redis+unix", "unix"}
     if parts.scheme not in SCHEMES:
-        raise InvalidArgument(f"a Redis address begins with redis://, rediss://, redis+unix:// or "
-                              f"redis+sentinel://, not {parts.scheme!r}")
+        raise InvalidArgument(
+            f"a Redis address begins with redis://, rediss://, redis+unix:// or redis+sentinel://, not {parts.scheme!r}"
+        )
     scheme, sentinel, _ = parts.scheme.partition(_SENTINEL)
     service, path = "", parts.path
     if sentinel:
@@ -95,25 +109,40 @@ def parse_address(url: str) -> RedisAddress:
         arguments["path"] = _socket(parts.hostname, parts.path)
         shown = f"redis+unix://{arguments['path']}"
     else:
-        arguments |= {"host": servers[0][0], "port": servers[0][1], "socket_keepalive": True,
-                      "socket_keepalive_options": keepalive.OPTIONS}
+        arguments |= {
+            "host": servers[0][0],
+            "port": servers[0][1],
+            "socket_keepalive": True,
+            "socket_keepalive_options": keepalive.OPTIONS,
+        }
         place = ",".join(f"{host}:{port}" for host, port in servers)
         shown = f"{parts.scheme}://{place}/{f'{service}/' if service else ''}{arguments['db']}"
     arguments |= _take_tls(options, encrypted=scheme == "rediss")
     if options:
         known = ("name", "db", *(_TLS_FILES if scheme == "rediss" else ()))
-        raise InvalidArgument(f"a Redis address has no option {min(options)!r}{did_you_mean(min(options), known)}; "
-                              f"{parts.scheme}:// has {', '.join(known)}")
-    return RedisAddress(shown, name, "redis+unix" if socket else scheme, arguments, _tracked_login(url, arguments),
-                        () if socket else servers, service)
+        raise InvalidArgument(
+            f"a Redis address has no option {min(options)!r}{did_you_mean(min(options), known)}; "
+            f"{parts.scheme}:// has {', '.join(known)}"
+        )
+    return RedisAddress(
+        shown,
+        name,
+        "redis+unix" if socket else scheme,
+        arguments,
+        _tracked_login(url, arguments),
+        () if socket else servers,
+        service,
+    )
 
 
 def _take_tls(options: dict[str, str], *, encrypted: bool) -> dict[str, Any]:
     """Remove the TLS options, and return them as connection arguments."""
     if flag_of("ssl", options.pop("ssl", str(encrypted))) != encrypted or (
-            not encrypted and any(name.startswith("ssl_") for name in options)):
-        raise InvalidArgument("the ssl options of a Redis address contradict its scheme: write rediss:// for TLS, and "
-                              "redis:// without")
+        not encrypted and any(name.startswith("ssl_") for name in options)
+    ):
+        raise InvalidArgument(
+            "the ssl options of a Redis address contradict its scheme: write rediss:// for TLS, and redis:// without"
+        )
     if not encrypted:
         return {}
     demand = options.pop("ssl_cert_reqs", "required").lower().removeprefix("cert_")
@@ -130,8 +159,11 @@ def _take_tls(options: dict[str, str], *, encrypted: bool) -> dict[str, Any]:
 
 def _tracked_login(url: str, arguments: dict[str, Any]) -> Login:
     """Return a Login that keeps the credentials in `arguments` current."""
-    return Login(url, _is_refusal, lambda address: arguments.update(
-        {"username": None, "password": None} | _login_of(_split(address)[0])))
+    return Login(
+        url,
+        _is_refusal,
+        lambda address: arguments.update({"username": None, "password": None} | _login_of(_split(address)[0])),
+    )
 
 
 def _login_of(parts: SplitResult) -> dict[str, str]:
@@ -164,12 +196,14 @@ def _split(url: str) -> tuple[SplitResult, tuple[tuple[str, int], ...]]:
     first, *others = hosts.split(",")
     usual = _SENTINEL_PORT if scheme.endswith(_SENTINEL) else _PORT
     try:
-        parts = urlsplit(f"{scheme}{slashes}{login}{at}{first}{rest[len(login + at + hosts):]}")
+        parts = urlsplit(f"{scheme}{slashes}{login}{at}{first}{rest[len(login + at + hosts) :]}")
         each = [parts, *(urlsplit(f"//{other}") for other in others)]
         servers = tuple((one.hostname or "localhost", one.port or usual) for one in each)
     except ValueError:  # its text may show the password
-        raise InvalidArgument("a Redis address can't be read: it is redis://USER:PASSWORD@HOST:PORT/DB, with "
-                              "%-codes for what is not a letter or digit in user and password") from None
+        raise InvalidArgument(
+            "a Redis address can't be read: it is redis://USER:PASSWORD@HOST:PORT/DB, with "
+            "%-codes for what is not a letter or digit in user and password"
+        ) from None
     return parts, servers
 
 

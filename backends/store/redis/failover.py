@@ -105,8 +105,10 @@ class PrimaryFinder:
                 self._record(found, time.monotonic() - asked_s)
                 yield found
         if not answered:
-            raise last or StoreUnavailable(f"job store {self._address.shown}: its Sentinels know no primary "
-                                           f"{self._address.service!r}; check the name in their configuration")
+            raise last or StoreUnavailable(
+                f"job store {self._address.shown}: its Sentinels know no primary "
+                f"{self._address.service!r}; check the name in their configuration"
+            )
 
     def _record(self, primary: Server, took_s: float) -> None:
         before, self._named = self._named, primary

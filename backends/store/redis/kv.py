@@ -37,24 +37,34 @@ class KvPart(Part):
     ) -> Found:
         """Read entries, the change feed and the lengths of wait lists."""
         now_ms, found, feed, lengths, cursor = self._call(
-            "kv_read", epoch is not None and self._fence(epoch), [_ask(ask) for ask in asks], feed_max, lengths_of)
+            "kv_read", epoch is not None and self._fence(epoch), [_ask(ask) for ask in asks], feed_max, lengths_of
+        )
         return Found(
-            int(now_ms), tuple(tuple(_entry(*one) for one in some) for some in found),
-            tuple(JobChange(int(n), shown_text(job_id), JobState(state), data or None) for n, job_id, state,
-                  data in feed),
+            int(now_ms),
+            tuple(tuple(_entry(*one) for one in some) for some in found),
+            tuple(
+                JobChange(int(n), shown_text(job_id), JobState(state), data or None) for n, job_id, state, data in feed
+            ),
             {shown_text(list_name): length for list_name, length in lengths if length},
-            ("", 0, cursor.decode()) if int(cursor) else None)
+            ("", 0, cursor.decode()) if int(cursor) else None,
+        )
 
-    def apply_changes(self, changes: Sequence[Change], epoch: Epoch | None = None, *,
-                      durable: bool = False) -> WriteResult:
+    def apply_changes(
+        self, changes: Sequence[Change], epoch: Epoch | None = None, *, durable: bool = False
+    ) -> WriteResult:
         """Apply the changes whose conditions hold."""
         del durable  # the server's appendfsync decides
         check(changes)
         script_name = "kv_write_moves" if any(change.moves for change in changes) else "kv_write"
         try:
             answer = self._call(
-                script_name, epoch is not None and self._fence(epoch), pack_changes(changes),
-                self._options.queue_max_jobs, False, may_dispatch_child(changes))  # noqa: FBT003 - `in_round`
+                script_name,
+                epoch is not None and self._fence(epoch),
+                pack_changes(changes),
+                self._options.queue_max_jobs,
+                False,  # noqa: FBT003 - `in_round`
+                may_dispatch_child(changes),
+            )
         except Refusal as refusal:
             raise refusals.not_fresh() from refusal
         return write_result(answer)
@@ -98,8 +108,15 @@ def pack_changes(changes: Sequence[Change]) -> tuple[object, ...]:
             moves.append((at, job_id, EVENT_NUMBERS[event], round(delay_s * 1000), error or b"", *more))
         if any(change[_USUAL_FIELDS:]):
             rare.append(_rare(at, change))
-    return (len(changes), {kind: _columns(rows) for kind, rows in expects.items()},
-            {kind: _columns(rows) for kind, rows in writes.items()}, _columns(acks), _columns(moves), sweeps, rare)
+    return (
+        len(changes),
+        {kind: _columns(rows) for kind, rows in expects.items()},
+        {kind: _columns(rows) for kind, rows in writes.items()},
+        _columns(acks),
+        _columns(moves),
+        sweeps,
+        rare,
+    )
 
 
 def _columns(rows: _Rows) -> _Rows:
@@ -115,8 +132,19 @@ def _write(at: int, write: Put | Drop) -> tuple[object, ...]:
 
 
 def _rare(at: int, change: Change) -> tuple[object, ...]:
-    run = (change.run is not None
-           and (change.run[0], parts_of(change.run[1]), change.run[0] in jobs_with_entries([change])))
-    return (at, [(job_id, int(state), data or b"") for job_id, state, data in change.feed_items],
-            encode_jobs(change.jobs) if change.jobs else (), change.fresh, run, change.unless_feed_of,
-            list(change.notify), change.owner, list(change.acks) if change.unless_feed_of else ())
+    run = change.run is not None and (
+        change.run[0],
+        parts_of(change.run[1]),
+        change.run[0] in jobs_with_entries([change]),
+    )
+    return (
+        at,
+        [(job_id, int(state), data or b"") for job_id, state, data in change.feed_items],
+        encode_jobs(change.jobs) if change.jobs else (),
+        change.fresh,
+        run,
+        change.unless_feed_of,
+        list(change.notify),
+        change.owner,
+        list(change.acks) if change.unless_feed_of else (),
+    )

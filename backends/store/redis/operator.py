@@ -57,14 +57,20 @@ class OperatorPart(KvPart):
         return Retried(retried, kept)
 
     def forget_failed(
-        self, job_ids: Sequence[str] | None, queue: str | None = None, *, until_ms: int | None = None,
+        self,
+        job_ids: Sequence[str] | None,
+        queue: str | None = None,
+        *,
+        until_ms: int | None = None,
         told: ProgressCallback | None = None,
     ) -> int:
         """Delete failed jobs, up to 2,000 per script."""
         if job_ids is not None:
             ids = list(map(stored_id, dict.fromkeys(job_ids)))
-            return sum(self._call("forget", ids[at : at + _AT_ONCE], queue or "", 0, 0, 0)[0]
-                       for at in range(0, len(ids), _AT_ONCE))
+            return sum(
+                self._call("forget", ids[at : at + _AT_ONCE], queue or "", 0, 0, 0)[0]
+                for at in range(0, len(ids), _AT_ONCE)
+            )
         went, position, more, last_ms = 0, 0, True, until_ms or 0
         while more:
             gone, position, last_ms, more = self._call("forget", False, queue or "", position, _AT_ONCE, last_ms)  # noqa: FBT003 - for the script
@@ -74,16 +80,22 @@ class OperatorPart(KvPart):
         return went
 
     def erase(self, job_ids: Sequence[str], pushed_until_ms: int, tombstones: Sequence[Tombstone] = ()) -> None:
-        self._call("erase", list(map(stored_id, job_ids)), pushed_until_ms,
-                   [(stored_id(one.id), one.unique_key, split_ref(one.ref)[0]) for one in tombstones])
+        self._call(
+            "erase",
+            list(map(stored_id, job_ids)),
+            pushed_until_ms,
+            [(stored_id(one.id), one.unique_key, split_ref(one.ref)[0]) for one in tombstones],
+        )
 
     def tombstones(self) -> Iterator[Tombstone]:
         for name in ("over:forgotten", "keys:until"):
             cursor = b""
             while cursor != b"0":
                 cursor, found = self._call("tombstones", name, cursor or b"0", _AT_ONCE)
-                yield from (Tombstone(shown_text(job_id), key_spec or None, shown_text(unique_key), ref_of(batch))
-                            for job_id, key_spec, unique_key, batch in found)
+                yield from (
+                    Tombstone(shown_text(job_id), key_spec or None, shown_text(unique_key), ref_of(batch))
+                    for job_id, key_spec, unique_key, batch in found
+                )
 
     def cancel(self, job_id: str) -> CancelResult:
         try:
@@ -92,15 +104,22 @@ class OperatorPart(KvPart):
             raise refusals.no_job(job_id) from None
         return CancelResult(what)
 
-    def purge(self, queue: str, told: ProgressCallback | None = None, *, tenant: str | None = None,
-              spared: Collection[str] = ()) -> int:
+    def purge(
+        self,
+        queue: str,
+        told: ProgressCallback | None = None,
+        *,
+        tenant: str | None = None,
+        spared: Collection[str] = (),
+    ) -> int:
         """Purge a queue, about 2,000 ranges per script."""
         went, last = self._purge_until(0, queue, tenant, told, spared)
         # The second scan finds the jobs that were released behind the first.
         return went and went + self._purge_until(last, queue, tenant, told, spared)[0]
 
-    def _purge_until(self, last: int, queue: str, tenant: str | None,
-                     on_progress: ProgressCallback | None, spared: Collection[str]) -> tuple[int, int]:
+    def _purge_until(
+        self, last: int, queue: str, tenant: str | None, on_progress: ProgressCallback | None, spared: Collection[str]
+    ) -> tuple[int, int]:
         """Scan the queue once for batches up to `last` (0: the newest). Return the number purged, and that batch."""
         went, more = 0, True
         mark: list[object] = [1, "", "0"]

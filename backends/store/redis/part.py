@@ -78,16 +78,24 @@ class Part:
         """
         return self._run(name, pack_arguments(*arguments), client=client)
 
-    def _run(self, name: str, *packed: bytes, client: RedisClient | None = None,
-             meanwhile: Callable[[], None] | None = None, whole: bool = False) -> Any:
+    def _run(
+        self,
+        name: str,
+        *packed: bytes,
+        client: RedisClient | None = None,
+        meanwhile: Callable[[], None] | None = None,
+        whole: bool = False,
+    ) -> Any:
         """Run a script like `_call`, with encoded arguments and any large bodies. See `run_script` for the options."""
         clock = self._options.clock_ms
-        head = pack_arguments(self._store_id, 0 if clock is None else clock(), self._seen,
-                              round(self._options.aging_s * 1000))
+        head = pack_arguments(
+            self._store_id, 0 if clock is None else clock(), self._seen, round(self._options.aging_s * 1000)
+        )
         while True:
             try:
-                answer = run_script(client or self._client, script(name), self._key, head, *packed,
-                                    meanwhile=meanwhile, whole=whole)
+                answer = run_script(
+                    client or self._client, script(name), self._key, head, *packed, meanwhile=meanwhile, whole=whole
+                )
                 break
             except StoreUnavailable as error:
                 need_bytes = max(ROOM_BYTES, 2 * sum(map(len, packed)))
@@ -114,12 +122,15 @@ class Part:
         remedy = "what comes next goes to it as it is now" if self._options.goes_on else "start the node again"
         match why:
             case b"reset":
-                return StoreReset(f"job store {shown}: it was emptied, or is another than the one that was opened; "
-                                  f"{remedy}")
+                return StoreReset(
+                    f"job store {shown}: it was emptied, or is another than the one that was opened; {remedy}"
+                )
             case b"rewound":
-                return StoreReset(f"job store {shown}: it has lost writes that it had acknowledged: it was at "
-                                  f"{details[0]:,} and is at {details[1]:,} (restored, or a replica took over); look "
-                                  f"at its jobs; {remedy}")
+                return StoreReset(
+                    f"job store {shown}: it has lost writes that it had acknowledged: it was at "
+                    f"{details[0]:,} and is at {details[1]:,} (restored, or a replica took over); look "
+                    f"at its jobs; {remedy}"
+                )
             case b"spoiled":
                 return refusals.spoiled("writes {}, epoch {}, last assignment {}".format(*map(_text, details)))
             case b"stale epoch":
@@ -127,9 +138,11 @@ class Part:
             case b"session":
                 return refusals.session_ended(details[0])
             case b"full":
-                return QueueFull(f"queue {_text(details[0])} holds {details[1]:,} of at most {details[2]:,} jobs, and "
-                                 f"{details[3]:,} more don't fit; push again later, or raise its bound"
-                                 f"{refusals.steps_hint(has_steps=bool(details[4]))}")
+                return QueueFull(
+                    f"queue {_text(details[0])} holds {details[1]:,} of at most {details[2]:,} jobs, and "
+                    f"{details[3]:,} more don't fit; push again later, or raise its bound"
+                    f"{refusals.steps_hint(has_steps=bool(details[4]))}"
+                )
             case bytes():
                 return Refusal(why.decode("ascii", "replace"), details)
             case _:
@@ -157,8 +170,14 @@ def pack_arguments(*arguments: object) -> bytes:
     return bytes(msgpack.Packer(use_bin_type=False, **SMALL).pack(arguments))
 
 
-def run_script(client: RedisClient, lua_script: Script, key: bytes, *arguments: bytes,
-               meanwhile: Callable[[], None] | None = None, whole: bool = False) -> Any:
+def run_script(
+    client: RedisClient,
+    lua_script: Script,
+    key: bytes,
+    *arguments: bytes,
+    meanwhile: Callable[[], None] | None = None,
+    whole: bool = False,
+) -> Any:
     """Run a script, loading it if needed. Return its decoded reply, followed by any large bodies.
 
     Args:
@@ -193,8 +212,9 @@ def keys_of(key: bytes) -> tuple[bytes, ...]:
     return b"2", key, key[: key.rindex(b":")] + b":none"
 
 
-def call_script(client: RedisClient, lua_script: Script, packed: bytes,
-                meanwhile: Callable[[], None] | None = None) -> Any:
+def call_script(
+    client: RedisClient, lua_script: Script, packed: bytes, meanwhile: Callable[[], None] | None = None
+) -> Any:
     """Send an encoded script call, loading the script if needed, and return the raw reply.
 
     Raises the same as `run_script`.
@@ -208,14 +228,18 @@ def call_script(client: RedisClient, lua_script: Script, packed: bytes,
             client.call(pack(b"SCRIPT", b"LOAD", lua_script.text.encode()))
             return client.call(packed)
     except Refused as error:
-        raise StoreError(f"job store {client.address.shown}: {lua_script.name}: {str(error)[:300]}; another "
-                         "program may have written under the store's keys", cause=error) from error
+        raise StoreError(
+            f"job store {client.address.shown}: {lua_script.name}: {str(error)[:300]}; another "
+            "program may have written under the store's keys",
+            cause=error,
+        ) from error
 
 
 def no_answer(client: RedisClient, lua_script: Script, cause: Exception | None = None) -> StoreError:
     """Return the error for a script's malformed reply."""
-    return StoreError(f"job store {client.address.shown}: {lua_script.name}: unexpected reply from the script",
-                      cause=cause)
+    return StoreError(
+        f"job store {client.address.shown}: {lua_script.name}: unexpected reply from the script", cause=cause
+    )
 
 
 def _text(value: object) -> str:

@@ -90,8 +90,9 @@ class PrunePart(Part):
     def _finished_by_queue(self, ever: Mapping[str, int], total: int, now_ms: int) -> dict[str, int]:
         """Return lower bounds, which are exact unless another process has recently removed jobs."""
         tally = self._tally
-        if tally is None or (tally.is_complete and now_ms - tally.until_ms > _RECOUNT_MS
-                             and sum(tally.counts(ever).values()) != total):
+        if tally is None or (
+            tally.is_complete and now_ms - tally.until_ms > _RECOUNT_MS and sum(tally.counts(ever).values()) != total
+        ):
             tally = self._tally = _QueueTally(ever, now_ms)
         if not tally.is_complete:
             tally.add(*self._read_ended(EndedQuery(FINISHED_STATES, tally.after, tally.until_ms, _SCAN_MAX)))
@@ -101,19 +102,36 @@ class PrunePart(Part):
 
     def _read_ended(self, *queries: EndedQuery) -> list[list[Ended]]:
         """Return the first ranges for each query, oldest first."""
-        (replies,) = self._call("ended", [
-            (state.name.lower(), after_ms, batch * BATCH_SPAN + till, until_ms, limit)
-            for states, (after_ms, batch, till), until_ms, limit in queries for state in states])
-        return [sorted([row for state in query.states for row in _ended(replies.pop(0), state.name.lower())],
-                       key=lambda row: row.position)[:query.limit] for query in queries]
+        (replies,) = self._call(
+            "ended",
+            [
+                (state.name.lower(), after_ms, batch * BATCH_SPAN + till, until_ms, limit)
+                for states, (after_ms, batch, till), until_ms, limit in queries
+                for state in states
+            ],
+        )
+        return [
+            sorted(
+                [row for state in query.states for row in _ended(replies.pop(0), state.name.lower())],
+                key=lambda row: row.position,
+            )[: query.limit]
+            for query in queries
+        ]
 
-    def _remove(self, rows: Sequence[Ended], ids_max: int = 0, ids_age_s: float = 0.0,
-                epoch: Epoch | None = None) -> int:
+    def _remove(
+        self, rows: Sequence[Ended], ids_max: int = 0, ids_age_s: float = 0.0, epoch: Epoch | None = None
+    ) -> int:
         """Remove these ranges, and up to `ids_max` ranges of old ids. Return the total of jobs and ids."""
         (removed,) = self._call(
-            "prune", epoch is not None and self._fence(epoch), ids_max, round(ids_age_s * 1000),
-            [row.row[0] for row in rows], [row.row[1] for row in rows], [row.position[0] for row in rows],
-            [row.jobs for row in rows])
+            "prune",
+            epoch is not None and self._fence(epoch),
+            ids_max,
+            round(ids_age_s * 1000),
+            [row.row[0] for row in rows],
+            [row.row[1] for row in rows],
+            [row.position[0] for row in rows],
+            [row.jobs for row in rows],
+        )
         return int(removed)
 
     def prune_finished(self, *, until_ms: int | None = None, told: ProgressCallback | None = None) -> int:
@@ -139,14 +157,23 @@ class PrunePart(Part):
         except Refused as error:
             return ServerLoad(unchecked=f"connections and memory: the user needs the right +info ({error})")
         clients, clients_max, used, most = (
-            int(info.get(name, "0")) for name in ("connected_clients", "maxclients", "used_memory", "maxmemory"))
-        return ServerLoad(clients, clients_max, "maxclients", used, most, evicts_cache=evicts,
-                          unchecked="" if clients_max else "connections: the server does not report their limit")
+            int(info.get(name, "0")) for name in ("connected_clients", "maxclients", "used_memory", "maxmemory")
+        )
+        return ServerLoad(
+            clients,
+            clients_max,
+            "maxclients",
+            used,
+            most,
+            evicts_cache=evicts,
+            unchecked="" if clients_max else "connections: the server does not report their limit",
+        )
 
     def _evicts_cache(self, memory: Mapping[str, str]) -> bool:
         """Return True while the server has other programs' keys that it evicts to make room."""
         return memory.get("maxmemory_policy", "").startswith("volatile-") and any(
-            re.search(r"\bexpires=[1-9]", one) for one in info_of(self._client, (b"keyspace",)).values())
+            re.search(r"\bexpires=[1-9]", one) for one in info_of(self._client, (b"keyspace",)).values()
+        )
 
     def _keep_within_memory(self) -> None:
         try:
@@ -176,8 +203,11 @@ class PrunePart(Part):
         check_pruned(store, chosen)
         if chosen and abs(now_ms - self._warned_ms) >= _WARN_MS:
             self._warned_ms = now_ms
-            _LOG.warning("job store %s is full: completed jobs are pruned early, with their results; raise maxmemory, "
-                         "or retain fewer (`callboard retention`)", self._client.address.shown)
+            _LOG.warning(
+                "job store %s is full: completed jobs are pruned early, with their results; raise maxmemory, "
+                "or retain fewer (`callboard retention`)",
+                self._client.address.shown,
+            )
         return bool(removed or chosen)
 
 
@@ -189,6 +219,15 @@ def _ended(flat: Sequence[Any], state_name: str) -> list[Ended]:
             batch, first, till = int(name[:14]), int(name[14:18], 16), int(name[18:22], 16)
         except ValueError:  # another program wrote it: pruning removes it
             batch, first, till = 0, 0, 1
-        rows.append(Ended((ended_ms, batch, till), max(1, till - first), queue.decode(errors="replace"), ttl_ms,
-                          name[22:].decode(errors="replace"), is_workflow, (name, state_name)))
+        rows.append(
+            Ended(
+                (ended_ms, batch, till),
+                max(1, till - first),
+                queue.decode(errors="replace"),
+                ttl_ms,
+                name[22:].decode(errors="replace"),
+                is_workflow,
+                (name, state_name),
+            )
+        )
     return rows

@@ -45,14 +45,28 @@ _SCAN_MAX: Final = 10_000
 _ANY_STATE: Final = (
     (JobState.FAILED,),
     (JobState.RUNNING, JobState.ASSIGNED, JobState.READY, JobState.WAITING, JobState.DELAYED),
-    (JobState.COMPLETED,), (JobState.CANCELLED,), (JobState.FAILED,))
+    (JobState.COMPLETED,),
+    (JobState.CANCELLED,),
+    (JobState.FAILED,),
+)
 """Live jobs are scanned together: after the state that retried ones come from, and before those that they end in."""
 
 
 def _counts(row: Sequence[Any]) -> QueueCounts:
     name, delayed, ready, assigned, running, failed, completed, cancelled, paused, depth, aging_ms = row
-    return QueueCounts(shown_text(name), delayed, ready, assigned, running, failed, completed, cancelled, paused,
-                       None if depth < 0 else depth, None if aging_ms < 0 else aging_ms / 1000)
+    return QueueCounts(
+        shown_text(name),
+        delayed,
+        ready,
+        assigned,
+        running,
+        failed,
+        completed,
+        cancelled,
+        paused,
+        None if depth < 0 else depth,
+        None if aging_ms < 0 else aging_ms / 1000,
+    )
 
 
 class ReadPart(Part):
@@ -63,10 +77,17 @@ class ReadPart(Part):
         return tuple(map(_counts, found))
 
     def job_counts(self, queues: Sequence[str] | None = None, until_ms: int | None = None) -> tuple[QueueCounts, ...]:
-        found, waiting, failed = self._call("job_counts", False if queues is None else list(queues),
-                                            NUMBER_MAX if until_ms is None else until_ms, wrappers.SCAN_MAX)
-        return wrappers.without_wrappers(map(_counts, found), {shown_text(queue): jobs for queue, jobs in waiting},
-                                         {shown_text(queue): jobs for queue, jobs in failed})
+        found, waiting, failed = self._call(
+            "job_counts",
+            False if queues is None else list(queues),
+            NUMBER_MAX if until_ms is None else until_ms,
+            wrappers.SCAN_MAX,
+        )
+        return wrappers.without_wrappers(
+            map(_counts, found),
+            {shown_text(queue): jobs for queue, jobs in waiting},
+            {shown_text(queue): jobs for queue, jobs in failed},
+        )
 
     def sessions(self) -> tuple[SessionView, ...]:
         (found,) = self._call("sessions")
@@ -74,10 +95,13 @@ class ReadPart(Part):
 
     def unroutable_jobs(self) -> UnroutableJobs:
         found, known = self._call("unroutable", GROUPS_MAX, GROUP_COUNT_MAX)
-        groups = tuple(UnroutableGroup(shown_text(queue), shown_text(name), shown_text(wait_list), jobs, bool(paused))
-                       for queue, name, wait_list, jobs, paused in found)
-        return UnroutableJobs(groups, {SessionId(session): unpack_known(text.decode("ascii", "replace"))
-                                       for session, text in known})
+        groups = tuple(
+            UnroutableGroup(shown_text(queue), shown_text(name), shown_text(wait_list), jobs, bool(paused))
+            for queue, name, wait_list, jobs, paused in found
+        )
+        return UnroutableJobs(
+            groups, {SessionId(session): unpack_known(text.decode("ascii", "replace")) for session, text in known}
+        )
 
     def job(self, job_id: str) -> JobRecord | None:
         return self._job("job", job_id)
@@ -108,16 +132,18 @@ class ReadPart(Part):
             if len(page) >= limit or len(newest) < limit or not (cursor := ref_in(newest[-1])):
                 return tuple(page[:limit])
 
-    def _newest(self, scans: Sequence[Sequence[JobState]], queue: str | None, limit: int,
-                cursor: str | int) -> list[bytes]:
+    def _newest(
+        self, scans: Sequence[Sequence[JobState]], queue: str | None, limit: int, cursor: str | int
+    ) -> list[bytes]:
         """Return the names of the newest jobs before an id or a ref. The states of one scan are read together."""
         newest: list[bytes] = []
         for states in scans:
             position, more = 0, True
             while more:
                 floor = ref_in(newest[-1]) if len(newest) == limit else 0
-                before, runs, scanned, more = self._call("index", list(map(int, states)), queue or "", cursor, position,
-                                                         _SCAN_MAX, floor)
+                before, runs, scanned, more = self._call(
+                    "index", list(map(int, states)), queue or "", cursor, position, _SCAN_MAX, floor
+                )
                 if before < 0:
                     raise refusals.no_page_mark(str(cursor))
                 singles = chain.from_iterable([singles_of(run, before) for run in sorted(runs, reverse=True)[:limit]])
@@ -141,12 +167,11 @@ def readable(found: Sequence[Any], store: str) -> Iterator[JobRecord]:
 
 # The dashboard's reads, whose cost does not depend on the store's size.
 
+
 class BoardPart(Part):
     """`callboard.core.ports.BoardStore`, and `WaitListStore`."""
 
-    def in_order(
-        self, state: JobState, queue: str | None, limit: int, after: PageMark | None = None
-    ) -> JobsInOrder:
+    def in_order(self, state: JobState, queue: str | None, limit: int, after: PageMark | None = None) -> JobsInOrder:
         refusals.check_order(state, queue, limit)
         return self._page(state, queue, limit, after, flows=False)
 
@@ -154,13 +179,27 @@ class BoardPart(Part):
         refusals.check_workflows(state, limit)
         return self._page(state, None, limit, after, flows=True)
 
-    def _page(self, state: JobState, queue: str | None, limit: int, after: PageMark | None, *, flows: bool,
-              ) -> JobsInOrder:
+    def _page(
+        self,
+        state: JobState,
+        queue: str | None,
+        limit: int,
+        after: PageMark | None,
+        *,
+        flows: bool,
+    ) -> JobsInOrder:
         page: list[JobRecord] = []
         scanned = 0
         while True:  # several scripts, so that other clients can run in between
-            found, last, rows_read = self._call("ordered_page", int(state), queue or "", after or False,
-                                                limit - len(page), refusals.SCAN_AT_ONCE, flows and refusals.PLANS_MAX)
+            found, last, rows_read = self._call(
+                "ordered_page",
+                int(state),
+                queue or "",
+                after or False,
+                limit - len(page),
+                refusals.SCAN_AT_ONCE,
+                flows and refusals.PLANS_MAX,
+            )
             page += readable(found, self._client.address.shown)
             scanned += rows_read
             after = PageMark(int(last[0]), int(last[1]), shown_text(last[2])) if last else None
@@ -173,9 +212,12 @@ class BoardPart(Part):
 
     def waiting(self) -> tuple[WaitingCount, ...]:
         (found,) = self._call("waiting")
-        return tuple(sorted(WaitingCount(shown_text(queue), min(int(others), WAITING_MAX),
-                                         min(int(limited), WAITING_MAX))
-                            for queue, others, limited in found))
+        return tuple(
+            sorted(
+                WaitingCount(shown_text(queue), min(int(others), WAITING_MAX), min(int(limited), WAITING_MAX))
+                for queue, others, limited in found
+            )
+        )
 
     def read_wait_lists(self, heads: Sequence[ListHead], *, lengths_of: str = "") -> WaitLists:
         """Return the heads of wait lists, and the lengths of the lists with the prefix `lengths_of`."""
@@ -186,8 +228,18 @@ class BoardPart(Part):
             _, page = self._call("list_heads", [], page[-1][0], till, LENGTHS_MAX)
             lengths += page
         return WaitLists(
-            tuple(tuple(Waiter(shown_text(job_id), shown_text(queue), int(position), int(due_ms),
-                               None if key_spec is False else key_spec)
-                        for job_id, queue, position, due_ms, key_spec in head)
-                  for head in found),
-            {shown_text(wait_list): length for wait_list, length in lengths if length})
+            tuple(
+                tuple(
+                    Waiter(
+                        shown_text(job_id),
+                        shown_text(queue),
+                        int(position),
+                        int(due_ms),
+                        None if key_spec is False else key_spec,
+                    )
+                    for job_id, queue, position, due_ms, key_spec in head
+                )
+                for head in found
+            ),
+            {shown_text(wait_list): length for wait_list, length in lengths if length},
+        )

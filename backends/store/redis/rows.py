@@ -55,8 +55,9 @@ _make: Final = tuple.__new__
 _LOG: Final = logging.getLogger(__name__)
 
 
-def taken_job(run: bytes, epoch: int, assignment: int, batch: bytes, more: Any,
-              position: int | None = None) -> TakenJob:
+def taken_job(
+    run: bytes, epoch: int, assignment: int, batch: bytes, more: Any, position: int | None = None
+) -> TakenJob:
     """Decode a job from delivery.lua (the hot path). Given its `position` in a multi-job batch, it gets no body.
 
     Raises:
@@ -65,8 +66,11 @@ def taken_job(run: bytes, epoch: int, assignment: int, batch: bytes, more: Any,
     found = _unpack(batch)
     found = found[:_BATCH_PARTS] if type(found) is list and len(found) >= _BATCH_PARTS else _NO_BATCH
     number, _, _, queue, name, _, due_ms, pushed_ms, expires_ms, _, key_spec, packed, _, body = found
-    if not (type(number) is type(due_ms) is type(pushed_ms) is type(expires_ms) is int and type(body) in _BODIES
-            and type(name) is type(queue) is type(packed) is bytes):  # a `match` takes three times as long
+    if not (
+        type(number) is type(due_ms) is type(pushed_ms) is type(expires_ms) is int
+        and type(body) in _BODIES
+        and type(name) is type(queue) is type(packed) is bytes
+    ):  # a `match` takes three times as long
         raise CodecError("its job batch can't be read")
     try:
         named, queue_name, options = _shared(name, queue, packed)
@@ -85,11 +89,36 @@ def taken_job(run: bytes, epoch: int, assignment: int, batch: bytes, more: Any,
         attempt, losses, doubts, step, due_ms, first_run, can_expire = _life(life)
         expires_ms = expires_ms if can_expire else 0
     attempts_max, timeout_s, backoff, has_hook, once, result_ttl_ms, _, sealed_name = options
-    return _make(TakenJob, (
-        number * ASSIGNMENT_SPAN + position, job_id, _make(Token, (epoch, assignment * ASSIGNMENT_SPAN + position)),
-        named, queue_name,
-        body, attempt, losses, step, attempts_max, timeout_s, backoff, error or None, has_hook, pushed_ms, doubts, once,
-        result_ttl_ms > 0, due_ms, sealed_name or named, type(key_spec) is bytes, first_run, b"", expires_ms, None))
+    return _make(
+        TakenJob,
+        (
+            number * ASSIGNMENT_SPAN + position,
+            job_id,
+            _make(Token, (epoch, assignment * ASSIGNMENT_SPAN + position)),
+            named,
+            queue_name,
+            body,
+            attempt,
+            losses,
+            step,
+            attempts_max,
+            timeout_s,
+            backoff,
+            error or None,
+            has_hook,
+            pushed_ms,
+            doubts,
+            once,
+            result_ttl_ms > 0,
+            due_ms,
+            sealed_name or named,
+            type(key_spec) is bytes,
+            first_run,
+            b"",
+            expires_ms,
+            None,
+        ),
+    )
 
 
 def taken_parts(run: bytes, first: int, slices: Any) -> list[tuple[bytes, tuple[bytes, ...] | None]]:
@@ -106,8 +135,9 @@ def taken_parts(run: bytes, first: int, slices: Any) -> list[tuple[bytes, tuple[
     return [(part_of(run, start, stop), bodies) for start, stop, bodies in parts]
 
 
-def taken_range(run: bytes, epoch: int, assignment: int, batch: bytes, more: Any,
-                bodies: tuple[bytes, ...] | None) -> AssignedRange:
+def taken_range(
+    run: bytes, epoch: int, assignment: int, batch: bytes, more: Any, bodies: tuple[bytes, ...] | None
+) -> AssignedRange:
     """Decode one part from `taken_parts`.
 
     Raises:
@@ -126,8 +156,15 @@ def _life(data: bytes) -> tuple[int, int, int, Step, int, bool, bool]:
     """Decode the attempt, losses, unconfirmed starts, step, due time, `TakenJob.first_run`, and if it can expire."""
     match _unpack(data):
         case [int() as attempts, int() as losses, int() as doubts, 0 | 1 as step, int() as flags, int() as due_ms, *_]:
-            return (attempt_number(attempts, Step(step)), losses, doubts, Step(step), due_ms, not flags & _HAS_RUN,
-                    step == _HANDLE and not flags & _NO_EXPIRY)
+            return (
+                attempt_number(attempts, Step(step)),
+                losses,
+                doubts,
+                Step(step),
+                due_ms,
+                not flags & _HAS_RUN,
+                step == _HANDLE and not flags & _NO_EXPIRY,
+            )
         case _:
             raise CodecError("what became of its earlier runs can't be read")
 
@@ -136,8 +173,13 @@ def dispatched_job(payload: bytes) -> TakenJob | None:
     """Decode a job dispatched by direct_dispatch.lua. Return None if there is none, or if `take` must handle it."""
     try:
         match _unpack(payload) if payload else None:
-            case [bytes() as run, int() as epoch, int() as assignment, bytes() as batch,
-                  False | [False, b"", bytes()] as more]:
+            case [
+                bytes() as run,
+                int() as epoch,
+                int() as assignment,
+                bytes() as batch,
+                False | [False, b"", bytes()] as more,
+            ]:
                 return taken_job(run, epoch, assignment, batch, more)
             case _:
                 return None
@@ -169,26 +211,67 @@ def job_record(found: Sequence[Any]) -> JobRecord:
     try:
         _, batch, apart, numbers, wait_list, node, error, result, history, progress = found
         number, _, _, queue, name, priority, _, pushed_ms, _, unique, key_spec, packed, _, body, *_ = _unpack(batch)
-        (state, attempts, losses, doubts, due_ms, expires_ms, finished_ms, kept_ms, epoch, assignment, offset,
-         assigned_ms, taken_ms, started_ms, position, position_in_batch) = map(int, numbers)
+        (
+            state,
+            attempts,
+            losses,
+            doubts,
+            due_ms,
+            expires_ms,
+            finished_ms,
+            kept_ms,
+            epoch,
+            assignment,
+            offset,
+            assigned_ms,
+            taken_ms,
+            started_ms,
+            position,
+            position_in_batch,
+        ) = map(int, numbers)
         options, named = unpack_options(packed) or BatchOptions(), shown_text(name)
         token = token_of(epoch, assignment, offset) if epoch else None
         runs = read_history(history)
         return JobRecord(
-            id=job_id, name=named, queue=shown_text(queue), state=JobState(state), priority=int(priority),
-            attempts=attempts, losses=losses, max_attempts=options.max_attempts, pushed_ms=int(pushed_ms),
-            due_ms=due_ms, finished_ms=finished_ms or None, token=token, node=shown_text(node) or None,
-            body=body if isinstance(body, bytes) else apart, error=error or None, unique=shown_text(unique) or None,
-            doubts=doubts, at_most_once=options.at_most_once, expires_ms=known_expiry_ms(expires_ms or None),
-            assigned_ms=assigned_ms or None, taken_ms=taken_ms or None, started_ms=started_ms or None,
-            result=result or None, result_until_ms=kept_ms or None,
+            id=job_id,
+            name=named,
+            queue=shown_text(queue),
+            state=JobState(state),
+            priority=int(priority),
+            attempts=attempts,
+            losses=losses,
+            max_attempts=options.max_attempts,
+            pushed_ms=int(pushed_ms),
+            due_ms=due_ms,
+            finished_ms=finished_ms or None,
+            token=token,
+            node=shown_text(node) or None,
+            body=body if isinstance(body, bytes) else apart,
+            error=error or None,
+            unique=shown_text(unique) or None,
+            doubts=doubts,
+            at_most_once=options.at_most_once,
+            expires_ms=known_expiry_ms(expires_ms or None),
+            assigned_ms=assigned_ms or None,
+            taken_ms=taken_ms or None,
+            started_ms=started_ms or None,
+            result=result or None,
+            result_until_ms=kept_ms or None,
             progress=progress_in(progress[0], int(progress[1]), token, runs) if progress else None,
-            history=runs, ref=ref_of(int(number), position_in_batch), stored_name=options.sealed_name or named,
-            list_name=shown_text(wait_list), position=position,
-            key_spec=key_spec if isinstance(key_spec, bytes) else None, options=pack_options(options))
+            history=runs,
+            ref=ref_of(int(number), position_in_batch),
+            stored_name=options.sealed_name or named,
+            list_name=shown_text(wait_list),
+            position=position,
+            key_spec=key_spec if isinstance(key_spec, bytes) else None,
+            options=pack_options(options),
+        )
     except (ValueError, TypeError, AttributeError, OverflowError, CodecError) as problem:
-        raise StoreError(f"the batch of job {job_id[:_TEXT_MAX]!r} in the job store can't be read: another program has "
-                         "written it", job=job_id, cause=problem) from problem
+        raise StoreError(
+            f"the batch of job {job_id[:_TEXT_MAX]!r} in the job store can't be read: another program has written it",
+            job=job_id,
+            cause=problem,
+        ) from problem
 
 
 def read_history(data: bytes) -> tuple[RunRecord, ...]:
@@ -204,9 +287,17 @@ def read_history(data: bytes) -> tuple[RunRecord, ...]:
 def _run(found: Any) -> RunRecord:
     epoch, seq, node, assigned_ms, taken_ms, started_ms, ended_ms, end, error, *more = found
     offset, due_ms = [*more, 0, 0][:2]
-    return RunRecord(Token(int(epoch), int(seq) + int(offset)), node.decode()[:_TEXT_MAX], int(assigned_ms),
-                     int(taken_ms), int(started_ms) or None, int(ended_ms), end.decode()[:_TEXT_MAX], error or None,
-                     int(due_ms))
+    return RunRecord(
+        Token(int(epoch), int(seq) + int(offset)),
+        node.decode()[:_TEXT_MAX],
+        int(assigned_ms),
+        int(taken_ms),
+        int(started_ms) or None,
+        int(ended_ms),
+        end.decode()[:_TEXT_MAX],
+        error or None,
+        int(due_ms),
+    )
 
 
 def _unpack(data: bytes) -> Any:
@@ -248,9 +339,16 @@ class FetchPart(Part):
     def _fail(self, session: SessionId, damaged: Sequence[tuple[bytes, int, int, str]]) -> None:
         """Fail damaged jobs, each given as a range of one, its epoch, its assignment and the reason."""
         runs, epochs, assignments, reasons = zip(*damaged, strict=True)
-        _LOG.warning("%d jobs of session %d in job store %s can't be read, and have failed permanently: %r",
-                     len(runs), session, self._client.address.shown, [id_in(run)[:100] for run in runs[:10]])
-        more = {position: [0, encode_error(ErrorRecord("DamagedRow", f"it is damaged in the store: {why}")), "", "", ""]
-                for position, why in enumerate(reasons, 1)}
+        _LOG.warning(
+            "%d jobs of session %d in job store %s can't be read, and have failed permanently: %r",
+            len(runs),
+            session,
+            self._client.address.shown,
+            [id_in(run)[:100] for run in runs[:10]],
+        )
+        more = {
+            position: [0, encode_error(ErrorRecord("DamagedRow", f"it is damaged in the store: {why}")), "", "", ""]
+            for position, why in enumerate(reasons, 1)
+        }
         kinds = [int(OutcomeKind.FAILED)] * len(runs)
         self._call("finish", session, runs, epochs, list(map(str, assignments)), kinds, more, ())

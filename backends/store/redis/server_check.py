@@ -34,25 +34,37 @@ def inspect(client: RedisClient) -> str:
         raise StoreError(f"job store {shown}: Redis {version} is too old; callboard needs 6.2 or later")
     policy, limit = info.get("maxmemory_policy", "noeviction"), info.get("maxmemory", "0")
     if policy.startswith("allkeys") and limit != "0":  # volatile-* evicts only keys with a TTL, and ours have none
-        raise StoreError(f"job store {shown}: its maxmemory-policy is {policy}: it would throw jobs away when its "
-                         "memory is full; set it to noeviction")
+        raise StoreError(
+            f"job store {shown}: its maxmemory-policy is {policy}: it would throw jobs away when its "
+            "memory is full; set it to noeviction"
+        )
     if info.get("role", "master") != "master":
         raise client.error(REPLICA, OSError("role"))
     if info.get("aof_enabled", "0") != "1":
-        _warn(shown, "appendonly is off: jobs pushed since its last snapshot are lost when it stops; set "
-              "`appendonly yes` and `appendfsync always`")
+        _warn(
+            shown,
+            "appendonly is off: jobs pushed since its last snapshot are lost when it stops; set "
+            "`appendonly yes` and `appendfsync always`",
+        )
         return "no: appendonly is off, so that jobs pushed since the last snapshot are lost when the server stops"
     if not _replays_scripts(client):
-        raise StoreError(f"job store {shown}: its default user has not all rights, and so a restart would drop what "
-                         "scripts wrote, which is every job: give it `~* &* +@all` (it may stay `off`)")
+        raise StoreError(
+            f"job store {shown}: its default user has not all rights, and so a restart would drop what "
+            "scripts wrote, which is every job: give it `~* &* +@all` (it may stay `off`)"
+        )
     setting = _call_if_allowed(client, b"CONFIG", b"GET", b"appendfsync")
     fsync = bytes(setting[1]).decode() if setting else ""
     if fsync == "always":
         return "yes: appendonly is on with appendfsync always, an acknowledged push is on the server's disk"
-    _warn(shown, f"appendfsync is {fsync or 'unknown'}: a crash of its machine loses the jobs of the last second or "
-          "more; set `appendfsync always`")
-    return (f"against the server's death, not against its machine's: appendfsync is {fsync or 'unknown'}, a power "
-            "loss takes the last second or more")
+    _warn(
+        shown,
+        f"appendfsync is {fsync or 'unknown'}: a crash of its machine loses the jobs of the last second or "
+        "more; set `appendfsync always`",
+    )
+    return (
+        f"against the server's death, not against its machine's: appendfsync is {fsync or 'unknown'}, a power "
+        "loss takes the last second or more"
+    )
 
 
 def _warn(shown: str, what: str) -> None:

@@ -27,15 +27,19 @@ _POOLS_MAX_BYTES: Final = 1 << 20
 
 def pack_info(info: NodeInfo) -> bytes:
     """Encode a node's description."""
-    return encode([info.node, info.boot_id, info.host, info.pid, info.version, info.socket, info.started_ms],
-                  max_bytes=_INFO_MAX_BYTES, what="a node's description")
+    return encode(
+        [info.node, info.boot_id, info.host, info.pid, info.version, info.socket, info.started_ms],
+        max_bytes=_INFO_MAX_BYTES,
+        what="a node's description",
+    )
 
 
 def pack_pools(pools: Sequence[PoolReport]) -> bytes:
     """Encode pools for pools.lua."""
     data: bytes = msgpack.packb(
         [[pool.name, [list(share) for share in pool.queues], pool.slots, pool.capacity] for pool in pools],
-        use_bin_type=False)
+        use_bin_type=False,
+    )
     return data
 
 
@@ -50,8 +54,9 @@ def view(found: Sequence[Any]) -> SessionView:
         views = tuple(pool_view(report, by_queue) for report in reports)
     except (CodecError, ValueError, TypeError) as error:
         _LOG.warning("session %d in the job store can't be read, it gets no jobs: %s", session, error)
-    return SessionView(SessionId(session), node_info, counter, ttl_ms / 1000, views, draining=draining == 1,
-                       isolating=alone > 0)
+    return SessionView(
+        SessionId(session), node_info, counter, ttl_ms / 1000, views, draining=draining == 1, isolating=alone > 0
+    )
 
 
 @transient_cache  # decoding dominates a survey's cost
@@ -82,5 +87,3 @@ def _share(found: object) -> QueueShare:
             return QueueShare(queue, weight)
         case _:
             raise CodecError("not a queue's share")
-
-

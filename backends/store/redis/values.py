@@ -80,10 +80,21 @@ def _group(jobs: list[NewJob]) -> list[object]:
     expires_ms = 0 if first.expires_s is None else max(1, pushed_expiry_ms(first, 0) or 0)
     period_ms = max(1, round((first.unique_period_s or 0.0) * 1000)) if first.unique_until is UniqueUntil.PERIOD else 0
     position = [index] if has_eta(first) else index
-    return [first.queue, first.priority, wait_list, position, expires_ms, period_ms, [job.id for job in jobs],
-            [job.body for job in jobs], first.unique is not None and [job.unique for job in jobs],
-            False if first.key_spec is None else first.key_spec, first.name, pack_options(options_of(first)),
-            MEMBER in first.id]
+    return [
+        first.queue,
+        first.priority,
+        wait_list,
+        position,
+        expires_ms,
+        period_ms,
+        [job.id for job in jobs],
+        [job.body for job in jobs],
+        first.unique is not None and [job.unique for job in jobs],
+        False if first.key_spec is None else first.key_spec,
+        first.name,
+        pack_options(options_of(first)),
+        MEMBER in first.id,
+    ]
 
 
 def in_many(ref: int, job_id: str) -> bool:

@@ -25,8 +25,15 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 __all__ = [
-    "SqlStore", "SqlStoreOptions", "Tables", "migrate_tables", "migration_sql", "open_mariadb", "open_postgresql",
-    "open_sqlite", "tables_of",
+    "SqlStore",
+    "SqlStoreOptions",
+    "Tables",
+    "migrate_tables",
+    "migration_sql",
+    "open_mariadb",
+    "open_postgresql",
+    "open_sqlite",
+    "tables_of",
 ]
 
 

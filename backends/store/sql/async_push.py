@@ -39,7 +39,8 @@ async def within(given: object, operation: Callable[[LoopConnection], T], thread
         raise InvalidArgument(
             f"{type(given).__module__}.{type(given).__qualname__} is not an async connection: push(connection=) "
             "must be called in the thread of its transaction, not from apush; apush takes SQLAlchemy's AsyncSession or "
-            "AsyncConnection, or an asyncio driver's connection")
+            "AsyncConnection, or an asyncio driver's connection"
+        )
     loop = _Loop()
     pushing = asyncio.ensure_future(threads.run_unqueued(lambda: operation(LoopConnection(raw, driver, loop.wait))))
     try:
@@ -86,8 +87,7 @@ class _Loop:
 
 async def _raw_of(given: Any) -> object:
     """Return the driver's connection. Begin SQLAlchemy's transaction first, so that its commit takes effect."""
-    if not hasattr(type(given), "get_raw_connection") and iscoroutinefunction(
-            getattr(type(given), "connection", None)):
+    if not hasattr(type(given), "get_raw_connection") and iscoroutinefunction(getattr(type(given), "connection", None)):
         session = given if hasattr(given, "sync_session") else given()  # an AsyncSession, or a scoped one
         given = await session.connection(bind_arguments=bind_arguments(session.sync_session))
     if not hasattr(type(given), "get_raw_connection"):

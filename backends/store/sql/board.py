@@ -42,9 +42,7 @@ _QUEUE, _NAME = 5, 6
 class BoardPart(Part):
     """`callboard.core.ports.BoardStore`, and `WaitListStore`."""
 
-    def in_order(
-        self, state: JobState, queue: str | None, limit: int, after: PageMark | None = None
-    ) -> JobsInOrder:
+    def in_order(self, state: JobState, queue: str | None, limit: int, after: PageMark | None = None) -> JobsInOrder:
         refusals.check_order(state, queue, limit)
         with self._read_tx() as tx:
             if state is JobState.READY:
@@ -77,15 +75,18 @@ class BoardPart(Part):
             return tuple(sorted(SpanCount(queue, int(jobs), slept) for queue, jobs, slept in tx.run(*call) if queue))
 
     def waiting(self) -> tuple[WaitingCount, ...]:
-        calls = [("board.waiting_by_list", *span_of(FOR_JOBS), WAITING_MAX),
-                 ("board.waiting", *span_of(FOR_ADMISSION), WAITING_MAX)]
+        calls = [
+            ("board.waiting_by_list", *span_of(FOR_JOBS), WAITING_MAX),
+            ("board.waiting", *span_of(FOR_ADMISSION), WAITING_MAX),
+        ]
         with self._read_tx(*calls) as tx:
             lengths, limited = (dict(tx.run(*call).fetchall()) for call in calls)
         others = Counter[str]()
         for wait_list, jobs in lengths.items():
             others[wait_list.rpartition(" ")[2]] += jobs
-        return tuple(WaitingCount(queue, others.get(queue, 0), limited.get(queue, 0))
-                     for queue in sorted({*others, *limited}))
+        return tuple(
+            WaitingCount(queue, others.get(queue, 0), limited.get(queue, 0)) for queue in sorted({*others, *limited})
+        )
 
     def read_wait_lists(self, heads: Sequence[ListHead], *, lengths_of: str = "") -> WaitLists:
         """Return the first jobs of wait lists, and the lengths of all lists of one kind."""
@@ -135,8 +136,9 @@ def _waiting_flows(tx: Tx, limit: int, before: PageMark) -> JobsInOrder:
     return _in_order(tx, found[:limit], found[limit - 1] if len(found) > limit else None, len(found))
 
 
-def _filtered(tx: Tx, state: JobState, limit: int, after: PageMark | None,
-              wanted: tuple[int, str | None]) -> tuple[list[PageMark], PageMark | None, int, bool]:
+def _filtered(
+    tx: Tx, state: JobState, limit: int, after: PageMark | None, wanted: tuple[int, str | None]
+) -> tuple[list[PageMark], PageMark | None, int, bool]:
     """Read a filtered page from an index that covers all queues.
 
     Args:
@@ -184,8 +186,12 @@ def _marks(run: tuple[Any, ...], after: PageMark | None, *, back: bool) -> Itera
     """Yield the marks of a range's jobs in either direction, resuming at `after` if that lies in the range."""
     position, batch, first, till, wait_list = run[:5]
     low, high = ref_of(batch, first), ref_of(batch, till)
-    if (after is not None and after.position == position and wait_list in {"", after.list_name}
-            and low <= after.ref < high):
+    if (
+        after is not None
+        and after.position == position
+        and wait_list in {"", after.list_name}
+        and low <= after.ref < high
+    ):
         low, high = (low, after.ref) if back else (after.ref + 1, high)
     return (PageMark(position, ref, wait_list) for ref in range(low, high)[:: -1 if back else 1])
 
@@ -196,5 +202,8 @@ def _single(position: int, batch: int) -> PageMark:
 
 
 def _waiters(runs: Iterable[tuple[Any, ...]]) -> Iterator[Waiter]:
-    return (Waiter(id_in(batch_id, jobs, at), *alike) for batch_id, jobs, first, till, *alike in runs
-            for at in range(first, till))
+    return (
+        Waiter(id_in(batch_id, jobs, at), *alike)
+        for batch_id, jobs, first, till, *alike in runs
+        for at in range(first, till)
+    )

@@ -76,8 +76,10 @@ def bind_arguments(session: Any) -> dict[str, Any] | None:
         return None
     binds = binds_of(session() if callable(session) else session)  # it may be a scoped one
     if len(binds) != 1:
-        raise InvalidArgument(f"this session has {len(binds)} binds and no default: pass its connection to the job "
-                              'store\'s database, such as connection=session.connection({"mapper": Order})')
+        raise InvalidArgument(
+            f"this session has {len(binds)} binds and no default: pass its connection to the job "
+            'store\'s database, such as connection=session.connection({"mapper": Order})'
+        )
     return {"bind": binds[0]}
 
 
@@ -98,8 +100,10 @@ def driver_connection(given: object, is_ours: Callable[[object], bool]) -> Any:
         if is_ours(inner):
             return inner
         if loop_driver(inner) or hasattr(type(inner), "run_sync"):
-            raise InvalidArgument("this connection belongs to an event loop: write `await queue.apush(job, "
-                                  "connection=session)`, with the AsyncSession or AsyncConnection itself")
+            raise InvalidArgument(
+                "this connection belongs to an event loop: write `await queue.apush(job, "
+                "connection=session)`, with the AsyncSession or AsyncConnection itself"
+            )
         if callable(ensure := getattr(inner, "ensure_connection", None)):  # Django's
             ensure()
         if callable(in_transaction := getattr(inner, "in_transaction", None)) and not in_transaction():
@@ -114,9 +118,12 @@ def driver_connection(given: object, is_ours: Callable[[object], bool]) -> Any:
     if inner is not given or hasattr(inner, "cursor"):
         raise InvalidArgument(
             f"{_class_of(inner)} is not a connection that a push to this job store can join: use sqlite3 for "
-            "SQLite, psycopg 3 for PostgreSQL (in SQLAlchemy: postgresql+psycopg://), PyMySQL for MariaDB")
-    raise InvalidArgument(f"{_class_of(given)} is not a connection to the job store's database: pass SQLAlchemy's "
-                          "Session or Connection, Django's connection, or the driver's")
+            "SQLite, psycopg 3 for PostgreSQL (in SQLAlchemy: postgresql+psycopg://), PyMySQL for MariaDB"
+        )
+    raise InvalidArgument(
+        f"{_class_of(given)} is not a connection to the job store's database: pass SQLAlchemy's "
+        "Session or Connection, Django's connection, or the driver's"
+    )
 
 
 def _class_of(value: object) -> str:

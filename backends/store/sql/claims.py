@@ -121,7 +121,8 @@ class Choice:
     def _chosen(self) -> list[Chosen]:
         if self._rows is None:
             self._rows = self._lock_sizing.read(
-                *self._request, lambda rows: self._tx.run(*self._request.choose(rows, self._alive_ms)).fetchall())
+                *self._request, lambda rows: self._tx.run(*self._request.choose(rows, self._alive_ms)).fetchall()
+            )
         return self._rows
 
 
@@ -161,6 +162,7 @@ def started(tx: Tx, chosen: Sequence[Chosen]) -> list[list[TakenColumns]]:
 
 # An estimate of the rows to lock for a number of jobs at the head of a wait list. No statement can read ranges up to a
 # job count. The estimate uses the range sizes of the previous read, and more rows are requested if it was too low.
+
 
 class LockSizing:
     """The average range size that a leader last saw in each wait list."""

@@ -24,8 +24,29 @@ _STEPS: Final = (Step.HANDLE, Step.FAILED_HOOK)
 _UNREADABLE: Final = BatchOptions(at_most_once=True)
 
 TakenColumns = tuple[
-    int, str, str, str, bytes, bytes, int, str | None, int, int, int, int, int, bytes | None, int, int, int,
-    int | None, int, int, int, int]
+    int,
+    str,
+    str,
+    str,
+    bytes,
+    bytes,
+    int,
+    str | None,
+    int,
+    int,
+    int,
+    int,
+    int,
+    bytes | None,
+    int,
+    int,
+    int,
+    int | None,
+    int,
+    int,
+    int,
+    int,
+]
 """An assigned range.
 
 Columns: pack, id, name, queue, body (single jobs only), options, pushed_ms, unique_key, attempts, losses, doubts, step,
@@ -55,17 +76,60 @@ def storable(number: int) -> int:
 
 def taken(row: TakenColumns) -> TakenJob:
     """Convert the first job of a range for its node."""
-    (batch, job_id, name, queue, body, packed, pushed_ms, _, attempts, losses, doubts, step_number, due_ms, error, jobs,
-     limited, first_run, expires_ms, epoch, assignment, at, _) = row
+    (
+        batch,
+        job_id,
+        name,
+        queue,
+        body,
+        packed,
+        pushed_ms,
+        _,
+        attempts,
+        losses,
+        doubts,
+        step_number,
+        due_ms,
+        error,
+        jobs,
+        limited,
+        first_run,
+        expires_ms,
+        epoch,
+        assignment,
+        at,
+        _,
+    ) = row
     options, step = options_in(packed), _STEPS[step_number]
-    return TakenJob._make((
-        batch * BATCH_SPAN + at, id_at(job_id, at) if jobs > 1 else job_id,
-        Token(epoch, assignment * ASSIGNMENT_SPAN + at), name,
-        queue, body, attempt_number(attempts, step), losses, step, options.max_attempts, options.timeout_s,
-        options.backoff, error, options.has_failed_hook, pushed_ms, doubts, options.at_most_once,
-        options.result_ttl_ms > 0, due_ms, options.sealed_name or name, bool(limited), bool(first_run), b"",
-        expires_ms or 0, None,
-    ))
+    return TakenJob._make(
+        (
+            batch * BATCH_SPAN + at,
+            id_at(job_id, at) if jobs > 1 else job_id,
+            Token(epoch, assignment * ASSIGNMENT_SPAN + at),
+            name,
+            queue,
+            body,
+            attempt_number(attempts, step),
+            losses,
+            step,
+            options.max_attempts,
+            options.timeout_s,
+            options.backoff,
+            error,
+            options.has_failed_hook,
+            pushed_ms,
+            doubts,
+            options.at_most_once,
+            options.result_ttl_ms > 0,
+            due_ms,
+            options.sealed_name or name,
+            bool(limited),
+            bool(first_run),
+            b"",
+            expires_ms or 0,
+            None,
+        )
+    )
 
 
 def piece_of(row: TakenColumns, first: int, till: int) -> TakenColumns:

@@ -56,8 +56,12 @@ class Running:
         batch, at = split_ref(held.ref)
         for row in self._of_batch.get(batch, ()):
             _, first, till, batch_id, batch_jobs, epoch, assignment, *_ = row
-            if (first < at + jobs and at < till and held.token == (epoch, assignment * ASSIGNMENT_SPAN + at)
-                    and held.id == id_in(batch_id, batch_jobs, at)):
+            if (
+                first < at + jobs
+                and at < till
+                and held.token == (epoch, assignment * ASSIGNMENT_SPAN + at)
+                and held.id == id_in(batch_id, batch_jobs, at)
+            ):
                 yield row, (max(first, at), min(till, at + jobs))
 
 
@@ -74,8 +78,12 @@ def is_completion(outcome: Outcome) -> bool:
 
 def is_plain_end(outcome: Outcome) -> bool:
     """Return True if the outcome needs only a row in `ends`, provided its assignment is plain."""
-    return (outcome.kind is OutcomeKind.COMPLETED and outcome.progress is None and outcome.state is None
-            and MEMBER not in outcome.held.id)
+    return (
+        outcome.kind is OutcomeKind.COMPLETED
+        and outcome.progress is None
+        and outcome.state is None
+        and MEMBER not in outcome.held.id
+    )
 
 
 def count_completed(tx: Tx, session: SessionId, jobs: Mapping[str, int]) -> None:
@@ -137,7 +145,7 @@ class Completing:
         self._whole += empty
         self._empty += empty
         self._jobs.update(queues)
-        return [outcome for outcome, _ in others[self._tracked(others):]]
+        return [outcome for outcome, _ in others[self._tracked(others) :]]
 
     def _tracked(self, outcomes: Sequence[tuple[Outcome, AssignmentRow | None]]) -> int:
         """Complete the leading jobs that have keys, a workflow, steps or a waiter, and return their number.

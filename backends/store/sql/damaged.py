@@ -77,8 +77,13 @@ class DamagedPart(Part):
                     tx.run("damaged.free_keys", row[0])
                     tx.run("damaged.mend", str(row[1]), str(row[2]), _without_hook(row[OPTIONS]), row[0])
             jobs = [(taken(piece_of(row, at, at + 1)), _error(row)) for row in damaged for at in range(*row[-2:])]
-            self.finish(session, [Outcome(Held(job.ref, str(job.id), job.token), OutcomeKind.FAILED, error=error)
-                                  for job, error in jobs])
+            self.finish(
+                session,
+                [
+                    Outcome(Held(job.ref, str(job.id), job.token), OutcomeKind.FAILED, error=error)
+                    for job, error in jobs
+                ],
+            )
         return TakenJobs(ranges)
 
 
@@ -92,8 +97,11 @@ def _without_hook(packed: bytes) -> bytes:
 
 
 def _error(row: TakenColumns) -> bytes:
-    found = [f"its {what} in the store is not UTF-8 ({text})" for what, text in (("id", row[1]), ("name", row[2]))
-             if type(text) is Damaged]
+    found = [
+        f"its {what} in the store is not UTF-8 ({text})"
+        for what, text in (("id", row[1]), ("name", row[2]))
+        if type(text) is Damaged
+    ]
     part = "options" if unpack_options(row[OPTIONS]) is None else "batch id or arguments"
     what = found[0] if found else f"its {part} in the store can't be read"
     return encode_error(ErrorRecord("DamagedRow", f"{what}: {_CAUSE}"))

@@ -105,6 +105,10 @@ class DirectDispatchStore(SqlStore):
 
     def _store_dispatches(self, tx: Tx, epoch: Epoch, rules: Sequence[DirectDispatch]) -> None:
         tx.do("dispatch.clear", tx.array([rule.queue for rule in rules]))
-        tx.many("dispatch.set_rules", [
-            (_SEPARATOR.join(map(str, (epoch.number, rule.session, rule.most, rule.pool))), rule.queue)
-            for rule in sorted(rules, key=lambda rule: rule.queue)])
+        tx.many(
+            "dispatch.set_rules",
+            [
+                (_SEPARATOR.join(map(str, (epoch.number, rule.session, rule.most, rule.pool))), rule.queue)
+                for rule in sorted(rules, key=lambda rule: rule.queue)
+            ],
+        )

@@ -28,8 +28,11 @@ class ErasePart(Part):
     @again
     def erase(self, job_ids: Sequence[str], pushed_until_ms: int, tombstones: Sequence[Tombstone] = ()) -> None:
         with self._write_tx(durable=True) as tx:
-            rows = [row for row in by_id(tx.array, job_ids, Table.ENDS).rows(tx)
-                    if row.state not in LIVE and row.pushed_ms <= pushed_until_ms]
+            rows = [
+                row
+                for row in by_id(tx.array, job_ids, Table.ENDS).rows(tx)
+                if row.state not in LIVE and row.pushed_ms <= pushed_until_ms
+            ]
             batched = [row for row in rows if row.jobs > 1]
             _drop_results(tx, batched)
             cuts = Cuts(tx)
@@ -52,8 +55,11 @@ class ErasePart(Part):
             with self._read_tx() as tx:
                 ended = tx.run("erase.tombstones", *position, BATCH_ROWS).fetchall()
                 keys = tx.run("erase.unique_keys", key, BATCH_ROWS).fetchall()
-            yield from (Tombstone(job_id, key_spec and bytes(key_spec), unique_key or "", ref_of(batch))
-                        for _, batch, _, jobs, job_id, key_spec, unique_key in ended if jobs == 1)
+            yield from (
+                Tombstone(job_id, key_spec and bytes(key_spec), unique_key or "", ref_of(batch))
+                for _, batch, _, jobs, job_id, key_spec, unique_key in ended
+                if jobs == 1
+            )
             yield from (Tombstone(job_id, None, unique_key) for unique_key, job_id, batch in keys if batch is None)
             if max(len(ended), len(keys)) < BATCH_ROWS:
                 return

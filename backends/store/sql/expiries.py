@@ -21,8 +21,9 @@ def put_expiries(tx: Tx, runs: Sequence[tuple[int, int, int]]) -> None:
     """Write entries for ranges that start waiting, each given as (batch, till, expiry time in ms)."""
     if runs:
         version = new_version()
-        tx.many("kv.put", [(EXPIRES, str(ref_of(batch, till - 1)), version, "", at_ms, b"")
-                              for batch, till, at_ms in runs])
+        tx.many(
+            "kv.put", [(EXPIRES, str(ref_of(batch, till - 1)), version, "", at_ms, b"") for batch, till, at_ms in runs]
+        )
 
 
 def drop_expiries(tx: Tx, runs: Sequence[tuple[int, int]]) -> None:

@@ -44,8 +44,11 @@ def table_of(row: JobRow) -> Table | None:
 def run_of(row: JobRow) -> Locked | None:
     """Return the job's range, which the transaction must have locked."""
     table = table_of(row)
-    return None if table is None else Locked(table, row.batch, *row.run,
-                                             None if row.list_name is None else row.expiring_ms)
+    return (
+        None
+        if table is None
+        else Locked(table, row.batch, *row.run, None if row.list_name is None else row.expiring_ms)
+    )
 
 
 def names_of(ids: Iterable[str]) -> list[str]:
@@ -87,9 +90,16 @@ def ask_states(array: Callable[[Sequence[object]], object], ids: Iterable[str]) 
 
 def states_in(tx: Tx, call: Call) -> list[Found]:
     """Read jobs without locking them. Of two jobs with one id, the batch member is listed first."""
-    found = [Found(id_in(batch_id, jobs, at), ref_of(batch, at), state_of(wait_list, stored), jobs > 1,
-                   bool(freed) or (wait_list is None and stored is None))
-             for batch_id, jobs, at, wait_list, stored, freed, batch in tx.run(*call)]
+    found = [
+        Found(
+            id_in(batch_id, jobs, at),
+            ref_of(batch, at),
+            state_of(wait_list, stored),
+            jobs > 1,
+            bool(freed) or (wait_list is None and stored is None),
+        )
+        for batch_id, jobs, at, wait_list, stored, freed, batch in tx.run(*call)
+    ]
     return sorted(found, key=lambda one: not one.counted)
 
 
@@ -134,8 +144,9 @@ class JobLocks(NamedTuple):
             tx.ahead(*self.calls)
         own.update((table, *key) for table, call in zip(self.tables, self.locks, strict=True) for key in tx.run(*call))
         rows = self.pick([*map(job_row, tx.run(*self.read))])
-        return rows, [row for row in rows
-                      if (table := table_of(row)) in self.tables and (table, row.batch, row.till) not in own]
+        return rows, [
+            row for row in rows if (table := table_of(row)) in self.tables and (table, row.batch, row.till) not in own
+        ]
 
 
 def by_ref(refs: object, *tables: Table) -> JobLocks:

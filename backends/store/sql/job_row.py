@@ -141,8 +141,10 @@ class JobRow(NamedTuple):
         if till - first == 1:
             return [self] if most > 0 else []
         head = split_id(self.id)
-        return [self._replace(at=at, id=self.id if head is None else id_at(head[0], at))
-                for at in range(first, min(till, first + most))]
+        return [
+            self._replace(at=at, id=self.id if head is None else id_at(head[0], at))
+            for at in range(first, min(till, first + most))
+        ]
 
     def expired(self, now_ms: int) -> bool:
         """Return True if the job has expired and must not be assigned."""

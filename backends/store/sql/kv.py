@@ -118,9 +118,12 @@ class KvPart(Part):
                 rows[lists[row[0] - 1]].append(row[1:])
         entries = tuple(_entries(ask, rows[call], tx.now_ms) for ask, call in zip(asks, calls, strict=True))
         return Found(
-            tx.now_ms, entries,
+            tx.now_ms,
+            entries,
             tuple(JobChange(n, job_id, JobState(state), data) for n, job_id, state, data in rows.get(feed, ())),
-            dict(rows.get(lengths, ())), cursor_after(asks, entries))
+            dict(rows.get(lengths, ())),
+            cursor_after(asks, entries),
+        )
 
     def _call_for(self, ask: Ask) -> Call:
         if isinstance(ask, Waiters):
@@ -138,13 +141,17 @@ class KvPart(Part):
         return "kv.in_wait_list", ask.kind, ask.list_name, ask.first, last, ask.limit
 
     @again
-    def apply_changes(self, changes: Sequence[Change], epoch: Epoch | None = None, *,
-                      durable: bool = False) -> WriteResult:
+    def apply_changes(
+        self, changes: Sequence[Change], epoch: Epoch | None = None, *, durable: bool = False
+    ) -> WriteResult:
         """Apply the changes whose conditions hold."""
         write = KvWrite.of(changes, self._dialect.array)
         opening = write.opening
-        transaction = (self._write_tx(*opening, durable=durable) if epoch is None
-                       else self._fenced(epoch, *opening, durable=durable))
+        transaction = (
+            self._write_tx(*opening, durable=durable)
+            if epoch is None
+            else self._fenced(epoch, *opening, durable=durable)
+        )
         with transaction as tx:
             return self._apply(tx, write)
 
@@ -173,9 +180,10 @@ class KvPart(Part):
     def _claim_within(self, puts: Sequence[Put], connection: object, topic: str) -> bool:
         with self._visit(connection) as tx:
             version = new_version()
-            first, *others = [(one.kind, one.id, version, one.list_name, one.position + one.from_now * tx.now_ms,
-                               one.data)
-                              for one in puts]
+            first, *others = [
+                (one.kind, one.id, version, one.list_name, one.position + one.from_now * tx.now_ms, one.data)
+                for one in puts
+            ]
             if tx.run("kv.claim_if_new", *first).rowcount != 1:
                 return False
             tx.many("kv.put", others)
@@ -199,13 +207,22 @@ class KvPart(Part):
 def _entries(ask: Ask, rows: Iterable[tuple[Any, ...]], now_ms: int) -> tuple[KvEntry, ...]:
     """Convert rows to entries. Those not yet due are dropped here, as the store's time arrives in the same reply."""
     if isinstance(ask, Waiters):
-        return tuple(islice((KvEntry(id_in(batch_id, jobs, at), ABSENT, list_name, position, bytes(key_spec or b""))
-                             for batch_id, jobs, first, till, list_name, position, key_spec in rows
-                             for at in range(first, till)), ask.limit))
+        return tuple(
+            islice(
+                (
+                    KvEntry(id_in(batch_id, jobs, at), ABSENT, list_name, position, bytes(key_spec or b""))
+                    for batch_id, jobs, first, till, list_name, position, key_spec in rows
+                    for at in range(first, till)
+                ),
+                ask.limit,
+            )
+        )
     last = now_ms if isinstance(ask, InList) and ask.last is None else NUMBER_MAX
-    return tuple(KvEntry(entry_id, version, list_name, position, bytes(data))
-                 for entry_id, version, list_name, position, data in rows
-                 if position <= last)
+    return tuple(
+        KvEntry(entry_id, version, list_name, position, bytes(data))
+        for entry_id, version, list_name, position, data in rows
+        if position <= last
+    )
 
 
 def _by_kind(named: Iterable[tuple[str, str]]) -> dict[str, list[str]]:
@@ -252,8 +269,7 @@ def _write(tx: Tx, changes: Sequence[Change], version: int) -> None:
         tx.do("kv.drop", kind, tx.array(ids))
     # A missing row can't be locked, so the INSERT decides the race.
     absent = {(one.kind, one.id) for change in changes for one in change.expects if one.version == ABSENT}
-    rows: dict[str, list[tuple[object, ...]]] = {
-        "kv.claim": [], "kv.put": [], "kv.put_from_feed": [], "kv.move": []}
+    rows: dict[str, list[tuple[object, ...]]] = {"kv.claim": [], "kv.put": [], "kv.put_from_feed": [], "kv.move": []}
     for kind, entry_id, data, list_name, position, _ in puts:
         row = kind, entry_id, version, list_name, position
         if data is None:
@@ -269,6 +285,7 @@ def _write(tx: Tx, changes: Sequence[Change], version: int) -> None:
 # The jobs that a key-value write names: locking, reading and moving them. Admission and workflows mostly release many
 # waiting jobs that have never run. Such a job has no row in `lives`, so a few columns describe it, and it needs only
 # the lock of its wait list. Every other job is read whole.
+
 
 class NewWaiter(NamedTuple):
     """A row of `finding.new_waiters`."""
@@ -303,8 +320,10 @@ class NamedJobs:
         if may_dispatch_child(changes):
             self.calls += child_reads([job for change in changes for job in change.jobs], array)
         if self._releases:  # the others' wait lists too: all transactions lock in one order
-            self.calls = (("finding.lock_waits_by_id", array(names_of(self._ids))),
-                          ("finding.new_waiters", array(list(self._releases))))
+            self.calls = (
+                ("finding.lock_waits_by_id", array(names_of(self._ids))),
+                ("finding.new_waiters", array(list(self._releases))),
+            )
 
     def read(self, tx: Tx) -> dict[str, JobFacts]:
         """Lock and read the jobs, and return their states by id."""
@@ -315,16 +334,20 @@ class NamedJobs:
         if self._locks is not None:
             self._rows = {row.id: row for row in self._locks.rows(tx)}
         found = {job.id: JobFacts(JobState.WAITING, Step.HANDLE, None, job.list_name) for job in self._waiters.values()}
-        return found | {row.id: JobFacts(row.state, Step(row.step), row.token, row.list_name or "")
-                        for row in self._rows.values()}
+        return found | {
+            row.id: JobFacts(row.state, Step(row.step), row.token, row.list_name or "") for row in self._rows.values()
+        }
 
     def _read_waiters(self, tx: Tx) -> None:
         lock, read = self.calls
         locked = {batch for batch, _ in tx.run(*lock)} if tx.concurrent else None
         for job in map(NewWaiter._make, tx.run(*read)):
             event = self._releases[job.id]
-            if ((locked is None or job.batch in locked) and state_in(job.list_name) is JobState.WAITING
-                    and meant(event, limited=bool(job.limited), flow=False) is event):
+            if (
+                (locked is None or job.batch in locked)
+                and state_in(job.list_name) is JobState.WAITING
+                and meant(event, limited=bool(job.limited), flow=False) is event
+            ):
                 self._waiters[job.id] = job
 
     def move(self, tx: Tx, changes: Sequence[Change], job_facts: Mapping[str, JobFacts]) -> int:
@@ -339,8 +362,16 @@ class NamedJobs:
         for move in (move for move in moves if move.job_id in rows):
             if move.event in RETRIES:
                 key_holder(tx, rows[move.job_id])  # retake its unique key, unless another job holds it
-            ready += changed.apply(rows[move.job_id], move.event, delay_s=delay_of(move, tx.now_ms), error=move.error,
-                                   ordered=Spot(move.list_name, move.position)) is JobState.READY
+            ready += (
+                changed.apply(
+                    rows[move.job_id],
+                    move.event,
+                    delay_s=delay_of(move, tx.now_ms),
+                    error=move.error,
+                    ordered=Spot(move.list_name, move.position),
+                )
+                is JobState.READY
+            )
         changed.flush()
         self.placed = [*self.placed, *changed.waits]
         parents = [rows[job_id] for job_id in started_parents(changes)]  # their flags have split them off their ranges
@@ -354,7 +385,8 @@ class NamedJobs:
         do_at(tx, "cuts.leave_waits", [(job.batch, 1) for job, _ in jobs])
         self.placed = [
             (job.queue, storable(rank(job.priority, due, tx.know_aging(job.queue, job.aging_ms))), job.batch, 0, 1)
-            for job, due in jobs]
+            for job, due in jobs
+        ]
         tx.many("changes.wait", self.placed)
         tx.many("changes.set_due", [(job.batch, 0, due) for job, due in jobs])
         for queue, count in Counter(job.queue for job, _ in jobs).items():

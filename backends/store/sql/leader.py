@@ -75,24 +75,29 @@ class LeaderPart(Part):
         with self._read_tx(("leader.ready",), ("leader.isolated",), *VIEWS) as tx:
             tx.fenced(epoch)
             ready = {queue: min(max(k, 1), ready_limit) for queue, k in tx.run("leader.ready") if ready_limit}
-            isolated = tuple(IsolatedJob(ref_of(batch, at), id_in(batch_id, jobs, at), queue)
-                             for batch, at, batch_id, jobs, queue in tx.run("leader.isolated"))
+            isolated = tuple(
+                IsolatedJob(ref_of(batch, at), id_in(batch_id, jobs, at), queue)
+                for batch, at, batch_id, jobs, queue in tx.run("leader.isolated")
+            )
             return Survey(session_views(tx), ready, isolated)
 
     def poll(self, epoch: Epoch) -> LeaderPoll:
         next_list: Call = "board.next_list", *span_of(UNROUTABLE)
         next_times: tuple[Call, ...] = ("leader.next_due",), ("leader.next_expiry",)
-        with self._read_tx(("leader.ready",), ("leader.isolated",), *next_times, next_list, ("leader.entries",),
-                           *VIEWS) as tx:
+        with self._read_tx(
+            ("leader.ready",), ("leader.isolated",), *next_times, next_list, ("leader.entries",), *VIEWS
+        ) as tx:
             tx.fenced(epoch)
             ready = bool(tx.run("leader.ready").fetchall() or tx.run("leader.isolated").fetchall())
             found = [tx.run(*call).fetchone()[0] for call in next_times]
             instants_ms = [at_ms for at_ms in found if at_ms is not None]
             return LeaderPoll(
-                sessions=session_views(tx), ready=ready,
+                sessions=session_views(tx),
+                ready=ready,
                 due_s=max(0, min(instants_ms) - tx.now_ms) / 1000 if instants_ms else math.inf,
                 unroutable=tx.run(*next_list).fetchone()[0] is not None,
-                entries="".join(str(version) for (version,) in tx.run("leader.entries")))
+                entries="".join(str(version) for (version,) in tx.run("leader.entries")),
+            )
 
     _backlog: Backlog | None = None
     """Set while more jobs are due than one transaction promotes."""
@@ -117,9 +122,17 @@ class LeaderPart(Part):
 
     def _due(self, tx: Tx, limit: int) -> list[tuple[Due, int]]:
         """Choose the ranges to promote and their job counts: earliest first, with a share for queues behind them."""
-        first = [*map(Due._make, self._lock_sizing.read(
-            LATER, limit, self._lock_sizing.rows_for(LATER, limit),
-            lambda rows: tx.run("leader.due", tx.now_ms, rows).fetchall()))]
+        first = [
+            *map(
+                Due._make,
+                self._lock_sizing.read(
+                    LATER,
+                    limit,
+                    self._lock_sizing.rows_for(LATER, limit),
+                    lambda rows: tx.run("leader.due", tx.now_ms, rows).fetchall(),
+                ),
+            )
+        ]
         earliest = _shares(first, limit, {})
         counts: Counter[str] = Counter()
         for run, jobs in earliest:
@@ -133,12 +146,19 @@ class LeaderPart(Part):
         refs = {*self._begun, *self._backlog.turns(max(0, half - len(self._begun)), served)}
         calls = calls_for_keys(tx, "leader.due_among", [(batch, at + 1) for batch, at in map(split_ref, refs)])
         tx.ahead(*calls)
-        others = [run for call in calls for run in map(Due._make, tx.run(*call))
-                  if run.list_name == LATER and run.due_ms <= tx.now_ms]
+        others = [
+            run
+            for call in calls
+            for run in map(Due._make, tx.run(*call))
+            if run.list_name == LATER and run.due_ms <= tx.now_ms
+        ]
         each = max(1, half // max(1, len(others)))
         moved = _shares(first, limit, {run: min(each, run.till - run.first) for run in others[:limit]})
-        self._begun = [ref_of(run.batch, run.till - 1) for run, jobs in moved
-                       if jobs < run.till - run.first and run.queue not in served]
+        self._begun = [
+            ref_of(run.batch, run.till - 1)
+            for run, jobs in moved
+            if jobs < run.till - run.first and run.queue not in served
+        ]
         return moved
 
     def _read_ahead(self, backlog: Backlog) -> None:
@@ -220,6 +240,7 @@ def session_views(tx: Tx) -> tuple[SessionView, ...]:
     for session, *info, counter, ttl_s, draining, isolating in tx.run("leader.sessions"):
         mine = held.get(session, {})
         pools = tuple(refusals.pool_view(report, mine) for report in reports.get(session, []))
-        views.append(SessionView(SessionId(session), NodeInfo(*info), counter, ttl_s, pools, bool(draining),
-                                 bool(isolating)))
+        views.append(
+            SessionView(SessionId(session), NodeInfo(*info), counter, ttl_s, pools, bool(draining), bool(isolating))
+        )
     return tuple(views)

@@ -63,11 +63,20 @@ def rows_of(parts: Sequence[NewJob | NewBatch], now_ms: int, aging_s: Mapping[st
     for kind, following in groupby(parts, type):
         some: list[Any] = list(following)
         if kind is NewBatch:
-            groups += [_group(batch.job, [(batch_id(batch), None, join_pieces(batch.bodies), len(batch.bodies))],
-                              now_ms, aging_s[batch.job.queue]) for batch in some]
+            groups += [
+                _group(
+                    batch.job,
+                    [(batch_id(batch), None, join_pieces(batch.bodies), len(batch.bodies))],
+                    now_ms,
+                    aging_s[batch.job.queue],
+                )
+                for batch in some
+            ]
         else:
-            groups += [_group(jobs[0], [(job.id, job.unique, job.body, 1) for job in jobs], now_ms,
-                              aging_s[jobs[0].queue]) for jobs in _alike(some)]
+            groups += [
+                _group(jobs[0], [(job.id, job.unique, job.body, 1) for job in jobs], now_ms, aging_s[jobs[0].queue])
+                for jobs in _alike(some)
+            ]
     return groups
 
 
@@ -92,8 +101,13 @@ def single_row(shared: tuple[Any, ...], aging_s: float) -> SingleRow | None:
     if job.expires_s is not None or job.eta_ms is not None or waits_for_others(job):
         return None
     wait_list, position = pushed_spot(job, 0, aging_s)
-    return SingleRow(wait_list, position, None if job.key_spec is not None else pushed_due_ms(job, 0),
-                     state_in(wait_list), pack_options(options_of(job)))
+    return SingleRow(
+        wait_list,
+        position,
+        None if job.key_spec is not None else pushed_due_ms(job, 0),
+        state_in(wait_list),
+        pack_options(options_of(job)),
+    )
 
 
 def _alike(jobs: Sequence[NewJob]) -> Iterator[list[NewJob]]:
@@ -105,6 +119,14 @@ def _alike(jobs: Sequence[NewJob]) -> Iterator[list[NewJob]]:
 
 def _group(first: NewJob, own: Sequence[Own], now_ms: int, aging_s: float) -> BatchGroup:
     expires_ms = pushed_expiry_ms(first, now_ms)
-    common = Common(first.queue, first.name, first.priority, pushed_due_ms(first, now_ms), now_ms, expires_ms,
-                    first.key_spec, pack_options(options_of(first)))
+    common = Common(
+        first.queue,
+        first.name,
+        first.priority,
+        pushed_due_ms(first, now_ms),
+        now_ms,
+        expires_ms,
+        first.key_spec,
+        pack_options(options_of(first)),
+    )
     return BatchGroup(pushed_spot(first, now_ms, aging_s), common, own)

@@ -68,8 +68,11 @@ class OperatorPart(Part):
     def retry_these(self, jobs: Mapping[str, Token | None]) -> Retried:
         with self._write_tx() as tx:
             rows = by_id(tx.array, jobs, Table.ENDS).rows(tx)
-            free = [row for row in rows if row.state is JobState.FAILED and jobs[row.id] in {None, row.token}
-                    and key_holder(tx, row) is None]
+            free = [
+                row
+                for row in rows
+                if row.state is JobState.FAILED and jobs[row.id] in {None, row.token} and key_holder(tx, row) is None
+            ]
             done = _change(tx, free, Event.OPERATOR_RETRY)
             return Retried(done, len(jobs) - done)
 
@@ -91,7 +94,11 @@ class OperatorPart(Part):
             return Retried(_change(tx, free, Event.OPERATOR_RETRY), len(rows) - len(free))
 
     def forget_failed(
-        self, job_ids: Sequence[str] | None, queue: str | None = None, *, until_ms: int | None = None,
+        self,
+        job_ids: Sequence[str] | None,
+        queue: str | None = None,
+        *,
+        until_ms: int | None = None,
         told: ProgressCallback | None = None,
     ) -> int:
         """Forget failed jobs in transactions of 2,000."""
@@ -100,8 +107,9 @@ class OperatorPart(Part):
         unique_ids = sorted(set(job_ids))
         return sum(self._forget(part, queue) for part in _slices(unique_ids, told))
 
-    def _failed(self, queue: str | None, until_ms: int | None,
-                on_progress: ProgressCallback | None) -> Iterator[list[int]]:
+    def _failed(
+        self, queue: str | None, until_ms: int | None, on_progress: ProgressCallback | None
+    ) -> Iterator[list[int]]:
         """Yield chunks of the refs of jobs that failed up to `until_ms`."""
         with self._read_tx() as tx:
             last_ms = tx.now_ms if until_ms is None else until_ms
@@ -110,8 +118,14 @@ class OperatorPart(Part):
             call = "operator.failed_after", *position, _SCAN_MAX
             with self._read_tx(call) as tx:
                 rows = tx.run(*call).fetchall()
-            yield from _slices([ref_of(batch, till - 1) for at_ms, batch, till, of in rows
-                                if queue in {None, of} and at_ms <= last_ms], on_progress)
+            yield from _slices(
+                [
+                    ref_of(batch, till - 1)
+                    for at_ms, batch, till, of in rows
+                    if queue in {None, of} and at_ms <= last_ms
+                ],
+                on_progress,
+            )
             if len(rows) < _SCAN_MAX or rows[-1][0] > last_ms:
                 return
             position = rows[-1][:3]
@@ -119,8 +133,11 @@ class OperatorPart(Part):
     @again
     def _forget(self, job_ids: Sequence[str], queue: str | None) -> int:
         with self._write_tx() as tx:
-            rows = [row for row in by_id(tx.array, job_ids, Table.ENDS).rows(tx)
-                    if row.state is JobState.FAILED and queue in {None, row.queue}]
+            rows = [
+                row
+                for row in by_id(tx.array, job_ids, Table.ENDS).rows(tx)
+                if row.state is JobState.FAILED and queue in {None, row.queue}
+            ]
             return _change(tx, rows, Event.FORGET)
 
     @again
@@ -142,8 +159,14 @@ class OperatorPart(Part):
                 make_sagas_due(tx, [job_id])
             return CancelResult.CANCELLED
 
-    def purge(self, queue: str, told: ProgressCallback | None = None, *, tenant: str | None = None,
-              spared: Collection[str] = ()) -> int:
+    def purge(
+        self,
+        queue: str,
+        told: ProgressCallback | None = None,
+        *,
+        tenant: str | None = None,
+        spared: Collection[str] = (),
+    ) -> int:
         """Purge in transactions of 2,000 ranges. A job that moves after the scan is still purged, unless it runs."""
         with self._read_tx() as tx:
             (last,) = tx.run("operator.last_batch").fetchone()
@@ -151,8 +174,9 @@ class OperatorPart(Part):
         # The second scan finds the jobs that were released behind the first.
         return purged and purged + self._purge_until(last, queue, tenant, told, spared)
 
-    def _purge_until(self, last: int, queue: str, tenant: str | None, on_progress: ProgressCallback | None,
-                     spared: Collection[str]) -> int:
+    def _purge_until(
+        self, last: int, queue: str, tenant: str | None, on_progress: ProgressCallback | None, spared: Collection[str]
+    ) -> int:
         """Scan the queue once, and purge the jobs of the batches up to `last`."""
         purged = 0
         for found in self._unstarted(queue):
@@ -171,8 +195,9 @@ class OperatorPart(Part):
         for start in range(0, len(batches), BATCH_ROWS):
             call = "operator.key_specs", self._dialect.array(batches[start : start + BATCH_ROWS])
             with self._read_tx(call) as tx:
-                found.update(batch for batch, key_spec in tx.run(*call).fetchall()
-                             if is_of_tenant(bytes(key_spec), tenant))
+                found.update(
+                    batch for batch, key_spec in tx.run(*call).fetchall() if is_of_tenant(bytes(key_spec), tenant)
+                )
         return [run for run in runs if run[0] in found]
 
     @again
@@ -267,8 +292,9 @@ def _set_paused(tx: Tx, queue: str, *, paused: bool) -> None:
     tx.topics.add("nodes")
 
 
-def _slices(found: list[T], on_progress: ProgressCallback | None,
-            jobs: Callable[[list[T]], int] = len) -> Iterator[list[T]]:
+def _slices(
+    found: list[T], on_progress: ProgressCallback | None, jobs: Callable[[list[T]], int] = len
+) -> Iterator[list[T]]:
     """Yield one chunk per transaction, reporting progress to `on_progress`."""
     for start in range(0, len(found), BATCH_ROWS):
         part = found[start : start + BATCH_ROWS]
@@ -322,9 +348,13 @@ class AgingPart(Part):
         while True:
             with self._write_tx() as tx:
                 rows = tx.run("aging.ready_after", batch, last, queue, ALONE + queue, BATCH_ROWS, till).fetchall()
-                tx.many("changes.move", [
-                    (row[3], storable(ready_spot(Placed(queue, *row[4:]), tx.aging_s(queue)).position), *row[:3])
-                    for row in rows])
+                tx.many(
+                    "changes.move",
+                    [
+                        (row[3], storable(ready_spot(Placed(queue, *row[4:]), tx.aging_s(queue)).position), *row[:3])
+                        for row in rows
+                    ],
+                )
             ranked += int(sum(row[2] - row[1] for row in rows))
             if len(rows) < BATCH_ROWS:
                 return ranked

@@ -61,8 +61,10 @@ def calls_for_keys(tx: Tx, name: str, keys: Sequence[Key], *values: object) -> l
             of_batch.setdefault(batch, []).append(position)
         else:
             at_position.setdefault(position, []).append(batch)
-    found = [*(([batch], some) for batch, some in of_batch.items()),
-             *((some, [at]) for at, some in at_position.items())]
+    found = [
+        *(([batch], some) for batch, some in of_batch.items()),
+        *((some, [at]) for at, some in at_position.items()),
+    ]
     return [(name, tx.array(some), tx.array(at), *values) for some, at in found]
 
 

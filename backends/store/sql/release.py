@@ -31,11 +31,13 @@ def has_expired(tx: Tx) -> bool:
 def expire(tx: Tx, limit: int, *, only_ready: bool = False) -> int:
     """Cancel up to `limit` expired waiting jobs and return their number."""
     entries = tx.run("kv.in_wait_list", EXPIRES, "", -(1 << 63), tx.now_ms, limit).fetchall()
-    refs = {entry_id: int(entry_id) for entry_id, *_ in entries
-            if entry_id.isdecimal() and len(entry_id) <= _REF_DIGITS}
+    refs = {
+        entry_id: int(entry_id) for entry_id, *_ in entries if entry_id.isdecimal() and len(entry_id) <= _REF_DIGITS
+    }
     rows, busy = if_free(tx.array(list(set(refs.values()))), Table.WAITS).attempt(tx, set()) if refs else ([], [])
-    due = {row.ref: row
-           for row in rows if row.list_name is not None and row.till == row.at + 1 and row.expired(tx.now_ms)}
+    due = {
+        row.ref: row for row in rows if row.list_name is not None and row.till == row.at + 1 and row.expired(tx.now_ms)
+    }
     left_out = {row.ref for row in busy}
     changes, expired = Changes(tx), 0
     for entry_id, version, *_ in sorted(entries, key=lambda entry: (entry[3], refs.get(entry[0], -1))):
@@ -74,9 +76,19 @@ def release(tx: Tx, session: SessionId, reason: str, why: str, counter: int | No
     rows = [one for row in held_by(session).rows(tx) for one in row.each()]
     for row in rows:
         state, once = row.state, row.options.at_most_once
-        event = release_event(Holding(
-            state, Step(row.step), row.losses, started=row.started_ms is not None, careful=row.doubts > 0 or once,
-            once=once, has_hook=row.options.has_failed_hook, cancel_asked=bool(row.flags & STOP), planned=planned))
+        event = release_event(
+            Holding(
+                state,
+                Step(row.step),
+                row.losses,
+                started=row.started_ms is not None,
+                careful=row.doubts > 0 or once,
+                once=once,
+                has_hook=row.options.has_failed_hook,
+                cancel_asked=bool(row.flags & STOP),
+                planned=planned,
+            )
+        )
         lost += state is JobState.RUNNING and row.started_ms is not None and event is not Event.RELEASE
         doubted += event is Event.DOUBT
         if event is Event.QUARANTINE:

@@ -25,8 +25,9 @@ def annotate(task: Any) -> None:
     each = [_object(one) for one in (given if isinstance(given, (list, tuple)) else [given]) if one is not None]
     kind: Any = type(task)
     for of_all in (False, True):
-        attributes: Mapping[str, Any] = next(filter(None, (_annotation_of(one, task, of_all=of_all) for one in each)),
-                                             {})
+        attributes: Mapping[str, Any] = next(
+            filter(None, (_annotation_of(one, task, of_all=of_all) for one in each)), {}
+        )
         check_options({**{name: value for name, value in attributes.items() if name[:1] != "@"}, "base": kind})
         for name, value in attributes.items():
             if name.startswith("@"):

@@ -86,14 +86,23 @@ class Celery:
     loader = Missing("app.load_modules() imports the modules of tasks")
     user_options = Missing("Celery's command line is not available: read an environment variable")
     setup_security = Missing("callboard encrypts and signs with its own keys: see its manual, Security")
-    steps = Missing("a node runs no bootsteps: use the signals worker_init and worker_process_init, or --monitor for "
-                    "probes")
+    steps = Missing(
+        "a node runs no bootsteps: use the signals worker_init and worker_process_init, or --monitor for probes"
+    )
     Worker = Missing(_NODES)
     WorkController = Missing(_NODES)
     Beat = Missing(_NODES)
 
-    def __init__(self, main: str | None = None, *_: Any, set_as_current: bool = True, task_cls: Any = None,
-                 config_source: Any = None, namespace: str | None = None, **settings: Any) -> None:
+    def __init__(
+        self,
+        main: str | None = None,
+        *_: Any,
+        set_as_current: bool = True,
+        task_cls: Any = None,
+        config_source: Any = None,
+        namespace: str | None = None,
+        **settings: Any,
+    ) -> None:
         """Create the app without importing or connecting to anything."""
         self.main = main
         self.conf = Settings(first_asked=self._configure)
@@ -129,8 +138,13 @@ class Celery:
 
     # Settings
 
-    def config_from_object(self, obj: Any, silent: bool = False, force: bool = False,  # noqa: FBT001, FBT002 - Celery's signature
-                           namespace: str | None = None) -> None:
+    def config_from_object(
+        self,
+        obj: Any,
+        silent: bool = False,  # noqa: FBT001, FBT002
+        force: bool = False,  # noqa: FBT001, FBT002 - Celery's signature
+        namespace: str | None = None,
+    ) -> None:
         """Load settings from an object when they are first needed.
 
         Args:
@@ -226,15 +240,28 @@ class Celery:
         """Return the task with this name, creating it if needed. The first definition wins, as in Celery."""
         present = self._tasks.get(name)
         if present is not None and origin_of(present.run) != origin_of(function):
-            warnings.warn(f"two tasks are named {name!r}: {'.'.join(origin_of(present.run))} runs, and "
-                          f"{'.'.join(origin_of(function))} does not; give one another name", NotKept, stacklevel=4)
+            warnings.warn(
+                f"two tasks are named {name!r}: {'.'.join(origin_of(present.run))} runs, and "
+                f"{'.'.join(origin_of(function))} does not; give one another name",
+                NotKept,
+                stacklevel=4,
+            )
         if present is None:
             base = options.get("base") or self.Task
             attributes = {key: value for key, value in options.items() if key not in ("base", "bind", "name")}
-            kind = type(function.__name__, (base,), {
-                **attributes, "name": name, "run": function if options.get("bind") else staticmethod(function),
-                "__doc__": function.__doc__, "__module__": function.__module__, "__wrapped__": staticmethod(function),
-                "abstract": False})
+            kind = type(
+                function.__name__,
+                (base,),
+                {
+                    **attributes,
+                    "name": name,
+                    "run": function if options.get("bind") else staticmethod(function),
+                    "__doc__": function.__doc__,
+                    "__module__": function.__module__,
+                    "__wrapped__": staticmethod(function),
+                    "abstract": False,
+                },
+            )
             self._add(kind())
         found: Task = self._tasks[name]
         return found
@@ -321,8 +348,11 @@ class Celery:
             The task's `AsyncResult`.
         """
         given = {key: value for key, value in options.items() if value is not None}
-        return AsyncResult(publish(self, None, name, tuple(args or ()), dict(kwargs or {}), {**family(), **given}),
-                           app=self, task_name=name)
+        return AsyncResult(
+            publish(self, None, name, tuple(args or ()), dict(kwargs or {}), {**family(), **given}),
+            app=self,
+            task_name=name,
+        )
 
     def start_flow(self, whole: Any, args: Any, kwargs: Any, options: Mapping[str, Any]) -> Any:
         """Push a chain, group or chord; see `callboard.celery.workflows`."""
@@ -349,8 +379,9 @@ class Celery:
         """Create a `ResultSet`."""
         return ResultSet(*args, **kwargs)
 
-    def add_periodic_task(self, schedule: Any, sig: Any, args: Any = (), kwargs: Any = None, name: str | None = None,
-                          **options: Any) -> str:
+    def add_periodic_task(
+        self, schedule: Any, sig: Any, args: Any = (), kwargs: Any = None, name: str | None = None, **options: Any
+    ) -> str:
         """Add a beat entry. Call this from a receiver of `on_after_configure`, or before a node starts.
 
         Args:
@@ -365,8 +396,13 @@ class Celery:
             The entry's name.
         """
         sig = canvas.signature(sig, app=self)
-        entry = {"schedule": schedule, "task": sig.task, "args": (*args, *sig.args), "kwargs": {**sig.kwargs,
-                 **(kwargs or {})}, "options": {**sig.options, **options}}
+        entry = {
+            "schedule": schedule,
+            "task": sig.task,
+            "args": (*args, *sig.args),
+            "kwargs": {**sig.kwargs, **(kwargs or {})},
+            "options": {**sig.options, **options},
+        }
         name = name or repr(sig)
         self._periodic[name] = entry
         if self.configured:
@@ -443,8 +479,11 @@ def shared_task(*args: Callable[..., Any], **options: Any) -> Any:
 
     def decorate(function: Callable[..., Any]) -> Any:
         module = function.__module__
-        name = options.get("name") or (f"{module}.{function.__name__}" if not _is_script(module) else
-                                       get_current_app().gen_task_name(function.__name__, module))
+        name = options.get("name") or (
+            f"{module}.{function.__name__}"
+            if not _is_script(module)
+            else get_current_app().gen_task_name(function.__name__, module)
+        )
         declare(name, module, function.__doc__, positional_names(function, bool(options.get("bind"))))
         apps.share(name, lambda app: app._get_or_create(name, function, options))  # noqa: SLF001 - as in app.task
         return Proxy(lambda: get_current_app().tasks[name])
@@ -465,8 +504,9 @@ def _django_apps() -> list[str]:
     try:
         registry = import_module("django.apps").apps
     except ImportError as error:
-        raise ImproperlyConfigured("autodiscover_tasks() needs packages where there is no Django: "
-                                   "autodiscover_tasks(['proj'])") from error
+        raise ImproperlyConfigured(
+            "autodiscover_tasks() needs packages where there is no Django: autodiscover_tasks(['proj'])"
+        ) from error
     return [config.name for config in registry.get_app_configs()]
 
 

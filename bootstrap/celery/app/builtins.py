@@ -40,11 +40,17 @@ def _backend_cleanup() -> None:
 
 def _part_of_a_canvas(*_: Any, **__: Any) -> NoReturn:
     """Raise Unsupported: the leader joins the steps of a canvas."""
-    raise Unsupported("this task is not used in a canvas here, because the leader joins its steps: push chain(...), "
-                      "group(...) or chord(...)")
+    raise Unsupported(
+        "this task is not used in a canvas here, because the leader joins its steps: push chain(...), "
+        "group(...) or chord(...)"
+    )
 
 
 BUILT_IN: Final[dict[str, Callable[..., Any]]] = {
-    "celery.map": _map, STARMAP: _starmap, "celery.chunks": _chunks, "celery.accumulate": _accumulate,
+    "celery.map": _map,
+    STARMAP: _starmap,
+    "celery.chunks": _chunks,
+    "celery.accumulate": _accumulate,
     "celery.backend_cleanup": _backend_cleanup,
-    **dict.fromkeys(("celery.chain", "celery.group", "celery.chord", "celery.chord_unlock"), _part_of_a_canvas)}
+    **dict.fromkeys(("celery.chain", "celery.group", "celery.chord", "celery.chord_unlock"), _part_of_a_canvas),
+}

@@ -31,8 +31,14 @@ class Control:
         """Bind the commands to an app."""
         self._app = app
 
-    def revoke(self, task_id: Any, destination: Any = None, terminate: bool = False, signal: Any = None,  # noqa: FBT001, FBT002 - Celery's signature
-               **_: Any) -> None:
+    def revoke(
+        self,
+        task_id: Any,
+        destination: Any = None,
+        terminate: bool = False,  # noqa: FBT001, FBT002 - Celery's signature
+        signal: Any = None,
+        **_: Any,
+    ) -> None:
         """Cancel tasks by id. Running tasks are cancelled only with `terminate`."""
         del destination, signal
         for one in listed(task_id):
@@ -64,13 +70,17 @@ class Control:
         changed.rate_limit = rate_limit or 0
         key, new_key = rate_key(task), rate_key(changed)
         if destination or key is None or new_key is None:
-            raise Unsupported(f"app.control.rate_limit is not supported for {task_name}: it changes the rate of a task "
-                              "that has one, for all nodes; to add a rate or take it away, change the task")
+            raise Unsupported(
+                f"app.control.rate_limit is not supported for {task_name}: it changes the rate of a task "
+                "that has one, for all nodes; to add a rate or take it away, change the task"
+            )
         from callboard.control.commands import carry_out  # noqa: PLC0415 - keeps a producer's import fast
 
         carry_out(default_queue().store, SetKeyLimit(key.name, *new_key.limit))
 
     def __getattr__(self, name: str) -> NoReturn:
         """Raise Unsupported, with the remedy."""
-        raise NotThere(f"app.control.{name} is not supported: "
-                       f"{_INSTEAD.get(name, 'callboard has commands (callboard --help), and callboard.Client')}")
+        raise NotThere(
+            f"app.control.{name} is not supported: "
+            f"{_INSTEAD.get(name, 'callboard has commands (callboard --help), and callboard.Client')}"
+        )

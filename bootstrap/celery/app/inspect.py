@@ -51,33 +51,47 @@ class Inspect:
         nodes = _living()
         first = {queue: node.info.node for node in reversed(nodes) for queue in _queues(node)}
         jobs = [(job, job.due_at) for job in _jobs("delayed") if job.due_at is not None]
-        return self._each(lambda node: [
-            {"eta": due_at.isoformat(), "priority": job.priority, "request": _request(job, safe=bool(safe))}
-            for job, due_at in jobs if first.get(job.queue) == node.info.node], nodes)
+        return self._each(
+            lambda node: [
+                {"eta": due_at.isoformat(), "priority": job.priority, "request": _request(job, safe=bool(safe))}
+                for job, due_at in jobs
+                if first.get(job.queue) == node.info.node
+            ],
+            nodes,
+        )
 
     def active_queues(self) -> Answers:
         """Return the queues that each node serves."""
-        return self._each(lambda node: [{"name": celery_name(queue), "routing_key": celery_name(queue)}
-                                        for queue in _queues(node)])
+        return self._each(
+            lambda node: [{"name": celery_name(queue), "routing_key": celery_name(queue)} for queue in _queues(node)]
+        )
 
     def stats(self) -> Answers:
         """Return each node's `pid`, and its slots as the `max-concurrency` of its `pool`."""
-        return self._each(lambda node: {
-            "pid": node.info.pid, "pool": {"max-concurrency": sum(pool.report.slots for pool in node.pools)}})
+        return self._each(
+            lambda node: {
+                "pid": node.info.pid,
+                "pool": {"max-concurrency": sum(pool.report.slots for pool in node.pools)},
+            }
+        )
 
     def _held(self, state: str, *, safe: bool) -> Answers:
         jobs = list(_jobs(state))
         return self._each(lambda node: [_request(job, safe=safe) for job in jobs if job.node == node.info.node])
 
     def _each(self, answer: Callable[[SessionView], Any], nodes: list[SessionView] | None = None) -> Answers:
-        return {node.info.node: answer(node) for node in (_living() if nodes is None else nodes)
-                if (not self._names or node.info.node in self._names)
-                and fnmatchcase(node.info.node, self._pattern)} or None
+        return {
+            node.info.node: answer(node)
+            for node in (_living() if nodes is None else nodes)
+            if (not self._names or node.info.node in self._names) and fnmatchcase(node.info.node, self._pattern)
+        } or None
 
     def __getattr__(self, name: str) -> NoReturn:
         """Raise Unsupported, with the remedy."""
-        raise NotThere(f"app.control.inspect().{name} is not supported: there are ping, active, reserved, scheduled, "
-                       "active_queues and stats; app.tasks has the tasks, and callboard.Client().status() more")
+        raise NotThere(
+            f"app.control.inspect().{name} is not supported: there are ping, active, reserved, scheduled, "
+            "active_queues and stats; app.tasks has the tasks, and callboard.Client().status() more"
+        )
 
 
 def _living() -> list[SessionView]:
@@ -104,11 +118,20 @@ def _request(job: JobView, *, safe: bool) -> dict[str, Any]:
     is_task = {"args", "kwargs"} <= job.arguments.keys()
     args, kwargs = (job.arguments["args"], job.arguments["kwargs"]) if is_task else ([], job.arguments)
     return {
-        "id": job.id, "name": job.name, "type": job.name, "hostname": job.node, "acknowledged": False,
-        "args": None if safe else _shown(args), "kwargs": None if safe else _shown(kwargs),
+        "id": job.id,
+        "name": job.name,
+        "type": job.name,
+        "hostname": job.node,
+        "acknowledged": False,
+        "args": None if safe else _shown(args),
+        "kwargs": None if safe else _shown(kwargs),
         "time_start": job.started_at.timestamp() if job.started_at and job.state == "running" else None,
-        "delivery_info": {"exchange": "", "routing_key": celery_name(job.queue), "priority": job.priority,
-                          "redelivered": job.losses > 0},
+        "delivery_info": {
+            "exchange": "",
+            "routing_key": celery_name(job.queue),
+            "priority": job.priority,
+            "redelivered": job.losses > 0,
+        },
     }
 
 

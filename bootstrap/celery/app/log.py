@@ -37,7 +37,11 @@ class Logging:
 
     def setup(self, *_: Any, **__: Any) -> None:
         """Warn that the call has no effect."""
-        warnings.warn("app.log sets nothing up: what tasks print and log is in the node's events (--log-level, "
-                      "--log-file); for handlers of your own, connect to setup_logging", NotKept, stacklevel=2)
+        warnings.warn(
+            "app.log sets nothing up: what tasks print and log is in the node's events (--log-level, "
+            "--log-file); for handlers of your own, connect to setup_logging",
+            NotKept,
+            stacklevel=2,
+        )
 
     setup_logging_subsystem = setup_task_loggers = redirect_stdouts = redirect_stdouts_to_logger = setup

@@ -48,13 +48,34 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
     from datetime import datetime
 
-_OF_PUSH: Final = ("queue", "routing_key", "exchange", "priority", "expires", "serializer", "time_limit",
-                   "soft_time_limit", "ignore_result")
+_OF_PUSH: Final = (
+    "queue",
+    "routing_key",
+    "exchange",
+    "priority",
+    "expires",
+    "serializer",
+    "time_limit",
+    "soft_time_limit",
+    "ignore_result",
+)
 """Options of a push that a task can have itself."""
 _FROM_SETTINGS: Final = {
-    "priority": "task_default_priority", "rate_limit": "task_default_rate_limit", **{name: f"task_{name}" for name in (
-        "serializer", "time_limit", "soft_time_limit", "ignore_result", "track_started", "acks_late",
-        "reject_on_worker_lost", "retry_on_worker_lost")},
+    "priority": "task_default_priority",
+    "rate_limit": "task_default_rate_limit",
+    **{
+        name: f"task_{name}"
+        for name in (
+            "serializer",
+            "time_limit",
+            "soft_time_limit",
+            "ignore_result",
+            "track_started",
+            "acks_late",
+            "reject_on_worker_lost",
+            "retry_on_worker_lost",
+        )
+    },
 }
 
 
@@ -175,8 +196,13 @@ class Task:
     def __init_subclass__(cls, **kwargs: Any) -> None:
         """Raise Unsupported, at import, for a class that depends on Celery's worker."""
         super().__init_subclass__(**kwargs)
-        check_options({name: vars(cls)[name] for name in ("Request", "Strategy", "rate_limit")
-                       if isinstance(vars(cls).get(name), (str, type))})
+        check_options(
+            {
+                name: vars(cls)[name]
+                for name in ("Request", "Strategy", "rate_limit")
+                if isinstance(vars(cls).get(name), (str, type))
+            }
+        )
         if vars(cls).get("acks_late") is False:
             warnings.warn(f"{cls.__name__} has acks_late=False: {RUNS_AGAIN}", NotKept, stacklevel=2)
 
@@ -233,8 +259,17 @@ class Task:
         """Call `apply_async` when Django's transaction commits, as `delay_on_commit` does."""
         import_module("django.db.transaction").on_commit(partial(self.apply_async, *args, **kwargs))
 
-    def apply_async(self, args: Any = None, kwargs: Any = None, task_id: str | None = None, producer: Any = None,
-                    link: Any = None, link_error: Any = None, shadow: str | None = None, **options: Any) -> Any:
+    def apply_async(
+        self,
+        args: Any = None,
+        kwargs: Any = None,
+        task_id: str | None = None,
+        producer: Any = None,
+        link: Any = None,
+        link_error: Any = None,
+        shadow: str | None = None,
+        **options: Any,
+    ) -> Any:
         """Enqueue a call.
 
         Args:
@@ -266,9 +301,22 @@ class Task:
             args, kwargs = original(plain(args)), original(plain(kwargs))  # so that unserialisable values fail here too
             with as_if_pushed():
                 return self.apply(args, kwargs, task_id=task_id, link=link, link_error=link_error, **given)
-        task_id = publish(self.app, self, self.name, args, kwargs, {
-            **own, **family(), **given, "task_id": task_id, "link": link, "link_error": link_error,
-            "shadow": shadow or self.shadow_name(args, kwargs, given)})
+        task_id = publish(
+            self.app,
+            self,
+            self.name,
+            args,
+            kwargs,
+            {
+                **own,
+                **family(),
+                **given,
+                "task_id": task_id,
+                "link": link,
+                "link_error": link_error,
+                "shadow": shadow or self.shadow_name(args, kwargs, given),
+            },
+        )
         result = self.AsyncResult(task_id)
         result.ignored = bool(given.get("ignore_result", own.get("ignore_result")))
         request = running_request()
@@ -309,8 +357,17 @@ class Task:
         except TypeError as error:
             raise TypeError(f"{self.name}{taken}: {error}") from None
 
-    def apply(self, args: Any = None, kwargs: Any = None, link: Any = None, link_error: Any = None,
-              task_id: str | None = None, retries: int = 0, throw: bool | None = None, **options: Any) -> EagerResult:  # noqa: FBT001 - Celery's signature
+    def apply(
+        self,
+        args: Any = None,
+        kwargs: Any = None,
+        link: Any = None,
+        link_error: Any = None,
+        task_id: str | None = None,
+        retries: int = 0,
+        throw: bool | None = None,  # noqa: FBT001 - Celery's signature
+        **options: Any,
+    ) -> EagerResult:
         """Run a call synchronously in this process, as a node would.
 
         Args:
@@ -328,22 +385,39 @@ class Task:
         """
         task_id, limits = task_id or uuid(), [self.setting("time_limit"), self.setting("soft_time_limit")]
         request = Context(
-            **{"root_id": task_id, **family()}, id=task_id, task=self.name, args=args or (),
-            kwargs=kwargs or {}, retries=retries, is_eager=True, called_directly=False, callbacks=listed(link),
-            errbacks=listed(link_error), headers=options.get("headers"), hostname=platform.node(),
-            timelimit=limits if any(limits) else None, group=options.get("group_id"),
-            group_index=options.get("group_index"), replaced_task_nesting=options.get("replaced_task_nesting", 0),
+            **{"root_id": task_id, **family()},
+            id=task_id,
+            task=self.name,
+            args=args or (),
+            kwargs=kwargs or {},
+            retries=retries,
+            is_eager=True,
+            called_directly=False,
+            callbacks=listed(link),
+            errbacks=listed(link_error),
+            headers=options.get("headers"),
+            hostname=platform.node(),
+            timelimit=limits if any(limits) else None,
+            group=options.get("group_id"),
+            group_index=options.get("group_index"),
+            replaced_task_nesting=options.get("replaced_task_nesting", 0),
             ignore_result=bool(options.get("ignore_result", self.setting("ignore_result"))),
-            delivery_info={"is_eager": True, "exchange": options.get("exchange"), "priority": options.get("priority"),
-                           "routing_key": options.get("routing_key")})
+            delivery_info={
+                "is_eager": True,
+                "exchange": options.get("exchange"),
+                "priority": options.get("priority"),
+                "routing_key": options.get("routing_key"),
+            },
+        )
         throws = self.app.conf.task_eager_propagates if throw is None else throw
         registered = self.app.tasks.get(self.name)  # it has the wrappers, such as that of autoretry_for
         runs = registered if type(registered) is type(self) and "app" not in vars(self) else self
         ended = trace(runs, request, propagate=bool(throws))
         if isinstance(ended.value, Retry) and ended.value.sig is not None:
             return ended.value.sig.apply(retries=retries + 1, throw=throw)  # type: ignore[no-any-return]
-        return EagerResult(task_id, ended.value, ended.state, None if ended.info is None else ended.info.traceback,
-                           self.name)
+        return EagerResult(
+            task_id, ended.value, ended.state, None if ended.info is None else ended.info.traceback, self.name
+        )
 
     # Signatures
 
@@ -379,9 +453,17 @@ class Task:
 
     # Within a run
 
-    def retry(self, args: Any = None, kwargs: Any = None, exc: BaseException | None = None, throw: bool = True,  # noqa: FBT001, FBT002 - Celery's signature
-              eta: datetime | None = None, countdown: float | None = None, max_retries: int | None = None,
-              **options: Any) -> Retry:
+    def retry(
+        self,
+        args: Any = None,
+        kwargs: Any = None,
+        exc: BaseException | None = None,
+        throw: bool = True,  # noqa: FBT001, FBT002 - Celery's signature
+        eta: datetime | None = None,
+        countdown: float | None = None,
+        max_retries: int | None = None,
+        **options: Any,
+    ) -> Retry:
         """Retry the current call: `raise self.retry(countdown=60)`.
 
         Args:
@@ -410,13 +492,23 @@ class Task:
                 _raise_again(exc)
             raise self.MaxRetriesExceededError(
                 f"Can't retry {self.name}[{request.id}] args:{request.args} kwargs:{request.kwargs}",
-                task_args=request.args, task_kwargs=request.kwargs)
-        again = Retry(exc=exc, when=eta or (
-            self.default_retry_delay if countdown is None else countdown), is_eager=request.is_eager)
+                task_args=request.args,
+                task_kwargs=request.kwargs,
+            )
+        again = Retry(
+            exc=exc,
+            when=eta or (self.default_retry_delay if countdown is None else countdown),
+            is_eager=request.is_eager,
+        )
         if request.is_eager:
             again.sig = self.signature(
-                changed.get("args", request.args), changed.get("kwargs", request.kwargs), task_id=request.id,
-                link=request.callbacks, link_error=request.errbacks, headers=changed.get("headers", request.headers))
+                changed.get("args", request.args),
+                changed.get("kwargs", request.kwargs),
+                task_id=request.id,
+                link=request.callbacks,
+                link_error=request.errbacks,
+                headers=changed.get("headers", request.headers),
+            )
         else:
             _warn_of_options(options)
             if self.max_retries is not None and retries > self.max_retries:
@@ -508,8 +600,10 @@ class Task:
     @property
     def backend(self) -> NoReturn:
         """Unsupported, since there is no result backend. Reading it raises `Unsupported`."""
-        raise Unsupported("self.backend is not supported: there is no result backend: ask AsyncResult(id), or "
-                          "callboard.connect().job(id)")
+        raise Unsupported(
+            "self.backend is not supported: there is no result backend: ask AsyncResult(id), or "
+            "callboard.connect().job(id)"
+        )
 
     @property
     def __name__(self) -> str:  # pyright: ignore[reportIncompatibleVariableOverride]
@@ -563,19 +657,27 @@ def _changed(run: Any, request: Context, args: Any, kwargs: Any) -> dict[str, An
     """Return the arguments that a retry changes, so that none is passed both by position and by keyword."""
     if (args is None) == (kwargs is None):
         return {} if args is None else {"args": args, "kwargs": kwargs}
-    positional = [one.name if one.kind is one.POSITIONAL_OR_KEYWORD else None
-                  for one in inspect.signature(run).parameters.values()
-                  if one.kind in (one.POSITIONAL_ONLY, one.POSITIONAL_OR_KEYWORD)]
+    positional = [
+        one.name if one.kind is one.POSITIONAL_OR_KEYWORD else None
+        for one in inspect.signature(run).parameters.values()
+        if one.kind in (one.POSITIONAL_ONLY, one.POSITIONAL_OR_KEYWORD)
+    ]
     if args is not None:
-        return {"args": args, "kwargs": {name: one for name, one in request.kwargs.items()
-                                         if name not in positional[:len(args)]}}
+        return {
+            "args": args,
+            "kwargs": {name: one for name, one in request.kwargs.items() if name not in positional[: len(args)]},
+        }
     args, kwargs = list(request.args), dict(kwargs)
-    for position, name in enumerate(positional[:len(args)]):
+    for position, name in enumerate(positional[: len(args)]):
         args[position] = kwargs.pop(name, args[position])
     return {"args": args, "kwargs": kwargs}
 
 
 def _warn_of_options(given: dict[str, Any]) -> None:
     if options := [name for name, value in given.items() if value is not None]:
-        warnings.warn(f"retry({', '.join(f'{name}=...' for name in options)}) changes nothing: a retry uses the "
-                      "options of the original call", NotKept, stacklevel=3)
+        warnings.warn(
+            f"retry({', '.join(f'{name}=...' for name in options)}) changes nothing: a retry uses the "
+            "options of the original call",
+            NotKept,
+            stacklevel=3,
+        )

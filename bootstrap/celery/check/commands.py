@@ -19,26 +19,49 @@ _WORD: Final = re.compile(r"""(?:\{\{.*?}}|\$\{.*?}|\$\(.*?\)|[^\s"'\[\]\\])+"""
 _END: Final = re.compile(r"&&|[;|]|\s[&#]|\s\d?>")
 _LINES_MAX: Final = 40
 _LINE_MAX_CHARS: Final = 2000
-_SHORT: Final = {"-A": "--app", "-Q": "--queues", "-c": "--concurrency", "-P": "--pool", "-l": "--loglevel",
-                 "-f": "--logfile", "-b": "--broker", "-I": "--include", "-B": "--beat", "-E": "--task-events",
-                 "-q": "--quiet", "-C": "--no-color", "-D": "--detach"}
+_SHORT: Final = {
+    "-A": "--app",
+    "-Q": "--queues",
+    "-c": "--concurrency",
+    "-P": "--pool",
+    "-l": "--loglevel",
+    "-f": "--logfile",
+    "-b": "--broker",
+    "-I": "--include",
+    "-B": "--beat",
+    "-E": "--task-events",
+    "-q": "--quiet",
+    "-C": "--no-color",
+    "-D": "--detach",
+}
 _SWITCHES: Final = re.compile(r"--(beat|(task-)?events|quiet|no-color|detach|skip-checks|without-.*|purge)")
 _SAME: Final = {"--include": "--app", "--logfile": "--log-file", "--max-tasks-per-child": "--recycle-jobs"}
 _NO_EQUIVALENT: Final = {
-    "--time-limit": "set task_time_limit", "--soft-time-limit": "set task_soft_time_limit",
-    "--max-memory-per-child": "--recycle-rss-mb counts a worker process's growth, not "
-                              "its size", "--autoscale": "see `callboard scale`",
-    "--exclude-queues": "name those to serve", "-X": "name those to serve", "--detach": "a node runs in the foreground",
-    "--scheduler": "custom schedulers do not run", "-S": "custom schedulers do not run"}
+    "--time-limit": "set task_time_limit",
+    "--soft-time-limit": "set task_soft_time_limit",
+    "--max-memory-per-child": "--recycle-rss-mb counts a worker process's growth, not its size",
+    "--autoscale": "see `callboard scale`",
+    "--exclude-queues": "name those to serve",
+    "-X": "name those to serve",
+    "--detach": "a node runs in the foreground",
+    "--scheduler": "custom schedulers do not run",
+    "-S": "custom schedulers do not run",
+}
 _STATUS: Final = "write `callboard status`; for a health check, ask /live of `callboard node --monitor 9464`"
 _INSTEAD: Final = {
     "beat": "remove it: nodes fire the entries of beat_schedule",
     "multi": "start each node by itself, with `callboard node --app MODULE`",
-    "flower": "write `callboard web`", "events": "write `callboard events --follow`",
-    "status": _STATUS, "inspect": _STATUS, "purge": "write `callboard purge QUEUE`",
+    "flower": "write `callboard web`",
+    "events": "write `callboard events --follow`",
+    "status": _STATUS,
+    "inspect": _STATUS,
+    "purge": "write `callboard purge QUEUE`",
     "control": "write `callboard pause`, `scale`, `limit`, `cancel` or `drain`",
-    "call": "push from Python, with app.send_task(NAME)", "result": "write `callboard job ID`",
-    "report": "write `callboard doctor`", "shell": "start Python, and import the app"}
+    "call": "push from Python, with app.send_task(NAME)",
+    "result": "write `callboard job ID`",
+    "report": "write `callboard doctor`",
+    "shell": "start Python, and import the app",
+}
 _OTHER: Final = "Celery's command line is not available: `callboard node --app MODULE`, and see `callboard --help`"
 
 
@@ -50,7 +73,7 @@ def in_script(path: str, text: str, is_module: IsModule) -> Iterator[Finding]:
             before = line[: found.start()]
             if re.search(r"^\s*(;|//|rem |::)|(^|\s)#|\b(echo|install)\b[^;&|]*$", before, re.IGNORECASE):
                 continue
-            rest = _END.split(_continued(line[found.end():], lines[index + 1: index + _LINES_MAX], before))[0]
+            rest = _END.split(_continued(line[found.end() :], lines[index + 1 : index + _LINES_MAX], before))[0]
             words = [word for one in _WORD.findall(rest) if (word := one.strip(","))]
             if advice := command(words, is_module, is_sure=_BEGINS.search(before) is not None):
                 yield Finding(path, index + 1, "refused", *advice)

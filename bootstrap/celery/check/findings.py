@@ -54,5 +54,8 @@ def with_problems(tasks: Sequence[Task], found: Sequence[Finding]) -> list[Task]
     for one in found:
         if one.treatment == "refused":
             refused.setdefault(one.path, []).append(one.line)
-    return [task for task in tasks if any(
-        span.line <= line <= span.last_line for span in task.spans for line in refused.get(span.path, ()))]
+    return [
+        task
+        for task in tasks
+        if any(span.line <= line <= span.last_line for span in task.spans for line in refused.get(span.path, ()))
+    ]

@@ -19,8 +19,10 @@ if TYPE_CHECKING:
     from callboard.celery.check.modules import Modules
     from callboard.celery.check.scopes import Module
 
-_LEFT: Final = ("this is Celery itself, while other imports are changed: its tasks and signals are not callboard's; "
-                "write callboard.celery")
+_LEFT: Final = (
+    "this is Celery itself, while other imports are changed: its tasks and signals are not callboard's; "
+    "write callboard.celery"
+)
 _IN_STRING: Final = "a string names Celery itself, and changing the imports misses it: write callboard.{}"
 _BY_NAME: Final = frozenset({"patch", "import_module", "__import__", "import_string", "importorskip"})
 _RUNNERS: Final = frozenset({"run", "call", "check_call", "check_output", "Popen", "system", "split", "sudo", "local"})
@@ -44,8 +46,12 @@ class Imports:
     def __init__(self, modules: Modules) -> None:
         """Detect whether the project already imports `callboard.celery`."""
         self._modules = modules
-        self._has_moved = any(name.startswith("callboard.") and origin_of(name) for module in modules.parsed.values()
-                              for node, _ in module.nodes for name in _imported(node))
+        self._has_moved = any(
+            name.startswith("callboard.") and origin_of(name)
+            for module in modules.parsed.values()
+            for node, _ in module.nodes
+            for name in _imported(node)
+        )
 
     def findings(self, module: Module) -> Iterator[Finding]:
         """Yield the findings for one module."""
@@ -81,8 +87,11 @@ class Imports:
         """Check a list, which may be INSTALLED_APPS under any name, the requirements of `setup.py`, or a command."""
         path = module.source.path
         words = [_text(one) for one in node.elts]
-        if "celery" in words and (advice := commands.command(
-                [one or "..." for one in words[words.index("celery") + 1:]], self._modules.has, is_sure=False)):
+        if "celery" in words and (
+            advice := commands.command(
+                [one or "..." for one in words[words.index("celery") + 1 :]], self._modules.has, is_sure=False
+            )
+        ):
             yield Finding(path, node.lineno, "refused", *advice)
             return
         for one, text in zip(node.elts, words, strict=True):

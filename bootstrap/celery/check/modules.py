@@ -52,8 +52,9 @@ class Modules:
                 try:
                     self.parsed[source.path] = Module(source, tree_of(source))
                 except SyntaxError as error:
-                    self._unread[source.path] = (f"SyntaxError: {error}, for Python {sys.version_info.major}."
-                                                 f"{sys.version_info.minor}")
+                    self._unread[source.path] = (
+                        f"SyntaxError: {error}, for Python {sys.version_info.major}.{sys.version_info.minor}"
+                    )
                 except (ValueError, RecursionError, MemoryError) as error:
                     self._unread[source.path] = f"{type(error).__name__}: {error}"
         return len(self.parsed) > before
@@ -61,8 +62,11 @@ class Modules:
     def find(self, name: str, near: str = "") -> Source | None:
         """Return the module with this name. Among several, prefer the closest to the module `near`."""
         name = name.lstrip(".")
-        return max(self._by_name.get(name, ()), default=None,
-                   key=lambda one: (one.name == name, len(set(one.name.split(".")) & set(near.split(".")))))
+        return max(
+            self._by_name.get(name, ()),
+            default=None,
+            key=lambda one: (one.name == name, len(set(one.name.split(".")) & set(near.split(".")))),
+        )
 
     def has(self, name: str) -> bool:
         """Return True if the project has a module or a folder of modules with this name."""
@@ -75,14 +79,18 @@ class Modules:
     def users_of(self, word: str, names: set[str]) -> Iterator[Source]:
         """Yield unparsed modules that may import one of `names` from a module whose name ends with `word`."""
         for source in self._importers.get(word, ()):
-            if source.path not in self.parsed and ("import *" in source.text or any(
-                    name in source.text and re.search(rf"{name}\b(?<!\w{name})", source.text) for name in names)):
+            if source.path not in self.parsed and (
+                "import *" in source.text
+                or any(name in source.text and re.search(rf"{name}\b(?<!\w{name})", source.text) for name in names)
+            ):
                 yield source
 
 
 def _imported_words(source: Source) -> set[str]:
     """Return the words in a module's import statements, erring towards too many."""
     text = source.text
-    lines = " ".join(text[max(found.start() - 200, 0): found.start()].rpartition("\n")[2] + found[0]
-                     for found in _IMPORT.finditer(text))
+    lines = " ".join(
+        text[max(found.start() - 200, 0) : found.start()].rpartition("\n")[2] + found[0]
+        for found in _IMPORT.finditer(text)
+    )
     return {*_WORD.findall(lines), *(source.name.split(".") if ". import" in lines else ())}

@@ -40,8 +40,13 @@ _OLD_MAKERS: Final = re.compile(r"celery\.(task|decorators)(\.(task|periodic_tas
 _SIGNS: Final = dict.fromkeys(("s", "si", "signature", "subtask", "map", "starmap", "chunks"), "signature")
 _PUSHES: Final = ("delay", "apply_async", "apply", "freeze")
 _GIVES: Final = {
-    "app": {"send_task": "result", "AsyncResult": "result", "GroupResult": "results", "ResultSet": "results",
-            "signature": "signature"},
+    "app": {
+        "send_task": "result",
+        "AsyncResult": "result",
+        "GroupResult": "results",
+        "ResultSet": "results",
+        "signature": "signature",
+    },
     "app.control": {"inspect": "inspect"},
     "task": {**_SIGNS, **dict.fromkeys((*_PUSHES, "AsyncResult"), "result")},
     "signature": {**dict.fromkeys(_PUSHES, "outcome"), **dict.fromkeys(("set", "clone", "on_error"), "signature")},
@@ -49,8 +54,14 @@ _GIVES: Final = {
 }
 """The kind of each method's result, by the receiver's kind and the method's name."""
 _HOLDS: Final[dict[tuple[str, str], Thing]] = {
-    ("task", "request"): Made("request"), ("task", "app"): _APP, ("signature", "app"): _APP, ("result", "app"): _APP,
-    ("app", "current_task"): _TASK, ("app", "Task"): Named("celery.Task"), ("app", "task"): Maker(_TASK)}
+    ("task", "request"): Made("request"),
+    ("task", "app"): _APP,
+    ("signature", "app"): _APP,
+    ("result", "app"): _APP,
+    ("app", "current_task"): _TASK,
+    ("app", "Task"): Named("celery.Task"),
+    ("app", "task"): Maker(_TASK),
+}
 
 
 def samples_of(made: Made) -> tuple[Any, ...]:
@@ -93,7 +104,8 @@ class Names:
             case ast.Call():
                 found = self._call(node, scope)
             case ast.BinOp(op=ast.BitOr()) if any(
-                    _kind(self.thing(side, scope)) in ("signature", "group") for side in (node.right, node.left)):
+                _kind(self.thing(side, scope)) in ("signature", "group") for side in (node.right, node.left)
+            ):
                 found = Made("signature")
             case ast.Subscript() if _kind(self.thing(node.value, scope)) == "app.tasks":
                 found = _TASK
@@ -111,12 +123,21 @@ class Names:
 
     def name(self, name: str, holder: Scope) -> Thing:
         """Resolve a name in the scope that holds it."""
+
         def find() -> Thing:
             if name in holder.names:
                 return self._agreed(holder.names[name])
             starred = (self._imported(Imported(module, name), holder) for module in holder.stars)
-            return next((one for one in starred if one is not None and not isinstance(one, Package)
-                         and not (isinstance(one, Named) and not named(one.origin).exists)), None)
+            return next(
+                (
+                    one
+                    for one in starred
+                    if one is not None
+                    and not isinstance(one, Package)
+                    and not (isinstance(one, Named) and not named(one.origin).exists)
+                ),
+                None,
+            )
 
         return self._once((holder, name), find)
 
@@ -184,8 +205,11 @@ class Names:
         """Resolve a class's bases."""
         if not isinstance(scope.node, ast.ClassDef) or scope.parent is None:
             return []
-        return [self.thing(base.value if isinstance(base, ast.Subscript) else base, scope.parent)
-                for base in scope.node.bases if last_name(base) not in ("object", "ABC")]
+        return [
+            self.thing(base.value if isinstance(base, ast.Subscript) else base, scope.parent)
+            for base in scope.node.bases
+            if last_name(base) not in ("object", "ABC")
+        ]
 
     def object_of(self, made_by: Thing) -> Thing:
         """Resolve an instance of a class."""
@@ -218,8 +242,10 @@ class Names:
                 return task
             if isinstance(outer.node, ast.ClassDef) and node.arg == "self":
                 return self.object_of(Code(outer))
-            if any(isinstance(one, ast.Attribute) and _kind(self.thing(one.value, outer)).startswith("app.on_")
-                   for one in function.decorator_list):
+            if any(
+                isinstance(one, ast.Attribute) and _kind(self.thing(one.value, outer)).startswith("app.on_")
+                for one in function.decorator_list
+            ):
                 return _APP
         annotated = None if node.annotation is None else self.object_of(self.thing(node.annotation, outer))
         return annotated if isinstance(annotated, Made) else None
@@ -267,8 +293,11 @@ class Names:
                 task = replace(task, is_bound=value_of(given.value) is True)
             elif given.arg == "base":
                 base = self.object_of(self.thing(given.value, scope))
-                task = (replace(task, is_open=base.is_open, spans=(*task.spans, *base.spans))
-                        if isinstance(base, Made) else replace(task, is_open=True))
+                task = (
+                    replace(task, is_open=base.is_open, spans=(*task.spans, *base.spans))
+                    if isinstance(base, Made)
+                    else replace(task, is_open=True)
+                )
         return task
 
     def _returned(self, called: Thing) -> Thing:
@@ -290,9 +319,13 @@ class Names:
 
     def result_of(self, function: Scope) -> Thing:
         """Resolve a project function's return value. Among several, one that is or makes a task wins."""
+
         def find() -> Thing:
-            things = [self.thing(one, function) for value in function.returns
-                      for one in ((value.body, value.orelse) if isinstance(value, ast.IfExp) else (value,))]
+            things = [
+                self.thing(one, function)
+                for value in function.returns
+                for one in ((value.body, value.orelse) if isinstance(value, ast.IfExp) else (value,))
+            ]
             for one in things:
                 if isinstance(one, Made) and is_task(one):
                     return replace(one, spans=(*one.spans, span_of(function.node, function)))
@@ -314,7 +347,8 @@ class Names:
             return True
         # A method that only pushes is not enough: models have those, and every module imports the models.
         return isinstance(thing.scope.node, ast.ClassDef) and any(
-            self._leads_to_tasks(self.attribute(thing, name)) for name in (*thing.scope.names, *thing.scope.fields))
+            self._leads_to_tasks(self.attribute(thing, name)) for name in (*thing.scope.names, *thing.scope.fields)
+        )
 
     def _leads_to_tasks(self, thing: Thing) -> bool:
         """Return True for an app, a task or a task decorator, or something that gives one after one or two calls."""

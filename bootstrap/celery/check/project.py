@@ -48,7 +48,8 @@ class Configs:
 
     def _configures(self, call: ast.Call, scope: Scope) -> bool:
         return last_name(call.func) == "config_from_object" or (
-            any(one.arg in ("config_source", "namespace") for one in call.keywords) and self._makes_app(call, scope))
+            any(one.arg in ("config_source", "namespace") for one in call.keywords) and self._makes_app(call, scope)
+        )
 
     def _makes_app(self, call: ast.Call, scope: Scope) -> bool:
         called = self._names.thing(call.func, scope)
@@ -67,9 +68,11 @@ class Configs:
 
     def may_be_in(self, source: Source) -> bool:
         """Return True if a module may hold settings, even though it does not mention Celery."""
-        return (source.name.rpartition(".")[2] in self._named
-                or (self._namespace is not None and f"{self._namespace.rstrip('_')}_" in source.text)
-                or any(f"class {name}" in source.text for name in self._named))
+        return (
+            source.name.rpartition(".")[2] in self._named
+            or (self._namespace is not None and f"{self._namespace.rstrip('_')}_" in source.text)
+            or any(f"class {name}" in source.text for name in self._named)
+        )
 
     def findings(self, node: ast.AST, scope: Scope) -> Iterator[Finding]:
         """Yield findings for the settings in an assignment or a call."""
@@ -78,8 +81,9 @@ class Configs:
             setting, problem = setting_of(name), problem_of(name, value)
             line = getattr(where, "lineno", 1)
             if problem and value is ...:
-                yield Finding(scope.source.path, line, "differs", written, "its value is known only at run "
-                                                                        f"time; {problem}")
+                yield Finding(
+                    scope.source.path, line, "differs", written, f"its value is known only at run time; {problem}"
+                )
             elif problem:
                 yield Finding(scope.source.path, line, "refused", written, problem)
             elif notice := notice_of(name, value):
@@ -111,7 +115,8 @@ class Configs:
         elif isinstance(target, (ast.Attribute, ast.Subscript)):
             holder = self._names.thing(target.value, scope)
             if (isinstance(holder, Made) and holder.kind == "app.conf") or (
-                    name.startswith("CELERY") and is_setting(name, self._namespace)):
+                name.startswith("CELERY") and is_setting(name, self._namespace)
+            ):
                 yield target, name, value_of(value)
         elif self._holds(name, scope):
             yield target, name, value_of(value)
@@ -127,8 +132,11 @@ class Configs:
         """Return True if a name assigned in this scope is a Celery setting."""
         if self._namespace is not None and is_setting(name, self._namespace):
             return True
-        place = scope.source.name.rpartition(".")[2] if scope.parent is None else (
-            scope.node.name if isinstance(scope.node, ast.ClassDef) else "")
+        place = (
+            scope.source.name.rpartition(".")[2]
+            if scope.parent is None
+            else (scope.node.name if isinstance(scope.node, ast.ClassDef) else "")
+        )
         is_named = place in self._named or place.lower().replace("_", "") == "celeryconfig"
         return (name.isupper() or is_named) and is_setting(name, None)
 
@@ -136,8 +144,11 @@ class Configs:
 def _items(node: ast.expr, *, of_dict: bool = False) -> Iterator[Given]:
     """Yield a dict's items or a call's keywords. With `of_dict`, only `dict(...)` counts as a call."""
     if isinstance(node, ast.Dict):
-        yield from ((key, key.value, value_of(one)) for key, one in zip(node.keys, node.values, strict=True)
-                    if isinstance(key, ast.Constant) and isinstance(key.value, str))
+        yield from (
+            (key, key.value, value_of(one))
+            for key, one in zip(node.keys, node.values, strict=True)
+            if isinstance(key, ast.Constant) and isinstance(key.value, str)
+        )
     elif isinstance(node, ast.Call) and (not of_dict or last_name(node.func) == "dict"):
         yield from ((one, one.arg, value_of(one.value)) for one in node.keywords if one.arg)
 
@@ -199,8 +210,11 @@ def _parse_what_matters(modules: Modules) -> tuple[Names, Configs]:
             for star in module.top.stars:  # a star import re-exports names
                 source = modules.find(star, module.source.name)
                 other = None if source is None else modules.parsed.get(source.path)
-                mine.update(name for name in (other.top.names if other else ())
-                            if names.concerns_celery(names.name(name, module.top)))
+                mine.update(
+                    name
+                    for name in (other.top.names if other else ())
+                    if names.concerns_celery(names.name(name, module.top))
+                )
             if mine:
                 offered.setdefault(module.source.name.rpartition(".")[2], set()).update(mine)
         users = [source for word, mine in offered.items() for source in modules.users_of(word, mine)]

@@ -15,14 +15,33 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 FILE_MAX_BYTES: Final = 4 * 1024 * 1024
-_NOT_OF_PROJECTS: Final = frozenset({
-    "__pycache__", "__pypackages__", "node_modules", "site-packages", "dist-packages", ".git", ".hg", ".svn", ".tox",
-    ".nox", ".eggs", ".cache", ".mypy_cache", ".ruff_cache", ".pytest_cache", ".terraform", ".pixi"})
+_NOT_OF_PROJECTS: Final = frozenset(
+    {
+        "__pycache__",
+        "__pypackages__",
+        "node_modules",
+        "site-packages",
+        "dist-packages",
+        ".git",
+        ".hg",
+        ".svn",
+        ".tox",
+        ".nox",
+        ".eggs",
+        ".cache",
+        ".mypy_cache",
+        ".ruff_cache",
+        ".pytest_cache",
+        ".terraform",
+        ".pixi",
+    }
+)
 _OF_ENVIRONMENTS: Final = frozenset({"pyvenv.cfg", "conda-meta"})
 _SCRIPT: Final = re.compile(
     r"(docker|container|proc|make|just)file.*|crontab|pipfile|.*requirements.*\.(txt|in|pip)|"
     r"(app|launch|package|.*task.*)\.json|"
-    r".*\.(sh|bash|zsh|bat|cmd|ps1|service|conf|ini|cfg|ya?ml|toml|mk|tf|hcl|nomad|j2|tpl|template|dockerfile|config)")
+    r".*\.(sh|bash|zsh|bat|cmd|ps1|service|conf|ini|cfg|ya?ml|toml|mk|tf|hcl|nomad|j2|tpl|template|dockerfile|config)"
+)
 
 
 class Source(NamedTuple):
@@ -61,7 +80,7 @@ def files_of(root: Path) -> Files:
     folder = root if root.is_dir() else root.parent
     above = _packages_above(folder)
     for path in _paths(root, files.unread):
-        parts = (*above, *path.parts[len(folder.parts):])
+        parts = (*above, *path.parts[len(folder.parts) :])
         is_module = path.suffix.lower() == ".py" and not any(part.startswith(".") for part in parts)
         is_known = is_module or path == root or bool(_SCRIPT.fullmatch(path.name.lower())) or _lists_packages(path)
         if path.suffix and not is_known:
@@ -127,6 +146,7 @@ def _text(data: bytes) -> str:
 
 def _paths(root: Path, unread: dict[str, str]) -> Iterator[Path]:
     """Yield files in a stable order, skipping virtual environments and links to folders."""
+
     def record_error(error: OSError) -> None:
         unread[str(error.filename)] = f"{type(error).__name__}: {error}"
 

@@ -13,11 +13,37 @@ Def = ast.FunctionDef | ast.AsyncFunctionDef
 _Kinds = frozenset[type[ast.AST]]
 _LEAVES: Final[frozenset[type]] = frozenset({ast.Constant, ast.Load, ast.Store, ast.alias, int, str, bool, type(None)})
 _BIND_NOTHING: Final[_Kinds] = frozenset({ast.Call, ast.keyword, ast.Expr, ast.arg, ast.Compare, ast.If})
-_OPEN_SCOPES: Final[_Kinds] = frozenset({ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef, ast.Lambda, ast.ListComp,
-                                         ast.SetComp, ast.DictComp, ast.GeneratorExp})
-_VISITED: Final[_Kinds] = frozenset({
-    ast.Attribute, ast.Call, ast.Import, ast.ImportFrom, ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef,
-    ast.Assign, ast.AnnAssign, ast.List, ast.Tuple, ast.Dict, ast.If, ast.Subscript, ast.BinOp})
+_OPEN_SCOPES: Final[_Kinds] = frozenset(
+    {
+        ast.FunctionDef,
+        ast.AsyncFunctionDef,
+        ast.ClassDef,
+        ast.Lambda,
+        ast.ListComp,
+        ast.SetComp,
+        ast.DictComp,
+        ast.GeneratorExp,
+    }
+)
+_VISITED: Final[_Kinds] = frozenset(
+    {
+        ast.Attribute,
+        ast.Call,
+        ast.Import,
+        ast.ImportFrom,
+        ast.FunctionDef,
+        ast.AsyncFunctionDef,
+        ast.ClassDef,
+        ast.Assign,
+        ast.AnnAssign,
+        ast.List,
+        ast.Tuple,
+        ast.Dict,
+        ast.If,
+        ast.Subscript,
+        ast.BinOp,
+    }
+)
 
 
 class Imported(NamedTuple):

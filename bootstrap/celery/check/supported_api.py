@@ -47,18 +47,32 @@ def samples() -> dict[str, tuple[Any, ...]]:
     result, results = AsyncResult("check", app=app), GroupResult("check", [], app=app)
     group, chord = canvas.group([one], app=app), canvas.chord([one], one, app=app)
     request = Context(task=task.name, origin="check", args=(), kwargs={})  # as a node has it
-    return {"app": (app,), "task": (task,), "request": (request,), "inspect": (app.control.inspect(),),
-            "group": (group,),
-            "signature": (one, one | one, group, chord, canvas.chunks(one, [], 1, app=app)),
-            "result": (result,), "results": (results,), "outcome": (result, results)}
+    return {
+        "app": (app,),
+        "task": (task,),
+        "request": (request,),
+        "inspect": (app.control.inspect(),),
+        "group": (group,),
+        "signature": (one, one | one, group, chord, canvas.chunks(one, [], 1, app=app)),
+        "result": (result,),
+        "results": (results,),
+        "outcome": (result, results),
+    }
 
 
 def kind_of(made_by: object) -> str:
     """Return the kind of object that a class or function of the package creates, or "" if it is not tracked."""
     if made_by in (canvas.signature, canvas.maybe_signature):
         return "signature"
-    kinds = ((Celery, "app"), (Task, "task"), (canvas.group, "group"), (canvas.Signature, "signature"),
-             (AsyncResult, "result"), (ResultSet, "results"), (Context, "request"))
+    kinds = (
+        (Celery, "app"),
+        (Task, "task"),
+        (canvas.group, "group"),
+        (canvas.Signature, "signature"),
+        (AsyncResult, "result"),
+        (ResultSet, "results"),
+        (Context, "request"),
+    )
     return next((kind for base, kind in kinds if isinstance(made_by, type) and issubclass(made_by, base)), "")
 
 
@@ -112,11 +126,18 @@ def member_of(holder: Any, name: str) -> Member:
 
 def _refusal(function: object, holder: object) -> str:
     """Return the message of a function that only raises Unsupported, by calling it. Otherwise return ""."""
-    if not (type(function) is FunctionType and function.__module__.startswith(_PACKAGE)
-            and "Unsupported" in names_in(function) and only_raises(function)):
+    if not (
+        type(function) is FunctionType
+        and function.__module__.startswith(_PACKAGE)
+        and "Unsupported" in names_in(function)
+        and only_raises(function)
+    ):
         return ""
-    needed = [one for one in inspect.signature(function).parameters.values()
-              if one.default is one.empty and one.kind in (one.POSITIONAL_ONLY, one.POSITIONAL_OR_KEYWORD)]
+    needed = [
+        one
+        for one in inspect.signature(function).parameters.values()
+        if one.default is one.empty and one.kind in (one.POSITIONAL_ONLY, one.POSITIONAL_OR_KEYWORD)
+    ]
     try:
         function(*[holder, *[None] * len(needed)][: len(needed)])
     except Unsupported as error:

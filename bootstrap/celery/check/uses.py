@@ -61,12 +61,18 @@ class Uses:
                     task = self._names.object_of(Code(module.inner[node]))
                     made += [(node, scope, node.name, task)] if isinstance(task, Made) and is_task(task) else []
                 elif isinstance(node, ast.Assign) and isinstance(node.value, ast.Call) and scope.parent is None:
-                    made += [(node, scope, last_name(node.targets[0]), task)
-                             for task in self._task_of(node.value, scope) if node.value.args]
+                    made += [
+                        (node, scope, last_name(node.targets[0]), task)
+                        for task in self._task_of(node.value, scope)
+                        if node.value.args
+                    ]
         # A decorator's inner wrapper is not a separate task.
         wrappers = {task.defined for node, _, _, task in made if task.defined is not node}
-        return [Task(scope.source.path, name, (span := span_of(node, scope)).line, (span, *task.spans))
-                for node, scope, name, task in made if node not in wrappers]
+        return [
+            Task(scope.source.path, name, (span := span_of(node, scope)).line, (span, *task.spans))
+            for node, scope, name, task in made
+            if node not in wrappers
+        ]
 
     def _task_of(self, node: ast.AST, scope: Scope) -> list[Made]:
         thing = self._names.thing(node, scope)
@@ -98,8 +104,10 @@ class Uses:
 
     def _makes_task(self, call: ast.Call, scope: Scope) -> bool:
         called = self._names.thing(call.func, scope)
-        return isinstance(called, Maker) or ((isinstance(called, Code) or last_name(call.func) == "partial")
-                                             and isinstance(self._names.thing(call, scope), Maker))
+        return isinstance(called, Maker) or (
+            (isinstance(called, Code) or last_name(call.func) == "partial")
+            and isinstance(self._names.thing(call, scope), Maker)
+        )
 
     def findings(self, node: ast.AST, scope: Scope, module: Module) -> Iterator[Finding]:
         """Yield the findings for one syntax node."""
@@ -118,8 +126,9 @@ class Uses:
             for name, bindings in inner.names.items():
                 if isinstance(value := bindings[-1].by, ast.expr):
                     yield from _of_option(inner, value, TASK_OPTIONS.get(name), f"Task.{name}")
-        elif "is_due" in inner.names and any(isinstance(base, Named) and base.origin.startswith("celery.schedules.")
-                                             for base in self._names.bases(inner)):
+        elif "is_due" in inner.names and any(
+            isinstance(base, Named) and base.origin.startswith("celery.schedules.") for base in self._names.bases(inner)
+        ):
             yield Finding(inner.source.path, node.lineno, "refused", f"{node.name}.is_due", _NO_CODE)
 
     def _of_attribute(self, node: ast.Attribute, scope: Scope) -> Iterator[Finding]:
@@ -129,10 +138,19 @@ class Uses:
             made = self._names.object_of(holder)
             if not (isinstance(made, Made) and (made.kind, name) in self._own):
                 yield from of_origin(path, line, f"{holder.origin}.{name}")
-        if isinstance(holder, Method) and holder.of.kind == "app" and holder.name[0].isupper() and not (
-                hasattr(member_of(samples_of(holder.of)[0], holder.name).value, name)):
-            yield Finding(path, line, "refused", f"app.{holder.name}.{name}", "here it can only be called: where a "
-                          "class is meant, import it")
+        if (
+            isinstance(holder, Method)
+            and holder.of.kind == "app"
+            and holder.name[0].isupper()
+            and not (hasattr(member_of(samples_of(holder.of)[0], holder.name).value, name))
+        ):
+            yield Finding(
+                path,
+                line,
+                "refused",
+                f"app.{holder.name}.{name}",
+                "here it can only be called: where a class is meant, import it",
+            )
         if not isinstance(holder, Made) or holder.kind == "app.conf" or (holder.kind, name) in self._own:
             return
         members = [found for one in samples_of(holder) if (found := member_of(one, name)).exists]
@@ -157,8 +175,13 @@ class Uses:
             if given.arg is None:
                 continue
             if functions and all(refuses(function, given.arg) for function in functions):
-                yield Finding(scope.source.path, given.lineno, "refused", f"{last_name(node.func)}({given.arg}=...)",
-                              "callboard takes no such argument: remove it")
+                yield Finding(
+                    scope.source.path,
+                    given.lineno,
+                    "refused",
+                    f"{last_name(node.func)}({given.arg}=...)",
+                    "callboard takes no such argument: remove it",
+                )
             elif self._makes_task(node, scope):
                 yield from self._of_task_option(called, given.arg, given.value, scope)
             else:
@@ -170,13 +193,18 @@ class Uses:
         if name in TASK_OPTIONS and not (isinstance(called, Code) and name in called.scope.names):
             yield from _of_option(scope, value, TASK_OPTIONS[name], what)
         elif isinstance(called, Maker) and (similar := did_you_mean(name, TASK_OPTIONS)):  # others are the project's
-            yield Finding(scope.source.path, value.lineno, "differs", what,
-                          f"it is not a task option{similar}: it becomes an attribute of the task, and has no "
-                          "other effect")
+            yield Finding(
+                scope.source.path,
+                value.lineno,
+                "differs",
+                what,
+                f"it is not a task option{similar}: it becomes an attribute of the task, and has no other effect",
+            )
 
 
-def _of_call_option(called: Thing, name: str, given: ast.keyword, scope: Scope, *,
-                    is_passed_on: bool) -> Iterator[Finding]:
+def _of_call_option(
+    called: Thing, name: str, given: ast.keyword, scope: Scope, *, is_passed_on: bool
+) -> Iterator[Finding]:
     """Check a call's keyword. `is_passed_on` means that callboard's function has no parameter with its name."""
     key, path, what = given.arg or "", scope.source.path, f"{name}({given.arg}=...)"
     kind = called.of.kind if isinstance(called, Method) else ""
@@ -188,8 +216,14 @@ def _of_call_option(called: Thing, name: str, given: ast.keyword, scope: Scope, 
     if not is_passed_on or value_of(given.value) is None:
         return
     if is_push and key not in CALL_OPTIONS and key != "immutable":
-        yield Finding(path, given.lineno, "differs", what, f"it is not a call option{did_you_mean(key, CALL_OPTIONS)}"
-                      ", and has no effect: give the task arguments in kwargs=, and other data in headers=")
+        yield Finding(
+            path,
+            given.lineno,
+            "differs",
+            what,
+            f"it is not a call option{did_you_mean(key, CALL_OPTIONS)}"
+            ", and has no effect: give the task arguments in kwargs=, and other data in headers=",
+        )
     elif name == "retry" and key != "headers":
         yield Finding(path, given.lineno, "differs", what, "a retry uses the options of the original call")
 

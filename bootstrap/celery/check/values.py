@@ -90,8 +90,11 @@ def value_of(node: ast.expr) -> Any:
         return ast.literal_eval(node)
     except (ValueError, TypeError, SyntaxError, MemoryError, RecursionError):
         if isinstance(node, ast.Dict):
-            return {value_of(key): value_of(one) for key, one in zip(node.keys, node.values, strict=True)
-                    if isinstance(key, ast.Constant)}
+            return {
+                value_of(key): value_of(one)
+                for key, one in zip(node.keys, node.values, strict=True)
+                if isinstance(key, ast.Constant)
+            }
         return ...
 
 

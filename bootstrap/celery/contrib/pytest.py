@@ -16,9 +16,20 @@ if TYPE_CHECKING:
     from collections.abc import Generator, Mapping, Sequence
 
 __all__ = [
-    "celery_app", "celery_class_tasks", "celery_config", "celery_enable_logging", "celery_includes",
-    "celery_parameters", "celery_session_app", "celery_session_worker", "celery_worker", "celery_worker_parameters",
-    "celery_worker_pool", "depends_on_current_app", "pytest_configure", "use_celery_app_trap",
+    "celery_app",
+    "celery_class_tasks",
+    "celery_config",
+    "celery_enable_logging",
+    "celery_includes",
+    "celery_parameters",
+    "celery_session_app",
+    "celery_session_worker",
+    "celery_worker",
+    "celery_worker_parameters",
+    "celery_worker_pool",
+    "depends_on_current_app",
+    "pytest_configure",
+    "use_celery_app_trap",
 ]
 
 
@@ -100,32 +111,36 @@ def celery_worker_parameters() -> dict[str, Any]:
 
 
 @pytest.fixture(scope="session")
-def celery_session_app(request: pytest.FixtureRequest, celery_config: dict[str, Any],
-                       celery_parameters: dict[str, Any]) -> Generator[Celery]:
+def celery_session_app(
+    request: pytest.FixtureRequest, celery_config: dict[str, Any], celery_parameters: dict[str, Any]
+) -> Generator[Celery]:
     """Provide an app for the whole test session."""
     with _app(request, celery_config, celery_parameters) as app:
         yield app
 
 
 @pytest.fixture(scope="session")
-def celery_session_worker(celery_session_app: Celery, celery_includes: Sequence[str],
-                          celery_class_tasks: Sequence[Any]) -> Generator[TestWorker]:
+def celery_session_worker(
+    celery_session_app: Celery, celery_includes: Sequence[str], celery_class_tasks: Sequence[Any]
+) -> Generator[TestWorker]:
     """Run a worker for the whole test session."""
     with _worker(celery_session_app, celery_includes, celery_class_tasks) as worker:
         yield worker
 
 
 @pytest.fixture
-def celery_app(request: pytest.FixtureRequest, celery_config: dict[str, Any],
-               celery_parameters: dict[str, Any]) -> Generator[Celery]:
+def celery_app(
+    request: pytest.FixtureRequest, celery_config: dict[str, Any], celery_parameters: dict[str, Any]
+) -> Generator[Celery]:
     """Provide an app for one test."""
     with _app(request, celery_config, celery_parameters) as app:
         yield app
 
 
 @pytest.fixture
-def celery_worker(celery_app: Celery, celery_includes: Sequence[str],
-                  celery_class_tasks: Sequence[Any]) -> Generator[TestWorker]:
+def celery_worker(
+    celery_app: Celery, celery_includes: Sequence[str], celery_class_tasks: Sequence[Any]
+) -> Generator[TestWorker]:
     """Run a worker for one test."""
     with _worker(celery_app, celery_includes, celery_class_tasks) as worker:
         yield worker

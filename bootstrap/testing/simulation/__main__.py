@@ -12,8 +12,13 @@ from . import STEPS, Violation, simulate
 
 @click.command()
 @click.option("--seeds", default="0:200", show_default=True, metavar="FIRST:END", help="Which seeds to run.")
-@click.option("--steps", default=STEPS, show_default=True, type=click.IntRange(min=1),
-              help="Store and lease operations per seed before the faults stop.")
+@click.option(
+    "--steps",
+    default=STEPS,
+    show_default=True,
+    type=click.IntRange(min=1),
+    help="Store and lease operations per seed before the faults stop.",
+)
 @click.option("--story", is_flag=True, help="Also print the last seed's trace.")
 def main(seeds: str, steps: int, *, story: bool) -> None:
     """Run callboard on simulated nodes, with faults. If an invariant is violated, print the trace and exit with 1."""

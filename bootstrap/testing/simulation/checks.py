@@ -41,8 +41,21 @@ S = JobState
 SETTLED = frozenset({S.COMPLETED, S.FAILED, S.CANCELLED, S.WAITING})  # `FlowChecks.unsettled` checks waiting jobs
 HELD = frozenset({S.ASSIGNED, S.RUNNING})
 CHARGES_ATTEMPT = frozenset({OutcomeKind.COMPLETED, OutcomeKind.RETRY, OutcomeKind.FAILED})
-FENCED = frozenset({"begin_term", "promote_due", "survey", "poll", "assign", "end_session", "fire_ticks", "prune",
-                    "read_feed", "read_admission", "round"})
+FENCED = frozenset(
+    {
+        "begin_term",
+        "promote_due",
+        "survey",
+        "poll",
+        "assign",
+        "end_session",
+        "fire_ticks",
+        "prune",
+        "read_feed",
+        "read_admission",
+        "round",
+    }
+)
 
 
 class Violation(AssertionError):
@@ -100,16 +113,28 @@ class Checks:
         """Check a leader's plan against opening hours. The store's clock counts whole milliseconds."""
         closes_s, opens_s = self.closed
         queues = {one.queue for one in plan.assignments} | {one.job.queue for one in plan.isolated}
-        self.need("a" not in queues or not closes_s + 0.002 < self.world.now < opens_s - 0.002,
-                  "{} gives out jobs of a closed queue", node)
-        self.need(self.world.now >= opens_s or all(order.queue != "a" for order in plan.dispatch_rules),
-                  "{} leaves an order that may outlast its queue's hours", node)
+        self.need(
+            "a" not in queues or not closes_s + 0.002 < self.world.now < opens_s - 0.002,
+            "{} gives out jobs of a closed queue",
+            node,
+        )
+        self.need(
+            self.world.now >= opens_s or all(order.queue != "a" for order in plan.dispatch_rules),
+            "{} leaves an order that may outlast its queue's hours",
+            node,
+        )
 
     def trusts(self, node: str, term: Term, until_s: float, lease: Lease) -> None:
         """Check that the lease lasts until `until_s` (simulated time), up to which the node will act as leader."""
         held = lease.ends_at if lease.leader() == term else self.world.now
-        self.need(term.number in lease.excused or until_s <= max(held, self.world.now),
-                  "{} trusts term {} until {:.3f}, but the lease ends at {:.3f}", node, term.number, until_s, held)
+        self.need(
+            term.number in lease.excused or until_s <= max(held, self.world.now),
+            "{} trusts term {} until {:.3f}, but the lease ends at {:.3f}",
+            node,
+            term.number,
+            until_s,
+            held,
+        )
 
     def closes(self, by: str, session: SessionId) -> None:
         """Check that the node with boot id `by` closes only its own session or a dead node's."""
@@ -125,8 +150,13 @@ class Checks:
     def may_start_until(self, node: str, session: SessionId, until_s: float) -> None:
         """Check the deadline (simulated time) up to which a node's worker processes may start jobs."""
         latest = self._latest_start_s(session)
-        self.need(until_s <= latest, "{} may start jobs until {:.3f}, but by its last beat {:.3f} is the latest",
-                  node, until_s, latest)
+        self.need(
+            until_s <= latest,
+            "{} may start jobs until {:.3f}, but by its last beat {:.3f} is the latest",
+            node,
+            until_s,
+            latest,
+        )
 
     def _latest_start_s(self, session: SessionId | None) -> float:
         last = -math.inf if session is None else self.beats[session]
@@ -144,7 +174,11 @@ class Checks:
         self.need(job.token not in self.starts, "{}: the token {} starts twice", job.id, job.token)
         self.need(
             row is not None and row.state is S.RUNNING and row.token == job.token,
-            "{} starts {} with {}, but the store has {}", node, job.id, job.token, row,
+            "{} starts {} with {}, but the store has {}",
+            node,
+            job.id,
+            job.token,
+            row,
         )
         latest = self._latest_start_s(None if row is None else row.session)
         self.need(self.world.now <= latest, "{} starts {} later than {:.3f}", node, job.id, latest)
@@ -205,8 +239,11 @@ class Checks:
             self._ended(details[1])
         elif name == "close_session":
             self.over.add(details)
-        given = {row.session for row in self._touched.values() if row.state in HELD
-                 and (row.job.id not in self.rows or self.rows[row.job.id].token != row.token)}
+        given = {
+            row.session
+            for row in self._touched.values()
+            if row.state in HELD and (row.job.id not in self.rows or self.rows[row.job.id].token != row.token)
+        }
         changed = self._compare(name, details)
         if changed or name in {"begin_term", "end_session", "open_session", "close_session"}:
             self.world.tell(caller, name, "; ".join(changed) or result)
@@ -237,8 +274,9 @@ class Checks:
         self.over.add(session)
         until_s = self._latest_start_s(session)
         dead = not self.lives[self._nodes[session]].alive
-        self.need(dead or self.world.now >= until_s, "session {} is ended, but may start jobs until {:.3f}",
-                  session, until_s)
+        self.need(
+            dead or self.world.now >= until_s, "session {} is ended, but may start jobs until {:.3f}", session, until_s
+        )
 
     def _compare(self, name: str, details: Any) -> list[str]:
         table, rows, rule, newest = self.store._table.rows, self.rows, RULES.get(name), self.newest
@@ -275,8 +313,13 @@ class Checks:
         by_session = Counter([row.session for row in held])
         self.need(set(by_session) <= set(table.sessions), "rows are held by dead sessions: {}", by_session)
         for view in self.store.sessions():
-            self.need(view.held == by_session[view.session], "session {}: {} held, {} rows", view.session, view.held,
-                      by_session[view.session])
+            self.need(
+                view.held == by_session[view.session],
+                "session {}: {} held, {} rows",
+                view.session,
+                view.held,
+                by_session[view.session],
+            )
         for session, isolated in Counter(row.session for row in held if row.losses >= 2).items():
             self.need(isolated == 1, "session {} has two isolated jobs", session)
             # The leader enforces isolation, and a plan that arrives late does not know of it.
@@ -287,8 +330,13 @@ class Checks:
         """Check the capacity of sessions that just got jobs. Others may have lowered theirs below what they hold."""
         for view in self.store.sessions() if given else ():
             for pool in view.pools if view.session in given else ():
-                self.need(pool.held <= pool.report.capacity,
-                          "session {} holds {} of {}", view.session, pool.held, pool.report.capacity)
+                self.need(
+                    pool.held <= pool.report.capacity,
+                    "session {} holds {} of {}",
+                    view.session,
+                    pool.held,
+                    pool.report.capacity,
+                )
 
     # At the end
 
@@ -319,8 +367,9 @@ class Checks:
             if job.name == FLOW_NAME:
                 continue  # nobody runs it
             if snapshot.state is S.COMPLETED:
-                self.need(row.token in self.completed, "{} is completed, but no run with {} completed", job.id,
-                          row.token)
+                self.need(
+                    row.token in self.completed, "{} is completed, but no run with {} completed", job.id, row.token
+                )
             if snapshot.state is S.FAILED and snapshot.losses < 3:
                 lost = snapshot.losses if snapshot.once else 0
                 self.need(snapshot.attempts + lost >= 1, "{} failed without attempt or losses", job.id)
@@ -367,6 +416,7 @@ def _pushed(checks: Checks, old: RowSnapshot | None, new: RowSnapshot, _: Any, n
 
 def _moves(*allowed: tuple[JobState, JobState]) -> Callable[..., bool]:
     """Return the rule of an operation that makes one of these changes of state, and charges nothing."""
+
     def rule(_checks: Checks, old: RowSnapshot | None, new: RowSnapshot, *_: Any) -> bool:
         return old is not None and (old.state, new.state) in allowed and _same_counters(old, new)
 
@@ -379,8 +429,9 @@ _woken = _moves((S.DELAYED, S.READY))
 _withdrawn = _moves((S.ASSIGNED, S.READY))
 
 
-def _advanced(checks: Checks, old: RowSnapshot | None, new: RowSnapshot, details: Any, newest: Token,
-              job_id: str) -> bool:
+def _advanced(
+    checks: Checks, old: RowSnapshot | None, new: RowSnapshot, details: Any, newest: Token, job_id: str
+) -> bool:
     if old is None:
         return False
     if not is_member(job_id):
@@ -416,8 +467,9 @@ def _moved_and_assigned(checks: Checks, old: RowSnapshot | None, new: RowSnapsho
         return _assigned(checks, old, new, *more)
     moved = new._replace(state=S.READY) if new.state in HELD else new  # the move's rule checks the counters
     rules: tuple[Any, ...] = _admitted, _woken, _advanced
-    return (any(rule(checks, old, moved, *more) for rule in rules)
-            and (new == moved or _assigned(checks, moved, new, *more)))
+    return any(rule(checks, old, moved, *more) for rule in rules) and (
+        new == moved or _assigned(checks, moved, new, *more)
+    )
 
 
 def _taken(_checks: Checks, old: RowSnapshot | None, new: RowSnapshot, details: Any, *_: Any) -> bool:
@@ -440,8 +492,9 @@ def _cut_off(checks: Checks, old: RowSnapshot, job_id: str) -> None:
         checks.handles[job_id] -= 1
 
 
-def _finished(checks: Checks, old: RowSnapshot | None, new: RowSnapshot, details: Any, _newest: Token,
-              job_id: str) -> bool:
+def _finished(
+    checks: Checks, old: RowSnapshot | None, new: RowSnapshot, details: Any, _newest: Token, job_id: str
+) -> bool:
     kinds = [outcome.kind for outcome in details if old is not None and outcome.held[1:] == (job_id, old.token)]
     if old is None or not kinds:
         return False
@@ -470,8 +523,9 @@ def _finished(checks: Checks, old: RowSnapshot | None, new: RowSnapshot, details
     return old.state is S.RUNNING and charged and ran and new.state in lands
 
 
-def _released(checks: Checks, old: RowSnapshot | None, new: RowSnapshot, details: Any, _newest: Token,
-              job_id: str) -> bool:
+def _released(
+    checks: Checks, old: RowSnapshot | None, new: RowSnapshot, details: Any, _newest: Token, job_id: str
+) -> bool:
     session = details[1] if isinstance(details, tuple) else details
     if old is None or old.session != session:
         return False
@@ -495,8 +549,9 @@ def _released(checks: Checks, old: RowSnapshot | None, new: RowSnapshot, details
     return old.state is S.RUNNING and new.state is lands and charged
 
 
-def _retried(checks: Checks, old: RowSnapshot | None, new: RowSnapshot, _details: Any, _newest: Token,
-             job_id: str) -> bool:
+def _retried(
+    checks: Checks, old: RowSnapshot | None, new: RowSnapshot, _details: Any, _newest: Token, job_id: str
+) -> bool:
     reset = (new.attempts, new.losses, new.doubts) == (0, 0, 0)
     checks.handles[job_id] = 0
     waits = job_id in checks.flows.flows or (old is not None and old.limited)
@@ -505,8 +560,19 @@ def _retried(checks: Checks, old: RowSnapshot | None, new: RowSnapshot, _details
 
 
 RULES: dict[str, Any] = {
-    "push": _pushed, "promote_due": _promoted, "assign": _assigned, "take": _taken, "mark_started": _marked,
-    "finish": _finished, "end_session": _released, "close_session": _released, "cancel": _cancelled,
-    "pause": _withdrawn, "retry": _retried, "fire_ticks": _written, "add_steps": _written,
-    "apply_changes": _woken, "round": _moved_and_assigned,
+    "push": _pushed,
+    "promote_due": _promoted,
+    "assign": _assigned,
+    "take": _taken,
+    "mark_started": _marked,
+    "finish": _finished,
+    "end_session": _released,
+    "close_session": _released,
+    "cancel": _cancelled,
+    "pause": _withdrawn,
+    "retry": _retried,
+    "fire_ticks": _written,
+    "add_steps": _written,
+    "apply_changes": _woken,
+    "round": _moved_and_assigned,
 }

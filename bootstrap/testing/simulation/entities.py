@@ -36,11 +36,25 @@ def bursts(rng: random.Random) -> Iterator[list[NewJob]]:
             kind, delay_s = rng.choice(_KINDS), 0.0
             spec = KeySpec("a", may_wait=kind != "once", serial=KEYS[rng.random() < 0.15])
             if rng.random() < 0.15:
-                spec = spec._replace(queue=rng.choice("ab"), keys=rng.choice(((), ("one",), ("rate",))),
-                                     tenant=rng.choice((None, Tenant("big"))), priority=rng.choice((0, 5)))
+                spec = spec._replace(
+                    queue=rng.choice("ab"),
+                    keys=rng.choice(((), ("one",), ("rate",))),
+                    tenant=rng.choice((None, Tenant("big"))),
+                    priority=rng.choice((0, 5)),
+                )
                 delay_s = rng.choice((0.0, 1.5))
-            jobs.append(NewJob(f"e{burst}-{number}", kind, spec.queue, b"", spec.priority, delay_s,
-                               at_most_once=kind == "once", gate=pack_key_spec(spec)))
+            jobs.append(
+                NewJob(
+                    f"e{burst}-{number}",
+                    kind,
+                    spec.queue,
+                    b"",
+                    spec.priority,
+                    delay_s,
+                    at_most_once=kind == "once",
+                    gate=pack_key_spec(spec),
+                )
+            )
         yield jobs
 
 

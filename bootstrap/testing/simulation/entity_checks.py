@@ -53,8 +53,11 @@ class EntityChecks:
             self._live.pop(job_id, None)
             if self._turns.get(key) == job_id:
                 del self._turns[key]
-            self._need(job.name != ENTRY or new.state is not JobState.COMPLETED or job_id in self._saved,
-                       "{} has completed, and left no state", job_id)
+            self._need(
+                job.name != ENTRY or new.state is not JobState.COMPLETED or job_id in self._saved,
+                "{} has completed, and left no state",
+                job_id,
+            )
         elif job_id not in self._live:
             due_ms = self._store.store_now_ms() + (round(job.delay_s * 1000) if old is None else 0)
             number = self._numbers.setdefault(job_id, len(self._numbers))
@@ -66,8 +69,9 @@ class EntityChecks:
             return
         holder = self._turns.setdefault(own.key, job_id)
         self._need(holder == job_id, "{} starts, and {} has the turn", job_id, holder)
-        before = [other for other, one in self._live.items() if one.key == own.key and one.at_once
-                  and one.order < own.order]
+        before = [
+            other for other, one in self._live.items() if one.key == own.key and one.at_once and one.order < own.order
+        ]
         self._need(not before, "{} overtakes {}", job_id, before)
 
     def after_operation(self) -> None:

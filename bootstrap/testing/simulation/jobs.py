@@ -39,7 +39,8 @@ def run(node: NodeContext, job: TakenJob, alive: Callable[[], bool]) -> Code:
     if node.checks.outage.fails(node.name, job):
         return RunEnd(job.token, EndKind.RAISED, ErrorRecord("OSError", "planned")) if alive() else None
     short = {POISON: (0.0, 0.0, 0.3), QUICK: (0.0,), limited_jobs.BRIEF: (0.0, 0.02, 0.05, 0.1)}.get(
-        job.name, (0.002, 0.05, 0.3, 1.0))
+        job.name, (0.002, 0.05, 0.3, 1.0)
+    )
     yield Sleep(rng.uniform(1.0, 12.0) if job.name == "long" else rng.choice(short))
     while job.name == limited_jobs.SIEGE and not job.losses and not node.checks.limits.relieved and alive():
         yield Sleep(1.0)
@@ -93,11 +94,13 @@ def _how_it_ended(job: TakenJob, rng: random.Random) -> RunEnd:
     if job.name == "dies":
         return RunEnd(token, EndKind.CHILD_DIED)
     if job.name in {"flaky", "once", workflows.ADDS} and rng.random() < 0.5:
-        return rng.choice((
-            RunEnd(token, EndKind.RAISED, error),
-            RunEnd(token, EndKind.RAISED, error, retry_after_s=0.1),
-            RunEnd(token, EndKind.RAISED, error, snooze_s=0.1),
-            RunEnd(token, EndKind.TIMED_OUT),
-            RunEnd(token, EndKind.NEIGHBOUR_DIED),
-        ))
+        return rng.choice(
+            (
+                RunEnd(token, EndKind.RAISED, error),
+                RunEnd(token, EndKind.RAISED, error, retry_after_s=0.1),
+                RunEnd(token, EndKind.RAISED, error, snooze_s=0.1),
+                RunEnd(token, EndKind.TIMED_OUT),
+                RunEnd(token, EndKind.NEIGHBOUR_DIED),
+            )
+        )
     return RunEnd(token, EndKind.COMPLETED, result=job.id.encode() if is_member(job.id) else None)

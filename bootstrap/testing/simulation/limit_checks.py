@@ -71,8 +71,11 @@ class LimitChecks:
         self._check_permits()
         if not self._turn:
             return
-        waiting = {tenant.name for job_id, spec in self.specs.items() if not spec.keys and (tenant := spec.tenant)
-                   and self._rows[job_id].state is S.WAITING}
+        waiting = {
+            tenant.name
+            for job_id, spec in self.specs.items()
+            if not spec.keys and (tenant := spec.tenant) and self._rows[job_id].state is S.WAITING
+        }
         began, self._turn = self._turn, Counter()
         self._turns = {one: self._turns.get(one, 0) + began.total() for one in waiting - began.keys()}
         self._need(max(self._turns.values(), default=0) <= TURNS, "{} begin, and others wait: {}", began, self._turns)
@@ -83,8 +86,11 @@ class LimitChecks:
             return
         self._runs[job_id] = self._rows[job_id].token
         for key in self.specs[job_id].keys:
-            runs = [one for one, token in self._runs.items() if key in self.specs[one].keys
-                    and (self._rows[one].state, self._rows[one].token) == (S.RUNNING, token)]
+            runs = [
+                one
+                for one, token in self._runs.items()
+                if key in self.specs[one].keys and (self._rows[one].state, self._rows[one].token) == (S.RUNNING, token)
+            ]
             self._need(self._fit(runs, key), "{} have started under {}, and not ended", runs, key)
         if "rate" not in self.specs[job_id].keys:
             return
@@ -92,8 +98,9 @@ class LimitChecks:
         self._starts.append((now_ms, job_id))
         while now_ms - self._starts[0][0] >= limit.per_s * 1000:
             self._starts.popleft()
-        self._need(self._fit([one for _, one in self._starts], "rate", limit.rate), "{} start in one period",
-                   self._starts)
+        self._need(
+            self._fit([one for _, one in self._starts], "rate", limit.rate), "{} start in one period", self._starts
+        )
 
     def ended(self, job_id: str, token: Token) -> None:
         """Record the end of a run."""

@@ -56,11 +56,16 @@ class Outage:
 
     def produce(self, push: Callable[[Sequence[NewJob]], Activity], nodes: Sequence[str], *, calm: bool) -> Activity:
         """Push jobs steadily, of which one type always fails. First the API is down, and later a disk breaks."""
+
         def stream(phase: str, bursts: int, size: int) -> Activity:
             for burst in range(bursts):
                 names = [WRITES] * size + ["bad"] * (burst % 3 == 0)
-                yield from push([NewJob(f"{phase}{burst}-{n}", name, "a", b"", backoff=Backoff(1.0))
-                                 for n, name in enumerate(names)])
+                yield from push(
+                    [
+                        NewJob(f"{phase}{burst}-{n}", name, "a", b"", backoff=Backoff(1.0))
+                        for n, name in enumerate(names)
+                    ]
+                )
                 yield Sleep(self._world.random.uniform(0.5, 1.5))
 
         self._is_api_down = True
@@ -73,7 +78,11 @@ class Outage:
         self._is_disk_broken = False
         if calm:
             self._need(self._ejected == {self._node}, "{} is not ejected", self._node)
-            self._need(self._failures.total() <= _FAILURES_MAX and max(self._failures.values()) < 3,
-                       "{} has failed too many runs: {}", self._node, self._failures)
+            self._need(
+                self._failures.total() <= _FAILURES_MAX and max(self._failures.values()) < 3,
+                "{} has failed too many runs: {}",
+                self._node,
+                self._failures,
+            )
             yield from stream("mended", 45, 1)
             self._need(not self._ejected, "{} stays ejected", self._node)

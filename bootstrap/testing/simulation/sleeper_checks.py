@@ -42,5 +42,11 @@ class SleeperChecks:
         """Check that a deadline does not move, unless a late duplicate write may have undone a newer one."""
         until_s = self._world.now + after_s
         first_s = self._until_s.setdefault((job_id, why), until_s)
-        self._need(after_s > 1e6 or self.late_requests or until_s <= first_s + 1.0,
-                   "{}: {} until {:.3f}, and did until {:.3f}", job_id, why, until_s, first_s)
+        self._need(
+            after_s > 1e6 or self.late_requests or until_s <= first_s + 1.0,
+            "{}: {} until {:.3f}, and did until {:.3f}",
+            job_id,
+            why,
+            until_s,
+            first_s,
+        )

@@ -53,8 +53,9 @@ class _Killed(Exception):
 class _StoreProxy:
     """A store proxy that turns each method call into a blocking simulated call."""
 
-    def __init__(self, world: World, process: Process, server: Server, store: JobStore,
-                 alive: Callable[[], bool] = lambda: True) -> None:
+    def __init__(
+        self, world: World, process: Process, server: Server, store: JobStore, alive: Callable[[], bool] = lambda: True
+    ) -> None:
         self._world, self._process, self._server, self._store, self._alive = world, process, server, store, alive
         self.characteristics = store.characteristics
 
@@ -70,8 +71,12 @@ class _StoreProxy:
         return ask
 
 
-def run(node: NodeContext, job: TakenJob, alive: Callable[[], bool],
-        code: Callable[[NodeContext, TakenJob, JobStore], RunEnd]) -> Generator[Wait, Any, RunEnd | None]:
+def run(
+    node: NodeContext,
+    job: TakenJob,
+    alive: Callable[[], bool],
+    code: Callable[[NodeContext, TakenJob, JobStore], RunEnd],
+) -> Generator[Wait, Any, RunEnd | None]:
     """Run a job's code on a simulation thread. Return its outcome, or None if it was killed."""
     ended, ends = Signal(), list[RunEnd | None]()
 
@@ -120,8 +125,15 @@ def _end_of(node: NodeContext, job: TakenJob) -> RunEnd:
 class Senders:
     """Two senders for each event, with different values. They try to send while the job is running."""
 
-    def __init__(self, world: World, process: Process, server: Server, store: JobStore, rows: Mapping[str, RowSnapshot],
-                 checks: SleeperChecks) -> None:
+    def __init__(
+        self,
+        world: World,
+        process: Process,
+        server: Server,
+        store: JobStore,
+        rows: Mapping[str, RowSnapshot],
+        checks: SleeperChecks,
+    ) -> None:
         self._world, self._process, self._rows, self._checks = world, process, rows, checks
         self._store = cast("JobStore", _StoreProxy(world, process, server, store))
 

@@ -14,7 +14,15 @@ if TYPE_CHECKING:
     from callboard.core.records import JobState, SessionId, Step, Token
 
 _FIELDS = operator.attrgetter(
-    "state", "token", "session", "attempts", "losses", "step", "doubts", "started_ms", "job.at_most_once",
+    "state",
+    "token",
+    "session",
+    "attempts",
+    "losses",
+    "step",
+    "doubts",
+    "started_ms",
+    "job.at_most_once",
     "limited",
 )
 

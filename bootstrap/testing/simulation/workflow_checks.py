@@ -128,8 +128,12 @@ class FlowChecks:
             early = [one for before in step.after for one in self._undone(steps, before)]
             need(not early, "{} begins before {} are done", ids, early)
         kept = self._store._table.entries.of_kind(RESULT)
-        lost = [one for before in step.after for one in steps[before].ids if self._state(one) is S.COMPLETED
-                and (one not in kept or kept[one].data != one.encode())]
+        lost = [
+            one
+            for before in step.after
+            for one in steps[before].ids
+            if self._state(one) is S.COMPLETED and (one not in kept or kept[one].data != one.encode())
+        ]
         need(not lost, "{} begins without what {} returned", ids, lost)
 
     def _ended(self, flow: str, state: JobState) -> None:
@@ -137,8 +141,9 @@ class FlowChecks:
         steps = self.flows[flow]
         states = [self._state(one) for step in steps.values() for one in step.ids]
         if state is S.CANCELLED:
-            numbers = (n for n, change in self._store._table.feed.items()
-                       if (change.job_id, change.state) == (flow, state))
+            numbers = (
+                n for n, change in self._store._table.feed.items() if (change.job_id, change.state) == (flow, state)
+            )
             self._cancelled.update((flow, n) for n in numbers)
         elif state is S.COMPLETED:
             self._need(set(states) <= {S.COMPLETED}, "{} is completed, but its jobs are {}", flow, states)

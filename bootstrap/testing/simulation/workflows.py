@@ -24,8 +24,15 @@ ADDED: Final = "more"
 KINDS: Final = ("ok",) * 12 + ("flaky",) * 5 + ("long", "once", "bad", "bad")
 
 
-def step(name: str, *after: str, jobs: int = 1, always: bool = False, many: bool = False, delay_s: float = 0.0,
-         waits: bool = False) -> StepPlan:
+def step(
+    name: str,
+    *after: str,
+    jobs: int = 1,
+    always: bool = False,
+    many: bool = False,
+    delay_s: float = 0.0,
+    waits: bool = False,
+) -> StepPlan:
     """Build a step. Its jobs begin at once if it has no dependencies."""
     at = At.WAITS if after or waits else At.OPEN
     return StepPlan(name, after, always, many or jobs != 1, delay_s, bytearray([at]) * jobs)
@@ -43,8 +50,13 @@ def chain(rng: random.Random) -> list[StepPlan]:
 
 def nightly(_rng: random.Random) -> list[StepPlan]:
     """Build two branches, followed by steps that run whatever their outcome."""
-    return [step("a", jobs=2), step("b"), step("sum", "a"), step("tell", "a", "sum", "b", always=True),
-            step("tidy", "tell", always=True)]
+    return [
+        step("a", jobs=2),
+        step("b"),
+        step("sum", "a"),
+        step("tell", "a", "sum", "b", always=True),
+        step("tidy", "tell", always=True),
+    ]
 
 
 def crawl(_rng: random.Random) -> list[StepPlan]:
@@ -61,18 +73,37 @@ def jobs_of(flow: str, steps: Sequence[StepPlan], rng: random.Random) -> list[Ne
     for one in steps:
         if one.name in limited:
             one.jobs[:] = bytes([At.WAITS]) * len(one.jobs)
-    root = NewJob(flow, FLOW_NAME, "a", pack_body(steps), unique=rng.choice((None, None, "nightly")),
-                  expires_s=rng.choice((None, None, None, 20.0)))
-    return [root, *(_job(flow, one, position, rng, limited=one.name in limited) for one in steps
-                    for position in range(len(one.jobs)))]
+    root = NewJob(
+        flow,
+        FLOW_NAME,
+        "a",
+        pack_body(steps),
+        unique=rng.choice((None, None, "nightly")),
+        expires_s=rng.choice((None, None, None, 20.0)),
+    )
+    return [
+        root,
+        *(
+            _job(flow, one, position, rng, limited=one.name in limited)
+            for one in steps
+            for position in range(len(one.jobs))
+        ),
+    ]
 
 
 def _job(flow: str, of: StepPlan, position: int, rng: random.Random, *, limited: bool = False) -> NewJob:
     kind = ADDS if of.name == "find" else rng.choice(KINDS)
     queue = rng.choice("aab")
-    return NewJob(of.job_id(flow, position), kind, queue, b"", waits=of.jobs[position] == At.WAITS,
-                  max_attempts=rng.choice((None, 2)), at_most_once=kind == "once",
-                  gate=random_key_spec(rng, queue) if limited else None)
+    return NewJob(
+        of.job_id(flow, position),
+        kind,
+        queue,
+        b"",
+        waits=of.jobs[position] == At.WAITS,
+        max_attempts=rng.choice((None, 2)),
+        at_most_once=kind == "once",
+        gate=random_key_spec(rng, queue) if limited else None,
+    )
 
 
 def addition(job_id: str, rng: random.Random) -> tuple[list[StepPlan], list[NewJob], bytes]:

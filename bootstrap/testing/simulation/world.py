@@ -188,6 +188,7 @@ class World:
 
     def begin(self, process: Process, work: Callable[[], None]) -> None:
         """Schedule code of the process that may call `wait`."""
+
         def start() -> None:
             if process.paused:  # by other work at the same instant
                 self.begin(process, work)

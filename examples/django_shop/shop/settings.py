@@ -14,13 +14,15 @@ TASKS = {"default": {"BACKEND": "callboard.django.TaskBackend"}}
 ROOT_URLCONF = "shop.urls"
 USE_TZ = True
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
-DATABASES = {"default": {
-    "ENGINE": "django.db.backends.postgresql",
-    "NAME": _database.path.removeprefix("/"),
-    "USER": unquote(_database.username or ""),
-    "PASSWORD": unquote(_database.password or ""),
-    "HOST": _database.hostname,
-    "PORT": _database.port or 5432,
-    "CONN_MAX_AGE": 60,
-    "CONN_HEALTH_CHECKS": True,  # no job notices a restart of the database
-}}
+DATABASES = {
+    "default": {
+        "ENGINE": "django.db.backends.postgresql",
+        "NAME": _database.path.removeprefix("/"),
+        "USER": unquote(_database.username or ""),
+        "PASSWORD": unquote(_database.password or ""),
+        "HOST": _database.hostname,
+        "PORT": _database.port or 5432,
+        "CONN_MAX_AGE": 60,
+        "CONN_HEALTH_CHECKS": True,  # no job notices a restart of the database
+    }
+}

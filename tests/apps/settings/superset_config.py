@@ -19,14 +19,22 @@ SMTP_PORT = int(os.environ["MAIL_PORT"])
 SMTP_STARTTLS = False
 SMTP_USER = ""
 
-CELERY_CONFIG = type("CeleryConfig", (), {
-    "broker_url": os.environ["APP_REDIS"] + "/1",
-    "result_backend": os.environ["APP_REDIS"] + "/2",
-    "imports": ("superset.sql_lab", "superset.tasks.scheduler"),
-    "worker_prefetch_multiplier": 1,
-    "task_acks_late": False,
-    "task_annotations": {"sql_lab.get_sql_results": {"rate_limit": "100/s"}},
-    "beat_schedule": {
-        "reports.scheduler": {"task": "reports.scheduler", "schedule": crontab(), "options": {"expires": 7 * 86400}},
+CELERY_CONFIG = type(
+    "CeleryConfig",
+    (),
+    {
+        "broker_url": os.environ["APP_REDIS"] + "/1",
+        "result_backend": os.environ["APP_REDIS"] + "/2",
+        "imports": ("superset.sql_lab", "superset.tasks.scheduler"),
+        "worker_prefetch_multiplier": 1,
+        "task_acks_late": False,
+        "task_annotations": {"sql_lab.get_sql_results": {"rate_limit": "100/s"}},
+        "beat_schedule": {
+            "reports.scheduler": {
+                "task": "reports.scheduler",
+                "schedule": crontab(),
+                "options": {"expires": 7 * 86400},
+            },
+        },
     },
-})
+)

@@ -110,7 +110,9 @@ def test_deleting_a_result_or_a_chord_leaves_only_the_others(rig):
     results.delete_result(store, "gone")
     results.delete_chord(store, "gone")
     assert {kind: {one.id for one in found} for kind, found in entries(store).items() if "celery" in kind} == {
-        CELERY_RESULT: {"stays"}, CELERY_CHORD: {"stays", "stays task"}}
+        CELERY_RESULT: {"stays"},
+        CELERY_CHORD: {"stays", "stays task"},
+    }
 
 
 def test_a_chord_waits_for_the_tasks_that_were_added(rig):

@@ -44,8 +44,7 @@ class Site:
         return found[0] if found else None
 
     def put(self, key, value: bytes):
-        body = [{"KV": {"Verb": "set", "Key": f"{self.name}/cluster/{key}",
-                        "Value": base64.b64encode(value).decode()}}]
+        body = [{"KV": {"Verb": "set", "Key": f"{self.name}/cluster/{key}", "Value": base64.b64encode(value).decode()}}]
         assert self.client.put("txn", body).status == 200
 
     def delete(self, key):
@@ -55,15 +54,21 @@ class Site:
         """All of it that Consul knows: keys that are held, sessions, services."""
         found = self.client.get(f"kv/{self.name}/", ("recurse", ""), keys.CONSISTENT).data or []
         held = [row["Key"] for row in found if "Session" in row or "/locks/" in row["Key"]]
-        sessions = [each["ID"] for each in self.client.get("session/list", keys.CONSISTENT).data or []
-                    if each["Name"].startswith(self.name)]
+        sessions = [
+            each["ID"]
+            for each in self.client.get("session/list", keys.CONSISTENT).data or []
+            if each["Name"].startswith(self.name)
+        ]
         services = [each for each in self.client.get("agent/services").data if each.startswith(self.name)]
         return held, sessions, services
 
     def checks(self):
         """The status of each of its services."""
-        return [each["Status"] for each in self.client.get("agent/checks").data.values()
-                if each["ServiceID"].startswith(self.name)]
+        return [
+            each["Status"]
+            for each in self.client.get("agent/checks").data.values()
+            if each["ServiceID"].startswith(self.name)
+        ]
 
     def writes(self):
         """Return the growth of Raft's log."""
@@ -115,8 +120,13 @@ def test_next_leader_writes_only_the_key(site, monkeypatch):
     a.resign(term)
     asked = []
     sound = ConsulClient.put
-    monkeypatch.setattr(ConsulClient, "put", lambda self, path, *given, **more: (
-        asked.append(path.partition("/service:")[0]) or sound(self, path, *given, **more)))
+    monkeypatch.setattr(
+        ConsulClient,
+        "put",
+        lambda self, path, *given, **more: (
+            asked.append(path.partition("/service:")[0]) or sound(self, path, *given, **more)
+        ),
+    )
     won = b.campaign("B", 30.0)
     monkeypatch.undo()
     assert asked == ["agent/check/pass", "txn"], "a lease is held ready, and its time begins anew"
@@ -238,9 +248,15 @@ def test_an_installation_that_was_emptied_is_noticed_by_every_call(site):
     a = site.open()
     term = a.campaign("A", 30.0)
     site.delete("")
-    for call in (a.leader, lambda: a.campaign("A", 30.0), lambda: a.renew(term, 30.0), lambda: a.broadcast(b"x"),
-                 lambda: a.acquire_lock("k", "h", 30.0), lambda: a.register(node(), 30.0),
-                 lambda: a.subscribe(lambda _: None)):
+    for call in (
+        a.leader,
+        lambda: a.campaign("A", 30.0),
+        lambda: a.renew(term, 30.0),
+        lambda: a.broadcast(b"x"),
+        lambda: a.acquire_lock("k", "h", 30.0),
+        lambda: a.register(node(), 30.0),
+        lambda: a.subscribe(lambda _: None),
+    ):
         with pytest.raises(ClusterUnavailable, match="was emptied or replaced; start the node again"):
             call()
     assert site.open().cluster_id != a.cluster_id
@@ -275,15 +291,26 @@ def test_a_term_that_nobody_holds_is_none(site):
     assert a.campaign("A", 30.0) is not None
 
 
-@pytest.mark.parametrize("value", [
-    b"", b"\xc1", b"text", b"\x93\x01\x02\x03", json.dumps(["", "A", "h", 1, 0]).encode(), b"\x95" + b"\xa0" * 5,
-    encode(["", "A", "0" * 32, 1_000, -1]), encode(["", "A", "../../agent/leave", 1_000, 0]),
-    b"\x95\xa0\xa1A\xa1h\xce\x00\x00\x03\xe8\xcf" + b"\xff" * 8, b"\x91" * 5_000,
-])
+@pytest.mark.parametrize(
+    "value",
+    [
+        b"",
+        b"\xc1",
+        b"text",
+        b"\x93\x01\x02\x03",
+        json.dumps(["", "A", "h", 1, 0]).encode(),
+        b"\x95" + b"\xa0" * 5,
+        encode(["", "A", "0" * 32, 1_000, -1]),
+        encode(["", "A", "../../agent/leave", 1_000, 0]),
+        b"\x95\xa0\xa1A\xa1h\xce\x00\x00\x03\xe8\xcf" + b"\xff" * 8,
+        b"\x91" * 5_000,
+    ],
+)
 def test_key_held_by_another_program_is_neither_term_nor_lock(site, caplog, value):
     a = site.open()
-    session = site.client.put("session/create", {"Name": f"{site.name}-other", "Behavior": "delete",
-                                                "LockDelay": "0s"}).data["ID"]
+    session = site.client.put(
+        "session/create", {"Name": f"{site.name}-other", "Behavior": "delete", "LockDelay": "0s"}
+    ).data["ID"]
     path = f"{site.name}/cluster/state/term"
     hold = {"Verb": "lock", "Key": path, "Value": base64.b64encode(value).decode(), "Session": session}
     lock = {**hold, "Key": a._path("k")}
@@ -304,8 +331,12 @@ def test_services_that_are_no_nodes_are_left_out(site, caplog):
     many = {f"part{n:02}": "A" * 500 for n in range(64)}
     hostile = [{}, {"part00": "%%%"}, {"part00": "aGVsbG8="}, {"part01": "x"}, many]
     for n, meta in enumerate(hostile):
-        body = {"ID": f"{site.name}-node-{n}", "Name": f"{site.name}-node", "Meta": meta,
-                "Check": {"TTL": "600s", "Status": "passing"}}
+        body = {
+            "ID": f"{site.name}-node-{n}",
+            "Name": f"{site.name}-node",
+            "Meta": meta,
+            "Check": {"TTL": "600s", "Status": "passing"},
+        }
         assert site.client.put("agent/service/register", body).status == 200
     bare = {"ID": f"{site.name}-node-bare", "Name": f"{site.name}-node"}
     assert site.client.put("agent/service/register", bare).status == 200

@@ -132,9 +132,14 @@ def test_a_resignation_sent_again_is_harmless(rig: ClusterRig):
 
 def test_a_term_that_was_never_granted_neither_renews_nor_resigns(rig: ClusterRig):
     term = rig.a.campaign("A", 30.0)
-    for forged in (term._replace(handle=term.handle + "0"), term._replace(number=term.number + 1),
-                   term._replace(owner="B", handle="x"), term._replace(number=2**70), term._replace(handle=""),
-                   term._replace(handle="'; DROP TABLE x; --")):
+    for forged in (
+        term._replace(handle=term.handle + "0"),
+        term._replace(number=term.number + 1),
+        term._replace(owner="B", handle="x"),
+        term._replace(number=2**70),
+        term._replace(handle=""),
+        term._replace(handle="'; DROP TABLE x; --"),
+    ):
         assert rig.b.renew(forged, 30.0) is False
         rig.b.resign(forged)
     assert leads(rig.b, term)
@@ -225,8 +230,13 @@ def test_a_watch_that_was_closed_is_silent_and_one_that_raises_silences_no_other
 def test_a_closed_backend_refuses_and_closing_twice_is_harmless(rig: ClusterRig):
     rig.a.close()
     rig.a.close()
-    for call in (rig.a.leader, rig.a.nodes, lambda: rig.a.campaign("A", 30.0), lambda: rig.a.broadcast(b"x"),
-                 lambda: rig.a.acquire_lock("k", "h", 30.0)):
+    for call in (
+        rig.a.leader,
+        rig.a.nodes,
+        lambda: rig.a.campaign("A", 30.0),
+        lambda: rig.a.broadcast(b"x"),
+        lambda: rig.a.acquire_lock("k", "h", 30.0),
+    ):
         with pytest.raises(ClusterUnavailable):
             call()
 

@@ -29,8 +29,13 @@ def shift(cluster, kind: str, by_ms: int) -> None:
 
 def rewrite(cluster, kind: str, change) -> None:
     """Give each entry of a kind other data."""
-    write(cluster, *(Put(kind, entry.id, change(decode(entry.data)), position=entry.position)
-                     for entry in entries_of(cluster, kind)))
+    write(
+        cluster,
+        *(
+            Put(kind, entry.id, change(decode(entry.data)), position=entry.position)
+            for entry in entries_of(cluster, kind)
+        ),
+    )
 
 
 def before_next_write(cluster, operation, link: str = "_kv") -> None:
@@ -84,10 +89,18 @@ def test_unreadable_entries_are_reported(rig: ClusterRig, caplog):
 
 def test_nodes_that_cannot_be_ours_are_left_out(rig: ClusterRig):
     rig.a.register(info("good"), 100.0)
-    hostile = (["", "b"], ["n", ""], ["x" * 300, "b"], ["n\n", "b"], ["n", "b", "\0"], ["n", "b", "h", -5],
-               ["n", "b", "h", 5, "v", "s", 2**63 - 1], [5])
+    hostile = (
+        ["", "b"],
+        ["n", ""],
+        ["x" * 300, "b"],
+        ["n\n", "b"],
+        ["n", "b", "\0"],
+        ["n", "b", "h", -5],
+        ["n", "b", "h", 5, "v", "s", 2**63 - 1],
+        [5],
+    )
     for number, fields in enumerate(hostile):
-        described = encode([*fields, *["n", "b", "h", 1, "v", "s", 1][len(fields):]])
+        described = encode([*fields, *["n", "b", "h", 1, "v", "s", 1][len(fields) :]])
         data = encode([100.0, rig.a._machine, described])
         write(rig.a, Put("member", str(number), data, position=100_000, from_now=True))
     assert rig.a.nodes() == (info("good"),)
@@ -120,9 +133,15 @@ def test_damaged_numbers_or_another_cluster_are_reported_and_grant_nothing(rig: 
         write(cluster, damage)
         before = [entries_of(cluster, kind) for kind in ("cluster", "message", *LEASES)]
         for call in (
-            cluster.leader, cluster.nodes, lambda: cluster.campaign("B", 10.0), lambda: cluster.resign(term),
-            lambda: cluster.acquire_lock("k2", "h", 10.0), lambda: cluster.release_lock(lock),
-            lambda: cluster.register(info(), 10.0), lambda: cluster.unregister("b"), lambda: cluster.broadcast(b"x"),
+            cluster.leader,
+            cluster.nodes,
+            lambda: cluster.campaign("B", 10.0),
+            lambda: cluster.resign(term),
+            lambda: cluster.acquire_lock("k2", "h", 10.0),
+            lambda: cluster.release_lock(lock),
+            lambda: cluster.register(info(), 10.0),
+            lambda: cluster.unregister("b"),
+            lambda: cluster.broadcast(b"x"),
         ):
             with pytest.raises(ClusterUnavailable, match=words):
                 call()
@@ -133,8 +152,10 @@ def test_damaged_numbers_or_another_cluster_are_reported_and_grant_nothing(rig: 
 
 
 def test_the_broadcasts_numbers_are_missed(rig: ClusterRig):
-    for damage, words in ((Drop("cluster", "sent"), "numbers were deleted"),
-                          (Put("cluster", "sent", encode([5, [["x"]]])), "numbers are damaged")):
+    for damage, words in (
+        (Drop("cluster", "sent"), "numbers were deleted"),
+        (Put("cluster", "sent", encode([5, [["x"]]])), "numbers are damaged"),
+    ):
         write(rig.a, damage)
         with pytest.raises(ClusterUnavailable, match=words):
             rig.a.broadcast(b"x")
@@ -142,8 +163,9 @@ def test_the_broadcasts_numbers_are_missed(rig: ClusterRig):
 
 def test_a_broadcast_over_the_limit_is_left_out_and_the_next_arrives(rig: ClusterRig):
     inbox = Inbox(rig, rig.a)
-    write(rig.a, Put("message", "1", bytes(BROADCAST_MAX_BYTES + 1), position=1),
-          Put("cluster", "sent", encode([1, []])))
+    write(
+        rig.a, Put("message", "1", bytes(BROADCAST_MAX_BYTES + 1), position=1), Put("cluster", "sent", encode([1, []]))
+    )
     sent = [bytes(BROADCAST_MAX_BYTES), b"\\'\"%s%(x)s;--" * 100]
     for message in sent:
         rig.a.broadcast(message)
@@ -271,8 +293,11 @@ def test_a_leaders_renewals_keep_it_a_member_on_a_server(rig: ClusterRig):
         [before] = entries_of(rig.a, "member")
         assert rig.a.renew(term, 30.0)
         [after] = entries_of(rig.a, "member")
-        assert (after.version != before.version, after.position >= before.position, after.data) == (True, True,
-                                                                                                    before.data)
+        assert (after.version != before.version, after.position >= before.position, after.data) == (
+            True,
+            True,
+            before.data,
+        )
     rig.b.unregister(info().boot_id)
     assert rig.a.renew(term, 30.0)
     assert rig.a.nodes() == ()

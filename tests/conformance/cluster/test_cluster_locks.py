@@ -15,8 +15,25 @@ from callboard.core.records import LockToken
 rig = cluster_kit.rig
 
 HOSTILE_KEYS = [
-    "/", "//a//b/", "..", "../../etc/passwd", "a b", "a:b{c}", "%2e%2e", "'; DROP TABLE x; --", "*", "a?b=c&d#e", "é",
-    "ключ", "鍵", "🔑", "\\", "$(id)", "null", "k" * 255, "⁂" * 255,
+    "/",
+    "//a//b/",
+    "..",
+    "../../etc/passwd",
+    "a b",
+    "a:b{c}",
+    "%2e%2e",
+    "'; DROP TABLE x; --",
+    "*",
+    "a?b=c&d#e",
+    "é",
+    "ключ",
+    "鍵",
+    "🔑",
+    "\\",
+    "$(id)",
+    "null",
+    "k" * 255,
+    "⁂" * 255,
 ]
 
 
@@ -44,8 +61,14 @@ def test_a_released_lock_is_free(rig: ClusterRig):
 
 def test_a_lock_is_not_released_by_another(rig: ClusterRig):
     token = rig.a.acquire_lock("k", "one", 30.0)
-    for forged in (token._replace(holder="two"), token._replace(number=token.number + 1), token._replace(number=0),
-                   token._replace(number=2**70), token._replace(holder=""), token._replace(key="other")):
+    for forged in (
+        token._replace(holder="two"),
+        token._replace(number=token.number + 1),
+        token._replace(number=0),
+        token._replace(number=2**70),
+        token._replace(holder=""),
+        token._replace(key="other"),
+    ):
         assert rig.b.release_lock(forged) is False
     assert rig.b.acquire_lock("k", "two", 30.0) is None
     assert rig.b.release_lock(token) is True, "the token itself is what counts, whoever brings it"

@@ -56,8 +56,12 @@ def test_existing_watch_fires_on_each_change(rig: ClusterRig):
     hint = threading.Event()
     rig.b.watch(hint.set)
     assert hint.wait(rig.wait_s), "a watch is called once soon"
-    for change in (lambda: rig.a.register(info("n1"), 30.0), lambda: rig.a.register(info("n2"), 30.0),
-                   lambda: rig.a.register(info("n1", host="elsewhere"), 30.0), lambda: rig.a.unregister("boot-n2")):
+    for change in (
+        lambda: rig.a.register(info("n1"), 30.0),
+        lambda: rig.a.register(info("n2"), 30.0),
+        lambda: rig.a.register(info("n1", host="elsewhere"), 30.0),
+        lambda: rig.a.unregister("boot-n2"),
+    ):
         hint.clear()
         change()
         assert hint.wait(rig.wait_s)

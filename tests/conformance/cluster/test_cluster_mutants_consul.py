@@ -137,34 +137,46 @@ MUTANTS = {
     "lock without owner check": (releases_whatever_holds, locks.test_a_lock_is_not_released_by_another),
     "locks for whoever comes": (locks_for_whoever_comes, locks.test_a_lock_excludes_others_and_not_other_locks),
     "numbers of locks do not grow": (
-        numbers_alike, lambda rig: locks.test_numbers_of_a_key_only_grow_whatever_ended_the_lock(rig, "release")),
+        numbers_alike,
+        lambda rig: locks.test_numbers_of_a_key_only_grow_whatever_ended_the_lock(rig, "release"),
+    ),
     "elects two": (elects_two, election.test_of_many_at_once_one_wins),
     "cached leadership": (caches_the_leader, election.test_leader_is_read_from_the_backend_and_not_cached),
     "election key without session": (
-        elects_without_a_session, election.test_loser_is_notified_of_a_dead_winner_only_after_its_ttl),
+        elects_without_a_session,
+        election.test_loser_is_notified_of_a_dead_winner_only_after_its_ttl,
+    ),
     "session without its check": (
-        sessions(ServiceChecks=None), election.test_loser_is_notified_of_a_dead_winner_only_after_its_ttl),
+        sessions(ServiceChecks=None),
+        election.test_loser_is_notified_of_a_dead_winner_only_after_its_ttl,
+    ),
     "Consul's own lock delay": (
-        sessions(LockDelay=None), election.test_loser_is_notified_of_a_dead_winner_only_after_its_ttl),
+        sessions(LockDelay=None),
+        election.test_loser_is_notified_of_a_dead_winner_only_after_its_ttl,
+    ),
     "renews without a look at the key": (
         lambda patch: patch.setattr(ConsulCluster, "_holds", lambda *_: True),
-        election.test_deleted_lease_is_not_renewed_and_the_next_has_a_higher_number),
+        election.test_deleted_lease_is_not_renewed_and_the_next_has_a_higher_number,
+    ),
     "renews with the old ttl": (renews_with_the_old_ttl, election.test_a_renewal_counts_from_when_it_was_made),
     "renews nothing": (
-        lambda patch: patch.setattr(leases, "pass_check", lambda *_: True), election.test_a_term_that_is_renewed_stays),
-    "resigns any term": (
-        resigns_any_term, election.test_deposed_leader_can_neither_renew_nor_end_the_next_term),
+        lambda patch: patch.setattr(leases, "pass_check", lambda *_: True),
+        election.test_a_term_that_is_renewed_stays,
+    ),
+    "resigns any term": (resigns_any_term, election.test_deposed_leader_can_neither_renew_nor_end_the_next_term),
     "stale watch": (
         lambda patch: patch.setattr(ConsulCluster, "poll", lambda _: ("as ever", None)),
-        election.test_loser_is_notified_of_a_dead_winner_only_after_its_ttl),
+        election.test_loser_is_notified_of_a_dead_winner_only_after_its_ttl,
+    ),
     "members never go": (
         lambda patch: patch.setattr(backend, "_passing", lambda _: True),
-        members.test_silent_member_expires_and_the_watch_fires),
-    "keeps the last broadcast only": (
-        operations(at_one_key), broadcast.test_the_same_message_sent_twice_arrives_twice),
+        members.test_silent_member_expires_and_the_watch_fires,
+    ),
+    "keeps the last broadcast only": (operations(at_one_key), broadcast.test_the_same_message_sent_twice_arrives_twice),
     "delivers what was sent before": (
         lambda patch: patch.setattr(keys.Bus, "newest", lambda _: 0),
-        broadcast.test_broadcast_before_subscribing_is_not_delivered),
+        broadcast.test_broadcast_before_subscribing_is_not_delivered,
+    ),
 }
 
 

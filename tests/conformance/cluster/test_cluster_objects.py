@@ -103,8 +103,9 @@ def test_a_member_stays_one_past_its_ttl(pair, clock, monkeypatch):
         register(info, ttl_s)
         registered.append((clock.boot_s(), ttl_s))
 
-    monkeypatch.setattr("callboard.distributed.cluster.threading",
-                        SimpleNamespace(Event=Pause, Thread=threading.Thread))
+    monkeypatch.setattr(
+        "callboard.distributed.cluster.threading", SimpleNamespace(Event=Pause, Thread=threading.Thread)
+    )
     monkeypatch.setattr(a._backend(), "register", recording)
     a.register("a")
     assert passed.wait(WAIT_S)

@@ -45,9 +45,16 @@ def opened(server):
 
 def operations(cluster, term):
     """Everything that can be asked of a cluster."""
-    return (cluster.leader, cluster.nodes, lambda: cluster.campaign("B", 10.0), lambda: cluster.renew(term, 10.0),
-            lambda: cluster.resign(term), lambda: cluster.acquire_lock("k", "h", 9.0), lambda: cluster.broadcast(b"x"),
-            lambda: cluster.register(NodeInfo("n", "b"), 9.0))
+    return (
+        cluster.leader,
+        cluster.nodes,
+        lambda: cluster.campaign("B", 10.0),
+        lambda: cluster.renew(term, 10.0),
+        lambda: cluster.resign(term),
+        lambda: cluster.acquire_lock("k", "h", 9.0),
+        lambda: cluster.broadcast(b"x"),
+        lambda: cluster.register(NodeInfo("n", "b"), 9.0),
+    )
 
 
 def fail_in_time(cluster, term):
@@ -151,8 +158,12 @@ def test_notifications_announce_broadcasts_leaders_and_members(unpolled):
     assert hint.wait(WAIT_S)
     one.broadcast(b"hello")
     eventually(lambda: got == [b"hello"], WAIT_S, "the broadcast arrives")
-    for change in (lambda: one.register(NodeInfo("n", "b"), 600.0), lambda: one.unregister("b"),
-                   lambda: one.campaign("A", 600.0), lambda: one.resign(one.leader())):
+    for change in (
+        lambda: one.register(NodeInfo("n", "b"), 600.0),
+        lambda: one.unregister("b"),
+        lambda: one.campaign("A", 600.0),
+        lambda: one.resign(one.leader()),
+    ):
         hint.clear()
         change()
         assert hint.wait(WAIT_S)
@@ -209,13 +220,19 @@ def url():
 
 def test_database_defaults_do_not_weaken_a_term(url):
     name = url.rpartition("/")[2]
-    edit(url, f"ALTER DATABASE {name} SET default_transaction_isolation = 'serializable'",
-         f"ALTER DATABASE {name} SET synchronous_commit = off", f"ALTER DATABASE {name} SET statement_timeout = 0")
+    edit(
+        url,
+        f"ALTER DATABASE {name} SET default_transaction_isolation = 'serializable'",
+        f"ALTER DATABASE {name} SET synchronous_commit = off",
+        f"ALTER DATABASE {name} SET statement_timeout = 0",
+    )
     try:
         with closing(OPEN["postgresql"](url)) as cluster:
             driver = cluster._kv.pool._idle[0].raw
-            shown = [driver.execute(f"SHOW {name}".encode()).fetchone()[0]
-                     for name in ("transaction_isolation", "synchronous_commit", "statement_timeout", "lock_timeout")]
+            shown = [
+                driver.execute(f"SHOW {name}".encode()).fetchone()[0]
+                for name in ("transaction_isolation", "synchronous_commit", "statement_timeout", "lock_timeout")
+            ]
             assert shown == ["read committed", "on", "2s", "1600ms"]
     finally:
         edit(url, f"ALTER DATABASE {name} RESET ALL")

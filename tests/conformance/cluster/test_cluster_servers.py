@@ -74,8 +74,12 @@ def test_a_row_that_another_holds_is_an_error_in_time_and_reads_go_on(opened, ur
     term = cluster.campaign("A", 3_000.0)
     cluster.register(node("first"), 9.0)
     with closing(held(url, "SELECT * FROM callboard_notes FOR UPDATE")):
-        for call in (lambda: cluster.renew(term, 10.0), lambda: cluster.resign(term),
-                     lambda: cluster.acquire_lock("k", "h", 9.0), lambda: cluster.register(node(), 9.0)):
+        for call in (
+            lambda: cluster.renew(term, 10.0),
+            lambda: cluster.resign(term),
+            lambda: cluster.acquire_lock("k", "h", 9.0),
+            lambda: cluster.register(node(), 9.0),
+        ):
             with awake_at_most(2.5), pytest.raises(ClusterUnavailable):
                 call()
         assert cluster.leader() == term

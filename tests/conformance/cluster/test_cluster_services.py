@@ -85,14 +85,17 @@ def test_the_address_that_is_made(made, url: str):
     assert made().url == url
 
 
-@pytest.mark.parametrize("made", [
-    lambda: callboard.EtcdCluster(callboard.EtcdClusterConfig("localhost:2379")),  # a text is no list of them
-    lambda: callboard.EtcdCluster(callboard.EtcdClusterConfig([])),
-    lambda: callboard.EtcdCluster(callboard.EtcdClusterConfig(["user:secret@localhost:2379"])),
-    lambda: callboard.ZooKeeperCluster(callboard.ZooKeeperClusterConfig(["a:1,b:2"])),
-    lambda: callboard.ConsulCluster(callboard.ConsulClusterConfig("localhost")),
-    lambda: callboard.ConsulCluster(callboard.ConsulClusterConfig("localhost:8500?token=x")),
-])
+@pytest.mark.parametrize(
+    "made",
+    [
+        lambda: callboard.EtcdCluster(callboard.EtcdClusterConfig("localhost:2379")),  # a text is no list of them
+        lambda: callboard.EtcdCluster(callboard.EtcdClusterConfig([])),
+        lambda: callboard.EtcdCluster(callboard.EtcdClusterConfig(["user:secret@localhost:2379"])),
+        lambda: callboard.ZooKeeperCluster(callboard.ZooKeeperClusterConfig(["a:1,b:2"])),
+        lambda: callboard.ConsulCluster(callboard.ConsulClusterConfig("localhost")),
+        lambda: callboard.ConsulCluster(callboard.ConsulClusterConfig("localhost:8500?token=x")),
+    ],
+)
 def test_a_wrong_config_fails_where_it_is_given(made):
     with pytest.raises(callboard.InvalidArgument) as caught:
         made()

@@ -333,8 +333,10 @@ def test_a_user_that_the_server_knows_by_sasl(opened):
         assert cluster.renew(term, 20.0) is True
         cluster.broadcast(b"x")
         eventually(lambda: got == [b"x"], WAIT_S, "it arrives")
-        for wrong, says in ((server.url.partition("?")[0], r"add \?auth=sasl"),
-                            (server.url.replace(server.password, "canary"), "refuses: check user, password")):
+        for wrong, says in (
+            (server.url.partition("?")[0], r"add \?auth=sasl"),
+            (server.url.replace(server.password, "canary"), "refuses: check user, password"),
+        ):
             with pytest.raises(ClusterUnavailable, match=says) as refused:
                 opened(wrong)
             assert "canary" not in f"{refused.value!r} {refused.value.__cause__!r}"

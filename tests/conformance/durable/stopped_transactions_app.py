@@ -10,10 +10,12 @@ from transactionkit import INSERT, Library
 import callboard
 
 STORE, LIMIT_S = os.environ["SEATS_STORE"], float(os.environ["SEATS_LIMIT_S"])
-LIBRARIES = {name: Library(STORE, os.environ["SEATS_URL"], name)
-             for name in os.environ["SEATS_LIBRARIES"].split(",")}
-ENDLESS = ("WITH RECURSIVE t(n) AS (SELECT 1 UNION ALL SELECT n FROM t) SELECT count(*) FROM t" if STORE == "sqlite"
-           else "UPDATE seats SET n = 0 WHERE n = 0")  # the test holds that row
+LIBRARIES = {name: Library(STORE, os.environ["SEATS_URL"], name) for name in os.environ["SEATS_LIBRARIES"].split(",")}
+ENDLESS = (
+    "WITH RECURSIVE t(n) AS (SELECT 1 UNION ALL SELECT n FROM t) SELECT count(*) FROM t"
+    if STORE == "sqlite"
+    else "UPDATE seats SET n = 0 WHERE n = 0"
+)  # the test holds that row
 
 
 def step_of(library, stop, number):
@@ -39,7 +41,8 @@ def stopped_sync(library, stop, number):
 async def stopped_async(library, stop, number):
     job = callboard.current_job()
     try:
-        return await asyncio.wait_for(job.astep("book", step_of(library, stop, number)),
-                                      LIMIT_S if stop == "wait_for" else None)
+        return await asyncio.wait_for(
+            job.astep("book", step_of(library, stop, number)), LIMIT_S if stop == "wait_for" else None
+        )
     except (callboard.StepFailed, TimeoutError) as error:
         return await job.astep("fallback", str, getattr(error, "kind", "Timeout"))

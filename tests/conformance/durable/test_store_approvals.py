@@ -19,8 +19,10 @@ from callboard.reads.approvals import count_approvals
 @callboard.job(name="listed.refund")
 def refund(order: int):
     job = callboard.current_job()
-    return [job.receive("approved", 3_600, question="Refund?", details={"order": order}),
-            *(job.reply("approved") or ())]
+    return [
+        job.receive("approved", 3_600, question="Refund?", details={"order": order}),
+        *(job.reply("approved") or ()),
+    ]
 
 
 @callboard.job(name="listed.deposit", serial="account:7", max_attempts=1)
@@ -64,7 +66,11 @@ def test_approvals_are_listed_until_answered_or_overdue_and_leave_no_index(clust
     assert [cluster.result(one.job_id) for one in (plain, acme, bolt)] == [[False, "ada", "too much"]] * 2 + [[None]]
     step = queue.steps(acme.job_id)["approved"]
     assert (step.question, step.arguments, step.answered_by, step.reason) == (
-        "Refund?", {"order": 1}, "ada", "too much")
+        "Refund?",
+        {"order": 1},
+        "ada",
+        "too much",
+    )
     assert indexed(rig) == 0
 
 
@@ -80,8 +86,9 @@ def test_ended_jobs_and_reused_ids_are_not_listed_and_are_swept(cluster, rig, mo
     cluster.queue.later(9_000, refund.bind(9), id="r0")
     assert count_approvals(rig.store) == Total(1)
     monkeypatch.setattr(approvals, "SWEEP_MAX", 1)
-    pruner = Pruner(SimpleNamespace(store=rig.store, clock=rig.clock, config=NodeConfig("n", ()),
-                                    emit=lambda *_, **__: None))
+    pruner = Pruner(
+        SimpleNamespace(store=rig.store, clock=rig.clock, config=NodeConfig("n", ()), emit=lambda *_, **__: None)
+    )
     for after_s, entries in ((CHECK_S + 1, 4), (1, 4), (1, 4), (CHECK_S + 1, 2)):  # a page of live jobs ends a sweep
         rig.clock.advance(after_s)
         pruner.prune(rig.epoch)
@@ -104,4 +111,5 @@ def test_entity_has_its_state_turn_waiters_and_last_jobs(cluster, monkeypatch):
     entity = cluster.queue.entity("account:7")
     assert ([job.id for job in entity.recent], entity.more_waiting) == ([ids[2], ids[1]], True)
     assert cluster.queue.entity("account:8") == callboard.EntityView(
-        "account:8", {}, None, [], more_waiting=False, recent=[])
+        "account:8", {}, None, [], more_waiting=False, recent=[]
+    )

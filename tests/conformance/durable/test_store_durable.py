@@ -54,8 +54,9 @@ def approve(timeout: float | None = None, then_s: float = 0.0):
 
 
 def entries_left(rig: Rig) -> dict[str, int]:
-    found = {kind: sum(rig.store.read_entries([], lengths_of=kind).lengths.values())
-             for kind in (STEP, EVENT, AWAITS, WAKES)}
+    found = {
+        kind: sum(rig.store.read_entries([], lengths_of=kind).lengths.values()) for kind in (STEP, EVENT, AWAITS, WAKES)
+    }
     return {kind: entries for kind, entries in found.items() if entries}
 
 

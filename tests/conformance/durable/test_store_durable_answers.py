@@ -28,8 +28,11 @@ BUYER, SELLER = "f~sign~0", "f~sign~1"
 
 def ask(timeout: float | None = None, how: str = "receive"):
     job = current_job()
-    answer = (job.receive("ok", timeout) if how == "receive" else
-              job.wait_first("ask", {"ok": event("ok")}, timeout=timeout)[1])
+    answer = (
+        job.receive("ok", timeout)
+        if how == "receive"
+        else job.wait_first("ask", {"ok": event("ok")}, timeout=timeout)[1]
+    )
     job.sleep("replay", 1)
     return answer
 
@@ -46,10 +49,15 @@ async def strict_async():
 @callboard.job(name="answers.parent", strict=True)
 def parent(plan: list[str]):
     job = current_job()
-    children = {"lenient": lenient.bind(), "strict": strict.bind(), "first": strict.bind(how="first"),
-                "async": strict_async.bind()}
-    return [job.receive("ok") if what == "own" else job.run(str(number), children[what])
-            for number, what in enumerate(plan)]
+    children = {
+        "lenient": lenient.bind(),
+        "strict": strict.bind(),
+        "first": strict.bind(how="first"),
+        "async": strict_async.bind(),
+    }
+    return [
+        job.receive("ok") if what == "own" else job.run(str(number), children[what]) for number, what in enumerate(plan)
+    ]
 
 
 @callboard.job(name="answers.nap")
@@ -133,8 +141,11 @@ def test_strict_job_that_loses_the_claim_keeps_waiting(days, monkeypatch, how):
 @pytest.mark.parametrize("way", ["exclusive", "link", "strict"])
 def test_each_job_of_a_workflow_gets_its_own_answer(days, way, early):
     def send(job_id, value):
-        return by_link(days, job_id, value) if way == "link" else days.queue.send(job_id, "ok", value,
-                                                                                  exclusive=way == "exclusive")
+        return (
+            by_link(days, job_id, value)
+            if way == "link"
+            else days.queue.send(job_id, "ok", value, exclusive=way == "exclusive")
+        )
 
     signers(days, *[(strict if way == "strict" else lenient).bind()] * 2)
     if not early:

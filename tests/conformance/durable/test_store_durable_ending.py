@@ -138,9 +138,14 @@ async def impatient(policy, program):
             await asyncio.wait_for(current_job().arun("slow", strict.bind(program), parent_close_policy=policy), 60)
 
 
-@pytest.mark.parametrize(("policy", "state", "log", "warnings"), [
-    ("abandon", "delayed", "b", []), ("cancel", "delayed", "b", ["child_outlives_parent"]),
-    ("cancel_always", "cancelled", "b -b", [])])
+@pytest.mark.parametrize(
+    ("policy", "state", "log", "warnings"),
+    [
+        ("abandon", "delayed", "b", []),
+        ("cancel", "delayed", "b", ["child_outlives_parent"]),
+        ("cancel_always", "cancelled", "b -b", []),
+    ],
+)
 def test_only_cancel_always_stops_the_child_of_a_job_that_completes(engine, policy, state, log, warnings):
     job_id = engine.queue.push(impatient.bind(policy, [make("b"), WAIT]))
     assert (finish(engine), engine.result(job_id), warnings_of(engine, job_id)) == (log, None, warnings)
@@ -189,7 +194,8 @@ def test_child_stored_by_version_1_0_is_undone_first(engine):
     job_id = start(engine, make("a"), child(make("b", 50), WAIT), job=lenient)
     flow = engine.queue.children(job_id)[0].id
     engine.rig.store.apply_changes(
-        [Change([Drop(UNDO, f"~{flow}"), Put(UNDO, event_id(job_id, "c"), encode(flow), job_id)])])
+        [Change([Drop(UNDO, f"~{flow}"), Put(UNDO, event_id(job_id, "c"), encode(flow), job_id)])]
+    )
     engine.queue.cancel(job_id)
     assert finish(engine) == "a b -b -a"
 
@@ -225,8 +231,14 @@ def test_compensation_waits_for_the_cancelled_run(engine):
 
 @pytest.mark.parametrize("pruned", [True, False])
 def test_strict_parent_undoes_completed_children_last_first(engine, pruned):
-    job_id = start(engine, make("a"), child(make("b"), child(make("c"), ["save"], **KEY)),
-                   ["chain", [make("d")], [make("e", 50)]], child(make("f"), parent_close_policy="abandon"), WAIT)
+    job_id = start(
+        engine,
+        make("a"),
+        child(make("b"), child(make("c"), ["save"], **KEY)),
+        ["chain", [make("d")], [make("e", 50)]],
+        child(make("f"), parent_close_policy="abandon"),
+        WAIT,
+    )
     if pruned:
         engine.rig.store.prune_finished()
         engine.work(DAY_S)
@@ -268,7 +280,8 @@ def test_completed_parent_undoes_nothing(engine):
 def test_completed_loser_is_undone_or_reported(engine, job):
     job_id = race_to_the_end(engine, job, [make("a")], [make("b")])
     assert (finish(engine), warnings_of(engine, job_id)) == (
-        ("a b -b", []) if job is strict else ("a b", ["child_not_undone"]))
+        ("a b -b", []) if job is strict else ("a b", ["child_not_undone"])
+    )
 
 
 def race_to_the_end(engine, job, *choices):
@@ -512,8 +525,9 @@ def test_purge_deletes_the_workflow_of_a_child_that_falls_asleep_meanwhile(engin
 
 @callboard.job(name="ending.batch", strict=True)
 def batch():
-    flow = callboard.Workflow("batch").add("all", [
-        lenient.bind([make("a")]), lenient.bind([WAIT, make("b")]), lenient.bind([["fail", "c"]])])
+    flow = callboard.Workflow("batch").add(
+        "all", [lenient.bind([make("a")]), lenient.bind([WAIT, make("b")]), lenient.bind([["fail", "c"]])]
+    )
     current_job().run("batch", flow.add("report", asynchronous.bind("report"), after="all", always=True))
 
 
@@ -531,5 +545,7 @@ def test_retry_reruns_only_the_cancelled_job_of_a_child_workflow(engine, broken,
     engine.queue.failed.retry(job_id)
     engine.queue.send(job_id, "go")
     assert (finish(engine), engine.rig.state(job_id), warnings_of(engine, job_id)) == (
-        ("a report", JobState.FAILED, ["child_not_resumed"]) if is_pruned else
-        ("a report b report", JobState.COMPLETED, []))
+        ("a report", JobState.FAILED, ["child_not_resumed"])
+        if is_pruned
+        else ("a report b report", JobState.COMPLETED, [])
+    )

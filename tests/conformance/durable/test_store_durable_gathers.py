@@ -52,8 +52,9 @@ async def parent(values: list, how: str = "gather", options: dict | None = None)
         for task in tasks:
             task.cancel()
         return winners
-    found = await asyncio.gather(*(map(followed, calls) if how == "followed" else calls),
-                                 return_exceptions=how == "errors")
+    found = await asyncio.gather(
+        *(map(followed, calls) if how == "followed" else calls), return_exceptions=how == "errors"
+    )
     return [type(one).__name__ if isinstance(one, Exception | bytes) else one for one in found]
 
 
@@ -206,7 +207,11 @@ def test_such_a_child_is_done_among_its_parents_steps(days, monkeypatch, is_prun
     if is_pruned:
         days.rig.store.prune_finished(until_ms=between_ms)
     assert [(step.state, step.result()) for step in days.queue.steps(job_id).values()] == [
-        ("failed", None), ("done", 1), ("done", 2), ("failed", None)]
+        ("failed", None),
+        ("done", 1),
+        ("done", 2),
+        ("failed", None),
+    ]
 
 
 def test_such_a_result_stays_as_long_as_its_parent(days):

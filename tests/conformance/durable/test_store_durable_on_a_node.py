@@ -75,8 +75,9 @@ def run_next(days):
 
 
 @pytest.mark.parametrize("leads", [False, True], ids=["leader behind", "leader ahead"])
-@pytest.mark.parametrize(("what", "result"), [
-    ("plain", {"n": [1]}), ("nothing", None), ("large", RESULT_MAX_BYTES + 1)])
+@pytest.mark.parametrize(
+    ("what", "result"), [("plain", {"n": [1]}), ("nothing", None), ("large", RESULT_MAX_BYTES + 1)]
+)
 def test_a_parent_has_a_short_childs_result_without_sleeping(days, node, what, result, leads):
     node.meanwhile = lambda: (run_next(days), leads and days.lead())
     job_id = days.queue.push(parent.bind(what, {}))
@@ -85,8 +86,9 @@ def test_a_parent_has_a_short_childs_result_without_sleeping(days, node, what, r
 
 
 @pytest.mark.parametrize("leads", [False, True], ids=["leader behind", "leader ahead"])
-@pytest.mark.parametrize(("what", "options", "result"), [
-    ("fails", {}, "failed"), ("adds", {}, 1), ("plain", {"result_ttl": 0}, None)])
+@pytest.mark.parametrize(
+    ("what", "options", "result"), [("fails", {}, "failed"), ("adds", {}, 1), ("plain", {"result_ttl": 0}, None)]
+)
 def test_the_leader_decides_on_any_other_end_of_a_child(days, node, what, options, result, leads):
     node.meanwhile = lambda: (run_next(days), leads and days.lead())
     job_id = days.queue.push(parent.bind(what, options))

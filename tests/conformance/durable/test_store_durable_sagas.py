@@ -295,8 +295,11 @@ def check():
 @callboard.job(name="sagas.decide", max_attempts=1)
 async def decide(timeout_s, *, is_async=False):
     job, choices = current_job(), {"a": event("a"), "b": event("b"), "check": check.bind()}
-    first = await (job.await_first("first", choices, timeout_s) if is_async
-                   else asyncio.to_thread(job.wait_first, "first", choices, timeout_s))
+    first = await (
+        job.await_first("first", choices, timeout_s)
+        if is_async
+        else asyncio.to_thread(job.wait_first, "first", choices, timeout_s)
+    )
     return [*first, await job.areceive("a")]
 
 

@@ -114,7 +114,9 @@ def test_refused_job_shows_with_what_waits_behind_it(days: Shown):
     assert "1 refused job needs a decision, and 3 more jobs wait" in days.page("")
     assert all(part in days.page("job", id=refused) for part in ("nothing is undone yet", "Cancel"))
     assert {one.name: one.samples[0].value for one in of_cluster(days.rig.store) if "refused" in one.name} == {
-        "callboard_jobs_refused": 1, "callboard_jobs_behind_refused": 3}
+        "callboard_jobs_refused": 1,
+        "callboard_jobs_behind_refused": 3,
+    }
 
 
 def heading(page: str) -> str:
@@ -131,9 +133,13 @@ def test_why_says_what_is_awaited_since_when_and_until_when(days: Shown, options
     days.work()
     days.work(3 * HOUR_S)
     assert days.rig.state("order:17") is (JobState.WAITING if options else JobState.DELAYED)
-    assert days.why("order:17") == ("event", (
-        "it has waited for the event approved for 3 h; if none comes within 14 days, it goes on without; "
-        "`callboard send order:17 approved` sends it"))
+    assert days.why("order:17") == (
+        "event",
+        (
+            "it has waited for the event approved for 3 h; if none comes within 14 days, it goes on without; "
+            "`callboard send order:17 approved` sends it"
+        ),
+    )
     assert timeline(days.rig.record("order:17"))[-1].what == "due"
     days.queue.send("order:17", "approved")
     assert days.why("order:17").code in ({"waking", "no_leader"} if options else {"next"})
@@ -183,18 +189,30 @@ def test_long_history_is_shown_in_time_order_and_reveals_a_typo(days: Shown):
     days.work(27 * DAY_S)
     entries = days.history(job_id).entries
     assert sorted((one.what, one.name, one.state) for one in entries[:2]) == [
-        ("event", "approved", "awaited"), ("step", "charge", "done")]
+        ("event", "approved", "awaited"),
+        ("step", "charge", "done"),
+    ]
     assert [(one.name, one.state, one.value) for one in entries[2:5]] == [
-        ("aproved", "unawaited", {"by": "ada"}), ("approved", "came", {"by": "ada"}), ("paid", "awaited", None)]
+        ("aproved", "unawaited", {"by": "ada"}),
+        ("approved", "came", {"by": "ada"}),
+        ("paid", "awaited", None),
+    ]
     assert {(one.name, one.state) for one in entries[5:]} == {
-        ("paid", "missed"), ("until the review", "begun"), ("review", "begun")}
+        ("paid", "missed"),
+        ("until the review", "begun"),
+        ("review", "begun"),
+    }
     child = entries[-1].child
     assert days.why(job_id).code == "run"
     assert f"`callboard why {child}`" in days.why(job_id).sentence
     assert f"`callboard send {job_id} stars` sends it. Job {job_id} started this workflow" in days.why(child).sentence
     page = days.page("job", id=job_id)
-    for message in ("came, and is not awaited so far: {&#34;by&#34;: &#34;ada&#34;}", "none came in time",
-                    "ran until it had to sleep or wait", f'href="/workflow?id={child}"'):
+    for message in (
+        "came, and is not awaited so far: {&#34;by&#34;: &#34;ada&#34;}",
+        "none came in time",
+        "ran until it had to sleep or wait",
+        f'href="/workflow?id={child}"',
+    ):
         assert message in page
     hidden = days.board_for("read", seeing=Role.OPERATE).page("job", id=job_id)
     assert ("ada&" in hidden, "came: hidden" in hidden) == (False, True)
@@ -223,7 +241,7 @@ def test_a_workflow_says_which_step_waits_and_has_the_buttons(days: Shown):
     flow = callboard.Workflow("article").add("chief", ask.bind()).add("all", [ask.bind() for _ in range(3)])
     flow_id = days.queue.push(flow.add("last", ask.bind("printed"), after=["chief", "all"]), id="f")
     days.work()
-    assert (". Step chief has waited for the event approved for " in days.why(flow_id).sentence)
+    assert ". Step chief has waited for the event approved for " in days.why(flow_id).sentence
     assert "`callboard send f approved` sends it" in days.why("f~all~2").sentence
     page = days.page("workflow", id=flow_id)
     assert heading(page) == "article waits for the event approved."
@@ -251,12 +269,17 @@ def test_tolerated_failures_ask_for_no_retry_and_a_large_result_is_named(days: S
 def test_damaged_entries_are_reported(days: Shown):
     job_id = days.queue.push(ask.bind())
     days.work()
-    puts = [put_steps(job_id, b"\xc1"), Put(EVENT, event_id(job_id, "x"), b"\x01", job_id),
-            Put(AWAITS, job_id, b"\xc1", job_id)]
+    puts = [
+        put_steps(job_id, b"\xc1"),
+        Put(EVENT, event_id(job_id, "x"), b"\x01", job_id),
+        Put(AWAITS, job_id, b"\xc1", job_id),
+    ]
     assert days.rig.store.apply_changes([Change(puts, owner=job_id)]).done == (True,)
     assert days.why(job_id).sentence == "it sleeps until it is woken; the store does not say what it waits for"
     assert [sentence.partition(":")[0] for sentence in days.history(job_id).left_out] == [
-        "its steps, sleeps and runs can't be read", "an event can't be read"]
+        "its steps, sleeps and runs can't be read",
+        "an event can't be read",
+    ]
     assert "An event can&#39;t be read" in days.page("job", id=job_id)
 
 
@@ -300,8 +323,11 @@ async def folder(*, undo: bool = False):
 
 @callboard.job(name="shown.decide")
 def decide():
-    choices = {"paid": callboard.event("paid"), "left": callboard.event("withdrawn"),
-               "check": callboard.group([text.bind(1), ask.bind("checked")])}
+    choices = {
+        "paid": callboard.event("paid"),
+        "left": callboard.event("withdrawn"),
+        "check": callboard.group([text.bind(1), ask.bind("checked")]),
+    }
     return callboard.current_job().wait_first("decision", choices, timeout=3 * DAY_S)[0]
 
 
@@ -497,7 +523,10 @@ def test_the_history_has_caught_failures_attempts_and_compensations(days: Shown)
     days.queue.push(pay.bind(), id="p")
     days.work()
     assert [(one.what, one.name, one.state) for one in days.history("p").entries] == [
-        ("undo", "refund", "registered"), ("step", "voucher", "caught"), ("step", "card", "retrying")]
+        ("undo", "refund", "registered"),
+        ("step", "voucher", "caught"),
+        ("step", "card", "retrying"),
+    ]
     assert days.why("p").sentence.startswith("it waits for attempt 2 of its step 'card', which is due in")
     assert "caught ValueError: invalid literal" in days.page("job", id="p")
     assert "caught ValueError: hidden" in days.board_for("read", seeing=Role.OPERATE).page("job", id="p")
@@ -526,7 +555,6 @@ def test_the_page_shows_published_values_and_the_replacing_job(days):
     days.queue.push(publisher.bind(), id="new")
     assert days.why("old").sentence.endswith("; job new has replaced it")
     texts = ("green tea", "cart:ada", "It was replaced by job", "hunter2", EVIL)
-    page, redacted = days.board.page("job", id="old"), days.board_for("read", seeing=Role.OPERATE).page(
-        "job", id="old")
+    page, redacted = days.board.page("job", id="old"), days.board_for("read", seeing=Role.OPERATE).page("job", id="old")
     assert [one in page for one in texts] == [True, True, True, False, False]
     assert [one in redacted for one in texts] == [False, False, True, False, False]

@@ -92,9 +92,18 @@ def test_woken_jobs_go_in_the_order_of_waking_and_waiting_times_stay_true(rig: R
     assert (ids(taken), taken[-1].due_ms) == ([*"gfedcba"], rig.store.store_now_ms())
 
 
-@pytest.mark.parametrize(("how", "first"), [
-    (OutcomeKind.HANDED_BACK, "a"), (OutcomeKind.LOST, "a"), ("pause", "a"), ("node dies", "a"),
-    (RETRY, "backlog"), (OutcomeKind.SNOOZED, "backlog"), (OutcomeKind.FAILED, "backlog")])
+@pytest.mark.parametrize(
+    ("how", "first"),
+    [
+        (OutcomeKind.HANDED_BACK, "a"),
+        (OutcomeKind.LOST, "a"),
+        ("pause", "a"),
+        ("node dies", "a"),
+        (RETRY, "backlog"),
+        (OutcomeKind.SNOOZED, "backlog"),
+        (OutcomeKind.FAILED, "backlog"),
+    ],
+)
 def test_woken_job_keeps_its_position_until_a_run_ends_by_itself(rig: Rig, how, first):
     rig.push("a", "backlog")
     rig.succeed(session := rig.node(), rig.get_one(session), ASLEEP, delay_s=60.0)
@@ -136,8 +145,14 @@ def woken_at_30_percent(rig: Rig):
     return session
 
 
-REPORTS = [((0.1, "top"), (0.3, "read")), ((None, "é" * 40), (0.3, "é" * 40)), ((None, "words"), (0.3, "words")),
-           ((0.0, "top"), (0.3, "words")), ((0.3, "approved"), (0.3, "approved")), ((0.7, "on"), (0.7, "on"))]
+REPORTS = [
+    ((0.1, "top"), (0.3, "read")),
+    ((None, "é" * 40), (0.3, "é" * 40)),
+    ((None, "words"), (0.3, "words")),
+    ((0.0, "top"), (0.3, "words")),
+    ((0.3, "approved"), (0.3, "approved")),
+    ((0.7, "on"), (0.7, "on")),
+]
 
 
 def test_progress_stays_until_the_new_run_has_caught_up(rig: Rig):
@@ -189,9 +204,18 @@ def test_progress_that_cannot_be_read_is_replaced(rig: Rig):
 # Its end
 
 
-@pytest.mark.parametrize(("kind", "ran"), [
-    (ASLEEP, True), (RETRY, True), (OutcomeKind.SNOOZED, True), (OutcomeKind.LOST, True),
-    (OutcomeKind.HANDED_BACK, True), (OutcomeKind.HANDED_BACK, False), (OutcomeKind.NOT_KNOWN, False)])
+@pytest.mark.parametrize(
+    ("kind", "ran"),
+    [
+        (ASLEEP, True),
+        (RETRY, True),
+        (OutcomeKind.SNOOZED, True),
+        (OutcomeKind.LOST, True),
+        (OutcomeKind.HANDED_BACK, True),
+        (OutcomeKind.HANDED_BACK, False),
+        (OutcomeKind.NOT_KNOWN, False),
+    ],
+)
 def test_an_expired_job_says_whether_it_had_run(rig: Rig, kind, ran):
     rig.push("a", expires_s=10.0)
     session = rig.node()

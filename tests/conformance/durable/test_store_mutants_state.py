@@ -35,15 +35,24 @@ def owns_entries(rig):
 
 MUTANTS = {
     "postgresql, any version": (*in_postgresql(WITH_STATES, "w.expected IS NOT NULL", "false"), conflicts),
-    "postgresql, no lock": (*in_postgresql("kv.versions", "FOR UPDATE", ""),
-                            moving.test_a_finish_behind_a_write_of_its_state_is_stale),
-    "postgresql, a stale run saves": (*in_postgresql(WITH_STATES, "AND EXISTS (SELECT 1 FROM sure)", ""),
-                                      lambda rig: states.test_stale_outcome_stores_no_state(Days(rig))),
+    "postgresql, no lock": (
+        *in_postgresql("kv.versions", "FOR UPDATE", ""),
+        moving.test_a_finish_behind_a_write_of_its_state_is_stale,
+    ),
+    "postgresql, a stale run saves": (
+        *in_postgresql(WITH_STATES, "AND EXISTS (SELECT 1 FROM sure)", ""),
+        lambda rig: states.test_stale_outcome_stores_no_state(Days(rig)),
+    ),
     "postgresql, no flag": (*in_postgresql(WITH_STATES, "flags | 4", "flags"), owns_entries),
-    "postgresql, any run marks": (*in_postgresql("node.mark_singles", "AND hand = k.hand", ""),
-                                  marks.check_a_mark_of_an_older_run_is_refused),
-    "sqlite, no flag": ("sqlite", partial(edit, sqlite_dialect(), "changes.count_attempt", "| ?3", "& ~?3"),
-                        owns_entries),
+    "postgresql, any run marks": (
+        *in_postgresql("node.mark_singles", "AND hand = k.hand", ""),
+        marks.check_a_mark_of_an_older_run_is_refused,
+    ),
+    "sqlite, no flag": (
+        "sqlite",
+        partial(edit, sqlite_dialect(), "changes.count_attempt", "| ?3", "& ~?3"),
+        owns_entries,
+    ),
     "redis, any version": ("redis", in_lua("finish", "save and not may_save(save)", "false"), conflicts),
     "redis, no flag": ("redis", in_lua("finish", "with(flags, HAS_ENTRIES), 'saved'", "flags, 'saved'"), owns_entries),
 }

@@ -230,9 +230,16 @@ def test_refused_child_without_compensations_keeps_its_serial_turn(days):
 
 
 @pytest.mark.parametrize("has_undo", [True, False])
-@pytest.mark.parametrize(("action", "log"), [
-    ("retry", ["thank"]), ("cancel", ["refund", "fallback"]), ("forget", ["fallback"]),
-    ("cancel parent", ["refund", "undo parent"]), ("purge", ["refund", "undo parent"])])
+@pytest.mark.parametrize(
+    ("action", "log"),
+    [
+        ("retry", ["thank"]),
+        ("cancel", ["refund", "fallback"]),
+        ("forget", ["fallback"]),
+        ("cancel parent", ["refund", "undo parent"]),
+        ("purge", ["refund", "undo parent"]),
+    ],
+)
 def test_parent_sleeps_until_its_child_is_decided(days, action, log, has_undo):
     job_id = refuse(days, parent.bind(has_undo))
     (child,) = days.queue.children(job_id)
@@ -262,8 +269,9 @@ def test_retention_spares_only_refused_jobs(days, rig):
     ids = days.queue.push_many([order.bind(has_undo=number in (1, 2)) for number in range(4)])
     single = refuse(days, order.bind(), id="single")
     set_rule(rig.store, None, None, RetentionRule(failed_s=60, failed_max=0))
-    pruner = Pruner(SimpleNamespace(store=rig.store, clock=rig.clock, config=NodeConfig("n", ()),
-                                    emit=lambda *_, **__: None))
+    pruner = Pruner(
+        SimpleNamespace(store=rig.store, clock=rig.clock, config=NodeConfig("n", ()), emit=lambda *_, **__: None)
+    )
 
     def failed_after_pruning():
         days.work(601)

@@ -100,8 +100,19 @@ def test_of_two_concurrent_reruns_one_applies(engine, rig):
 
 @KEYS
 def test_fork_has_the_options_outlives_its_original_and_leaves_nothing(engine, rig, keys):
-    job_id = pushed(engine, DAY_S + 1, job=credit.bind(100_000), priority=7, timeout=9, retry_after=3, max_attempts=4,
-                    result_ttl=500, tags=["order:17"], unique="u", **keys)
+    job_id = pushed(
+        engine,
+        DAY_S + 1,
+        job=credit.bind(100_000),
+        priority=7,
+        timeout=9,
+        retry_after=3,
+        max_attempts=4,
+        result_ttl=500,
+        tags=["order:17"],
+        unique="u",
+        **keys,
+    )
     original = rig.store.job(job_id)
     fork = rig.store.job(engine.queue.fork(job_id, "amount"))
     assert rig.store.job(job_id) == original

@@ -39,8 +39,9 @@ async def aadd(number):
     return add(number)
 
 
-@pytest.mark.parametrize(("job", "result"), [(add, 5), (aadd, 5), (add, bytes(100_000))],
-                         ids=["plain", "async", "large"])
+@pytest.mark.parametrize(
+    ("job", "result"), [(add, 5), (aadd, 5), (add, bytes(100_000))], ids=["plain", "async", "large"]
+)
 def test_after_a_crash_between_state_and_finish_nothing_is_called(days, job, result):
     THEN.append(lambda _: result)
     ids = days.queue.push_many([job.bind(5), job.bind(7)])
@@ -68,13 +69,16 @@ def test_runs_that_fail_sleep_or_are_stale_save_nothing(days):
     assert days.queue.state("sum") == {"sum": 5}
 
 
-@pytest.mark.parametrize(("then", "why"), [
-    (lambda job: job.state.update(big=bytes(600_000)), "the old state stays"),
-    (lambda job: job.state.update(odd=object()), "the old state stays"),
-    (lambda job: job.step("read", lambda: job.state), "uses job.state"),
-    (lambda job: job.step("change", job.state.update, more=1), "uses job.state"),
-    (lambda job: job.run("own key", add.bind(1)), "serial key"),
-])
+@pytest.mark.parametrize(
+    ("then", "why"),
+    [
+        (lambda job: job.state.update(big=bytes(600_000)), "the old state stays"),
+        (lambda job: job.state.update(odd=object()), "the old state stays"),
+        (lambda job: job.step("read", lambda: job.state), "uses job.state"),
+        (lambda job: job.step("change", job.state.update, more=1), "uses job.state"),
+        (lambda job: job.run("own key", add.bind(1)), "serial key"),
+    ],
+)
 def test_misuse_fails_the_job_at_once(days, then, why):
     THEN.append(then)
     job_id = days.queue.push(add.bind(5), max_attempts=1)
@@ -89,8 +93,9 @@ def test_operator_can_change_state_while_a_job_runs(days, what, total, runs):
     store = days.rig.store
     days.queue.push(add.bind(5))
     days.work()
-    THEN.append(lambda _: state.forget(store, "sum") if what == "forgets"
-                else state.reseal(store, *state.all_states(store)))
+    THEN.append(
+        lambda _: state.forget(store, "sum") if what == "forgets" else state.reseal(store, *state.all_states(store))
+    )
     days.queue.push(add.bind(7), max_attempts=1)
     assert (days.work(), days.queue.state("sum")) == (runs, {"sum": total})
 
@@ -111,8 +116,11 @@ def test_a_lost_answer_saves_once_and_a_saved_job_is_not_compensated(days, monke
 def test_states_are_listed_in_pages_and_a_cleared_one_is_gone(days):
     keys = [f"account:{number}" for number in range(120)]
     days.rig.store.apply_changes(
-        [Change(state._puts(state.Loaded(key, b"", 0, None), state.encode_state(key, {"sum": 1})))
-         for key in (*keys, "sum")])
+        [
+            Change(state._puts(state.Loaded(key, b"", 0, None), state.encode_state(key, {"sum": 1})))
+            for key in (*keys, "sum")
+        ]
+    )
     THEN.append(lambda job: job.state.clear())
     days.queue.push(add.bind(5))
     days.work()
@@ -196,8 +204,11 @@ def test_a_follower_receives_what_it_would_read(days):
         assert state.from_predecessor("sum", passed, 0.0) == state.load(days.rig.store, "next", "sum")
 
 
-@pytest.mark.parametrize(("age_s", "first_run", "runs"), [(-600, True, [5, 7, 7]), (1, True, [5, 7]),
-                                                          (-600, False, [5, 7])], ids=["handed", "late", "rerun"])
+@pytest.mark.parametrize(
+    ("age_s", "first_run", "runs"),
+    [(-600, True, [5, 7, 7]), (1, True, [5, 7]), (-600, False, [5, 7])],
+    ids=["handed", "late", "rerun"],
+)
 def test_a_passed_state_never_replaces_one_that_was_cleared(days, monkeypatch, age_s, first_run, runs):
     monkeypatch.setattr("callboard.backends.executors.runs.job_runner.is_fresh", lambda *_: True)  # by the rig's clock
     store, outcome = days.rig.store, outcome_with_state(days, 5)

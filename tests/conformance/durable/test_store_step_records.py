@@ -49,7 +49,8 @@ def test_page_masks_and_escapes_values_folds_frames_and_hides_both_by_role(board
     assert re.search(r"<details><summary>\d+ library frames</summary><pre>[^<]*decoder.py", page)
     hidden = board("read", seeing=Role.OPERATE).page("job", id="j", step=EVIL)
     assert [text for text in ("Lovelace", "DE89", "decoder.py&#34;", "1: ValueError") if text in hidden] == [
-        "1: ValueError"]
+        "1: ValueError"
+    ]
 
 
 @pytest.mark.slow
@@ -62,13 +63,19 @@ def test_long_run_is_shown_in_pages(board, monkeypatch):
     monkeypatch.setattr(waterfall, "ROWS_MAX", 1)
     pages, queries = board(), [{}, {"rows": "3"}, {"step": "large"}, {"rows": "-1"}, {"rows": "errors"}]
     assert [re.findall("</i><b>(.*?)</b>", pages.page("job", id="j", **query)) for query in queries] == [
-        ["parse"], ["guess"], ["large"], ["parse"], ["parse"]]
+        ["parse"],
+        ["guess"],
+        ["large"],
+        ["parse"],
+        ["parse"],
+    ]
 
 
 def test_command_prints_the_records(board, monkeypatch):
     monkeypatch.setattr(command, "client_of", lambda _: board().client)
-    text, data = (CliRunner().invoke(cli, ["job", "j", *flags], catch_exceptions=False).stdout
-                  for flags in ([], ["--json"]))
+    text, data = (
+        CliRunner().invoke(cli, ["job", "j", *flags], catch_exceptions=False).stdout for flags in ([], ["--json"])
+    )
     first, *_, last = json.loads(data)["steps"]
     assert first["result"] == first["arguments"]["account"] == ACCOUNT | {"token": "***"}
     assert (last["state"], last["errors"][0]["kind"]) == ("failed", "JSONDecodeError")

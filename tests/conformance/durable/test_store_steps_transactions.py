@@ -51,8 +51,12 @@ class Shop(Days):
         async def work():
             return await current_job().astep("book", step, *args)
 
-        self.job = callboard.job(work if awaited else lambda: current_job().step("book", step, *args),
-                                 name=f"transactions.{next(_numbers)}", max_attempts=2, retry_after=0)
+        self.job = callboard.job(
+            work if awaited else lambda: current_job().step("book", step, *args),
+            name=f"transactions.{next(_numbers)}",
+            max_attempts=2,
+            retry_after=0,
+        )
         self.id = self.queue.push(self.job.bind())
 
     def end(self):

@@ -57,8 +57,10 @@ def app(place, library):
         yield App(cleanup, *place, library)
 
 
-@pytest.mark.parametrize(("store", "library"), [
-    pytest.param(*row, marks=[pytest.mark.slow] * (row[0] == "pgbouncer" or row[1] != "session")) for row in TABLE])
+@pytest.mark.parametrize(
+    ("store", "library"),
+    [pytest.param(*row, marks=[pytest.mark.slow] * (row[0] == "pgbouncer" or row[1] != "session")) for row in TABLE],
+)
 def test_step_and_plain_transaction_have_the_same_outcome(app):
     compare(app)
 
@@ -67,8 +69,15 @@ def test_step_and_plain_transaction_have_the_same_outcome(app):
 @pytest.mark.parametrize("store", STORES)
 def test_step_and_plain_transaction_have_the_same_outcome_in_django(place):
     """Django's settings are those of a whole process."""
-    done = subprocess.run([sys.executable, transactionkit.__file__], input="\n".join(place), text=True, timeout=WAIT_S,
-                          env={**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)}, capture_output=True, check=False)
+    done = subprocess.run(
+        [sys.executable, transactionkit.__file__],
+        input="\n".join(place),
+        text=True,
+        timeout=WAIT_S,
+        env={**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)},
+        capture_output=True,
+        check=False,
+    )
     assert done.returncode == 0, done.stderr
 
 
@@ -215,8 +224,9 @@ def test_cancelled_step_has_either_its_rows_or_its_fallback(app, during, outcome
     assert (app.ended(app.push(order)).result, app.take_rows()) == outcome
 
 
-@pytest.mark.parametrize(("store", "library"), [("sqlite", "engine"), ("sqlite", "async engine"),
-                                                ("postgresql", "async engine")])
+@pytest.mark.parametrize(
+    ("store", "library"), [("sqlite", "engine"), ("sqlite", "async engine"), ("postgresql", "async engine")]
+)
 def test_driver_without_hooks_commits_only_its_last_attempt(app):
     @asynccontextmanager
     async def by_aiosqlite():
@@ -235,7 +245,12 @@ def test_driver_without_hooks_commits_only_its_last_attempt(app):
 
     attempts = iter(range(2))
     with ExitStack() as cleanup:
-        app.begin = (by_asyncpg if app.store != "sqlite" else by_aiosqlite if app.is_async
-                     else lambda: cleanup.enter_context(closing(sqlite3.connect(app.address))))
+        app.begin = (
+            by_asyncpg
+            if app.store != "sqlite"
+            else by_aiosqlite
+            if app.is_async
+            else lambda: cleanup.enter_context(closing(sqlite3.connect(app.address)))
+        )
         job = app.ended(app.push_step(app.step(book, max_attempts=2, retry_after=0)))
     assert (job.error, job.result, app.take_rows()) == ("", 1, 1)

@@ -16,8 +16,12 @@ from transactionkit import COUNT, LIBRARIES, url_of
 import callboard
 
 LIMIT_S, WAIT_S = 1.0, 30.0
-ENDS = {"step timeout": ("completed", "Timeout"), "wait_for": ("completed", "Timeout"),
-        "job timeout": ("failed", "its timeout"), "cancel": ("cancelled", "")}
+ENDS = {
+    "step timeout": ("completed", "Timeout"),
+    "wait_for": ("completed", "Timeout"),
+    "job timeout": ("failed", "its timeout"),
+    "cancel": ("cancelled", ""),
+}
 
 
 def create_tables(url):
@@ -27,8 +31,11 @@ def create_tables(url):
 @pytest.fixture
 def url(store, tmp_path):
     with ExitStack() as cleanup:
-        yield (f"sqlite:///{tmp_path}/jobs.db" if store == "sqlite"
-               else cleanup.enter_context(shared.database(store, create_tables)))
+        yield (
+            f"sqlite:///{tmp_path}/jobs.db"
+            if store == "sqlite"
+            else cleanup.enter_context(shared.database(store, create_tables))
+        )
 
 
 @pytest.fixture
@@ -57,15 +64,24 @@ def is_running(engine, job_id):
     if engine.name == "sqlite":  # the job's end could not have been written
         return False
     with engine.connect() as db:
-        return f"/* {job_id} */" in str(db.scalars(text(
-            "SELECT query FROM pg_stat_activity WHERE state = 'active'" if engine.name == "postgresql"
-            else "SELECT info FROM information_schema.processlist")).all())
+        return f"/* {job_id} */" in str(
+            db.scalars(
+                text(
+                    "SELECT query FROM pg_stat_activity WHERE state = 'active'"
+                    if engine.name == "postgresql"
+                    else "SELECT info FROM information_schema.processlist"
+                )
+            ).all()
+        )
 
 
 def check(client, engine, cases):
-    ids = [client.push_named(job, {"library": library, "stop": stop, "number": number},
-                             timeout=LIMIT_S if stop == "job timeout" else 600)
-           for number, (job, library, stop) in enumerate(cases, 1)]
+    ids = [
+        client.push_named(
+            job, {"library": library, "stop": stop, "number": number}, timeout=LIMIT_S if stop == "job timeout" else 600
+        )
+        for number, (job, library, stop) in enumerate(cases, 1)
+    ]
     for job_id, case in zip(ids, cases, strict=True):
         check_end(client.queue, engine, job_id, case)
     with engine.connect() as db:
@@ -88,20 +104,43 @@ def check_end(queue, engine, job_id, case):
 @pytest.mark.parametrize("store", ["sqlite", "postgresql", "mariadb", "mysql"])
 def test_stop_cancels_the_statement_and_rolls_back(store, family, executor, request, tmp_path):
     url, client, engine = map(request.getfixturevalue, ("url", "client", "engine"))
-    libraries = [family] if family == "django" else [
-        name for name, stores in LIBRARIES.items()
-        if store in stores and name.startswith("async") == (family == "async") and name not in {"scoped", "binds"}]
+    libraries = (
+        [family]
+        if family == "django"
+        else [
+            name
+            for name, stores in LIBRARIES.items()
+            if store in stores and name.startswith("async") == (family == "async") and name not in {"scoped", "binds"}
+        ]
+    )
     # On SQLite a cancel can't be written while the step has the file's lock.
-    cases = [(job, library, stop) for library in libraries for stop in ENDS
-             for job in ("stopped_sync", "stopped_async")
-             if (job == "stopped_async" or (family != "async" and stop != "wait_for"))
-             and (store, stop) != ("sqlite", "cancel")]
+    cases = [
+        (job, library, stop)
+        for library in libraries
+        for stop in ENDS
+        for job in ("stopped_sync", "stopped_async")
+        if (job == "stopped_async" or (family != "async" and stop != "wait_for"))
+        and (store, stop) != ("sqlite", "cancel")
+    ]
     together = 1 if store == "sqlite" or family == "django" else 4  # one writer; one thread for async jobs' queries
     with Place(tmp_path).node(
-            "--executor", executor, "--queue", f"default:{together}", "--session-ttl", "30", "--lease-ttl", "30",
-            app="stopped_transactions_app", SEATS_URL=url,
-            program=("-m", "callboard"), CALLBOARD_STORE=url, SEATS_STORE=store, SEATS_LIMIT_S=str(LIMIT_S),
-            SEATS_LIBRARIES=",".join(libraries), PYTHONPATH=os.pathsep.join(sys.path)) as node:
+        "--executor",
+        executor,
+        "--queue",
+        f"default:{together}",
+        "--session-ttl",
+        "30",
+        "--lease-ttl",
+        "30",
+        app="stopped_transactions_app",
+        SEATS_URL=url,
+        program=("-m", "callboard"),
+        CALLBOARD_STORE=url,
+        SEATS_STORE=store,
+        SEATS_LIMIT_S=str(LIMIT_S),
+        SEATS_LIBRARIES=",".join(libraries),
+        PYTHONPATH=os.pathsep.join(sys.path),
+    ) as node:
         for first in range(0, len(cases), together):
             check(client, engine, cases[first : first + together])
         if store == "sqlite":  # there, a kill would end the statement too

@@ -55,8 +55,15 @@ def test_a_reader_resumes_behind_any_piece_and_the_stream_goes_with_its_job(days
     days.work()
     pieces = list(days.queue.stream(job_id))
     assert [piece[1:] for piece in pieces] == [
-        (None, 1, False), ("one", "a", False), ("one", "b", False), ("two", "half", False), ("two", None, True),
-        (None, None, True), (None, 2, False), ("two", "whole", False)]
+        (None, 1, False),
+        ("one", "a", False),
+        ("one", "b", False),
+        ("two", "half", False),
+        ("two", None, True),
+        (None, None, True),
+        (None, 2, False),
+        ("two", "whole", False),
+    ]
     for number, piece in enumerate(pieces, 1):
         assert list(days.queue.stream(job_id, after=piece.id)) == pieces[number:]
     days.rig.clock.advance(90 * 86_400)

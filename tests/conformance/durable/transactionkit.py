@@ -30,14 +30,25 @@ SERVERS = (*POSTGRESQL, *MYSQL)
 STORES = ("sqlite", *SERVERS)
 LIBRARIES = {
     **dict.fromkeys(("engine", "session", "scoped", "binds", "flask", "async engine", "async session"), STORES),
-    **dict.fromkeys(("psycopg", "async psycopg"), POSTGRESQL), **dict.fromkeys(("pymysql", "async aiomysql"), MYSQL)}
+    **dict.fromkeys(("psycopg", "async psycopg"), POSTGRESQL),
+    **dict.fromkeys(("pymysql", "async aiomysql"), MYSQL),
+}
 SESSIONS = ("session", "scoped", "binds", "flask", "async session")
 INSERT, COUNT = "INSERT INTO seats (n) VALUES (7)", "SELECT count(*) FROM seats"
-_DRIVERS = {"sqlite": ("pysqlite", "aiosqlite", "aiosqlite"), "postgresql": ("psycopg", "psycopg", "asyncpg"),
-            "mysql": ("pymysql", "aiomysql", "aiomysql")}
-_OPTIONS = {"psycopg": {"prepare_threshold": None}, "pymysql": {"ssl_disabled": True},  # TLS costs 0.1 s to set up
-            "asyncpg": {"statement_cache_size": 0, "prepared_statement_cache_size": 0,
-                        "prepared_statement_name_func": lambda: uuid4().hex}}
+_DRIVERS = {
+    "sqlite": ("pysqlite", "aiosqlite", "aiosqlite"),
+    "postgresql": ("psycopg", "psycopg", "asyncpg"),
+    "mysql": ("pymysql", "aiomysql", "aiomysql"),
+}
+_OPTIONS = {
+    "psycopg": {"prepare_threshold": None},
+    "pymysql": {"ssl_disabled": True},  # TLS costs 0.1 s to set up
+    "asyncpg": {
+        "statement_cache_size": 0,
+        "prepared_statement_cache_size": 0,
+        "prepared_statement_name_func": lambda: uuid4().hex,
+    },
+}
 _SEATS = table("seats", column("n"))
 _numbers = itertools.count()
 
@@ -81,10 +92,14 @@ class Library:
 
         if self.library in {"flask", "django"}:
             return self._flask(url, options) if self.library == "flask" else self._django(url)
-        return {"engine": engine.begin, "session": sessionmaker(engine).begin, "pymysql": by_pymysql,
-                "scoped": scoped_session(sessionmaker(engine)).begin,
-                "binds": sessionmaker(binds={_SEATS: engine}).begin,
-                "psycopg": lambda: psycopg.connect(self.address, **options)}[self.library]
+        return {
+            "engine": engine.begin,
+            "session": sessionmaker(engine).begin,
+            "pymysql": by_pymysql,
+            "scoped": scoped_session(sessionmaker(engine)).begin,
+            "binds": sessionmaker(binds={_SEATS: engine}).begin,
+            "psycopg": lambda: psycopg.connect(self.address, **options),
+        }[self.library]
 
     def _async_begin(self):
         url = url_of(self.address, 2 if self.library == "async session" else 1)
@@ -97,17 +112,21 @@ class Library:
                 yield connection
                 await connection.commit()
 
-        return {"async engine": engine.begin, "async session": async_sessionmaker(engine).begin,
-                "async psycopg": lambda: psycopg.AsyncConnection.connect(self.address, **options),
-                "async aiomysql": by_aiomysql}[self.library]
+        return {
+            "async engine": engine.begin,
+            "async session": async_sessionmaker(engine).begin,
+            "async psycopg": lambda: psycopg.AsyncConnection.connect(self.address, **options),
+            "async aiomysql": by_aiomysql,
+        }[self.library]
 
     def _flask(self, url, options):
         import flask  # noqa: PLC0415 - few tests need them
         import flask_sqlalchemy  # noqa: PLC0415
 
         app = flask.Flask("seats")
-        app.config.update(SQLALCHEMY_DATABASE_URI=url,
-                          SQLALCHEMY_ENGINE_OPTIONS={"poolclass": NullPool, "connect_args": options})
+        app.config.update(
+            SQLALCHEMY_DATABASE_URI=url, SQLALCHEMY_ENGINE_OPTIONS={"poolclass": NullPool, "connect_args": options}
+        )
         db = flask_sqlalchemy.SQLAlchemy(app)
 
         @contextmanager
@@ -122,10 +141,18 @@ class Library:
         from django.db import transaction  # noqa: PLC0415
 
         pymysql.install_as_MySQLdb()
-        conf.settings.configure(DATABASES={"default": {
-            "ENGINE": f"django.db.backends.{url.get_backend_name().replace('sqlite', 'sqlite3')}",
-            "NAME": url.database, **{name.upper(): value for name, value in self._login().items()},
-            "OPTIONS": {"isolation_level": "repeatable read", **_OPTIONS["pymysql"]} if self.store in MYSQL else {}}})
+        conf.settings.configure(
+            DATABASES={
+                "default": {
+                    "ENGINE": f"django.db.backends.{url.get_backend_name().replace('sqlite', 'sqlite3')}",
+                    "NAME": url.database,
+                    **{name.upper(): value for name, value in self._login().items()},
+                    "OPTIONS": {"isolation_level": "repeatable read", **_OPTIONS["pymysql"]}
+                    if self.store in MYSQL
+                    else {},
+                }
+            }
+        )
         setup()
         return transaction.atomic
 
@@ -133,8 +160,11 @@ class Library:
         async def awaiting(connection):
             return await scenario(Db(self, connection), self)
 
-        return callboard.step(awaiting if self.is_async else lambda connection: run_blocking(awaiting(connection)),
-                              transaction=self.begin, **{"max_attempts": 1, **options})
+        return callboard.step(
+            awaiting if self.is_async else lambda connection: run_blocking(awaiting(connection)),
+            transaction=self.begin,
+            **{"max_attempts": 1, **options},
+        )
 
 
 class App(Days, Library):
@@ -142,9 +172,22 @@ class App(Days, Library):
 
     def __init__(self, cleanup, store, address, direct, library):
         opener = open_postgresql if store in POSTGRESQL else open_mariadb
-        Days.__init__(self, rigs(lambda _, clock, __: Place(store, lambda: (
-            open_sqlite(address, clock=clock) if store == "sqlite"
-            else opener(address, time_ms=lambda _: round(clock.wall * 1000))), shared=True), Path(), cleanup))
+        Days.__init__(
+            self,
+            rigs(
+                lambda _, clock, __: Place(
+                    store,
+                    lambda: (
+                        open_sqlite(address, clock=clock)
+                        if store == "sqlite"
+                        else opener(address, time_ms=lambda _: round(clock.wall * 1000))
+                    ),
+                    shared=True,
+                ),
+                Path(),
+                cleanup,
+            ),
+        )
         Library.__init__(self, store, address, library)
         self.others = create_engine(url_of(direct), connect_args=_OPTIONS["pymysql"] if store in MYSQL else {})
         cleanup.callback(self.others.dispose)
@@ -214,6 +257,7 @@ class Db:
 
     async def enqueue(self):
         """Push in each way, and send, within the transaction."""
+
         async def call(method, *args, **options):
             method = getattr(self.app.queue, "a" * self.app.is_async + method)
             return await self.wait(method(*args, connection=self.connection, **options))
@@ -221,9 +265,13 @@ class Db:
         key = uuid4().hex
         holder = await call("push", mail.bind(), unique=key, tags=["seat"])
         assert await call("push", mail.bind(), unique=key) == holder
-        self.app.pushed = [holder, await call("push", mail.bind()), *await call("push_many", [mail.bind()] * 2),
-                           *await call("push_many", [mail.bind()] * 2, ids=[f"{key}.1", f"{key}.2"]),
-                           await call("push", mail.bind(), eta=datetime.fromtimestamp(self.app.rig.clock.wall, UTC))]
+        self.app.pushed = [
+            holder,
+            await call("push", mail.bind()),
+            *await call("push_many", [mail.bind()] * 2),
+            *await call("push_many", [mail.bind()] * 2, ids=[f"{key}.1", f"{key}.2"]),
+            await call("push", mail.bind(), eta=datetime.fromtimestamp(self.app.rig.clock.wall, UTC)),
+        ]
         assert await call("send", self.app.receiver, key)
 
 
@@ -296,9 +344,11 @@ async def sets_read_committed(db, app):
 
 @scenario("serializable", 1, POSTGRESQL, (*SESSIONS, "psycopg", "async psycopg"))
 async def asks_its_library_for_serializable(db, app):
-    await db.wait(db.connection.connection(execution_options={"isolation_level": "SERIALIZABLE"}, **db.bind)
-                  if app.library in SESSIONS
-                  else db.connection.set_isolation_level(psycopg.IsolationLevel.SERIALIZABLE))
+    await db.wait(
+        db.connection.connection(execution_options={"isolation_level": "SERIALIZABLE"}, **db.bind)
+        if app.library in SESSIONS
+        else db.connection.set_isolation_level(psycopg.IsolationLevel.SERIALIZABLE)
+    )
     await db(INSERT)
     await db.enqueue()
     return await db("SHOW transaction_isolation")

@@ -71,8 +71,9 @@ def test_raw_store_has_nothing_of_the_customer_and_others_go_on(engine, customer
     before, files = store.jobs(None, None, 100), set((tmp_path / "results").iterdir())
     add_customer(engine, "acme")
     ids = {job.id for job in store.jobs(None, None, 100)} - {job.id for job in before}
-    store.put_schedule(ScheduleRow("acme", "0 0 1 1 *", "UTC", "skip", 1.0,
-                                   engine.queue.prepare(chat.bind("acme"), {}), 0))
+    store.put_schedule(
+        ScheduleRow("acme", "0 0 1 1 *", "UTC", "skip", 1.0, engine.queue.prepare(chat.bind("acme"), {}), 0)
+    )
     record(store, Changed(API_PUSH, "q", "token acme", number=1))
     CauseCounter(store, print).count(store.counts())
     engine.rig.clock.advance(240)

@@ -181,9 +181,17 @@ def test_parent_stays_until_its_running_child_has_stopped(engine, rig):
 
 
 def test_unfinished_group_goes_with_its_results_waits_and_events(engine, rig):
-    ids = [engine.queue.push(callboard.Workflow().add("all", [tagged.bind(name)]).add("ask", ask.bind(name))
-                             .add("last", echo.bind(""), after=["all", "ask"]), id=name, tenant=name)
-           for name in ("acme", "bolt")]
+    ids = [
+        engine.queue.push(
+            callboard.Workflow()
+            .add("all", [tagged.bind(name)])
+            .add("ask", ask.bind(name))
+            .add("last", echo.bind(""), after=["all", "ask"]),
+            id=name,
+            tenant=name,
+        )
+        for name in ("acme", "bolt")
+    ]
     engine.work()
     for job in engine.queue.jobs(name="customer.ask"):
         engine.queue.send(job.id, "unread", 1)
@@ -337,7 +345,19 @@ def test_events_of_an_open_wake_request_go_even_without_their_job(engine, rig):
 def test_job_that_joined_a_pruned_workflow_goes_by_its_tag(engine, rig):
     for name in ("acme", "bolt"):
         rig.push(f"{name}~added")
-        rig.store.apply_changes([Change([Put(tags.TAG, name, encode([[f"{name}~added"]]),
-                                             tags.all_lists(rig.store, f"customer:{name}")[-1])])])
+        rig.store.apply_changes(
+            [
+                Change(
+                    [
+                        Put(
+                            tags.TAG,
+                            name,
+                            encode([[f"{name}~added"]]),
+                            tags.all_lists(rig.store, f"customer:{name}")[-1],
+                        )
+                    ]
+                )
+            ]
+        )
     erase(engine, TAG)
     assert [job.id for job in rig.store.jobs(None, None, 9)] == ["bolt~added"]

@@ -77,9 +77,14 @@ def erase(engine, customer=ACME):
 # Purge
 
 
-@pytest.mark.parametrize("delete", [lambda store: execute(store, PurgeTenant("q", "acme")),
-                                    lambda store: inbox.clear(store, inbox.inbox_id_of_key("rows:acme"))],
-                         ids=["purge", "clear"])
+@pytest.mark.parametrize(
+    "delete",
+    [
+        lambda store: execute(store, PurgeTenant("q", "acme")),
+        lambda store: inbox.clear(store, inbox.inbox_id_of_key("rows:acme")),
+    ],
+    ids=["purge", "clear"],
+)
 def test_other_tenants_reader_gets_its_message(engine, delete):
     readers = [engine.queue.post(read.bind(name), 1) for name in ("acme", "bolt")]
     engine.work()
@@ -132,9 +137,11 @@ def test_served_queue_stays_beside_an_unused_one(engine, rig):
     assert (drop_if_unused(rig.store, "q"), drop_if_unused(rig.store, "old")) == (False, True)
 
 
-@pytest.mark.parametrize("delete", [lambda store: inbox.purge(store, "q", None),
-                                    lambda store: inbox.clear(store, inbox.inbox_id_of_key("endless"))],
-                         ids=["purge", "clear"])
+@pytest.mark.parametrize(
+    "delete",
+    [lambda store: inbox.purge(store, "q", None), lambda store: inbox.clear(store, inbox.inbox_id_of_key("endless"))],
+    ids=["purge", "clear"],
+)
 def test_running_reader_continues_as_new_after_its_messages_are_deleted(engine, delete):
     engine.queue.post(endless.bind(), 1)
     engine.lead()
@@ -198,9 +205,12 @@ def test_deposed_leader_deletes_nothing(engine, rig):
     rig.clock.advance(DAY_S)
     rig.depose()
     before = entries(rig.store)
-    for task in (lambda: expire_states(rig.store, epoch, settings, (), rig.store.store_now_ms()),
-                 lambda: large_results.prune_due(rig.store, epoch), lambda: approvals.sweep(rig.store, epoch, 0),
-                 lambda: drop_unused(rig.store, epoch)):
+    for task in (
+        lambda: expire_states(rig.store, epoch, settings, (), rig.store.store_now_ms()),
+        lambda: large_results.prune_due(rig.store, epoch),
+        lambda: approvals.sweep(rig.store, epoch, 0),
+        lambda: drop_unused(rig.store, epoch),
+    ):
         with pytest.raises(StaleEpoch):
             task()
     assert entries(rig.store) == before
@@ -210,8 +220,10 @@ def test_stream_outlasts_an_expired_large_result(engine, rig):
     job_id = engine.queue.push(report.bind(), result_ttl=60)
     engine.work()
     record = rig.store.job(job_id)
-    assert [bool(large_results.result_stays_ms(record._replace(state=state), 0))
-            for state in (JobState.READY, JobState.RUNNING, JobState.FAILED)] == [True, True, False]
+    assert [
+        bool(large_results.result_stays_ms(record._replace(state=state), 0))
+        for state in (JobState.READY, JobState.RUNNING, JobState.FAILED)
+    ] == [True, True, False]
     rig.clock.advance(DAY_S)
     assert large_results.prune_due(rig.store, rig.epoch).removed
     assert "begun" in repr(list(engine.queue.stream(job_id)))
@@ -248,8 +260,9 @@ def test_job_without_arguments_goes_by_the_index_unless_that_is_ambiguous(engine
     own, trimmed, whole = (engine.queue.push(tagged.bind(name)) for name in ("acme", other, other))
     engine.work()
     every = search._all_jobs
-    monkeypatch.setattr(search, "_all_jobs", lambda store: (
-        job if job.id == whole else job._replace(body=b"") for job in every(store)))
+    monkeypatch.setattr(
+        search, "_all_jobs", lambda store: (job if job.id == whole else job._replace(body=b"") for job in every(store))
+    )
     doubtful = {own, trimmed} if other == "ACME" else set()
     assert set(erase(engine, TAG).shared_jobs) == doubtful
     assert {job.id for job in engine.queue.jobs()} == {trimmed, whole} | doubtful
@@ -284,8 +297,9 @@ def test_erasure_reads_all_pages(engine, monkeypatch):
 
 def test_others_unique_keys_stops_limits_and_requests_stay(engine, rig):
     def welcome(name):
-        return engine.queue.push(echo.bind(""), tenant=name, limit=f"api:{name}:eu",
-                                 unique=callboard.Unique(f"welcome:{name}", period=DAY_S))
+        return engine.queue.push(
+            echo.bind(""), tenant=name, limit=f"api:{name}:eu", unique=callboard.Unique(f"welcome:{name}", period=DAY_S)
+        )
 
     ids = [welcome(name) for name in ("acme", "bolt")]
     engine.work()
@@ -307,8 +321,11 @@ def test_state_stays_while_anothers_job_waits_for_its_key(engine):
     assert (erase(engine).shared_keys, engine.queue.state("cart:acme")) == (("cart:acme",), {"a": True})
 
 
-@pytest.mark.parametrize("record", [Drop(STATE, "cart:acme" + SUFFIX), Put(STATE, "cart:acme" + SUFFIX, b"?", OWNERS)],
-                         ids=["missing", "damaged"])
+@pytest.mark.parametrize(
+    "record",
+    [Drop(STATE, "cart:acme" + SUFFIX), Put(STATE, "cart:acme" + SUFFIX, b"?", OWNERS)],
+    ids=["missing", "damaged"],
+)
 def test_state_of_unknown_owners_stays_and_is_listed(engine, rig, record):
     engine.queue.push(save.bind("a"), serial="cart:acme", tenant="bolt")
     engine.work()

@@ -84,8 +84,10 @@ def check_a_planned_death_costs_nothing(rig: Rig, how: str = "the leader") -> No
         seen = rig.record("a")
         assert (seen.state, seen.attempts, seen.losses, seen.doubts) == (JobState.READY, 0, 0, 0)
     last = rig.record("a").history[-1]
-    assert (last.end, decode_error(last.error).message) == (Event.RELEASE.value,
-                                                            "node n3 stopped before the job was done")
+    assert (last.end, decode_error(last.error).message) == (
+        Event.RELEASE.value,
+        "node n3 stopped before the job was done",
+    )
 
 
 @pytest.mark.parametrize("how", ["the leader", "itself"])

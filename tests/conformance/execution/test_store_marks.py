@@ -136,9 +136,12 @@ def test_a_mark_of_what_never_was_is_refused(rig: Rig):
     rig.push("a")
     session, other = rig.node("n1"), rig.node("n2")
     taken = held(rig.get_one(session))
-    for wrong in (taken._replace(token=Token(taken.token.epoch, taken.token.seq + 1)),
-                  taken._replace(token=Token(taken.token.epoch + 1, taken.token.seq)),
-                  taken._replace(id="b"), taken._replace(ref=taken.ref + 1_000)):
+    for wrong in (
+        taken._replace(token=Token(taken.token.epoch, taken.token.seq + 1)),
+        taken._replace(token=Token(taken.token.epoch + 1, taken.token.seq)),
+        taken._replace(id="b"),
+        taken._replace(ref=taken.ref + 1_000),
+    ):
         assert rig.store.mark_started(session, [wrong]) == (wrong,)
     assert rig.store.mark_started(other, [taken]) == (taken,), "it is not that session's"
     assert rig.record("a").started_ms is None
@@ -206,10 +209,15 @@ def check_what_never_began_is_not_charged(rig: Rig, how: str) -> None:
     rig.assign(session)
     mark(rig, session, begun)
     assert release(rig, session, how) == Released(handed_back=1, lost=1, doubted=1)
-    reported = {name: (rig.state(name), rig.record(name).attempts, rig.record(name).losses, rig.record(name).doubts)
-                for name in ("begun", "taken", "assigned")}
-    assert reported == {"begun": (JobState.READY, 0, 1, 0), "taken": (JobState.READY, 0, 0, 1),
-                        "assigned": (JobState.READY, 0, 0, 0)}
+    reported = {
+        name: (rig.state(name), rig.record(name).attempts, rig.record(name).losses, rig.record(name).doubts)
+        for name in ("begun", "taken", "assigned")
+    }
+    assert reported == {
+        "begun": (JobState.READY, 0, 1, 0),
+        "taken": (JobState.READY, 0, 0, 1),
+        "assigned": (JobState.READY, 0, 0, 0),
+    }
 
 
 @HOW

@@ -47,8 +47,12 @@ def test_unstarted_at_most_once_job_is_released(rig: Rig, how: str):
         assert (rig.state("a"), rig.record("a").doubts) == (JobState.READY, 0), "it is careful anyway"
 
 
-ENDS = {OutcomeKind.RETRY: (1, 0, "ValueError"), OutcomeKind.SNOOZED: (1, 0, "Snooze"),
-        OutcomeKind.LOST: (0, 1, "NodeLost"), OutcomeKind.FAILED: (1, 0, "ValueError")}
+ENDS = {
+    OutcomeKind.RETRY: (1, 0, "ValueError"),
+    OutcomeKind.SNOOZED: (1, 0, "Snooze"),
+    OutcomeKind.LOST: (0, 1, "NodeLost"),
+    OutcomeKind.FAILED: (1, 0, "ValueError"),
+}
 
 
 def check_once_does_not_run_again(rig: Rig, kind: OutcomeKind) -> None:

@@ -86,8 +86,7 @@ def check_a_stale_report_is_dropped(rig: Rig) -> None:
     assert rig.record("a").progress is None, "it waits"
     second = rig.run_one(new)
     report(rig, new, second, 0.1)
-    for wrong in (held(first), held(second)._replace(token=Token(9, second.token.seq)),
-                  held(second)._replace(id="b")):
+    for wrong in (held(first), held(second)._replace(token=Token(9, second.token.seq)), held(second)._replace(id="b")):
         report(rig, new, wrong, 0.9)
     seen = rig.record("a").progress
     assert seen is not None
@@ -124,7 +123,9 @@ def test_last_progress_can_come_with_the_outcome(rig: Rig, kind: OutcomeKind):
     assert rig.finish(session, two, kind, error=BOOM, progress=(None, "")).applied == 1
     report(rig, session, one, 0.6, "late")
     assert [(seen.fraction, seen.message) for name in "ab" if (seen := rig.record(name).progress)] == [
-        (1.0, "all"), (None, "")]
+        (1.0, "all"),
+        (None, ""),
+    ]
     assert rig.finish(session, one._replace(token=Token(9, 9)), progress=(0.1, "stale")).applied == 0
     seen = rig.record("a").progress
     assert seen is not None

@@ -44,7 +44,9 @@ def test_a_job_may_want_none_kept(rig: Rig):
 def test_node_learns_which_results_are_kept(rig: Rig):
     """Others need not be encoded and sent."""
     assert [complete(rig, name, result_ttl_s=ttl_s)[1].keeps_result for name, ttl_s in (("a", 0.0), ("b", 0.5))] == [
-        False, True]
+        False,
+        True,
+    ]
 
 
 def test_none_is_a_result_too(rig: Rig):
@@ -140,8 +142,10 @@ def test_a_batch_keeps_each_jobs_own(rig: Rig):
     rig.push("a", "b", "c")
     session = rig.node()
     runs = rig.run(session, 3)
-    outcomes = [Outcome(held(one), OutcomeKind.COMPLETED, result=result)
-                for one, result in zip(runs, (b"1", None, b"3"), strict=True)]
+    outcomes = [
+        Outcome(held(one), OutcomeKind.COMPLETED, result=result)
+        for one, result in zip(runs, (b"1", None, b"3"), strict=True)
+    ]
     assert rig.store.finish(session, [*outcomes, outcomes[0]._replace(result=b"again")]) == FinishReceipt(4, ())
     assert [kept(rig, one.id)[0] for one in runs] == [b"1", None, b"3"]
 

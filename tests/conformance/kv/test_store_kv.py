@@ -52,8 +52,16 @@ def test_entry_round_trips_and_kinds_are_separate(rig):
     odd = "ü 😀 '\"\\ ? %s; :in:"
     applied = write(rig, Put("a", odd, b"\x00\xff", odd, -7), Put("b", odd, b""), Put("a", odd.upper(), b"other"))
     assert applied.done == (True,)
-    found = rig.another().read_entries([ByIds("a", [odd, odd, "none"]), ByIds("b", [odd]), ByIds("c", [odd]),
-                                        ByIds("a", []), InList("a", odd), InList("a", odd)])
+    found = rig.another().read_entries(
+        [
+            ByIds("a", [odd, odd, "none"]),
+            ByIds("b", [odd]),
+            ByIds("c", [odd]),
+            ByIds("a", []),
+            InList("a", odd),
+            InList("a", odd),
+        ]
+    )
     one = KvEntry(odd, applied.version, odd, -7, b"\x00\xff")
     assert found.entries == ((one,), (KvEntry(odd, applied.version, "", 0, b""),), (), (), (one,), (one,))
     assert found.now_ms == applied.now_ms == rig.store.store_now_ms()
@@ -62,16 +70,24 @@ def test_entry_round_trips_and_kinds_are_separate(rig):
 def test_the_longest_names_and_large_data_fit(rig):
     put = Put("k" * 32, "😀" * ID_MAX, bytes(range(256)) * 4_200, "😀" * LIST_NAME_MAX, 1 << 51)
     version = write(rig, put).version
-    assert read(rig,
-                InList(put.kind, put.list_name)) == (KvEntry(put.id, version, put.list_name, put.position, put.data),)
+    assert read(rig, InList(put.kind, put.list_name)) == (
+        KvEntry(put.id, version, put.list_name, put.position, put.data),
+    )
 
 
-@pytest.mark.parametrize("change", [
-    Change([Put("", "x", b"")]), Change([Put("a:b", "x", b"")]), Change([Put("a", "x" * (ID_MAX + 1), b"")]),
-    Change([Put("a", "x", b"", "x" * (LIST_NAME_MAX + 1))]), Change([Put("a", "x", b"", position=1 << 53)]),
-    Change([Put("a", "x", AckChanges(1))]), Change(moves=[Move("x", Event.COMPLETE)]),
-    Change(moves=[Move("x", Event.CANCEL)], jobs=[job("y")]),
-])
+@pytest.mark.parametrize(
+    "change",
+    [
+        Change([Put("", "x", b"")]),
+        Change([Put("a:b", "x", b"")]),
+        Change([Put("a", "x" * (ID_MAX + 1), b"")]),
+        Change([Put("a", "x", b"", "x" * (LIST_NAME_MAX + 1))]),
+        Change([Put("a", "x", b"", position=1 << 53)]),
+        Change([Put("a", "x", AckChanges(1))]),
+        Change(moves=[Move("x", Event.COMPLETE)]),
+        Change(moves=[Move("x", Event.CANCEL)], jobs=[job("y")]),
+    ],
+)
 def test_change_beyond_the_bounds_is_refused_and_writes_nothing(rig, change):
     with pytest.raises(InvalidArgument):
         rig.store.apply_changes([Change([Put("a", "fine", b"")]), change])
@@ -79,8 +95,11 @@ def test_change_beyond_the_bounds_is_refused_and_writes_nothing(rig, change):
 
 
 def test_a_list_is_read_by_position_and_then_by_id(rig):
-    write(rig, *(Put("a", name, b"", "l", place) for name, place in {"z": -1, "b": 5, "a": 5, "B": 5, "c": 9}.items()),
-          Put("a", "elsewhere", b"", "lines", 0))
+    write(
+        rig,
+        *(Put("a", name, b"", "l", place) for name, place in {"z": -1, "b": 5, "a": 5, "B": 5, "c": 9}.items()),
+        Put("a", "elsewhere", b"", "lines", 0),
+    )
     assert names(rig, InList("a", "l")) == ["z", "B", "a", "b", "c"]
     assert names(rig, InList("a", "l", 2)) == ["z", "B"]
     assert names(rig, InList("a", "l", first=5, last=5)) == ["B", "a", "b"]
@@ -93,13 +112,16 @@ def test_moved_entry_keeps_its_data_and_leaves_its_list(rig):
     assert read(rig, InList("a", "second")) == (KvEntry("x", version, "second", 2, b"data"),)
     assert rig.store.read_entries([InList("a", "first")], lengths_of="a")[1:4] == (((),), (), {"second": 1})
     write(rig, Drop("a", "x"), Drop("a", "none"))
-    assert rig.store.read_entries([ByIds("a", ["x"]), InList("a", "second")], lengths_of="a")[1:4] == (
-        ((), ()), (), {})
+    assert rig.store.read_entries([ByIds("a", ["x"]), InList("a", "second")], lengths_of="a")[1:4] == (((), ()), (), {})
 
 
 def test_later_write_of_an_entry_wins(rig):
-    rig.store.apply_changes([Change([Put("a", "x", b"1", "one"), Put("a", "y", b"1"), Drop("a", "z")]),
-                             Change([Put("a", "x", b"2", "two"), Drop("a", "y"), Put("a", "z", b"3", "two")])])
+    rig.store.apply_changes(
+        [
+            Change([Put("a", "x", b"1", "one"), Put("a", "y", b"1"), Drop("a", "z")]),
+            Change([Put("a", "x", b"2", "two"), Drop("a", "y"), Put("a", "z", b"3", "two")]),
+        ]
+    )
     found = rig.store.read_entries([InList("a", "two")], lengths_of="a")
     assert ([entry.data for entry in found.entries[0]], found.lengths) == ([b"2", b"3"], {"two": 2})
 
@@ -117,12 +139,18 @@ def test_positions_count_from_the_stores_time_and_come_due(rig):
 def test_a_change_is_carried_out_whole_or_not_at_all_and_others_go_on(rig):
     version = write(rig, Put("a", "x", b"1")).version
     rig.push("j")
-    stale = Change([Put("a", "x", b"2"), Put("b", "y", b"2")],
-                   [Expect("b", "y", ABSENT), Expect("a", "x", version + 1)],
-                   moves=[Move("j", Event.CANCEL)], feed_items=[("~", S.RUNNING, None)])
+    stale = Change(
+        [Put("a", "x", b"2"), Put("b", "y", b"2")],
+        [Expect("b", "y", ABSENT), Expect("a", "x", version + 1)],
+        moves=[Move("j", Event.CANCEL)],
+        feed_items=[("~", S.RUNNING, None)],
+    )
     right = Change([Put("b", "z", b"3")], [Expect("a", "x", version), Expect("b", "z", ABSENT)])
     assert rig.store.apply_changes([stale, right, Change(expects=[Expect("a", "x", ABSENT)])]).done == (
-        False, True, False)
+        False,
+        True,
+        False,
+    )
     assert (read(rig, InList("a"))[0].data, names(rig, InList("b"))) == (b"1", ["z"])
     assert (rig.state("j"), read_feed(rig)) == (S.READY, ())
 
@@ -140,8 +168,9 @@ def test_one_of_several_writers_of_a_version_wins(rig, there):
 
     def race(number, name, version):
         barrier.wait()
-        change = Change([Put("a", name, b"%d" % number), Put("won", f"{name} {number}", b"")],
-                        [Expect("a", name, version)])
+        change = Change(
+            [Put("a", name, b"%d" % number), Put("won", f"{name} {number}", b"")], [Expect("a", name, version)]
+        )
         return stores[number].apply_changes([change]).done[0]
 
     with ThreadPoolExecutor(4) as pool:
@@ -194,20 +223,41 @@ def test_moves_follow_the_lifecycle_and_leave_alone_what_runs(rig):
     rig.run(session, 2)
     rig.push("ready")
     rig.push("begins", "later", "fails", waits=True)
-    applied = rig.store.apply_changes([Change(moves=[
-        Move("runs", Event.CANCEL), Move("stops", Event.CANCEL, stops=True), Move("ready", Event.BEGIN),
-        Move("none", Event.CANCEL), Move("begins", Event.BEGIN), Move("begins", Event.CANCEL),
-        Move("later", Event.BEGIN, 60.0), Move("fails", Event.GIVE_UP, error=BOOM)])], rig.epoch)
+    applied = rig.store.apply_changes(
+        [
+            Change(
+                moves=[
+                    Move("runs", Event.CANCEL),
+                    Move("stops", Event.CANCEL, stops=True),
+                    Move("ready", Event.BEGIN),
+                    Move("none", Event.CANCEL),
+                    Move("begins", Event.BEGIN),
+                    Move("begins", Event.CANCEL),
+                    Move("later", Event.BEGIN, 60.0),
+                    Move("fails", Event.GIVE_UP, error=BOOM),
+                ]
+            )
+        ],
+        rig.epoch,
+    )
     assert (applied.done, applied.ready) == ((True,), 1)
     assert [rig.state(one) for one in ("runs", "stops", "ready", "begins", "later", "fails")] == [
-        S.RUNNING, S.RUNNING, S.READY, S.READY, S.DELAYED, S.FAILED]
+        S.RUNNING,
+        S.RUNNING,
+        S.READY,
+        S.READY,
+        S.DELAYED,
+        S.FAILED,
+    ]
     assert (ids(rig.store.beat(session, pools("q")).cancels), rig.error_kind("fails")) == (["stops"], "ValueError")
 
 
 def test_a_move_that_is_needed_and_cannot_happen_takes_its_change_along(rig):
     rig.push("ready")
-    changes = [Change([Put("a", name, b"")], moves=[Move(name, event, needed=True)])
-               for name, event in (("ready", Event.BEGIN), ("none", Event.CANCEL))]
+    changes = [
+        Change([Put("a", name, b"")], moves=[Move(name, event, needed=True)])
+        for name, event in (("ready", Event.BEGIN), ("none", Event.CANCEL))
+    ]
     assert (rig.store.apply_changes(changes).done, names(rig, InList("a"))) == ((False, False), [])
 
 
@@ -222,8 +272,12 @@ def test_restarted_job_leaves_its_key_to_the_current_holder(rig):
 
 def test_jobs_are_pushed_with_their_change_and_where_they_do_not_fit_nothing_is_done(rig):
     rig = rig.fresh(max_jobs=2)
-    done = rig.store.apply_changes([Change([Put("a", "x", b"")], jobs=[job("one")]),
-                                    Change(expects=[Expect("a", "x", 1 << 40)], jobs=[job("never")])]).done
+    done = rig.store.apply_changes(
+        [
+            Change([Put("a", "x", b"")], jobs=[job("one")]),
+            Change(expects=[Expect("a", "x", 1 << 40)], jobs=[job("never")]),
+        ]
+    ).done
     assert (done, rig.state("one"), rig.state("never")) == ((True, False), S.READY, None)
     with pytest.raises(QueueFull):
         write(rig, Drop("a", "x"), jobs=[job("two"), job("three")])
@@ -260,8 +314,16 @@ def test_applied_change_notifies(rig):
 def test_scan_pages_through_all_lists_of_a_kind_and_takes_a_prefix_literally(rig):
     odd = ["a*", "a*b", "a[1]", "a\\", "a%", "A1", "ä"]
     ids = [*odd, *(f"a{n}" for n in range(60))]
-    rig.store.apply_changes([Change([Put("other", "a1", b""), *(
-        Put("kind", one, bytes(100), "x" * (n % 3), n % 2 - 1) for n, one in enumerate(ids))])])
+    rig.store.apply_changes(
+        [
+            Change(
+                [
+                    Put("other", "a1", b""),
+                    *(Put("kind", one, bytes(100), "x" * (n % 3), n % 2 - 1) for n, one in enumerate(ids)),
+                ]
+            )
+        ]
+    )
     for prefix in ("", "a", "a1", "b", *odd):
         pages = list(scan(rig.store, "kind", 7, prefix))
         assert {one.id for page in pages for one in page} == {one for one in ids if one.startswith(prefix)}

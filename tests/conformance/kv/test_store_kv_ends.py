@@ -25,8 +25,16 @@ from callboard.core.messages import AskStatus, NodeStatus, PurgeQueue
 from callboard.core.scheduling import debounce
 
 ENDING = {name for name, kind in KINDS.items() if kind.end in (End.WITH_JOB, End.AFTER_USE, End.AGE)}
-NOT_WRITTEN_HERE = {"celery_result", "celery_chord", "celery_revoked",
-                    "migration", "expires", "state_age", "replacing", "refused"}
+NOT_WRITTEN_HERE = {
+    "celery_result",
+    "celery_chord",
+    "celery_revoked",
+    "migration",
+    "expires",
+    "state_age",
+    "replacing",
+    "refused",
+}
 """Only Celery, a migration, some stores, and a setting of retention write these. A push deletes its own request.
 
 `test_store_refusals.py` has the ends of a refusal.

@@ -21,7 +21,8 @@ def read(rig: Rig, kept: CachedSessions) -> CachedSessions:
         now = merge(CachedSessions(), rig.store.survey(rig.epoch, 10, 0))
     assert now is not None
     assert [view._replace(counter=0) for view in now.views.values()] == [
-        view._replace(counter=0) for view in rig.store.sessions()]
+        view._replace(counter=0) for view in rig.store.sessions()
+    ]
     return now
 
 

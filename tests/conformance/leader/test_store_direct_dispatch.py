@@ -62,7 +62,13 @@ def check_single_job_runs_at_once(rig: Rig):
         seen = rig.record("a")
         assert (seen.state, seen.node, seen.token) == (RUNNING, "n1", given.token)
         assert (given.id, given.queue, given.name, given.body, given.attempt, given.careful) == (
-            "a", "q", "app.work", job("a").body, 1, True)
+            "a",
+            "q",
+            "app.work",
+            job("a").body,
+            1,
+            True,
+        )
         assert seen.assigned_ms == seen.taken_ms == seen.pushed_ms
         assert seen.started_ms is None
         assert given.expires_ms == seen.expires_ms
@@ -86,8 +92,17 @@ def test_another_program_s_job_comes_as_whole(rig: Rig):
     session = rig.node()
     with dispatches(rig, session) as dispatched:
         leave(rig, session)
-        new = job("a: ü\n1", unique="k", timeout_s=0.1, max_attempts=3, backoff=Backoff(1.5, 2.0, 60.0, 0.1),
-                  at_most_once=True, has_failed_hook=True, result_ttl_s=0.0, priority=3)
+        new = job(
+            "a: ü\n1",
+            unique="k",
+            timeout_s=0.1,
+            max_attempts=3,
+            backoff=Backoff(1.5, 2.0, 60.0, 0.1),
+            at_most_once=True,
+            has_failed_hook=True,
+            result_ttl_s=0.0,
+            priority=3,
+        )
         object.__setattr__(new, "body", bytes(range(256)) * (BODY_MAX_BYTES // 256 - 1))
         assert not rig.another().push([new]).notified
         given = dispatched.get(timeout=WAIT_S)
@@ -180,8 +195,10 @@ def silence(rig: Rig, _session) -> None:
     rig.clock.advance(2.5)
 
 
-ENDS = {ending.__name__: ending for ending in (
-    end, depose, depose_and_wait, ring, wait_without, pause, drain, other_pools, no_room, silence)}
+ENDS = {
+    ending.__name__: ending
+    for ending in (end, depose, depose_and_wait, ring, wait_without, pause, drain, other_pools, no_room, silence)
+}
 
 
 def check_it_ends(rig: Rig, how: str):
@@ -299,9 +316,14 @@ def test_write_of_a_parent_dispatches_its_child_and_marks_its_own_start(rig: Rig
     assert rig.record("p").started_ms is not None
 
 
-@pytest.mark.parametrize(("steps", "states"), [
-    ([step("a"), step("b")], [READY, READY]), ([step("a"), step("b", "a")], [READY, JobState.WAITING]),
-    ([step("none", jobs=0), step("a", "none")], [JobState.WAITING])])
+@pytest.mark.parametrize(
+    ("steps", "states"),
+    [
+        ([step("a"), step("b")], [READY, READY]),
+        ([step("a"), step("b", "a")], [READY, JobState.WAITING]),
+        ([step("none", jobs=0), step("a", "none")], [JobState.WAITING]),
+    ],
+)
 def test_other_workflows_go_the_usual_way(rig: Rig, steps, states):
     session, jobs = rig.node(), jobs_of("f", *steps)
     with dispatches(rig, session):

@@ -46,28 +46,34 @@ def asks_no_leader(patch: pytest.MonkeyPatch) -> None:
 MUTANTS = {
     "an epoch that is over": (
         in_lua("direct_dispatch", "if epoch ~= tonumber(STORE[Store.epoch]) then return nil end", ""),
-        check_a_new_leaders_wait_revives_no_order),
+        check_a_new_leaders_wait_revives_no_order,
+    ),
     "a leader that was rung": (asks_no_leader, ends("ring")),
     "orders stay behind": (in_lua("assign", "if q.rule and not rule then", "if false then"), ends("wait_without")),
     "a paused queue": (in_lua("push_single", " and q[Queue.paused] ~= '1'", ""), ends("pause")),
     "a node that drains": (
         in_lua("direct_dispatch", "draining', s[Session.node]) == 1", "draining', s[Session.node]) == 2"),
-        ends("drain")),
+        ends("drain"),
+    ),
     "other pools": (in_lua("direct_dispatch", "    return false\n", "    return true\n"), ends("other_pools")),
     "no room": (in_lua("direct_dispatch", "math.min(most, found[Pool.capacity])", "most"), ends("no_room")),
     "a silent node": (in_lua("direct_dispatch", "silent >= SUSPECT *", "silent >= 100 *"), ends("silence")),
     "one that is ready is overtaken": (
         in_lua("direct_dispatch", ".. name) > 0 then", ".. name) > 2 then"),
-        direct.check_no_job_overtakes_one_that_is_ready),
+        direct.check_no_job_overtakes_one_that_is_ready,
+    ),
     "nobody hears it": (
         in_lua("direct_dispatch", "(tonumber(subscribers[NumSub.count]) or 0) < 1", "false"),
-        direct.check_non_subscriber_gets_nothing),
+        direct.check_non_subscriber_gets_nothing,
+    ),
     "the token is not kept": (
         in_lua("push_single", ", 'hand', to.field", ""),
-        direct.test_tokens_continue_after_direct_dispatch),
+        direct.test_tokens_continue_after_direct_dispatch,
+    ),
     "it stays in its queue": (
         in_lua("insert", "dispatch(ranges[1], data) else", "dispatch(ranges[1], data) end do"),
-        direct.check_single_job_runs_at_once),
+        direct.check_single_job_runs_at_once,
+    ),
 }
 
 

@@ -43,6 +43,7 @@ def check_a_new_leaders_wait_revives_no_order(rig: Rig) -> None:
 
 def in_sql(name: str, old: str, new: str) -> Callable[[str, Patch], None]:
     """The rule is left out of a statement."""
+
     def plant(kind: str, patch: Patch) -> None:
         edit(DIALECTS[kind](), f"dispatch.{name}", old, new, patch)
 
@@ -78,9 +79,13 @@ MUTANTS = {
     "no room": (room_for_all, ends("no_room")),
     "a silent node": (never_silent, ends("silence")),
     "one that is ready is overtaken": (
-        ready_jobs_are_passed_by, direct.check_no_job_overtakes_one_that_the_leader_left),
+        ready_jobs_are_passed_by,
+        direct.check_no_job_overtakes_one_that_the_leader_left,
+    ),
     "while one waits to run alone": (
-        in_sql("room", "AND q.paused = 0", "AND q.paused = 9"), direct.test_none_while_one_waits_to_run_alone),
+        in_sql("room", "AND q.paused = 0", "AND q.paused = 9"),
+        direct.test_none_while_one_waits_to_run_alone,
+    ),
 }
 
 

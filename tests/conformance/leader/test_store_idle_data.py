@@ -132,10 +132,12 @@ def test_ten_times_the_data_costs_at_most_half_as_many_statements_and_rows_more(
         add_units(cluster, units)
         cluster.work(DAY_S)
         for name, action in {
-            "takeover": partial(take_over, cluster, units[0]), "idle minute": cluster.idle_minute,
+            "takeover": partial(take_over, cluster, units[0]),
+            "idle minute": cluster.idle_minute,
             "cancel": lambda n=units[0]: (cluster.queue.cancel(f"chat-{n}"), cluster.work()),
             "new limit": lambda: (cluster.rig.store.set_key("api", KeyLimit(2)), cluster.work()),
-            "health": cluster.backlog, "purge": partial(cluster.purge, "other"),
+            "health": cluster.backlog,
+            "purge": partial(cluster.purge, "other"),
             "state list": lambda: list(all_states(cluster.rig.store, "account:7.")),
         }.items():
             counts.clear()

@@ -72,7 +72,11 @@ def test_retry_of_all_keeps_to_the_queue_and_the_instant(rig: Rig):
     fail(rig, "late")
     assert rig.store.retry_all_failed("q", until_ms=until_ms) == Retried(2, 0)
     assert [rig.state(name) for name in ("a", "b", "other", "late")] == [
-        JobState.READY, JobState.READY, JobState.FAILED, JobState.FAILED]
+        JobState.READY,
+        JobState.READY,
+        JobState.FAILED,
+        JobState.FAILED,
+    ]
     assert rig.store.forget_failed(None, until_ms=until_ms) == 1
     assert rig.state("late") is JobState.FAILED
     assert rig.store.retry_all_failed() == Retried(1, 0)
@@ -91,7 +95,9 @@ def test_many_are_retried_at_once_if_they_are_as_they_were(rig: Rig):
     assert rig.store.retry_these({**tokens, "b": None, "unknown": None}) == Retried(3, 4)
     states = {name: rig.state(name) for name in ("a", "b", "again", "first", "second")}
     assert sorted(name for name, state in states.items() if state is JobState.FAILED) in (
-        ["again", "first"], ["again", "second"])
+        ["again", "first"],
+        ["again", "second"],
+    )
     assert (rig.counts().ready, rig.counts().failed) == (3, 2)
     assert rig.store.retry_these({"a": tokens["a"]}) == Retried(0, 1)
 
@@ -130,7 +136,12 @@ def test_an_operator_removes_what_is_over_however_young(rig: Rig):
     assert rig.store.prune_finished(until_ms=until_ms, told=progress.append) == sum(progress) == MANY + 1
     assert max(progress) <= MANY // 2
     assert [rig.state(name) for name in (names[0], "cancelled", "waits", "failed", "late")] == [
-        None, None, JobState.READY, JobState.FAILED, JobState.CANCELLED]
+        None,
+        None,
+        JobState.READY,
+        JobState.FAILED,
+        JobState.CANCELLED,
+    ]
     assert rig.push(names[0]).new == 0, "its id is known"
     assert rig.store.prune_finished() == 1
     assert rig.store.prune_finished() == 0

@@ -20,15 +20,27 @@ def only_new_jobs(patch):
 
 
 MUTANTS = {
-    "a round ends the wait": (rounds.test_the_leader_still_waits_after_a_round, "redis",
-                              in_lua("assign", "then SET.waiting = nil end", "then end")),
-    "a round notifies its leader": (rounds.test_the_leader_still_waits_after_a_round, "redis",
-                                    in_lua("kv_write_moves", "then MADE_READY = {} end", "then end")),
+    "a round ends the wait": (
+        rounds.test_the_leader_still_waits_after_a_round,
+        "redis",
+        in_lua("assign", "then SET.waiting = nil end", "then end"),
+    ),
+    "a round notifies its leader": (
+        rounds.test_the_leader_still_waits_after_a_round,
+        "redis",
+        in_lua("kv_write_moves", "then MADE_READY = {} end", "then end"),
+    ),
     "admitted jobs go first": (rounds.test_an_admitted_job_overtakes_no_ready_one, "postgresql", only_new_jobs),
-    "a refused move is assigned": (partial(rounds.test_a_round_checks_what_any_assignment_does, obstacle="cancelled"),
-                                   "postgresql", only_new_jobs),
-    "any end waits": (partial(rounds.test_an_end_is_deferred_only_if_no_job_waits_for_its_key, ids="ab"), "memory",
-                      lambda patch: patch.setattr(Admission, "frees_nothing", lambda *_: True)),
+    "a refused move is assigned": (
+        partial(rounds.test_a_round_checks_what_any_assignment_does, obstacle="cancelled"),
+        "postgresql",
+        only_new_jobs,
+    ),
+    "any end waits": (
+        partial(rounds.test_an_end_is_deferred_only_if_no_job_waits_for_its_key, ids="ab"),
+        "memory",
+        lambda patch: patch.setattr(Admission, "frees_nothing", lambda *_: True),
+    ),
 }
 
 

@@ -59,12 +59,14 @@ def test_poll_reports_changed_cron_entries(rig: Rig):
         return ScheduleRow("e", cron, "UTC", "skip", 60.0, NewJob("e", "app.work", "q", b"\x80"), tick_ms, 1)
 
     seen = [poll(rig).entries]
-    for operation in (lambda: rig.store.put_schedule(entry("* * * * *", 1_000)),
-                      lambda: rig.store.put_schedule(entry("*/5 * * * *", 2_000)),
-                      lambda: rig.store.set_schedule_paused("e", paused=True),
-                      lambda: rig.store.set_schedule_paused("e", paused=False),
-                      lambda: rig.store.sync_schedules("shop", [entry("*/5 * * * *", 2_000)._replace(window_s=1.0)]),
-                      lambda: rig.store.remove_schedule("e")):
+    for operation in (
+        lambda: rig.store.put_schedule(entry("* * * * *", 1_000)),
+        lambda: rig.store.put_schedule(entry("*/5 * * * *", 2_000)),
+        lambda: rig.store.set_schedule_paused("e", paused=True),
+        lambda: rig.store.set_schedule_paused("e", paused=False),
+        lambda: rig.store.sync_schedules("shop", [entry("*/5 * * * *", 2_000)._replace(window_s=1.0)]),
+        lambda: rig.store.remove_schedule("e"),
+    ):
         assert poll(rig).entries == seen[-1]
         operation()
         seen.append(poll(rig).entries)

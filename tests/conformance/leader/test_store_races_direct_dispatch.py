@@ -45,8 +45,9 @@ def test_a_push_and_the_end_of_the_session(rounds):
         with dispatches(rig, session):
             leave(rig, session)
             epoch = rig.epoch
-            _, released = race(partial(rig.store.push, [job(f"a{number}")]),
-                               partial(other.end_session, epoch, session, "x"))
+            _, released = race(
+                partial(rig.store.push, [job(f"a{number}")]), partial(other.end_session, epoch, session, "x")
+            )
         assert released in (Released(0, 0), Released(0, 0, doubted=1))
         assert rig.state(f"a{number}") is JobState.READY, "nothing stays with a session that is over"
         rig.store.purge("q")

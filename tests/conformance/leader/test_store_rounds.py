@@ -22,8 +22,10 @@ from callboard.core.records import JobState as S
 def admitting(rig, session, jobs=20) -> Plan:
     """Plan to admit all jobs of the key, and to assign up to `jobs`."""
     steps = [AdmissionStep(row, ADMITTED) for row in rig.store.first_waiters(KEY + "k", 20)]
-    return Plan((Assignment(session, "q", "q", jobs),) if jobs else (),
-                changes=admission_changes(rig.store.read_admission(rig.epoch).version, [], steps, {}))
+    return Plan(
+        (Assignment(session, "q", "q", jobs),) if jobs else (),
+        changes=admission_changes(rig.store.read_admission(rig.epoch).version, [], steps, {}),
+    )
 
 
 @pytest.mark.parametrize("count", [1, 12])
@@ -68,8 +70,13 @@ def test_a_round_checks_what_any_assignment_does(rig, obstacle):
     session = rig.node()
     rig.store.push(limited("a", expires_s=5))
     plan = admitting(rig, session, int(obstacle != "unplanned"))
-    {"expired": lambda: rig.clock.advance(6), "paused": lambda: rig.store.set_paused("q", paused=True),
-     "ended": lambda: rig.end(session), "cancelled": lambda: rig.store.cancel("a"), "unplanned": list}[obstacle]()
+    {
+        "expired": lambda: rig.clock.advance(6),
+        "paused": lambda: rig.store.set_paused("q", paused=True),
+        "ended": lambda: rig.end(session),
+        "cancelled": lambda: rig.store.cancel("a"),
+        "unplanned": list,
+    }[obstacle]()
     receipt = rig.store.assign(rig.epoch, plan, session)
     assert (receipt.assigned, receipt.written.done[-1]) == ({}, True)
     assert rig.state("a") in {S.READY, S.CANCELLED}

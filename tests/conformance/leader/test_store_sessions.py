@@ -135,8 +135,12 @@ def test_an_order_for_all_nodes_replaces_those_for_single_ones(rig: Rig):
 
 def test_an_order_for_slots_holds_until_it_is_lifted(rig: Rig):
     session = rig.node("n1", "a")
-    everyone, one, other, another = (Desired("a", "*", 5), Desired("a", "n1", 3), Desired("a", "n2", 4),
-                                     Desired("ab", "*", 6))
+    everyone, one, other, another = (
+        Desired("a", "*", 5),
+        Desired("a", "n1", 3),
+        Desired("a", "n2", 4),
+        Desired("ab", "*", 6),
+    )
     for desired in (one, everyone, another, other, one):
         rig.store.set_desired(desired)
     assert rig.store.desired() == (everyone, another, other, one)

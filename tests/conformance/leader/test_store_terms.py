@@ -40,14 +40,18 @@ def test_the_same_leader_in_a_new_term_has_a_new_epoch(rig: Rig):
     assert second.owner == first.owner
 
 
-@pytest.mark.parametrize("late", [
-    claim(4, "boot-1"),
-    claim(4, "boot-2"),
-    claim(5, "boot-2"),
-    claim(6, "boot-2", cluster_id="c2"),
-    claim(6, "boot-2", backend="etcd"),
-    claim(5, "boot-1", cluster_id="c2"),
-], ids=["older", "older of another", "same number of another", "another cluster", "another backend", "copied cluster"])
+@pytest.mark.parametrize(
+    "late",
+    [
+        claim(4, "boot-1"),
+        claim(4, "boot-2"),
+        claim(5, "boot-2"),
+        claim(6, "boot-2", cluster_id="c2"),
+        claim(6, "boot-2", backend="etcd"),
+        claim(5, "boot-1", cluster_id="c2"),
+    ],
+    ids=["older", "older of another", "same number of another", "another cluster", "another backend", "copied cluster"],
+)
 def test_a_claim_is_refused(rig: Rig, late):
     epoch = rig.store.begin_term(claim(5, "boot-1"))
     before = rig.store.fence()
@@ -69,7 +73,8 @@ OPERATIONS: dict[str, Callable[[Rig, Epoch], object]] = {
     "survey": lambda rig, epoch: rig.store.survey(epoch, 10),
     "assign": lambda rig, epoch: rig.store.assign(epoch, Plan((Assignment(session_of(rig), "q", "q", 5),))),
     "assign to itself": lambda rig, epoch: rig.store.assign(
-        epoch, Plan((Assignment(session_of(rig), "q", "q", 5),)), session_of(rig)),
+        epoch, Plan((Assignment(session_of(rig), "q", "q", 5),)), session_of(rig)
+    ),
     "assign nothing": lambda rig, epoch: rig.store.assign(epoch, Plan()),
     "promote_due": lambda rig, epoch: rig.store.promote_due(epoch, 10),
     "end_session": lambda rig, epoch: rig.store.end_session(epoch, session_of(rig), "late"),

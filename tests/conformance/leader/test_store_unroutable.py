@@ -44,7 +44,8 @@ def check_nobody_else_is_given_it(rig: Rig) -> None:
     new = rig.node("new", known=(NAME,))
     assert rig.store.unroutable_jobs() == UnroutableJobs(
         (UnroutableGroup("q", NAME, UNROUTABLE_LIST, 1),),
-        {old: frozenset({digest("other")}), new: frozenset({digest(NAME)})})
+        {old: frozenset({digest("other")}), new: frozenset({digest(NAME)})},
+    )
     assert rig.reroute(new).assigned == {new: 1}
     assert rig.store.unroutable_jobs() == UnroutableJobs()
     (job,) = rig.take(new)
@@ -69,8 +70,11 @@ def check_unroutable_list_per_queue_and_name(rig: Rig) -> None:
     old = rig.node("old", "q", "r")
     rig.mark_unroutable(old, *rig.get(old, 3), *rig.get(old, 1, "r"))
     found = {(group.queue, group.name, group.list_name, group.jobs) for group in rig.store.unroutable_jobs().groups}
-    assert found == {("q", "one", unroutable_list("q", "one"), 2), ("q", "two", unroutable_list("q", "two"), 1),
-                     ("r", "one", unroutable_list("r", "one"), 1)}
+    assert found == {
+        ("q", "one", unroutable_list("q", "one"), 2),
+        ("q", "two", unroutable_list("q", "two"), 1),
+        ("r", "one", unroutable_list("r", "one"), 1),
+    }
     assert rig.reroute(old, 5, "q", "none").assigned == {}
     assert rig.reroute(old, 5, "q", "two").assigned == {old: 1}
     assert ids(rig.take(old)) == ["b"]
@@ -201,8 +205,9 @@ def test_rerouted_job_is_taken_by_its_own_node(rig: Rig):
     rig.push("b")
     notified = threading.Event()
     subscription = rig.store.listen(f"session-{session}", notified.set)
-    plan = Plan((Assignment(session, "q", "q", 1),),
-                reroutes=(RerouteAssignment(session, "q", "q", UNROUTABLE_LIST, 1),))
+    plan = Plan(
+        (Assignment(session, "q", "q", 1),), reroutes=(RerouteAssignment(session, "q", "q", UNROUTABLE_LIST, 1),)
+    )
     receipt = rig.store.assign(rig.epoch, plan, session)
     assert (receipt.assigned, ids(receipt.taken)) == ({session: 2}, ["b"])
     assert notified.wait(WAIT_S), "the node hears of it"
@@ -228,8 +233,10 @@ def test_a_job_that_was_not_opened_waits_for_who_has_its_key(rig: Rig):
     group = unroutable_list("q", NAME, needs)
     rig.store.finish(old, [Outcome(held(rig.get_one(old)), OutcomeKind.NOT_KNOWN, shelf=group)])
     new = rig.node("new", known=(NAME, needs))
-    assert rig.store.unroutable_jobs() == UnroutableJobs((UnroutableGroup("q", NAME, group, 1),), {
-        old: frozenset({digest(NAME), UNSEALED}), new: frozenset({digest(NAME), needs})})
+    assert rig.store.unroutable_jobs() == UnroutableJobs(
+        (UnroutableGroup("q", NAME, group, 1),),
+        {old: frozenset({digest(NAME), UNSEALED}), new: frozenset({digest(NAME), needs})},
+    )
     order = Plan(reroutes=(RerouteAssignment(new, "q", "q", group, 1),))
     assert rig.store.assign(rig.epoch, order).assigned == {new: 1}
     assert [job.attempt for job in rig.take(new)] == [1]
@@ -242,11 +249,19 @@ def test_sample_job_shows_what_the_arguments_need(rig: Rig):
     needs = {name: unroutable_list("q", NAME, mark_of(NAME, name)) for name in ("language", "other")}
     first, second, third = rig.get(old, 3)
     rig.mark_unroutable(old, third)
-    rig.store.finish(old, [Outcome(held(first), OutcomeKind.NOT_KNOWN, shelf=needs["language"]),
-                           Outcome(held(second), OutcomeKind.NOT_KNOWN, shelf=needs["other"])])
+    rig.store.finish(
+        old,
+        [
+            Outcome(held(first), OutcomeKind.NOT_KNOWN, shelf=needs["language"]),
+            Outcome(held(second), OutcomeKind.NOT_KNOWN, shelf=needs["other"]),
+        ],
+    )
     found = with_needs(rig.store, rig.store.unroutable_jobs(), rig.store.sessions())
     assert {group.list_name: group.need for group in found.groups} == {
-        UNROUTABLE_LIST: "", needs["language"]: "language", needs["other"]: ""}
+        UNROUTABLE_LIST: "",
+        needs["language"]: "language",
+        needs["other"]: "",
+    }
     assert [group.list_name for group in unknown(found, rig.store.sessions())] == sorted(needs.values())
     new = rig.node("new", known=(NAME, mark_of(NAME, "language")))
     order = Plan(reroutes=(RerouteAssignment(new, "q", "q", needs["language"], 5),))

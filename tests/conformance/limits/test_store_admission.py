@@ -112,13 +112,23 @@ def test_job_that_stops_waiting_leaves_its_wait_list(rig: Rig, leader: Leader, h
 
 
 def test_a_job_of_a_workflow_asks_when_its_step_begins(rig: Rig, leader: Leader):
-    steps = [StepPlan(name, after, always=False, many=False, delay_s=0.0, jobs=bytearray([At.WAITS]))
-             for name, after in (("one", ()), ("two", ("one",)))]
-    rig.store.push([NewJob("f", FLOW_NAME, "q", pack_body(steps), waits=True),
-                    *limited("f~one", "f~two", waits=True), *limited("x")])
+    steps = [
+        StepPlan(name, after, always=False, many=False, delay_s=0.0, jobs=bytearray([At.WAITS]))
+        for name, after in (("one", ()), ("two", ("one",)))
+    ]
+    rig.store.push(
+        [
+            NewJob("f", FLOW_NAME, "q", pack_body(steps), waits=True),
+            *limited("f~one", "f~two", waits=True),
+            *limited("x"),
+        ]
+    )
     leader.settle()
     assert {one: rig.state(one) for one in ("f~one", "f~two", "x")} == {
-        "f~one": S.WAITING, "f~two": S.WAITING, "x": S.READY}
+        "f~one": S.WAITING,
+        "f~two": S.WAITING,
+        "x": S.READY,
+    }
     session = rig.node()
     for job_id in ("x", "f~one", "f~two"):
         found = rig.run_one(session)
@@ -129,10 +139,18 @@ def test_a_job_of_a_workflow_asks_when_its_step_begins(rig: Rig, leader: Leader)
 
 
 def test_a_step_that_waits_for_its_key_again_after_a_retry_is_waited_for(rig: Rig, leader: Leader):
-    steps = [StepPlan(name, after, always=bool(after), many=False, delay_s=0.0, jobs=bytearray([At.WAITS]))
-             for name, after in (("one", ()), ("two", ()), ("tell", ("one", "two")))]
-    rig.store.push([NewJob("f", FLOW_NAME, "q", pack_body(steps), waits=True), *limited("f~one", waits=True),
-                    job("f~two", waits=True), job("f~tell", waits=True)])
+    steps = [
+        StepPlan(name, after, always=bool(after), many=False, delay_s=0.0, jobs=bytearray([At.WAITS]))
+        for name, after in (("one", ()), ("two", ()), ("tell", ("one", "two")))
+    ]
+    rig.store.push(
+        [
+            NewJob("f", FLOW_NAME, "q", pack_body(steps), waits=True),
+            *limited("f~one", waits=True),
+            job("f~two", waits=True),
+            job("f~tell", waits=True),
+        ]
+    )
     leader.settle()
     session = rig.node()
     for found in rig.run(session, 2):
@@ -144,7 +162,10 @@ def test_a_step_that_waits_for_its_key_again_after_a_retry_is_waited_for(rig: Ri
             rig.store.retry_failed("f~one", None)
     leader.settle()
     assert {one: rig.state(one) for one in ("x", "f~one", "f~tell")} == {
-        "x": S.READY, "f~one": S.WAITING, "f~tell": S.WAITING}
+        "x": S.READY,
+        "f~one": S.WAITING,
+        "f~tell": S.WAITING,
+    }
 
 
 def test_a_key_has_the_numbers_that_were_ordered(rig: Rig, leader: Leader):
@@ -154,7 +175,9 @@ def test_a_key_has_the_numbers_that_were_ordered(rig: Rig, leader: Leader):
     rig.store.set_key("all*", KeyLimit(None, 5, 60.0))
     assert leader.settle() == 1
     assert [row[:2] for row in rig.store.key_limits()] == [
-        ("all*", KeyLimit(None, 5, 60.0)), ("k", KeyLimit(running=2))]
+        ("all*", KeyLimit(None, 5, 60.0)),
+        ("k", KeyLimit(running=2)),
+    ]
     rig.store.set_key("k", None)
     assert [row.key for row in rig.store.key_limits() if row.limit] == ["all*"]
 
@@ -187,9 +210,9 @@ def test_key_throttle_holds_after_its_job_returns_the_key(rig: Rig, leader: Lead
 def step_of(rig: Rig, job_id: str, *step) -> AdmissionStep:
     """A step that is decided by where the job is now."""
     found = rig.record(job_id)
-    return AdmissionStep(LimitedRow(job_id, line_of(rig, job_id) or found.list_name, found.position,
-                                    limited("x")[0].key_spec),
-                         *step)
+    return AdmissionStep(
+        LimitedRow(job_id, line_of(rig, job_id) or found.list_name, found.position, limited("x")[0].key_spec), *step
+    )
 
 
 def advance(rig: Rig, *steps: AdmissionStep, spent=None):
@@ -201,9 +224,13 @@ def test_a_step_is_carried_out_once_and_only_on_what_it_was_decided_by(rig: Rig)
     feed = rig.store.read_feed(rig.epoch, 10).feed
     assert {(one.job_id, one.state) for one in feed} == {(LIMITED, S.WAITING)}
     assert sum(unpack_joined(one.data).jobs for one in feed) == 2
-    operation = rig.epoch, rig.store.read_admission(rig.epoch).version, [one.n
-                                                                         for one in feed], [
-                                                                             step_of(rig, "a", ADMITTED)], {}
+    operation = (
+        rig.epoch,
+        rig.store.read_admission(rig.epoch).version,
+        [one.n for one in feed],
+        [step_of(rig, "a", ADMITTED)],
+        {},
+    )
     assert rig.store.apply_admission(*operation) == ({"a"}, 1, rig.store.read_admission(rig.epoch).version)
     assert rig.store.apply_admission(*operation) == (frozenset(), 0, None)
     assert rig.store.read_feed(rig.epoch, 10).feed == ()
@@ -261,12 +288,24 @@ def test_a_leader_rests_once_the_wait_list_of_a_paused_queue_was_purged(rig: Rig
 
 
 def test_new_jobs_join_their_wait_list_at_once_and_share_a_feed_item(rig: Rig, leader: Leader):
-    rig.store.push([*limited(*"abc"), *limited("t", tenant="acme"), *limited("later", delay_s=30.0),
-                    *limited("first", keys=("k", "l"), priority=5)])
+    rig.store.push(
+        [
+            *limited(*"abc"),
+            *limited("t", tenant="acme"),
+            *limited("later", delay_s=30.0),
+            *limited("first", keys=("k", "l"), priority=5),
+        ]
+    )
     now_ms = rig.store.store_now_ms()
     lines = {one: line_of(rig, one) for one in ("a", "b", "c", "t", "later", "first")}
-    assert lines == {"a": f"{KEY}k", "b": f"{KEY}k", "c": f"{KEY}k", "t": f"{TENANT}q acme", "later": ADMIT_LATER,
-                     "first": f"{KEY}k"}
+    assert lines == {
+        "a": f"{KEY}k",
+        "b": f"{KEY}k",
+        "c": f"{KEY}k",
+        "t": f"{TENANT}q acme",
+        "later": ADMIT_LATER,
+        "first": f"{KEY}k",
+    }
     reported = [unpack_joined(one.data) for one in rig.store.read_feed(rig.epoch, 10).feed]
     assert sum(one.jobs for one in reported) == 6
     assert {one.wait_list for one in reported} == set(lines.values())
@@ -301,7 +340,11 @@ def test_a_paused_queue_holds_no_key_that_others_wait_for(rig: Rig, leader: Lead
     rig.succeed(session, rig.run_one(session))
     leader.settle()
     assert {one: line_of(rig, one) for one in ("p1", "p2", "p3", "b")} == {
-        "p1": f"{RESTS}paused", "p2": f"{RESTS}paused", "p3": f"{RESTS}paused", "b": ADMITTED}
+        "p1": f"{RESTS}paused",
+        "p2": f"{RESTS}paused",
+        "p3": f"{RESTS}paused",
+        "b": ADMITTED,
+    }
     rig.store.set_paused("paused", paused=False)
     rig.succeed(session, rig.run_one(session))
     rig.clock.advance(10)

@@ -22,8 +22,11 @@ KEY_SPEC = pack_key_spec(KeySpec("q", ("k",)))
 def seen(rig: Rig, side: str, names) -> tuple[object, ...]:
     """All that can be read of one side's jobs, without what tells the sides apart."""
     records = [rig.record(side + name)._replace(id=name, ref=0, token=None, history=(), unique=None) for name in names]
-    feed = [(one.job_id.replace(side, ""), one.state, one.data)
-            for one in rig.store.read_entries([], feed_max=1_000).feed if side in one.job_id]
+    feed = [
+        (one.job_id.replace(side, ""), one.state, one.data)
+        for one in rig.store.read_entries([], feed_max=1_000).feed
+        if side in one.job_id
+    ]
     return records, feed
 
 
@@ -34,17 +37,29 @@ def both(rig: Rig, names, operation) -> None:
 
 
 def push(rig: Rig, kinds) -> None:
-    rig.store.push([job(side + name, **{key: side if key == "unique" else value for key, value in options.items()})
-                    for side in ("bulk-", "lone-") for name, options in kinds.items()])
+    rig.store.push(
+        [
+            job(side + name, **{key: side if key == "unique" else value for key, value in options.items()})
+            for side in ("bulk-", "lone-")
+            for name, options in kinds.items()
+        ]
+    )
 
 
 def test_many_jobs_are_released_as_single_ones_are(rig: Rig):
     keyed = {"gate": KEY_SPEC}
-    kinds = {**{f"k{n}": {**keyed, "priority": n % 3} for n in range(USUAL)},
-             **{f"f~s{n}": {"waits": True} for n in range(USUAL)},
-             "f~keyed": {**keyed, "waits": True}, "f~later": {"waits": True}, "expires": {**keyed, "expires_s": 9.0},
-             "elsewhere": {"gate": pack_key_spec(KeySpec("q", ("other",)))}, "ready": {}, "back": keyed, "early": keyed,
-             "f~expires": {"waits": True, "expires_s": 9.0}}
+    kinds = {
+        **{f"k{n}": {**keyed, "priority": n % 3} for n in range(USUAL)},
+        **{f"f~s{n}": {"waits": True} for n in range(USUAL)},
+        "f~keyed": {**keyed, "waits": True},
+        "f~later": {"waits": True},
+        "expires": {**keyed, "expires_s": 9.0},
+        "elsewhere": {"gate": pack_key_spec(KeySpec("q", ("other",)))},
+        "ready": {},
+        "back": keyed,
+        "early": keyed,
+        "f~expires": {"waits": True, "expires_s": 9.0},
+    }
     push(rig, kinds)
     rig.clock.advance(5)
     pushed_ms = rig.record("bulk-early").pushed_ms
@@ -59,9 +74,9 @@ def test_many_jobs_are_released_as_single_ones_are(rig: Rig):
 
     def release(ids):
         # With an owner, Redis loads the job whole.
-        applied = rig.store.apply_changes([Change(moves=[move(job_id)], owner=job_id * (len(ids) == 1))
-                                           for job_id in ids],
-                                          rig.epoch)
+        applied = rig.store.apply_changes(
+            [Change(moves=[move(job_id)], owner=job_id * (len(ids) == 1)) for job_id in ids], rig.epoch
+        )
         assert applied.done == tuple(not job_id.endswith(("elsewhere", "ready")) for job_id in ids)
         return applied.ready
 
@@ -75,17 +90,23 @@ def test_many_jobs_are_released_as_single_ones_are(rig: Rig):
 
 @pytest.mark.parametrize("odd", ["awaited", "unique", "failed", "hook"])
 def test_many_jobs_complete_as_single_ones_do(rig: Rig, odd):
-    kinds = {**{f"k{n}": {"gate": KEY_SPEC} for n in range(USUAL)}, "f~step": {},
-             "f~keyed": {"gate": KEY_SPEC, "waits": True},
-             "no-result": {"gate": KEY_SPEC, "result_ttl_s": 0.0}, "retried": {}, "steps": {},
-             "odd": {"gate": KEY_SPEC, "has_failed_hook": odd == "hook", **({"unique": ""} if odd == "unique" else {})},
-             "last": {"gate": KEY_SPEC}}
+    kinds = {
+        **{f"k{n}": {"gate": KEY_SPEC} for n in range(USUAL)},
+        "f~step": {},
+        "f~keyed": {"gate": KEY_SPEC, "waits": True},
+        "no-result": {"gate": KEY_SPEC, "result_ttl_s": 0.0},
+        "retried": {},
+        "steps": {},
+        "odd": {"gate": KEY_SPEC, "has_failed_hook": odd == "hook", **({"unique": ""} if odd == "unique" else {})},
+        "last": {"gate": KEY_SPEC},
+    }
     push(rig, kinds)
     ids, session = [side + name for side in ("bulk-", "lone-") for name in kinds], rig.node(capacity=100)
     rig.store.apply_changes([Change(moves=[Move(job_id, Event.BEGIN) for job_id in ids if "f~keyed" in job_id])])
     rig.clock.advance(1)
     rig.store.apply_changes(
-        [Change(moves=[Move(job_id, Event.ADMIT, leaves=rig.record(job_id).list_name or "") for job_id in ids])])
+        [Change(moves=[Move(job_id, Event.ADMIT, leaves=rig.record(job_id).list_name or "") for job_id in ids])]
+    )
     running = {one.id: one for one in rig.run(session, len(ids))}
     for side in ("bulk-", "lone-"):
         assert rig.store.remember(f"{side}steps", running[f"{side}steps"].token, b"\x80")
@@ -128,5 +149,6 @@ def test_keyed_jobs_without_results_report_their_ends(rig: Rig):
     receipt = rig.store.finish(session, [*(Outcome(one.held, OutcomeKind.COMPLETED) for one in jobs[1:]), late])
     assert receipt.stale == (late.held,)
     assert [one.job_id for one in rig.store.read_entries([], feed_max=99).feed if one.state is JobState.COMPLETED] == [
-        f"~{one.id}" for one in jobs[1:]]
+        f"~{one.id}" for one in jobs[1:]
+    ]
     assert (rig.state(jobs[0].id), rig.counts().running) == (JobState.RUNNING, 1)

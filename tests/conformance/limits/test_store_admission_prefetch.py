@@ -41,8 +41,9 @@ def with_leave(rig: Rig) -> str:
 class Busy:
     """A key for two, whose jobs `a` and `b` were brief: `c` and `d` hold it on a node, where `e` and `f` wait."""
 
-    def __init__(self, rig: Rig, jobs: list[NewJob] | None = None, limit: KeyLimit | None = None,
-                 took_s: float = 0.1) -> None:
+    def __init__(
+        self, rig: Rig, jobs: list[NewJob] | None = None, limit: KeyLimit | None = None, took_s: float = 0.1
+    ) -> None:
         self.rig, self.leader, self.session = rig, Leader(rig), rig.node()
         rig.store.set_key("k", limit or KeyLimit(2))
         rig.store.push(jobs or patient(*NAMES))
@@ -236,11 +237,15 @@ def test_ineligible_key_gets_no_prefetched_jobs(rig: Rig, where: str):
     assert prefetched(rig) == ""
 
 
-@pytest.mark.parametrize("other", [
-    job("x", gate=pack_key_spec(KeySpec("q", ("k",)))),
-    job("x", gate=pack_key_spec(KeySpec("q", ("k",), Tenant("small")))),
-    *patient("x", keys=("a key", "k")),
-], ids=["in their line", "of a tenant", "with two keys"])
+@pytest.mark.parametrize(
+    "other",
+    [
+        job("x", gate=pack_key_spec(KeySpec("q", ("k",)))),
+        job("x", gate=pack_key_spec(KeySpec("q", ("k",), Tenant("small")))),
+        *patient("x", keys=("a key", "k")),
+    ],
+    ids=["in their line", "of a tenant", "with two keys"],
+)
 def test_job_that_cannot_be_prefetched_is_not_starved(rig: Rig, other: NewJob):
     many = [f"j{number:02}" for number in range(30)]
     busy = Busy(rig, [*patient(*many[:8]), other, *patient(*many[8:])])

@@ -36,8 +36,10 @@ class Cluster(Leader):
         self.scale(**slots)
 
     def scale(self, *, prefetch=0, **slots):
-        pools = [PoolReport(name, tuple(map(QueueShare, name.split("_"))), count, count + prefetch)
-                 for name, count in slots.items()]
+        pools = [
+            PoolReport(name, tuple(map(QueueShare, name.split("_"))), count, count + prefetch)
+            for name, count in slots.items()
+        ]
         self._queues = [share.queue for pool in pools for share in pool.queues]
         self.rig.store.report(self.session, pools)
 
@@ -59,8 +61,12 @@ class Cluster(Leader):
 
     def _assign(self):
         store = self.rig.store
-        decided, self._credits = plan(store.survey(self.rig.epoch, 100), self._credits, max_batch=100,
-                                      awaited=self.admission_control.queues_awaited)
+        decided, self._credits = plan(
+            store.survey(self.rig.epoch, 100),
+            self._credits,
+            max_batch=100,
+            awaited=self.admission_control.queues_awaited,
+        )
         store.assign(self.rig.epoch, decided)
         for taken in store.take(self.session, self._queues):
             self.running[taken.id] = taken
@@ -90,6 +96,7 @@ class Cluster(Leader):
 
 
 # Tenants
+
 
 def test_the_next_free_slot_goes_to_the_tenant_served_least(rig: Rig):
     cluster = Cluster(rig, q=3)
@@ -225,6 +232,7 @@ def test_tenants_keep_their_queues_share_of_a_pool(rig: Rig):
 
 
 # Keys
+
 
 @pytest.mark.parametrize("options", [{"key": "api"}, {"serial": "s"}, {"serial": "s", "key": "api"}], ids="-".join)
 def test_a_job_that_gets_its_key_ranks_by_its_push(rig: Rig, options):

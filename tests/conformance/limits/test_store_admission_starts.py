@@ -135,13 +135,25 @@ def test_tenants_take_turns_under_a_key(rig: Rig):
 
 def test_one_tenants_jobs_are_purged_wherever_they_wait(rig: Rig):
     leader, session = Leader(rig), rig.node()
-    rig.store.push([*limited("runs", "assigned", "ready", keys=(), tenant="acme"), *limited("k1", "k2", tenant="acme"),
-                    *limited("later", tenant="acme", delay_s=60.0)])
+    rig.store.push(
+        [
+            *limited("runs", "assigned", "ready", keys=(), tenant="acme"),
+            *limited("k1", "k2", tenant="acme"),
+            *limited("later", tenant="acme", delay_s=60.0),
+        ]
+    )
     leader.settle()
     rig.run_one(session)
     rig.assign(session)
-    rig.store.push([*limited("new", tenant="acme"), *limited("other", tenant="acme2"), *limited("nobody's"),
-                    job("plain"), job("elsewhere", "r", gate=limited("x", tenant="acme")[0].key_spec)])
+    rig.store.push(
+        [
+            *limited("new", tenant="acme"),
+            *limited("other", tenant="acme2"),
+            *limited("nobody's"),
+            job("plain"),
+            job("elsewhere", "r", gate=limited("x", tenant="acme")[0].key_spec),
+        ]
+    )
     reported = []
     assert rig.store.purge("q", reported.append, tenant="acme") == sum(reported) == 6
     assert rig.state("runs") is S.RUNNING

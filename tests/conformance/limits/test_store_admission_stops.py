@@ -33,8 +33,11 @@ def numbers(rig: Rig) -> dict[str, KeyLimit | None]:
 
 def as_the_version_before(patch: pytest.MonkeyPatch) -> None:
     """Its leader reads the first three fields of a key's numbers, and knows no stops."""
-    patch.setattr(kv, "keys_in", lambda limits, _spent, _stops: tuple(
-        KeyRow(entry.id, KeyLimit(*decode(entry.data)[:3])) for entry in limits))
+    patch.setattr(
+        kv,
+        "keys_in",
+        lambda limits, _spent, _stops: tuple(KeyRow(entry.id, KeyLimit(*decode(entry.data)[:3])) for entry in limits),
+    )
 
 
 def test_nothing_of_a_stopped_key_starts_until_its_time_whoever_leads(rig: Rig):

@@ -68,8 +68,9 @@ def test_sleeper_with_a_lost_feed_item_is_found_by_polling_and_can_be_woken(rig:
 def test_a_round_reads_all_its_wait_lists_in_one_request(rig: Rig, monkeypatch):
     rig.store.push([one for key in range(30) for one in limited(f"a{key}", f"b{key}", keys=(f"k{key}",))])
     reads, lines = [], rig.store.read_wait_lists
-    monkeypatch.setattr(rig.store, "read_wait_lists",
-                        lambda heads, **more: reads.append(len(heads)) or lines(heads, **more))
+    monkeypatch.setattr(
+        rig.store, "read_wait_lists", lambda heads, **more: reads.append(len(heads)) or lines(heads, **more)
+    )
     Leader(rig).settle()
     assert set(ready(rig)) == {f"a{key}" for key in range(30)}
     # A new leader first reads when a delayed job is due. An encrypting wrapper does not see that read.

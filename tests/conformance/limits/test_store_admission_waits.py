@@ -35,19 +35,31 @@ def test_each_key_has_its_count_its_reason_and_its_age(rig: Rig):
     assert held(rig) == []
     rig.store.set_key("shut", KeyLimit(0))
     began_ms = rig.store.store_now_ms()
-    rig.store.push([*calling("q", "stripe", 4), *calling("r", "stripe", 2), *calling("r", "shut", 3),
-                    *calling("r", "stripe", 7, delay_s=3_600.0),
-                    *(one for n in range(12) for one in calling("s", f"account:{n}", 2))])
+    rig.store.push(
+        [
+            *calling("q", "stripe", 4),
+            *calling("r", "stripe", 2),
+            *calling("r", "shut", 3),
+            *calling("r", "stripe", 7, delay_s=3_600.0),
+            *(one for n in range(12) for one in calling("s", f"account:{n}", 2)),
+        ]
+    )
     leader = Leader(rig)
     leader.settle()
     rig.clock.advance(300)
-    assert held(rig) == [("account:*", HoldReason.LIMIT, 12), ("stripe", HoldReason.LIMIT, 5),
-                         ("shut", HoldReason.SHUT, 3)]
+    assert held(rig) == [
+        ("account:*", HoldReason.LIMIT, 12),
+        ("stripe", HoldReason.LIMIT, 5),
+        ("shut", HoldReason.SHUT, 3),
+    ]
     stop(rig, "stripe")
     stop(rig, "account:*", for_s=9_000)
     leader.settle()
-    assert held(rig) == [("account:*", HoldReason.STOPPED, 24), ("stripe", HoldReason.STOPPED, 6),
-                         ("shut", HoldReason.SHUT, 3)]
+    assert held(rig) == [
+        ("account:*", HoldReason.STOPPED, 24),
+        ("stripe", HoldReason.STOPPED, 6),
+        ("shut", HoldReason.SHUT, 3),
+    ]
     assert all(began_ms <= one.since_ms < began_ms + 60_000 for one in key_uses(rig.store).views)
     assert read_keys(rig.store, ["account:3"]).why("account:3") is HoldReason.STOPPED
     assert [one[1:3] for one in one_key(rig.store, "stripe").callers] == [("q", 4), ("r", 2)]
@@ -67,8 +79,12 @@ def test_very_many_are_counted_by_the_leader_and_by_no_reader(rig: Rig, monkeypa
         monkeypatch.setattr(module, "WAITING_MAX", 20)
     rig.store.set_key("account:*", KeyLimit(0))
     stop(rig, "stripe")
-    rig.store.push([*(one for n in range(30) for one in calling("s", f"account:{n}", 1 + 2 * (n == 17))),
-                    *calling("q", "stripe", 25)])
+    rig.store.push(
+        [
+            *(one for n in range(30) for one in calling("s", f"account:{n}", 1 + 2 * (n == 17))),
+            *calling("q", "stripe", 25),
+        ]
+    )
     assert key_waits(rig.store).at_least
     leader = Leader(rig)
     leader.settle()
@@ -104,7 +120,11 @@ def test_leader_records_admitted_and_waiting_counts_each_minute(rig: Rig):
         rig.clock.advance(60)
         leader.settle()
     assert [step.keys for step in read_period(rig.store, HOUR).steps if step.keys][:2] == [
-        {"stripe": (2, 3), "account:*": (2, 1)}, {"stripe": (0, 3), "account:*": (0, 1)}]
+        {"stripe": (2, 3), "account:*": (2, 1)},
+        {"stripe": (0, 3), "account:*": (0, 1)},
+    ]
     rig.get_one(rig.node())
     assert [(one.name, one.holding, one.running, one.numbers) for one in key_uses(rig.store).views] == [
-        ("stripe", 2, 1, "2 at once"), ("account:*", 2, 0, "one at a time")]
+        ("stripe", 2, 1, "2 at once"),
+        ("account:*", 2, 0, "one at a time"),
+    ]

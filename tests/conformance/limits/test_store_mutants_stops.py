@@ -27,6 +27,7 @@ stops = suite("test_store_admission_stops")
 
 def patching(test: Callable[..., None], **given: str) -> Check:
     """A test that patches something itself."""
+
     def run(rig: Rig) -> None:
         with pytest.MonkeyPatch.context() as patch:
             test(rig, monkeypatch=patch, **given)
@@ -40,11 +41,15 @@ BUGS: dict[str, tuple[Plant, Check]] = {
     "the leader lets in all the same": (replaced(Stops, "of", lambda *_: None), PROMISE),
     "it never ends": (replaced(KeyStop, "holds", lambda *_: True), PROMISE),
     "a node starts what it was given": (replaced(recorded, "_revoke_permits", lambda *_: None), PROMISE),
-    "what is ready stays so": (replaced(Admission, "stopped", lambda *_: set()),
-                               stops.test_at_most_once_job_is_requeued_unharmed),
+    "what is ready stays so": (
+        replaced(Admission, "stopped", lambda *_: set()),
+        stops.test_at_most_once_job_is_requeued_unharmed,
+    ),
     "it uses up a rate": (replaced(deciding, "UNTOUCHED", 0), stops.test_a_stop_that_is_undone_has_cost_a_rate_nothing),
-    "a late act lets in": (replaced(recorded, "ADMISSION_GUARD", "another"),
-                           patching(stops.test_decision_made_before_the_stop_admits_nobody)),
+    "a late act lets in": (
+        replaced(recorded, "ADMISSION_GUARD", "another"),
+        patching(stops.test_decision_made_before_the_stop_admits_nobody),
+    ),
     "an older leader sees the numbers": (replaced(recorded, "is_shut", lambda *_: False), OLD_LEADER),
     "new numbers open it for an older leader": (replaced(numbers, "is_shut", lambda *_: False), OLD_LEADER),
 }

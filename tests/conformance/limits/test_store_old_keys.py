@@ -129,8 +129,16 @@ def test_turn_is_kept_and_passed_on_for_a_key_that_is_not_in_memory(rig: Rig, cl
     cluster.end(cluster.take(), OutcomeKind.RETRY, delay_s=30.0, error=BOOM)
     cluster.leader.settle()
     if version == "1.0":
-        rig.store.apply_changes([Change([Put(TURN, key, None, hashed_list_of(key), entry.position)
-                                         for key, entry in stored(rig, TURN).items()])])
+        rig.store.apply_changes(
+            [
+                Change(
+                    [
+                        Put(TURN, key, None, hashed_list_of(key), entry.position)
+                        for key, entry in stored(rig, TURN).items()
+                    ]
+                )
+            ]
+        )
     assert job_with_turn(rig.store, "a") == "a"
     cluster.elect()
     rig.store.push([*serial("x", key="a"), *serial("y", key="b")])
@@ -189,7 +197,8 @@ def test_stop_reads_pages_and_finds_a_job_whose_flags_change_meanwhile(rig: Rig,
                 rig.store.apply_changes([Change([stored_admission.put_flags("e", FREE)])])
 
     rig.store.apply_changes(
-        [Change([stored_admission.put_holds(one.id, one.key_spec, PREFETCHED) for one in limited(*"abcde")])])
+        [Change([stored_admission.put_holds(one.id, one.key_spec, PREFETCHED) for one in limited(*"abcde")])]
+    )
     monkeypatch.setattr(stored_stops, "IDS_MAX", 2)
     monkeypatch.setattr(stored_stops, "scan", scan_with_handover)
     sizes = record_reads(rig, monkeypatch, stored_admission.HOLDS)

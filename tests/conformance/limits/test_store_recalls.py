@@ -26,6 +26,7 @@ if TYPE_CHECKING:
 
 def obeying(rig: Rig, session, held):
     """In place of a pause: the node gives up what is recalled from it."""
+
     def sleep(_pause_s: float) -> None:
         recalled = recalls_for(rig.store, "n1")
         for one in held:
@@ -85,8 +86,10 @@ def test_a_purge_deletes_a_job_that_is_sent_back_behind_its_scan(rig: Rig, monke
 
 
 def test_the_purge_of_a_tenant_reaches_all_its_jobs_and_no_others(rig: Rig):
-    whose = {tenant: limited(*(f"{tenant}-{kind}" for kind in ("asleep", "held", "debounced")), keys=(), tenant=tenant)
-             for tenant in ("acme", "globex")}
+    whose = {
+        tenant: limited(*(f"{tenant}-{kind}" for kind in ("asleep", "held", "debounced")), keys=(), tenant=tenant)
+        for tenant in ("acme", "globex")
+    }
     session, leader = rig.node(), Leader(rig)
     for tenant, (asleep, held, debounced) in whose.items():
         rig.store.push([asleep, held])

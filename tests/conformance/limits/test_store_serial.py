@@ -110,10 +110,15 @@ def test_followers_that_return_keep_their_order_across_leaders(rig: Rig, cluster
     assert (rig.state("g"), rig.record("g").attempts) == (JobState.COMPLETED, 1)
 
 
-@pytest.mark.parametrize("then", [
-    lambda cluster: cluster.end("fg"), lambda cluster: cluster.end("f", OutcomeKind.FAILED, error=BOOM),
-    lambda cluster: cluster.rig.store.push(serial("x", key="other")),
-], ids=["last", "failure", "other key"])
+@pytest.mark.parametrize(
+    "then",
+    [
+        lambda cluster: cluster.end("fg"),
+        lambda cluster: cluster.end("f", OutcomeKind.FAILED, error=BOOM),
+        lambda cluster: cluster.rig.store.push(serial("x", key="other")),
+    ],
+    ids=["last", "failure", "other key"],
+)
 def test_the_changes_of_a_batch_wait_until_one_may_start_a_job(rig: Rig, cluster: Cluster, then):
     def run_s() -> float | None:
         return cluster.leader.admission_control.batches_run_s(rig.store.read_feed(rig.epoch, 100).feed)

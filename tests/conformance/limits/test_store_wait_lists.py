@@ -24,19 +24,34 @@ def where(rig: Rig, job_id: str) -> tuple[str, int]:
     """Return the job's wait list and due time."""
     found = rig.record(job_id)
     assert not found.list_name or found.state is state_in(found.list_name)
-    assert not found.list_name or job_id in [one.id
-                                             for one in rig.store.read_wait_lists([ListHead(found.list_name,
-                                                                                            100)]).heads[0]]
+    assert not found.list_name or job_id in [
+        one.id for one in rig.store.read_wait_lists([ListHead(found.list_name, 100)]).heads[0]
+    ]
     return found.list_name, found.due_ms
 
 
 def test_a_new_job_stands_in_the_wait_list_of_what_it_waits_for(rig: Rig):
     now_ms = rig.store.store_now_ms()
-    rig.store.push([job("ready"), job("later", delay_s=5.0), job("f", name=FLOW_NAME), job("f~a", waits=True),
-                    job("f~b", gate=KEYED), job("keyed", gate=KEYED), job("both", gate=KEYED, delay_s=5.0)])
+    rig.store.push(
+        [
+            job("ready"),
+            job("later", delay_s=5.0),
+            job("f", name=FLOW_NAME),
+            job("f~a", waits=True),
+            job("f~b", gate=KEYED),
+            job("keyed", gate=KEYED),
+            job("both", gate=KEYED, delay_s=5.0),
+        ]
+    )
     assert {one: where(rig, one) for one in ("ready", "later", "f", "f~a", "f~b", "keyed", "both")} == {
-        "ready": ("q", now_ms), "later": (LATER, now_ms + 5_000), "f": (f"{FLOW}q", 0), "f~a": (f"{STEP}q", 0),
-        "f~b": (f"{STEP}q", 0), "keyed": (f"{KEY}k", 0), "both": (ADMIT_LATER, 0)}
+        "ready": ("q", now_ms),
+        "later": (LATER, now_ms + 5_000),
+        "f": (f"{FLOW}q", 0),
+        "f~a": (f"{STEP}q", 0),
+        "f~b": (f"{STEP}q", 0),
+        "keyed": (f"{KEY}k", 0),
+        "both": (ADMIT_LATER, 0),
+    }
     assert rig.record("both").position == now_ms + 5_000
     assert {rig.record(one).name for one in ("f~a", "keyed")} == {rig.record("keyed").stored_name} == {"app.work"}
 
@@ -71,8 +86,9 @@ def test_step_with_keys_requests_admission_once_despite_repeated_starts(rig: Rig
 
 def test_wait_lists_whose_names_differ_in_a_space_or_a_case_are_not_one(rig: Rig):
     names = ["acme", "Acme", "acme x", "äcme", "a" * 100]
-    rig.store.push([job(f"j{n}", gate=pack_key_spec(KeySpec("q", (), Tenant(name), 0)))
-                    for n, name in enumerate(names)])
+    rig.store.push(
+        [job(f"j{n}", gate=pack_key_spec(KeySpec("q", (), Tenant(name), 0))) for n, name in enumerate(names)]
+    )
     rig.push("ready")
     found = rig.store.read_wait_lists([ListHead(f"{TENANT}q {name}", 9) for name in names], lengths_of=FOR_ADMISSION)
     assert [[one.id for one in head] for head in found.heads] == [[f"j{n}"] for n in range(len(names))]
@@ -105,8 +121,11 @@ def test_run_entries_are_deleted_with_their_job(rig: Rig, how: str, said: str):
 
     assert entries("a") == (2 if said == "meanwhile" else 1)
     rig.clock.advance(1.0)
-    {"pruned": rig.store.prune_finished, "purged": lambda: rig.store.purge("q"),
-     "forgotten": lambda: rig.store.forget_failed(["a"])}[how]()
+    {
+        "pruned": rig.store.prune_finished,
+        "purged": lambda: rig.store.purge("q"),
+        "forgotten": lambda: rig.store.forget_failed(["a"]),
+    }[how]()
     assert (entries("a"), entries("other")) == (0, 1)
 
 

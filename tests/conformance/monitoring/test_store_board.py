@@ -65,10 +65,15 @@ def test_delayed_jobs_come_by_when_they_are_due(rig: Rig):
 
 def flow(name: str, **options: object) -> list[NewJob]:
     """A workflow of two steps; the second one waits."""
-    steps = [StepPlan(step, after, always=False, many=False, delay_s=0.0, jobs=bytearray([at]))
-             for step, after, at in (("a", (), At.OPEN), ("b", ("a",), At.WAITS))]
-    return [NewJob(name, FLOW_NAME, "q", pack_body(steps), waits=True), job(f"{name}~a", **options),
-            job(f"{name}~b", waits=True, **options)]
+    steps = [
+        StepPlan(step, after, always=False, many=False, delay_s=0.0, jobs=bytearray([at]))
+        for step, after, at in (("a", (), At.OPEN), ("b", ("a",), At.WAITS))
+    ]
+    return [
+        NewJob(name, FLOW_NAME, "q", pack_body(steps), waits=True),
+        job(f"{name}~a", **options),
+        job(f"{name}~b", waits=True, **options),
+    ]
 
 
 def test_blocked_job_is_not_listed_as_delayed(rig: Rig):
@@ -202,8 +207,12 @@ def test_a_page_goes_on_where_the_one_before_ended_whatever_comes_between(rig: R
 
 
 def test_listing_without_a_sort_order_is_refused(rig: Rig):
-    for state, queue, limit in ((JobState.RUNNING, "q", 10), (JobState.READY, None, 10), (JobState.FAILED, None, 0),
-                                (JobState.FAILED, None, 1_001)):
+    for state, queue, limit in (
+        (JobState.RUNNING, "q", 10),
+        (JobState.READY, None, 10),
+        (JobState.FAILED, None, 0),
+        (JobState.FAILED, None, 1_001),
+    ):
         with pytest.raises(InvalidArgument):
             rig.store.in_order(state, queue, limit)
 
@@ -245,8 +254,10 @@ def test_minute_entries_are_kept_for_a_day(rig: Rig):
     rig.clock.advance(MINUTE)
     rig.store.record_minute("1:q", 0, b"next")
     assert rig.store.minutes(minute, minute + 1) == (
-        MinuteEntry(minute, "", b"leader"), MinuteEntry(minute, "1:q", b"whole"),
-        MinuteEntry(minute + 1, "1:q", b"next"))
+        MinuteEntry(minute, "", b"leader"),
+        MinuteEntry(minute, "1:q", b"whole"),
+        MinuteEntry(minute + 1, "1:q", b"next"),
+    )
     assert rig.store.minutes(minute + 1, minute + 1) == (MinuteEntry(minute + 1, "1:q", b"next"),)
     assert rig.store.minutes(minute + 2, minute + 60) == ()
 
@@ -266,7 +277,9 @@ def test_entry_is_filed_under_the_minute_it_describes(rig: Rig):
     rig.store.record_minute("a", 60_000, b"before")
     rig.store.record_minute("b", 5 * 60_000, b"long before")
     assert [(entry.minute, entry.part) for entry in rig.store.minutes(minute - 10, minute)] == [
-        (minute - 5, "b"), (minute - 1, "a")]
+        (minute - 5, "b"),
+        (minute - 1, "a"),
+    ]
 
 
 def test_wrappers_are_left_out_of_each_queues_counts_within_the_scan(rig: Rig, monkeypatch):
@@ -277,8 +290,10 @@ def test_wrappers_are_left_out_of_each_queues_counts_within_the_scan(rig: Rig, m
         rig.store.apply_changes([Change(moves=[Move(name, Event.GIVE_UP, error=b"\x90")])])
 
     def counted(*queues: str) -> list[tuple[int, int, int, int]]:
-        return [(one.delayed, one.waiting_wrappers, one.failed, one.failed_wrappers)
-                for one in rig.store.job_counts(queues or None)]
+        return [
+            (one.delayed, one.waiting_wrappers, one.failed, one.failed_wrappers)
+            for one in rig.store.job_counts(queues or None)
+        ]
 
     assert (counted(), counted("x", "unknown")) == ([(0, 0, 1, 1), (0, 2, 0, 1)], [(0, 2, 0, 1), (0, 0, 0, 0)])
     monkeypatch.setattr("callboard.core.storage.wrappers.SCAN_MAX", 2)

@@ -32,9 +32,15 @@ def fail(rig: Rig, name: str, kinds: str) -> None:
     """A job for each letter, all in one instant; then a second goes by."""
     rig.push(*(f"{name}{number:02}" for number in range(len(kinds))), max_attempts=1)
     session = rig.node(name, capacity=100)
-    rig.store.finish(session, [
-        Outcome(held(one), OutcomeKind.FAILED, error=encode_error(ErrorRecord(kinds[int(one.id[-2:])], "no answer")))
-        for one in rig.get(session, len(kinds))])
+    rig.store.finish(
+        session,
+        [
+            Outcome(
+                held(one), OutcomeKind.FAILED, error=encode_error(ErrorRecord(kinds[int(one.id[-2:])], "no answer"))
+            )
+            for one in rig.get(session, len(kinds))
+        ],
+    )
     rig.store.close_session(session)
     rig.clock.advance(1.0)
 

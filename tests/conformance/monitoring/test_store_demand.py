@@ -83,8 +83,9 @@ def test_a_workflow_s_next_step_counts_for_any_queue_until_a_node_leads(days):
 
 def test_a_cron_tick_counts(days):
     store = days.rig.store
-    store.put_schedule(ScheduleRow("c", "@every 1h", "UTC", "once", 9e4, NewJob("", "j", "q", b""),
-                                   store.store_now_ms()))
+    store.put_schedule(
+        ScheduleRow("c", "@every 1h", "UTC", "once", 9e4, NewJob("", "j", "q", b""), store.store_now_ms())
+    )
     assert demand(days) == 0
     days.rig.clock.advance(3_600)
     assert (demand(days), demand(days, "other")) == (1, 0)

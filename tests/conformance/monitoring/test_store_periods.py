@@ -27,9 +27,21 @@ def now_minute(rig: Rig) -> int:
 
 
 def work(rig: Rig, minutes, nodes=("a", "b"), completed=10):
-    pasts.write(rig.store, [entry for minute in minutes for entry in (
-        *(pasts.pools_minute(minute, [("pay", "charge", completed, 0.5, 1, "Timeout")], node) for node in nodes),
-        pasts.leaders_minute(minute, {"pay": 7}), pasts.keys_minute(minute, {"stripe": KeyUse(3, 5)}))])
+    pasts.write(
+        rig.store,
+        [
+            entry
+            for minute in minutes
+            for entry in (
+                *(
+                    pasts.pools_minute(minute, [("pay", "charge", completed, 0.5, 1, "Timeout")], node)
+                    for node in nodes
+                ),
+                pasts.leaders_minute(minute, {"pay": 7}),
+                pasts.keys_minute(minute, {"stripe": KeyUse(3, 5)}),
+            )
+        ],
+    )
 
 
 def test_each_scale_has_the_same_sums_before_and_after_the_fold(rig: Rig):
@@ -100,4 +112,6 @@ def test_unreadable_entries_are_reported_as_skipped(rig: Rig):
     rig.store.record_minute("odd", 120_000, b"\x01")
     hour = read_period(rig.store, HOUR)
     assert (all_runs(hour.total.jobs.values()).completed, hour.left_out) == (
-        20, ("History entries that can't be read are left out: 2.",))
+        20,
+        ("History entries that can't be read are left out: 2.",),
+    )

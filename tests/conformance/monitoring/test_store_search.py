@@ -67,7 +67,13 @@ def test_pages_of_any_state_are_newest_first(rig: Rig):
 def test_malformed_id_raises_no_error_of_a_driver(rig: Rig):
     queue = Queue(rig.store, "")
     for job_id in ("", "a\0", "\ud800", "x" * 5_000):
-        for call in (queue.job, queue.cancel, queue.steps, queue.failed.retry, lambda one: queue.result(one, 0),
-                     lambda one: queue.send(one, "paid")):
+        for call in (
+            queue.job,
+            queue.cancel,
+            queue.steps,
+            queue.failed.retry,
+            lambda one: queue.result(one, 0),
+            lambda one: queue.send(one, "paid"),
+        ):
             with pytest.raises(QueueError):
                 call(job_id)

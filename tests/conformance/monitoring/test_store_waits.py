@@ -37,14 +37,17 @@ def test_each_kind_of_wait_has_its_number_and_its_age(rig: Rig):
     limited(rig, "q", "account:1", 1)
     limited(rig, "q", "stripe", 4, delay_s=600.0)
     shared_ms = limited(rig, "shared", None, 3, tenant="acme")
-    steps = [StepPlan(step, after, always=False, many=False, delay_s=0.0, jobs=bytearray([at]))
-             for step, after, at in (("a", (), At.OPEN), ("b", ("a",), At.WAITS))]
+    steps = [
+        StepPlan(step, after, always=False, many=False, delay_s=0.0, jobs=bytearray([at]))
+        for step, after, at in (("a", (), At.OPEN), ("b", ("a",), At.WAITS))
+    ]
     rig.store.push([NewJob("f", FLOW_NAME, "q", pack_body(steps), waits=True), job("f~a"), job("f~b", waits=True)])
     now_ms = rig.store.store_now_ms()
     assert read(rig) == {
         "q": Waits(Wait(1, now_ms), Wait(31, charges_ms), Wait(2, now_ms), ("stripe", "account:1")),
         "refunds": Waits(limit=Wait(2, refunds_ms), keys=("stripe",)),
-        "shared": Waits(limit=Wait(3, shared_ms), tenants=True)}
+        "shared": Waits(limit=Wait(3, shared_ms), tenants=True),
+    }
     rig.store.apply_changes([Change(moves=[Move("f", Event.GIVE_UP, error=b"\x90")])])
     assert read(rig)["q"].failed_flow == "f"
 

@@ -44,29 +44,54 @@ def give(rig: Rig, *commands, by: str = "ada") -> None:
 
 def test_command_is_recorded_with_its_author_and_previous_value(rig: Rig):
     rig.store.put_schedule(ScheduleRow("hourly", "0 * * * *", "UTC", "skip", 60.0, job("tick"), 0))
-    give(rig, SetKeyLimit("stripe", None, 30, 10.0), SetPaused("q", paused=True), SetLimits("q", 1000),
-         SetHours("q", "22-6", "europe/berlin"), Scale("q", 3), DrainNode("n1"), PauseSchedule("hourly"))
-    give(rig, SetKeyLimit("stripe", None, 60, 10.0), SetPaused("q", paused=False), SetLimits("q"), SetHours("q"),
-         Scale("q", 1, "n1"), Scale("q", None), by="grace")
+    give(
+        rig,
+        SetKeyLimit("stripe", None, 30, 10.0),
+        SetPaused("q", paused=True),
+        SetLimits("q", 1000),
+        SetHours("q", "22-6", "europe/berlin"),
+        Scale("q", 3),
+        DrainNode("n1"),
+        PauseSchedule("hourly"),
+    )
+    give(
+        rig,
+        SetKeyLimit("stripe", None, 60, 10.0),
+        SetPaused("q", paused=False),
+        SetLimits("q"),
+        SetHours("q"),
+        Scale("q", 1, "n1"),
+        Scale("q", None),
+        by="grace",
+    )
     assert recorded(rig) == [
-        ("ada limited the key stripe to 30 in 10 s", "was not set"), ("ada paused q", ""),
+        ("ada limited the key stripe to 30 in 10 s", "was not set"),
+        ("ada paused q", ""),
         ("ada limited q to 1,000 waiting", "was not set"),
         ("ada set the opening hours of q to 22:00-06:00 Europe/Berlin", "was not set"),
-        ("ada set q to 3 slots on each node", "was not set"), ("ada drained n1", ""),
+        ("ada set q to 3 slots on each node", "was not set"),
+        ("ada drained n1", ""),
         ("ada paused the cron entry hourly", ""),
         ("grace limited the key stripe to 60 in 10 s", "was 30 in 10 s, since then"),
         ("grace resumed q", "was paused, since then"),
         ("grace lifted the limits of q", "was 1,000 waiting, since then"),
         ("grace lifted the opening hours of q", "was 22:00-06:00 Europe/Berlin, since then"),
         ("grace set q to 1 slot on n1", "was not set"),
-        ("grace lifted the slot override of q", "")]  # no one order brings back both that it lifted
+        ("grace lifted the slot override of q", ""),
+    ]  # no one order brings back both that it lifted
 
 
 def test_ineffective_or_refused_command_is_not_recorded(rig: Rig):
     commands = SetPaused("q", paused=True), SetHours("q", "9-17"), SetLimits("q", 5, 1.5), SetKeyLimit("k", 2)
     give(rig, *commands)
-    give(rig, *commands, PurgeQueue("q"), SetKeyLimit("other", per_s=5.0), StopKey("k", stopped=False, by="it"),
-         by="a program, at each start")
+    give(
+        rig,
+        *commands,
+        PurgeQueue("q"),
+        SetKeyLimit("other", per_s=5.0),
+        StopKey("k", stopped=False, by="it"),
+        by="a program, at each start",
+    )
     with pytest.raises(NotFound):
         give(rig, CancelJob("nobody"))
     assert [one.by for one in read_changes(rig.store).changes] == ["ada"] * 4
@@ -78,8 +103,11 @@ def test_single_job_commands_are_counted_by_minute_without_ids(rig: Rig):
     give(rig, CancelJob("of-eve-3"), by="grace")
     rig.clock.advance(60)
     give(rig, CancelJob("of-eve-4"))
-    assert [text for text, _ in recorded(rig)] == ["ada cancelled 2 jobs", "grace cancelled 1 job",
-                                                   "ada cancelled 1 job"]
+    assert [text for text, _ in recorded(rig)] == [
+        "ada cancelled 2 jobs",
+        "grace cancelled 1 job",
+        "ada cancelled 1 job",
+    ]
     assert "eve" not in str(rig.store.read_entries([InList(CHANGE, "jobs")]).entries)
 
 
@@ -108,9 +136,17 @@ def test_newer_records_are_read_and_invalid_ones_counted(rig: Rig):
     give(rig, SetPaused("q", paused=True))
     ((entry,),) = rig.store.read_entries([InList(CHANGE, "orders")]).entries
     newer = encode(["Melt", "q", "bob", {"heat": [1], "queue": "q"}, *decode(entry.data)[4:], "more"])
-    rig.store.apply_changes([Change([Put(CHANGE, "new", newer, "orders", entry.position),
-                                     Put(CHANGE, "ahead", newer, "orders", 1 << 51),
-                                     Put(CHANGE, entry.id, b"\xc1", "orders", entry.position)])])
+    rig.store.apply_changes(
+        [
+            Change(
+                [
+                    Put(CHANGE, "new", newer, "orders", entry.position),
+                    Put(CHANGE, "ahead", newer, "orders", 1 << 51),
+                    Put(CHANGE, entry.id, b"\xc1", "orders", entry.position),
+                ]
+            )
+        ]
+    )
     give(rig, SetPaused("q", paused=False))
     assert [text for text, _ in recorded(rig)] == ["bob ran the admin command Melt for q", "ada resumed q"]
     assert read_changes(rig.store).unreadable == 2
@@ -143,9 +179,17 @@ def test_a_rollout_is_one_deploy_and_a_restart_is_none(rig: Rig, monkeypatch):
     for node in "bcde":  # hours after the first one
         start(node, "2", 7200 if node == "b" else 60)
     start("a", "1")
-    assert recorded(rig) == [("Version 2 came on a", "was 1, since then"),
-                             ("Version 2 came on b, c and 2 more", "was 1"),
-                             ("Version 1 came on a", "was 2, since then")]
+    assert recorded(rig) == [
+        ("Version 2 came on a", "was 1, since then"),
+        ("Version 2 came on b, c and 2 more", "was 1"),
+        ("Version 1 came on a", "was 2, since then"),
+    ]
     assert {one.node: one.version for one in versions_of(rig.store, list(live.values())).values()} == {
-        "a": "1", "b": "2", "c": "2", "d": "2", "e": "2", "m": "7"}
+        "a": "1",
+        "b": "2",
+        "c": "2",
+        "d": "2",
+        "e": "2",
+        "m": "7",
+    }
     assert len(rig.store.read_entries([InList(VERSION)]).entries[0]) == len(live) + 2

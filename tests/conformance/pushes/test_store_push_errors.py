@@ -26,8 +26,11 @@ from callboard.pushes import batches
 from callboard.pushes.shared_writes import writes_of
 
 NEVER_RAISE = {"notify", "close"}
-OPERATIONS = [name for name in dir(JobStore)
-              if not name.startswith("_") and callable(getattr(JobStore, name)) and name not in NEVER_RAISE]
+OPERATIONS = [
+    name
+    for name in dir(JobStore)
+    if not name.startswith("_") and callable(getattr(JobStore, name)) and name not in NEVER_RAISE
+]
 _numbers = count()
 
 
@@ -75,6 +78,7 @@ class Outage:
                 return result
             lost = WriteOutcomeUnknown("no reply came")
             raise push_unknown(lost.message, arguments[0], lost) if name == "push" else lost
+
         return call
 
 
@@ -94,6 +98,7 @@ def single(*, earlier=None, **options):
         if earlier:
             queue.push(note.bind("earlier"), **given)
         return lambda: {"a": outcome_of(lambda: queue.push(note.bind("a"), **given))}
+
     return kind
 
 
@@ -102,8 +107,10 @@ def many(*, own_ids=False, repeats=False, **options):
         ids = [unused("id") for _ in range(20)] if own_ids else None
         if repeats:
             queue.push(note.bind("earlier"), id=ids[1])
-        return lambda: {"a": outcome_of(lambda: queue.push_many((note.bind("a") for _ in range(20)), ids=ids,
-                                                                **options))}
+        return lambda: {
+            "a": outcome_of(lambda: queue.push_many((note.bind("a") for _ in range(20)), ids=ids, **options))
+        }
+
     return kind
 
 
@@ -112,6 +119,7 @@ def workflow(**options):
         given = {name: value() if callable(value) else value for name, value in options.items()}
         flow = callboard.group([note.bind("a"), note.bind("a")])
         return lambda: {"a": outcome_of(lambda: queue.push(flow, **given))}
+
     return kind
 
 
@@ -124,7 +132,9 @@ def shared(*, own_ids, **options):
         async def together():
             pushes = [queue.apush(note.bind(text), id=job_id, **options) for text, job_id in ids.items()]
             return dict(zip(ids, await asyncio.gather(*pushes, return_exceptions=True), strict=True))
+
         return lambda: asyncio.run(together())
+
     return kind
 
 
@@ -137,6 +147,7 @@ def with_hook(inner):
 
         fixtures.getfixturevalue("monkeypatch").setattr(hooks, "around_push", [reads_afterwards])
         return inner(queue, fixtures)
+
     return kind
 
 
@@ -145,8 +156,9 @@ def celery_task(queue, _):
         task_publish_retry, task_publish_retry_policy = True, {"max_retries": 1}
 
     job_id = unused("id")
-    return lambda: {"a": outcome_of(lambda: push_with_retries(note.bind("a"), {"id": job_id, "queue": queue.name},
-                                                              Conf, {}))}
+    return lambda: {
+        "a": outcome_of(lambda: push_with_retries(note.bind("a"), {"id": job_id, "queue": queue.name}, Conf, {}))
+    }
 
 
 def by_http(queue, fixtures):
@@ -159,6 +171,7 @@ def by_http(queue, fixtures):
             return reply.json()["id"]
         job_id = reply.json().get("id")
         return PushOutcomeUnknown("", (job_id,)) if job_id else StoreUnavailable()
+
     return lambda: {queue.name: post()}
 
 

@@ -110,8 +110,12 @@ def program(rig, monkeypatch):
 
 
 def test_threads_and_event_loops_share_one_write_in_order(program):
-    ids = program.together(program.push("a", serial="k"), program.push("b", "thread", serial="k"),
-                           program.push("c", tenant="t"), program.push("d", "thread", tags=["x"], delay=60))
+    ids = program.together(
+        program.push("a", serial="k"),
+        program.push("b", "thread", serial="k"),
+        program.push("c", tenant="t"),
+        program.push("d", "thread", tags=["x"], delay=60),
+    )
     assert program.writes == [4]
     assert [program.queue.job(one).arguments["text"] for one in ids] == program.texts() == list("abcd")
     assert program.texts(tag="x", state="delayed") == ["d"]
@@ -120,9 +124,21 @@ def test_threads_and_event_loops_share_one_write_in_order(program):
 @pytest.mark.parametrize("rig", ["postgresql"], indirect=True)
 @pytest.mark.parametrize("case", ["plain", "known id", "purged id", "aging", "full"])
 def test_one_statement_stores_a_group_as_the_general_push_does(rig, case):
-    jobs = [callboard.Queue(rig.store, "", "q").prepare(note.bind(), {"id": f"job-{9 - n}", **options})
-            for n, options in enumerate([{}, {"priority": 5}, {"delay": 9}, {"serial": "k"}, {"serial": "k"},
-                                         {"tenant": "t"}, {"limit": "l", "delay": 3}, {"queue": "r"}])]
+    jobs = [
+        callboard.Queue(rig.store, "", "q").prepare(note.bind(), {"id": f"job-{9 - n}", **options})
+        for n, options in enumerate(
+            [
+                {},
+                {"priority": 5},
+                {"delay": 9},
+                {"serial": "k"},
+                {"serial": "k"},
+                {"tenant": "t"},
+                {"limit": "l", "delay": 3},
+                {"queue": "r"},
+            ]
+        )
+    ]
 
     def push(twin, *, is_shared):
         twin.push("job-9" if "id" in case else "other")
@@ -136,8 +152,11 @@ def test_one_statement_stores_a_group_as_the_general_push_does(rig, case):
         with pytest.raises(QueueFull) if case == "full" else ExitStack():
             assert twin.store.push(jobs).new == len(jobs) - (case == "known id")
         assert twin.store._push.called != (is_shared and case == "plain")
-        return ([one._replace(ref=0) for one in twin.store.jobs(None, None, 99)], twin.store.counts(),
-                edit(twin.place.address, "SELECT id, state, data FROM callboard_news ORDER BY n"))
+        return (
+            [one._replace(ref=0) for one in twin.store.jobs(None, None, 99)],
+            twin.store.counts(),
+            edit(twin.place.address, "SELECT id, state, data FROM callboard_news ORDER BY n"),
+        )
 
     assert Context().run(push, rig, is_shared=True) == Context().run(push, rig.fresh(), is_shared=False)
 
@@ -171,7 +190,8 @@ def test_writes_are_shared_once_all_connections_are_in_use(program, make_api, wa
     with testing.as_default(program.queue):
         post = partial(Http(make_api()).post, "/v1/jobs", json={"job": "shared.note"}, headers=bearer(push=["*"]))
         call = {"http": post, "later": lambda: asyncio.run(program.queue.alater(60, note.bind()))}.get(
-            way, program.push(way=way))
+            way, program.push(way=way)
+        )
         futures, queued = [], writes_of(program.queue.store)._queued
         for _ in range(12):
             futures.append(program.threads.submit(call))
@@ -186,8 +206,13 @@ def test_writes_are_shared_once_all_connections_are_in_use(program, make_api, wa
 def test_duplicates_within_a_write_make_one_job(program, way):
     push = partial(program.push, way=way)
     push("old", id="old")()
-    ids = program.together(push("a", id="a"), push("a2", id="a"), push("b", id="b", unique="k"),
-                           push("b2", unique="k"), push("old2", id="old"))
+    ids = program.together(
+        push("a", id="a"),
+        push("a2", id="a"),
+        push("b", id="b", unique="k"),
+        push("b2", unique="k"),
+        push("old2", id="old"),
+    )
     assert ids == ["a", "a", "b", "b", "old"]
     assert program.texts() == ["old", "a", "b"]
 
@@ -208,12 +233,20 @@ def test_http_requests_share_a_write_and_keep_their_status(program, make_api):  
         api = make_api()
 
         def post(**more):
-            return Http(api).post("/v1/jobs", json={"job": "shared.note", **more},
-                                  headers=bearer(push=["shared.*"])).status_code
+            return (
+                Http(api)
+                .post("/v1/jobs", json={"job": "shared.note", **more}, headers=bearer(push=["shared.*"]))
+                .status_code
+            )
 
         assert post(id="a") == post(id="old") == 201
-        assert program.together(post, partial(post, id="a"), post, partial(post, id="b"),
-                                program.push(id="old")) == [201, 200, 201, 201, "old"]
+        assert program.together(post, partial(post, id="a"), post, partial(post, id="b"), program.push(id="old")) == [
+            201,
+            200,
+            201,
+            201,
+            "old",
+        ]
     assert 3 in program.writes
 
 
@@ -229,9 +262,13 @@ def test_a_full_queue_refuses_only_the_jobs_beyond_its_limit(program, way):
 def test_invalid_and_special_jobs_leave_the_group(program):
     old = program.queue.push(note.bind("old"), unique=callboard.Unique("r", replace=True))
     bad, debounced, *_ = program.together(
-        program.push(priority=1_000), program.push("later", unique=callboard.Unique("d", debounce=60)),
-        program.push("a"), program.push("new", unique=callboard.Unique("r", replace=True)),
-        program.push("x" * 40_000), program.push("b"))
+        program.push(priority=1_000),
+        program.push("later", unique=callboard.Unique("d", debounce=60)),
+        program.push("a"),
+        program.push("new", unique=callboard.Unique("r", replace=True)),
+        program.push("x" * 40_000),
+        program.push("b"),
+    )
     assert isinstance(bad, InvalidArgument)
     assert (program.queue.job(old).state, program.queue.job(debounced).state) == ("cancelled", "delayed")
     assert program.writes == [2, 1]
@@ -325,8 +362,9 @@ def test_a_lost_reply_names_each_callers_own_job(rig, program, exact):
     with closing(Proxy(urlsplit(url).port)) as proxy, closing(callboard.connect(through(url, proxy.port))) as far:
         far.store._notify_before_commit = lambda *_: proxy.cut(BACK)
         program.write, rig.store.apply_changes = far.store.push, far.store.apply_changes
-        futures = program.start(*(partial(push_one, rig.store, far.prepare(note.bind(), {"id": one}), exact=exact)
-                                  for one in "ab"))
+        futures = program.start(
+            *(partial(push_one, rig.store, far.prepare(note.bind(), {"id": one}), exact=exact) for one in "ab")
+        )
         eventually(lambda: rig.store.job("b"), WAIT_S, "the commit")
         proxy.lose_reply()
         errors = [future.exception(WAIT_S) for future in futures]

@@ -47,15 +47,22 @@ class Program:
         return {call.args[0] for call in self.rig.store.await_end.call_args_list}
 
     def until_polled(self, *ids):
-        eventually(lambda: any(set(ids) <= set(call.args[0]) for call in self.rig.store.job_states.call_args_list),
-                   WAIT_S, "one read has them all")
+        eventually(
+            lambda: any(set(ids) <= set(call.args[0]) for call in self.rig.store.job_states.call_args_list),
+            WAIT_S,
+            "one read has them all",
+        )
 
 
 @pytest.fixture(params=["task", "thread"])
 def program(rig, monkeypatch, request):
     """Three waits for a slow job have just begun."""
-    for module, name in ((shared_polls, "BUSY_S"), (shared_polls, "QUIET_S"), (results, "POLLED_MAX_S"),
-                         (results, "BACKED_UP_S")):
+    for module, name in (
+        (shared_polls, "BUSY_S"),
+        (shared_polls, "QUIET_S"),
+        (results, "POLLED_MAX_S"),
+        (results, "BACKED_UP_S"),
+    ):
         monkeypatch.setattr(module, name, 3_600)
     monkeypatch.setattr(results, "POLL_S", 0.05)
     with ThreadPoolExecutor(16) as threads:

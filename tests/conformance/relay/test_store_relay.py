@@ -85,6 +85,7 @@ class Relay:
 
     def store_steps(self, jobs, last_data=b"last"):
         """Return for each job True, or the class of its error."""
+
         def write(taken, data):
             history = StepHistory(taken.id, taken.token)
             history.read()
@@ -120,9 +121,16 @@ def claim(entry_id):
 def test_every_read_returns_the_records_of_the_store(relay):
     relay.running_jobs()
     assert relay.store.push(NewJobs([pack(1, 3), job("single", queue=StrEnum("Queues", "q").q)])).new == 4
-    arguments = {"in_order": (JobState.READY, "q", 2), "job": ("job-1",), "job_states": (["single"],),
-                 "jobs": (None, None, 20), "read_entries": ([ByIds("a", ["b"])],), "records": (["single"],),
-                 "read_wait_lists": ([ListHead("q", 5)],), "workflows": (JobState.WAITING, 5)}
+    arguments = {
+        "in_order": (JobState.READY, "q", 2),
+        "job": ("job-1",),
+        "job_states": (["single"],),
+        "jobs": (None, None, 20),
+        "read_entries": ([ByIds("a", ["b"])],),
+        "records": (["single"],),
+        "read_wait_lists": ([ListHead("q", 5)],),
+        "workflows": (JobState.WAITING, 5),
+    }
     for name in wire.READS:
         ours, direct = (getattr(store, name)(*arguments.get(name, ())) for store in (relay.store, relay.rig.store))
         assert (ours, type(ours)) == (direct, type(direct)), name
@@ -210,16 +218,24 @@ def test_last_write_of_an_entry_counts(relay):
 
 
 def test_shared_write_keeps_all_its_fields():
-    change = Change([Put("a", "b", b"c", "d", 5, from_now=True), Put("a", "e", None), Drop("a", "f")],
-                    [Expect("a", "b", 7, unexpired=True)], run=("job", (1, 2)), notify=("topic",), owner="owner")
+    change = Change(
+        [Put("a", "b", b"c", "d", 5, from_now=True), Put("a", "e", None), Drop("a", "f")],
+        [Expect("a", "b", 7, unexpired=True)],
+        run=("job", (1, 2)),
+        notify=("topic",),
+        owner="owner",
+    )
     assert wire.decode_commit(wire.commit_request([change])[4:]) == [change]
     for name in set(Change._fields) - {"writes", "expects", "run", "notify", "owner", "fresh"}:
         assert wire.commit_request([change._replace(**{name: "x"})]) is None, name
 
 
 @in_memory
-@pytest.mark.parametrize(("sockets_max", "put"), [(0, Put("a", "b", b"c")), (9, Put("a", "b", b"c", from_now=0))],
-                         ids=["no room", "other type"])
+@pytest.mark.parametrize(
+    ("sockets_max", "put"),
+    [(0, Put("a", "b", b"c")), (9, Put("a", "b", b"c", from_now=0))],
+    ids=["no room", "other type"],
+)
 def test_declined_write_is_stored_alone(relay, monkeypatch, sockets_max, put):
     monkeypatch.setattr(commits, "SOCKETS_MAX", sockets_max)
     monkeypatch.delattr(commits.GroupCommit, "_commit")
@@ -312,9 +328,17 @@ def test_notifications_pass_both_ways_and_subscriptions_end_with_their_process(r
 
 
 @in_memory
-@pytest.mark.parametrize("data", [wire.frame("close", (), {}), wire.frame("job", [{0: ["Popen", []]}], {}),
-                                  wire.framed(b"\xc1"), b"\xff" * 4, wire.frame("commits") + wire.framed(b"\xc1")],
-                         ids=["operation", "class", "bytes", "length", "commit"])
+@pytest.mark.parametrize(
+    "data",
+    [
+        wire.frame("close", (), {}),
+        wire.frame("job", [{0: ["Popen", []]}], {}),
+        wire.framed(b"\xc1"),
+        b"\xff" * 4,
+        wire.frame("commits") + wire.framed(b"\xc1"),
+    ],
+    ids=["operation", "class", "bytes", "length", "commit"],
+)
 def test_malformed_request_ends_only_its_connection(relay, caplog, data):
     with closing(relay.connect()) as connection:
         connection.sock.sendall(data)
@@ -332,9 +356,11 @@ def test_a_locked_row_holds_up_no_other_write_of_its_commit(relay, rig):
     rig.store.apply_changes(write("locked"))
     relay.server.writes = server.Lane(3, WAIT_S)
     relay.hold_first("apply_changes")
-    _, locked, *neighbours = [relay.start(relay.store.apply_changes, write(name), durable=True)
-                              for name in ("first", "locked", "a", "b")]
+    _, locked, *neighbours = [
+        relay.start(relay.store.apply_changes, write(name), durable=True) for name in ("first", "locked", "a", "b")
+    ]
     with rig.store._write_tx() as tx:
+
         def lock():  # repeated, since the server ends an idle transaction
             return tx.run("kv.versions", "guard", tx.array(["locked"])).fetchall()
 

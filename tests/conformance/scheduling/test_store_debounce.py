@@ -61,8 +61,9 @@ def days(rig: Rig) -> Days:
 
 
 def left(rig: Rig) -> int:
-    return sum(sum(rig.store.read_entries([], lengths_of=kind).lengths.values())
-               for kind in (debounce.DEBOUNCE, DEBOUNCED))
+    return sum(
+        sum(rig.store.read_entries([], lengths_of=kind).lengths.values()) for kind in (debounce.DEBOUNCE, DEBOUNCED)
+    )
 
 
 def test_the_last_push_runs_once_after_the_pause_and_reads_tell_the_truth(days: Days):
@@ -129,7 +130,11 @@ def test_leader_is_notified_only_of_new_or_earlier_jobs(days: Days):
         return days.rig.store.read_entries([ask_guard(WRITTEN)]).entries != before
 
     assert [reported("a"), reported("a"), reported("b"), reported("b", unique=Unique("index:b", debounce=1))] == [
-        True, False, True, True]
+        True,
+        False,
+        True,
+        True,
+    ]
     assert debounce.release_due(days.rig.store, days.rig.epoch).next_s == pytest.approx(1, abs=0.01)
 
 

@@ -133,8 +133,9 @@ def test_a_reused_id_is_not_replaced(engine, rig):
     assert engine.states("a", "b", engine.push("c")) == "ready ready ready"
 
 
-@pytest.mark.parametrize(("how", "end"), [("repeats", "completed"), ("repeats, sleeps", "cancelled"),
-                                          ("workflow", "completed")])
+@pytest.mark.parametrize(
+    ("how", "end"), [("repeats", "completed"), ("repeats, sleeps", "cancelled"), ("workflow", "completed")]
+)
 def test_a_job_that_replaces_itself_ends_its_run(engine, rig, how, end):
     engine.queue.push(callboard.chain(repeat.bind()) if how == "workflow" else build.bind(how), id="a", unique=MAIN)
     outcome = engine.execute(engine.take())

@@ -15,8 +15,18 @@ from callboard.core.kv.values import ByIds, Change
 from callboard.core.records import Backoff, JobState, NewJob, ScheduleRow, Tick
 from callboard.core.scheduling.stored_cron import CRON, entry_put
 
-TEMPLATE = NewJob("nightly", "app.report", "q", b"\x80", priority=3, max_attempts=2, timeout_s=1.5,
-                  backoff=Backoff(2.0), unique="report", has_failed_hook=True)
+TEMPLATE = NewJob(
+    "nightly",
+    "app.report",
+    "q",
+    b"\x80",
+    priority=3,
+    max_attempts=2,
+    timeout_s=1.5,
+    backoff=Backoff(2.0),
+    unique="report",
+    has_failed_hook=True,
+)
 ROW = ScheduleRow("nightly", "0 3 * * *", "Europe/Berlin", "once", 3_600.0, TEMPLATE, 1_000)
 
 
@@ -54,10 +64,17 @@ def test_unreadable_entry_is_reported_and_hides_no_other(rig: Rig):
     assert set(rig.store.schedules()) == {ROW, ROW._replace(name="newer")}
 
 
-@pytest.mark.parametrize("change", [
-    {"missed": "all"}, {"window_s": 1.0}, {"program": "shop"}, {"job": replace(TEMPLATE, body=b"\xc0")},
-    {"job": replace(TEMPLATE, priority=1)},
-], ids=str)
+@pytest.mark.parametrize(
+    "change",
+    [
+        {"missed": "all"},
+        {"window_s": 1.0},
+        {"program": "shop"},
+        {"job": replace(TEMPLATE, body=b"\xc0")},
+        {"job": replace(TEMPLATE, priority=1)},
+    ],
+    ids=str,
+)
 def test_a_change_beside_its_cron_expression_loses_no_tick(rig: Rig, change: dict[str, object]):
     rig.store.put_schedule(ROW)
     changed = ROW._replace(**change)
@@ -106,8 +123,7 @@ def test_a_sync_removes_what_its_program_names_no_more_and_nothing_else(rig: Rig
     assert rig.store.sync_schedules("mail", of("mail", "m")) == ()
     assert rig.store.sync_schedules("shop", of("shop", "a", "b", "c")) == ()
     assert rig.store.sync_schedules("shop", of("shop", "b", "d", last_tick_ms=5_000)) == ("a", "c")
-    assert rig.store.schedules() == (
-        *of("shop", "b"), *of("shop", "d", last_tick_ms=5_000), *of("mail", "m"), ROW)
+    assert rig.store.schedules() == (*of("shop", "b"), *of("shop", "d", last_tick_ms=5_000), *of("mail", "m"), ROW)
     assert fire_tick(rig.store, rig.epoch, "a", 1_000, 2_000, [job("tick")]) is False
     assert rig.store.sync_schedules("shop", []) == ("b", "d")
     assert rig.store.schedules() == (*of("mail", "m"), ROW)
@@ -228,12 +244,21 @@ def test_a_tick_into_a_full_store_is_not_spent(rig: Rig):
 def test_ticks_of_many_entries_fire_in_one_operation(rig: Rig):
     for name in ("a", "b", "c"):
         rig.store.put_schedule(ROW._replace(name=name))
-    ticks = [Tick("a", 1_000, 2_000, (job("a2"),)), Tick("a", 2_000, 3_000, (job("a3"),)),
-             Tick("b", 999, 2_000, (job("late"),)), Tick("b", 2_000, 3_000, (job("later"),)),
-             Tick("c", 1_000, 2_000), Tick("gone", 1_000, 2_000, (job("gone"),)), Tick("c", 1_000, 2_000)]
+    ticks = [
+        Tick("a", 1_000, 2_000, (job("a2"),)),
+        Tick("a", 2_000, 3_000, (job("a3"),)),
+        Tick("b", 999, 2_000, (job("late"),)),
+        Tick("b", 2_000, 3_000, (job("later"),)),
+        Tick("c", 1_000, 2_000),
+        Tick("gone", 1_000, 2_000, (job("gone"),)),
+        Tick("c", 1_000, 2_000),
+    ]
     assert rig.store.fire_ticks(rig.epoch, ticks) == (True, True, False, False, True, False, False)
     assert {row.name: (row.last_tick_ms, row.fired_ms) for row in rig.store.schedules()} == {
-        "a": (3_000, 3_000), "b": (1_000, None), "c": (2_000, None)}
+        "a": (3_000, 3_000),
+        "b": (1_000, None),
+        "c": (2_000, None),
+    }
     assert rig.counts().ready == 2
 
 
@@ -257,8 +282,15 @@ def test_fields_of_a_newer_version_survive_ticks_and_pauses(rig: Rig):
 
 
 def test_an_unreadable_entry_says_why_never_fires_and_can_be_removed(rig: Rig):
-    for data in (b"\xc1", b"", [1], {}, DATA | {"job": 7}, DATA | {"job": DATA["job"] | {"body": "text"}},
-                 DATA | {"window_s": "long"}):
+    for data in (
+        b"\xc1",
+        b"",
+        [1],
+        {},
+        DATA | {"job": 7},
+        DATA | {"job": DATA["job"] | {"body": "text"}},
+        DATA | {"window_s": "long"},
+    ):
         put_data(rig, data)
         (row,) = rig.store.schedules()
         assert "can't be read" in row.unreadable, data

@@ -81,18 +81,46 @@ class ModelJob:
     def seen(self, now_ms: int) -> tuple[object, ...]:
         """Return the job as an operator sees it."""
         over = self.result_until_ms is not None and now_ms >= self.result_until_ms
-        return (self.state, self.attempts, self.losses, self.token, self.due_ms,
-                self.doubts, self.expires_ms, self.node, self.assigned_ms, self.taken_ms, self.started_ms,
-                self.progress if self.reported or self.slept else None,
-                None if over else self.result, self.result_until_ms, self.history[-20:], self.new.body)
+        return (
+            self.state,
+            self.attempts,
+            self.losses,
+            self.token,
+            self.due_ms,
+            self.doubts,
+            self.expires_ms,
+            self.node,
+            self.assigned_ms,
+            self.taken_ms,
+            self.started_ms,
+            self.progress if self.reported or self.slept else None,
+            None if over else self.result,
+            self.result_until_ms,
+            self.history[-20:],
+            self.new.body,
+        )
 
 
 def seen_of(job: JobRecord) -> tuple[object, ...]:
     """The same of the store's record."""
-    return (job.state, job.attempts, job.losses, job.token, job.due_ms, job.doubts, job.expires_ms, job.node,
-            job.assigned_ms, job.taken_ms, job.started_ms,
-            None if job.progress is None else job.progress.message, job.result, job.result_until_ms,
-            [(run.token, run.started_ms, run.ended_ms) for run in job.history], job.body)
+    return (
+        job.state,
+        job.attempts,
+        job.losses,
+        job.token,
+        job.due_ms,
+        job.doubts,
+        job.expires_ms,
+        job.node,
+        job.assigned_ms,
+        job.taken_ms,
+        job.started_ms,
+        None if job.progress is None else job.progress.message,
+        job.result,
+        job.result_until_ms,
+        [(run.token, run.started_ms, run.ended_ms) for run in job.history],
+        job.body,
+    )
 
 
 @dataclass
@@ -207,8 +235,14 @@ class Model:
         due_ms = self.now_ms + round(one.delay_s * 1000)
         expires_ms = None if one.expires_s is None else self.now_ms + round(one.expires_s * 1000)
         self.pushed += 1
-        self.jobs[one.id] = ModelJob(one, self.pushed, due_ms, self.rank(one, due_ms),
-                                     JobState.DELAYED if one.delay_s > 0 else JobState.READY, expires_ms)
+        self.jobs[one.id] = ModelJob(
+            one,
+            self.pushed,
+            due_ms,
+            self.rank(one, due_ms),
+            JobState.DELAYED if one.delay_s > 0 else JobState.READY,
+            expires_ms,
+        )
         self.jobs[one.id].pushed_ms = self.now_ms
         self.hold(one)
 
@@ -248,8 +282,12 @@ class Model:
     def choose_alone(self, session: int, job: ModelJob) -> list[ModelJob]:
         """The job, if the session has room for it and no other such job. That it has nothing else, leaders see to."""
         queue = job.new.queue
-        fits = (self.may_get(session, queue) and len(self.held(session, queue)) < CAPACITY and not self.expired(job)
-                and all(other.losses < 2 for other in self.held(session)))
+        fits = (
+            self.may_get(session, queue)
+            and len(self.held(session, queue)) < CAPACITY
+            and not self.expired(job)
+            and all(other.losses < 2 for other in self.held(session))
+        )
         return [job] if fits and job.state is JobState.READY and job.losses >= 2 else []
 
     def give(self, job: ModelJob, session: int, token: Token, *, run: bool) -> None:
@@ -327,8 +365,13 @@ class Model:
         job.losses += kind is OutcomeKind.LOST
         if kind is OutcomeKind.ASLEEP:
             job.losses, job.doubts, job.slept = 0, 0, True
-        later = kind in {OutcomeKind.RETRY, OutcomeKind.SNOOZED, OutcomeKind.ASLEEP, OutcomeKind.NOT_KNOWN,
-                         OutcomeKind.PUT_OFF}
+        later = kind in {
+            OutcomeKind.RETRY,
+            OutcomeKind.SNOOZED,
+            OutcomeKind.ASLEEP,
+            OutcomeKind.NOT_KNOWN,
+            OutcomeKind.PUT_OFF,
+        }
         if kind is OutcomeKind.NOT_KNOWN:
             job.due_ms = 0
         elif later:
@@ -415,6 +458,15 @@ class Model:
         """The queue's counts."""
         now = {state: len(self.of(state, queue=queue)) for state in JobState}
         ended = {state: self.ended.get((queue, state), 0) for state in JobState}
-        return QueueCounts(queue, now[JobState.DELAYED], now[JobState.READY], now[JobState.ASSIGNED],
-                           now[JobState.RUNNING], now[JobState.FAILED], ended[JobState.COMPLETED],
-                           ended[JobState.CANCELLED], queue in self.paused, *self.limits.get(queue, QueueLimits()))
+        return QueueCounts(
+            queue,
+            now[JobState.DELAYED],
+            now[JobState.READY],
+            now[JobState.ASSIGNED],
+            now[JobState.RUNNING],
+            now[JobState.FAILED],
+            ended[JobState.COMPLETED],
+            ended[JobState.CANCELLED],
+            queue in self.paused,
+            *self.limits.get(queue, QueueLimits()),
+        )

@@ -48,8 +48,13 @@ WAITING_MAX = 300
 LOST_RACE = (Fenced, Conflict, NotFound, QueueFull)
 """Valid answers to the loser of a race."""
 LEAST = {"assign": 10, "finish": 20, "operate": 5}
-KINDS = [OutcomeKind.COMPLETED] * 8 + [OutcomeKind.RETRY, OutcomeKind.FAILED, OutcomeKind.SNOOZED,
-                                       OutcomeKind.HANDED_BACK, OutcomeKind.LOST]
+KINDS = [OutcomeKind.COMPLETED] * 8 + [
+    OutcomeKind.RETRY,
+    OutcomeKind.FAILED,
+    OutcomeKind.SNOOZED,
+    OutcomeKind.HANDED_BACK,
+    OutcomeKind.LOST,
+]
 
 
 @dataclass
@@ -66,18 +71,39 @@ class Replies:
 def some_jobs(rng: random.Random) -> Sequence[NewJob]:
     """Each with options of its own."""
     form = rng.choice((*UniqueUntil,))
-    return [job(f"{rng.getrandbits(40):x}", rng.choice(QUEUES), priority=rng.randint(-1, 1),
-                unique=rng.choice((None, None, f"k{rng.randint(0, 9)}")), unique_until=form, unique_period_s=0.5,
-                expires_s=rng.choice((None, None, 0.4)), delay_s=rng.choice((0.0, 0.0, 0.2)),
-                at_most_once=rng.random() < 0.2, has_failed_hook=rng.random() < 0.2)
-            for _ in range(rng.randint(1, 20))]
+    return [
+        job(
+            f"{rng.getrandbits(40):x}",
+            rng.choice(QUEUES),
+            priority=rng.randint(-1, 1),
+            unique=rng.choice((None, None, f"k{rng.randint(0, 9)}")),
+            unique_until=form,
+            unique_period_s=0.5,
+            expires_s=rng.choice((None, None, 0.4)),
+            delay_s=rng.choice((0.0, 0.0, 0.2)),
+            at_most_once=rng.random() < 0.2,
+            has_failed_hook=rng.random() < 0.2,
+        )
+        for _ in range(rng.randint(1, 20))
+    ]
 
 
 def some_batches(rng: random.Random) -> Sequence[NewJob]:
     """Larger than what a node gets at once, so that all meet in one."""
-    return NewJobs([pack(rng.getrandbits(56), rng.randint(2, 15), rng.choice(QUEUES), priority=rng.randint(-1, 1),
-                         expires_s=rng.choice((None, None, 0.4)), delay_s=rng.choice((0.0, 0.0, 0.2)),
-                         has_failed_hook=rng.random() < 0.2) for _ in range(rng.randint(1, 2))])
+    return NewJobs(
+        [
+            pack(
+                rng.getrandbits(56),
+                rng.randint(2, 15),
+                rng.choice(QUEUES),
+                priority=rng.randint(-1, 1),
+                expires_s=rng.choice((None, None, 0.4)),
+                delay_s=rng.choice((0.0, 0.0, 0.2)),
+                has_failed_hook=rng.random() < 0.2,
+            )
+            for _ in range(rng.randint(1, 2))
+        ]
+    )
 
 
 class Crowd:
@@ -133,10 +159,15 @@ class Crowd:
         epoch = self.epoch
         store.promote_due(epoch, 20)
         survey = store.survey(epoch, 50)
-        assignments = tuple(Assignment(view.session, queue, queue, rng.randint(1, 4))
-                            for view in survey.sessions for queue in survey.ready)
-        alone = tuple(IsolatedAssignment(view.session, one.queue, one)
-                      for view, one in zip(survey.sessions, survey.isolated, strict=False))
+        assignments = tuple(
+            Assignment(view.session, queue, queue, rng.randint(1, 4))
+            for view in survey.sessions
+            for queue in survey.ready
+        )
+        alone = tuple(
+            IsolatedAssignment(view.session, one.queue, one)
+            for view, one in zip(survey.sessions, survey.isolated, strict=False)
+        )
         store.assign(epoch, Plan(assignments, alone))
         if survey.sessions and rng.random() < 0.05:
             store.end_session(epoch, rng.choice(survey.sessions).session, "for the test")
@@ -170,12 +201,16 @@ class Crowd:
 
     def finish(self, store: JobStore, session: SessionId, jobs: list[TakenJob], rng: random.Random) -> None:
         """Report ends, sometimes twice."""
-        outcomes = runs(jobs) if rng.random() < 0.4 else [
-            Outcome(held(one), rng.choice(KINDS), 0.0, BOOM, b"1") for one in jobs]
+        outcomes = (
+            runs(jobs)
+            if rng.random() < 0.4
+            else [Outcome(held(one), rng.choice(KINDS), 0.0, BOOM, b"1") for one in jobs]
+        )
         for _ in range(rng.choice((1, 1, 2))):
             stale = store.finish(session, outcomes).stale
-            self.replies.completed += [one.held for one in outcomes_in(outcomes)
-                                       if one.kind is OutcomeKind.COMPLETED and one.held not in stale]
+            self.replies.completed += [
+                one.held for one in outcomes_in(outcomes) if one.kind is OutcomeKind.COMPLETED and one.held not in stale
+            ]
         self.replies.done["finish"] += len(jobs)
 
     def producer(self, store: JobStore, rng: random.Random) -> None:

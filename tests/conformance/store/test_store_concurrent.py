@@ -19,7 +19,6 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 
-
 @pytest.fixture(params=[name for name in ("postgresql", "mariadb", "mysql") if name in PLACES])
 def side_by_side(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Rig]:
     """A rig on each store whose transactions go on side by side."""
@@ -172,8 +171,9 @@ def check_a_large_batch_holds_nothing_while_it_waits_for_a_job(rig: Rig) -> None
     def finish() -> None:
         finished.append(Background(lambda: rig.store.finish(session, outcomes)))
         assert not finished[0].is_done(), "somebody has locked one of them"
-        assert Background(lambda: third.cancel("a")).is_done(
-            2.0), "whoever has locked the first could wait for this one"
+        assert Background(lambda: third.cancel("a")).is_done(2.0), (
+            "whoever has locked the first could wait for this one"
+        )
 
     with before_commit(other, finish):
         other.cancel("keyed")

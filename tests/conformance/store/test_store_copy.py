@@ -85,9 +85,14 @@ def fill(rig):
     rig.mark_unroutable(session, taken[7])
     rig.store.cancel(taken[8].id)
     rig.assign(session, 3)
-    push(rig, replace(job("large", priority=5, unique="key"), body=bytes(70_000)), job(counting_id(2, 1)),
-         job("period", delay_s=50.0, unique="hourly", unique_until=UniqueUntil.PERIOD, unique_period_s=3_600.0),
-         job("cancelled"), job("purged", "other"))
+    push(
+        rig,
+        replace(job("large", priority=5, unique="key"), body=bytes(70_000)),
+        job(counting_id(2, 1)),
+        job("period", delay_s=50.0, unique="hourly", unique_until=UniqueUntil.PERIOD, unique_period_s=3_600.0),
+        job("cancelled"),
+        job("purged", "other"),
+    )
     rig.store.cancel("cancelled")
     rig.store.purge("other")
     rig.store.set_paused("other", paused=True)
@@ -98,19 +103,33 @@ def fill(rig):
 
 def contents(rig):
     store = rig.store
-    return ([store.jobs(state, None, 1_000) for state in JobState], store.counts(None), store.sessions(),
-            store.read_entries([InList("future", "a list"), ByIds("data", ["splits"])]).entries)
+    return (
+        [store.jobs(state, None, 1_000) for state in JobState],
+        store.counts(None),
+        store.sessions(),
+        store.read_entries([InList("future", "a list"), ByIds("data", ["splits"])]).entries,
+    )
 
 
 def later_replies(rig, session):
     store = rig.store
     rig.depose()
-    replies = [rig.end(session), push(rig, job("twin", unique="key"), job("early", unique="hourly"), job("purged"),
-                                      job("cancelled"), pack(2, 3))[:2], ids(rig.get(rig.node("n3"), 4))]
+    replies = [
+        rig.end(session),
+        push(
+            rig, job("twin", unique="key"), job("early", unique="hourly"), job("purged"), job("cancelled"), pack(2, 3)
+        )[:2],
+        ids(rig.get(rig.node("n3"), 4)),
+    ]
     rig.clock.advance(600.0)
     store.promote_due(rig.epoch, 100)
-    return replies, ids(drain(rig)), store.prune_finished(), store.counts(None), store.read_entries(
-        [ByIds("data", ["splits"])]).entries
+    return (
+        replies,
+        ids(drain(rig)),
+        store.prune_finished(),
+        store.counts(None),
+        store.read_entries([ByIds("data", ["splits"])]).entries,
+    )
 
 
 @slow_on_servers
@@ -207,8 +226,12 @@ def test_difference_leaves_the_target_locked(changed, message, empty):
     both = source, target = empty("sqlite"), empty("sqlite")
     source.push("a")
     with pytest.raises(QueueError, match=message):
-        copy(*both, lambda label: label == "copying" or execute(url_of(both[changed]),
-                                                                "UPDATE callboard_packs SET bodies = x'00'"))
+        copy(
+            *both,
+            lambda label: (
+                label == "copying" or execute(url_of(both[changed]), "UPDATE callboard_packs SET bodies = x'00'")
+            ),
+        )
     with pytest.raises(StoreError, match="incomplete copy"):
         target.another()
 
@@ -237,9 +260,17 @@ def test_random_operations_across_copies_match_the_memory_store(kind, tmp_path):
                 twin.rig.depose(self.terms)
                 twin.store, twin.admission_control, twin.late = twin.rig.store, AdmissionControl(twin.rig.store), []
 
-    run_state_machine_as_test(Copied, settings=settings(
-        max_examples=5, stateful_step_count=40, deadline=None, derandomize=True, phases=[Phase.generate],
-        suppress_health_check=list(HealthCheck)))
+    run_state_machine_as_test(
+        Copied,
+        settings=settings(
+            max_examples=5,
+            stateful_step_count=40,
+            deadline=None,
+            derandomize=True,
+            phases=[Phase.generate],
+            suppress_health_check=list(HealthCheck),
+        ),
+    )
 
 
 @pytest.mark.slow
@@ -269,6 +300,10 @@ def test_open_approval_unfinished_fork_and_retention_go_on_after_a_copy(empty, t
 def test_copy_warns_of_more_failed_jobs_than_redis_keeps(empty, monkeypatch):
     monkeypatch.setattr(command, "REDIS_RETENTION", Retention(failed_max=0))
     fill(source := empty("sqlite"))
-    ran = CliRunner().invoke(cli, ["copy", "--store", url_of(source)], catch_exceptions=False,
-                             env={"CALLBOARD_TARGET": url_of(empty("redis"))})
+    ran = CliRunner().invoke(
+        cli,
+        ["copy", "--store", url_of(source)],
+        catch_exceptions=False,
+        env={"CALLBOARD_TARGET": url_of(empty("redis"))},
+    )
     assert "--failed-max" in ran.output

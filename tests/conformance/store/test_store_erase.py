@@ -24,8 +24,11 @@ def test_erase_frees_ended_jobs_and_spares_live_and_later_ones(rig):
     rig.store.cancel("later")
     ids = ["completed", "failed", "running", "cancelled", "ready", "later", "unknown", "failed"]
     rig.store.erase(ids, until_ms)
-    assert rig.store.job_states(ids) == {"running": JobState.RUNNING, "ready": JobState.READY,
-                                         "later": JobState.CANCELLED}
+    assert rig.store.job_states(ids) == {
+        "running": JobState.RUNNING,
+        "ready": JobState.READY,
+        "later": JobState.CANCELLED,
+    }
     assert (rig.counts().failed, list(rig.store.tombstones())) == (0, [])
     assert rig.push("completed", unique="key").new == 1
 
@@ -57,7 +60,8 @@ def test_tombstones_are_listed_beyond_one_page(rig, monkeypatch, keys, ids):
         rig.store.cancel(f"id {number}")
     rig.store.prune_finished()
     assert sorted(one.id for one in rig.store.tombstones()) == [
-        f"{kind} {number}" for kind, count in (("id", ids), ("key", keys)) for number in range(count)]
+        f"{kind} {number}" for kind, count in (("id", ids), ("key", keys)) for number in range(count)
+    ]
 
 
 def test_erase_within_a_batch_keeps_the_neighbours_results(rig):

@@ -311,8 +311,9 @@ def test_finish_works_after_the_nodes_session_as_long_as_the_token_holds(rig: Ri
 # Cancelled while it ran -----------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("kind", [OutcomeKind.RETRY, OutcomeKind.SNOOZED, OutcomeKind.HANDED_BACK, OutcomeKind.LOST,
-                                  OutcomeKind.CANCELLED])
+@pytest.mark.parametrize(
+    "kind", [OutcomeKind.RETRY, OutcomeKind.SNOOZED, OutcomeKind.HANDED_BACK, OutcomeKind.LOST, OutcomeKind.CANCELLED]
+)
 def test_a_job_that_is_to_be_cancelled_does_not_run_again(rig: Rig, kind: OutcomeKind):
     rig.push("a")
     session = rig.node()
@@ -322,8 +323,9 @@ def test_a_job_that_is_to_be_cancelled_does_not_run_again(rig: Rig, kind: Outcom
     assert rig.state("a") is JobState.CANCELLED
 
 
-@pytest.mark.parametrize(("kind", "state"), [(OutcomeKind.COMPLETED, JobState.COMPLETED),
-                                             (OutcomeKind.FAILED, JobState.FAILED)])
+@pytest.mark.parametrize(
+    ("kind", "state"), [(OutcomeKind.COMPLETED, JobState.COMPLETED), (OutcomeKind.FAILED, JobState.FAILED)]
+)
 def test_a_job_that_ended_before_the_cancel_reached_it_has_ended(rig: Rig, kind: OutcomeKind, state: JobState):
     rig.push("a")
     session = rig.node()

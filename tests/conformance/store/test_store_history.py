@@ -110,8 +110,17 @@ def check_run_outcome_is_recorded(rig: Rig, kind: OutcomeKind, mark: bool = True
     rig.succeed(session, taken, kind, delay_s=5.0, error=BOOM)
     ended_ms = start_ms + (60 if mark else 40)
     assert rig.store.store_now_ms() == ended_ms
-    expected = RunRecord(taken.token, "n1", start_ms, start_ms + 10, start_ms + 30 if mark else None, ended_ms,
-                         ENDS[kind].value, BOOM, due_ms=start_ms)
+    expected = RunRecord(
+        taken.token,
+        "n1",
+        start_ms,
+        start_ms + 10,
+        start_ms + 30 if mark else None,
+        ended_ms,
+        ENDS[kind].value,
+        BOOM,
+        due_ms=start_ms,
+    )
     assert rig.record("a").history == (expected,)
 
 
@@ -147,16 +156,23 @@ def test_stale_finish_is_not_recorded(rig: Rig):
 
 
 RELEASED = {
-    (True, False, False): Event.LOSE, (False, False, False): Event.DOUBT,
-    (True, True, False): Event.LOSE_ONCE, (False, True, False): Event.RELEASE,
-    (True, False, True): Event.CANCEL, (False, False, True): Event.CANCEL,
+    (True, False, False): Event.LOSE,
+    (False, False, False): Event.DOUBT,
+    (True, True, False): Event.LOSE_ONCE,
+    (False, True, False): Event.RELEASE,
+    (True, False, True): Event.CANCEL,
+    (False, False, True): Event.CANCEL,
 }
 
 
 @pytest.mark.parametrize(("mark", "once", "cancelled"), RELEASED)
 @pytest.mark.parametrize("own", [True, False])
 def test_run_of_an_ended_session_is_recorded(
-    rig: Rig, mark: bool, once: bool, cancelled: bool, own: bool  # noqa: FBT001 - parameters of the test
+    rig: Rig,
+    mark: bool,  # noqa: FBT001
+    once: bool,  # noqa: FBT001
+    cancelled: bool,  # noqa: FBT001
+    own: bool,  # noqa: FBT001 - parameters of the test
 ):
     rig.push("a", at_most_once=once)
     session, taken = timed_run(rig, mark=mark)
@@ -199,7 +215,9 @@ def test_a_failed_step_is_a_run_of_its_own(rig: Rig):
     rig.succeed(session, second)
     assert rig.state("a") is JobState.FAILED
     assert [(run.token, run.end, run.error) for run in rig.record("a").history] == [
-        (first.token, Event.FAIL_TO_HOOK.value, BOOM), (second.token, Event.COMPLETE.value, None)]
+        (first.token, Event.FAIL_TO_HOOK.value, BOOM),
+        (second.token, Event.COMPLETE.value, None),
+    ]
 
 
 @pytest.mark.parametrize("how", ["end", "close", "pause", "hand back", "cancel"])

@@ -268,18 +268,36 @@ class Operations(OperatorOperations, RuleBasedStateMachine):
 
     def check_taken(self, taken: Sequence[TakenJob], expected: list[ModelJob]) -> None:
         """Exactly these jobs were taken, with what a worker process needs."""
-        got = {one.id: (one.token, one.step, one.losses, one.attempt, one.queue, one.doubts, one.at_most_once, one.body)
-               for one in taken}
+        got = {
+            one.id: (one.token, one.step, one.losses, one.attempt, one.queue, one.doubts, one.at_most_once, one.body)
+            for one in taken
+        }
         assert len(got) == len(taken)
-        assert got == {one.new.id: (one.token, one.step, one.losses, one.attempts + (one.step == 0), one.new.queue,
-                                    one.doubts, one.new.at_most_once, one.new.body) for one in expected}
+        assert got == {
+            one.new.id: (
+                one.token,
+                one.step,
+                one.losses,
+                one.attempts + (one.step == 0),
+                one.new.queue,
+                one.doubts,
+                one.new.at_most_once,
+                one.new.body,
+            )
+            for one in expected
+        }
         self.refs |= {one.id: one.ref for one in taken}
         self.runs += map(held, taken)
 
     def run_of(self, draw: Draw) -> Held:
         """A run, mostly one that goes on."""
-        running = [run for run in self.runs[::-1] if (one := self.model.jobs.get(run.id)) is not None
-                   and one.state is JobState.RUNNING and one.token == run.token]
+        running = [
+            run
+            for run in self.runs[::-1]
+            if (one := self.model.jobs.get(run.id)) is not None
+            and one.state is JobState.RUNNING
+            and one.token == run.token
+        ]
         return draw(st.sampled_from(running * 3 + self.runs[::-1]))
 
     def of_session(self, draw: Draw, run: Held) -> int:
@@ -326,8 +344,10 @@ class Operations(OperatorOperations, RuleBasedStateMachine):
         """The longest run of jobs that were taken which has this one, whatever became of them."""
         taken = [one for one in self.runs if split_id(one.id) and 0 <= run.ref - one.ref < most]
         found = [Completed(first, jobs) for jobs in range(most, 1, -1) for first in taken]
-        return next((one for one in found if run in (named := {end.held for end in one.each()})
-                     and named <= set(self.runs)), Completed(run, 1))
+        return next(
+            (one for one in found if run in (named := {end.held for end in one.each()}) and named <= set(self.runs)),
+            Completed(run, 1),
+        )
 
     def outcome(self, draw: Draw) -> Outcome:
         """Draw a run's outcome; an isolated job never becomes unroutable."""
@@ -378,16 +398,21 @@ class Operations(OperatorOperations, RuleBasedStateMachine):
         unroutable = {queue: len(jobs) for queue in QUEUES if (jobs := self.model.unroutable(queue))}
         assert {wait_list.queue: wait_list.jobs for wait_list in self.store.unroutable_jobs().groups} == unroutable
         survey = self.store.survey(self.epochs[-1], 2, self.kept.number)
-        ready = {queue: [one for one in self.model.of(JobState.READY, queue=queue) if queue not in self.model.paused]
-                 for queue in QUEUES}
-        assert survey.ready == {queue: min(2, beside) for queue, jobs in ready.items()
-                                if (beside := sum(one.losses < 2 for one in jobs))}
+        ready = {
+            queue: [one for one in self.model.of(JobState.READY, queue=queue) if queue not in self.model.paused]
+            for queue in QUEUES
+        }
+        assert survey.ready == {
+            queue: min(2, beside) for queue, jobs in ready.items() if (beside := sum(one.losses < 2 for one in jobs))
+        }
         assert {one.id for one in survey.isolated} == {
-            one.new.id for jobs in ready.values() for one in jobs if one.losses >= 2}
+            one.new.id for jobs in ready.values() for one in jobs if one.losses >= 2
+        }
         self.kept = merge(self.kept, survey) or merge(CachedSessions(), self.store.survey(self.epochs[-1], 2, 0))
         beaten = {view.session: view.counter for view in self.store.sessions()}
         assert self.store.sessions() == tuple(
-            view._replace(counter=beaten.get(session)) for session, view in self.kept.views.items())
+            view._replace(counter=beaten.get(session)) for session, view in self.kept.views.items()
+        )
 
     @invariant()
     def sessions_are_as_in_the_model(self) -> None:
@@ -403,6 +428,13 @@ class Operations(OperatorOperations, RuleBasedStateMachine):
 @pytest.mark.parametrize("place", PLACES)
 def test_any_operation_sequence_matches_the_model(place: str):
     machine = type(f"ActsOn{place}", (Operations,), {"place": place})
-    run_state_machine_as_test(machine, settings=settings(
-        max_examples=int(EXAMPLES or DEFAULTS.get(place, 8)), stateful_step_count=int(STEPS or 60),
-        deadline=None, print_blob=True, suppress_health_check=[HealthCheck.too_slow]))
+    run_state_machine_as_test(
+        machine,
+        settings=settings(
+            max_examples=int(EXAMPLES or DEFAULTS.get(place, 8)),
+            stateful_step_count=int(STEPS or 60),
+            deadline=None,
+            print_blob=True,
+            suppress_health_check=[HealthCheck.too_slow],
+        ),
+    )

@@ -208,6 +208,7 @@ def never_notifies(patch: Patch) -> None:
 
 def pause_leaves_assigned(patch: Patch) -> None:
     """Pausing withdraws nothing."""
+
     def mutant(self: MemoryStore, queue: str, *, paused: bool) -> None:
         self._table.queue(queue).paused = paused
 
@@ -301,10 +302,14 @@ SQLITE: list[tuple[Mutant, Check]] = [
 PAIRS = [("memory", *pair) for pair in MEMORY] + [("sqlite", *pair) for pair in SQLITE]
 
 
-@pytest.mark.parametrize(("place", "plant", "check"), PAIRS,
-                         ids=[f"{place}-{plant.__name__}-{check_name(check)}" for place, plant, check in PAIRS])
-def test_a_planted_bug_fails_its_test(place: str, plant: Mutant, check: Check, tmp_path: Path,
-                                      monkeypatch: pytest.MonkeyPatch):
+@pytest.mark.parametrize(
+    ("place", "plant", "check"),
+    PAIRS,
+    ids=[f"{place}-{plant.__name__}-{check_name(check)}" for place, plant, check in PAIRS],
+)
+def test_a_planted_bug_fails_its_test(
+    place: str, plant: Mutant, check: Check, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+):
     with ExitStack() as cleanup:
         check(rigs(PLACES[place], tmp_path, cleanup))  # green before
         plant(monkeypatch)
@@ -316,9 +321,18 @@ def test_the_model_sees_a_planted_bug(monkeypatch: pytest.MonkeyPatch):
     token_reused_after_release(monkeypatch)
     machine = type("OperationsOnMutant", (model.Operations,), {"place": "memory"})
     with pytest.raises(AssertionError, match=r"issued twice|Token\(epoch"):
-        run_state_machine_as_test(machine, settings=settings(
-            max_examples=500, stateful_step_count=60, deadline=None, database=None, phases=[Phase.generate],
-            report_multiple_bugs=False, suppress_health_check=[HealthCheck.too_slow]))
+        run_state_machine_as_test(
+            machine,
+            settings=settings(
+                max_examples=500,
+                stateful_step_count=60,
+                deadline=None,
+                database=None,
+                phases=[Phase.generate],
+                report_multiple_bugs=False,
+                suppress_health_check=[HealthCheck.too_slow],
+            ),
+        )
 
 
 def test_every_mutant_applies():

@@ -27,6 +27,7 @@ HOLDING = JobRow.holding
 
 def holding(**wrong: bool) -> Plant:
     """Decide about a session's rows with something left out."""
+
     def plant(patch: Patch) -> None:
         patch.setattr(JobRow, "holding", lambda self, **known: HOLDING(self, **known)._replace(**wrong))
 
@@ -173,6 +174,7 @@ def depth_ignored(patch: Patch) -> None:
 
 def depth_without_delayed(patch: Patch) -> None:
     """Only what is ready counts."""
+
     def refuses(self: QueueRow, more: int) -> bool:
         most = self.limits.max_depth
         return most is not None and self.ready.alive + more > most
@@ -192,6 +194,7 @@ def runs_not_recorded(patch: Patch) -> None:
 
 def old_cluster_still_welcome(patch: Patch) -> None:
     """An adoption only lets go of the old cluster."""
+
     def adopt(self: MemoryStore, cluster_id: str, backend: str) -> None:
         self._table.claim = TermClaim(cluster_id, backend, -1, "") if self._table.epoch is None else None
 
@@ -212,8 +215,13 @@ def the_last_run_is_forgotten(patch: Patch) -> None:
 def unknown_job_is_released(patch: Patch) -> None:
     """A job unknown to its node becomes ready again."""
     event_of = nodes.event_of
-    patch.setattr(nodes, "event_of", lambda kind, *rest, **more: event_of(
-        OutcomeKind.HANDED_BACK if kind is OutcomeKind.NOT_KNOWN else kind, *rest, **more))
+    patch.setattr(
+        nodes,
+        "event_of",
+        lambda kind, *rest, **more: event_of(
+            OutcomeKind.HANDED_BACK if kind is OutcomeKind.NOT_KNOWN else kind, *rest, **more
+        ),
+    )
 
 
 def unroutable_is_delayed(patch: Patch) -> None:
@@ -270,8 +278,14 @@ def test_a_planted_bug_fails_its_test(rule: str, plant: Plant, tmp_path: Path, m
     expect_caught("memory", rule, plant, tmp_path, monkeypatch)
 
 
-SEEN_BY_THE_MODEL = [holding(careful=False), doubts_not_counted, marks_stay_over_runs, once_not_checked,
-                     expiry_not_checked, depth_ignored]
+SEEN_BY_THE_MODEL = [
+    holding(careful=False),
+    doubts_not_counted,
+    marks_stay_over_runs,
+    once_not_checked,
+    expiry_not_checked,
+    depth_ignored,
+]
 """Those that take it a few examples; others take it hundreds, and fail their own test above."""
 
 
@@ -280,6 +294,15 @@ def test_the_model_sees_it(plant: Plant, monkeypatch: Patch):
     plant(monkeypatch)
     machine = type("OperationsOnMutant", (model.Operations,), {"place": "memory"})
     with pytest.raises((AssertionError, pytest.fail.Exception)):
-        run_state_machine_as_test(machine, settings=settings(
-            max_examples=500, stateful_step_count=60, deadline=None, database=None, phases=[Phase.generate],
-            report_multiple_bugs=False, suppress_health_check=[HealthCheck.too_slow]))
+        run_state_machine_as_test(
+            machine,
+            settings=settings(
+                max_examples=500,
+                stateful_step_count=60,
+                deadline=None,
+                database=None,
+                phases=[Phase.generate],
+                report_multiple_bugs=False,
+                suppress_health_check=[HealthCheck.too_slow],
+            ),
+        )

@@ -226,8 +226,9 @@ CAUGHT: list[tuple[Mutant, Check]] = [
 """Each mutant, and the check that must fail."""
 
 
-@pytest.mark.parametrize(("plant", "check"), CAUGHT,
-                         ids=[f"{plant.__name__}-{check_name(check)}" for plant, check in CAUGHT])
+@pytest.mark.parametrize(
+    ("plant", "check"), CAUGHT, ids=[f"{plant.__name__}-{check_name(check)}" for plant, check in CAUGHT]
+)
 def test_a_planted_bug_fails_its_test(plant: Mutant, check: Check, tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     with ExitStack() as cleanup:
         check(rigs(mariadb_place, tmp_path, cleanup))  # green before

@@ -92,9 +92,12 @@ def queues_not_locked(patch: Patch) -> None:
 
 def token_reused(patch: Patch) -> None:
     """A released job gets its old token again."""
-    edited("leader.hold", "nextval('callboard_hands_n')",
-           "coalesce((SELECT l.hand FROM callboard_lives l WHERE l.pack = t.pack), nextval('callboard_hands_n'))",
-           patch)
+    edited(
+        "leader.hold",
+        "nextval('callboard_hands_n')",
+        "coalesce((SELECT l.hand FROM callboard_lives l WHERE l.pack = t.pack), nextval('callboard_hands_n'))",
+        patch,
+    )
 
 
 def tokens_not_drawn_in_the_jobs_order(patch: Patch) -> None:
@@ -106,11 +109,14 @@ def keys_checked_before(patch: Patch) -> None:
     """Check whether the key is free, then write: nothing decides between two concurrent checks."""
     edited("producer.take_key", "ON CONFLICT", "--", patch)
     statements: Any = postgresql_dialect().statements
-    patch.setitem(statements, "producer.take_key",
-                  "WITH free AS ("
-                  "SELECT 1 WHERE NOT EXISTS (SELECT 1 FROM callboard_keys WHERE unique_key = $1::text)), "
-                  "noted AS (INSERT INTO callboard_keys SELECT $1 || $2, $2, $3::bigint FROM free RETURNING 1) "
-                  "SELECT 1 FROM noted WHERE $4::bigint > 0")
+    patch.setitem(
+        statements,
+        "producer.take_key",
+        "WITH free AS ("
+        "SELECT 1 WHERE NOT EXISTS (SELECT 1 FROM callboard_keys WHERE unique_key = $1::text)), "
+        "noted AS (INSERT INTO callboard_keys SELECT $1 || $2, $2, $3::bigint FROM free RETURNING 1) "
+        "SELECT 1 FROM noted WHERE $4::bigint > 0",
+    )
 
 
 def finish_without_a_lock(patch: Patch) -> None:
@@ -161,8 +167,10 @@ CAUGHT: list[tuple[Mutant, Check]] = [
     (queues_not_locked, concurrent.check_nothing_is_assigned_from_a_queue_that_is_paused_meanwhile),
     (token_reused, finishing.check_token_is_stale_after_release),
     (tokens_not_drawn_in_the_jobs_order, check_jobs_are_taken_by_rank),
-    (batch_completed_whoever_runs_it,
-     finishing.test_a_large_batch_of_a_session_that_is_over_counts_for_who_runs_its_jobs),
+    (
+        batch_completed_whoever_runs_it,
+        finishing.test_a_large_batch_of_a_session_that_is_over_counts_for_who_runs_its_jobs,
+    ),
     (locked_once, moving.check_who_waited_for_a_job_has_locked_it),
     (read_before_the_lock, moving.check_a_finish_that_waited_sees_the_request_to_stop),
     (finish_without_a_lock, moving.check_a_finish_that_waited_sees_the_request_to_stop),
@@ -181,8 +189,9 @@ CAUGHT: list[tuple[Mutant, Check]] = [
 """Each mutant, and the check that must fail."""
 
 
-@pytest.mark.parametrize(("plant", "check"), CAUGHT,
-                         ids=[f"{plant.__name__}-{check_name(check)}" for plant, check in CAUGHT])
+@pytest.mark.parametrize(
+    ("plant", "check"), CAUGHT, ids=[f"{plant.__name__}-{check_name(check)}" for plant, check in CAUGHT]
+)
 def test_a_planted_bug_fails_its_test(plant: Mutant, check: Check, tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     with ExitStack() as cleanup:
         check(rigs(postgresql_place, tmp_path, cleanup))  # green before

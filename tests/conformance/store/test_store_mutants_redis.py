@@ -101,6 +101,7 @@ def sees(what: str) -> Check:
 
 def race(check: Callable[[Any], None]) -> Check:
     """A racing test on a rig of two clients."""
+
     def run(rig: Rig) -> None:
         other = rig.another()
         check([(number, rig, other) for number in range(races.ROUNDS)])
@@ -112,109 +113,154 @@ def race(check: Callable[[Any], None]) -> Check:
 MUTANTS: dict[str, tuple[Callable[[Patch], None], Check]] = {
     "match by id only": (
         in_lua("finish", "not has_token(r, {EPOCHS[i], tonumber(ASSIGNMENTS[i]), r.first})", "false"),
-        finishing.test_a_token_of_an_older_run_is_stale),
+        finishing.test_a_token_of_an_older_run_is_stale,
+    ),
     "a hand of another epoch": (
         in_lua("finish", " and assignment[Held.epoch] == EPOCHS[i]", ""),
-        finishing.test_a_token_that_never_was_is_stale),
+        finishing.test_a_token_that_never_was_is_stale,
+    ),
     "match by token only": (
-        in_lua("finish", "shared_assignment(assignments[i], range)",
-               "assignments[i] and shared_assignment(assignments[i], read_assignment(assignments[i])[Held.range])"),
-        finishing.test_a_token_that_never_was_is_stale),
+        in_lua(
+            "finish",
+            "shared_assignment(assignments[i], range)",
+            "assignments[i] and shared_assignment(assignments[i], read_assignment(assignments[i])[Held.range])",
+        ),
+        finishing.test_a_token_that_never_was_is_stale,
+    ),
     "no epoch check": (
         in_lua("base", "tonumber(STORE[Store.epoch]) == epoch", "true"),
-        partial(terms.test_an_epoch_from_the_future_is_refused, operation_names=["assign"])),
+        partial(terms.test_an_epoch_from_the_future_is_refused, operation_names=["assign"]),
+    ),
     "no epoch check at the end of a session": (
         in_lua("release", "if A[Arg.epoch] > 0 and not leads(A[Arg.epoch], A[Arg.owner]) then return stale() end", ""),
-        partial(terms.test_a_deposed_leader_is_refused, operation_names=["end_session"])),
+        partial(terms.test_a_deposed_leader_is_refused, operation_names=["end_session"]),
+    ),
     "no owner check": (
         in_lua("base", "STORE[Store.owner] == owner", "true"),
-        partial(terms.test_an_epoch_of_another_owner_is_refused, operation_names=["assign"])),
+        partial(terms.test_an_epoch_of_another_owner_is_refused, operation_names=["assign"]),
+    ),
     "fence read in a call of its own": (
-        fence_read_in_a_call_of_its_own, race(races.test_a_deposed_leader_changes_nothing_once_the_new_term_has_begun)),
+        fence_read_in_a_call_of_its_own,
+        race(races.test_a_deposed_leader_changes_nothing_once_the_new_term_has_begun),
+    ),
     "unique checked before the insert": (
-        unique_checked_before_the_insert, race(races.test_two_pushes_of_one_unique_key)),
-    "session looked at before the take": (
-        session_checked_before_the_take, race(races.test_two_takes_of_one_session)),
+        unique_checked_before_the_insert,
+        race(races.test_two_pushes_of_one_unique_key),
+    ),
+    "session looked at before the take": (session_checked_before_the_take, race(races.test_two_takes_of_one_session)),
     "non-atomic move: still in the queue": (
         in_lua("writes", "CALL('ZREMRANGEBYRANK'", "CALL('ZCOUNT'"),
-        assigning.test_survey_forgets_a_queue_that_is_empty),
+        assigning.test_survey_forgets_a_queue_that_is_empty,
+    ),
     "non-atomic move: an ended session keeps its rows": (
         in_lua("release", "if r.session == session", "if false and r.session == session"),
-        partial(sessions.test_session_end_releases_rows_atomically, own=False)),
+        partial(sessions.test_session_end_releases_rows_atomically, own=False),
+    ),
     "lost bell": (
-        in_lua("queues", "if STORE[Store.leader_waiting] ~= '1' then return false end",
-               "if true then return false end"),
-        notifying.test_push_notifies_only_after_an_empty_assign),
+        in_lua(
+            "queues", "if STORE[Store.leader_waiting] ~= '1' then return false end", "if true then return false end"
+        ),
+        notifying.test_push_notifies_only_after_an_empty_assign,
+    ),
     "token reused": (
         in_lua("assign", "SET.hand, SET.waiting = exactly(LAST_ASSIGNMENT), '0'", "SET.waiting = '0'"),
-        assigning.test_each_token_is_higher_than_any_before),
+        assigning.test_each_token_is_higher_than_any_before,
+    ),
     "losses not counted": (
         in_lua("change", "r.losses = r.losses + 1", "r.losses = r.losses"),
-        losses.test_losses_are_counted_and_bounded),
+        losses.test_losses_are_counted_and_bounded,
+    ),
     "no isolation": (
         in_lua("placement", "return losses >= ISOLATE_AT", "return false"),
-        losses.test_after_two_losses_a_job_is_isolated),
+        losses.test_after_two_losses_a_job_is_isolated,
+    ),
     "capacity ignored": (
-        in_lua("assign", "local n = found.capacity", "local n = 1000"), assigning.test_capacity_is_never_exceeded),
+        in_lua("assign", "local n = found.capacity", "local n = 1000"),
+        assigning.test_capacity_is_never_exceeded,
+    ),
     "assigned to the dead": (
         in_lua("release", "CALL('DEL', key, key", "CALL('DEL', key .. 'x', key"),
-        assigning.test_an_ended_session_gets_nothing),
+        assigning.test_an_ended_session_gets_nothing,
+    ),
     "no healing": (
-        in_lua("take", "A[Arg.running] and {RUNNING, ASSIGNED}", "false"), taking.test_a_lost_reply_heals_itself),
+        in_lua("take", "A[Arg.running] and {RUNNING, ASSIGNED}", "false"),
+        taking.test_a_lost_reply_heals_itself,
+    ),
     "forgets ids": (
         in_lua("prune", " and end_row[End.finished] < NOW - A[Arg.id_age_ms]", ""),
-        pushing.test_a_pruned_id_is_remembered),
+        pushing.test_a_pruned_id_is_remembered,
+    ),
     "holders of keys not looked at": (
         in_lua("keys", "return (not r or keeps_key(r)) and id or nil", "return id"),
-        partial(unique.check_the_next_one_is_a_job, form=UniqueUntil.DONE, end=unique.ask_to_stop)),
+        partial(unique.check_the_next_one_is_a_job, form=UniqueUntil.DONE, end=unique.ask_to_stop),
+    ),
     "purged ids stay": (
         in_lua("change", "forget(r, NOW, true)", "forget(r, NOW)"),
-        partial(pushing.check_it_can_be_pushed_again, how=pushing.purge)),
+        partial(pushing.check_it_can_be_pushed_again, how=pushing.purge),
+    ),
     "an operator's retry not compared": (
         in_lua("retry", "if A[Arg.token] and", "if false and"),
-        operators.test_retry_of_a_job_that_ran_again_is_a_conflict),
+        operators.test_retry_of_a_job_that_ran_again_is_a_conflict,
+    ),
     "what its node does not know is due at once": (
         in_lua("change", "if due == 2 and delay <= 0", "if due >= 2 and delay <= 0"),
-        unroutable.check_nobody_else_is_given_it),
+        unroutable.check_nobody_else_is_given_it,
+    ),
     "a shelf is not compared": (
         in_lua("assign", "local from = 0\n", "local from = 0\n  wait_list = wait_lists_of(LIST_UNROUTABLE)[1]\n"),
-        unroutable.check_unroutable_list_per_queue_and_name),
+        unroutable.check_unroutable_list_per_queue_and_name,
+    ),
     "what a session holds is not noted": (
-        in_lua("writes", "if STORE[Store.tracked_since] then mark_holders_changed() end", ""), sees("a job ends")),
+        in_lua("writes", "if STORE[Store.tracked_since] then mark_holders_changed() end", ""),
+        sees("a job ends"),
+    ),
     "another pool is not noted": (in_lua("pools", "  mark_changed(session)", ""), sees("a beat tells of another pool")),
     "a drain is not noted": (in_lua("drain", "mark_changed(session)", ""), sees("the node is drained")),
     "a session opened again is not noted": (
-        in_lua("open_session", "mark_changed(held)", ""), sees("the session is opened again")),
+        in_lua("open_session", "mark_changed(held)", ""),
+        sees("the session is opened again"),
+    ),
     "what an order gave is not noted": (
-        in_lua("push_single",
-               "if STORE[Store.tracked_since] then redis.pcall('ZADD', P .. 'changed', WRITES + 1, to.session) end",
-               ""),
-        sees("a push carries an order out")),
+        in_lua(
+            "push_single",
+            "if STORE[Store.tracked_since] then redis.pcall('ZADD', P .. 'changed', WRITES + 1, to.session) end",
+            "",
+        ),
+        sees("a push carries an order out"),
+    ),
     "what an order gave to a special job's node is not noted": (
-        in_lua("insert_or_dispatch",
-               "if STORE[Store.tracked_since] then put('ZADD', P .. 'changed', WRITES + 1, to.session) end",
-               ""),
-        sees("a push of more than the usual carries an order out")),
-    "how many live is not told": (
-        in_lua("survey", "CALL('HLEN', P .. 'sessions')", "3"), sees("the session ends")),
+        in_lua(
+            "insert_or_dispatch",
+            "if STORE[Store.tracked_since] then put('ZADD', P .. 'changed', WRITES + 1, to.session) end",
+            "",
+        ),
+        sees("a push of more than the usual carries an order out"),
+    ),
+    "how many live is not told": (in_lua("survey", "CALL('HLEN', P .. 'sessions')", "3"), sees("the session ends")),
     "notes from before they began count": (
         in_lua("survey", "and known >= tracked_since", "and known > 0"),
-        changes.test_survey_without_a_cache_reads_all_sessions),
+        changes.test_survey_without_a_cache_reads_all_sessions,
+    ),
     "a plain finish overlooks a life": (
         in_lua("finish", "(lives[i] or assignment[Held.result_ttl] < 0)", "assignment[Held.result_ttl] < 0"),
-        awaiting.check_each_end_notifies),
+        awaiting.check_each_end_notifies,
+    ),
     "the notes of a job stay behind": (
         in_lua("kv_changes", "rare[Rare.run] and rare[Rare.run][Execution.owns_entries]", "false"),
-        partial(lines.test_run_entries_are_deleted_with_their_job, how="pruned", said="meanwhile")),
+        partial(lines.test_run_entries_are_deleted_with_their_job, how="pruned", said="meanwhile"),
+    ),
     "the progress at its end stays behind": (
         in_lua("finish", "r.flags = with(r.flags, HAS_ENTRIES)", ""),
-        partial(lines.test_run_entries_are_deleted_with_their_job, how="purged", said="at its end")),
+        partial(lines.test_run_entries_are_deleted_with_their_job, how="purged", said="at its end"),
+    ),
     "a job is looked for in its first line": (
         in_lua("placement", "and {r.wait_list}", "and false"),
-        lines.test_unroutable_and_isolated_jobs_have_their_own_wait_lists),
+        lines.test_unroutable_and_isolated_jobs_have_their_own_wait_lists,
+    ),
     "pause leaves what is assigned": (
         in_lua("set_queue", "if A[Arg.paused] then", "if false then"),
-        operators.test_pausing_withdraws_what_is_assigned_uncharged),
+        operators.test_pausing_withdraws_what_is_assigned_uncharged,
+    ),
 }
 
 

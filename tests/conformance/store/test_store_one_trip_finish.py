@@ -31,7 +31,8 @@ def test_keys_are_freed_and_waiters_and_the_leader_are_notified(rig, monkeypatch
     assert all(one.wait_notified() for one in subscriptions)
     assert [one.job_id for one in rig.store.read_feed(rig.epoch, 10).feed] == ["~keyed", "flow~a"]
     assert {(job.state, job.attempts) for job in rig.store.records([job.id for job in jobs])} == {
-        (JobState.COMPLETED, 1)}
+        (JobState.COMPLETED, 1)
+    }
     assert (rig.counts().running, rig.counts().completed, rig.store.sessions()[0].held) == (0, 6, 0)
     assert (rig.push("next", unique="done").new, rig.push("early", unique="period").new) == (1, 0)
 

@@ -31,8 +31,9 @@ def test_counts_by_queue_and_state(rig: Rig):
     rig.succeed(session, done)
     rig.succeed(session, failing, OutcomeKind.FAILED, error=BOOM)
     rig.store.cancel("g")
-    assert rig.counts() == QueueCounts("q", delayed=1, ready=1, assigned=1, running=2, failed=1, completed=1,
-                                       cancelled=1, paused=False)
+    assert rig.counts() == QueueCounts(
+        "q", delayed=1, ready=1, assigned=1, running=2, failed=1, completed=1, cancelled=1, paused=False
+    )
 
 
 def test_counts_of_all_queues_and_of_some(rig: Rig):
@@ -41,7 +42,10 @@ def test_counts_of_all_queues_and_of_some(rig: Rig):
     rig.push("b", queue="b")
     rig.store.set_paused("c", paused=True)
     assert [(one.queue, one.ready, one.paused) for one in sorted(rig.store.counts())] == [
-        ("a", 1, False), ("b", 1, False), ("c", 0, True)]
+        ("a", 1, False),
+        ("b", 1, False),
+        ("c", 0, True),
+    ]
     assert [one.queue for one in rig.store.counts(["b"])] == ["b"]
     assert rig.counts("unknown") == QueueCounts("unknown", 0, 0, 0, 0, 0, 0, 0, paused=False)
 
@@ -275,7 +279,10 @@ def test_purge_forgets_what_waits_and_leaves_what_runs_or_ended(rig: Rig):
     assert rig.store.purge("q") == 3
     assert [rig.state(one) for one in ("assigned", "ready", "delayed")] == [None] * 3
     assert [rig.state(one) for one in ("failed", "running", "other")] == [
-        JobState.FAILED, JobState.RUNNING, JobState.READY]
+        JobState.FAILED,
+        JobState.RUNNING,
+        JobState.READY,
+    ]
     assert rig.counts() == QueueCounts("q", 0, 0, 0, 1, 1, 0, 0, paused=False)
     assert rig.take(session) == ()
     rig.succeed(session, taken)

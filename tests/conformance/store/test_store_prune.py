@@ -93,7 +93,11 @@ def test_unfinished_jobs_are_never_pruned(rig: Rig):
     small.clock.advance(1e5)
     assert prune(small) == 0
     assert [small.state(one) for one in ("running", "assigned", "ready", "delayed")] == [
-        JobState.RUNNING, JobState.ASSIGNED, JobState.READY, JobState.DELAYED]
+        JobState.RUNNING,
+        JobState.ASSIGNED,
+        JobState.READY,
+        JobState.DELAYED,
+    ]
 
 
 def test_a_pruned_id_is_remembered_and_counted(rig: Rig):

@@ -36,8 +36,18 @@ def test_a_delayed_job_waits(rig: Rig):
 
 
 def test_every_field_reaches_the_node_and_the_operator(rig: Rig):
-    new = NewJob("a", "app.mail", "q", b"\x81\xa1a\x01", priority=7, max_attempts=4, timeout_s=2.5,
-                 backoff=Backoff(1.5, 2.0, 60.0, 0.25), unique="key", has_failed_hook=True)
+    new = NewJob(
+        "a",
+        "app.mail",
+        "q",
+        b"\x81\xa1a\x01",
+        priority=7,
+        max_attempts=4,
+        timeout_s=2.5,
+        backoff=Backoff(1.5, 2.0, 60.0, 0.25),
+        unique="key",
+        has_failed_hook=True,
+    )
     pushed_ms = rig.store.store_now_ms()
     rig.store.push([new])
     taken = rig.run_one(rig.node())
@@ -79,7 +89,8 @@ def test_many_jobs_of_several_kinds_keep_their_order_and_options(rig: Rig):
     assert rig.counts().ready == 260
     taken = rig.get(rig.node(capacity=300), 260)
     assert [(one.id, one.name, one.max_attempts, one.body) for one in taken] == [
-        (one.id, one.name, one.max_attempts, one.body) for one in new]
+        (one.id, one.name, one.max_attempts, one.body) for one in new
+    ]
 
 
 # The same id again ----------------------------------------------------------------------------------------------------

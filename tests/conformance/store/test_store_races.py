@@ -34,8 +34,10 @@ def rounds(rig: Rig):
 def test_two_pushes_of_one_unique_key(rounds):
     for number, rig, other in rounds:
         key = f"k{number}"
-        results = race(partial(rig.store.push, [job(f"a{number}", unique=key)]),
-                       partial(other.push, [job(f"b{number}", unique=key)]))
+        results = race(
+            partial(rig.store.push, [job(f"a{number}", unique=key)]),
+            partial(other.push, [job(f"b{number}", unique=key)]),
+        )
         assert sum(receipt.new for receipt in results) == 1
         assert results[0].ids == results[1].ids
     assert rig.counts().ready == ROUNDS
@@ -114,8 +116,10 @@ def test_the_same_finish_from_two_threads(rounds):
 
 def test_two_leaders_of_one_term(rounds):
     for number, rig, other in rounds:
-        results = race(partial(rig.store.begin_term, claim(number + 1, "boot-1")),
-                       partial(other.begin_term, claim(number + 1, "boot-2")))
+        results = race(
+            partial(rig.store.begin_term, claim(number + 1, "boot-1")),
+            partial(other.begin_term, claim(number + 1, "boot-2")),
+        )
         assert kinds(results) == ["Epoch", "TermRefused"]
         (won,) = [result for result in results if not isinstance(result, TermRefused)]
         assert (rig.store.fence().epoch, rig.store.fence().owner) == won
@@ -174,7 +178,8 @@ def test_two_firings_of_one_tick(rounds):
         epoch = rig.epoch
         results = race(
             partial(fire_tick, rig.store, epoch, f"s{number}", 1_000, 2_000, [job(f"a{number}")]),
-            partial(fire_tick, other, epoch, f"s{number}", 1_000, 2_000, [job(f"b{number}")]))
+            partial(fire_tick, other, epoch, f"s{number}", 1_000, 2_000, [job(f"b{number}")]),
+        )
         assert sorted(results) == [False, True]
     assert rig.counts().ready == ROUNDS
 
@@ -182,8 +187,13 @@ def test_two_firings_of_one_tick(rounds):
 def test_two_releases_sync_their_entries(rounds):
     for number, rig, other in rounds:
         program = f"shop{number}"
-        old, new = ([ScheduleRow(f"{name}{number}", "* * * * *", "UTC", "skip", 1.0, job("t"), 1_000, program=program)
-                     for name in names] for names in ("xyz", "xab"))
+        old, new = (
+            [
+                ScheduleRow(f"{name}{number}", "* * * * *", "UTC", "skip", 1.0, job("t"), 1_000, program=program)
+                for name in names
+            ]
+            for names in ("xyz", "xab")
+        )
         results = race(partial(rig.store.sync_schedules, program, old), partial(other.sync_schedules, program, new))
         assert all(isinstance(gone, tuple) for gone in results)
         stands = [row for row in rig.store.schedules() if row.program == program]
@@ -193,8 +203,10 @@ def test_two_releases_sync_their_entries(rounds):
 def test_two_operators_scale_two_queues(rounds):
     for number, rig, other in rounds:
         overrides = Desired(f"a{number}", "*", 2), Desired(f"b{number}", "*", 3)
-        assert race(partial(rig.store.set_desired, overrides[0]),
-                    partial(other.set_desired, overrides[1])) == [None, None]
+        assert race(partial(rig.store.set_desired, overrides[0]), partial(other.set_desired, overrides[1])) == [
+            None,
+            None,
+        ]
         assert set(rig.store.desired()[-2:]) == set(overrides)
 
 
@@ -204,8 +216,9 @@ def test_two_operators_retry_one_job(rounds):
         rig.push(f"a{number}")
         taken = rig.run_one(session)
         rig.succeed(session, taken, OutcomeKind.FAILED, error=BOOM)
-        results = race(partial(rig.store.retry_failed, taken.id, taken.token),
-                       partial(other.retry_failed, taken.id, taken.token))
+        results = race(
+            partial(rig.store.retry_failed, taken.id, taken.token), partial(other.retry_failed, taken.id, taken.token)
+        )
         assert kinds(results) == ["NoneType", "NotFound"]
         rig.store.cancel(taken.id)
 
@@ -215,8 +228,9 @@ def test_an_operators_retry_and_a_push_of_the_same_unique_key(rounds):
         session = rig.node(f"n{number}")
         rig.push(f"a{number}", unique="k")
         rig.succeed(session, rig.run_one(session), OutcomeKind.FAILED, error=BOOM)
-        retried, pushed = race(partial(rig.store.retry_failed, f"a{number}", None),
-                               partial(other.push, [job(f"b{number}", unique="k")]))
+        retried, pushed = race(
+            partial(rig.store.retry_failed, f"a{number}", None), partial(other.push, [job(f"b{number}", unique="k")])
+        )
         if pushed.new:
             assert isinstance(retried, Conflict)
         else:
@@ -238,8 +252,10 @@ def test_cancel_and_take(rounds):
 
 def test_two_lives_of_one_node(rounds):
     for number, rig, other in rounds:
-        results = race(partial(rig.store.open_session, info(f"n{number}", "life-1"), 5.0, pools("q")),
-                       partial(other.open_session, info(f"n{number}", "life-2"), 5.0, pools("q")))
+        results = race(
+            partial(rig.store.open_session, info(f"n{number}", "life-1"), 5.0, pools("q")),
+            partial(other.open_session, info(f"n{number}", "life-2"), 5.0, pools("q")),
+        )
         assert kinds(results) == ["Conflict", "int"]
     assert len(rig.store.sessions()) == ROUNDS
 
@@ -249,8 +265,9 @@ def test_forget_and_retry_of_one_job(rounds):
         session = rig.node(f"n{number}")
         rig.push(f"a{number}")
         rig.succeed(session, rig.run_one(session), OutcomeKind.FAILED, error=BOOM)
-        forgotten, retried = race(partial(rig.store.forget_failed, [f"a{number}"]),
-                                  partial(other.retry_failed, f"a{number}", None))
+        forgotten, retried = race(
+            partial(rig.store.forget_failed, [f"a{number}"]), partial(other.retry_failed, f"a{number}", None)
+        )
         if forgotten:
             assert isinstance(retried, NotFound)
             assert rig.state(f"a{number}") is None
@@ -263,7 +280,9 @@ def test_pushes_into_a_limited_queue_do_not_exceed_it_together(rounds):
     for number, rig, other in rounds:
         queue = f"limited-{number}"
         rig.store.set_limits(queue, QueueLimits(max_depth=3))
-        results = race(partial(rig.store.push, [job(f"a{number}-{part}", queue) for part in range(2)]),
-                       partial(other.push, [job(f"b{number}-{part}", queue) for part in range(2)]))
+        results = race(
+            partial(rig.store.push, [job(f"a{number}-{part}", queue) for part in range(2)]),
+            partial(other.push, [job(f"b{number}-{part}", queue) for part in range(2)]),
+        )
         assert kinds(results) == ["PushReceipt", "QueueFull"]
         assert rig.counts(queue).ready == 2

@@ -76,8 +76,9 @@ def test_a_careful_job_starts_or_is_given_to_another_but_not_both(rounds: list[R
         rig, session = it.rig, it.node()
         rig.push(it.name, at_most_once=True)
         taken, epoch = rig.get_one(session), rig.epoch
-        refused, released = race(partial(rig.store.mark_started, session, [held(taken)]),
-                                 partial(it.other.end_session, epoch, session, "x"))
+        refused, released = race(
+            partial(rig.store.mark_started, session, [held(taken)]), partial(it.other.end_session, epoch, session, "x")
+        )
         if refused:
             assert (released, rig.state(it.name)) == (Released(1, 0), JobState.READY)
             rig.store.cancel(it.name)
@@ -91,8 +92,10 @@ def test_two_marks_of_one_run(rounds: list[Round]):
         rig.push(it.name)
         taken = rig.get_one(session)
         mark = [held(taken)]
-        assert race(partial(rig.store.mark_started, session, mark),
-                    partial(it.other.mark_started, session, mark)) == [(), ()]
+        assert race(partial(rig.store.mark_started, session, mark), partial(it.other.mark_started, session, mark)) == [
+            (),
+            (),
+        ]
         rig.succeed(session, taken)
 
 
@@ -101,9 +104,10 @@ def test_concurrent_marks_in_opposite_order_succeed(rounds: list[Round]):
         rig, session = it.rig, it.node()
         rig.push(*(f"{it.number}-{part}" for part in range(8)))
         runs = [held(one) for one in rig.get(session, 8)]
-        refused, receipt = race(partial(rig.store.mark_started, session, runs),
-                                partial(it.other.finish, session,
-                                        [Outcome(one, OutcomeKind.COMPLETED) for one in reversed(runs)]))
+        refused, receipt = race(
+            partial(rig.store.mark_started, session, runs),
+            partial(it.other.finish, session, [Outcome(one, OutcomeKind.COMPLETED) for one in reversed(runs)]),
+        )
         assert (receipt.applied, receipt.stale) == (8, ())
         assert set(refused) <= set(runs)
         for one in runs:
@@ -116,8 +120,10 @@ def test_progress_and_the_end_of_the_run(rounds: list[Round]):
         rig, session = it.rig, it.node()
         rig.push(it.name)
         taken = rig.run_one(session)
-        _, receipt = race(partial(it.other.report_progress, session, [Progress(held(taken), 0.5, "half")]),
-                          partial(rig.finish, session, taken, result=b"\x2a"))
+        _, receipt = race(
+            partial(it.other.report_progress, session, [Progress(held(taken), 0.5, "half")]),
+            partial(rig.finish, session, taken, result=b"\x2a"),
+        )
         assert receipt.applied == 1
         seen = rig.record(it.name)
         assert (seen.state, seen.result) == (JobState.COMPLETED, b"\x2a")
@@ -132,8 +138,9 @@ def test_a_finish_and_a_cancel(rounds: list[Round]):
         rig, session = it.rig, it.node()
         rig.push(it.name)
         taken = rig.run_one(session)
-        receipt, cancelled = race(partial(rig.finish, session, taken, OutcomeKind.RETRY, error=BOOM),
-                                  partial(it.other.cancel, it.name))
+        receipt, cancelled = race(
+            partial(rig.finish, session, taken, OutcomeKind.RETRY, error=BOOM), partial(it.other.cancel, it.name)
+        )
         assert receipt.applied == 1
         assert cancelled in {CancelResult.REQUESTED, CancelResult.CANCELLED}, "it had not ended"
         seen = rig.record(it.name)
@@ -147,8 +154,9 @@ def test_a_success_and_a_cancel(rounds: list[Round]):
         rig, session = it.rig, it.node()
         rig.push(it.name)
         taken = rig.run_one(session)
-        receipt, cancelled = race(partial(rig.finish, session, taken, result=b"\x2a"),
-                                  partial(it.other.cancel, it.name))
+        receipt, cancelled = race(
+            partial(rig.finish, session, taken, result=b"\x2a"), partial(it.other.cancel, it.name)
+        )
         assert receipt.applied == 1
         assert cancelled in {CancelResult.REQUESTED, CancelResult.TOO_LATE}
         assert (rig.state(it.name), rig.record(it.name).result) == (JobState.COMPLETED, b"\x2a")
@@ -159,8 +167,10 @@ def test_the_same_finish_with_two_results(rounds: list[Round]):
         rig, session = it.rig, it.node()
         rig.push(it.name)
         run = held(rig.run_one(session))
-        results = race(partial(rig.store.finish, session, [Outcome(run, OutcomeKind.COMPLETED, result=b"1")]),
-                       partial(it.other.finish, session, [Outcome(run, OutcomeKind.COMPLETED, result=b"2")]))
+        results = race(
+            partial(rig.store.finish, session, [Outcome(run, OutcomeKind.COMPLETED, result=b"1")]),
+            partial(it.other.finish, session, [Outcome(run, OutcomeKind.COMPLETED, result=b"2")]),
+        )
         assert [(receipt.applied, receipt.stale) for receipt in results] == [(1, ())] * 2
         assert rig.record(it.name).result in {b"1", b"2"}
     assert rig.counts().completed == ROUNDS
@@ -189,7 +199,8 @@ def test_concurrent_leader_operations_expire_a_job_once(rounds: list[Round]):
         epoch = rig.epoch
         receipt, done = race(
             partial(rig.store.assign, epoch, Plan((Assignment(session, "q", "q", 1),)), session),
-            partial(it.other.promote_due, epoch, 10))
+            partial(it.other.promote_due, epoch, 10),
+        )
         assert receipt.assigned == {}
         late = rig.store.promote_due(epoch, 10)  # each may have passed over what the other had locked
         assert done.expired + late.expired <= 1
@@ -229,7 +240,8 @@ def test_two_pushes_of_one_key(rounds: list[Round], one: UniqueUntil, two: Uniqu
         key = f"k{it.number}"
         results = race(
             partial(it.rig.store.push, [job(f"a{it.number}", unique=key, unique_until=one, unique_period_s=9.0)]),
-            partial(it.other.push, [job(f"b{it.number}", unique=key, unique_until=two, unique_period_s=9.0)]))
+            partial(it.other.push, [job(f"b{it.number}", unique=key, unique_until=two, unique_period_s=9.0)]),
+        )
         assert sum(receipt.new for receipt in results) == 1
         assert results[0].ids == results[1].ids
     assert rounds[0].rig.counts().ready == 8
@@ -241,8 +253,10 @@ def test_two_pushes_of_a_key_whose_period_is_over(rounds: list[Round]):
         form = {"unique": "k", "unique_until": UniqueUntil.PERIOD, "unique_period_s": 10.0}
         assert rig.push(f"{it.number}", **form).new == 1
         rig.clock.advance(10.0)
-        results = race(partial(rig.store.push, [job(f"a{it.number}", **form)]),
-                       partial(it.other.push, [job(f"b{it.number}", **form)]))
+        results = race(
+            partial(rig.store.push, [job(f"a{it.number}", **form)]),
+            partial(it.other.push, [job(f"b{it.number}", **form)]),
+        )
         assert sum(receipt.new for receipt in results) == 1
         assert results[0].ids == results[1].ids
         rig.clock.advance(10.0)
@@ -269,8 +283,9 @@ def test_a_push_and_the_end_that_frees_its_key(rounds: list[Round]):
         key = f"k{it.number}"
         rig.push(it.name, unique=key)
         taken = rig.run_one(session)
-        receipt, pushed = race(partial(rig.finish, session, taken),
-                               partial(it.other.push, [job(f"b{it.number}", unique=key)]))
+        receipt, pushed = race(
+            partial(rig.finish, session, taken), partial(it.other.push, [job(f"b{it.number}", unique=key)])
+        )
         assert receipt.applied == 1
         assert (pushed.new, pushed.ids) in {(0, (it.name,)), (1, (f"b{it.number}",))}
         assert rig.push(f"c{it.number}", unique=key).new == 1 - pushed.new
@@ -284,9 +299,10 @@ def test_an_operators_retry_and_a_push_of_its_key(rounds: list[Round], form: Uni
         key = f"k{it.number}"
         rig.push(it.name, unique=key)
         rig.succeed(session, rig.run_one(session), OutcomeKind.FAILED, error=BOOM)
-        retried, pushed = race(partial(rig.store.retry_failed, it.name, None),
-                               partial(it.other.push, [job(f"b{it.number}", unique=key, unique_until=form,
-                                                           unique_period_s=9.0)]))
+        retried, pushed = race(
+            partial(rig.store.retry_failed, it.name, None),
+            partial(it.other.push, [job(f"b{it.number}", unique=key, unique_until=form, unique_period_s=9.0)]),
+        )
         if pushed.new:
             assert isinstance(retried, Conflict)
         else:
@@ -302,8 +318,10 @@ def test_two_pushes_share_the_depth(rounds: list[Round]):
     rig = rounds[0].rig
     rig.store.set_limits("q", QueueLimits(3, None))
     for it in rounds:
-        results = race(partial(rig.store.push, [job(f"a{it.number}"), job(f"b{it.number}")]),
-                       partial(it.other.push, [job(f"c{it.number}"), job(f"d{it.number}", delay_s=9.0)]))
+        results = race(
+            partial(rig.store.push, [job(f"a{it.number}"), job(f"b{it.number}")]),
+            partial(it.other.push, [job(f"c{it.number}"), job(f"d{it.number}", delay_s=9.0)]),
+        )
         assert kinds(results) == ["PushReceipt", "QueueFull"]
         assert rig.counts().ready + rig.counts().delayed == 2
         rig.store.purge("q")
@@ -313,8 +331,9 @@ def test_a_push_and_new_limits(rounds: list[Round]):
     for it in rounds:
         rig = it.rig
         rig.store.set_limits("q", QueueLimits())
-        pushed, _ = race(partial(rig.store.push, [job(it.name)]),
-                         partial(it.other.set_limits, "q", QueueLimits(0, None)))
+        pushed, _ = race(
+            partial(rig.store.push, [job(it.name)]), partial(it.other.set_limits, "q", QueueLimits(0, None))
+        )
         assert (rig.state(it.name) is None) == isinstance(pushed, QueueFull)
         with pytest.raises(QueueFull):
             rig.push(f"b{it.number}")
@@ -323,8 +342,10 @@ def test_a_push_and_new_limits(rounds: list[Round]):
 
 def test_concurrent_limit_commands_stay_consistent(rounds: list[Round]):
     for it in rounds:
-        race(partial(it.rig.store.set_limits, "q", QueueLimits(3, 1.0)),
-             partial(it.other.set_limits, "q", QueueLimits(7, None)))
+        race(
+            partial(it.rig.store.set_limits, "q", QueueLimits(3, 1.0)),
+            partial(it.other.set_limits, "q", QueueLimits(7, None)),
+        )
         counts = it.rig.counts()
         assert (counts.max_depth, counts.aging_s) in {(3, 1.0), (7, None)}, "one of them, whole"
 

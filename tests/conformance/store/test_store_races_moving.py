@@ -189,17 +189,25 @@ def check_blocked_finish_notifies_waiters(rig: Rig, count: int = BATCH) -> None:
 def check_blocked_finish_keeps_the_entries_flag(rig: Rig, count: int = BATCH) -> None:
     session, other = rig.node(), rig.another()
     jobs = running(rig, session, count)
-    behind(other, partial(other.report_progress, session, [Progress(held(jobs[0]), 0.5)]),
-           partial(rig.store.finish, session, ends(jobs)))
+    behind(
+        other,
+        partial(other.report_progress, session, [Progress(held(jobs[0]), 0.5)]),
+        partial(rig.store.finish, session, ends(jobs)),
+    )
     assert (rig.record("a").progress.fraction, rig.record("a").attempts) == (0.5, 1)
     assert rig.store.prune_finished() == count
     assert rig.store.read_entries([ByIds(PROGRESS, ("a",))]).entries == ((),)
 
 
 @pytest.mark.parametrize("count", [1, BATCH])
-@pytest.mark.parametrize("check", [
-    check_a_finish_that_waited_sees_the_request_to_stop, check_blocked_finish_notifies_waiters,
-    check_blocked_finish_keeps_the_entries_flag])
+@pytest.mark.parametrize(
+    "check",
+    [
+        check_a_finish_that_waited_sees_the_request_to_stop,
+        check_blocked_finish_notifies_waiters,
+        check_blocked_finish_keeps_the_entries_flag,
+    ],
+)
 def test_a_finish_that_waited_sees_the_flag(rig: Rig, check: Any, count: int):
     check(rig, count)
 
@@ -259,10 +267,19 @@ class Crowd:
     def work(self, store: JobStore) -> None:
         """A job completes only once it is awaited, and never if it is to be cancelled."""
         while not self.over.is_set():
-            store.finish(self.session, [
-                Outcome(held(one), OutcomeKind.COMPLETED if one.id in self.awaited and one.id not in self.ids[::2]
-                        else random.choice((OutcomeKind.RETRY, OutcomeKind.HANDED_BACK)), error=BOOM)
-                for one in store.take(self.session, ("q",))])
+            store.finish(
+                self.session,
+                [
+                    Outcome(
+                        held(one),
+                        OutcomeKind.COMPLETED
+                        if one.id in self.awaited and one.id not in self.ids[::2]
+                        else random.choice((OutcomeKind.RETRY, OutcomeKind.HANDED_BACK)),
+                        error=BOOM,
+                    )
+                    for one in store.take(self.session, ("q",))
+                ],
+            )
 
     def cancel(self, store: JobStore) -> None:
         for job_id in self.ids[::2]:
@@ -290,8 +307,10 @@ class Crowd:
 @pytest.mark.slow
 def test_nothing_is_lost_in_a_crowd(rig: Rig):
     crowd = Crowd(rig, 60)
-    operations = [Background(partial(operation, rig.another()))
-                  for operation in (crowd.poll, crowd.lead, crowd.work, crowd.cancel, crowd.wait)]
+    operations = [
+        Background(partial(operation, rig.another()))
+        for operation in (crowd.poll, crowd.lead, crowd.work, crowd.cancel, crowd.wait)
+    ]
     ended = operations[0].is_done(4 * WAIT_S)
     crowd.over.set()
     assert [operation.is_done(WAIT_S) and operation.result for operation in operations] == [None] * len(operations)

@@ -33,8 +33,14 @@ class Leader:
 
     def __init__(self, rig: Rig) -> None:
         self.rig, self.events = rig, []
-        self.pruner = Pruner(SimpleNamespace(store=rig.store, clock=rig.clock, config=NodeConfig("n", ()),
-                                             emit=lambda _, event, **fields: self.events.append((event, fields))))
+        self.pruner = Pruner(
+            SimpleNamespace(
+                store=rig.store,
+                clock=rig.clock,
+                config=NodeConfig("n", ()),
+                emit=lambda _, event, **fields: self.events.append((event, fields)),
+            )
+        )
 
     def set(self, queue: str | None = None, key: str | None = None, **values: float) -> None:
         set_rule(self.rig.store, queue, key, RetentionRule(**values))
@@ -107,7 +113,12 @@ def test_own_result_ttl_outlasts_age_and_number(leader: Leader):
     for name, ttl_s in (("a", 7 * DAY_S), ("b", 3_600), ("c", None), ("d", 100)):
         leader.run(name, result_ttl_s=stored_ttl_s(ttl_s))
     assert [leader.prune(after_s, JobState.COMPLETED) for after_s in (2, 100, 3_600, 6 * DAY_S, DAY_S)] == [
-        "abd", "ab", "a", "a", ""]
+        "abd",
+        "ab",
+        "a",
+        "a",
+        "",
+    ]
 
 
 def test_unreadable_rule_retains_its_queue(leader: Leader):
@@ -218,9 +229,11 @@ def test_preview_counts_what_a_shorter_retention_then_deletes(rig):
     old = read_settings(rig.store)
     assert list(deletions(rig.store, old, old.with_rule(None, None, RetentionRule(60, state_s=DAY_S)))) == [
         "completed and cancelled jobs of queues without a rule older than 1m: 2 now",
-        "entity states that are unchanged for 1d"]
+        "entity states that are unchanged for 1d",
+    ]
     assert list(deletions(rig.store, old, old.with_rule("q", None, RetentionRule(2 * DAY_S, 1)))) == [
-        "completed and cancelled jobs of q beyond the newest 1, of 3 now"]
+        "completed and cancelled jobs of q beyond the newest 1, of 3 now"
+    ]
     leader.set(completed_s=60)
     assert leader.prune(1) == "cd"
 

@@ -30,8 +30,14 @@ if TYPE_CHECKING:
 
 JOBS = {
     "plain": {},
-    "with all its options": {"priority": -7, "has_failed_hook": True, "max_attempts": 3, "timeout_s": 1.5,
-                             "backoff": Backoff(1.0, 2.0, 60.0, 0.5), "result_ttl_s": 0.0},
+    "with all its options": {
+        "priority": -7,
+        "has_failed_hook": True,
+        "max_attempts": 3,
+        "timeout_s": 1.5,
+        "backoff": Backoff(1.0, 2.0, 60.0, 0.5),
+        "result_ttl_s": 0.0,
+    },
     "with a body apart": {"body": bytes(2_000)},
     "at most once": {"priority": 100, "at_most_once": True},
 }
@@ -66,6 +72,7 @@ def purged(rig: Rig) -> None:
 
 def deep(most: int) -> Callable[[Rig], None]:
     """A queue that holds two jobs, of so many."""
+
     def prepare(rig: Rig) -> None:
         rig.push("b", delay_s=5.0)
         rig.push("c")
@@ -143,8 +150,9 @@ def both_ways(folder: Path, monkeypatch: pytest.MonkeyPatch, *, quick: bool) -> 
 
 
 @pytest.mark.parametrize("place", PLACES)
-def test_both_ways_write_the_same(place: str, new: NewJob, tmp_path: Path, admin: redis.Redis,
-                                  monkeypatch: pytest.MonkeyPatch):
+def test_both_ways_write_the_same(
+    place: str, new: NewJob, tmp_path: Path, admin: redis.Redis, monkeypatch: pytest.MonkeyPatch
+):
     prepare, quick = PLACES[place]
     with both_ways(tmp_path, monkeypatch, quick=quick) as ways:
         seen = []
@@ -191,8 +199,7 @@ def test_without_a_clock_of_ours_the_servers_counts_in_whole_ms(tmp_path: Path, 
         assert before_ms <= pushed_ms == rig.store.job("a").position <= after_ms
 
 
-def test_both_ways_give_the_same_away(new: NewJob, tmp_path: Path, admin: redis.Redis,
-                                      monkeypatch: pytest.MonkeyPatch):
+def test_both_ways_give_the_same_away(new: NewJob, tmp_path: Path, admin: redis.Redis, monkeypatch: pytest.MonkeyPatch):
     with both_ways(tmp_path, monkeypatch, quick=True) as ways:
         seen = []
         for rig in ways:

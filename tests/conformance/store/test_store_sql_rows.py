@@ -59,20 +59,24 @@ def check_nothing_is_left_of_jobs_that_are_gone(rig: Rig) -> None:
     assert select(rig, "SELECT pack FROM callboard_packs") == select(rig, "SELECT pack FROM callboard_ends") == []
 
 
-@pytest.mark.parametrize("check", [
-    check_expiry_entry_exists_while_the_job_waits, check_nothing_is_left_of_jobs_that_are_gone])
+@pytest.mark.parametrize(
+    "check", [check_expiry_entry_exists_while_the_job_waits, check_nothing_is_left_of_jobs_that_are_gone]
+)
 def test_rows_come_and_go(rig: Rig, check: Any):
     check(rig)
 
 
-@pytest.mark.parametrize(("module", "name", "check"), [
-    (claims, "drop_expiries", check_expiry_entry_exists_while_the_job_waits),
-    (range_cuts, "drop_expiries", check_expiry_entry_exists_while_the_job_waits),
-    (changes, "put_expiries", check_expiry_entry_exists_while_the_job_waits),
-    (changes, "drop_lives", check_nothing_is_left_of_jobs_that_are_gone),
-    (prune, "drop_lives", check_nothing_is_left_of_jobs_that_are_gone),
-    (prune, "_delete", check_nothing_is_left_of_jobs_that_are_gone),
-])
+@pytest.mark.parametrize(
+    ("module", "name", "check"),
+    [
+        (claims, "drop_expiries", check_expiry_entry_exists_while_the_job_waits),
+        (range_cuts, "drop_expiries", check_expiry_entry_exists_while_the_job_waits),
+        (changes, "put_expiries", check_expiry_entry_exists_while_the_job_waits),
+        (changes, "drop_lives", check_nothing_is_left_of_jobs_that_are_gone),
+        (prune, "drop_lives", check_nothing_is_left_of_jobs_that_are_gone),
+        (prune, "_delete", check_nothing_is_left_of_jobs_that_are_gone),
+    ],
+)
 def test_a_step_that_is_left_out_on_sqlite_is_seen(
     module: Any, name: str, check: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ):
@@ -96,8 +100,12 @@ def test_pages_of_many_jobs_are_found_another_way_and_are_the_same(rig: Rig, mon
         rig.push(f"{queue}-waits", queue=queue, waits=True)
 
     def pages() -> dict[object, list[str]]:
-        return {(state, queue, before): ids(rig.store.jobs(state, queue, 3, before))
-                for state in JobState for queue in (None, "q") for before in (None, "r-2")}
+        return {
+            (state, queue, before): ids(rig.store.jobs(state, queue, 3, before))
+            for state in JobState
+            for queue in (None, "q")
+            for before in (None, "r-2")
+        }
 
     few = pages()
     assert few[JobState.READY, None, None] == ["r-5", "r-4", "q-5"]

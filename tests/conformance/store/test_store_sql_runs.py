@@ -56,8 +56,10 @@ def server(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Rig]:
 
 def rows(rig: Rig) -> list[int]:
     """Rows of `packs`, `waits`, `hands`, `ends` and `lives`."""
-    return [select(rig, f"SELECT count(*) FROM callboard_{table}")[0]  # noqa: S608 - ours
-            for table in ("packs", "waits", "hands", "ends", "lives")]
+    return [
+        select(rig, f"SELECT count(*) FROM callboard_{table}")[0]  # noqa: S608 - ours
+        for table in ("packs", "waits", "hands", "ends", "lives")
+    ]
 
 
 # Rows -----------------------------------------------------------------------------------------------------------------
@@ -145,9 +147,12 @@ def check_a_run_that_had_its_turn_goes_on_behind_a_heap(rig: Rig) -> None:
 
 
 ROWS = [
-    check_a_pack_goes_its_way_in_a_few_rows, check_each_waiting_range_has_an_expiry_entry,
-    check_a_pack_goes_with_its_last_run, check_an_empty_pack_stays_as_long_as_its_single_jobs,
-    check_a_pack_that_can_not_be_read_fails_alone, check_a_run_that_had_its_turn_goes_on_behind_a_heap,
+    check_a_pack_goes_its_way_in_a_few_rows,
+    check_each_waiting_range_has_an_expiry_entry,
+    check_a_pack_goes_with_its_last_run,
+    check_an_empty_pack_stays_as_long_as_its_single_jobs,
+    check_a_pack_that_can_not_be_read_fails_alone,
+    check_a_run_that_had_its_turn_goes_on_behind_a_heap,
 ]
 
 
@@ -161,8 +166,12 @@ def test_few_rows_are_asked_for_where_runs_are_long_and_more_where_they_are_not(
 
     def read(line: list[int], jobs: int) -> list[int]:
         asked.clear()
-        found = sizing.read("q", jobs, sizing.rows_for("q", jobs),
-                            lambda most: asked.append(most) or [(0, 0, till) for till in line[:most]])
+        found = sizing.read(
+            "q",
+            jobs,
+            sizing.rows_for("q", jobs),
+            lambda most: asked.append(most) or [(0, 0, till) for till in line[:most]],
+        )
         assert sum(row[2] for row in found) >= min(jobs, sum(line))
         return asked
 
@@ -224,8 +233,9 @@ def check_a_finish_that_waited_completes_all_pieces(rig: Rig) -> None:
 def check_two_finishes_of_one_assignment(rig: Rig) -> None:
     session, other, all_ids = rig.node(), rig.another(), pushed(rig, 6)
     jobs = give(rig, session, 6)
-    receipt = behind(other, partial(other.finish, session, runs(jobs[2:4])),
-                     partial(rig.store.finish, session, runs(jobs[:3])))
+    receipt = behind(
+        other, partial(other.finish, session, runs(jobs[2:4])), partial(rig.store.finish, session, runs(jobs[:3]))
+    )
     assert receipt == FinishReceipt(3, ())
     check_counts(rig, all_ids, "CCCCRR")
     assert select(rig, MISPLACED) == []
@@ -296,12 +306,18 @@ def check_a_pack_waits_for_its_single_job(rig: Rig) -> None:
 
 
 RACES = [
-    check_assign_waits_for_the_first_range, check_a_leader_that_passed_a_job_by_does_not_sleep,
-    check_who_waited_for_a_run_finds_its_piece, check_a_finish_that_waited_completes_all_pieces,
-    check_two_finishes_of_one_assignment, check_a_mark_that_waited_is_not_refused,
-    check_node_is_notified_of_pieces_that_its_take_missed, check_a_rescue_that_waited_releases_all_pieces,
-    check_a_purge_that_waited_takes_all_pieces, check_two_who_take_arguments_out_of_one_pack,
-    check_the_later_of_two_prunings_removes_the_pack, check_a_single_job_waits_for_its_pack,
+    check_assign_waits_for_the_first_range,
+    check_a_leader_that_passed_a_job_by_does_not_sleep,
+    check_who_waited_for_a_run_finds_its_piece,
+    check_a_finish_that_waited_completes_all_pieces,
+    check_two_finishes_of_one_assignment,
+    check_a_mark_that_waited_is_not_refused,
+    check_node_is_notified_of_pieces_that_its_take_missed,
+    check_a_rescue_that_waited_releases_all_pieces,
+    check_a_purge_that_waited_takes_all_pieces,
+    check_two_who_take_arguments_out_of_one_pack,
+    check_the_later_of_two_prunings_removes_the_pack,
+    check_a_single_job_waits_for_its_pack,
     check_a_pack_waits_for_its_single_job,
 ]
 
@@ -313,8 +329,9 @@ def test_races(server: Rig, check: Any):
 
 @pytest.mark.parametrize("server", [name for name in SERVERS if name == "postgresql"], indirect=True)
 @pytest.mark.parametrize("kind", [OutcomeKind.COMPLETED, OutcomeKind.FAILED])
-def test_a_finish_between_two_marks_of_its_batch_is_not_undone(server: Rig, kind: OutcomeKind,
-                                                               monkeypatch: pytest.MonkeyPatch):
+def test_a_finish_between_two_marks_of_its_batch_is_not_undone(
+    server: Rig, kind: OutcomeKind, monkeypatch: pytest.MonkeyPatch
+):
     """It would hold the run that the first mark has cut, and the second mark the piece: a deadlock."""
     session, first, second, all_ids = server.node(), server.another(), server.another(), pushed(server, 6)
     jobs, read, late = give(server, session, 6), JobLocks.attempt, []
@@ -330,8 +347,9 @@ def test_a_finish_between_two_marks_of_its_batch_is_not_undone(server: Rig, kind
     monkeypatch.setattr(JobLocks, "attempt", lambda *given: (read(*given), mark_later())[0])
     failed = [Outcome(held(one), kind, error=BOOM) for one in jobs[1:3]]
     ends = runs(jobs[1:3]) if kind is OutcomeKind.COMPLETED else failed
-    receipt = behind(first, partial(first.mark_started, session, [held(jobs[2])]),
-                     partial(server.store.finish, session, ends))
+    receipt = behind(
+        first, partial(first.mark_started, session, [held(jobs[2])]), partial(server.store.finish, session, ends)
+    )
     assert (receipt, late[0].is_done(WAIT_S), late[0].result) == (FinishReceipt(2, ()), True, ())
     check_counts(server, all_ids, "RCCRRR" if kind is OutcomeKind.COMPLETED else "RFFRRR")
 
@@ -362,13 +380,17 @@ def test_no_job_of_a_batch_is_lost_or_doubled_in_a_crowd(server: Rig):
         while not over.is_set() and any(store.counts(["q"])[0][1:5]):
             assert len(store.job_states(all_ids)) == len(all_ids)
 
-    operations = [Background(partial(meddle, server.another().cancel)),
-                  Background(partial(meddle, server.another().await_end)),
-                  *(Background(partial(operation, server.another())) for operation in (poll, lead, work, work))]
+    operations = [
+        Background(partial(meddle, server.another().cancel)),
+        Background(partial(meddle, server.another().await_end)),
+        *(Background(partial(operation, server.another())) for operation in (poll, lead, work, work)),
+    ]
     ended = all(operation.is_done(4 * WAIT_S) for operation in operations[:3])
     over.set()
-    assert ([operation.is_done(WAIT_S) and operation.result for operation in operations],
-            ended) == ([None] * len(operations), True)
+    assert ([operation.is_done(WAIT_S) and operation.result for operation in operations], ended) == (
+        [None] * len(operations),
+        True,
+    )
     found = server.store.job_states(all_ids)
     assert sorted(completed) == sorted(one for one in all_ids if found[one] is JobState.COMPLETED)
     assert (sum(server.counts()[6:8]), select(server, MISPLACED)) == (len(all_ids), [])
@@ -396,33 +418,49 @@ def nothing(*_args: object) -> None:
 WAIT = assign._wait
 PLANTED = {
     "finished one by one": (
-        "sqlite", check_a_pack_goes_its_way_in_a_few_rows, setting(node.Completing, "runs", lambda _self, ended: [
-            one for run in ended for one in run.each()])),
+        "sqlite",
+        check_a_pack_goes_its_way_in_a_few_rows,
+        setting(node.Completing, "runs", lambda _self, ended: [one for run in ended for one in run.each()]),
+    ),
     "pieces get no note": (
-        "sqlite", check_each_waiting_range_has_an_expiry_entry, setting(range_cuts, "put_expiries", nothing)),
+        "sqlite",
+        check_each_waiting_range_has_an_expiry_entry,
+        setting(range_cuts, "put_expiries", nothing),
+    ),
     "pruning leaves bodies": ("sqlite", check_a_pack_goes_with_its_last_run, setting(prune, "drop_bodies", nothing)),
     "single jobs keep no head": (
-        "sqlite", check_an_empty_pack_stays_as_long_as_its_single_jobs,
-        setting(prune, "ids_of", lambda _head: ("", ""))),
-    "a run is passed by": (
-        "server", check_assign_waits_for_the_first_range, setting(Choice, "skipped", nothing)),
+        "sqlite",
+        check_an_empty_pack_stays_as_long_as_its_single_jobs,
+        setting(prune, "ids_of", lambda _head: ("", "")),
+    ),
+    "a run is passed by": ("server", check_assign_waits_for_the_first_range, setting(Choice, "skipped", nothing)),
     "the leader sleeps": (
-        "server", check_a_leader_that_passed_a_job_by_does_not_sleep,
-        setting(assign, "_wait", lambda tx, _: WAIT(tx, ()))),
-    "locked once": ("server", check_who_waited_for_a_run_finds_its_piece,
-                    setting(JobLocks, "rows", lambda self, tx: self.attempt(tx, set())[0])),
+        "server",
+        check_a_leader_that_passed_a_job_by_does_not_sleep,
+        setting(assign, "_wait", lambda tx, _: WAIT(tx, ())),
+    ),
+    "locked once": (
+        "server",
+        check_who_waited_for_a_run_finds_its_piece,
+        setting(JobLocks, "rows", lambda self, tx: self.attempt(tx, set())[0]),
+    ),
     "hands not locked": ("server", check_a_finish_that_waited_completes_all_pieces, unlocked("finding.hands")),
     "a mark looks once": ("server", check_a_mark_that_waited_is_not_refused, setting(node, "split_id", nothing)),
-    "no ring for pieces": ("server", check_node_is_notified_of_pieces_that_its_take_missed, setting(
-        changes.Changes, "_cut", lambda _self, row, till, how: how(changes.run_of(row), (row.at, till)))),
+    "no ring for pieces": (
+        "server",
+        check_node_is_notified_of_pieces_that_its_take_missed,
+        setting(changes.Changes, "_cut", lambda _self, row, till, how: how(changes.run_of(row), (row.at, till))),
+    ),
     "bodies not locked": ("server", check_two_who_take_arguments_out_of_one_pack, unlocked("changes.lock_bodies")),
     "packs not locked": ("server", check_the_later_of_two_prunings_removes_the_pack, unlocked("prune.lock_packs")),
     "no empty pack": ("server", check_a_single_job_waits_for_its_pack, setting(producer, "claim_heads", nothing)),
 }
 
 
-@pytest.mark.parametrize(("bug", "place"), [
-    (bug, place) for bug, (where, *_) in PLANTED.items() for place in (SERVERS if where == "server" else [where])])
+@pytest.mark.parametrize(
+    ("bug", "place"),
+    [(bug, place) for bug, (where, *_) in PLANTED.items() for place in (SERVERS if where == "server" else [where])],
+)
 def test_a_planted_bug_fails_its_test(bug: str, place: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     _, check, plant = PLANTED[bug]
     plant(monkeypatch)

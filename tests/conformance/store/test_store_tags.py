@@ -55,8 +55,13 @@ class Counted:
         def call(*args, **more):
             self.calls[name] += 1
             answer = found(*args, **more)
-            self.rows += sum(map(len, answer.entries)) if name == "read_entries" else len(answer) if name in {
-                "jobs", "records"} else 0
+            self.rows += (
+                sum(map(len, answer.entries))
+                if name == "read_entries"
+                else len(answer)
+                if name in {"jobs", "records"}
+                else 0
+            )
             return answer
 
         return call
@@ -85,7 +90,12 @@ def test_each_way_to_push_writes_the_index(days: Days):
     days.rig.clock.advance(2)
     debounce.release_due(store, days.rig.epoch)
     assert [found(days, tag) for tag in ("customer:1", "Customer:2", "customer:3", "customer:5", "customer:6")] == [
-        [one], [given], [many[2], many[0]], [reported], [last]]
+        [one],
+        [given],
+        [many[2], many[0]],
+        [reported],
+        [last],
+    ]
     assert found(days, "customer:2") == found(days, "customer:7") == []
     assert found(days, "billing") == [last, reported, *reversed(many), one]
     assert found(days, "billing", state="failed") == found(days, "billing", queue="other") == []
@@ -95,7 +105,10 @@ def test_a_workflow_and_its_jobs_are_found_also_those_that_are_added(days: Days)
     flow = days.queue.push(Workflow().add("pay", charge.bind(7)).add("more", adds.bind()), tags=["order:9"])
     days.work()
     assert [found(days, tag) for tag in ("order:9", "customer:7", "customer:8")] == [
-        [flow], [f"{flow}~pay"], [f"{flow}~late"]]
+        [flow],
+        [f"{flow}~pay"],
+        [f"{flow}~late"],
+    ]
     assert days.queue.job(flow).tags == ("order:9",)
     with pytest.raises(InvalidArgument, match=r"its tag 'customer:\{customer\}' is made at the push"):
         days.queue.push(Workflow().add("a", plain.bind()).add("b", charge.bind(customer=result("a"))))
@@ -170,8 +183,9 @@ def test_the_leader_removes_what_is_gone_and_nothing_else(days: Days):
 def test_foreign_data_stops_neither_search_nor_leader(days: Days):
     rig, wanted = days.rig, days.queue.push(charge.bind(1))
     line = tags.lists_of(rig.store, "billing")[0]
-    rig.store.apply_changes([Change([Put(tags.TAG, "odd", b"\x05", line, -(1 << 51)),
-                                     Put(tags.TAGGED, "odd", b"\x93\x90\x01\x02")])])
+    rig.store.apply_changes(
+        [Change([Put(tags.TAG, "odd", b"\x05", line, -(1 << 51)), Put(tags.TAGGED, "odd", b"\x93\x90\x01\x02")])]
+    )
     assert found(days, "billing") == [wanted]
     assert tags.sweep(rig.store, rig.epoch, 10)[0] == 0
     assert rig.store.read_entries([tags.ANY_DUE]).entries == ((),)

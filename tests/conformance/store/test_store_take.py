@@ -45,7 +45,9 @@ def test_take_reports_since_when_a_job_waited(rig: Rig):
     rig.store.promote_due(rig.epoch, 10)
     rig.assign(session, 1)
     assert [(one.id, one.due_ms - begun_ms) for one in (*rig.take(session), *rig.run(session, 1))] == [
-        ("a", 10_000), ("b", 20_000)]
+        ("a", 10_000),
+        ("b", 20_000),
+    ]
 
 
 def test_take_gets_nothing_of_another_session(rig: Rig):

@@ -21,6 +21,13 @@ DEFAULTS = {"sqlite": 25, "postgresql": 6, "mariadb": 6, "mysql": 6, "redis": 12
 @pytest.mark.parametrize("place", DEFAULTS)
 def test_any_operation_sequence_matches_the_memory_store(place: str):
     machine = type(f"TwinsOn{place}", (Twins,), {"place": place})
-    run_state_machine_as_test(machine, settings=settings(
-        max_examples=int(EXAMPLES or DEFAULTS[place]), stateful_step_count=int(STEPS or 50), deadline=None,
-        print_blob=True, suppress_health_check=[HealthCheck.too_slow]))
+    run_state_machine_as_test(
+        machine,
+        settings=settings(
+            max_examples=int(EXAMPLES or DEFAULTS[place]),
+            stateful_step_count=int(STEPS or 50),
+            deadline=None,
+            print_blob=True,
+            suppress_health_check=[HealthCheck.too_slow],
+        ),
+    )

@@ -143,8 +143,10 @@ def ask_to_stop(rig: Rig) -> None:
 
 
 ENDS = pytest.mark.parametrize(
-    "end", [cancel, cancel_and_prune, purge, fail_and_forget, expire, expire_and_promote, ask_to_stop],
-    ids=lambda end: end.__name__)
+    "end",
+    [cancel, cancel_and_prune, purge, fail_and_forget, expire, expire_and_promote, ask_to_stop],
+    ids=lambda end: end.__name__,
+)
 
 
 def check_the_next_one_is_a_job(rig: Rig, form: UniqueUntil, end: Callable[[Rig], None]) -> None:

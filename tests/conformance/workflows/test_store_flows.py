@@ -311,7 +311,11 @@ def test_plain_job_writes_no_feed_item(rig: Rig):
 def test_states_are_returned_for_existing_jobs(rig: Rig):
     rig.store.push([*jobs_of("f", step("a"), step("b", "a")), job("x")])
     assert rig.store.job_states(["f", "f~a", "f~b", "x", "nobody"]) == {
-        "f": S.WAITING, "f~a": S.READY, "f~b": S.WAITING, "x": S.READY}
+        "f": S.WAITING,
+        "f~a": S.READY,
+        "f~b": S.WAITING,
+        "x": S.READY,
+    }
     assert [one.id for one in rig.store.jobs(S.WAITING, "q", 10)] == ["f~b", "f"]
     assert rig.store.jobs(S.DELAYED, "q", 10) == ()
 

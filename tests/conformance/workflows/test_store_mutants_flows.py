@@ -55,6 +55,7 @@ def fresh_scripts() -> Iterator[None]:
 
 def led(check: Callable[..., None]) -> Check:
     """Wrap a test that needs an admitting leader."""
+
     def run(rig: Rig) -> None:
         check(rig, admitting.Leader(rig))
 
@@ -90,76 +91,112 @@ def telling(found: Any) -> Any:
 
 
 RULES: dict[str, tuple[Check, dict[str, Plant]]] = {
-    "1: the end of a job enters the feed": (flows.test_a_chord_runs_its_callback_once_all_parts_are_done, {
-        "memory": replaced(table, "concerns_workflows", lambda _id, was, _to, flow: was is None and flow),
-        "sqlite": replaced(changes, "concerns_workflows", lambda *_, **_more: False),
-        "redis": in_lua("finish", "if string.find(id, '~', 1, true) then", "if false then"),
-    }),
-    "1: a failure enters the feed": (flows.test_dependent_step_starts_after_the_failed_step_is_retried, {
-        "redis": in_lua("change", "if of_flow(r.id, r.batch) and", "if false and"),
-    }),
-    "2: a late copy of a move changes nothing": (flows.test_a_late_copy_of_a_move_changes_nothing, {
-        "memory": any_move,
-    }),
+    "1: the end of a job enters the feed": (
+        flows.test_a_chord_runs_its_callback_once_all_parts_are_done,
+        {
+            "memory": replaced(table, "concerns_workflows", lambda _id, was, _to, flow: was is None and flow),
+            "sqlite": replaced(changes, "concerns_workflows", lambda *_, **_more: False),
+            "redis": in_lua("finish", "if string.find(id, '~', 1, true) then", "if false then"),
+        },
+    ),
+    "1: a failure enters the feed": (
+        flows.test_dependent_step_starts_after_the_failed_step_is_retried,
+        {
+            "redis": in_lua("change", "if of_flow(r.id, r.batch) and", "if false and"),
+        },
+    ),
+    "2: a late copy of a move changes nothing": (
+        flows.test_a_late_copy_of_a_move_changes_nothing,
+        {
+            "memory": any_move,
+        },
+    ),
     "2: what a job returned is kept in the same act": (
-        flows.test_results_and_plans_go_with_the_workflow_when_that_is_pruned, {
+        flows.test_results_and_plans_go_with_the_workflow_when_that_is_pruned,
+        {
             "memory": replaced(composed, "AckChanges", lambda _n: b""),
             "sqlite": in_sql("kv.put_from_feed", "WHERE n = ?7", "WHERE n = -?7"),
             "redis": in_lua("kv_changes", "FEED_DATA[n] = one, data", "FEED_DATA[n] = one, ''"),
-        }),
+        },
+    ),
     "3: no failure counts while the feed has more": (
-        flows.test_nothing_rests_on_a_failure_that_was_retried_meanwhile, {
+        flows.test_nothing_rests_on_a_failure_that_was_retried_meanwhile,
+        {
             "memory": without(memory_kv, unless_feed_of=""),
             "sqlite": in_sql("feed.others", "ORDER BY", "WHERE n < 0 ORDER BY"),
             "redis": in_lua("kv_changes", "if not acked[n] then", "if false then"),
-        }),
-    "4: only the run under way adds steps": (flows.test_a_running_job_adds_steps_that_those_after_it_wait_for, {
-        "memory": without(memory_kv, run=None),
-        "sqlite": without(sql_kv, run=None),
-        "redis": in_lua("kv_changes", " and has_token(r, run[Execution.token])", ""),
-    }),
-    "5: the leader gets the plans to check": (flows.test_poll_finds_changes_missing_from_the_feed, {
-        "memory": replaced(composed, "CHECKS_MAX", 0),
-        "sqlite": in_sql("kv.in_wait_list", "place <= ?", "place < -?"),
-        "redis": in_lua("kv_read", "query[Query.last] or NOW", "query[Query.last] or 0"),
-    }),
+        },
+    ),
+    "4: only the run under way adds steps": (
+        flows.test_a_running_job_adds_steps_that_those_after_it_wait_for,
+        {
+            "memory": without(memory_kv, run=None),
+            "sqlite": without(sql_kv, run=None),
+            "redis": in_lua("kv_changes", " and has_token(r, run[Execution.token])", ""),
+        },
+    ),
+    "5: the leader gets the plans to check": (
+        flows.test_poll_finds_changes_missing_from_the_feed,
+        {
+            "memory": replaced(composed, "CHECKS_MAX", 0),
+            "sqlite": in_sql("kv.in_wait_list", "place <= ?", "place < -?"),
+            "redis": in_lua("kv_read", "query[Query.last] or NOW", "query[Query.last] or 0"),
+        },
+    ),
     "6: jobs are pushed only with their workflow": (
-        flows.test_a_workflow_whose_key_is_held_writes_none_of_its_jobs, {
+        flows.test_a_workflow_whose_key_is_held_writes_none_of_its_jobs,
+        {
             "memory": replaced(base, "flow_of", lambda _job_id: ""),
             "sqlite": replaced(producer, "flow_of", lambda _job_id: ""),
             "redis": in_lua("insert", "member and left_out", "false and left_out"),
-        }),
-    "limits 2: a failure is seen": (led(admitting.test_a_failed_one_frees_its_key_and_asks_again_when_it_is_retried), {
-        "redis": in_lua("change", "if r.batch[Batch.key_spec]", "if false"),
-    }),
+        },
+    ),
+    "limits 2: a failure is seen": (
+        led(admitting.test_a_failed_one_frees_its_key_and_asks_again_when_it_is_retried),
+        {
+            "redis": in_lua("change", "if r.batch[Batch.key_spec]", "if false"),
+        },
+    ),
     "limits 2: an end reaches admission": (
-        led(admitting.test_limited_job_waits_for_admission_and_frees_its_key_at_its_end), {
+        led(admitting.test_limited_job_waits_for_admission_and_frees_its_key_at_its_end),
+        {
             "memory": replaced(table, "concerns_admission", lambda *_: False),
             "sqlite": replaced(changes, "concerns_admission", lambda *_: False),
             "redis": in_lua("finish", "if batch[Batch.key_spec] then", "if false then"),
-        }),
+        },
+    ),
     "limits 4: a late copy of a step lets nobody in": (
-        admitting.test_a_step_is_carried_out_once_and_only_on_what_it_was_decided_by, {
+        admitting.test_a_step_is_carried_out_once_and_only_on_what_it_was_decided_by,
+        {
             "memory": without(memory_kv, expects=()),
             "sqlite": nothing_expected,
             "redis": in_lua("kv_changes", "(row and row[Entry.version] or 0) ~= versions[i]", "false"),
-        }),
+        },
+    ),
     "notes: of two who make a note, one is heard": (
-        partial(kv.test_one_of_several_writers_of_a_version_wins, there=False), {
+        partial(kv.test_one_of_several_writers_of_a_version_wins, there=False),
+        {
             "postgresql": replaced(sql_kv, "ABSENT", -1),
             "mariadb": replaced(sql_kv, "ABSENT", -1),
-        }),
-    "notes: no version comes twice": (kv.test_recreated_entry_has_a_new_version, {
-        "sqlite": replaced(sql_kv, "new_version", lambda: 1),
-        "redis": in_lua("kv_changes", "= WRITES + 1, nil", "= 1, nil"),
-    }),
+        },
+    ),
+    "notes: no version comes twice": (
+        kv.test_recreated_entry_has_a_new_version,
+        {
+            "sqlite": replaced(sql_kv, "new_version", lambda: 1),
+            "redis": in_lua("kv_changes", "= WRITES + 1, nil", "= 1, nil"),
+        },
+    ),
     "limits: a step with keys is waited for after a retry": (
-        led(admitting.test_a_step_that_waits_for_its_key_again_after_a_retry_is_waited_for), {
+        led(admitting.test_a_step_that_waits_for_its_key_again_after_a_retry_is_waited_for),
+        {
             "memory": replaced(table, "concerns_workflows", telling(table.concerns_workflows)),
             "sqlite": replaced(changes, "concerns_workflows", telling(changes.concerns_workflows)),
-            "redis": in_lua("change", "if of_flow(r.id, r.batch) and",
-                            "if to ~= WAITING and of_flow(r.id, r.batch) and"),
-        }),
+            "redis": in_lua(
+                "change", "if of_flow(r.id, r.batch) and", "if to ~= WAITING and of_flow(r.id, r.batch) and"
+            ),
+        },
+    ),
 }
 PAIRS = [(rule, place) for rule, (_, planted) in RULES.items() for place in planted]
 
@@ -179,8 +216,11 @@ def operation_forgotten(patch: Patch) -> None:
 def refusals_not_noticed(patch: Patch) -> None:
     """A refused change counts as applied."""
     receipt = leader_admission.admission_receipt
-    patch.setattr(leader_admission, "admission_receipt", lambda steps, written:
-                  receipt(steps, written)._replace(moved=frozenset(step.row.id for step in steps)))
+    patch.setattr(
+        leader_admission,
+        "admission_receipt",
+        lambda steps, written: receipt(steps, written)._replace(moved=frozenset(step.row.id for step in steps)),
+    )
 
 
 def keys_given_back_with_others(patch: Patch) -> None:
@@ -192,8 +232,11 @@ def keys_given_back_with_others(patch: Patch) -> None:
 def first_poll_believed(patch: Patch) -> None:
     """A key holder that is not running counts as ended, though its feed item may be unread."""
     advance = leader_admission.AdmissionControl.advance
-    patch.setattr(leader_admission.AdmissionControl, "advance", lambda self, writer, feed,
-                  **_: advance(self, writer, feed, more=False))
+    patch.setattr(
+        leader_admission.AdmissionControl,
+        "advance",
+        lambda self, writer, feed, **_: advance(self, writer, feed, more=False),
+    )
 
 
 def paused_jobs_keep_their_keys(patch: Patch) -> None:
@@ -220,8 +263,11 @@ def admitted_jobs_do_not_count(patch: Patch) -> None:
 def short_pauses_keep_keys(patch: Patch) -> None:
     """Whoever comes again soon keeps its keys, though others wait."""
     on_change = Admission.on_change
-    patch.setattr(Admission, "on_change", lambda self, row, state, due_ms, now_ms:
-                  on_change(self, row, state, due_ms - 2_000, now_ms))
+    patch.setattr(
+        Admission,
+        "on_change",
+        lambda self, row, state, due_ms, now_ms: on_change(self, row, state, due_ms - 2_000, now_ms),
+    )
 
 
 def no_key_is_kept(patch: Patch) -> None:
@@ -237,8 +283,9 @@ def claims_outlive_their_jobs(patch: Patch) -> None:
 def tenants_have_one_line_for_a_key(patch: Patch) -> None:
     """Under a key, a tenant waits behind all that another has pushed."""
     line_of = deciding.wait_list_of
-    patch.setattr(deciding, "wait_list_of",
-                  lambda about, key: line_of(about._replace(tenant=None) if key else about, key))
+    patch.setattr(
+        deciding, "wait_list_of", lambda about, key: line_of(about._replace(tenant=None) if key else about, key)
+    )
 
 
 LEADERS: list[tuple[Plant, Check]] = [
@@ -258,8 +305,9 @@ LEADERS: list[tuple[Plant, Check]] = [
 
 
 @pytest.mark.parametrize(("plant", "check"), LEADERS, ids=[plant.__name__ for plant, _ in LEADERS])
-def test_a_leader_with_a_planted_bug_fails_its_test(plant: Plant, check: Check, tmp_path: Path,
-                                                    monkeypatch: pytest.MonkeyPatch):
+def test_a_leader_with_a_planted_bug_fails_its_test(
+    plant: Plant, check: Check, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+):
     expect_caught(check, "memory", plant, tmp_path, monkeypatch)
 
 
@@ -267,9 +315,18 @@ def test_the_twins_see_a_planted_bug(monkeypatch: pytest.MonkeyPatch):
     RULES["limits 2: an end reaches admission"][1]["sqlite"](monkeypatch)
     machine = type("TwinsOnMutant", (Twins,), {"place": "sqlite"})
     with pytest.raises(AssertionError):
-        run_state_machine_as_test(machine, settings=settings(
-            max_examples=200, stateful_step_count=50, deadline=None, database=None, phases=[Phase.generate],
-            report_multiple_bugs=False, suppress_health_check=[HealthCheck.too_slow]))
+        run_state_machine_as_test(
+            machine,
+            settings=settings(
+                max_examples=200,
+                stateful_step_count=50,
+                deadline=None,
+                database=None,
+                phases=[Phase.generate],
+                report_multiple_bugs=False,
+                suppress_health_check=[HealthCheck.too_slow],
+            ),
+        )
 
 
 def test_every_mutant_applies():

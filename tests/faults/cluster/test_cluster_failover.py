@@ -42,8 +42,9 @@ class Nodes:
         self.started += 1
         args = (self.address, name, str(TTL_S), str(self.log(name)), *self.mutant)
         with (self.folder / f"{name}.err").open("w") as output:  # what to read when a test fails
-            self.running[name] = commandhost.start("standalone_elector", args, self.folder,
-                                                   dict(os.environ), out=output, err=output)
+            self.running[name] = commandhost.start(
+                "standalone_elector", args, self.folder, dict(os.environ), out=output, err=output
+            )
 
     def log(self, name):
         return self.folder / f"{name}.log"
@@ -62,6 +63,7 @@ class Nodes:
 
     def leader(self):
         """The newest term and its node, once it has lasted: on a busy machine the first ones may not."""
+
         def lasting():
             term = max((operation[0] for operation in self.operations()), default=0)
             names = [name for number, _, name in self._operations if number == term]
@@ -73,8 +75,11 @@ class Nodes:
     def leader_after(self, term):
         """The first act of a term above `term`."""
         with self.diagnostics():
-            return eventually(lambda: next((operation for operation in self.operations() if operation[0] > term), None),
-                              WAIT_S, "a later term")
+            return eventually(
+                lambda: next((operation for operation in self.operations() if operation[0] > term), None),
+                WAIT_S,
+                "a later term",
+            )
 
     @contextmanager
     def diagnostics(self):
@@ -172,6 +177,8 @@ def test_leader_stopped_past_its_ttl_does_nothing_on_resuming(nodes):
 
 @pytest.mark.parametrize("kind", KINDS if faultkit.FULL else KINDS[:1])
 def test_leader_that_never_doubts_its_term_is_caught(kind, tmp_path):
-    with (electing(kind, tmp_path, "trustful") as nodes,
-          pytest.raises(AssertionError, match="an older term acted after a newer one")):
+    with (
+        electing(kind, tmp_path, "trustful") as nodes,
+        pytest.raises(AssertionError, match="an older term acted after a newer one"),
+    ):
         check(stop_leaders(nodes, 2))

@@ -95,8 +95,15 @@ def play(nodes, number):
 @on_clusters("etcd", services=True, mutants=(("sqlite", "etcd", "keeps_leading_on_error"),))
 def test_a_cluster_service_that_is_away_pauses_work_and_nothing_else(fleet, caught, kind, cluster, mutant):
     def check():
-        nodes = fleet(mutant, kind=kind, cluster=cluster, cluster_options={"own": True, "proxied": True}, slots=SLOTS,
-                      lease_ttl_s=LEASE_TTL_S, session_ttl_s=SESSION_TTL_S)
+        nodes = fleet(
+            mutant,
+            kind=kind,
+            cluster=cluster,
+            cluster_options={"own": True, "proxied": True},
+            slots=SLOTS,
+            lease_ttl_s=LEASE_TTL_S,
+            session_ttl_s=SESSION_TTL_S,
+        )
         nodes.start_all("n1", "n2")
         ids, waits = nodes.queue.push_many(faultjobs.work.bind(0.01) for _ in range(200 if FULL else 50)), []
         hold(nodes.settle(30), "G8", "not everything ended before the first outage")
@@ -109,9 +116,11 @@ def test_a_cluster_service_that_is_away_pauses_work_and_nothing_else(fleet, caug
         grown = max(rss_bytes(pid) - size for pid, size in before.items())
         hold(grown <= RSS_MAX_BYTES, "G8", f"a node grew by {grown:,} bytes")
         shown = ", ".join(f"{wait:.2f}" for wait in waits)
-        tell(f"G8 on {cluster} beside {kind}: the service alone away for {OUTAGE_S:g} s, {OUTAGES} times (ttls "
-             f"{LEASE_TTL_S:g} s): nothing lost, killed, rescued or run twice; a leader again after {shown} s; a node "
-             f"grew by {grown / (1 << 20):.1f} MiB; {dict(nodes.cluster.proxy.did)}")
+        tell(
+            f"G8 on {cluster} beside {kind}: the service alone away for {OUTAGE_S:g} s, {OUTAGES} times (ttls "
+            f"{LEASE_TTL_S:g} s): nothing lost, killed, rescued or run twice; a leader again after {shown} s; a node "
+            f"grew by {grown / (1 << 20):.1f} MiB; {dict(nodes.cluster.proxy.did)}"
+        )
 
     caught(mutant, check)
 

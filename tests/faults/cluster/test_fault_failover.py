@@ -57,8 +57,10 @@ def test_kill_9_of_either_node_and_the_other_assigns_in_time(fleet, kind):
     history.check_tokens("G6")
     leaders.sort()
     p50_s, p95_s = leaders[len(leaders) // 2], leaders[min(len(leaders) - 1, int(len(leaders) * 0.95))]
-    tell(f"kill -9 of the leader, {KILLS} times, ttl {LEASE_TTL_S:g} s: another assigns after {p50_s:.2f} s (p50), "
-         f"{p95_s:.2f} s (p95), {leaders[-1]:.2f} s (max); of a follower: {max(followers):.2f} s (max)")
+    tell(
+        f"kill -9 of the leader, {KILLS} times, ttl {LEASE_TTL_S:g} s: another assigns after {p50_s:.2f} s (p50), "
+        f"{p95_s:.2f} s (p95), {leaders[-1]:.2f} s (max); of a follower: {max(followers):.2f} s (max)"
+    )
     bit(len({event["epoch"] for event in history.named("dispatcher.term_begun")}) > KILLS, "leadership never changed")
     bound_s = BOUND_S if kind == "sqlite" else BOUND_S + 1.0  # the table of promises: ttl + 2 s, less on one machine
     hold(leaders[-1] < bound_s, "G7", f"the other assigned only after {leaders[-1]:.2f} s")
@@ -88,8 +90,10 @@ def kill_and_push(nodes, node):
 
     def suspected():  # now: a node that had just started may have been for a moment
         seen = nodes.history()
-        doubted, trusted = (sum(event["session"] == dead.session for event in seen.named(f"dispatcher.session_{name}"))
-                            for name in ("suspected", "trusted"))
+        doubted, trusted = (
+            sum(event["session"] == dead.session for event in seen.named(f"dispatcher.session_{name}"))
+            for name in ("suspected", "trusted")
+        )
         return doubted > trusted
 
     noticed = within(suspected, NOTICED_S)
@@ -116,8 +120,10 @@ def bury(nodes):
     # A new leader begins without doubts: it may give jobs to a follower that died just before, and is still a member.
     hold(within(lambda: nodes.file.ended(session), READY_S), "G2", "the session of the dead node does not end")
     leader_s, _ = kill_and_push(nodes, leader)
-    tell(f"a dead node gets nothing new {follower_s:.2f} s after its death, the dead leader after {leader_s:.2f} s "
-         f"(lease ttl {LEASE_TTL_S:g} s, session ttl {DOUBTED_TTL_S:g} s)")
+    tell(
+        f"a dead node gets nothing new {follower_s:.2f} s after its death, the dead leader after {leader_s:.2f} s "
+        f"(lease ttl {LEASE_TTL_S:g} s, session ttl {DOUBTED_TTL_S:g} s)"
+    )
 
 
 @with_mutants("nobody_suspected", kinds=SHORT)  # the actors suspect, not the store

@@ -78,8 +78,11 @@ def cut_one(nodes, links, fault, number):
     leader = nodes.leader()
     node = leader if number % 2 == 0 else next(one for one in nodes.nodes.values() if one is not leader)
     ids = load(nodes, WORK_S, SLOTS * len(nodes.nodes)) + load(nodes, 0.01, 60)
-    eventually(lambda: any(run.end_s is None and run.node == node.label for run in nodes.history().runs), 10,
-               f"{node.label} runs something")
+    eventually(
+        lambda: any(run.end_s is None and run.node == node.label for run in nodes.history().runs),
+        10,
+        f"{node.label} runs something",
+    )
     link, session, began_s = links.proxies[node.name], nodes.file.session_of(node.pid), boot_s()
     link.cut(*CUTS[fault])
 
@@ -133,16 +136,19 @@ def slow(nodes, links, _fault):
 
 
 FAULTS = {**dict.fromkeys(CUTS, cut), "reset": reset, "slow": slow}
-EVERY = [(kind, cluster, fault) for kind, cluster in [*((kind, "store") for kind in ON_SERVERS),
-                                                      *(("sqlite", service) for service in SERVICES)]
-         for fault in FAULTS]
+EVERY = [
+    (kind, cluster, fault)
+    for kind, cluster in [*((kind, "store") for kind in ON_SERVERS), *(("sqlite", service) for service in SERVICES)]
+    for fault in FAULTS
+]
 
 
 @pytest.mark.smoke("redis")
 @pytest.mark.parametrize(("kind", "cluster", "fault"), [case for case in EVERY if FULL or case in SHORT])
 def test_bad_links_lose_no_job_and_let_no_old_leader_or_node_in(fleet, kind, cluster, fault):
-    lease_ttl_s, session_ttl_s = ((SLOW_LEASE_TTL_S, 2 * SLOW_LEASE_TTL_S) if fault == "slow" else
-                                  (LEASE_TTL_S, SESSION_TTL_S))
+    lease_ttl_s, session_ttl_s = (
+        (SLOW_LEASE_TTL_S, 2 * SLOW_LEASE_TTL_S) if fault == "slow" else (LEASE_TTL_S, SESSION_TTL_S)
+    )
     nodes = fleet(kind=kind, cluster=cluster, slots=SLOTS, lease_ttl_s=lease_ttl_s, session_ttl_s=session_ttl_s)
     links = Links(nodes)
     try:
@@ -159,10 +165,14 @@ def test_bad_links_lose_no_job_and_let_no_old_leader_or_node_in(fleet, kind, clu
         links.close()
     history = nodes.history()
     did = {what: links.did(what) for what in ("late", "reset", THERE, BACK, "on", "lost") if links.did(what)}
-    counts = {event: len(history.named(event)) for event in ("dispatcher.term_begun", "dispatcher.session_ended",
-                                                             "job.stale_token")}
-    tell(f"G9, {fault} links to {kind if cluster == 'store' else cluster} ({kind}): {len(ids)} jobs, all done "
-         f"{took_s:.1f} s after; {len(history.runs) - len(ids)} ran again; {counts}; links: {did}")
+    counts = {
+        event: len(history.named(event))
+        for event in ("dispatcher.term_begun", "dispatcher.session_ended", "job.stale_token")
+    }
+    tell(
+        f"G9, {fault} links to {kind if cluster == 'store' else cluster} ({kind}): {len(ids)} jobs, all done "
+        f"{took_s:.1f} s after; {len(history.runs) - len(ids)} ran again; {counts}; links: {did}"
+    )
 
 
 def judge(nodes, ids, fault):
@@ -178,8 +188,11 @@ def judge(nodes, ids, fault):
     hold(all(node.alive for node in nodes.nodes.values()), "G9", "a node ended because of its link")
     ended = history.named("dispatcher.session_ended")
     given_up = {event["of_node"] for event in ended}
-    wrong = [runs for job, runs in history.by_job.items()
-             if {run.node.partition(".")[0] for run in runs if run.token != history.rows[job].token} - given_up]
+    wrong = [
+        runs
+        for job, runs in history.by_job.items()
+        if {run.node.partition(".")[0] for run in runs if run.token != history.rows[job].token} - given_up
+    ]
     hold(not wrong, "G3", f"{len(wrong)} jobs ran again though their node was never given up: {wrong[:3]}")
     charged = [row for row in history.rows.values() if row.attempts != 1 or row.losses > (len(ended) if ended else 0)]
     hold(not charged, "G3", f"{len(charged)} jobs were charged for a link: {charged[:3]}")

@@ -21,8 +21,11 @@ class Copy:
 
     def __init__(self, url) -> None:
         self._client = redis.Redis.from_url(url, protocol=2)
-        self._kept = {key: (value, max(0, self._client.pttl(key)))
-                      for key in self._client.keys("*") if (value := self._client.dump(key))}
+        self._kept = {
+            key: (value, max(0, self._client.pttl(key)))
+            for key in self._client.keys("*")
+            if (value := self._client.dump(key))
+        }
 
     def come_back(self):
         """Put them in the place of what there is, at once; its subscribers notice nothing."""
@@ -45,8 +48,10 @@ def check(nodes, load):
     history.check_ran("G3")
     history.check_once("G3")
     history.check_charges("G3")
-    bit([operation for operation in refused(operations) if operation.name != "survey"],
-        "no act of an old epoch reached the store")
+    bit(
+        [operation for operation in refused(operations) if operation.name != "survey"],
+        "no act of an old epoch reached the store",
+    )
     again = [event for event in history.named("elector.stepped_down") if "is not newer than" in event["reason"]]
     bit(again, "Redis gave no number again")
     return len(again)
@@ -54,8 +59,9 @@ def check(nodes, load):
 
 def test_a_redis_that_lost_its_last_term_brings_no_old_leader_back(fleet):
     """On a Redis of its own: a search among others' keys would keep the leader stopped until its session is over."""
-    nodes = fleet("leader_operations", cluster="redis", cluster_options={"own": True}, lease_ttl_s=TTL_S,
-                  session_ttl_s=10.0)
+    nodes = fleet(
+        "leader_operations", cluster="redis", cluster_options={"own": True}, lease_ttl_s=TTL_S, session_ttl_s=10.0
+    )
     nodes.start_all("n1", "n2", "n3")
     copy = Copy(nodes.cluster.server.url)
     with closing(copy), Load(nodes) as load:
@@ -71,8 +77,13 @@ def test_a_redis_that_lost_its_last_term_brings_no_old_leader_back(fleet):
         took_s = first_assign(read_operations(nodes.folder), lost_s, epoch + 1).answered_s - lost_s
         old.resume()
         (nodes.folder / f"hold-{old.label}").unlink()
-        eventually(lambda: any(operation.label == old.label for operation in refused(read_operations(nodes.folder))),
-                   WAIT_S, "what was under way comes out")
+        eventually(
+            lambda: any(operation.label == old.label for operation in refused(read_operations(nodes.folder))),
+            WAIT_S,
+            "what was under way comes out",
+        )
     times = check(nodes, load)
-    tell(f"G4: a Redis that lost its last terms while the leader stood still, ttl {TTL_S:g} s: {times} terms refused "
-         f"by the store, the next leader assigned after {took_s:.2f} s; {len(load.ids)} jobs, each once")
+    tell(
+        f"G4: a Redis that lost its last terms while the leader stood still, ttl {TTL_S:g} s: {times} terms refused "
+        f"by the store, the next leader assigned after {took_s:.2f} s; {len(load.ids)} jobs, each once"
+    )

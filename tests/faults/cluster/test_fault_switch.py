@@ -48,16 +48,30 @@ class Installation:
     def adopt(self):
         """Run the operator's command; the addresses come from the environment."""
         environment = {**os.environ, "CALLBOARD_STORE": self.nodes.url, "CALLBOARD_CLUSTER": self.nodes.cluster.url}
-        subprocess.run([sys.executable, "-m", "callboard", *REMEDY.split()[1:], "--yes"], env=environment, check=True,
-                       stdout=subprocess.DEVNULL, timeout=READY_S)
+        subprocess.run(
+            [sys.executable, "-m", "callboard", *REMEDY.split()[1:], "--yes"],
+            env=environment,
+            check=True,
+            stdout=subprocess.DEVNULL,
+            timeout=READY_S,
+        )
         return boot_s()
 
     def leads(self, kind, asked_s):
         """Wait until a node of that cluster leads and gives jobs; seconds since it was asked for."""
+
         def found():
-            return next((operation for operation in read_operations(self.nodes.folder)
-                         if operation.accepted and operation.jobs
-                         and operation.sent_s > asked_s and self.of.get(operation.label) == kind), None)
+            return next(
+                (
+                    operation
+                    for operation in read_operations(self.nodes.folder)
+                    if operation.accepted
+                    and operation.jobs
+                    and operation.sent_s > asked_s
+                    and self.of.get(operation.label) == kind
+                ),
+                None,
+            )
 
         hold(within(found, SOON_S), "G4", f"no node on {kind} leads")
         return found().answered_s - asked_s
@@ -67,9 +81,14 @@ class Installation:
         labels = {node.label for node in nodes}
 
         def reported():
-            led = [operation for operation in read_operations(self.nodes.folder)
-                   if operation.label in labels and operation.name == "begin_term" and operation.accepted
-                   and operation.sent_s > since_s]
+            led = [
+                operation
+                for operation in read_operations(self.nodes.folder)
+                if operation.label in labels
+                and operation.name == "begin_term"
+                and operation.accepted
+                and operation.sent_s > since_s
+            ]
             hold(not led, "G4", f"a node leads though its cluster is not the store's: {led}")
             return any(REMEDY in event["reason"] for node in nodes for event in node.events("elector.stepped_down"))
 
@@ -77,8 +96,11 @@ class Installation:
 
     def terms(self):
         """The clusters that terms began in, one behind the other."""
-        begun = [operation for operation in read_operations(self.nodes.folder)
-                 if operation.accepted and operation.name == "begin_term"]
+        begun = [
+            operation
+            for operation in read_operations(self.nodes.folder)
+            if operation.accepted and operation.name == "begin_term"
+        ]
         return [kind for kind, _ in itertools.groupby(self.of[operation.label] for operation in begun)]
 
 
@@ -87,11 +109,14 @@ def switch_in_time(here, kind):
     nodes = here.nodes
     follower = next(name for name, node in nodes.nodes.items() if node is not nodes.leader())
     nodes.cluster = Coordination(kind)
-    moved, = here.move(follower)
+    (moved,) = here.move(follower)
     here.refused([moved])
     moved_s = boot_s()
-    hold(within(lambda: any(run.node == moved.label and run.start_s > moved_s for run in nodes.history().runs), SOON_S),
-         "G4", "a node that waits for the order gets no jobs")
+    hold(
+        within(lambda: any(run.node == moved.label and run.start_s > moved_s for run in nodes.history().runs), SOON_S),
+        "G4",
+        "a node that waits for the order gets no jobs",
+    )
     old = eventually(lambda: caught_assigning(nodes), READY_S, "a leader to stop")
     old.stop()
     took_s = here.leads(kind, here.adopt())
@@ -99,8 +124,9 @@ def switch_in_time(here, kind):
     old.resume()
     (nodes.folder / f"hold-{old.label}").unlink()
     here.refused([node for node in nodes.nodes.values() if node is not moved], resumed_s)
-    hold(within(lambda: first_assign(read_operations(nodes.folder), resumed_s), SOON_S), "G4",
-         "nobody assigns any more")
+    hold(
+        within(lambda: first_assign(read_operations(nodes.folder), resumed_s), SOON_S), "G4", "nobody assigns any more"
+    )
     for name, node in list(nodes.nodes.items()):
         if node is not moved:
             here.move(name)
@@ -135,8 +161,10 @@ def test_from_redis_to_etcd_and_back_under_jobs(fleet, caught, kind, mutant):
         history.check_charges("G3")
         stale = [operation for operation in refused(operations) if operation.name != "survey"]
         bit(stale, "no act of an old epoch reached the store")
-        tell(f"another cluster for a live installation on {kind}, ttl {TTL_S:g} s: its leader assigns {there_s:.2f} s "
-             f"after the order (Redis to etcd), {back_s:.2f} s (back, all nodes restarted before the order); "
-             f"{len(load.ids)} jobs, each once; {len(stale)} stale writes refused")
+        tell(
+            f"another cluster for a live installation on {kind}, ttl {TTL_S:g} s: its leader assigns {there_s:.2f} s "
+            f"after the order (Redis to etcd), {back_s:.2f} s (back, all nodes restarted before the order); "
+            f"{len(load.ids)} jobs, each once; {len(stale)} stale writes refused"
+        )
 
     caught(mutant, check)

@@ -73,5 +73,7 @@ def test_no_finished_call_is_made_again(fleet, kind):
         for piece in queue.stream(job_id, timeout=0):
             kept = [one for one in kept if one.step != piece.step] if piece.rollback else [*kept, piece]
         hold("".join(one.value.get("text", "?") for one in kept) == f"??{ANSWER}", PROMISE, f"a reader has {kept}")
-    tell(f"{PROMISE} on {kind}: {len(ids)} agents, 3 nodes killed and the store twice: only the "
-         f"{len(ids) + sum(lost)} calls that were cut off were made again")
+    tell(
+        f"{PROMISE} on {kind}: {len(ids)} agents, 3 nodes killed and the store twice: only the "
+        f"{len(ids) + sum(lost)} calls that were cut off were made again"
+    )

@@ -73,8 +73,9 @@ class Sender(threading.Thread):
                 self.plan(job_id, "payment", float(at_s) + durablejobs.NAP_S + chance.uniform(-0.1, 0.5))
             elif step == "waits":
                 self.deadlines_s[job_id] = float(at_s) + durablejobs.DEADLINE_S
-                if (after_s := chance.choice((0.0, 1.0, durablejobs.DEADLINE_S, durablejobs.DEADLINE_S,
-                                              None))) is not None:
+                if (
+                    after_s := chance.choice((0.0, 1.0, durablejobs.DEADLINE_S, durablejobs.DEADLINE_S, None))
+                ) is not None:
                     self.plan(job_id, "approval", float(at_s) + after_s + chance.uniform(-0.03, 0.05))
         self.read = len(lines)
 
@@ -148,7 +149,9 @@ def test_jobs_that_sleep_and_wait_end_once_whoever_dies(fleet, kind):
     hold(again <= most, PROMISE, f"{again} steps were done again; {most} can have been under way at the deaths")
     missed = sum(approved == "nobody" for _, approved in results.values())
     bit(0 < missed < JOBS, f"{missed} deadlines were first")
-    tell(f"{PROMISE} on {kind}: {JOBS} jobs with three sleeps and two events, {KILLS} nodes killed, the store "
-         f"{RESTARTS if nodes.store else 0} times: each ended once, {missed} at their deadline; {again} steps were "
-         f"done again; of events at the very deadline {sender.at_deadline[True]} counted, {sender.at_deadline[False]} "
-         f"did not; {sender.late} came after the end; {time.monotonic() - started_s:.0f} s")
+    tell(
+        f"{PROMISE} on {kind}: {JOBS} jobs with three sleeps and two events, {KILLS} nodes killed, the store "
+        f"{RESTARTS if nodes.store else 0} times: each ended once, {missed} at their deadline; {again} steps were "
+        f"done again; of events at the very deadline {sender.at_deadline[True]} counted, {sender.at_deadline[False]} "
+        f"did not; {sender.late} came after the end; {time.monotonic() - started_s:.0f} s"
+    )

@@ -61,5 +61,7 @@ def test_each_message_is_taken_once_in_its_senders_order(fleet, kind):
         hold(by_sender[0] == by_sender[1], PROMISE, f"inbox {number} gave {taken}")
     lost = sum(run.end.startswith("lose") for job in queue.store.jobs(None, None, 1_000) for run in job.history)
     bit(lost > 0 or not FULL, "no kill hit a reader")
-    tell(f"{PROMISE} on {kind}: {EACH * INBOXES:,} messages from {SENDERS} senders to {INBOXES} inboxes, {WAVES} nodes "
-         f"killed, {lost} runs lost with them: each was taken once, in its sender's order")
+    tell(
+        f"{PROMISE} on {kind}: {EACH * INBOXES:,} messages from {SENDERS} senders to {INBOXES} inboxes, {WAVES} nodes "
+        f"killed, {lost} runs lost with them: each was taken once, in its sender's order"
+    )

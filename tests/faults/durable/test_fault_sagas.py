@@ -68,11 +68,16 @@ def test_each_booking_is_whole_or_wholly_undone(fleet, kind):
     for trip, job in enumerate(jobs):
         paid = WHOLE.get(sagajobs.fate_of(trip))
         hold((job.state == "completed") == bool(paid), PROMISE, f"{job.id} is {job.state}: {job.error}")
-        hold(parts[trip] == ({"seat", "room", paid, "ticket"} if paid else set()), PROMISE,
-             f"{job.id} is {job.state}, and has {parts[trip]}")
+        hold(
+            parts[trip] == ({"seat", "room", paid, "ticket"} if paid else set()),
+            PROMISE,
+            f"{job.id} is {job.state}, and has {parts[trip]}",
+        )
     records = queue.store.records([job.id for job in jobs])
     cut = sum(run.end.startswith("lose") for one in records for run in one.history)
     bit(cut > 0 or not FULL, "no kill hit a booking")
     whole = sum(map(bool, parts.values()))
-    tell(f"{PROMISE} on {kind}: {TRIPS} bookings, {TRIPS // WAVE} nodes killed or deployed, {cut} runs lost with them: "
-         f"{whole} are whole, {TRIPS - whole} wholly undone")
+    tell(
+        f"{PROMISE} on {kind}: {TRIPS} bookings, {TRIPS // WAVE} nodes killed or deployed, {cut} runs lost with them: "
+        f"{whole} are whole, {TRIPS - whole} wholly undone"
+    )

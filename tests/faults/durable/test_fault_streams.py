@@ -33,8 +33,10 @@ def in_waves(nodes, bind, pushed=lambda _: None):
     """Push the jobs in waves. In each a node dies, the leader every other time; in the second the store does, too."""
     queue = nodes.queue
     for wave, first in enumerate(range(0, JOBS, WAVE)):
-        ids = [when_back(lambda number=number: queue.push(bind(number), id=f"job:{number}"))
-               for number in range(first, first + WAVE)]
+        ids = [
+            when_back(lambda number=number: queue.push(bind(number), id=f"job:{number}"))
+            for number in range(first, first + WAVE)
+        ]
         for job_id in ids:
             pushed(job_id)
         leader = nodes.leader()
@@ -68,8 +70,11 @@ def test_streams_arrive_whole_and_in_order(fleet, kind):
     nodes, readers = fleet(kind=kind, slots=4, app="streamjobs"), []
     nodes.start_all("n1", "n2", "n3")
     with ThreadPoolExecutor(WAVE) as pool:
-        faults = in_waves(nodes, lambda number: (streamjobs.atalk if number % 2 else streamjobs.talk).bind(number),
-                          lambda job_id: readers.append(pool.submit(follow, nodes.queue, job_id)))
+        faults = in_waves(
+            nodes,
+            lambda number: (streamjobs.atalk if number % 2 else streamjobs.talk).bind(number),
+            lambda job_id: readers.append(pool.submit(follow, nodes.queue, job_id)),
+        )
     for number, reader in enumerate(readers):
         shown = []
         for piece in reader.result():
@@ -90,6 +95,9 @@ def test_a_transactional_step_has_exactly_one_row(fleet, kind):
     results = nodes.queue.results([f"job:{number}" for number in range(JOBS)], 60)
     with psycopg.connect(nodes.store.url) as db:
         rows = db.execute("SELECT number, step, id FROM entries ORDER BY number, id").fetchall()
-    hold(rows == [(number, *row) for number, ids in enumerate(results) for row in zip(STEPS, ids, strict=True)],
-         PROMISE, f"the steps returned {results}, and wrote {rows}")
+    hold(
+        rows == [(number, *row) for number, ids in enumerate(results) for row in zip(STEPS, ids, strict=True)],
+        PROMISE,
+        f"the steps returned {results}, and wrote {rows}",
+    )
     tell(f"{PROMISE} on {kind}: {len(rows)} transactional steps have one row each; {faults}")

@@ -1,6 +1,5 @@
 """G2, G3: kill -9 of nodes and worker processes under load: all jobs run, repeats are explained, charges exact."""
 
-
 import faultjobs
 import pytest
 from faulthistory import bit, hold
@@ -17,7 +16,7 @@ ON_SERVERS = NODES if FULL else Load(200, 0.1, 3, 1, 3, 1.5)
 """Longer jobs: between two of 20 ms a node waits for the server's disk as long, and a kill often strikes nothing."""
 SHARE = 4
 """One kill of so many must strike a node that holds something; on a durable server half of its time goes to waiting."""
-CHILDREN = (Load(10_000, 0.05, 2, 4, 5, 8.0, 1.0) if FULL else Load(900, 0.05, 2, 4, 3, 1.5, 0.6))
+CHILDREN = Load(10_000, 0.05, 2, 4, 5, 8.0, 1.0) if FULL else Load(900, 0.05, 2, 4, 3, 1.5, 0.6)
 TOGETHER = 50
 """Jobs of one push."""
 SMALL = Load(400, 0.02, 3, 1, 3, 1.0)
@@ -31,8 +30,9 @@ def run_under_kills(fleet, load):
     ids = []
     for start in range(0, load.jobs, TOGETHER):  # two batches, then jobs with ids of their own, which make none
         own = [f"own-{number}" for number in range(start, min(start + TOGETHER, load.jobs))]
-        ids += fleet.queue.push_many((faultjobs.work.bind(load.seconds) for _ in own),
-                                     ids=own if start // TOGETHER % 3 == 2 else None)
+        ids += fleet.queue.push_many(
+            (faultjobs.work.bind(load.seconds) for _ in own), ids=own if start // TOGETHER % 3 == 2 else None
+        )
     killer = Killer(fleet, load)
     eventually(killer.done, load.kills * load.every_s + 10, "all was killed")
     for death in fleet.deaths:
@@ -56,15 +56,16 @@ def tell_of(load, killer, history):
     uncharged = sum(event["handed_back"] for event in history.named("dispatcher.session_ended"))
     started = {run.token for run in history.runs}
     doubts = history.dropped - history.lost
-    tell(f"{load.jobs} jobs of {load.seconds * 1000:g} ms, {load.kills} nodes and {len(killer.children)} children "
-         f"killed: {len(history.runs)} starts, {again} jobs ran again; {len(history.lost)} losses charged, all had "
-         f"started; {len(doubts)} taken ones went back uncharged ({len(doubts & started)} had just started), "
-         f"{uncharged} others")
+    tell(
+        f"{load.jobs} jobs of {load.seconds * 1000:g} ms, {load.kills} nodes and {len(killer.children)} children "
+        f"killed: {len(history.runs)} starts, {again} jobs ran again; {len(history.lost)} losses charged, all had "
+        f"started; {len(doubts)} taken ones went back uncharged ({len(doubts & started)} had just started), "
+        f"{uncharged} others"
+    )
 
 
 @pytest.mark.smoke("sqlite")
-@with_mutants("no_rescue", "acknowledged_before_run",
-              kinds=KINDS if FULL else ("sqlite", "postgresql"))
+@with_mutants("no_rescue", "acknowledged_before_run", kinds=KINDS if FULL else ("sqlite", "postgresql"))
 def test_nodes_killed_under_load_lose_nothing_and_charge_exactly(fleet, caught, kind, mutant):
     load = SMALL if mutant else NODES if kind == "sqlite" else ON_SERVERS
     caught(mutant, lambda: run_under_kills(fleet(mutant, kind=kind, slots=1), load))
@@ -96,6 +97,7 @@ def test_without_faults_each_of_10000_jobs_runs_once_and_both_nodes_work(fleet, 
 
 def test_untaken_jobs_of_a_dead_node_are_not_charged(fleet, caught):
     """The leader goes on assigning to a node that was killed while it was idle, until that is suspected."""
+
     def check(mutant=""):
         nodes = fleet(mutant, slots=4, session_ttl_s=4.0)
         nodes.start_all("n1", "n2")

@@ -34,9 +34,11 @@ def once_under_kills(fleet, load):
     started = {run.job for run in history.runs}
     unlucky = [row for row in failed if row.id not in started]
     hold(len(unlucky) <= load.kills, "G3", f"{len(unlucky)} jobs failed that never started: {unlucky[:3]}")
-    tell(f"{load.jobs} at_most_once jobs of {load.seconds * 1000:g} ms, {load.kills} nodes killed: {len(history.runs)} "
-         f"starts, none twice; {len(failed)} failed with their node, {len(unlucky)} of them between mark and start; "
-         f"{len(history.dropped - history.lost)} taken ones that had not started ran elsewhere")
+    tell(
+        f"{load.jobs} at_most_once jobs of {load.seconds * 1000:g} ms, {load.kills} nodes killed: {len(history.runs)} "
+        f"starts, none twice; {len(failed)} failed with their node, {len(unlucky)} of them between mark and start; "
+        f"{len(history.dropped - history.lost)} taken ones that had not started ran elsewhere"
+    )
     bit(failed, "no node died under a job")
 
 

@@ -103,16 +103,24 @@ def check_poison(history, kills_node, kills_process):
 def died_of(history, label):
     """When a node logged its worker processes' deaths: a run that was killed has no end of its own."""
     to_boot_s = boot_s() - time.time()
-    return {event["pid"]: datetime.fromisoformat(event["time"]).timestamp() + to_boot_s
-            for event in history.events if event["label"] == label and event.get("event") in DEATHS}
+    return {
+        event["pid"]: datetime.fromisoformat(event["time"]).timestamp() + to_boot_s
+        for event in history.events
+        if event["label"] == label and event.get("event") in DEATHS
+    }
 
 
 def check_alone(history, job):
     """A job under which two nodes died runs alone on its node."""
     last = max(history.by_job[job], key=lambda run: run.start_s)
     died = died_of(history, last.node)
-    beside = [run for run in history.runs if run.node == last.node and run.job != job
-              and run.start_s <= last.start_s < (run.end_s or died.get(run.pid, math.inf))]
+    beside = [
+        run
+        for run in history.runs
+        if run.node == last.node
+        and run.job != job
+        and run.start_s <= last.start_s < (run.end_s or died.get(run.pid, math.inf))
+    ]
     after = [run for run in history.runs if run.node == last.node and run.start_s > last.start_s]
     hold(not beside and not after, "G11", f"{last} ran beside {[*beside, *after][:3]}")
 
@@ -120,11 +128,16 @@ def check_alone(history, job):
 @pytest.mark.parametrize(("died_s", "alone"), [(15.0, True), (25.0, False)])
 def test_a_run_is_beside_another_until_its_process_is_dead(died_s, alone):
     """The job that kills its process never says that it has ended."""
-    killed, last = (Run(job, (1, number), "n1.1", number, start_s, None)
-                    for number, (job, start_s) in enumerate((("killed", 10.0), ("last", 20.0))))
+    killed, last = (
+        Run(job, (1, number), "n1.1", number, start_s, None)
+        for number, (job, start_s) in enumerate((("killed", 10.0), ("last", 20.0)))
+    )
     at = datetime.fromtimestamp(died_s - boot_s() + time.time(), UTC).isoformat()
-    history = SimpleNamespace(runs=[killed, last], by_job={"killed": [killed], "last": [last]},
-                              events=[{"event": "child.died", "label": "n1.1", "pid": killed.pid, "time": at}])
+    history = SimpleNamespace(
+        runs=[killed, last],
+        by_job={"killed": [killed], "last": [last]},
+        events=[{"event": "child.died", "label": "n1.1", "pid": killed.pid, "time": at}],
+    )
     with nullcontext() if alone else pytest.raises(Violation):
         check_alone(history, "last")
 
@@ -139,9 +152,11 @@ def test_poison_jobs_do_not_take_the_others_with_them(fleet, caught, kind, mutan
         bit(len(history.deaths) == LOSSES_MAX, f"{len(history.deaths)} nodes died")
         again = sum(len(runs) > 1 for job, runs in history.by_job.items() if job not in killers)
         others = len(history.by_job) - len(killers)
-        tell(f"G11: {others} others finished beside two poison jobs; {len(history.deaths)} nodes died, {again} of the "
-             f"others ran again, {max(row.losses for row in history.rows.values() if row.id not in killers)} losses at "
-             "most")
+        tell(
+            f"G11: {others} others finished beside two poison jobs; {len(history.deaths)} nodes died, {again} of the "
+            f"others ran again, {max(row.losses for row in history.rows.values() if row.id not in killers)} losses at "
+            "most"
+        )
 
     caught(mutant, check)
 
@@ -174,7 +189,9 @@ def poison_among_noops(made):
     hold((row.losses, doubts <= DOUBTS_MAX) == (LOSSES_MAX, True), "G11", f"{row} has {doubts} doubts")
     doubted = history.dropped - history.lost
     unstarted = doubted - {run.token for run in history.runs}
-    tell(f"G3: a poison job among no-op jobs: {len(history.deaths)} nodes died, {len(history.lost)} losses, all of "
-         f"jobs that had started; {len(unstarted)} taken ones that had not were given back uncharged; the poison job "
-         f"had {doubts} doubt(s) and {row.losses} losses")
+    tell(
+        f"G3: a poison job among no-op jobs: {len(history.deaths)} nodes died, {len(history.lost)} losses, all of "
+        f"jobs that had started; {len(unstarted)} taken ones that had not were given back uncharged; the poison job "
+        f"had {doubts} doubt(s) and {row.losses} losses"
+    )
     bit(unstarted, "nothing was taken ahead")

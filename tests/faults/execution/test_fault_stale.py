@@ -48,8 +48,11 @@ class Round:
         before = len(self.node.events("job.stale_token"))
         self.node.resume()
         self._hold_file().unlink(missing_ok=True)
-        eventually(lambda: old.session in [event["session"] for event in self.node.events("worker.abandoned")], 10,
-                   "the node knows that its session is over")
+        eventually(
+            lambda: old.session in [event["session"] for event in self.node.events("worker.abandoned")],
+            10,
+            "the node knows that its session is over",
+        )
         self._touch("next")
         hold(fleet.settle(20), "G6", "jobs after a pause never ended")
         self._check({job: decided[job] for job in mine}, old, resumed_s, [*decided, *waiting])
@@ -84,8 +87,7 @@ class Round:
         wait_s = fleet.lease_ttl_s + fleet.session_ttl_s + 3 + (IDLE_S if fleet.store else 0)
         hold(within(over, wait_s), "G6", "a stopped node's session is not ended")
         assigned = {job: token for death in held for job, token in death.assigned.items()}
-        fleet.deaths.append(Death(self.node.label, held[0].session, held[-2].running, assigned,
-                                  held[-2].marked))
+        fleet.deaths.append(Death(self.node.label, held[0].session, held[-2].running, assigned, held[-2].marked))
         return fleet.deaths[-1]
 
     def _check(self, mine, old, resumed_s, ids):
@@ -107,15 +109,19 @@ class Round:
 @with_mutants("matched_by_id", "token_reused", kinds=SHORT)
 def test_a_node_that_was_paused_past_its_ttl_does_no_harm(fleet, caught, kind, mutant):
     """Every take and finish also comes a second time, late: the same finish twice is one success."""
+
     def check():
-        nodes = fleet(mutant, "held_finishes", "late_copies", kind=kind, lease_ttl_s=1.0, session_ttl_s=1.5,
-                      slots=SLOTS)
+        nodes = fleet(
+            mutant, "held_finishes", "late_copies", kind=kind, lease_ttl_s=1.0, session_ttl_s=1.5, slots=SLOTS
+        )
         nodes.start_all("n1", "n2")
         refused = sum(Round(nodes, number).play() for number in range(ROUNDS))
         stale = len(nodes.history().named("job.stale_token"))
         copies = Counter("".join(path.read_text() for path in nodes.folder.glob("late-*.txt")).splitlines())
-        tell(f"{ROUNDS} pauses past the session's ttl: {stale} late outcomes refused, in {refused} pauses; "
-             f"late copies: {dict(copies)}")
+        tell(
+            f"{ROUNDS} pauses past the session's ttl: {stale} late outcomes refused, in {refused} pauses; "
+            f"late copies: {dict(copies)}"
+        )
         bit(refused > 0, "nothing came too late")
         bit(copies["finish answered"] > 0 and copies["take answered"] > 0, "no late copy was sent")
 

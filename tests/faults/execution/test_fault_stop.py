@@ -46,8 +46,10 @@ def test_sigterm_under_load_repeats_nothing_and_charges_nothing(fleet, kind):
     hold(not wrong, "G13", f"{len(wrong)} jobs are charged for a stop: {wrong[:3]}")
     hold(max(gaps) < 1.0 + made.lease_ttl_s, "G13", f"the next leader came after {max(gaps):.2f} s")
     bit(handovers > 0, "nothing waited in a node that was stopped")
-    tell(f"G13: {STOPS} x SIGTERM under load: {handovers} jobs handed back, none ran twice; next leader after "
-         f"{sorted(gaps)[len(gaps) // 2]:.3f} s (median), {max(gaps):.3f} s at most")
+    tell(
+        f"G13: {STOPS} x SIGTERM under load: {handovers} jobs handed back, none ran twice; next leader after "
+        f"{sorted(gaps)[len(gaps) // 2]:.3f} s (median), {max(gaps):.3f} s at most"
+    )
 
 
 def overstay(made):

@@ -108,9 +108,11 @@ def judge(watch, figures, late_s, kind):
     hold(late_s < LATE_MAX_S, "G10", f"heartbeats were late by {late_s:.2f} s")
     bit(figures["refused"] > 0, "the flood never filled the mailbox")
     bit(sent >= 4.5 * handled, f"no flood of five times the capacity: {figures}")
-    tell(f"G10 on {kind}: {sent / FLOOD_S:,.0f} pushes/s for {FLOOD_S:g} s, {handled / FLOOD_S:,.0f}/s handled, the "
-         f"rest refused; in the second half the node's children stood still: at most {longest:,} messages waited, "
-         f"+{grown_kib / 1024:.1f} MiB, heartbeats late by {late_s:.3f} s at p99")
+    tell(
+        f"G10 on {kind}: {sent / FLOOD_S:,.0f} pushes/s for {FLOOD_S:g} s, {handled / FLOOD_S:,.0f}/s handled, the "
+        f"rest refused; in the second half the node's children stood still: at most {longest:,} messages waited, "
+        f"+{grown_kib / 1024:.1f} MiB, heartbeats late by {late_s:.3f} s at p99"
+    )
 
 
 @pytest.mark.smoke

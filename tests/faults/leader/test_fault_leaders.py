@@ -36,12 +36,20 @@ def pause_leader(nodes, *, holding):
     resumed_s = boot_s()
     ready.resume()
     (nodes.folder / f"hold-{ready.label}").unlink(missing_ok=True)
-    hold(within(lambda: first_assign(read_operations(nodes.folder), resumed_s), 3 * TTL_S + MARGIN_S), "G4",
-         "nobody assigns after the old leader went on")
+    hold(
+        within(lambda: first_assign(read_operations(nodes.folder), resumed_s), 3 * TTL_S + MARGIN_S),
+        "G4",
+        "nobody assigns after the old leader went on",
+    )
     if holding:
-        eventually(lambda: any(operation.label == ready.label and operation.sent_s > resumed_s
-                               and operation.name == "assign"
-                               for operation in read_operations(nodes.folder)), READY_S, "what was under way comes out")
+        eventually(
+            lambda: any(
+                operation.label == ready.label and operation.sent_s > resumed_s and operation.name == "assign"
+                for operation in read_operations(nodes.folder)
+            ),
+            READY_S,
+            "what was under way comes out",
+        )
 
 
 @pytest.mark.smoke
@@ -57,9 +65,15 @@ def test_stalled_leader_writes_only_in_its_own_epoch(fleet, caught, kind, cluste
         operations, history = read_operations(nodes.folder), nodes.history()
         check_one_leader(operations)
         begun = {event["epoch"]: event["label"] for event in history.named("dispatcher.term_begun")}
-        hold(all(operation.label == begun.get(operation.epoch, operation.label) for operation in operations
-                 if operation.accepted), "G4",
-             f"an epoch's acts are not those of the node that says it leads: {begun}")
+        hold(
+            all(
+                operation.label == begun.get(operation.epoch, operation.label)
+                for operation in operations
+                if operation.accepted
+            ),
+            "G4",
+            f"an epoch's acts are not those of the node that says it leads: {begun}",
+        )
         history.check_finished("G2", load.ids)
         history.check_ran("G3")
         history.check_once("G3")
@@ -68,8 +82,10 @@ def test_stalled_leader_writes_only_in_its_own_epoch(fleet, caught, kind, cluste
         stale = [operation for operation in refused(operations) if operation.name != "survey"]
         bit(stale, "no act of an old epoch reached the store")
         bit(len(begun) > PAUSES, "leadership never changed")
-        tell(f"G4, jobs on {kind}, cluster {cluster}: leader stopped {PAUSES} x for 1.5 to 3 ttl ({TTL_S:g} s), amid "
-             f"{len(load.ids)} jobs: {len(begun)} epochs, each of one node; {len(stale)} stale writes refused")
+        tell(
+            f"G4, jobs on {kind}, cluster {cluster}: leader stopped {PAUSES} x for 1.5 to 3 ttl ({TTL_S:g} s), amid "
+            f"{len(load.ids)} jobs: {len(begun)} epochs, each of one node; {len(stale)} stale writes refused"
+        )
 
     caught(mutant, check)
 
@@ -139,8 +155,10 @@ def test_another_node_assigns_soon_after_the_leader_died(fleet, kind, cluster):
     operations = check_work(nodes, load)
     granted_s = max(event["ttl_s"] for event in nodes.history().named("elector.elected"))
     p95_s, failover = figures(killed)
-    tell(f"G7, jobs on {kind}, cluster {cluster}, ttl {TTL_S:g} s (granted: {granted_s:g} s): kill -9 of the leader to "
-         f"the next first assign {failover}")
+    tell(
+        f"G7, jobs on {kind}, cluster {cluster}, ttl {TTL_S:g} s (granted: {granted_s:g} s): kill -9 of the leader to "
+        f"the next first assign {failover}"
+    )
     bit(len({operation.epoch for operation in operations if operation.accepted}) > KILLS, "leadership never changed")
     hold(p95_s < granted_s + LATER_S, "G7", f"the next leader assigned only after {failover}")
 
@@ -155,8 +173,10 @@ def test_another_node_leads_soon_after_the_leader_left(fleet, caught, kind, clus
         operations = check_work(nodes, load)
         left_s, handover = figures(left)
         tell(f"G7, jobs on {kind}, cluster {cluster}, ttl {LEFT_TTL_S:g} s: SIGTERM to the next term {handover}")
-        bit(len({operation.epoch for operation in operations if operation.accepted}) > len(left),
-            "leadership never changed")
+        bit(
+            len({operation.epoch for operation in operations if operation.accepted}) > len(left),
+            "leadership never changed",
+        )
         hold(left_s < LEFT_S, "G7", f"the next leader came only after {handover}")
 
     caught(mutant, check)

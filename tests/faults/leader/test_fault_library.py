@@ -39,8 +39,9 @@ def test_every_file_is_indexed_once_though_the_leader_is_killed(fleet, kind, clu
     jobs, index, paths = load_jobs(NAME), str(nodes.folder / "index.db"), library()
     jobs.create_index(index)
     begun_s = boot_s()
-    nodes.queue.push_many([jobs.index_module.bind(index, str(LIBRARY), path) for path in paths],
-                          ids=[f"index:{path}" for path in paths])
+    nodes.queue.push_many(
+        [jobs.index_module.bind(index, str(LIBRARY), path) for path in paths], ids=[f"index:{path}" for path in paths]
+    )
     eventually(lambda: len(query(index, "SELECT path FROM modules")) > len(paths) / 4, READY_S, "a quarter is indexed")
     leader = nodes.leader()
     death = nodes.kill(leader)
@@ -50,8 +51,10 @@ def test_every_file_is_indexed_once_though_the_leader_is_killed(fleet, kind, clu
     took_s = boot_s() - begun_s
     check(index, paths, nodes)
     bit(nodes.leader() is not leader, "leadership never changed")
-    tell(f"library_index, jobs on {kind}, cluster {cluster}: {len(paths)} files in {took_s:.1f} s on three nodes, the "
-         f"leader killed -9 after {done}, with {len(death.running)} taken: every file once in the index")
+    tell(
+        f"library_index, jobs on {kind}, cluster {cluster}: {len(paths)} files in {took_s:.1f} s on three nodes, the "
+        f"leader killed -9 after {done}, with {len(death.running)} taken: every file once in the index"
+    )
 
 
 def check(index, paths, nodes):
@@ -59,8 +62,11 @@ def check(index, paths, nodes):
     rows = query(index, "SELECT path, functions, classes FROM modules")
     states = {row.id.removeprefix("index:"): row.state for row in nodes.file.rows().values()}
     indexed = sorted(path for path, _, _ in rows)
-    hold(indexed == sorted(path for path, state in states.items() if state == COMPLETED), "G2",
-         "the index and the store's completed jobs differ")
+    hold(
+        indexed == sorted(path for path, state in states.items() if state == COMPLETED),
+        "G2",
+        "the index and the store's completed jobs differ",
+    )
     failed = {path for path, state in states.items() if state == FAILED}
     hold(sorted({*indexed, *failed}) == paths and not failed & set(indexed), "G2", "a file is missing, or a stranger")
     hold(FULL or not failed, "G2", f"no Python: {failed}")

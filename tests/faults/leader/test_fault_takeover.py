@@ -23,6 +23,7 @@ every_pair = pytest.mark.parametrize(("kind", "cluster"), PAIRS, ids=map("-".joi
 @pytest.fixture
 def together(fleet):
     """Make a fleet whose nodes are on one machine."""
+
     def make(**settings):
         nodes = fleet(**settings, **LASTING)
         nodes.one_machine = True

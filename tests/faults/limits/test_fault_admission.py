@@ -34,8 +34,11 @@ RATE, PER_S = 6, 1.0
 
 def under_way(nodes, among=None):
     """The nodes that run a job now, or one of these."""
-    labels = {run.node for run in read_evidence(nodes.folder, RECENT_BYTES)
-              if run.end_s is None and (among is None or run.job in among)}
+    labels = {
+        run.node
+        for run in read_evidence(nodes.folder, RECENT_BYTES)
+        if run.end_s is None and (among is None or run.job in among)
+    }
     return [node for node in nodes.nodes.values() if node.label in labels]
 
 
@@ -86,8 +89,10 @@ def test_a_limit_holds_and_leaks_nothing_whoever_dies(fleet, kind):
     after = most_at_once([run for run in history.runs if run.start_s > last_s], killed_s)
     hold(after == LIMIT, PROMISE, f"after the kills only {after} run at once: slots are lost")
     cut_off = sum(run.end_s is None for run in history.runs)
-    tell(f"{kind}: {len(ids)} jobs of a key for {LIMIT}, {KILLS} nodes killed, {leaders} of them leaders, with "
-         f"{cut_off} jobs under way: never more than {most} at once, and {after} at the end")
+    tell(
+        f"{kind}: {len(ids)} jobs of a key for {LIMIT}, {KILLS} nodes killed, {leaders} of them leaders, with "
+        f"{cut_off} jobs under way: never more than {most} at once, and {after} at the end"
+    )
     bit(cut_off, "no killed node ran a job")
 
 
@@ -123,15 +128,20 @@ def test_limit_holds_during_key_handovers_whoever_dies(fleet, kind):
         killed_s[node.label] = boot_s()
         del nodes.nodes[node.name]
         nodes.start(f"{node.name}x")
-    hold(within(lambda: not waiting() and not admitted(), 300.0 if FULL else 60.0), PROMISE,
-         f"{waiting()} wait for the key, and {admitted()} have it")
+    hold(
+        within(lambda: not waiting() and not admitted(), 300.0 if FULL else 60.0),
+        PROMISE,
+        f"{waiting()} wait for the key, and {admitted()} have it",
+    )
     history = nodes.history()
     history.check_finished(PROMISE, ids)
     most = most_at_once(history.runs, killed_s)
     hold(most <= LIMIT, PROMISE, f"{most} ran at once, not {LIMIT}")
     cut_off = sum(run.end_s is None for run in history.runs)
-    tell(f"{kind}: {len(ids)} jobs of a key for {LIMIT}, {KILLS} nodes killed while successors waited, with {cut_off} "
-         f"jobs under way: never more than {most} at once")
+    tell(
+        f"{kind}: {len(ids)} jobs of a key for {LIMIT}, {KILLS} nodes killed while successors waited, with {cut_off} "
+        f"jobs under way: never more than {most} at once"
+    )
     bit(cut_off, "no killed node ran a job")
 
 
@@ -164,8 +174,10 @@ def test_no_window_has_more_starts_than_the_rate_whoever_dies(fleet, kind):
     most = most_within(starts_s, PER_S)
     hold(most <= RATE, PROMISE, f"{most} started within {PER_S} s, not {RATE}")
     again = sum(len(history.by_job.get(job_id, ())) > 1 for job_id in ids)
-    tell(f"{kind}: {len(starts_s)} starts under a rate of {RATE} in {PER_S:g} s, {KILLS} nodes killed, {again} jobs "
-         f"started again: never more than {most} in a window")
+    tell(
+        f"{kind}: {len(starts_s)} starts under a rate of {RATE} in {PER_S:g} s, {KILLS} nodes killed, {again} jobs "
+        f"started again: never more than {most} in a window"
+    )
     bit(again, "no job of the key started again")
 
 

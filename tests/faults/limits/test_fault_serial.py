@@ -36,8 +36,11 @@ def test_transfers_keep_their_order_and_count_once_whoever_dies(fleet, kind, acc
     nodes.start_all("n1", "n2", "n3")
     pushed, under_way = {}, 0
     for at, fault in enumerate(FAULTS):
-        part = [(account, number) for number in range(at * each // len(FAULTS), (at + 1) * each // len(FAULTS))
-                for account in range(accounts)]
+        part = [
+            (account, number)
+            for number in range(at * each // len(FAULTS), (at + 1) * each // len(FAULTS))
+            for account in range(accounts)
+        ]
         ids = nodes.chance.sample(new_job_ids(len(part)), len(part))  # generated, so the state is passed to followers
         pushed |= zip(ids, part, strict=True)
         nodes.queue.push_many([faultaccounts.transfer.bind(*one) for one in part], ids=ids)
@@ -58,6 +61,8 @@ def test_transfers_keep_their_order_and_count_once_whoever_dies(fleet, kind, acc
         hold(state == {"sum": sum(range(each)), "seen": list(range(each))}, PROMISE, f"account {account} has {state}")
         started = [pushed[run.job][1] for run in runs if pushed[run.job][0] == account]
         hold(started == sorted(started), PROMISE, f"the transfers of account {account} started as {started}")
-    tell(f"{kind}: {len(pushed)} transfers to {accounts} accounts in {len(runs)} runs, {under_way} of {len(FAULTS)} "
-         "kills of nodes, leaders and the store while they ran: all in order, and counted once")
+    tell(
+        f"{kind}: {len(pushed)} transfers to {accounts} accounts in {len(runs)} runs, {under_way} of {len(FAULTS)} "
+        "kills of nodes, leaders and the store while they ran: all in order, and counted once"
+    )
     bit(under_way, "all transfers had ended before each fault")

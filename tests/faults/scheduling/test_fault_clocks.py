@@ -43,6 +43,7 @@ def push(nodes, number, prefix):
 
 def start_s(nodes, job):
     """When a job's first run started, waited for."""
+
     def found():
         return nodes.history().by_job.get(job)
 
@@ -64,8 +65,10 @@ def test_delays_follow_the_stores_clock_though_server_and_node_are_hours_apart(f
     hold(min(waits) >= DELAY_S - 0.05, "time", f"a delay of {DELAY_S} s was over after {min(waits):.2f} s")
     hold(max(waits) <= DELAY_S + LATE_S, "time", f"a delay of {DELAY_S} s took {max(waits):.2f} s")
     hold(not nodes.history().named("dispatcher.session_ended"), "time", "a session was ended")
-    tell(f"{kind}, its clock {offset_s} s ahead, each node's jumping by an hour: delays of {DELAY_S:g} s took "
-         f"{min(waits):.2f} to {max(waits):.2f} s")
+    tell(
+        f"{kind}, its clock {offset_s} s ahead, each node's jumping by an hour: delays of {DELAY_S:g} s took "
+        f"{min(waits):.2f} to {max(waits):.2f} s"
+    )
 
 
 @on_stores("mariadb", settable=True)
@@ -77,8 +80,11 @@ def test_jumps_of_the_servers_clock_end_no_session_and_run_nothing_twice(fleet, 
     far = nodes.queue.later(1.5 * HOUR_S, faultjobs.noop.bind())
     for offset_s in JUMPS_S:
         clock.set(offset_s)
-        eventually(lambda offset_s=offset_s: abs(store.store_now_ms() / 1000 - time.time() - offset_s) < 60, 20,
-                   "the server's clock jumps")
+        eventually(
+            lambda offset_s=offset_s: abs(store.store_now_ms() / 1000 - time.time() - offset_s) < 60,
+            20,
+            "the server's clock jumps",
+        )
         ids += push(nodes, 100, f"at{offset_s}")
         last = set(ids[-10:])
         hold(within(lambda last=last: nodes.history().by_job.keys() >= last, 30), "time", "nobody assigns after a jump")
@@ -92,5 +98,7 @@ def test_jumps_of_the_servers_clock_end_no_session_and_run_nothing_twice(fleet, 
     wrong = [row for row in history.rows.values() if (row.attempts, row.losses) != (1, 0)]
     hold(not wrong, "time", f"{len(wrong)} jobs are charged for a clock: {wrong[:3]}")
     terms = len({event["epoch"] for event in history.named("dispatcher.term_begun")})
-    tell(f"{kind}, its clock jumping by hours {len(JUMPS_S)} times: {len(ids) + 1} jobs once each, no session ended, "
-         f"{terms} terms; what was due in 1.5 h ran when the clock said so")
+    tell(
+        f"{kind}, its clock jumping by hours {len(JUMPS_S)} times: {len(ids) + 1} jobs once each, no session ended, "
+        f"{terms} terms; what was due in 1.5 h ran when the clock said so"
+    )

@@ -43,8 +43,12 @@ def test_one_of_many_replacing_pushes_survives_whoever_dies(fleet, kind):
             nodes.kill(nodes.nodes.pop(node.name))
         ids += [push.result() for push in pushes]
         survivor(queue, ids)
-    pusher = subprocess.run([sys.executable, replacejobs.__file__, "last"], check=False, timeout=WAIT_S,
-                            env=os.environ | {"CALLBOARD_STORE": queue.url})
+    pusher = subprocess.run(
+        [sys.executable, replacejobs.__file__, "last"],
+        check=False,
+        timeout=WAIT_S,
+        env=os.environ | {"CALLBOARD_STORE": queue.url},
+    )
     assert (pusher.returncode, survivor(queue, [*ids, "last"])) == (-signal.SIGKILL, "last")
     (nodes.folder / "release").touch()
     assert queue.result("last", WAIT_S) == 0

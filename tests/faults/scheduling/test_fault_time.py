@@ -83,8 +83,10 @@ def jump(made):
     hold(not ticks_of(made), "G15", "cron fired early")
     stamps = [line["time"] for process in made.processes for line in process.events() if "time" in line]
     bit(max(stamps)[:13] != min(stamps)[:13], "the wall clock never jumped")
-    tell(f"G15: wall clocks jump by an hour and back every 2 s, for {JUMPS_S:g} s: {jobs} jobs one by one, no change "
-         "of leader, no session ended, nothing early")
+    tell(
+        f"G15: wall clocks jump by an hour and back every 2 s, for {JUMPS_S:g} s: {jobs} jobs one by one, no change "
+        "of leader, no session ended, nothing early"
+    )
 
 
 @pytest.mark.smoke

@@ -35,8 +35,9 @@ def main():
                 notified.clear()
                 continue
             file.writelines(f"{job.id} {job.token.epoch} {job.token.seq}\n" for job in jobs)
-            receipt = store.finish(session, [Completed(assignment.held(0), len(assignment.bodies))
-                                             for assignment in jobs.ranges])
+            receipt = store.finish(
+                session, [Completed(assignment.held(0), len(assignment.bodies)) for assignment in jobs.ranges]
+            )
             assert receipt.applied == len(jobs), receipt
     listening.close()
     store.close_session(session)

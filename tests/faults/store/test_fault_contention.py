@@ -50,8 +50,9 @@ class Leaders:
 
     def plan(self):
         views = self.leader.survey(self.epoch, 10 * CAPACITY).sessions
-        return Plan(tuple(Assignment(view.session, "q", "q", CAPACITY - view.held)
-                          for view in views if view.held < CAPACITY))
+        return Plan(
+            tuple(Assignment(view.session, "q", "q", CAPACITY - view.held) for view in views if view.held < CAPACITY)
+        )
 
     def lead(self, seconds):
         """Assign without a pause, with a new term now and then."""
@@ -104,8 +105,11 @@ def drain(made, names, seconds):
     stop.unlink(missing_ok=True)
     takers = [made.program(name, "store/fault_taker.py", url, name, str(made.folder), str(CAPACITY)) for name in names]
     feeder.start()
-    eventually(lambda: len(leaders.stores[0].sessions()) == len(names) or not all(t.alive for t in takers), READY_S,
-               "the nodes are there")
+    eventually(
+        lambda: len(leaders.stores[0].sessions()) == len(names) or not all(t.alive for t in takers),
+        READY_S,
+        "the nodes are there",
+    )
     start_s = time.monotonic()
     leaders.lead(seconds)
     rate = (len(taken_by(made.folder)) - before) / (time.monotonic() - start_s)
@@ -136,5 +140,7 @@ def test_four_nodes_on_one_store_take_nothing_twice_and_lose_nothing(fleet, kind
     hold((counts.completed, left) == (pushed, 0), "four nodes", f"{counts}")
     hold(not made.queue.store.jobs(JobState.RUNNING, None, 10), "four nodes", "something runs")
     bit(leaders.refused > 0, "no deposed leader tried to assign")
-    tell(f"{kind}: take and finish: {alone}four nodes {rate:,.0f} jobs/s; {leaders.number} terms, "
-         f"{leaders.refused} late acts of deposed leaders refused, {pushed:,} jobs, none twice, none lost")
+    tell(
+        f"{kind}: take and finish: {alone}four nodes {rate:,.0f} jobs/s; {leaders.number} terms, "
+        f"{leaders.refused} late acts of deposed leaders refused, {pushed:,} jobs, none twice, none lost"
+    )

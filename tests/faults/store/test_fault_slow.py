@@ -46,5 +46,7 @@ def test_a_store_half_a_second_away_slows_and_breaks_nothing(fleet, kind):
     terms = {event["epoch"] for event in history.named("dispatcher.term_begun")}
     hold(len(terms) == 1, "slow", f"the leader lost its store: epochs {terms}")
     hold(all(node.alive for node in nodes.nodes.values()), "slow", "a node ended")
-    tell(f"{kind} with a round trip of {ROUND_TRIP_S:g} s: a push took {push_s:.1f} s, {jobs} jobs of 50 ms on "
-         f"{2 * SLOTS} slots {took_s:.1f} s; the same leader, no session ended, each ran once")
+    tell(
+        f"{kind} with a round trip of {ROUND_TRIP_S:g} s: a push took {push_s:.1f} s, {jobs} jobs of 50 ms on "
+        f"{2 * SLOTS} slots {took_s:.1f} s; the same leader, no session ended, each ran once"
+    )

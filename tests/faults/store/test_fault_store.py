@@ -55,8 +55,10 @@ def test_an_acknowledged_push_survives_kill_9_of_the_store(fleet, kind):
     hold(all(node.alive for node in nodes.nodes.values()), "G8", "a node did not outlive the store's death")
     unknown, refused = len(lines("unknown.txt")), len(lines("refused.txt"))
     bit(unknown + refused > 0, "no push met the store's death")
-    tell(f"G1 on {kind}: {PUSHES} pushes, the store killed -9 {KILLS} times: 0 acknowledged ids missing, {unknown} "
-         f"unknown outcomes and {refused} refusals pushed again, no duplicate")
+    tell(
+        f"G1 on {kind}: {PUSHES} pushes, the store killed -9 {KILLS} times: 0 acknowledged ids missing, {unknown} "
+        f"unknown outcomes and {refused} refusals pushed again, no duplicate"
+    )
 
 
 class Outage:
@@ -106,6 +108,7 @@ def play(nodes, number):
     outage.end()
     back_s = boot_s()
     long = ids[: 2 * SLOTS]
+
     def completed():
         rows = nodes.file.rows()
         return all(rows[job].state == COMPLETED for job in long)
@@ -142,5 +145,7 @@ def test_a_store_that_is_away_for_a_while_loses_and_kills_and_rescues_nothing(fl
     hold(grown <= RSS_MAX_BYTES, "G8", f"a node grew by {grown:,} bytes")
     bit(len(history.named("elector.stepped_down")) > 0, "the leader never lost its store")
     mib = grown / (1 << 20)
-    tell(f"G8 on {kind}: away for {OUTAGE_S:g} s, {OUTAGES} times (session ttl {SESSION_TTL_S:g} s): nothing lost, "
-         f"killed or rescued; acks landed after {max(landings):.2f} s at most; a node grew by {mib:.1f} MiB")
+    tell(
+        f"G8 on {kind}: away for {OUTAGE_S:g} s, {OUTAGES} times (session ttl {SESSION_TTL_S:g} s): nothing lost, "
+        f"killed or rescued; acks landed after {max(landings):.2f} s at most; a node grew by {mib:.1f} MiB"
+    )

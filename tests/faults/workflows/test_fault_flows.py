@@ -107,6 +107,8 @@ def test_workflows_lose_and_double_nothing_whoever_dies(fleet, kind):
     hold(not wrong, PROMISE, f"{len(wrong)} have another result, such as {list(wrong.items())[:3]}")
     again = sum(len(runs) > 1 for runs in history.by_job.values())
     leaders = len({event["epoch"] for event in history.named("dispatcher.term_begun")})
-    tell(f"{kind}: {FLOWS.chords} chords of {FLOWS.wide}, {FLOWS.chains} chains of {FLOWS.long}, {KILLS} nodes "
-         f"killed, {leaders} leaders: each callback ran once and none too early; {again} jobs ran again")
+    tell(
+        f"{kind}: {FLOWS.chords} chords of {FLOWS.wide}, {FLOWS.chains} chains of {FLOWS.long}, {KILLS} nodes "
+        f"killed, {leaders} leaders: each callback ran once and none too early; {again} jobs ran again"
+    )
     bit(leaders > 1, "no leader was killed")

@@ -33,8 +33,9 @@ def test_grant_for_one_job_leaves_its_siblings_waiting(http, queue, grant):
             assert "The first answer holds" in http.get(link).text
             assert f"recorded: {answer}" in http.post(link, data={"answer": answer}).text
         else:
-            http.post(f"/v1/jobs/f~sign~{number}/events/ok", json=answer == "yes",
-                      headers=bearer(jobs=["answers.sign"]))
+            http.post(
+                f"/v1/jobs/f~sign~{number}/events/ok", json=answer == "yes", headers=bearer(jobs=["answers.sign"])
+            )
     testing.drain(queue)
     assert queue.result("f", 0, step="sign") == [True, False]
 

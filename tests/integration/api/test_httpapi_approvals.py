@@ -83,8 +83,9 @@ def test_tenants_token_lists_and_answers_only_its_own(http, queue):
     assert http.get("/v1/jobs/bolt/approvals", headers=acme).status_code == 404
     assert http.get("/v1/approvals", params={"from": "x"}, headers=acme).status_code == 422
     assert http.post("/v1/jobs/bolt/approvals/approve it", json=body, headers=acme).status_code == 404
-    assert [http.post("/v1/jobs/acme/approvals/approve it", json=body, headers=acme).json()["accepted"]
-            for _ in range(2)] == [True, False]
+    assert [
+        http.post("/v1/jobs/acme/approvals/approve it", json=body, headers=acme).json()["accepted"] for _ in range(2)
+    ] == [True, False]
     assert result(queue, "acme") == [True, "token shop for ada", "fine"]
 
 

@@ -72,36 +72,42 @@ def push(http, monkeypatch):
     return push
 
 
-@pytest.mark.parametrize(("annotation", "value", "expected"), [
-    (Full | Partial, {"order": 1, "cents": 5}, Partial(1, 5)),
-    (Partial | Full, {"order": 1}, Full(1)),
-    (FullModel | PartialModel, {"order": 1, "amount": 5}, PartialModel(order=1, amount=5)),
-    (FullModel | PartialModel, {"order": 1, "amount": 5, "other": 1}, PartialModel(order=1, amount=5)),
-    (FullModel, {"order": 1, "other": 1}, FullModel(order=1)),
-    (Rows, {"rows": [{"order": 1}] * 300}, Rows(rows=[FullModel(order=1)] * 300)),
-    (dict[int, Full], {"1": {"order": 2.0}}, {1: Full(2)}),
-    (tuple[int, float, str], [5.0, 5.0, '" 5.0'], (5, 5.0, '" 5.0')),
-    (list[str], ["\\", '"' + "[" * 99], ["\\", '"' + "[" * 99]),
-])
+@pytest.mark.parametrize(
+    ("annotation", "value", "expected"),
+    [
+        (Full | Partial, {"order": 1, "cents": 5}, Partial(1, 5)),
+        (Partial | Full, {"order": 1}, Full(1)),
+        (FullModel | PartialModel, {"order": 1, "amount": 5}, PartialModel(order=1, amount=5)),
+        (FullModel | PartialModel, {"order": 1, "amount": 5, "other": 1}, PartialModel(order=1, amount=5)),
+        (FullModel, {"order": 1, "other": 1}, FullModel(order=1)),
+        (Rows, {"rows": [{"order": 1}] * 300}, Rows(rows=[FullModel(order=1)] * 300)),
+        (dict[int, Full], {"1": {"order": 2.0}}, {1: Full(2)}),
+        (tuple[int, float, str], [5.0, 5.0, '" 5.0'], (5, 5.0, '" 5.0')),
+        (list[str], ["\\", '"' + "[" * 99], ["\\", '"' + "[" * 99]),
+    ],
+)
 def test_argument_arrives_whole(push, queue, annotation, value, expected):
     job_id = push(annotation, value)["id"]
     testing.drain(queue)
     assert queue.result(job_id, 0) == repr(expected)
 
 
-@pytest.mark.parametrize(("annotation", "value", "field"), [
-    (Full, {"order": 1, "dryRun": True}, ".dryRun"),
-    (dict[int, list[Full]], {"1": [{"order": 1}, {"order": 1, "x": 1}]}, ".1[1].x"),
-    (frozenset[Full], [{"order": 1}, {"order": 1, "x": 1}], "[1].x"),
-    (Entry, {"x": 1}, ".x"),
-    (Entry | None, {"full": {"order": 1, "x": 1}}, ".full.x"),
-    (Tagged, {"type": "Tagged", "dryRun": True, "x": 1}, ".x"),
-    (Rows, {"rows": [{"order": 1, "dryRun": True}]}, ".rows[0].dryRun"),
-    (PartialModel, {"order": 1, "cents": 5}, ".cents"),
-    (int, 5.5, ""),
-    (int, 1e17, ""),
-    (Nested, {"default": {"a": {"rows": [{}] * 2_000}}}, ".default.a.rows[0].order"),
-])
+@pytest.mark.parametrize(
+    ("annotation", "value", "field"),
+    [
+        (Full, {"order": 1, "dryRun": True}, ".dryRun"),
+        (dict[int, list[Full]], {"1": [{"order": 1}, {"order": 1, "x": 1}]}, ".1[1].x"),
+        (frozenset[Full], [{"order": 1}, {"order": 1, "x": 1}], "[1].x"),
+        (Entry, {"x": 1}, ".x"),
+        (Entry | None, {"full": {"order": 1, "x": 1}}, ".full.x"),
+        (Tagged, {"type": "Tagged", "dryRun": True, "x": 1}, ".x"),
+        (Rows, {"rows": [{"order": 1, "dryRun": True}]}, ".rows[0].dryRun"),
+        (PartialModel, {"order": 1, "cents": 5}, ".cents"),
+        (int, 5.5, ""),
+        (int, 1e17, ""),
+        (Nested, {"default": {"a": {"rows": [{}] * 2_000}}}, ".default.a.rows[0].order"),
+    ],
+)
 def test_refusal_names_the_field(push, annotation, value, field):
     assert [one["field"] for one in push(annotation, value)["errors"]] == [f"args.what{field}"]
 

@@ -53,8 +53,9 @@ def queue(place):
 
 
 def run(place, *command, fails=False):
-    done = subprocess.run(command, cwd=place.folder, env=place.env, capture_output=True, text=True, timeout=500,
-                          check=False)
+    done = subprocess.run(
+        command, cwd=place.folder, env=place.env, capture_output=True, text=True, timeout=500, check=False
+    )
     assert bool(done.returncode) == fails, f"{command}\n{done.stdout}\n{done.stderr}"
     return done.stdout
 
@@ -79,8 +80,16 @@ def test_the_commands_of_the_manual_print_what_it_shows(place):
 def test_mounted_in_fastapi_links_stay_out_of_the_access_log(place):
     port, log = free_port(), place.folder / "uvicorn.log"
     env = place.env | {"CALLBOARD_API_KEY": KEY, "CALLBOARD_API_URL": f"http://127.0.0.1:{port}/api"}
-    with log.open("w") as file, subprocess.Popen([sys.executable, "-m", "uvicorn", "server:app", "--port", str(port)],
-                                                 cwd=place.folder, env=env, stdout=file, stderr=file) as server:
+    with (
+        log.open("w") as file,
+        subprocess.Popen(
+            [sys.executable, "-m", "uvicorn", "server:app", "--port", str(port)],
+            cwd=place.folder,
+            env=env,
+            stdout=file,
+            stderr=file,
+        ) as server,
+    ):
         try:
             eventually(lambda: "running on" in log.read_text(), DEADLINE_S, "uvicorn listens")
             with httpx.Client(timeout=DEADLINE_S, trust_env=False) as http:
@@ -96,8 +105,18 @@ def node_modules(place):
 
     def install():
         shutil.copytree(pins, home)
-        run(place, NODE, NODE.parents[1] / "lib/node_modules/npm/bin/npm-cli.js", "ci", "--ignore-scripts",
-            "--no-audit", "--no-fund", "--no-update-notifier", "--prefix", home)
+        run(
+            place,
+            NODE,
+            NODE.parents[1] / "lib/node_modules/npm/bin/npm-cli.js",
+            "ci",
+            "--ignore-scripts",
+            "--no-audit",
+            "--no-fund",
+            "--no-update-notifier",
+            "--prefix",
+            home,
+        )
 
     install_once(home, install)
     shutil.copy(pins / "package.json", place.folder)
@@ -112,16 +131,28 @@ def test_a_generated_typescript_client_pushes_approves_and_gets_the_result(place
         document = httpx.get(f"{server.url}/v1/openapi.json", headers=headers, timeout=DEADLINE_S, trust_env=False)
         (place.folder / "openapi.json").write_bytes(document.content)
         run(place, NODE, "node_modules/.bin/openapi-typescript", "openapi.json", "-o", "callboard.d.ts")
-        (error,) = run(place, NODE, "node_modules/.bin/tsc", "--strict", "--module", "nodenext", "client.ts",
-                       "wrong.ts", fails=True).splitlines()
+        (error,) = run(
+            place,
+            NODE,
+            "node_modules/.bin/tsc",
+            "--strict",
+            "--module",
+            "nodenext",
+            "client.ts",
+            "wrong.ts",
+            fails=True,
+        ).splitlines()
         assert re.match(r"wrong\.ts.*'string' is not assignable to type 'number'", error)
         script = "import('./client.js').then(m => m.refund(...process.argv.slice(1))).then(r => console.log(r.value))"
         assert run(place, NODE, "-e", script, server.url, headers["Authorization"].split()[1]) == (
-            "order 18 is refunded\n")
+            "order 18 is refunded\n"
+        )
 
 
-@pytest.mark.parametrize(("proxied", "stop"), [(False, signal.SIGTERM), (False, signal.SIGKILL),
-                                               (True, signal.SIGTERM), (True, signal.SIGKILL)])
+@pytest.mark.parametrize(
+    ("proxied", "stop"),
+    [(False, signal.SIGTERM), (False, signal.SIGKILL), (True, signal.SIGTERM), (True, signal.SIGKILL)],
+)
 def test_a_browser_follows_a_stream_across_a_restart(place, queue, proxied, stop):
     address = f"127.0.0.1:{free_port()}"
     site = FILES["nginx.conf"].replace(ADDRESS, address) + "location = / { default_type text/html; return 200 '<p>'; }"
@@ -131,10 +162,13 @@ def test_a_browser_follows_a_stream_across_a_restart(place, queue, proxied, stop
         browser.open(nginx.url)
         link = (nginx.url if proxied else f"http://{address}") + queue.link(job_id)  # the second is another origin
         with served(place, "--origin", nginx.url, address=address) as server:
-            browser.run(FILES["follow.js"] + f"""
+            browser.run(
+                FILES["follow.js"]
+                + f"""
                 window.errors = 0;
                 window.stream = follow("{link}", all => document.querySelector("p").textContent = all.map(p => p.step));
-                stream.onerror = () => errors++;""")
+                stream.onerror = () => errors++;"""
+            )
             browser.until("p", "hello")
             server.process.send_signal(stop)
             server.process.wait(DEADLINE_S)
@@ -151,9 +185,12 @@ def test_a_browser_reports_that_its_link_has_expired(place, queue):
     with servers.nginx(site) as nginx, served(place, "--origin", nginx.url) as server, browsers(place.folder) as make:
         browser = make()
         browser.open(nginx.url)
-        browser.run(FILES["follow.js"] + f"""
+        browser.run(
+            FILES["follow.js"]
+            + f"""
             follow("{server.url + queue.link(job_id, expires=2)}", () => {{}},
-                   why => document.querySelector("p").textContent = why);""")
+                   why => document.querySelector("p").textContent = why);"""
+        )
         browser.until("p", "expired")
 
 
@@ -186,14 +223,33 @@ def test_schemathesis_finds_no_server_error_and_no_undocumented_response(place, 
         fixed["query.wait"] = "0"
         options += ["--exclude-path-regex", "/(stream|cancel)$" if job == "asleep" else "/stream$"]
     (place.folder / "schemathesis.toml").write_text(
-        "[parameters]\n" + "".join(f'"{name}" = "{value}"\n' for name, value in fixed.items()))
+        "[parameters]\n" + "".join(f'"{name}" = "{value}"\n' for name, value in fixed.items())
+    )
     with served(place, "--app", "offered") as server:
-        report = run(place, schemathesis, "run", f"{server.url}/v1/openapi.json", "--url", server.url, *options,
-                     "--header", f"Authorization: {bearer()['Authorization']}", "--request-timeout", "120",
-                     "--header", "Connection: close",  # a reuse would race the server's idle timeout
-                     "--checks", "not_a_server_error,status_code_conformance,content_type_conformance,"
-                                 "response_headers_conformance,response_schema_conformance",
-                     "--seed", os.environ.get("CALLBOARD_TEST_SEED", "1"), "--suppress-health-check", "all",
-                     "--max-examples", os.environ.get("CALLBOARD_TEST_EXAMPLES", "20"), "--no-color")
+        report = run(
+            place,
+            schemathesis,
+            "run",
+            f"{server.url}/v1/openapi.json",
+            "--url",
+            server.url,
+            *options,
+            "--header",
+            f"Authorization: {bearer()['Authorization']}",
+            "--request-timeout",
+            "120",
+            "--header",
+            "Connection: close",  # a reuse would race the server's idle timeout
+            "--checks",
+            "not_a_server_error,status_code_conformance,content_type_conformance,"
+            "response_headers_conformance,response_schema_conformance",
+            "--seed",
+            os.environ.get("CALLBOARD_TEST_SEED", "1"),
+            "--suppress-health-check",
+            "all",
+            "--max-examples",
+            os.environ.get("CALLBOARD_TEST_EXAMPLES", "20"),
+            "--no-color",
+        )
     (place.folder / "report.txt").write_text(report)
     record_property("figures", re.search(r"\d+ generated.*", report)[0])

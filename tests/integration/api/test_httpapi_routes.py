@@ -65,33 +65,60 @@ def test_a_job_from_its_push_to_its_result(queue, make_api):
 
 def test_arguments_arrive_as_their_types(shop, queue):
     who = {"homes": [{"zip": 1}]}
-    push(shop, "typed", {"items": [{"count": 2, "size": "l"}], "who": who, "either": {"text": "x"}, "data": "AP8=",
-                         "at": "2030-01-01T08:00:00+02:00", "price": "1.10", "path": "a/b", "anything": [{}]}, id="a")
+    push(
+        shop,
+        "typed",
+        {
+            "items": [{"count": 2, "size": "l"}],
+            "who": who,
+            "either": {"text": "x"},
+            "data": "AP8=",
+            "at": "2030-01-01T08:00:00+02:00",
+            "price": "1.10",
+            "path": "a/b",
+            "anything": [{}],
+        },
+        id="a",
+    )
     push(shop, "person", {"who": who}, id="b")
     push(shop, "resize@2", {"width": 4}, bearer(push=["http.resize"]), id="c")
     push(shop, "pay", {"cents": 1, "price": {"cents": 2}}, bearer(tenant="a"))
     testing.drain(queue)
     assert [shop.get(f"/v1/jobs/{one}/result").json()["value"] for one in "abc"] == [
-        ["[Item(count=2, size=<Size.LARGE: 'l'>)]", "Person(homes=[Address(zip=1)])", "Problem(text='x')",
-         r"b'\x00\xff'", "'2030-01-01T08:00:00+02:00'", "Decimal('1.10')", "'b'", "[{}]"], who, 4]
+        [
+            "[Item(count=2, size=<Size.LARGE: 'l'>)]",
+            "Person(homes=[Address(zip=1)])",
+            "Problem(text='x')",
+            r"b'\x00\xff'",
+            "'2030-01-01T08:00:00+02:00'",
+            "Decimal('1.10')",
+            "'b'",
+            "[{}]",
+        ],
+        who,
+        4,
+    ]
     assert queue.jobs(name="http.pay")[0].result == [1, "me", 2, "a"]
 
 
-@pytest.mark.parametrize(("job", "args", "more", "fields"), [
-    ("add", {"b": True, "c": 1}, {}, ["args.a", "args.c", "args.b"]),
-    ("typed", {"items": [{"count": 1}, {"count": 0}]}, {}, ["args.items[1].count"]),
-    ("typed", {"items": [{}], "path": 1}, {}, ["args.items[0].count", "args.path"]),
-    ("person", {"who": {"homes": [{"zip": "x"}]}}, {}, ["args.who.homes[0].zip"]),
-    ("pay", {"cents": -1, "price": {"cents": 0}}, {}, ["args.cents", "args.price.cents"]),
-    ("pay", {"cents": 1, "to": "you"}, {}, ["args.to", "args.to"]),
-    ("resize@2", {"width": 3}, {}, ["args"]),
-    ("ask", {}, {"queue": "vip"}, ["queue"]),
-    ("ask", {}, {"id": "a~b"}, ["id"]),
-    ("ask", {}, {"delay": -1}, ["delay"]),
-    ("ask", {}, {"id": "a", "headers": {"Idempotency-Key": "k"}}, ["Idempotency-Key"]),
-    ("asc", {}, {}, ["job"]),
-    ("socket", {"peer": 1}, {}, ["job"]),
-])
+@pytest.mark.parametrize(
+    ("job", "args", "more", "fields"),
+    [
+        ("add", {"b": True, "c": 1}, {}, ["args.a", "args.c", "args.b"]),
+        ("typed", {"items": [{"count": 1}, {"count": 0}]}, {}, ["args.items[1].count"]),
+        ("typed", {"items": [{}], "path": 1}, {}, ["args.items[0].count", "args.path"]),
+        ("person", {"who": {"homes": [{"zip": "x"}]}}, {}, ["args.who.homes[0].zip"]),
+        ("pay", {"cents": -1, "price": {"cents": 0}}, {}, ["args.cents", "args.price.cents"]),
+        ("pay", {"cents": 1, "to": "you"}, {}, ["args.to", "args.to"]),
+        ("resize@2", {"width": 3}, {}, ["args"]),
+        ("ask", {}, {"queue": "vip"}, ["queue"]),
+        ("ask", {}, {"id": "a~b"}, ["id"]),
+        ("ask", {}, {"delay": -1}, ["delay"]),
+        ("ask", {}, {"id": "a", "headers": {"Idempotency-Key": "k"}}, ["Idempotency-Key"]),
+        ("asc", {}, {}, ["job"]),
+        ("socket", {"peer": 1}, {}, ["job"]),
+    ],
+)
 def test_an_error_names_the_field(shop, queue, job, args, more, fields):
     status, problem = answer(push(shop, job, args, **more))
     assert (status, [one["field"] for one in problem["errors"]]) == (422, fields)
@@ -100,8 +127,10 @@ def test_an_error_names_the_field(shop, queue, job, args, more, fields):
 
 def test_an_idempotency_key_counts_per_token_and_job(shop):
     key = {"Idempotency-Key": "k"}
-    pushes = [push(shop, job, {"shop": "a"}, bearer(name) | key) for name, job in
-              [("a", "ask"), ("a", "ask"), ("b", "ask"), ("a", "single"), ("a", "calm"), ("a", "calm")]]
+    pushes = [
+        push(shop, job, {"shop": "a"}, bearer(name) | key)
+        for name, job in [("a", "ask"), ("a", "ask"), ("b", "ask"), ("a", "single"), ("a", "calm"), ("a", "calm")]
+    ]
     assert [one.status_code for one in pushes] == [201, 200, 201, 201, 201, 200]
     assert len({one.json()["id"] for one in pushes}) == 4
     assert push(shop, "fail", id=pushes[0].json()["id"]).status_code == 409
@@ -193,16 +222,24 @@ def test_the_document_has_the_jobs_that_are_offered_to_the_token(make_api):
         text = Http(make_api(jobs=jobs), bearer(**permissions)).get("/v1/openapi.json").text
         schemas = json.loads(text)["components"]["schemas"]
         assert {one.removeprefix("#/components/schemas/") for one in re.findall('ref":"(.*?)"', text)} <= set(schemas)
-        return {name.removeprefix("Push.http."): one["properties"]["args"] for name, one in schemas.items()
-                if name.startswith("Push.")}
+        return {
+            name.removeprefix("Push.http."): one["properties"]["args"]
+            for name, one in schemas.items()
+            if name.startswith("Push.")
+        }
 
     assert set(offered(None)) == {"add", "typed", "person", "pay", "ask", "fail", "single", "calm", "resize_2"}
     assert set(offered(None, tenant="a")) == {"pay", "ask", "single", "calm"}
     assert set(offered([apijobs.add, apijobs.Resize, "http.ask"])) == {"add", "resize_2", "ask"}
     assert offered([]) == offered(None, push=["callboard.*"]) == {}
-    assert offered(None, push=["http.add"]) == {"add": {
-        "type": "object", "properties": {"a": {"type": "integer"}, "b": {"type": "integer"}}, "required": ["a"],
-        "additionalProperties": False}}
+    assert offered(None, push=["http.add"]) == {
+        "add": {
+            "type": "object",
+            "properties": {"a": {"type": "integer"}, "b": {"type": "integer"}},
+            "required": ["a"],
+            "additionalProperties": False,
+        }
+    }
     assert push(Http(make_api(jobs=[apijobs.add]), bearer()), "ask").json()["error"] == "UnknownJob"
     with pytest.raises(callboard.InvalidJob, match="peer is a socket"):
         make_api(jobs=[apijobs.needs_socket])
@@ -232,10 +269,16 @@ def test_audit_trail_records_user_and_action(queue, make_api, caplog):
         shop.post("/v1/jobs/b/cancel")
     api.close()
     assert {words_of(one).text for one in read_changes(queue.store).changes} == {
-        "token shop pushed 2 jobs in default", "token bank pushed 1 job in default",
-        "a link sent an event to 1 job in default", "token shop cancelled 1 job"}
-    assert {"token shop pushed job a (http.ask)", "a link sent the event 'paid' to job a",
-            "token shop cancelled job b"} <= set(caplog.messages)
+        "token shop pushed 2 jobs in default",
+        "token bank pushed 1 job in default",
+        "a link sent an event to 1 job in default",
+        "token shop cancelled 1 job",
+    }
+    assert {
+        "token shop pushed job a (http.ask)",
+        "a link sent the event 'paid' to job a",
+        "token shop cancelled job b",
+    } <= set(caplog.messages)
     assert queue.job("c").headers["pushed_by"] == "token bank"
 
 
@@ -248,9 +291,19 @@ def test_limits_of_a_body(shop, queue, monkeypatch):
         yield await asyncio.Future()
 
     route = f"/v1/jobs/{queue.push(apijobs.ask.bind())}/events/e"
-    for body, status in [("[" * 64 + "]" * 64, 200), ("[" * 65 + "]" * 65, 422), ("[" * 500_000, 422), ("{", 400),
-                         ("NaN", 400), (b'"\xff"', 400), (r'"\ud800"', 400), ("9" * 30, 422), ("1e999", 400),
-                         (f'"{"x" * 70_000}"', 413), (endless(), 413)]:
+    for body, status in [
+        ("[" * 64 + "]" * 64, 200),
+        ("[" * 65 + "]" * 65, 422),
+        ("[" * 500_000, 422),
+        ("{", 400),
+        ("NaN", 400),
+        (b'"\xff"', 400),
+        (r'"\ud800"', 400),
+        ("9" * 30, 422),
+        ("1e999", 400),
+        (f'"{"x" * 70_000}"', 413),
+        (endless(), 413),
+    ]:
         assert shop.post(route, content=body).status_code == status, str(body)[:70]
     assert shop.post("/v1/jobs", content=stalled(), headers={"Content-Length": "1048577"}).status_code == 413
     monkeypatch.setattr(limits, "BODY_TIMEOUT_S", 0.01)
@@ -274,8 +327,11 @@ def test_one_link_or_tenant_can_not_take_all_streams():
     quotas, common = limits.Quotas(1, 150), (0, 0, True, (), False)
     for _ in range(2):
         with ExitStack() as held:
-            for grant, most, status in [(Link(*common, "a"), 20, 429), (ApiToken(*common, "a", tenant="t"), 100, 429),
-                                        (ApiToken(*common, "a"), 30, 503)]:
+            for grant, most, status in [
+                (Link(*common, "a"), 20, 429),
+                (ApiToken(*common, "a", tenant="t"), 100, 429),
+                (ApiToken(*common, "a"), 30, 503),
+            ]:
                 for _ in range(most):
                     held.enter_context(quotas.stream(grant))
                 with pytest.raises(Refusal) as refused:

@@ -30,9 +30,14 @@ from callboard.web.server import WebServer
 
 
 def client(url, headers=None):
-    return httpx.Client(base_url=url, headers=headers or bearer(), timeout=DEADLINE_S + 10, trust_env=False,
-                        limits=httpx.Limits(max_keepalive_connections=0),  # a reuse would race the idle timeout
-                        verify=False)  # noqa: S501 - there is no TLS, and loading certificates takes long
+    return httpx.Client(
+        base_url=url,
+        headers=headers or bearer(),
+        timeout=DEADLINE_S + 10,
+        trust_env=False,
+        limits=httpx.Limits(max_keepalive_connections=0),  # a reuse would race the idle timeout
+        verify=False,  # noqa: S501 - there is no TLS, and loading certificates takes long
+    )
 
 
 @pytest.fixture
@@ -58,7 +63,8 @@ def following(http, job_id):
         coming = events(response.iter_lines())
         assert dict(next(coming)[:2] for _ in range(2)) == {
             "message": {"step": "hello", "value": "hello\nacme"},
-            "waiting": {"for": "event", "name": "approved", "until": None}}
+            "waiting": {"for": "event", "name": "approved", "until": None},
+        }
         yield coming
 
 
@@ -135,17 +141,24 @@ def url(store, place):
     with ExitStack() as stack:
         if store == "sealed":
             place.env["CALLBOARD_PAYLOAD_KEY"] = "p" * 32
-        found = f"sqlite:///{place.folder}/callboard.db" if store in ("sqlite", "sealed") else stack.enter_context(
-            shared.redis_database() if store == "redis" else shared.database(store, migrate_store))
+        found = (
+            f"sqlite:///{place.folder}/callboard.db"
+            if store in ("sqlite", "sealed")
+            else stack.enter_context(
+                shared.redis_database() if store == "redis" else shared.database(store, migrate_store)
+            )
+        )
         place.env["CALLBOARD_STORE"] = found
         yield found
 
 
 def test_the_command_refuses_what_can_not_work(place):
-    for args, env, words in [((), {"CALLBOARD_API_KEY": ""}, "set CALLBOARD_API_KEY"),
-                             (("token", "--read"), {}, "would permit nothing"),
-                             (("--store", "sqlite:///other.db", "revoke", "a"), {}, "after `revoke`"),
-                             (("revoke", bearer()["Authorization"].split()[1]), {}, "not the token")]:
+    for args, env, words in [
+        ((), {"CALLBOARD_API_KEY": ""}, "set CALLBOARD_API_KEY"),
+        (("token", "--read"), {}, "would permit nothing"),
+        (("--store", "sqlite:///other.db", "revoke", "a"), {}, "after `revoke`"),
+        (("revoke", bearer()["Authorization"].split()[1]), {}, "not the token"),
+    ]:
         done = place.run("api", *args, **env)
         assert (done.code, words in done.err) == (2, True), done
 
@@ -156,8 +169,11 @@ def test_the_command_refuses_what_can_not_work(place):
 @pytest.mark.usefixtures("url")
 def test_a_tenant_s_job_on_a_node(place):
     token = place.ok("api", "token", "--push", "http.*", "--read", "--send", "approved", "--tenant", "acme").strip()
-    with (served(place, "--app", "offered") as server, place.node(app="offered"),
-          client(server.url, {"Authorization": f"Bearer {token}", "Idempotency-Key": "k"}) as http):
+    with (
+        served(place, "--app", "offered") as server,
+        place.node(app="offered"),
+        client(server.url, {"Authorization": f"Bearer {token}", "Idempotency-Key": "k"}) as http,
+    ):
         first, again = (http.post("/v1/jobs", json={"job": "http.ask"}).json() for _ in range(2))
         assert (first["created"], again) == (True, {"id": first["id"], "created": False})
         job = f"/v1/jobs/{first['id']}"
@@ -185,8 +201,11 @@ import os, callboard
 def mail():
     return os.environ.get("CALLBOARD_API_KEY"), callboard.connect().link(callboard.current_job().job_id)
 """)
-    with (served(place, "--app", "mailer") as server, place.node(app="mailer", CALLBOARD_API_URL=server.url),
-          client(server.url, bearer(push=["mail"])) as http):
+    with (
+        served(place, "--app", "mailer") as server,
+        place.node(app="mailer", CALLBOARD_API_URL=server.url),
+        client(server.url, bearer(push=["mail"])) as http,
+    ):
         http.post("/v1/jobs", json={"job": "mail", "id": "m"})
         key, link = http.get("/v1/jobs/m/result?wait=60").json()["value"]
         assert (key, http.get(link).json()["id"]) == (None, "m")
@@ -194,7 +213,7 @@ def mail():
 
 @pytest.mark.slow
 def test_an_outage_of_the_store_is_503_and_a_repeated_push_makes_one_job(place):
-    with (servers.redis() as redis, ExitStack() as stack):
+    with servers.redis() as redis, ExitStack() as stack:
         place.env["CALLBOARD_STORE"] = redis.url
         server = stack.enter_context(served(place, "--app", "offered"))
         http, body = stack.enter_context(client(server.url)), {"job": "http.add", "args": {"a": 1}}

@@ -12,8 +12,11 @@ from callboard.celery.exceptions import Ignore, SoftTimeLimitExceeded
 from callboard.celery.utils.log import get_task_logger
 
 app = Celery("celery_app", broker="redis://nowhere", backend="rpc://")
-app.conf.update(task_routes={"celery_app.routed": {"queue": "reports"}}, timezone="Europe/Berlin",
-                beat_schedule={"each 10 s": {"task": "celery_app.add", "schedule": 10, "args": (16, 16)}})
+app.conf.update(
+    task_routes={"celery_app.routed": {"queue": "reports"}},
+    timezone="Europe/Berlin",
+    beat_schedule={"each 10 s": {"task": "celery_app.add", "schedule": 10, "args": (16, 16)}},
+)
 logger = get_task_logger(__name__)
 
 

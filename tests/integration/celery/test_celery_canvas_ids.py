@@ -62,9 +62,14 @@ def test_ids_of_signatures_are_those_of_their_tasks(queue):
     assert (result.id, result.parent.id, result.parent.parent[0].id) == ("last", "body", ids[1])
 
 
-@pytest.mark.parametrize("make", [
-    lambda: same.s(1) | log_call.s(), lambda: chord([same.s(1)], log_call.s()),
-    lambda: group(log_call.s(1), same.s(2))])
+@pytest.mark.parametrize(
+    "make",
+    [
+        lambda: same.s(1) | log_call.s(),
+        lambda: chord([same.s(1)], log_call.s()),
+        lambda: group(log_call.s(1), same.s(2)),
+    ],
+)
 def test_frozen_canvas_has_its_result_in_advance_and_can_be_pushed_again(queue, make):
     whole = make()
     frozen = whole.freeze()
@@ -96,20 +101,24 @@ def test_request_has_the_tasks_position_in_its_canvas(queue):
     assert {one["root_id"] for one in (body, *header, first)} == {first["id"]}
     assert (header[0]["parent_id"], body["parent_id"]) == (first["id"], header[1]["id"])
     assert [(one["group"], one["group_index"], one["chord"]["task"]) for one in header] == [
-        (result.parent.id, place, "ids.who") for place in (0, 1)]
+        (result.parent.id, place, "ids.who") for place in (0, 1)
+    ]
 
 
-@pytest.mark.parametrize(("make", "expected"), [
-    (lambda: same.s(3) | group([]) | same.s(), []),
-    (lambda: group([]) | same.s(), []),
-    (lambda: chain(group(same.s(1), same.s(2)), group(), group()), [1, 2]),
-    (lambda: group(same.s(1), group(same.s(2), same.s(3)), chain()), [1, 2, 3]),
-    (lambda: chord([same.s(1), group(same.s(2), same.s(3))], same.s()), [1, 2, 3]),
-    (lambda: group(same.s(1) | group(same.s(), same.s())), [1, 1]),
-    (lambda: group(same.s(1) | group(same.s(), same.s()), same.s(9)), [[1, 1], 9]),
-    (lambda: much.s() | length.s(), 100_000),
-    (lambda: chord([much.s(), much.s() | same.s()], length.s()), 2),
-])
+@pytest.mark.parametrize(
+    ("make", "expected"),
+    [
+        (lambda: same.s(3) | group([]) | same.s(), []),
+        (lambda: group([]) | same.s(), []),
+        (lambda: chain(group(same.s(1), same.s(2)), group(), group()), [1, 2]),
+        (lambda: group(same.s(1), group(same.s(2), same.s(3)), chain()), [1, 2, 3]),
+        (lambda: chord([same.s(1), group(same.s(2), same.s(3))], same.s()), [1, 2, 3]),
+        (lambda: group(same.s(1) | group(same.s(), same.s())), [1, 1]),
+        (lambda: group(same.s(1) | group(same.s(), same.s()), same.s(9)), [[1, 1], 9]),
+        (lambda: much.s() | length.s(), 100_000),
+        (lambda: chord([much.s(), much.s() | same.s()], length.s()), 2),
+    ],
+)
 def test_canvas_passes_results_on(queue, make, expected):
     assert ended(queue, make()).get(timeout=0) == expected
 

@@ -83,7 +83,9 @@ def test_errbacks_fire_for_each_task_and_links_for_the_last(queue, tmp_path):
     chain(add(1, 1), add(1)).apply_async(link=add(10))
     testing.drain(queue)
     assert sorted((tmp_path / "calls.txt").read_text().splitlines()) == [
-        "errback celery_app.total ChordError", "errback celery_flows.bad ZeroDivisionError"]
+        "errback celery_app.total ChordError",
+        "errback celery_flows.bad ZeroDivisionError",
+    ]
     assert 13 in [job.result for job in queue.jobs(name="celery_app.add")]
 
 

@@ -42,7 +42,12 @@ def test_a_call_is_a_job_and_its_result_comes_back(queue):
     assert queue.job(result.id).arguments == {"args": [2], "kwargs": {"y": 3}, "more": {"origin": mock.ANY}}
     testing.drain(queue).assert_no_failures()
     assert (result.get(), result.state, result.name, result.args, result.kwargs) == (
-        5, "SUCCESS", "celery_app.add", [2], {"y": 3})
+        5,
+        "SUCCESS",
+        "celery_app.add",
+        [2],
+        {"y": 3},
+    )
     assert tasks.app.AsyncResult(result.id).result == 5
 
 
@@ -84,9 +89,19 @@ def test_links_are_pushed_once_however_often_the_task_runs(queue, tmp_path):
 
 def test_options_of_the_push(queue, clock):
     later = clock.now() + timedelta(minutes=5)
-    ids = [tasks.add.apply_async((1, 1), **options).id for options in (
-        {"countdown": 60}, {"eta": later}, {"eta": later.replace(tzinfo=None)}, {"priority": 7, "queue": "fast"},
-        {"queue": "celery"}, {"task_id": "mine"}, {"expires": 30}, {"time_limit": 9})]
+    ids = [
+        tasks.add.apply_async((1, 1), **options).id
+        for options in (
+            {"countdown": 60},
+            {"eta": later},
+            {"eta": later.replace(tzinfo=None)},
+            {"priority": 7, "queue": "fast"},
+            {"queue": "celery"},
+            {"task_id": "mine"},
+            {"expires": 30},
+            {"time_limit": 9},
+        )
+    ]
     jobs = [queue.job(job_id) for job_id in ids]
     assert [round((job.due_at - clock.now()).total_seconds()) for job in jobs[:3]] == [60, 300, 300]
     assert [(job.queue, job.priority) for job in jobs[3:5]] == [("fast", 7), ("default", 0)]
@@ -237,9 +252,16 @@ class OnlyHere(Exception):
         super().__init__(one, two)
 
 
-@pytest.mark.parametrize(("kind", "message", "wanted"), [
-    ("ValueError", "no", ValueError), ("KeyError", "'no'", KeyError), ("OnlyHere", "no", OnlyHere),
-    ("ChildDied", "no", WorkerLostError), ("Timeout", "no", TimeLimitExceeded)])
+@pytest.mark.parametrize(
+    ("kind", "message", "wanted"),
+    [
+        ("ValueError", "no", ValueError),
+        ("KeyError", "'no'", KeyError),
+        ("OnlyHere", "no", OnlyHere),
+        ("ChildDied", "no", WorkerLostError),
+        ("Timeout", "no", TimeLimitExceeded),
+    ],
+)
 def test_an_exception_comes_back_as_its_own_class(kind, message, wanted):
     error = exception_of(kind, message)
     assert type(error) is wanted
@@ -250,4 +272,3 @@ def test_an_exception_that_nobody_knows_here_has_its_name():
     error = exception_of("OfAnotherProgram", "no")
     assert (type(error).__name__, str(error)) == ("OfAnotherProgram", "no")
     assert type(exception_of("print", "no")).__name__ == "print", "no function is called for a name"
-

@@ -70,14 +70,19 @@ def test_the_page_shows_the_commands_output(shop: Place):
 
 
 def test_the_page_s_command_changes_the_imports(shop: Place):
-    (shop.folder / "shop" / "more.py").write_text("import celery\ntry:\n    from celery import group\nfinally: 1\n"
-                                                  "from celery_progress import x\n")
+    (shop.folder / "shop" / "more.py").write_text(
+        "import celery\ntry:\n    from celery import group\nfinally: 1\nfrom celery_progress import x\n"
+    )
     command = block("In a project, change all modules at once:").replace(" proj ", " shop ")
     subprocess.run(["/bin/sh", "-c", command], cwd=shop.folder, check=True)
     changed = {path.name: path.read_text().splitlines() for path in (shop.folder / "shop").glob("*.py")}
     assert changed["celery.py"][0] == "from callboard.celery import Celery"
-    assert changed["tasks.py"][:2] == ["from callboard.celery.signals import task_sent",
-                                       "from shop.celery import app"]
-    assert changed["more.py"] == ["from callboard import celery", "try:", "    from callboard.celery import group",
-                                  "finally: 1", "from celery_progress import x"]
+    assert changed["tasks.py"][:2] == ["from callboard.celery.signals import task_sent", "from shop.celery import app"]
+    assert changed["more.py"] == [
+        "from callboard import celery",
+        "try:",
+        "    from callboard.celery import group",
+        "finally: 1",
+        "from celery_progress import x",
+    ]
     assert shop.run("celery", "check", "nowhere").code == 1

@@ -95,8 +95,15 @@ def test_a_django_project_moves_by_its_imports(place, more, file):
         (place.folder / name).write_text(text.replace("MORE", repr(more)))
     log_file = place.folder / "notes"
     with place.node(app="site_of_shop.celery") as node, callboard.Client(f"sqlite:///{place.folder / file}") as client:
-        done = subprocess.run([sys.executable, "program.py"], cwd=place.folder, env=place.env, capture_output=True,
-                              text=True, timeout=WAIT_S, check=False)
+        done = subprocess.run(
+            [sys.executable, "program.py"],
+            cwd=place.folder,
+            env=place.env,
+            capture_output=True,
+            text=True,
+            timeout=WAIT_S,
+            check=False,
+        )
         assert done.stdout == "asked\n", done.stderr
         (row,) = client.store.schedules()
         assert (row.cron, row.timezone, row.missed) == ("0 3 * * *", "Asia/Tokyo", "once")
@@ -143,8 +150,11 @@ def test_two_stores_are_named(tmp_path):
     assert "does not run those tasks" in disagreement(Config({"store": "sqlite:////srv/a.db"}, {}, tmp_path), ours)
     (tmp_path / "callboard.toml").write_text('store = "sqlite:////srv/a.db"')
     message = disagreement(Config({}, {}, tmp_path), "postgresql://shop:s3cret@db/shop")
-    assert ("works on the project's" in message, "callboard.toml" in message,
-            "s3cret" in message) == (True, True, False)
+    assert ("works on the project's" in message, "callboard.toml" in message, "s3cret" in message) == (
+        True,
+        True,
+        False,
+    )
 
 
 def test_only_apps_that_mention_celery_are_probed_and_a_missed_one_is_reported(tmp_path, monkeypatch):
@@ -153,7 +163,12 @@ def test_only_apps_that_mention_celery_are_probed_and_a_missed_one_is_reported(t
     (tmp_path / "above" / "__init__.py").write_text("from .celery import app")
     (tmp_path / "plain.py").write_text("import callboard")
     assert [speaks_of_celery([name]) for name in ("above.jobs", "plain", "plain.py", "nowhere", "")] == [
-        True, False, False, False, False]
+        True,
+        False,
+        False,
+        False,
+        False,
+    ]
     message = []
     for name in ("plain", "celery.starmap"):
         tell_if_overlooked(Config({}, {}, tmp_path), [JobSpec(name)], message.append)

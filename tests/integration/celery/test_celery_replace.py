@@ -67,11 +67,19 @@ def ended(queue, whole, **options):
     return result
 
 
-@pytest.mark.parametrize(("make", "expected"), [
-    (lambda: same.s(1), 1), (lambda: same.s(1) | same.s(), 1), (lambda: group(same.s(1), same.s(2)), [1, 2]),
-    (lambda: group(same.s(1) | same.s(), same.s(2)), [1, 2]), (lambda: chord([same.s(1)], same.s()), [1]),
-    (lambda: group([]), []), (lambda: same.s("x" * 100_000), "x" * 100_000),
-], ids=range(7))
+@pytest.mark.parametrize(
+    ("make", "expected"),
+    [
+        (lambda: same.s(1), 1),
+        (lambda: same.s(1) | same.s(), 1),
+        (lambda: group(same.s(1), same.s(2)), [1, 2]),
+        (lambda: group(same.s(1) | same.s(), same.s(2)), [1, 2]),
+        (lambda: chord([same.s(1)], same.s()), [1]),
+        (lambda: group([]), []),
+        (lambda: same.s("x" * 100_000), "x" * 100_000),
+    ],
+    ids=range(7),
+)
 def test_replacement_takes_over_the_result_and_the_dependants(queue, make, expected):
     assert ended(queue, by.s(make()), link=log_call.s()).get(timeout=0) == expected
     assert calls == ["ran", expected]

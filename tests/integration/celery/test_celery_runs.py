@@ -145,8 +145,17 @@ def test_a_task_that_waits_for_its_retry_shows_why(task, queue):
     assert (result.state, repr(result.result)) == ("RETRY", "KeyError('k', 2)")
 
 
-@pytest.mark.parametrize(("module", "name"), [("builtins", "print"), ("builtins", "SystemExit"), ("this", "Zen"),
-                                              ("runs_lazy", "Late"), ("os", "path.join"), (7, "ValueError")])
+@pytest.mark.parametrize(
+    ("module", "name"),
+    [
+        ("builtins", "print"),
+        ("builtins", "SystemExit"),
+        ("this", "Zen"),
+        ("runs_lazy", "Late"),
+        ("os", "path.join"),
+        (7, "ValueError"),
+    ],
+)
 def test_data_names_no_function_and_no_module_to_import(monkeypatch, module, name):
     lazy = types.ModuleType("runs_lazy")
     lazy.__getattr__ = lambda name: pytest.fail("it was asked")
@@ -155,8 +164,9 @@ def test_data_names_no_function_and_no_module_to_import(monkeypatch, module, nam
     assert (isinstance(error, TaskError), error.args, "this" in sys.modules) == (True, ("no",), False)
 
 
-@pytest.mark.parametrize("options", [{"expires": datetime(2020, 1, 1, tzinfo=UTC)}, {"expires": 0},
-                                     {"countdown": 3, "expires": 1}])
+@pytest.mark.parametrize(
+    "options", [{"expires": datetime(2020, 1, 1, tzinfo=UTC)}, {"expires": 0}, {"countdown": 3, "expires": 1}]
+)
 @pytest.mark.parametrize("in_the_last_moment", [False, True])
 def test_task_that_cannot_start_in_time_is_revoked(task, queue, clock, options, in_the_last_moment):
     result = task(lambda _: pytest.fail("it ran")).apply_async(**options)
@@ -255,16 +265,40 @@ def test_the_request_in_full(task, ended):
     seen = []
     observe = task(lambda self, *_, **__: seen.append(self.request))
     ended(observe.delay(1, a=2))
-    ended(observe.apply_async(countdown=5, expires=100, time_limit=9, soft_time_limit=4, priority=3, group_id="g",
-                              group_index=0, app_id="shop", argsrepr="(...)", ignore_result=True))
+    ended(
+        observe.apply_async(
+            countdown=5,
+            expires=100,
+            time_limit=9,
+            soft_time_limit=4,
+            priority=3,
+            group_id="g",
+            group_index=0,
+            app_id="shop",
+            argsrepr="(...)",
+            ignore_result=True,
+        )
+    )
     bare, full = seen
     assert bare.delivery_info == {"exchange": "", "routing_key": "celery", "priority": 0, "redelivered": False}
     assert (bare.eta, bare.expires, bare.timelimit, bare.group, bare.ignore_result, bare.argsrepr, bare.kwargsrepr) == (
-        None, None, [None, None], None, False, "(1,)", "{'a': 2}")
+        None,
+        None,
+        [None, None],
+        None,
+        False,
+        "(1,)",
+        "{'a': 2}",
+    )
     assert (bare.origin[:3], len(bare.reply_to), bare.root_id, bare.parent_id) == ("gen", 36, bare.id, None)
     assert datetime.fromisoformat(full.expires) - datetime.fromisoformat(full.eta) == timedelta(seconds=95)
     assert (full.timelimit, full.time_limit, full.soft_time_limit, full.group, full.group_index) == (
-        [9, 4], 9, 4, "g", 0)
+        [9, 4],
+        9,
+        4,
+        "g",
+        0,
+    )
     assert (full.properties["app_id"], full.argsrepr, full.ignore_result) == ("shop", "(...)", True)
 
 
@@ -274,8 +308,9 @@ def test_a_task_that_an_earlier_version_pushed_runs(task, queue, ended):
     assert ended(old.AsyncResult(job_id)).get() == [1, 2, 7]
 
 
-@pytest.mark.parametrize(("args", "kwargs", "again"), [((1, 2), {}, {"kwargs": {"x": 5}}),
-                                                       ((), {"x": 1, "y": 2}, {"args": (5,)})])
+@pytest.mark.parametrize(
+    ("args", "kwargs", "again"), [((1, 2), {}, {"kwargs": {"x": 5}}), ((), {"x": 1, "y": 2}, {"args": (5,)})]
+)
 def test_a_retry_gives_an_argument_in_the_other_way_and_other_headers(task, ended, args, kwargs, again):
     def run(self, x, y):
         if not self.request.retries:

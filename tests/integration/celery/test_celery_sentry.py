@@ -66,7 +66,9 @@ def test_sentry_gets_one_event_for_a_permanent_failure(app, events, instrumented
     (event,) = events
     assert event["exception"]["values"][-1]["type"] == "ZeroDivisionError"
     assert (event["transaction"], event["tags"]) == (
-        "traced.broken", {"celery_task_id": result.id, "job": "traced.broken"})
+        "traced.broken",
+        {"celery_task_id": result.id, "job": "traced.broken"},
+    )
 
 
 @pytest.mark.usefixtures("app")
@@ -110,8 +112,9 @@ def test_receivers_of_celerys_signals_get_an_einfo_of_the_class_that_they_know(a
 
 
 @pytest.mark.usefixtures("app")
-@pytest.mark.parametrize(("other", "reports"),
-                         [(callboard.Snooze(9), 0), (callboard.RetryLater(9), 0), (KeyError(), 1)])
+@pytest.mark.parametrize(
+    ("other", "reports"), [(callboard.Snooze(9), 0), (callboard.RetryLater(9), 0), (KeyError(), 1)]
+)
 def test_a_group_is_reported_only_if_it_holds_a_failure(events, other, reports):
     sentry.instrument()
 

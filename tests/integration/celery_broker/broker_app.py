@@ -12,8 +12,10 @@ from celery.utils.log import get_task_logger
 from kombu import Exchange, Queue
 
 app = Celery("shop")
-app.conf.update(worker_concurrency=2, task_queues=[
-    Queue("celery"), Queue("High Priority"), Queue("feeds", Exchange("news", "topic"), "feed.#")])
+app.conf.update(
+    worker_concurrency=2,
+    task_queues=[Queue("celery"), Queue("High Priority"), Queue("feeds", Exchange("news", "topic"), "feed.#")],
+)
 app.conf.update(json.loads(os.environ.get("SHOP_CONF", "{}")))
 
 

@@ -51,8 +51,11 @@ class Project(Place, ExitStack):
         del self.env["CALLBOARD_QUEUES"]
         self.env |= {
             "PYTHONPATH": os.pathsep.join(filter(None, [self.env.get("PYTHONPATH"), pinned.packages(lock)])),
-            "CELERY_BROKER_URL": "callboard://", "CELERY_RESULT_BACKEND": "callboard://", "C_FORCE_ROOT": "1",
-            "CALLBOARD_STORE": store or f"sqlite:///{folder}/callboard.db"}
+            "CELERY_BROKER_URL": "callboard://",
+            "CELERY_RESULT_BACKEND": "callboard://",
+            "C_FORCE_ROOT": "1",
+            "CALLBOARD_STORE": store or f"sqlite:///{folder}/callboard.db",
+        }
 
     def configure(self, **conf):
         self.env["SHOP_CONF"] = json.dumps(conf)
@@ -67,8 +70,16 @@ class Project(Place, ExitStack):
 
     @cached_property
     def _shell(self):
-        shell = self.enter_context(subprocess.Popen([sys.executable, "-c", _SHELL], cwd=self.folder, env=self.env,
-                                                    stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True))
+        shell = self.enter_context(
+            subprocess.Popen(
+                [sys.executable, "-c", _SHELL],
+                cwd=self.folder,
+                env=self.env,
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                text=True,
+            )
+        )
         self.callback(shell.kill)
         return shell
 
@@ -81,16 +92,27 @@ class Project(Place, ExitStack):
         return value
 
     def python(self, *args):
-        return subprocess.run([sys.executable, *args], cwd=self.folder, env=self.env, capture_output=True, text=True,
-                              timeout=WAIT_S, check=False)
+        return subprocess.run(
+            [sys.executable, *args],
+            cwd=self.folder,
+            env=self.env,
+            capture_output=True,
+            text=True,
+            timeout=WAIT_S,
+            check=False,
+        )
 
     def outcome(self, task_id):
         return self(f"outcome({task_id!r})")
 
     @contextmanager
     def worker(self, *args):
-        node = NodeProcess(self.folder, ("--celery", "broker_app", "--lease-ttl", "3", "--stop-grace", "1", *args),
-                           self.env, ("-m", "callboard"))
+        node = NodeProcess(
+            self.folder,
+            ("--celery", "broker_app", "--lease-ttl", "3", "--stop-grace", "1", *args),
+            self.env,
+            ("-m", "callboard"),
+        )
         try:
             node.wait_event("node.celery", WAIT_S)
             node.wait_event("heartbeat.session_opened", WAIT_S)

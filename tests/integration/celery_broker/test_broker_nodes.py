@@ -29,8 +29,9 @@ def test_after_a_kill_only_acks_late_tasks_start_again_and_nothing_is_lost(shop,
         database = shared.redis_database() if store == "redis" else shared.database(store, migrate_store)
         shop.env["CALLBOARD_STORE"] = shop.enter_context(database)
     with shop.worker("--queue", "celery:3", "--session-ttl", "5") as node:
-        once, body, _ = shop("[early.delay('early'), chord([late.si('late'), add.si(1, 1)], note.s())(), "
-                             "sends.delay('sends')]")
+        once, body, _ = shop(
+            "[early.delay('early'), chord([late.si('late'), add.si(1, 1)], note.s())(), sends.delay('sends')]"
+        )
         for line in ("early", "late", "sends"):
             shop.wait_line(line)
         waiting = shop("[note.apply_async([n], countdown=n % 2) for n in range(20)]")
@@ -93,8 +94,11 @@ def test_the_nodes_setting_orders_priorities(shop, order, expected):
 
 
 def test_limits_hold_on_all_nodes_together_though_the_sender_knows_no_task(shop):
-    sent = shop.python("-c", "import celery; send = celery.Celery().send_task; "
-                             "print(send('limited', ['hard']), *(send('slowly') for _ in range(8)))")
+    sent = shop.python(
+        "-c",
+        "import celery; send = celery.Celery().send_task; "
+        "print(send('limited', ['hard']), *(send('slowly') for _ in range(8)))",
+    )
     limited, *ids = sent.stdout.split()
     shop.ok("pause", "celery")
     with shop.worker(), shop.worker():
@@ -147,8 +151,12 @@ def test_a_payload_key_encrypts_messages_results_and_chords(shop):
 
 def test_the_dashboard_masks_arguments_and_finds_retries(shop):
     shop.env["CALLBOARD_WEB_ADDRESS"] = "127.0.0.1:0"
-    with shop.worker("--web") as node, httpx.Client(base_url=node.wait_event("node.web")["url"], trust_env=False,
-                                                    follow_redirects=True, timeout=WAIT_S) as http:
+    with (
+        shop.worker("--web") as node,
+        httpx.Client(
+            base_url=node.wait_event("node.web")["url"], trust_env=False, follow_redirects=True, timeout=WAIT_S
+        ) as http,
+    ):
         for options in ("", "serializer='pickle'"):
             task_id = shop(f"sign_in.apply_async(['lovelace', 'canary'], dict(token='canary'), {options})")
             shop.outcome(task_id)
@@ -174,8 +182,10 @@ def test_what_would_lose_work_is_refused_by_name(shop):
 
 def test_what_has_no_effect_is_named_at_the_start(shop):
     shop.configure(task_send_sent_event=True)
-    shop.append("from celery import bootsteps\nclass Probe(bootsteps.StartStopStep): pass\n"
-                "app.steps['worker'].add(Probe); signals.worker_shutdown.connect(on_ready)")
+    shop.append(
+        "from celery import bootsteps\nclass Probe(bootsteps.StartStopStep): pass\n"
+        "app.steps['worker'].add(Probe); signals.worker_shutdown.connect(on_ready)"
+    )
     with shop.worker() as node:
         assert shop("outcome(add.delay(1, 2))") == 3
     warnings = json.dumps([one for one in node.events if one["event"] == "node.celery_unsupported"])
@@ -214,13 +224,16 @@ def test_beat_runs_on_one_node_and_moves_without_repeating_a_tick(shop):
 
 
 def test_a_scheduler_that_dies_before_it_saves_a_tick_does_not_send_it_again(shop):
-    shop.append(DAILY + """
+    shop.append(
+        DAILY
+        + """
 from celery import beat
 class Saving(beat.Scheduler):
     def sync(self):
         if self.schedule["daily"].total_run_count and not Path("died").exists():
             Path("died").touch()
-            os.kill(os.getpid(), 9)""")
+            os.kill(os.getpid(), 9)"""
+    )
     with shop.worker("--beat", "--beat-scheduler", "broker_app:Saving") as node:
         node.wait_event("node.beat_failed", WAIT_S)
         shop.wait_line("often", 2)

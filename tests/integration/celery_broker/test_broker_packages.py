@@ -72,7 +72,12 @@ def test_django_celery_results_gets_results_errors_chords_and_lost_tasks(site):
         good, bad, whole = site("[add.delay(1, 2), add.delay(1, 'x'), chord([add.s(1, 1), add.s(2, 2)], note.s())()]")
         assert [site.outcome(one) for one in (good, bad, whole)] == [3, "TypeError", [2, 4]]
         assert row(site, good, "status", "task_name", "task_args", "result", "worker") == [
-            "SUCCESS", "add", '"(1, 2)"', "3", node.wait_event("node.celery")["hostname"]]
+            "SUCCESS",
+            "add",
+            '"(1, 2)"',
+            "3",
+            node.wait_event("node.celery")["hostname"],
+        ]
         assert "return x + y" in row(site, bad, "traceback")[0]
         lost = site("early.delay('never')")
         site.wait_line("never")
@@ -85,13 +90,17 @@ def test_django_celery_results_gets_results_errors_chords_and_lost_tasks(site):
 
 def test_django_celery_beat_follows_its_rows_and_moves_without_repeating_one(site):
     def add_one_off(name: str) -> None:
-        site(f"rows('PeriodicTask').create(name={name!r}, task='note', args=json.dumps([{name!r}]), one_off=True, "
-             "clocked=rows('ClockedSchedule').create(clocked_time=datetime.now(UTC)))")
+        site(
+            f"rows('PeriodicTask').create(name={name!r}, task='note', args=json.dumps([{name!r}]), one_off=True, "
+            "clocked=rows('ClockedSchedule').create(clocked_time=datetime.now(UTC)))"
+        )
         site.wait_line(name)
 
-    site("rows('PeriodicTask').create(name='hourly', task='note', args='[\"hourly\"]', "
-         "interval=rows('IntervalSchedule').create(every=1, period='hours'), "
-         "last_run_at=datetime.now(UTC) - timedelta(hours=5))")
+    site(
+        "rows('PeriodicTask').create(name='hourly', task='note', args='[\"hourly\"]', "
+        "interval=rows('IntervalSchedule').create(every=1, period='hours'), "
+        "last_run_at=datetime.now(UTC) - timedelta(hours=5))"
+    )
     with site.worker("--beat") as first:
         site.wait_line("hourly")
         with site.worker("--beat"):
@@ -101,7 +110,10 @@ def test_django_celery_beat_follows_its_rows_and_moves_without_repeating_one(sit
             add_one_off("after")
     assert len(site.queue.jobs(name="note")) == 3
     assert site("sorted(rows('TaskResult').filter(task_name='note').values_list('periodic_task_name', flat=True))") == [
-        "after", "before", "hourly"]
+        "after",
+        "before",
+        "hourly",
+    ]
     assert site("rows('PeriodicTask').get(name='hourly').total_run_count") == 1
 
 
@@ -129,9 +141,14 @@ def sink():
         thread.join()
 
 
-@pytest.mark.parametrize("start", [
-    "init_sentry()", "signals.celeryd_init.connect(init_sentry); signals.beat_init.connect(init_sentry)",
-], ids=["at_import", "by_signals"])
+@pytest.mark.parametrize(
+    "start",
+    [
+        "init_sentry()",
+        "signals.celeryd_init.connect(init_sentry); signals.beat_init.connect(init_sentry)",
+    ],
+    ids=["at_import", "by_signals"],
+)
 def test_sentry_gets_each_error_once_with_traces_and_check_ins(start, sink, tmp_path):
     def received(kind: str) -> list[dict]:
         return [json.loads(item.get_bytes()) for item in list(sink.items) if item.type == kind]
@@ -141,8 +158,10 @@ def test_sentry_gets_each_error_once_with_traces_and_check_ins(start, sink, tmp_
         project.configure(worker_max_tasks_per_child=1)  # a process must send its events before it ends
         project.append(SENTRY + start)
         # Sentry monitors no interval below a minute.
-        project.append("from datetime import UTC, datetime\napp.conf.beat_schedule = {'daily': {'task': 'note', "
-                       "'args': ['tick'], 'schedule': 86400, 'last_run_at': datetime(2020, 1, 1, tzinfo=UTC)}}")
+        project.append(
+            "from datetime import UTC, datetime\napp.conf.beat_schedule = {'daily': {'task': 'note', "
+            "'args': ['tick'], 'schedule': 86400, 'last_run_at': datetime(2020, 1, 1, tzinfo=UTC)}}"
+        )
         with project.worker("--beat"):
             eventually(lambda: len(received("check_in")) >= 2, WAIT_S, "both check-ins")
             task_id, trace_id = project("traced(add.s(1, 'x'))")
@@ -151,7 +170,13 @@ def test_sentry_gets_each_error_once_with_traces_and_check_ins(start, sink, tmp_
     (raised,) = error["exception"]["values"]
     assert (raised["type"], raised["mechanism"]["type"]) == ("TypeError", "celery")
     assert (error["tags"]["celery_task_id"], error["contexts"]["trace"]["trace_id"]) == (task_id, trace_id)
-    assert [span["trace_id"] for batch in received("span") for span in batch["items"]
-            if span["name"] == "add" and span["is_segment"]] == [trace_id]
+    assert [
+        span["trace_id"]
+        for batch in received("span")
+        for span in batch["items"]
+        if span["name"] == "add" and span["is_segment"]
+    ] == [trace_id]
     assert sorted((one["monitor_slug"], one["status"]) for one in received("check_in")) == [
-        ("daily", "in_progress"), ("daily", "ok")]
+        ("daily", "in_progress"),
+        ("daily", "ok"),
+    ]

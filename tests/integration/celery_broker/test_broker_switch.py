@@ -46,8 +46,12 @@ def rabbitmq():
 def sides(request, tmp_path):
     """One project twice: with its old broker, and with callboard."""
     with Project(tmp_path) as old, Project(tmp_path) as new:
-        conf = {"task_default_queue": tmp_path.name, "worker_concurrency": 1,
-                "accept_content": ["json", "pickle"], "task_queues": None}
+        conf = {
+            "task_default_queue": tmp_path.name,
+            "worker_concurrency": 1,
+            "accept_content": ["json", "pickle"],
+            "task_queues": None,
+        }
         if request.param == "from_redis":
             url = backend = old.enter_context(servers.redis()).url
             conf["broker_transport_options"] = {"global_keyprefix": "shop:", "sep": ":", "priority_steps": [0, 1, 2]}
@@ -83,16 +87,31 @@ def tallied(project) -> list[str]:
 
 @contextmanager
 def celery_worker(old):
-    with running(sys.executable, "-m", "celery", "-A", "broker_app", "worker", "-n", "old@test", "--without-mingle",
-                 "--without-gossip", folder=old.folder, env=old.env, log="worker.log") as process:
+    with running(
+        sys.executable,
+        "-m",
+        "celery",
+        "-A",
+        "broker_app",
+        "worker",
+        "-n",
+        "old@test",
+        "--without-mingle",
+        "--without-gossip",
+        folder=old.folder,
+        env=old.env,
+        log="worker.log",
+    ) as process:
         eventually(lambda: old("app.control.ping(limit=1)"), WAIT_S, "the worker answers")
         yield process
 
 
 def scheduled(old) -> dict[str, str]:
     """Return the ETAs that Celery's worker holds, by task id."""
-    return {one["request"]["id"]: one["eta"]
-            for one in old(f"app.control.inspect(['old@test'], timeout={WAIT_S}).scheduled()")["old@test"]}
+    return {
+        one["request"]["id"]: one["eta"]
+        for one in old(f"app.control.inspect(['old@test'], timeout={WAIT_S}).scheduled()")["old@test"]
+    }
 
 
 def test_a_live_system_is_switched_and_switched_back(sides):
@@ -102,12 +121,15 @@ def test_a_live_system_is_switched_and_switched_back(sides):
             late, revoked = (old(f"tally.apply_async(['late'], eta='{NEXT_WEEK.isoformat()}')") for _ in range(2))
             eventually(lambda: revoked in scheduled(old), WAIT_S, "the worker holds it")  # else it drops it on receipt
             old(f"app.control.revoke({revoked!r}, reply=True, limit=1, timeout={WAIT_S})")
-            whole = old("chord([tally.s('head 1', until='go'), *(tally.s(f'head {n}') for n in (2, 3))], "
-                        "tally.si('body'))()")
+            whole = old(
+                "chord([tally.s('head 1', until='go'), *(tally.s(f'head {n}') for n in (2, 3))], tally.si('body'))()"
+            )
             old.wait_line("tally head 1")
-            sent = old("[tally.apply_async([f'old {n}'], priority=n % 3) for n in range(20)] + ["
-                       "tally.apply_async(['soon'], countdown=15), (tally.si('a') | tally.si('b'))(), "
-                       "tally.apply_async(['packed'], serializer='pickle', compression='gzip')]")
+            sent = old(
+                "[tally.apply_async([f'old {n}'], priority=n % 3) for n in range(20)] + ["
+                "tally.apply_async(['soon'], countdown=15), (tally.si('a') | tally.si('b'))(), "
+                "tally.apply_async(['packed'], serializer='pickle', compression='gzip')]"
+            )
             sent.append(new("tally.delay('new')"))
             first = move(new, "import", "--timeout", "8")
             worker.terminate()
@@ -136,8 +158,10 @@ def test_two_equal_calls_survive_going_back_and_forth(sides):
     old, new = sides
     old(f"[tally.apply_async(['twice'], task_id='same', eta='{NEXT_WEEK.isoformat()}') for _ in range(2)]")
     queue = old("app.conf.task_default_queue")
-    old(f"[(held := app.amqp.queues[{queue!r}](app.connection().channel())), "  # as a stopping worker returns them
-        "[one.requeue() for one in (held.get(), held.get())]]")
+    old(
+        f"[(held := app.amqp.queues[{queue!r}](app.connection().channel())), "  # as a stopping worker returns them
+        "[one.requeue() for one in (held.get(), held.get())]]"
+    )
     with new.worker("--queue", "other:1"):
         for _ in range(2):
             move(new, "import")
@@ -150,8 +174,9 @@ def test_an_import_that_dies_before_its_acknowledgement_doubles_nothing(sides):
     old("[tally.apply_async([n], countdown=3600) for n in range(3)]")
     new.append("if 'DIE' in os.environ:\n    import kombu\n    kombu.Message.ack = lambda _: os.kill(os.getpid(), 9)")
     with new.worker():
-        died = subprocess.run([sys.executable, *words_of("import")], cwd=new.folder, env=new.env | {"DIE": "1"},
-                              check=False)
+        died = subprocess.run(
+            [sys.executable, *words_of("import")], cwd=new.folder, env=new.env | {"DIE": "1"}, check=False
+        )
         assert (died.returncode, len(new.queue.jobs())) == (-signal.SIGKILL, 1)
         if left := move(new, "import")["left"]:
             assert "--unacked" in str(left)
@@ -166,8 +191,10 @@ def test_an_encrypted_export_needs_the_key_and_stops_between_two_tasks(sides):
     new("[tally.apply_async([n], priority=2) for n in range(3)]")
     assert "CALLBOARD_PAYLOAD_KEY" in str(move(old, "export")["left"])
     old("app.finalize()")  # its shell imports the app before the next line
-    new.append("import kombu\npublish = kombu.Producer.publish\n"
-               "kombu.Producer.publish = lambda *a, **k: (publish(*a, **k), os.kill(os.getpid(), 15))")
+    new.append(
+        "import kombu\npublish = kombu.Producer.publish\n"
+        "kombu.Producer.publish = lambda *a, **k: (publish(*a, **k), os.kill(os.getpid(), 15))"
+    )
     done = new.python(*words_of("export"))
     assert (done.returncode, done.stdout.splitlines()[0]) == (1, "Moved 1 task.")
     assert len(new.queue.jobs(state="ready")) == 2
@@ -177,8 +204,10 @@ def test_an_encrypted_export_needs_the_key_and_stops_between_two_tasks(sides):
 @pytest.mark.parametrize("sides", ["from_redis"], indirect=True)
 def test_what_is_not_imported_is_named_and_stays(sides):
     old, new = sides
-    old("[tally.apply_async([1], queue='forgotten'), tally.delay(os.urandom(2 << 20).hex()), tally.delay('fine'), "
-        "app.connection().Producer().publish('no task', routing_key=app.conf.task_default_queue)]")
+    old(
+        "[tally.apply_async([1], queue='forgotten'), tally.delay(os.urandom(2 << 20).hex()), tally.delay('fine'), "
+        "app.connection().Producer().publish('no task', routing_key=app.conf.task_default_queue)]"
+    )
     assert "start `callboard node" in new.python(*words_of("import")).stderr
     with new.worker():
         first, second = move(new, "import"), move(new, "import")
@@ -223,9 +252,11 @@ def test_the_export_leaves_started_and_revoked_tasks_and_native_jobs(sides):
 def test_mistakes_are_explained_without_the_password(tmp_path):
     with Project(tmp_path) as project, servers.redis() as server:
         project.queue.stats()
-        for more, code, words in ((("--broker", "callboard://"), 2, "a Redis or a RabbitMQ"),
-                                  (("--broker", server.url, "--celery", "nowhere"), 2, "can't be loaded"),
-                                  (("--broker", server.url, "--queue", "typo"), 2, "no queue 'typo'"),
-                                  (("--broker", server.url.replace("@", "wrong@")), 3, "has failed")):
+        for more, code, words in (
+            (("--broker", "callboard://"), 2, "a Redis or a RabbitMQ"),
+            (("--broker", server.url, "--celery", "nowhere"), 2, "can't be loaded"),
+            (("--broker", server.url, "--queue", "typo"), 2, "no queue 'typo'"),
+            (("--broker", server.url.replace("@", "wrong@")), 3, "has failed"),
+        ):
             done = project.python(*words_of("export"), *more)
             assert (done.returncode, words in done.stderr, server.password in done.stderr) == (code, True, False), done

@@ -35,8 +35,9 @@ def test_the_node_takes_queues_and_concurrency_from_the_app(shop):
 
 
 @pytest.mark.parametrize("options", ["", "compression='gzip'"])
-@pytest.mark.parametrize("value", ["2 ** 70", "Decimal('1.10')", "datetime(2030, 1, 2)", "b'\\xff'", "'\\ud800ü'",
-                                   "'x' * 2_000_000"])
+@pytest.mark.parametrize(
+    "value", ["2 ** 70", "Decimal('1.10')", "datetime(2030, 1, 2)", "b'\\xff'", "'\\ud800ü'", "'x' * 2_000_000"]
+)
 def test_values_arrive_as_kombu_encodes_them(shop, value, options):
     assert shop(f"outcome(add.apply_async([[{value}], []], {options})) == [{value}]")
 
@@ -134,8 +135,9 @@ def test_too_much_data_is_an_error(shop):
 
 @pytest.mark.slow
 def test_time_limits_and_a_crash(shop):
-    ids = shop("[soft.delay(), limited.delay('hard'), early.apply_async(['own'], time_limit=1), deaf.delay(), "
-               "crash.delay()]")
+    ids = shop(
+        "[soft.delay(), limited.delay('hard'), early.apply_async(['own'], time_limit=1), deaf.delay(), crash.delay()]"
+    )
     assert list(map(shop.outcome, ids)) == ["cleaned up", *["TimeLimitExceeded"] * 3, "WorkerLostError"]
     assert shop.ledger.count("hard") == 1, "autoretry_for does not see a hard limit"
 
@@ -143,8 +145,10 @@ def test_time_limits_and_a_crash(shop):
 def test_revoke_reaches_waiting_tasks_retries_and_tasks_not_yet_sent(shop):
     waiting, retrying = shop("[note.apply_async(['never'], countdown=900), flaky.delay(1, 900)]")
     shop.wait_state(retrying, "completed")
-    shop(f"[outcome(now.delay()), app.control.revoke([{waiting!r}, {retrying!r}, 'unsent']), "
-         "note.apply_async(['never'], task_id='unsent')]")
+    shop(
+        f"[outcome(now.delay()), app.control.revoke([{waiting!r}, {retrying!r}, 'unsent']), "
+        "note.apply_async(['never'], task_id='unsent')]"
+    )
     for task_id in (waiting, retrying, "unsent"):
         assert shop.outcome(task_id) == "TaskRevokedError"
         shop.wait_line(f"revoked {task_id} False False")
@@ -155,8 +159,11 @@ def test_revoke_reaches_waiting_tasks_retries_and_tasks_not_yet_sent(shop):
 def test_inspect_and_terminate(shop):
     running, later = shop("[early.delay('inspected'), add.apply_async([1, 2], countdown=900)]")
     shop.wait_line("inspected")
-    (active,) = eventually(lambda: [one for one in shop("app.control.inspect().active()")["celery@n1"]
-                                    if one["id"] == running], WAIT_S, "it is active")
+    (active,) = eventually(
+        lambda: [one for one in shop("app.control.inspect().active()")["celery@n1"] if one["id"] == running],
+        WAIT_S,
+        "it is active",
+    )
     assert (active["name"], active["args"]) == ("early", ["inspected"])
     assert later in [one["request"]["id"] for one in shop("app.control.inspect().scheduled()")["celery@n1"]]
     assert "slowly [rate_limit=2/s]" in shop("app.control.inspect().registered()")["celery@n1"]

@@ -37,6 +37,8 @@ def running_jobs(place, count):
     session = store.open_session(NodeInfo("n", "boot"), 60.0, (report,))
     taken = store.assign(epoch, Plan((Assignment(session, "default", "default", count),)), session).taken
     held = {job.id: Held(job.ref, job.id, job.token) for job in taken}
-    yield store, lambda *numbers: store.finish(
-        session, [Outcome(held[f"f{number}"], OutcomeKind.FAILED) for number in numbers])
+    yield (
+        store,
+        lambda *numbers: store.finish(session, [Outcome(held[f"f{number}"], OutcomeKind.FAILED) for number in numbers]),
+    )
     store.close_session(session)

@@ -29,14 +29,23 @@ def test_deploys_leaders_and_commands_outlive_their_nodes(tmp_path):
     with place.client as client:
         for number, flags in enumerate((("--node-id", "n1"), ("--node-id", "n2", "--app-version", "2.14.0")), 1):
             with place.node("--executor", "thread", *flags):
-                eventually(lambda n=number: sum(one.what == "Leader" for one in read_changes(client.store).changes)
-                           == n, 20, "its term is noted")
+                eventually(
+                    lambda n=number: sum(one.what == "Leader" for one in read_changes(client.store).changes) == n,
+                    20,
+                    "its term is noted",
+                )
                 client.dispatcher.ask(SetPaused("mail", paused=number == 1))
     place.ok("pause", "exports")
     output = [line.split("  ", 1)[1].partition(", since")[0] for line in place.ok("changes").splitlines()]
-    assert output == ["Version 11111111 came on n1", "n1 leads", "a client of n1 paused mail",
-                      "Version 2.14.0 came on n2 (was 11111111", "n2 leads (n1 led",
-                      "a client of n2 resumed mail (was paused", f"{this_user()} paused exports"]
+    assert output == [
+        "Version 11111111 came on n1",
+        "n1 leads",
+        "a client of n1 paused mail",
+        "Version 2.14.0 came on n2 (was 11111111",
+        "n2 leads (n1 led",
+        "a client of n2 resumed mail (was paused",
+        f"{this_user()} paused exports",
+    ]
     (one,) = place.run("changes", "--about", "exports", "--since", "1h", "--json").json
     assert (one["what"], one["by"], one["before"]) == ("SetPaused", this_user(), {"queue": "exports", "paused": False})
     none = place.run("changes", "--since", "0")
@@ -47,8 +56,9 @@ def test_the_commit_is_read_from_gits_files(tmp_path):
     main, other = tmp_path / "main", tmp_path / "other"
     git(main / ".git", HEAD="ref: refs/heads/main", **{"packed-refs": f"# sorted\n{ONE} refs/heads/main"})
     assert commit_of(main / "src" / "shop") == ONE[:8]
-    git(main / ".git", refs__heads__main=TWO, worktrees__w__HEAD="ref: refs/heads/main",
-        worktrees__w__commondir="../..")
+    git(
+        main / ".git", refs__heads__main=TWO, worktrees__w__HEAD="ref: refs/heads/main", worktrees__w__commondir="../.."
+    )
     git(other, **{".git": "gitdir: ../main/.git/worktrees/w"})
     assert commit_of(main) == commit_of(other) == TWO[:8]
     for head in ("ref: refs/heads/unborn", "ref: \0", "nonsense"):

@@ -193,8 +193,26 @@ def test_drain_gives_a_node_nothing_new_until_it_is_off(place, node):
 @pytest.mark.slow
 def test_push_options_reach_the_job_and_a_unique_key_gives_its_holder(place, node):
     del node
-    first = place.ok("push", "send_email", "--arg", "to=x", "--in", "3600", "--unique", "once", "--priority", "-7",
-                     "--max-attempts", "9", "--timeout", "12.5", "--queue", "slow", "--header", "trace=abc").strip()
+    first = place.ok(
+        "push",
+        "send_email",
+        "--arg",
+        "to=x",
+        "--in",
+        "3600",
+        "--unique",
+        "once",
+        "--priority",
+        "-7",
+        "--max-attempts",
+        "9",
+        "--timeout",
+        "12.5",
+        "--queue",
+        "slow",
+        "--header",
+        "trace=abc",
+    ).strip()
     assert place.run("push", "send_email", "--arg", "to=x", "--unique", "once", "--json").json == {"id": first}
     row = place.client.store.job(first)
     assert (row.queue, row.priority, row.max_attempts, row.name) == ("slow", -7, 9, "send_email")
@@ -211,8 +229,23 @@ def test_push_options_reach_the_job_and_a_unique_key_gives_its_holder(place, nod
 def test_push_warns_of_what_may_happen_to_the_job(place, node):
     del node
     far = ("--in", "3600", "--arg", "to=x")
-    row = place.client.store.job(place.push("send_email", *far, "--at-most-once", "--expires", "7200", "--tag", "a",
-                                            "--tag", "b", "--unique", "u", "--unique-for", "60"))
+    row = place.client.store.job(
+        place.push(
+            "send_email",
+            *far,
+            "--at-most-once",
+            "--expires",
+            "7200",
+            "--tag",
+            "a",
+            "--tag",
+            "b",
+            "--unique",
+            "u",
+            "--unique-for",
+            "60",
+        )
+    )
     assert (row.at_most_once, row.max_attempts, row.expires_ms - row.pushed_ms) == (True, 1, 7200_000)
     assert (row.unique, read_body(row.body).options["tags"]) == ("u", ("a", "b"))
     row = place.client.store.job(place.push("send_email", *far, "--unique", "v", "--unique-until-started"))
@@ -235,9 +268,11 @@ def test_a_push_says_at_what_time_its_job_is_due(place, node):
 @pytest.mark.slow
 def test_a_push_without_an_app_is_checked_by_the_nodes(place, node):
     del node
-    for args, message in ((("send_emial", "--arg", "to=x"), "(did you mean 'send_email'?) on the 1 node(s)"),
-                          (("send_email", "--arg", "too=x"), "no argument 'too' (did you mean 'to'?)"),
-                          (("send_email",), "needs to; it takes to, n")):
+    for args, message in (
+        (("send_emial", "--arg", "to=x"), "(did you mean 'send_email'?) on the 1 node(s)"),
+        (("send_email", "--arg", "too=x"), "no argument 'too' (did you mean 'to'?)"),
+        (("send_email",), "needs to; it takes to, n"),
+    ):
         done = place.run("push", *args)
         assert (done.code, len(done.err.splitlines())) == (2, 1)
         assert message in done.err
@@ -258,8 +293,12 @@ def test_the_failed_list_is_paged_shown_retried_and_forgotten(place, node):
     page = place.run("failed", "list", "--queue", "default", "--limit", "2")
     assert f"more: callboard failed list --queue default --before {ids[1]}" in page.err
     text = place.ok("failed", "show", ids[0])
-    for part in ("error     ValueError: no 0", "argument  text = 'no 0'", "Traceback (most recent call last)",
-                 "raise ValueError(text)"):
+    for part in (
+        "error     ValueError: no 0",
+        "argument  text = 'no 0'",
+        "Traceback (most recent call last)",
+        "raise ValueError(text)",
+    ):
         assert part in text
     shown = place.run("failed", "show", ids[0], "--json").json
     assert shown["arguments"] == {"text": "no 0"}
@@ -297,7 +336,10 @@ def test_last_is_when_an_entry_fired_and_nothing_else(place):
     head, *rows = place.ok("schedule", "list", COLUMNS="150").splitlines()
     at = head.index("LAST")
     assert {row.split()[0]: row[at:].split()[0] for row in rows} == {
-        "fired": "2027-01-15T08:00:00Z", "new": "-", "passed": "-"}
+        "fired": "2027-01-15T08:00:00Z",
+        "new": "-",
+        "passed": "-",
+    }
     assert [row["fired"] is None for row in place.run("schedule", "list", "--json").json] == [False, True, True]
 
 
@@ -367,8 +409,15 @@ def test_doctor_checks_everything_and_says_what_holds(place, node):
     done = place.run("doctor", "--app", "shop", "--json", CALLBOARD_STOER="x")
     assert done.code == 0, done
     found = {(check["subject"], check["result"]) for check in done.json}
-    assert {("versions", "ok"), ("sockets", "ok"), ("store", "ok"), ("cluster", "ok"), ("nodes", "ok"), ("app", "ok"),
-            ("settings", "note")} <= found
+    assert {
+        ("versions", "ok"),
+        ("sockets", "ok"),
+        ("store", "ok"),
+        ("cluster", "ok"),
+        ("nodes", "ok"),
+        ("app", "ok"),
+        ("settings", "note"),
+    } <= found
     text = place.ok("doctor")
     assert "a round trip takes" in text
     assert "n1 answers at" in text
@@ -391,8 +440,9 @@ def test_doctor_without_a_store_makes_none_and_with_a_broken_one_fails(place):
 def test_doctor_says_in_a_sentence_why_an_app_can_not_be_imported(place):
     (place.folder / "broken.py").write_text("1 / 0")
     for app, why in (("nosuch", "ModuleNotFoundError: No module named 'nosuch' ("), ("broken", "by zero at ")):
-        (message,) = [check["text"] for check in place.run("doctor", "--app", app, "--json").json
-                      if check["subject"] == "app"]
+        (message,) = [
+            check["text"] for check in place.run("doctor", "--app", app, "--json").json if check["subject"] == "app"
+        ]
         assert why in message
         assert "Traceback" not in message
 

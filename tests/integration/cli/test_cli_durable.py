@@ -66,8 +66,11 @@ def test_an_event_is_sent_once_and_shown(place):
         again = place.run("send", job_id, "paiment", "false")
         assert (again.code, "had its answer to paiment already" in again.out) == (4, True)
         shown = place.ok("job", job_id)
-        for line in ("step   charge  done", "event  payment  awaited, without a deadline",
-                     "event  paiment  came, and is not awaited so far: true"):
+        for line in (
+            "step   charge  done",
+            "event  payment  awaited, without a deadline",
+            "event  paiment  came, and is not awaited so far: true",
+        ):
             assert line in shown
         assert "  due  " not in shown
         keyless = place.run("job", job_id, "--json", CALLBOARD_PAYLOAD_KEY="").json
@@ -85,23 +88,30 @@ def test_an_event_is_sent_once_and_shown(place):
 
 def test_unsendable_event_is_reported(place):
     job_id = push(place, "days_fulfil")
-    for args, code, message in ((("nobody", "x"), 1, "no job has the id 'nobody'"),
-                                ((job_id, "x", "yes"), 2, "valid JSON"),
-                                ((job_id, "x", "NaN"), 2, "valid JSON"),
-                                ((job_id, "x", "[" * 100_000), 2, "too deeply"),
-                                ((job_id, ""), 2, "1 to 200 characters")):
+    for args, code, message in (
+        (("nobody", "x"), 1, "no job has the id 'nobody'"),
+        ((job_id, "x", "yes"), 2, "valid JSON"),
+        ((job_id, "x", "NaN"), 2, "valid JSON"),
+        ((job_id, "x", "[" * 100_000), 2, "too deeply"),
+        ((job_id, ""), 2, "1 to 200 characters"),
+    ):
         done = place.run("send", *args)
         assert (done.code, message in done.err, done.out) == (code, True, ""), done
 
 
 @pytest.mark.slow
 def test_a_replay_writes_nothing_and_says_where_it_would_wait(place):
-    ids = {does: push(place, "days_replayed", "--arg", f"does={does}")
-           for does in ("sleep", "receive", "run", "order", "send")}
+    ids = {
+        does: push(place, "days_replayed", "--arg", f"does={does}")
+        for does in ("sleep", "receive", "run", "order", "send")
+    }
     place.ok("send", ids["send"], "early", '"kept"')
     before = dump(place)
-    for does, message in (("sleep", "it sleeps 'a day'"), ("receive", "it waits for the event 'approved'"),
-                          ("run", "it waits for its run 'other'")):
+    for does, message in (
+        ("sleep", "it sleeps 'a day'"),
+        ("receive", "it waits for the event 'approved'"),
+        ("run", "it waits for its run 'other'"),
+    ):
         done = place.run("replay", ids[does], "--app", "weeks", "--json")
         assert (done.code, done.json["completed"], done.json["waits"]) == (0, False, message), done
         assert done.err.endswith(f"the replay ends here, where {message}\n")

@@ -26,10 +26,17 @@ def queue(tmp_path, monkeypatch):
     found.close()
 
 
-@pytest.mark.parametrize(("flags", "code", "text"), [
-    (["--tenant", "acme"], 2, "confirm with --yes"), (["--tenant", "acme", "--dry-run", "--yes"], 0, "1 live job"),
-    (["--yes"], 2, "exactly one"), (["--tenant", "acme", "--tag", "a", "--yes"], 2, "exactly one"),
-    (["--tenant", "", "--yes"], 2, "not empty"), (["--tenant", "*", "--yes"], 0, "erased 0 jobs")])
+@pytest.mark.parametrize(
+    ("flags", "code", "text"),
+    [
+        (["--tenant", "acme"], 2, "confirm with --yes"),
+        (["--tenant", "acme", "--dry-run", "--yes"], 0, "1 live job"),
+        (["--yes"], 2, "exactly one"),
+        (["--tenant", "acme", "--tag", "a", "--yes"], 2, "exactly one"),
+        (["--tenant", "", "--yes"], 2, "not empty"),
+        (["--tenant", "*", "--yes"], 0, "erased 0 jobs"),
+    ],
+)
 def test_nothing_goes_without_one_customer_and_a_confirmation(queue, capsys, flags, code, text):
     assert run(["erase", *flags]) == code
     assert text in "".join(capsys.readouterr())

@@ -23,8 +23,14 @@ def place(tmp_path):
 @contextmanager
 def followed(place, *args):
     """`callboard events --follow`, its lines as they come."""
-    process = subprocess.Popen([sys.executable, "-m", "callboard", "events", "--follow", *args], cwd=place.folder,
-                               env=place.env, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+    process = subprocess.Popen(
+        [sys.executable, "-m", "callboard", "events", "--follow", *args],
+        cwd=place.folder,
+        env=place.env,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+    )
     seen, changed = [], threading.Condition()
 
     def read():
@@ -52,6 +58,7 @@ def followed(place, *args):
 
 def named(event, **fields):
     """A line of JSON with this event and these fields."""
+
     def match(line):
         found = json.loads(line)
         return found["event"] == event and fields.items() <= found.items()

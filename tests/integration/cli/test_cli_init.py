@@ -56,8 +56,15 @@ def test_generated_project_runs_unchanged(place):
     assert commands[0] == ["node"]
     with running(NodeProcess(place.folder, (), place.env)):
         by_command = place.ok(*commands[1]).strip()
-        program = subprocess.run([sys.executable, "jobs.py"], cwd=place.folder, env=place.env, capture_output=True,
-                                 text=True, check=True, timeout=60)
+        program = subprocess.run(
+            [sys.executable, "jobs.py"],
+            cwd=place.folder,
+            env=place.env,
+            capture_output=True,
+            text=True,
+            check=True,
+            timeout=60,
+        )
         queue = callboard.connect(f"sqlite:///{place.folder}/callboard.db")
         assert queue.results([by_command, program.stdout.strip()], timeout=20) == ["hello, Ada"] * 2
         queue.close()
@@ -76,15 +83,21 @@ def test_the_unit_s_command_starts_a_node_and_systemd_takes_it(place):
     with running(NodeProcess(folder, tuple(words[3:]), place.env, program=tuple(words[:2]))) as node:
         assert node.wait_event("node.ready")["node"] == "web-1"
     require(shutil.which("systemd-analyze"), "systemd-analyze")
-    done = subprocess.run(["systemd-analyze", "verify", "--man=no", str(unit)], capture_output=True, text=True,
-                          timeout=60, check=False)
+    done = subprocess.run(
+        ["systemd-analyze", "verify", "--man=no", str(unit)], capture_output=True, text=True, timeout=60, check=False
+    )
     assert [line for line in done.stderr.splitlines() if "callboard" in line] == []
 
 
-@pytest.mark.parametrize(("base", "hidden"), [
-    ("/usr", "yes"), ("/srv/home/python", "yes"),
-    ("/home/ada/.local/share/uv/python/cpython-3.13", "no"), ("/root/.pyenv/versions/3.13.0", "no"),
-])
+@pytest.mark.parametrize(
+    ("base", "hidden"),
+    [
+        ("/usr", "yes"),
+        ("/srv/home/python", "yes"),
+        ("/home/ada/.local/share/uv/python/cpython-3.13", "no"),
+        ("/root/.pyenv/versions/3.13.0", "no"),
+    ],
+)
 def test_the_unit_s_node_sees_a_home_where_its_python_is_there(base, hidden, monkeypatch):
     folder = Path("/srv/shop")
     monkeypatch.setattr(sys, "base_prefix", base)
@@ -138,14 +151,38 @@ def test_the_image_s_node_runs_as_any_user_on_a_read_only_root(place):
     lines = dict(re.findall(r"(?m)^(ENTRYPOINT|CMD|ENV) (.*)$", (app / "Containerfile").read_text()))
     assert json.loads(lines["ENTRYPOINT"]) == ["callboard"]
     with shared.database("postgresql", migrate_store) as url:
-        env = [*shlex.split(lines["ENV"]), "PATH=/opt/python/bin", "LD_LIBRARY_PATH=/opt/python/lib",
-               "PYTHONPATH=/opt/own:/opt/site", f"CALLBOARD_STORE={url}"]
-        unshare = ["unshare", "--mount", "--pid", "--fork", "--kill-child", "sh",
-               str(ROOT / "tests/support/containerbox.sh"),
-               *map(str, (root, app, sys.base_prefix, sysconfig.get_path("purelib"), own)),
-               "setpriv", "--reuid", "54321", "--regid", "0", "--clear-groups", "--no-new-privs",
-               "env", "-i", "--chdir=/srv/myapp", *env, f"python{sys.version_info[0]}.{sys.version_info[1]}", "-m",
-               "callboard", *json.loads(lines["CMD"])]
+        env = [
+            *shlex.split(lines["ENV"]),
+            "PATH=/opt/python/bin",
+            "LD_LIBRARY_PATH=/opt/python/lib",
+            "PYTHONPATH=/opt/own:/opt/site",
+            f"CALLBOARD_STORE={url}",
+        ]
+        unshare = [
+            "unshare",
+            "--mount",
+            "--pid",
+            "--fork",
+            "--kill-child",
+            "sh",
+            str(ROOT / "tests/support/containerbox.sh"),
+            *map(str, (root, app, sys.base_prefix, sysconfig.get_path("purelib"), own)),
+            "setpriv",
+            "--reuid",
+            "54321",
+            "--regid",
+            "0",
+            "--clear-groups",
+            "--no-new-privs",
+            "env",
+            "-i",
+            "--chdir=/srv/myapp",
+            *env,
+            f"python{sys.version_info[0]}.{sys.version_info[1]}",
+            "-m",
+            "callboard",
+            *json.loads(lines["CMD"]),
+        ]
         engine = subprocess.Popen(unshare, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True)
         try:
             pushed = place.ok("push", "greet", "--arg", "name=Ada", "--app", str(app / "jobs.py"), CALLBOARD_STORE=url)

@@ -85,8 +85,11 @@ def test_job_shows_its_history_error_and_arguments(place):
         assert [moment["error"]["kind"] for moment in shown["timeline"] if moment["error"]] == ["ValueError"]
         assert shown["why"]["code"] == "failed"
         assert "\nwaited    " in text
-        assert [one["waited_ms"] for one in shown["waits"]] == [
-            one["started_ms"] - shown["pushed_ms"] for one in shown["waits"][:1]] != []
+        assert (
+            [one["waited_ms"] for one in shown["waits"]]
+            == [one["started_ms"] - shown["pushed_ms"] for one in shown["waits"][:1]]
+            != []
+        )
 
 
 def test_an_unknown_id_is_one_line(place):
@@ -104,8 +107,16 @@ def test_no_command_prints_control_characters(place):
     with place.node("--node-id", "n1", "--queue", "default:1"):
         job_id = place.push("boom", "--arg", f"text={message}", "--tag", "x", "--unique", "k")
         place.until("it failed", lambda s: s["jobs"]["failed_jobs"] == 1)
-        for command in (["job", job_id], ["why", job_id], ["failed", "list"], ["failed", "show", job_id], ["status"],
-                        ["events"], ["schedule", "list"], ["doctor"]):
+        for command in (
+            ["job", job_id],
+            ["why", job_id],
+            ["failed", "list"],
+            ["failed", "show", job_id],
+            ["status"],
+            ["events"],
+            ["schedule", "list"],
+            ["doctor"],
+        ):
             for more in ([], ["--json"]):
                 shown = place.run(*command, *more)
                 assert [c for c in shown.out + shown.err if not (c.isprintable() or c == "\n")] == [], command
@@ -117,7 +128,8 @@ def test_no_command_prints_control_characters(place):
 def test_job_shows_published_values_and_a_replacing_key(place):
     (place.folder / "carts.py").write_text(
         "import callboard\n@callboard.job\ndef cart():\n    job = callboard.current_job()\n"
-        "    job.publish('items', ['tea'])\n    job.receive('checkout')\n")
+        "    job.publish('items', ['tea'])\n    job.receive('checkout')\n"
+    )
     push = ("push", "cart", "--unique", "cart:7", "--replace", "--id")
     with place.node(app="carts"):
         place.ok(*push, "old")

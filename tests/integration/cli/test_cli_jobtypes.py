@@ -14,10 +14,14 @@ def test_history_shows_the_costliest_job_types_against_yesterday(tmp_path):
         place.push("boom", "--app", "shop")  # which makes the store
         assert "no job is known to have run in the last hour" in place.run("history").err
         then = client.store.store_now_ms() // 60_000 - 5
-        pasts.write(client.store, [
-            pasts.pools_minute(then, [("pay", "charge", 7, 6.4, 3, "Timeout"), ("mail", "send\x1b[2J", 32, 0.5)]),
-            pasts.keys_minute(then, {"stripe": KeyUse(10, 1_653)}),
-            pasts.pools_minute(then - 1_440, [("pay", "charge", 10, 0.4)])])
+        pasts.write(
+            client.store,
+            [
+                pasts.pools_minute(then, [("pay", "charge", 7, 6.4, 3, "Timeout"), ("mail", "send\x1b[2J", 32, 0.5)]),
+                pasts.keys_minute(then, {"stripe": KeyUse(10, 1_653)}),
+                pasts.pools_minute(then - 1_440, [("pay", "charge", 10, 0.4)]),
+            ],
+        )
     output = place.ok("history", COLUMNS="140")
     lines = [" ".join(line.split()) for line in output.splitlines()]
     assert lines[0] == "charge takes 80 % of all job time in the last hour"

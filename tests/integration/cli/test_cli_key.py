@@ -27,7 +27,12 @@ def test_a_key_is_stopped_by_a_command_and_starts_again_by_itself_under_the_next
             assert "503 from their side; `callboard key start smtp`" in str(why)
             (row,) = place.run("key", "list", "--json").json
             assert (row["waiting"], row["running"], row["limit"]["running"], row["called_by"], row["stop"]["by"]) == (
-                3, 0, 2, ["send_email"], this_user())
+                3,
+                0,
+                2,
+                ["send_email"],
+                this_user(),
+            )
             assert "smtp is stopped until" in place.ok("key", "list")
         assert not (tmp_path / "sent.txt").exists()
         client.stop_key("smtp", until=2.0, replace=True)
@@ -60,8 +65,13 @@ def test_wrong_or_doubtful_input_is_reported(tmp_path):
         assert "stays stopped with its key prefix account:*" in place.ok("key", "start", "account:1")
         for wrong in (("--until", "soon"), ("--until", "2001-01-01"), ("--for", "1m", "--until", "2030-01-01")):
             assert place.run("key", "stop", "stripe", *wrong).code == 2
-        for key, how in (("a*b", {}), ("", {}), ("stripe", {"until": datetime(2030, 1, 1)}),  # noqa: DTZ001 - that is wrong
-                         ("stripe", {"until": 0}), ("stripe", {"reason": "x" * 201})):
+        for key, how in (
+            ("a*b", {}),
+            ("", {}),
+            ("stripe", {"until": datetime(2030, 1, 1)}),  # noqa: DTZ001 - that is wrong
+            ("stripe", {"until": 0}),
+            ("stripe", {"reason": "x" * 201}),
+        ):
             with pytest.raises(InvalidArgument):
                 client.stop_key(key, **how)
         assert list(client.stopped_keys()) == ["account:*"]
@@ -73,8 +83,11 @@ def test_input_with_two_readings_is_warned_of_in_one_line(tmp_path):
         client.limit_key("bank", running=1)
         year = datetime.now(UTC).year + 1
         output = place.run("key", "stop", "bank", "--until", f"{year}-01-31T14:30")
-        assert (output.code, output.err.count("\n"),
-                "has no time zone, and is read as UTC" in output.err) == (0, 1, True)
+        assert (output.code, output.err.count("\n"), "has no time zone, and is read as UTC" in output.err) == (
+            0,
+            1,
+            True,
+        )
         assert client.stopped_keys()["bank"].until_ms == datetime(year, 1, 31, 14, 30, tzinfo=UTC).timestamp() * 1000
         assert not place.run("key", "stop", "bank", "--until", f"{year}-01-31T14:30Z").err
         assert place.run("limit", "calls", "--open", "9-5").err.startswith("warning: the opening hours '9-5'")
@@ -87,8 +100,9 @@ def test_input_with_two_readings_is_warned_of_in_one_line(tmp_path):
 
 def test_commands_that_refuse_a_debounced_job_do_not_deny_that_it_exists(tmp_path):
     place = Place(tmp_path)
-    job_id = place.ok("push", "send_email", "--app", "shop", "--arg", "to=a", "--unique", "k", "--debounce",
-                      "1h").strip()
+    job_id = place.ok(
+        "push", "send_email", "--app", "shop", "--arg", "to=a", "--unique", "k", "--debounce", "1h"
+    ).strip()
     assert "still being debounced" in place.run("send", job_id, "go").err
     assert "still being debounced" in place.run("replay", job_id, "--app", "shop").err
     assert "it is delayed" in place.run("failed", "show", job_id).err

@@ -125,8 +125,14 @@ def test_skipped_data_is_reported_as_text_and_json(place):
     assert "unreadable, and left out: slot overrides: 'q on far'" in output
     assert "damaged, and it will not run: job 'ready' (its options can't be read)" in output
     printed = place.run("migrate", "--json", "--store=sqlite:///json.db").json
-    assert (printed["from_version"], printed["carried"]["cron entries"], printed["not_carried"]["members"],
-            printed["unreadable_count"], printed["damaged_count"], printed["jobs"]["failed"]) == (5, 2, 2, 1, 1, 4)
+    assert (
+        printed["from_version"],
+        printed["carried"]["cron entries"],
+        printed["not_carried"]["members"],
+        printed["unreadable_count"],
+        printed["damaged_count"],
+        printed["jobs"]["failed"],
+    ) == (5, 2, 2, 1, 1, 4)
 
 
 @pytest.mark.slow
@@ -134,11 +140,19 @@ def test_djangos_migrate_names_the_command_that_carries_an_old_store_over(place)
     load("sqlite", f"sqlite:///{place.folder}/shop.db")
     (place.folder / "site_settings.py").write_text(
         "SECRET_KEY = 'x'\nINSTALLED_APPS = ['callboard.django']\n"
-        f"DATABASES = {{'default': {{'ENGINE': 'django.db.backends.sqlite3', 'NAME': '{place.folder}/shop.db'}}}}\n")
+        f"DATABASES = {{'default': {{'ENGINE': 'django.db.backends.sqlite3', 'NAME': '{place.folder}/shop.db'}}}}\n"
+    )
 
     def manage(*args):
-        return subprocess.run([sys.executable, "-m", "django", *args], cwd=place.folder, text=True, capture_output=True,
-                              env=place.env | {"DJANGO_SETTINGS_MODULE": "site_settings"}, timeout=100, check=False)
+        return subprocess.run(
+            [sys.executable, "-m", "django", *args],
+            cwd=place.folder,
+            text=True,
+            capture_output=True,
+            env=place.env | {"DJANGO_SETTINGS_MODULE": "site_settings"},
+            timeout=100,
+            check=False,
+        )
 
     for args in (("migrate",), ("callboard", "node")):
         done = manage(*args)

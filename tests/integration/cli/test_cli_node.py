@@ -293,7 +293,8 @@ def test_a_log_file_can_be_copied_and_truncated_while_the_node_writes(place):
 def test_flags_override_the_settings_file(place):
     (place.folder / "callboard.toml").write_text(
         'app = "shop"\nstore = "sqlite:///from-file.db"\nqueues = ["emails:2", "default=2,low:6"]\nnode_id = "filed"\n'
-        "lease_ttl = 1\nsession_ttl = 1\n")
+        "lease_ttl = 1\nsession_ttl = 1\n"
+    )
     del place.env["CALLBOARD_QUEUES"]  # it would be stronger than the file
     node = NodeProcess(place.folder, ("--node-id", "flagged"), place.env)
     try:
@@ -310,8 +311,7 @@ def test_flags_override_the_settings_file(place):
 
 @pytest.mark.slow
 def test_defaults_apply_to_jobs_without_settings(place):
-    (place.folder / "plain.py").write_text(
-        "import callboard, time\n@callboard.job\ndef slow(): time.sleep(60)\n")
+    (place.folder / "plain.py").write_text("import callboard, time\n@callboard.job\ndef slow(): time.sleep(60)\n")
     with place.node("--timeout", "0.5", "--max-attempts", "1", app="plain"):
         place.ok("push", "slow")
         status = place.until("it failed", lambda s: queue_of(s, "default")["failed"] == 1)

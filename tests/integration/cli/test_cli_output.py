@@ -21,8 +21,9 @@ def place(tmp_path):
 def to(place: Place, redirection: str, *args: str, **env: str) -> tuple[int, list[str]]:
     """Run a command by a shell; its exit code, and its lines on standard error but for the app's own."""
     command = ["sh", "-c", f'exec "$@" {redirection}', "sh", sys.executable, "-m", "callboard", *args]
-    done = subprocess.run(command, cwd=place.folder, env=place.env | env, capture_output=True, text=True, timeout=60,
-                          check=False)
+    done = subprocess.run(
+        command, cwd=place.folder, env=place.env | env, capture_output=True, text=True, timeout=60, check=False
+    )
     return done.returncode, [line for line in done.stderr.splitlines() if not line.startswith("the app prints")]
 
 

@@ -118,8 +118,20 @@ def state_of(place):
 def test_a_failed_job_runs_again_and_the_store_stays_as_it_is(each_store):
     place = each_store
     with place.node(app="bills"):
-        bill = place.ok("push", "replayed_bill", "--arg-json", "order=7", "--arg", "to=a@b", "--header", "request=8b1f",
-                        "--tag", "shop", "--app", "bills").strip()
+        bill = place.ok(
+            "push",
+            "replayed_bill",
+            "--arg-json",
+            "order=7",
+            "--arg",
+            "to=a@b",
+            "--header",
+            "request=8b1f",
+            "--tag",
+            "shop",
+            "--app",
+            "bills",
+        ).strip()
         eventually(lambda: place.run("job", bill, "--json").json["state"] == "failed", 20, "its last attempt")
     before = state_of(place)
     failed = place.run("replay", bill, "--app", "bills")
@@ -128,8 +140,11 @@ def test_a_failed_job_runs_again_and_the_store_stays_as_it_is(each_store):
     (place.folder / "mended").touch()
     done = place.run("replay", bill, "--app", "bills")
     assert done.code == 0, done
-    assert done.out.splitlines() == ["around replayed_bill", "settled 8", repr(
-        ["receipt 7", 2, {"request": "8b1f"}, ["shop"], bill, 4])]
+    assert done.out.splitlines() == [
+        "around replayed_bill",
+        "settled 8",
+        repr(["receipt 7", 2, {"request": "8b1f"}, ["shop"], bill, 4]),
+    ]
     assert "progress: 50% half" in done.err
     assert "step 'settle' was done by an earlier attempt" in done.err
     assert "step 'late' was done here, and is not remembered" in done.err
@@ -143,10 +158,13 @@ def test_a_failed_job_runs_again_and_the_store_stays_as_it_is(each_store):
     assert state_of(place) == before
 
 
-@pytest.mark.parametrize(("job", "args", "at", "shown"), [
-    ("replayed_async", ["--arg-json", "n=21"], "doubled = n * 2", "42"),
-    ("ReplayedClass", ["--arg-json", "n=14"], "tripled = self.n * 3", "42"),
-])
+@pytest.mark.parametrize(
+    ("job", "args", "at", "shown"),
+    [
+        ("replayed_async", ["--arg-json", "n=21"], "doubled = n * 2", "42"),
+        ("ReplayedClass", ["--arg-json", "n=14"], "tripled = self.n * 3", "42"),
+    ],
+)
 def test_under_a_debugger_it_stops_at_its_first_line(place, job, args, at, shown):
     pushed = place.ok("push", job, *args, "--app", "bills").strip()
     done = place.run("replay", pushed, "--app", "bills", "--trace", stdin="p 'here', 6 * 7\nn\nc\n")
@@ -156,7 +174,8 @@ def test_under_a_debugger_it_stops_at_its_first_line(place, job, args, at, shown
     assert done.out.endswith(f"{shown}\n")
     assert "still waits for a node" in done.err
     assert place.run("run", job, *args, "--app", "bills", "--trace", stdin="q\n").err.endswith(
-        "the debugger was quit, which ended the job\n")
+        "the debugger was quit, which ended the job\n"
+    )
 
 
 def test_debugger_opens_at_the_exception(place):
@@ -169,8 +188,10 @@ def test_replay_reports_what_it_cannot_do(place):
     waits = place.ok("push", "replayed_wait", "--app", "bills").strip()
     assert "was pushed by a replay, which pushes nothing" in place.run("replay", waits, "--app", "bills").err
     order = place.ok("push", "replayed_order", "--app", "bills").strip()
-    assert "which changes nothing in the store: `set_paused` is refused" in place.run(
-        "replay", order, "--app", "bills").err
+    assert (
+        "which changes nothing in the store: `set_paused` is refused"
+        in place.run("replay", order, "--app", "bills").err
+    )
     assert not place.status()["queues"][0]["paused"]
     asked = place.ok("push", "replayed_throttled", "--app", "bills").strip()
     output = place.run("replay", asked, "--app", "bills")

@@ -130,18 +130,28 @@ def place(request, tmp_path):
     with ExitStack() as stack:
         url = f"sqlite:///{tmp_path}/callboard.db"
         if request.param != "sqlite":
-            url = stack.enter_context(shared.redis_database() if request.param == "redis" else
-                                      shared.database(request.param, migrate_store))
+            url = stack.enter_context(
+                shared.redis_database() if request.param == "redis" else shared.database(request.param, migrate_store)
+            )
         made.env["CALLBOARD_STORE"] = url
         queue = stack.enter_context(callboard.connect(url))
         waits = dict.fromkeys(ORDERS, "go") | {"fan": "message", "retrying": "fetch"}
         waits |= {"trip": "decision", "review": "a month"}
         with made.node("--queue", "default=1,timers=1,trips=1:2", app="shop"):
             queue.result(made.ok("push", "start", "--app", "shop").strip(), 60)
-            eventually(lambda: all(name in queue.steps(job_id) and queue.job(job_id).state in ("delayed", "waiting")
-                                   for job_id, name in waits.items()), 60, "they sleep")
-            eventually(lambda: "nap" in queue.steps("timer") and queue.job("timer").state in ("ready", "completed"), 60,
-                       "the timer is due")
+            eventually(
+                lambda: all(
+                    name in queue.steps(job_id) and queue.job(job_id).state in ("delayed", "waiting")
+                    for job_id, name in waits.items()
+                ),
+                60,
+                "they sleep",
+            )
+            eventually(
+                lambda: "nap" in queue.steps("timer") and queue.job("timer").state in ("ready", "completed"),
+                60,
+                "the timer is due",
+            )
         for job_id in ("order-1", "fan"):
             queue.send(job_id, "go")
         queue.post("fan", "a message")
@@ -190,8 +200,14 @@ def test_each_kind_of_change_has_its_verdict(place):
         ('"mail"', '"letter"', 0, "partial", "begin 'letter'", ["fan"]),
         ('"first"', '"second"', 0, "partial", "begin 'second'", ["fan"]),
         ('job.receive("go")', 'job.sleep("none", 0)', 0, "partial", "begin 'none'", ORDERS),
-        ("3600)\ndef retrying():", "1, timeout=0.2)\ndef retrying():\n    while True: abs(1)", 1, "fails", "Timeout",
-         ["retrying"]),
+        (
+            "3600)\ndef retrying():",
+            "1, timeout=0.2)\ndef retrying():\n    while True: abs(1)",
+            1,
+            "fails",
+            "Timeout",
+            ["retrying"],
+        ),
     ):
         done = check(place, "--all", "--json", old=old, new=new)
         found = [(one["verdict"], text in one["message"], sorted(one["ids"])) for one in done.json["causes"]]
@@ -222,10 +238,17 @@ def test_strict_check_fails_for_each_stored_name_that_is_neither_reached_nor_acc
     assert outcome(job_id="order-1", old='job.receive("go")', new="return") == (0, [("warns", ["go"])])
 
 
-@pytest.mark.parametrize(("flags", "message"), [
-    ("x --strict", "go with --check"), ("x --accept y", "go with --check"),
-    ("--all", "--all needs --check"), ("--check", "or --all"), ("x --check --pdb", "--check"),
-    ("x --name y", "goes with --all")])
+@pytest.mark.parametrize(
+    ("flags", "message"),
+    [
+        ("x --strict", "go with --check"),
+        ("x --accept y", "go with --check"),
+        ("--all", "--all needs --check"),
+        ("--check", "or --all"),
+        ("x --check --pdb", "--check"),
+        ("x --name y", "goes with --all"),
+    ],
+)
 def test_unclear_commands_are_refused(tmp_path, flags, message):
     done = Place(tmp_path).run("replay", "--app", "shop", *flags.split())
     assert (done.code, message in done.err) == (2, True)

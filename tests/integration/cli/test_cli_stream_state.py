@@ -34,7 +34,8 @@ class Stream:
         chunks = streams.append(self.head, entries, Token(1, 1), lambda _: False)
         self.head = chunks[-1].head
         self.queue.store.apply_changes(
-            [Change(streams.put_chunks((self.id, Token(1, 1)), chunks, 0).writes, owner=self.id)])
+            [Change(streams.put_chunks((self.id, Token(1, 1)), chunks, 0).writes, owner=self.id)]
+        )
 
     def shown(self, board):
         board.site._reads.renew()
@@ -66,7 +67,8 @@ def command(url, capsys):
 def save(url, states):
     with callboard.connect(url) as queue:
         queue.store.apply_changes(
-            [Change([Put(STATE, key, state.encode_state(key, one)) for key, one in states.items()])])
+            [Change([Put(STATE, key, state.encode_state(key, one)) for key, one in states.items()])]
+        )
 
 
 def test_stream_joins_text_and_escapes_control_characters(stream, command):
@@ -116,7 +118,9 @@ def test_the_board_shows_the_end_of_a_long_stream_and_starts_over_after_a_rerun(
 def test_states_are_listed_shown_and_forgotten_on_the_record(url, command):
     save(url, {"account:7": {"cents": 5}, "account:1": {"cents": 1}, "chat:1": {"log": b"\xff"}})
     assert [one["key"] for one in json.loads(command("state", "list", "acc", "--json").out)] == [
-        "account:1", "account:7"]
+        "account:1",
+        "account:7",
+    ]
     assert json.loads(command("state", "show", "account:7").out) == {"cents": 5}
     assert "log" in command("state", "show", "chat:1").out
     command("state", "forget", "account:7", "--yes")

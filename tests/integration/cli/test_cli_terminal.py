@@ -28,9 +28,15 @@ def place(tmp_path):
 def on_a_terminal(place, *args, **env):
     """A command whose three streams are a terminal; what it shows can be read, and it can be typed to."""
     ours, theirs = pty.openpty()
-    process = subprocess.Popen([sys.executable, "-m", "callboard", *args], cwd=place.folder, stdin=theirs,
-                               stdout=theirs, stderr=theirs, env=place.env | {"TERM": "xterm"} | env,
-                               start_new_session=True)
+    process = subprocess.Popen(
+        [sys.executable, "-m", "callboard", *args],
+        cwd=place.folder,
+        stdin=theirs,
+        stdout=theirs,
+        stderr=theirs,
+        env=place.env | {"TERM": "xterm"} | env,
+        start_new_session=True,
+    )
     os.close(theirs)
     try:
         yield Terminal(process, ours)
@@ -188,9 +194,15 @@ def test_watch_shows_it_again_until_ctrl_c(place):
 @pytest.mark.slow
 def test_closed_pipe_is_no_error(place):
     fail_jobs(place, 900)
-    command = subprocess.Popen([sys.executable, "-m", "callboard", "failed", "list", "--limit", "900"],
-                               cwd=place.folder, env=place.env, text=True, stdout=subprocess.PIPE,
-                               stderr=subprocess.PIPE, pipesize=4096)  # it has more to say than a pipe holds
+    command = subprocess.Popen(
+        [sys.executable, "-m", "callboard", "failed", "list", "--limit", "900"],
+        cwd=place.folder,
+        env=place.env,
+        text=True,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        pipesize=4096,
+    )  # it has more to say than a pipe holds
     command.stdout.readline()
     command.stdout.close()
     assert command.wait(30) == 0

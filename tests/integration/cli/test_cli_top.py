@@ -60,8 +60,10 @@ def test_screen_fits_the_terminal_and_shows_state_and_forecast(place):
 
 @pytest.mark.slow
 def test_keys_choose_pause_scale_and_retry(place):
-    with place.node("--node-id", "n1", "--queue", "default:2", "--queue", "emails:1") as node, \
-            create_pipe_input() as keys:
+    with (
+        place.node("--node-id", "n1", "--queue", "default:2", "--queue", "emails:1") as node,
+        create_pipe_input() as keys,
+    ):
         node.wait_event("dispatcher.term_begun")
         client = place.client
         place.push("boom", "--queue", "emails")

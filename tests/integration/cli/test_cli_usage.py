@@ -38,15 +38,19 @@ MISUSE = {
     "unknown executor": (["node", "--app", "shop", "--executor", "proces"], "'proces' (did you mean 'process'?)"),
     "unknown level": (["node", "--app", "shop", "--log-level", "inof"], "(did you mean 'info'?)"),
     "queue without slots": (["node", "--app", "shop", "--queue", "emails:ten"], "number of slots after the colon"),
-    "a pool for each of many": (["node", "--app", "shop", *(f"--queue=q{number}:1" for number in range(201))],
-                                "a node has up to 200 pools, not 201; queues can share one"),
+    "a pool for each of many": (
+        ["node", "--app", "shop", *(f"--queue=q{number}:1" for number in range(201))],
+        "a node has up to 200 pools, not 201; queues can share one",
+    ),
     "queue twice": (["node", "--app", "shop", "--queue", "a:1", "--queue", "a:2"], "served twice"),
     "bad queue name": (["node", "--app", "shop", "--queue", "a b:1"], "queue must be 1 to 200 letters"),
     "too many slots": (["node", "--app", "shop", "--queue", "a:1001"], "slots must be a whole number"),
     "lease too short": (["node", "--app", "shop", "--lease-ttl", "0.1"], "lease_ttl_s must be 0.5 to 3600 seconds"),
     "how long, and no key": (["push", "x", "--unique-for", "5"], "go with --unique KEY"),
-    "once or twice": (["push", "send_email", "--arg", "to=x", "--app", "shop", "--at-most-once", "--max-attempts=2"],
-                      "max_attempts=2 contradicts at_most_once"),
+    "once or twice": (
+        ["push", "send_email", "--arg", "to=x", "--app", "shop", "--at-most-once", "--max-attempts=2"],
+        "max_attempts=2 contradicts at_most_once",
+    ),
     "no seconds": (["node", "--app", "shop", "--timeout", "soon"], "--timeout must be a number, not 'soon'"),
     "attempts out of range": (["node", "--app", "shop", "--max-attempts", "0"], "--max-attempts must be a whole"),
     "log file not writable": (["node", "--app", "shop", "--log-file", "no/such/dir.log"], "can't be written"),
@@ -107,8 +111,11 @@ def test_misuse_is_one_line_and_exit_code_2(name, folder):
         assert called("push", "boom", "--app", "shop", "--store", "sqlite:///jobs.db").returncode == 0
     before = sorted(folder.iterdir())
     done = called(*args)
-    apart = [line for line in done.stderr.splitlines() if line != "the app prints when it is imported"
-             and not line.startswith('{"time"')]  # a node's events
+    apart = [
+        line
+        for line in done.stderr.splitlines()
+        if line != "the app prints when it is imported" and not line.startswith('{"time"')
+    ]  # a node's events
     assert done.returncode == 2, done
     assert done.stdout == ""
     assert len(apart) == 1, done.stderr
@@ -117,7 +124,8 @@ def test_misuse_is_one_line_and_exit_code_2(name, folder):
     assert "hunter2" not in done.stderr
     assert "Traceback" not in done.stderr
     assert [p for p in sorted(folder.iterdir()) if p.suffix == ".db"] == [p for p in before if p.suffix == ".db"] or (
-        "--app" in args)  # whoever only looks makes no store
+        "--app" in args
+    )  # whoever only looks makes no store
 
 
 def test_a_store_that_is_not_there_is_exit_code_3(folder):
@@ -145,8 +153,7 @@ def test_help_alone_and_no_argument_show_the_commands(capsys):
 
 
 def test_help_loads_nothing_heavy():
-    program = ("import sys; from callboard.cli.main import run; run(['--help']); "
-               "print(*sys.modules, file=sys.stderr)")
+    program = "import sys; from callboard.cli.main import run; run(['--help']); print(*sys.modules, file=sys.stderr)"
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True, timeout=60)
     loaded = {name.partition(".")[0] for name in done.stderr.split()}
     assert loaded & (HEAVY | {"pykka", "structlog", "msgspec"}) <= {"click"}

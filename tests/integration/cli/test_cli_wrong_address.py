@@ -18,10 +18,16 @@ if TYPE_CHECKING:
 
 SECRET = "canary-of-an-address"  # noqa: S105 - a test's own
 COMMANDS = (("status",), ("push", "send_email", "--arg", "to=x", "--app", "shop"), ("node", "--app", "shop"))
-LACKS = {"redis": ("/99999", "has no database 99999"), "postgresql": ("/nowhere", '"nowhere" does not exist'),
-         "mariadb": ("/nowhere", "there is no such database")}
-PASSWORDS = {"redis": "does not know this user and password", "postgresql": "password authentication failed",
-             "mariadb": "user and password are not accepted"}
+LACKS = {
+    "redis": ("/99999", "has no database 99999"),
+    "postgresql": ("/nowhere", '"nowhere" does not exist'),
+    "mariadb": ("/nowhere", "there is no such database"),
+}
+PASSWORDS = {
+    "redis": "does not know this user and password",
+    "postgresql": "password authentication failed",
+    "mariadb": "user and password are not accepted",
+}
 
 
 def changed(url: str, *, login: str = "", host: str = "", **parts: Any) -> str:
@@ -67,8 +73,10 @@ def test_unknown_host(kind: str, tmp_path: Path):
     assert all("nowhere.invalid" in done.err and "not known" in done.err for done in refused(tmp_path, url))
 
 
-@pytest.mark.parametrize(("kind", "options", "says"), [
-    ("postgresql", "sslmode=require", "server does not support SSL"), ("mariadb", "ssl_mode=required", "offers none")])
+@pytest.mark.parametrize(
+    ("kind", "options", "says"),
+    [("postgresql", "sslmode=require", "server does not support SSL"), ("mariadb", "ssl_mode=required", "offers none")],
+)
 def test_tls_where_there_is_none(kind: str, options: str, says: str, tmp_path: Path):
     assert all(says in done.err for done in refused(tmp_path, changed(shared.url(kind), query=options)))
 
@@ -95,9 +103,14 @@ def limited(kind: str, ending: ExitStack) -> str:
     return changed(url, login=f"{role}:{SECRET}")
 
 
-@pytest.mark.parametrize(("kind", "says"), [
-    ("redis", "this user may not do that"), ("postgresql", "permission denied for table"),
-    ("mariadb", "this user may not use the database")])
+@pytest.mark.parametrize(
+    ("kind", "says"),
+    [
+        ("redis", "this user may not do that"),
+        ("postgresql", "permission denied for table"),
+        ("mariadb", "this user may not use the database"),
+    ],
+)
 def test_a_user_without_rights(kind: str, says: str, tmp_path: Path):
     with ExitStack() as ending:
         for done in refused(tmp_path, limited(kind, ending), 1 if kind == "postgresql" else 3):

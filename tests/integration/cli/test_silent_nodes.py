@@ -77,15 +77,18 @@ def kept(monkeypatch, *faults):
     monkeypatch.setattr(event_stream, "ANSWER_S", 0.5)
     asked, missing = threading.Barrier(len(faults)), []
     views = [SessionView(number, NodeInfo(f"n{number}", f"b{number}"), 0, 10.0, ()) for number in range(len(faults))]
-    lines = event_stream.kept(views, WANTED, lambda view: Source(asked, faults[view.session]),
-                              lambda *why: missing.append(why))
+    lines = event_stream.kept(
+        views, WANTED, lambda view: Source(asked, faults[view.session]), lambda *why: missing.append(why)
+    )
     return len(lines), missing
 
 
 def test_all_nodes_are_asked_at_once_with_one_deadline(monkeypatch):
     silent = "it did not answer within 0.5 s"
     assert kept(monkeypatch, "", "silent", "ended", "silent", "") == (
-        2, [("n1", silent), ("n2", "gone"), ("n3", silent)])
+        2,
+        [("n1", silent), ("n2", "gone"), ("n3", silent)],
+    )
 
 
 def test_when_none_answers_that_is_an_error(monkeypatch):

@@ -55,8 +55,10 @@ def cluster(request, tmp_path):
     redis = f"{shared.url('redis')}?name=wire-{uuid4().hex}" if request.param == "redis" else ""
     store = redis or f"sqlite:///{tmp_path}/callboard.db"
     place.env |= {"CALLBOARD_STORE": store, "CALLBOARD_CLUSTER": store}
-    with (place.node("--node-id", "n1", "--queue", "emails:2") as first,
-          place.node("--node-id", "n2", "--queue", "emails:3") as second):
+    with (
+        place.node("--node-id", "n1", "--queue", "emails:2") as first,
+        place.node("--node-id", "n2", "--queue", "emails:3") as second,
+    ):
         for node in (first, second):
             node.wait_event("cluster.listening")
         yield Cluster(place, store, (first, second))
@@ -93,7 +95,11 @@ def test_a_remote_node_is_followed(cluster):
     path = os.pathsep.join((str(cluster.place.folder / "away"), cluster.place.env.get("PYTHONPATH", "")))
     follow = subprocess.Popen(
         [sys.executable, "-m", "callboard", "events", "--follow", "--event", "job.completed", "--json"],
-        cwd=cluster.place.folder, env=cluster.place.env | {"PYTHONPATH": path}, stdout=subprocess.PIPE, text=True)
+        cwd=cluster.place.folder,
+        env=cluster.place.env | {"PYTHONPATH": path},
+        stdout=subprocess.PIPE,
+        text=True,
+    )
     os.set_blocking(follow.stdout.fileno(), False)
     ids, seen = set(), set()
 
@@ -165,6 +171,7 @@ def test_a_program_on_another_machine(cluster):
 @pytest.mark.usefixtures("away")
 def test_a_client_is_answered_in_a_forked_child_and_in_its_parent(cluster):
     with cluster.client() as client:
+
         def ask():
             for _ in range(2):
                 assert isinstance(client.dispatcher.ask(AskStatus(), timeout=10.0), NodeStatus)

@@ -164,8 +164,13 @@ def test_a_file_that_another_has_locked_is_an_error_in_time_and_reads_go_on(open
     term = cluster.campaign("A", 3_000.0)
     with closing(sqlite3.connect(path, isolation_level=None)) as other:
         other.execute("BEGIN IMMEDIATE")
-        for call in (lambda: cluster.renew(term, 10.0), lambda: cluster.resign(term), lambda: cluster.broadcast(b"x"),
-                     lambda: cluster.acquire_lock("k", "h", 9.0), lambda: cluster.register(node(), 9.0)):
+        for call in (
+            lambda: cluster.renew(term, 10.0),
+            lambda: cluster.resign(term),
+            lambda: cluster.broadcast(b"x"),
+            lambda: cluster.acquire_lock("k", "h", 9.0),
+            lambda: cluster.register(node(), 9.0),
+        ):
             began_s = time.monotonic()
             with pytest.raises(ClusterUnavailable, match="locked"):
                 call()

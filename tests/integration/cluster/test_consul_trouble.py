@@ -37,6 +37,7 @@ node_prefix "" { policy = "read" }
 def opened():
     """Opens clusters; closes them at the end."""
     with ExitStack() as cleanup:
+
         def make(url, **options):
             cluster = open_consul_cluster(url, **options)
             cleanup.callback(cluster.close)
@@ -57,9 +58,12 @@ def tried(call):
 def test_after_a_request_without_an_answer_no_idle_connection_is_used():
     """Whatever took the one has most likely taken them too, and each would cost a timeout."""
     url = shared.url("consul")
-    with (closing(Proxy(urlsplit(url).port)) as proxy,
-          closing(ConsulClient(parse_address(through(url, proxy.port)), 0.5)) as client,
-          ThreadPoolExecutor(4) as threads):
+    with (
+        closing(Proxy(urlsplit(url).port)) as proxy,
+        closing(ConsulClient(parse_address(through(url, proxy.port)), 0.5)) as client,
+        ThreadPoolExecutor(4) as threads,
+    ):
+
         def four_at_once():
             """The connections that were used by then."""
             proxy.delay_s = 0.1  # so that each needs one of its own
@@ -183,8 +187,10 @@ def test_tokens_the_least_that_is_enough_and_less(opened, caplog):
         assert a.release_lock(lock)
         a.unregister("b1")
         reported = []
-        for call in (lambda: opened(server.url_of("canary-token")),
-                     lambda: opened(server.url_of(less)).campaign("A", 9.0)):
+        for call in (
+            lambda: opened(server.url_of("canary-token")),
+            lambda: opened(server.url_of(less)).campaign("A", 9.0),
+        ):
             with pytest.raises(ClusterUnavailable) as refused:
                 call()
             reported.append(f"{refused.value}\n{refused.value!r}\n{refused.value.__cause__!r}")
@@ -197,8 +203,15 @@ def test_tokens_the_least_that_is_enough_and_less(opened, caplog):
 def test_missing_permission_is_not_mistaken_for_a_lost_race(opened):
     with servers.consul() as server:
         assert opened(server.url).leader() is None
-        less = opened(server.url_of(server.token(POLICY.replace('key_prefix "callboard/" { policy = "write" }',
-                                                                'key_prefix "callboard/" { policy = "read" }'))))
+        less = opened(
+            server.url_of(
+                server.token(
+                    POLICY.replace(
+                        'key_prefix "callboard/" { policy = "write" }', 'key_prefix "callboard/" { policy = "read" }'
+                    )
+                )
+            )
+        )
         for call in (lambda: less.campaign("A", 9.0), lambda: less.acquire_lock("k", "h", 9.0)):
             with pytest.raises(ClusterUnavailable, match="token may not"):
                 call()
@@ -222,8 +235,11 @@ def test_an_agent_without_a_leader_is_passed_over(opened):
 @pytest.mark.parametrize(("status", "says"), [(429, "limits requests"), (503, "behind a proxy")])
 def test_an_agent_that_is_busy_or_stops_is_left(status, says):
     """Consul since 1.14 answers so, and what stands before an agent that ends."""
-    handler = type("Handler", (Hostile,), {"do_GET": lambda self: self.send_error(status),
-                                           "do_PUT": lambda self: self.send_error(status)})
+    handler = type(
+        "Handler",
+        (Hostile,),
+        {"do_GET": lambda self: self.send_error(status), "do_PUT": lambda self: self.send_error(status)},
+    )
     with servers.consul() as server, http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler) as proxy:
         thread = threading.Thread(target=proxy.serve_forever, args=(0.01,))
         thread.start()
@@ -284,8 +300,13 @@ def test_a_datacenter_is_the_agents_own(opened):
 @pytest.mark.slow
 def test_the_environments_word_does_not_count(opened, monkeypatch):
     with servers.consul() as server:
-        for name, value in {"CONSUL_HTTP_ADDR": "127.0.0.1:1", "CONSUL_HTTP_TOKEN": "other", "HTTP_PROXY": "http://127.0.0.1:1",
-                            "http_proxy": "http://127.0.0.1:1", "CONSUL_HTTP_SSL": "true"}.items():
+        for name, value in {
+            "CONSUL_HTTP_ADDR": "127.0.0.1:1",
+            "CONSUL_HTTP_TOKEN": "other",
+            "HTTP_PROXY": "http://127.0.0.1:1",
+            "http_proxy": "http://127.0.0.1:1",
+            "CONSUL_HTTP_SSL": "true",
+        }.items():
             monkeypatch.setenv(name, value)
         assert opened(server.url).leader() is None
 
@@ -320,7 +341,9 @@ def test_non_consul_server_is_refused_and_gets_the_token_once(opened, how):
         thread = threading.Thread(target=server.serve_forever, args=(0.01,))
         thread.start()
         try:
-            with pytest.raises(ClusterUnavailable, match="16,777,216 bytes" if how == "long" else "cluster on consul://"):
+            with pytest.raises(
+                ClusterUnavailable, match="16,777,216 bytes" if how == "long" else "cluster on consul://"
+            ):
                 opened(f"consul://canary@127.0.0.1:{server.server_port}")
         finally:
             server.shutdown()

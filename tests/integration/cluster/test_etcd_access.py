@@ -44,8 +44,12 @@ def test_untrusted_peer_is_refused(tls, change, tmp_path):
     other = tmp_path / "ca.pem"
     trustme.CA().cert_pem.write_to_path(other)
     own = f"&cert={tls.folder}/client.pem&key={tls.folder}/client.key"
-    url = {"no ca": f"{tls.url}?{own[1:]}", "another ca": f"{tls.url}?ca={other}{own}",
-           "no certificate": f"{tls.url}?ca={tls.ca}", "in the clear": tls.url.replace("etcds:", "etcd:")}[change]
+    url = {
+        "no ca": f"{tls.url}?{own[1:]}",
+        "another ca": f"{tls.url}?ca={other}{own}",
+        "no certificate": f"{tls.url}?ca={tls.ca}",
+        "in the clear": tls.url.replace("etcds:", "etcd:"),
+    }[change]
     with pytest.raises(ClusterUnavailable) as refused:
         open_etcd_cluster(url, 1.0).close()
     assert tls.password not in str(refused.value)

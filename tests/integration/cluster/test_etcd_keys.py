@@ -21,9 +21,16 @@ server = etcdkit.server
 opened = etcdkit.opened
 
 
-@pytest.mark.parametrize("value", [
-    b"", b"garbage", b"\xc1", b"\x93\xa1A\xa1h\xcb\x7f\xf8" + b"\x00" * 6, b"x" * 100_000,
-])
+@pytest.mark.parametrize(
+    "value",
+    [
+        b"",
+        b"garbage",
+        b"\xc1",
+        b"\x93\xa1A\xa1h\xcb\x7f\xf8" + b"\x00" * 6,
+        b"x" * 100_000,
+    ],
+)
 @pytest.mark.parametrize("ends", [True, False])
 def test_a_term_that_is_none_of_ours_counts_as_none_and_holds_nobody_up(opened, caplog, value, ends):
     cluster = opened()
@@ -101,8 +108,9 @@ def test_a_compaction_takes_nothing_from_subscribers(opened):
     for n in range(5):
         cluster.broadcast(b"%d" % n)
         revision = raw(cluster, ask.get(cluster._id_key)).header.revision
-        cluster._client._call(lambda server, **how: server.kv.Compact(
-            etcdrpc.CompactionRequest(revision=revision, physical=True), **how))  # noqa: B023 - used at once
+        cluster._client._call(
+            lambda server, **how: server.kv.Compact(etcdrpc.CompactionRequest(revision=revision, physical=True), **how)  # noqa: B023 - used at once
+        )
     eventually(lambda: len(got) == 5, WAIT_S, "all arrive")
     assert got == [b"0", b"1", b"2", b"3", b"4"]
 
@@ -189,8 +197,11 @@ def test_a_full_etcd_refuses_what_is_new_and_keeps_what_is_held():
         cluster.register(node(), 60.0)
         filled = eventually(lambda: refused(lambda: raw(cluster, ask.put(b"/other", b"x" * 1_000_000))), WAIT_S, "full")
         assert "RESOURCE_EXHAUSTED" in filled
-        for call in (lambda: cluster.acquire_lock("k2", "h", 9.0), lambda: cluster.broadcast(b"x"),
-                     lambda: cluster.register(node("n2"), 9.0)):
+        for call in (
+            lambda: cluster.acquire_lock("k2", "h", 9.0),
+            lambda: cluster.broadcast(b"x"),
+            lambda: cluster.register(node("n2"), 9.0),
+        ):
             with pytest.raises(ClusterUnavailable, match="RESOURCE_EXHAUSTED"):
                 call()
         assert cluster.renew(term, 60.0) is True

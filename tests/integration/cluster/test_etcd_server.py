@@ -81,8 +81,12 @@ def test_notifications_resume_after_a_restart_without_a_poll(server, opened, mon
     server.start()
     works(lambda: cluster.broadcast(b"while deaf"))
     eventually(lambda: got == [b"while deaf"], WAIT_S, "it looked when it was back")
-    for change in (lambda: cluster.register(node(), 600.0), lambda: cluster.unregister("boot-n1"),
-                   lambda: cluster.campaign("A", 600.0), lambda: cluster.resign(cluster.leader())):
+    for change in (
+        lambda: cluster.register(node(), 600.0),
+        lambda: cluster.unregister("boot-n1"),
+        lambda: cluster.campaign("A", 600.0),
+        lambda: cluster.resign(cluster.leader()),
+    ):
         hint.clear()
         change()
         assert hint.wait(WAIT_S)
@@ -186,10 +190,15 @@ def test_a_renewal_by_a_leader_that_etcd_had_deposed_is_made_again(opened, monke
         cluster.renew(term, 60.0)
 
 
-@pytest.mark.parametrize("answer", [
-    {"succeeded": True}, {"succeeded": False}, {"succeeded": True, "responses": [{"response_put": {}}]},
-    {"succeeded": True, "responses": [{}]},
-])
+@pytest.mark.parametrize(
+    "answer",
+    [
+        {"succeeded": True},
+        {"succeeded": False},
+        {"succeeded": True, "responses": [{"response_put": {}}]},
+        {"succeeded": True, "responses": [{}]},
+    ],
+)
 def test_an_answer_that_is_none_of_etcds_is_an_error(opened, monkeypatch, answer):
     from etcd3 import etcdrpc  # noqa: PLC0415 - for this call alone
 

@@ -83,11 +83,16 @@ def test_status_events_and_job_names_need_no_broadcast(client, tmp_path, monkeyp
 
 @pytest.mark.parametrize("url", ["postgresql", "redis"], indirect=True)
 def test_membership_and_status_last_as_long_as_the_heartbeats(client, tmp_path):
-    with two_nodes(client, tmp_path, "--session-ttl", "4", "--lease-ttl", "600") as (leader, _), \
-            closing(open_cluster(client.url, SystemClock())) as cluster:
+    with (
+        two_nodes(client, tmp_path, "--session-ttl", "4", "--lease-ttl", "600") as (leader, _),
+        closing(open_cluster(client.url, SystemClock())) as cluster,
+    ):
+
         def seen():
-            return (any(info.node == "leader" for info in cluster.nodes()),
-                    any(node.node == "leader" and node.reachable for node in client.status().nodes))
+            return (
+                any(info.node == "leader" for info in cluster.nodes()),
+                any(node.node == "leader" and node.reachable for node in client.status().nodes),
+            )
 
         def versions():
             asks = [ByIds(kind, [client.store.fence().owner]) for kind in ("member", "status")]
@@ -116,16 +121,24 @@ def test_jobs_notify_only_their_node_and_the_leader(client, tmp_path):
 
 
 def test_only_the_leader_subscribes_to_its_topics(tmp_path):
-    with servers.redis() as server, redis.Redis.from_url(server.url) as own, callboard.Client(server.url) as client, \
-            closing(client.queue), two_nodes(client, tmp_path, *PATIENT):
+    with (
+        servers.redis() as server,
+        redis.Redis.from_url(server.url) as own,
+        callboard.Client(server.url) as client,
+        closing(client.queue),
+        two_nodes(client, tmp_path, *PATIENT),
+    ):
         channels = eventually(lambda: own.pubsub_channels("*:flows"), WAIT_S, "the leader has subscribed")
         assert [count for _, count in own.pubsub_numsub(*channels)] == [1]
 
 
 def test_a_later_listen_has_its_own_deadline(url, monkeypatch, caplog):
     connections, send_pending = [], PostgresqlNotifier.send_pending
-    monkeypatch.setattr(PostgresqlNotifier, "send_pending",
-                        lambda self, connection: (connections.append(connection), send_pending(self, connection)))
+    monkeypatch.setattr(
+        PostgresqlNotifier,
+        "send_pending",
+        lambda self, connection: (connections.append(connection), send_pending(self, connection)),
+    )
     with closing(Proxy(urlsplit(url).port)) as proxy, closing(opened(through(url, proxy.port))) as store:
         store.listen("nodes", lambda: None)
         eventually(lambda: connections, WAIT_S, "it listens")[0].raw.deadline_s = 0.0
@@ -135,8 +148,13 @@ def test_a_later_listen_has_its_own_deadline(url, monkeypatch, caplog):
 
 
 def test_an_idle_follower_makes_few_statements_for_each_heartbeat(tmp_path):
-    with servers.postgresql(settings={"log_statement": "all"}) as server, callboard.Client(server.url) as client, \
-            closing(client.queue), two_nodes(client, tmp_path, "--lease-ttl", "5", "--session-ttl", "10"):
+    with (
+        servers.postgresql(settings={"log_statement": "all"}) as server,
+        callboard.Client(server.url) as client,
+        closing(client.queue),
+        two_nodes(client, tmp_path, "--lease-ttl", "5", "--session-ttl", "10"),
+    ):
+
         def is_quiet():
             statements = re.findall(r" follower LOG:  (?:statement|execute \S+): (.*)", server.log.read_text())
             beats = [at for at, text in enumerate(statements) if text.startswith("WITH beaten")]
@@ -149,12 +167,18 @@ def test_an_idle_follower_holds_two_connections_and_can_lead_without_a_third(tmp
     count = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'follower'"
     with servers.postgresql() as server:
         edit(server.url, f"CREATE USER shop PASSWORD '{server.password}'; GRANT ALL ON SCHEMA public TO shop")
-        with callboard.Client(server.url.replace("//callboard:", "//shop:")) as client, closing(client.queue), \
-                two_nodes(client, tmp_path, "--lease-ttl", "9", "--session-ttl", "20") as (leader, follower):
+        with (
+            callboard.Client(server.url.replace("//callboard:", "//shop:")) as client,
+            closing(client.queue),
+            two_nodes(client, tmp_path, "--lease-ttl", "9", "--session-ttl", "20") as (leader, follower),
+        ):
             eventually(lambda: edit(server.url, count) == [(2,)], WAIT_S, "it has closed those of its start")
             edit(server.url, "ALTER USER shop CONNECTION LIMIT 0")
             leader.stop()
             follower.wait_event("dispatcher.term_begun")
             (won,) = entries(client, InList("term"))
-            eventually(lambda: any(one.data == won.data and one.place > won.place
-                                   for one in entries(client, InList("term"))), WAIT_S, "the term is renewed")
+            eventually(
+                lambda: any(one.data == won.data and one.place > won.place for one in entries(client, InList("term"))),
+                WAIT_S,
+                "the term is renewed",
+            )

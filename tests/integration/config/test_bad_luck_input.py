@@ -55,9 +55,12 @@ UNFIT = {
 def test_an_argument_that_cant_be_stored_is_refused_at_the_push(name):
     value, kind, message = UNFIT[name]
     queue = callboard.connect(f"memory://unfit-{name}")
-    for push in (lambda: queue.push(anything.bind(value)), lambda: queue.later(60, anything.bind(value)),
-                 lambda: queue.push_many([anything.bind(1), anything.bind(value)]),
-                 lambda: Scheduler(queue).add(anything.bind(value), "* * * * *", name="tick")):
+    for push in (
+        lambda: queue.push(anything.bind(value)),
+        lambda: queue.later(60, anything.bind(value)),
+        lambda: queue.push_many([anything.bind(1), anything.bind(value)]),
+        lambda: Scheduler(queue).add(anything.bind(value), "* * * * *", name="tick"),
+    ):
         with pytest.raises(kind) as caught:
             push()
         assert message in str(caught.value)
@@ -149,8 +152,15 @@ def test_a_read_only_store_is_one_line_and_exit_code_3(open_place):
         place.push("send_email", "--arg", "to=x", "--store", f"sqlite:///{store}.db")
     (place.folder / "callboard.db").chmod(0o644)
     for args in (("pause", "emails"), ("purge", "emails")):
-        done = subprocess.run([sys.executable, "-c", AS_NOBODY, *args], cwd=place.folder, env=place.env,
-                              capture_output=True, text=True, timeout=60, check=False)
+        done = subprocess.run(
+            [sys.executable, "-c", AS_NOBODY, *args],
+            cwd=place.folder,
+            env=place.env,
+            capture_output=True,
+            text=True,
+            timeout=60,
+            check=False,
+        )
         assert done.returncode == 3, done
         (line,) = done.stderr.splitlines()
         assert line.startswith("callboard: error: job store ")
@@ -161,9 +171,16 @@ def test_a_read_only_store_is_one_line_and_exit_code_3(open_place):
 @pytest.mark.slow
 def test_a_push_onto_a_full_disk_is_one_line_and_exit_code_3(place):
     place.push("send_email", "--arg", "to=x")
-    full = subprocess.run([sys.executable, "-m", "callboard", *PUSH, "--arg", "to=y"], cwd=place.folder, env=place.env,
-                          capture_output=True, text=True, timeout=60, check=False,
-                          preexec_fn=lambda: resource.setrlimit(resource.RLIMIT_FSIZE, (512, resource.RLIM_INFINITY)))
+    full = subprocess.run(
+        [sys.executable, "-m", "callboard", *PUSH, "--arg", "to=y"],
+        cwd=place.folder,
+        env=place.env,
+        capture_output=True,
+        text=True,
+        timeout=60,
+        check=False,
+        preexec_fn=lambda: resource.setrlimit(resource.RLIMIT_FSIZE, (512, resource.RLIM_INFINITY)),
+    )
     assert full.returncode == 3, full
     (line,) = [text for text in full.stderr.splitlines() if not text.startswith("the app prints")]
     assert "callboard.db: " in line
@@ -175,14 +192,18 @@ def test_a_push_onto_a_full_disk_is_one_line_and_exit_code_3(place):
 @pytest.mark.slow
 def test_a_second_node_of_a_living_name_ends_with_one_line_that_says_who_has_it(place):
     with place.node("--node-id", "n1") as first:
-        second = NodeProcess(place.folder, ("--app", "shop", "--node-id", "n1", "--lease-ttl", "0.5",
-                                            "--session-ttl", "0.5"), place.env)
+        second = NodeProcess(
+            place.folder, ("--app", "shop", "--node-id", "n1", "--lease-ttl", "0.5", "--session-ttl", "0.5"), place.env
+        )
         try:
             assert second.wait() == 1
             second.wait_event("heartbeat.name_taken")
             (line,) = [text for text in second.other if text.startswith("callboard: error: ")]
-            for message in ("a node named n1 is alive already", f"pid {first.process.pid} on {socket.gethostname()}",
-                            "another name"):
+            for message in (
+                "a node named n1 is alive already",
+                f"pid {first.process.pid} on {socket.gethostname()}",
+                "another name",
+            ):
                 assert message in line
         finally:
             second.close()
@@ -250,8 +271,9 @@ if __name__ == "__main__":
 def test_a_memory_queue_is_served_by_a_worker_in_the_program(tmp_path):
     """And when it was full, it takes jobs again once some are done."""
     (tmp_path / "program.py").write_text(PROGRAM)
-    done = subprocess.run([sys.executable, "program.py"], capture_output=True, text=True, timeout=90, check=False,
-                          cwd=tmp_path)
+    done = subprocess.run(
+        [sys.executable, "program.py"], capture_output=True, text=True, timeout=90, check=False, cwd=tmp_path
+    )
     assert done.returncode == 0, done.stderr
     full, failed, stats = done.stdout.splitlines()
     assert full.startswith("full: ")

@@ -79,10 +79,13 @@ def test_the_address_as_an_env_file_gives_it(folder, url, address, monkeypatch):
     assert [path.name for path in folder.iterdir() if "named.db" not in path.name] == []
 
 
-@pytest.mark.parametrize(("address", "error"), [
-    ("redis://127.0.0.1:1", callboard.StoreUnavailable),
-    ("redsi://127.0.0.1:1", callboard.UnknownOption),
-])
+@pytest.mark.parametrize(
+    ("address", "error"),
+    [
+        ("redis://127.0.0.1:1", callboard.StoreUnavailable),
+        ("redsi://127.0.0.1:1", callboard.UnknownOption),
+    ],
+)
 def test_configured_store_stays_the_default_while_unreachable(folder, address, error):
     for operation in (lambda: callboard.configure(address), lambda: told_to.push("Ada"), callboard.driver):
         with pytest.raises(error):

@@ -30,6 +30,7 @@ def work() -> None:
 
 def sql(connect, statement):
     """The server knows the new password; then it is started again, as a failover would end all connections."""
+
     def rotate(server, new):
         with closing(connect(server.url)) as connection, connection.cursor() as cursor:
             cursor.execute(statement.format(new))
@@ -67,6 +68,7 @@ def secret_file(folder, address):
 
 def answers(operation, error):
     """Return the call's result once the dead connections are replaced."""
+
     def ask():
         try:
             return [operation()]
@@ -137,6 +139,7 @@ def test_a_node_and_what_its_jobs_push_find_it_too(server, tmp_path, monkeypatch
 @contextmanager
 def etcd():
     with servers.etcd() as server:
+
         def rotate():
             from etcd3 import etcdrpc  # noqa: PLC0415 - this server's alone
 
@@ -144,8 +147,10 @@ def etcd():
                 auth = etcdrpc.AuthStub(channel)
                 token = auth.Authenticate(etcdrpc.AuthenticateRequest(name=server.user, password=server.password))
                 server.password = canaries.made()
-                auth.UserChangePassword(etcdrpc.AuthUserChangePasswordRequest(
-                    name=server.user, password=server.password), metadata=(("token", token.token),))
+                auth.UserChangePassword(
+                    etcdrpc.AuthUserChangePasswordRequest(name=server.user, password=server.password),
+                    metadata=(("token", token.token),),
+                )
 
         yield lambda: server.url, rotate
 
@@ -153,6 +158,7 @@ def etcd():
 @contextmanager
 def consul():
     with servers.consul() as server:
+
         def token():
             return server.ask("acl/token", {"Policies": [{"Name": "global-management"}]}, "PUT")
 

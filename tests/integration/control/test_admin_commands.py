@@ -28,11 +28,15 @@ COMMANDS = {
     "PurgeQueue": ("purge later", {"queue": "later", "count": 1}),
     "PurgeTenant": ("purge shared --tenant acme", {"queue": "shared", "tenant": "acme", "count": 1}),
     "SetLimits": ("limit later --max-depth 9 --aging 60", {"queue": "later", "max_depth": 9, "aging_s": 60.0}),
-    "SetKeyLimit": ("limit --key stripe --running 2 --rate 9 --per 60",
-                    {"key": "stripe", "running": 2, "rate": 9, "per_s": 60.0}),
+    "SetKeyLimit": (
+        "limit --key stripe --running 2 --rate 9 --per 60",
+        {"key": "stripe", "running": 2, "rate": 9, "per_s": 60.0},
+    ),
     "StopKey": ("key stop globex --reason 503", {"key": "globex", "stopped": True, "reason": "503"}),
-    "SetHours": ("limit later --open 22-6 --zone europe/berlin",
-                 {"queue": "later", "open": "22:00-06:00", "zone": "Europe/Berlin"}),
+    "SetHours": (
+        "limit later --open 22-6 --zone europe/berlin",
+        {"queue": "later", "open": "22:00-06:00", "zone": "Europe/Berlin"},
+    ),
     "SetRetention": ("retention later --failed 2d", {"queue": "later", "failed_s": 172_800.0}),
     "RetryFailed": ("failed retry to-retry", {"job": "to-retry"}),
     "ForgetFailed": ("failed forget to-forget", {"jobs": ["to-forget"], "count": 1}),
@@ -59,8 +63,9 @@ SEEN = {
     "SetRetention": lambda client: client.retention("later").failed_s == 172_800,
     "RetryFailed": lambda client: "operator's retry" in [run.end for run in client.store.job("to-retry").history],
     "ForgetFailed": lambda client: client.store.job("to-forget") is None,
-    "RetryAllFailed": lambda client: "operator's retry" in [
-        run.end for run in client.store.job("to-retry").history][1:],
+    "RetryAllFailed": lambda client: (
+        "operator's retry" in [run.end for run in client.store.job("to-retry").history][1:]
+    ),
     "PruneFinished": lambda client: client.store.job("waits") is None,
     "RunSchedule": lambda client: client.store.counts(["later"])[0].ready > 0,
     "PauseSchedule": lambda client: client.store.schedules()[0].paused,
@@ -74,8 +79,12 @@ def fill(client):
     store, body = client.store, b"\x81\xa1a\x80"
     store.push([NewJob("waits", "boom", "waiting", body), NewJob("to-purge", "boom", "later", body)])
     store.push([NewJob(job_id, "boom", "emails", body, max_attempts=1) for job_id in ("to-retry", "to-forget")])
-    store.push([NewJob(f"of-{name}", "boom", "shared", body, gate=pack_key_spec(KeySpec("shared", (), Tenant(name))))
-                for name in ("acme", "globex")])
+    store.push(
+        [
+            NewJob(f"of-{name}", "boom", "shared", body, gate=pack_key_spec(KeySpec("shared", (), Tenant(name))))
+            for name in ("acme", "globex")
+        ]
+    )
     hourly = NewJob("hourly", "boom", "later", body)
     store.put_schedule(ScheduleRow("hourly", "0 0 29 2 *", "UTC", "skip", 60.0, hourly, 0))
     eventually(lambda: len(client.failed.list()) == 2, 20, "two jobs have failed")
@@ -158,8 +167,12 @@ def test_page_client_and_queue_issue_commands_alike(place):
     client.queue.failed.forget("nobody")
     assert client.dispatcher.ask(SetPaused("c", paused=True)) == Done()
     assert [(event["by"], event["command"]) for event in given(client)] == [
-        ("ada@example.org", "SetPaused"), ("the shop's page", "SetPaused"), ("the shop's page", "RetryFailed"),
-        (this_user(), "ForgetFailed"), (this_user(), "SetPaused")]
+        ("ada@example.org", "SetPaused"),
+        ("the shop's page", "SetPaused"),
+        ("the shop's page", "RetryFailed"),
+        (this_user(), "ForgetFailed"),
+        (this_user(), "SetPaused"),
+    ]
     assert client.status().paused == ("a", "b", "c")
 
 
@@ -192,10 +205,16 @@ def test_one_node_logs_an_order_from_another_machine(place, node, monkeypatch):
         assert not [event for event in other.events if event.get("event") == "order.given"]
 
 
-@pytest.mark.parametrize(("order", "by"), [
-    (b"\xc1", "me"), (encode_message(AskStatus()), "me"), (encode_message(SetPaused("no queue!", paused=True)), "me"),
-    (encode_message(SetPaused("later", paused=True)), ""), (encode_message(SetPaused("later", paused=True)), "x" * 201),
-])
+@pytest.mark.parametrize(
+    ("order", "by"),
+    [
+        (b"\xc1", "me"),
+        (encode_message(AskStatus()), "me"),
+        (encode_message(SetPaused("no queue!", paused=True)), "me"),
+        (encode_message(SetPaused("later", paused=True)), ""),
+        (encode_message(SetPaused("later", paused=True)), "x" * 201),
+    ],
+)
 def test_node_rejects_malformed_commands(order, by):
     with serving() as served, SocketClient(served.path) as client:
         with pytest.raises(QueueError):

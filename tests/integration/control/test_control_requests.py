@@ -113,8 +113,17 @@ def test_requests_sent_in_one_go_are_answered_in_order():
 
 
 def test_oversized_answer_is_refused_with_an_error_to_the_client():
-    big = NodeStatus("n1", "b", 1, leading=False, epoch=0, session=0, actors={}, pools=(),
-                     running=tuple((f"{n:0>200}", "x" * 200, "y" * 200, 1, 1.0) for n in range(2000)))
+    big = NodeStatus(
+        "n1",
+        "b",
+        1,
+        leading=False,
+        epoch=0,
+        session=0,
+        actors={},
+        pools=(),
+        running=tuple((f"{n:0>200}", "x" * 200, "y" * 200, 1, 1.0) for n in range(2000)),
+    )
     with serving(lambda _m: big) as served, SocketClient(served.path) as client, pytest.raises(PayloadTooLarge):
         client.ask(PurgeQueue("q"))
 

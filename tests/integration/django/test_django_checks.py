@@ -19,9 +19,15 @@ CHECKS_MIN = 30
 
 
 @pytest.mark.timeout(600)  # the first one may install Django 6
-@pytest.mark.parametrize(("django", "kind"), [
-    pytest.param("5.2", "sqlite", marks=pytest.mark.smoke), ("6", "sqlite"),
-    *((django, "postgresql") for django in DJANGOS), ("5.2", "mysql")])
+@pytest.mark.parametrize(
+    ("django", "kind"),
+    [
+        pytest.param("5.2", "sqlite", marks=pytest.mark.smoke),
+        ("6", "sqlite"),
+        *((django, "postgresql") for django in DJANGOS),
+        ("5.2", "mysql"),
+    ],
+)
 def test_all_checks_pass(django: str, kind: str, tmp_path: Path):
     python = python_of(django)
     url = "sqlite://" if kind == "sqlite" else shared.url(kind)

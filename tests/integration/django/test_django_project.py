@@ -73,8 +73,15 @@ class Project(NamedTuple):
     port: int
 
     def manage(self, *args: str, code: int = 0) -> str:
-        done = subprocess.run([self.python, "manage.py", *args], cwd=self.folder, env=environment(), text=True,
-                              capture_output=True, timeout=WAIT_S, check=False)
+        done = subprocess.run(
+            [self.python, "manage.py", *args],
+            cwd=self.folder,
+            env=environment(),
+            text=True,
+            capture_output=True,
+            timeout=WAIT_S,
+            check=False,
+        )
         assert done.returncode == code, done.stdout + done.stderr
         return done.stdout + done.stderr
 
@@ -82,9 +89,15 @@ class Project(NamedTuple):
     def serving(self) -> Iterator[httpx.Client]:
         """`runserver`, and a client who has its token."""
         command = (self.python, "manage.py", "runserver", "--noreload", str(self.port))
-        with running(*command, folder=self.folder, env=environment(), log="web.log"), httpx.Client(
-                base_url=f"http://127.0.0.1:{self.port}", cookies={"csrftoken": TOKEN},
-                headers={"X-CSRFToken": TOKEN}, timeout=WAIT_S) as client:
+        with (
+            running(*command, folder=self.folder, env=environment(), log="web.log"),
+            httpx.Client(
+                base_url=f"http://127.0.0.1:{self.port}",
+                cookies={"csrftoken": TOKEN},
+                headers={"X-CSRFToken": TOKEN},
+                timeout=WAIT_S,
+            ) as client,
+        ):
             eventually(lambda: answers(client), WAIT_S, "the server answers")
             yield client
 
@@ -105,21 +118,33 @@ def answers(client: httpx.Client) -> bool:
 def started(folder: Path, django: str, database: str = "") -> Project:
     """`startproject` and `startapp`, then what the page says."""
     project = Project(folder, python_of(django), free_port())
-    subprocess.run([project.python, "-m", "django", "startproject", "shop", "."], cwd=folder, env=environment(),
-                   check=True)
+    subprocess.run(
+        [project.python, "-m", "django", "startproject", "shop", "."], cwd=folder, env=environment(), check=True
+    )
     project.manage("startapp", "orders")
     lines = block("settings.py")
     if database:
         url = make_url(database)
-        given = {"ENGINE": f"django.db.backends.{url.drivername}", "NAME": url.database, "USER": url.username,
-                 "PASSWORD": url.password, "HOST": url.host, "PORT": url.port, "CONN_MAX_AGE": 60}
+        given = {
+            "ENGINE": f"django.db.backends.{url.drivername}",
+            "NAME": url.database,
+            "USER": url.username,
+            "PASSWORD": url.password,
+            "HOST": url.host,
+            "PORT": url.port,
+            "CONN_MAX_AGE": 60,
+        }
         lines = lines.replace(lines.splitlines()[-1], f'DATABASES["default"] = {given!r}')
         if url.drivername == "mysql":
             lines += "\nimport pymysql\npymysql.install_as_MySQLdb()\n"
     with (folder / "shop" / "settings.py").open("a") as file:
         file.write(f'\nINSTALLED_APPS += ["orders"]\n{lines}')
-    for name, text in {"models.py": MODELS, "tasks.py": block("tasks.py") + MORE_TASKS, "tests.py": block("tests.py"),
-                       "views.py": block("views.py") + MORE_VIEWS}.items():
+    for name, text in {
+        "models.py": MODELS,
+        "tasks.py": block("tasks.py") + MORE_TASKS,
+        "tests.py": block("tests.py"),
+        "views.py": block("views.py") + MORE_VIEWS,
+    }.items():
         text = text if django == "6" else text.replace("from django.tasks", "from django_tasks")  # noqa: PLW2901
         (folder / "orders" / name).write_text(text)
     (folder / "shop" / "urls.py").write_text(URLS)
@@ -133,8 +158,9 @@ def nothing(_url: str) -> None:
 
 
 @pytest.mark.timeout(600)  # the first one may install Django 6
-@pytest.mark.parametrize(("django", "kind"), [
-    *((django, kind) for django in DJANGOS for kind in ("sqlite", "postgresql")), ("5.2", "mysql")])
+@pytest.mark.parametrize(
+    ("django", "kind"), [*((django, kind) for django in DJANGOS for kind in ("sqlite", "postgresql")), ("5.2", "mysql")]
+)
 def test_three_lines_and_a_command_run_a_task(django: str, kind: str, tmp_path: Path):
     with ExitStack() as ending:
         url = ending.enter_context(shared.database(kind, nothing)) if kind != "sqlite" else ""
@@ -145,8 +171,14 @@ def test_three_lines_and_a_command_run_a_task(django: str, kind: str, tmp_path: 
         assert client.get(f"/look/{bought['task']}").json() == {"status": "READY", "said": ""}
         assert [name for name in ("packed", "pack") if name in project.manage("callboard", "jobs")] == ["pack"]
         ending.enter_context(project.node())
-        eventually(lambda: client.get(f"/look/{bought['task']}").json() == {
-            "status": "SUCCESSFUL", "said": f"order {bought['order']} is packed"}, WAIT_S, "the task has run")
+        eventually(
+            lambda: (
+                client.get(f"/look/{bought['task']}").json()
+                == {"status": "SUCCESSFUL", "said": f"order {bought['order']} is packed"}
+            ),
+            WAIT_S,
+            "the task has run",
+        )
         listed = project.manage("callboard", "jobs", "--json")
         assert listed.count('"orders.tasks.pack"') == 1, "the request that failed left no job"
         assert "Ran 2 tests" in project.manage("test")

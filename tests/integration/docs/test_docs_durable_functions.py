@@ -63,8 +63,9 @@ def url(request, place):
 def python(place, script):
     env = {name: value for name, value in place.env.items() if name != "CALLBOARD_STORE"}
     (place.folder / "page.py").write_text(script)
-    done = subprocess.run([sys.executable, "page.py"], cwd=place.folder, env=env, capture_output=True, text=True,
-                          timeout=60, check=False)
+    done = subprocess.run(
+        [sys.executable, "page.py"], cwd=place.folder, env=env, capture_output=True, text=True, timeout=60, check=False
+    )
     assert done.returncode == 0, done.stderr
     return done.stdout
 
@@ -75,8 +76,11 @@ def test_the_page_on_a_node(place, url, executor):
     queue = callboard.connect(url)
     try:
         with place.node("--executor", executor, app="defined"):
-            flows = {one.arguments["name"]: one.id for one in queue.jobs()
-                     if one.name == "~workflow" and not one.id.startswith("run-of-job.")}
+            flows = {
+                one.arguments["name"]: one.id
+                for one in queue.jobs()
+                if one.name == "~workflow" and not one.id.startswith("run-of-job.")
+            }
             assert queue.result(flows["article"], timeout=30) == "all about tea"
             articles = queue.result(flows["magazine"], timeout=30)
             assert articles == ["all about tea", "all about milk", "all about sugar"]
@@ -94,5 +98,7 @@ def test_the_page_on_a_node(place, url, executor):
 
 def test_the_example_in_virtual_time(place):
     assert python(place, WEEKS).splitlines() == [
-        "order 17 is on its way", "how was order 17?",
-        "['receipt 17', 'nobody approved it; receipt 18 is to be paid back']"]
+        "order 17 is on its way",
+        "how was order 17?",
+        "['receipt 17', 'nobody approved it; receipt 18 is to be paid back']",
+    ]

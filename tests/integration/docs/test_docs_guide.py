@@ -138,8 +138,10 @@ def test_the_tables_name_what_there_is():
     for name in callboard.testing.__all__:
         assert f"`{name}" in text or name in {"InlineQueue", "PushedJob"}, name
     reference = (MANUAL / "reference.md").read_text()
-    source = "".join((ROOT / "bootstrap" / name).read_text() for name in ("connections.py", "config/drivers.py",
-                                                                             "config/environment_keys.py"))
+    source = "".join(
+        (ROOT / "bootstrap" / name).read_text()
+        for name in ("connections.py", "config/drivers.py", "config/environment_keys.py")
+    )
     variables = set(re.findall(r'"(QUEUE_\w+)"', source))
     assert len(variables) >= 10
     for variable in variables:

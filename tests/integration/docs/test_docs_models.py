@@ -33,6 +33,13 @@ assert 0 < len(list(queue.jobs(name="score_batch"))) < 5
 def test_the_guide_s_code_works(tmp_path):
     for name, text in read("models.md").files.items():
         (tmp_path / name).write_text(text)
-    done = subprocess.run([sys.executable, "-c", PROGRAM], cwd=tmp_path, capture_output=True, text=True, timeout=700,
-                          env=Place(tmp_path).env | nativekit.variables(), check=False)
+    done = subprocess.run(
+        [sys.executable, "-c", PROGRAM],
+        cwd=tmp_path,
+        capture_output=True,
+        text=True,
+        timeout=700,
+        env=Place(tmp_path).env | nativekit.variables(),
+        check=False,
+    )
     assert done.returncode == 0, done.stderr[-3000:]

@@ -32,8 +32,10 @@ def test_three_commands_repair_exactly_the_wrong_jobs(tmp_path):
     client = place.client
     (tmp_path / "billing.py").write_text(source)
     with place.node(app="billing"):
-        program = ("import billing, callboard\nfor order in range(1, 201): callboard.driver().push("
-                   "billing.credit.bind(order, 86_400 * (order > 48)), id=f'order:{order}')")
+        program = (
+            "import billing, callboard\nfor order in range(1, 201): callboard.driver().push("
+            "billing.credit.bind(order, 86_400 * (order > 48)), id=f'order:{order}')"
+        )
         subprocess.run([sys.executable, "-c", program], cwd=tmp_path, env=place.env, check=True)
         settle(client, 48)
     right = [f"order:{order}" for order in ORDERS if order % 4]

@@ -19,11 +19,25 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200)]
 
 BUILD_S = 900
 PAGE_OF = {
-    "concurrency": "limits", "rate limit": "limits", "multi-tenant": "limits", "retry": "retries", "backoff": "retries",
-    "dead letter": "retries", "priority": "jobs", "idempotency": "idempotency", "periodic": "scheduling",
-    "durable": "durable|steps", "saga": "sagas", "signal": "durable|patterns", "webhook": "durable",
-    "fan-out": "workflows", "batching": "patterns", "cancel in progress": "patterns|unique",
-    "graceful shutdown": "deployment", "streaming": "streams", "push_many": "api/queue",
+    "concurrency": "limits",
+    "rate limit": "limits",
+    "multi-tenant": "limits",
+    "retry": "retries",
+    "backoff": "retries",
+    "dead letter": "retries",
+    "priority": "jobs",
+    "idempotency": "idempotency",
+    "periodic": "scheduling",
+    "durable": "durable|steps",
+    "saga": "sagas",
+    "signal": "durable|patterns",
+    "webhook": "durable",
+    "fan-out": "workflows",
+    "batching": "patterns",
+    "cancel in progress": "patterns|unique",
+    "graceful shutdown": "deployment",
+    "streaming": "streams",
+    "push_many": "api/queue",
 }
 DIALOG = "[...document.body.children].find(one => one.shadowRoot)?.shadowRoot"
 
@@ -31,8 +45,9 @@ DIALOG = "[...document.body.children].find(one => one.shadowRoot)?.shadowRoot"
 @pytest.fixture(scope="module")
 def site(tmp_path_factory):
     folder = tmp_path_factory.mktemp("manual") / "site"
-    done = subprocess.run(["make", "site", f"SITE={folder}"], cwd=ROOT, capture_output=True, text=True,
-                          timeout=BUILD_S, check=False)
+    done = subprocess.run(
+        ["make", "site", f"SITE={folder}"], cwd=ROOT, capture_output=True, text=True, timeout=BUILD_S, check=False
+    )
     assert done.returncode == 0, done.stdout + done.stderr
     return folder
 
@@ -60,14 +75,20 @@ def search(browser, address: str, words: str) -> list[str]:
     browser.click(".md-search__button")
     eventually(lambda: browser.run(f"return {DIALOG}.activeElement?.tagName == 'INPUT'"), WAIT_S, "the search is open")
     browser.devtools("Input.insertText", text=words)  # at once, so that no results are those of half a word
-    return eventually(lambda: browser.run(f"return [...{DIALOG}.querySelectorAll('ol a')].map(one => one.href)"),
-                      WAIT_S, f"results for {words}")
+    return eventually(
+        lambda: browser.run(f"return [...{DIALOG}.querySelectorAll('ol a')].map(one => one.href)"),
+        WAIT_S,
+        f"results for {words}",
+    )
 
 
 def test_each_word_leads_to_its_page_first_or_second(browser, address):
     found = {words: [urlsplit(link).path for link in search(browser, address, words)[:2]] for words in PAGE_OF}
-    assert {words: pages for words, pages in found.items()
-            if not any(re.fullmatch(rf"/({PAGE_OF[words]})\.html", page) for page in pages)} == {}
+    assert {
+        words: pages
+        for words, pages in found.items()
+        if not any(re.fullmatch(rf"/({PAGE_OF[words]})\.html", page) for page in pages)
+    } == {}
     assert browser.complaints() == []
 
 
@@ -107,9 +128,16 @@ def test_a_wrong_anchor_or_docstring_fails_the_build(anchor, argument, tmp_path)
     (tmp_path / "docs" / "api.md").write_text("# API\n")
     (tmp_path / "bootstrap").mkdir()
     (tmp_path / "bootstrap" / "__init__.py").write_text(
-        f'def push(job: str):\n    """Push.\n\n    Args:\n        {argument}: A job.\n    """\n')
-    done = subprocess.run([ROOT / ".venv/site/bin/python", "docs/make_site.py", "site"], cwd=tmp_path,
-                          capture_output=True, text=True, timeout=BUILD_S, check=False)
+        f'def push(job: str):\n    """Push.\n\n    Args:\n        {argument}: A job.\n    """\n'
+    )
+    done = subprocess.run(
+        [ROOT / ".venv/site/bin/python", "docs/make_site.py", "site"],
+        cwd=tmp_path,
+        capture_output=True,
+        text=True,
+        timeout=BUILD_S,
+        check=False,
+    )
     assert done.returncode == 1
     assert "wrong" in done.stderr.replace(str(tmp_path), "")
     assert not (tmp_path / "site").exists()

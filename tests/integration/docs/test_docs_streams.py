@@ -50,8 +50,15 @@ def run(folder, files, app, executor, script):
     place = Place(folder)
     place.env["CALLBOARD_STORE"] = f"sqlite:///{folder}/orders.db"
     with place.node("--executor", executor, app=app):
-        done = subprocess.run([sys.executable, "-c", script], cwd=folder, env=place.env, capture_output=True, text=True,
-                              timeout=90, check=False)
+        done = subprocess.run(
+            [sys.executable, "-c", script],
+            cwd=folder,
+            env=place.env,
+            capture_output=True,
+            text=True,
+            timeout=90,
+            check=False,
+        )
     assert done.returncode == 0, done.stderr
 
 
@@ -68,6 +75,11 @@ def test_transactional_steps_with_sqlalchemy_and_django(tmp_path, executor):
     callboard.connect(f"sqlite:///{tmp_path}/orders.db").close()
     with closing(sqlite3.connect(tmp_path / "orders.db")) as db:
         db.execute("CREATE TABLE bookings (trip)")
-        run(tmp_path, {**read("durable.md", "sagas.md", "durable-reference.md").files, "trips_app.py": DJANGO},
-            "trips_app", executor, BOOK)
+        run(
+            tmp_path,
+            {**read("durable.md", "sagas.md", "durable-reference.md").files, "trips_app.py": DJANGO},
+            "trips_app",
+            executor,
+            BOOK,
+        )
         assert db.execute("SELECT * FROM bookings ORDER BY 1").fetchall() == [(1,), (2,), (3,)]

@@ -37,12 +37,20 @@ class Terminal:
     def __init__(self, log: Path, env: dict[str, str]) -> None:
         self.log, self.start = log, 0
         with log.open("w") as out:
-            self.shell = subprocess.Popen(["bash"], cwd=log.parent, env=env, stdin=subprocess.PIPE, stdout=out,
-                                          stderr=out, text=True, start_new_session=True)
+            self.shell = subprocess.Popen(
+                ["bash"],
+                cwd=log.parent,
+                env=env,
+                stdin=subprocess.PIPE,
+                stdout=out,
+                stderr=out,
+                text=True,
+                start_new_session=True,
+            )
         self.run("trap : INT")  # as an interactive shell, it survives Ctrl-C
 
     def printed(self) -> str:
-        return self.log.read_bytes()[self.start:].decode(errors="replace")
+        return self.log.read_bytes()[self.start :].decode(errors="replace")
 
     def type(self, command: str) -> None:
         self.start = self.log.stat().st_size
@@ -83,8 +91,14 @@ def source(request: pytest.FixtureRequest, tmp_path: Path) -> str:
     if request.param == "git":
         require((ROOT / ".git").exists(), "a clone of the repository")
         return f"git+file://localhost{ROOT}"  # the last commit
-    done = subprocess.run(["make", "dist", f"DIST={tmp_path / 'dist'}"], cwd=ROOT, capture_output=True, text=True,
-                          timeout=COMMAND_S, check=False)
+    done = subprocess.run(
+        ["make", "dist", f"DIST={tmp_path / 'dist'}"],
+        cwd=ROOT,
+        capture_output=True,
+        text=True,
+        timeout=COMMAND_S,
+        check=False,
+    )
     assert (done.returncode, done.stdout.count("PASSED")) == (0, 2), done.stdout + done.stderr
     (built,) = (tmp_path / "dist").glob("*.whl")
     return built.as_uri()
@@ -99,7 +113,10 @@ def env(source: str, tmp_path: Path) -> dict[str, str]:
     (tmp_path / "bin" / "python3").symlink_to(Path(sys.executable).resolve())
     ours = ("CALLBOARD_", "QUEUE_", "PYTHON", "PYTEST_")
     return {name: value for name, value in os.environ.items() if not name.startswith(ours)} | {
-        "SOURCE": source, "PIP_CONSTRAINT": str(tmp_path / "pins.txt"), "PATH": f"{tmp_path / 'bin'}:{os.defpath}"}
+        "SOURCE": source,
+        "PIP_CONSTRAINT": str(tmp_path / "pins.txt"),
+        "PATH": f"{tmp_path / 'bin'}:{os.defpath}",
+    }
 
 
 def board(address: str, path: str) -> str:

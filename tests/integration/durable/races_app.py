@@ -24,8 +24,9 @@ async def race(number):
             await job.areceive("never")
     except TimeoutError:
         await job.astep("ask", callboard.driver().asend, job.job_id, "no", "no")
-    done, _ = await asyncio.wait([asyncio.ensure_future(job.areceive(name)) for name in ("yes", "no")],
-                                 return_when=asyncio.FIRST_COMPLETED)
+    done, _ = await asyncio.wait(
+        [asyncio.ensure_future(job.areceive(name)) for name in ("yes", "no")], return_when=asyncio.FIRST_COMPLETED
+    )
     await job.astep("ask again", callboard.driver().asend, job.job_id, "yes", "yes")
     await job.asleep("nap", 0.2)
     return [task.result() for task in (*parts, *done)]

@@ -33,10 +33,16 @@ def plain():
 
 
 def python(*arguments, folder=ROOT, env=os.environ):
-    env = {**env, **agentkit.variables(ROOT / "tests" / "support"), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",
-           "PYTEST_ADDOPTS": "", "PYRIGHT_PYTHON_IGNORE_WARNINGS": "1"}
-    done = subprocess.run([sys.executable, *arguments], cwd=folder, env=env, capture_output=True, text=True,
-                          timeout=850, check=False)
+    env = {
+        **env,
+        **agentkit.variables(ROOT / "tests" / "support"),
+        "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",
+        "PYTEST_ADDOPTS": "",
+        "PYRIGHT_PYTHON_IGNORE_WARNINGS": "1",
+    }
+    done = subprocess.run(
+        [sys.executable, *arguments], cwd=folder, env=env, capture_output=True, text=True, timeout=850, check=False
+    )
     assert done.returncode == 0, done.stdout[-20_000:] + done.stderr[-5_000:]
     return done.stdout
 
@@ -52,13 +58,28 @@ def test_the_cases(cases, tmp_path):
 
 
 def run_cases(which, tmp_path):
-    python("-m", "pytest", which, "-q", "--tb=short", "-c", os.devnull, "--rootdir=.", "--noconftest",
-           f"--basetemp={tmp_path}/cases", "-pno:cacheprovider", "-pagentlab", "-panyio.pytest_plugin",
-           folder=agentkit.CASES)
+    python(
+        "-m",
+        "pytest",
+        which,
+        "-q",
+        "--tb=short",
+        "-c",
+        os.devnull,
+        "--rootdir=.",
+        "--noconftest",
+        f"--basetemp={tmp_path}/cases",
+        "-pno:cacheprovider",
+        "-pagentlab",
+        "-panyio.pytest_plugin",
+        folder=agentkit.CASES,
+    )
 
 
-@pytest.mark.parametrize(("adapter", "module", "package"), [("pydantic_ai", "pydantic_ai", "pydantic-ai-slim"),
-                                                            ("openai_agents", "agents", "openai-agents")])
+@pytest.mark.parametrize(
+    ("adapter", "module", "package"),
+    [("pydantic_ai", "pydantic_ai", "pydantic-ai-slim"), ("openai_agents", "agents", "openai-agents")],
+)
 def test_without_its_library_an_adapter_says_what_to_install(adapter, module, package, monkeypatch):
     monkeypatch.setitem(sys.modules, module, None)
     with pytest.raises(ModuleNotFoundError, match=f"pip install .*{package}"):
@@ -67,8 +88,13 @@ def test_without_its_library_an_adapter_says_what_to_install(adapter, module, pa
 
 @pytest.mark.slow
 def test_mypy_accepts_the_adapters(tmp_path):
-    python("-m", "mypy", "--config-file=tools/mypy-agents.ini", f"--cache-dir={tmp_path}",
-           *(f"--module=callboard.{name}" for name in ADAPTERS))
+    python(
+        "-m",
+        "mypy",
+        "--config-file=tools/mypy-agents.ini",
+        f"--cache-dir={tmp_path}",
+        *(f"--module=callboard.{name}" for name in ADAPTERS),
+    )
 
 
 @pytest.mark.slow
@@ -76,8 +102,9 @@ def test_pyright_accepts_the_adapters(tmp_path):
     settings = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["pyright"]
     for name in ADAPTERS:
         (tmp_path / f"adapter_{name}.py").write_text((ROOT / "bootstrap" / f"{name}.py").read_text())
-    (tmp_path / "pyrightconfig.json").write_text(json.dumps(
-        {**settings, "include": ["."], "ignore": [], "extraPaths": [str(ROOT / "build")]}))
+    (tmp_path / "pyrightconfig.json").write_text(
+        json.dumps({**settings, "include": ["."], "ignore": [], "extraPaths": [str(ROOT / "build")]})
+    )
     report = python("-m", "pyright", "--outputjson", "--pythonpath", sys.executable, folder=tmp_path)
     assert json.loads(report)["summary"]["filesAnalyzed"] == len(ADAPTERS)
 
@@ -96,8 +123,17 @@ def test_the_manual_and_run_sync_on_a_node(tmp_path, executor):
     for name, text in {**page.files, "every.py": APP}.items():
         (tmp_path / name).write_text(text)
     pushes = "import every; print(every.billing.settle.push('go'), every.plain.push())"
-    with place.node("--executor", executor, "--lease-ttl", "30", "--session-ttl", "60", app="every",
-                    program=("-m", "callboard"), **agentkit.variables()) as node:
+    with place.node(
+        "--executor",
+        executor,
+        "--lease-ttl",
+        "30",
+        "--session-ttl",
+        "60",
+        app="every",
+        program=("-m", "callboard"),
+        **agentkit.variables(),
+    ) as node:
         ids = python("-c", page.script + pushes, folder=tmp_path, env=place.env).split()
         with callboard.connect(f"sqlite:///{tmp_path}/callboard.db") as queue:
             for job_id in ids:

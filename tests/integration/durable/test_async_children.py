@@ -20,16 +20,25 @@ SLOTS = 20
 @pytest.fixture
 def queue(tmp_path):
     shutil.copy(Path(app.__file__), tmp_path)
-    with (callboard.connect(f"sqlite:///{tmp_path}/callboard.db") as made,
-          Place(tmp_path).node("--executor", "asyncio", "--queue", f"default:{SLOTS}", app="children_app")):
+    with (
+        callboard.connect(f"sqlite:///{tmp_path}/callboard.db") as made,
+        Place(tmp_path).node("--executor", "asyncio", "--queue", f"default:{SLOTS}", app="children_app"),
+    ):
         yield made
 
 
 def test_parents_of_short_children_do_not_sleep_and_keep_their_own_outcomes(queue):
     queue.store.set_queue("full", limits=QueueLimits(max_depth=1))
-    cases = [([1], {}, [1]), ([None], {}, [None]), (["adds"], {}, ["adds"]), (["fails"], {}, "JobFailed"),
-             ([2], {"parent_close_policy": "cancel"}, [2]), (list(range(30)), {}, list(range(30))),
-             ([0, "fails", 2, 3], {}, "JobFailed"), ([0], {"queue": "full"}, "QueueFull")]
+    cases = [
+        ([1], {}, [1]),
+        ([None], {}, [None]),
+        (["adds"], {}, ["adds"]),
+        (["fails"], {}, "JobFailed"),
+        ([2], {"parent_close_policy": "cancel"}, [2]),
+        (list(range(30)), {}, list(range(30))),
+        ([0, "fails", 2, 3], {}, "JobFailed"),
+        ([0], {"queue": "full"}, "QueueFull"),
+    ]
     queue.push(app.child.bind(0), queue="full")
     ids = queue.push_many([app.parent.bind(values, options) for values, options, _ in cases])
     assert queue.results(ids, timeout=WAIT_S) == [result for _, _, result in cases]

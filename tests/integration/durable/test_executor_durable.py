@@ -12,12 +12,20 @@ import callboard
 @pytest.mark.parametrize("executor", ["process", "thread", "asyncio"])
 def test_durable_jobs_side_by_side_on_a_node(tmp_path, executor):
     shutil.copy(races_app.__file__, tmp_path)
-    with (callboard.connect(f"sqlite:///{tmp_path}/callboard.db") as queue,
-          Place(tmp_path).node("--executor", executor, "--queue", "default:3", app="races_app") as node):
-        jobs = [*map(races_app.race.bind, range(4)), races_app.hangs.bind(),
-                races_app.subscription.bind(dies=executor == "process")]
+    with (
+        callboard.connect(f"sqlite:///{tmp_path}/callboard.db") as queue,
+        Place(tmp_path).node("--executor", executor, "--queue", "default:3", app="races_app") as node,
+    ):
+        jobs = [
+            *map(races_app.race.bind, range(4)),
+            races_app.hangs.bind(),
+            races_app.subscription.bind(dies=executor == "process"),
+        ]
         assert queue.results(list(map(queue.push, jobs)), timeout=60) == [
-            *([2 * number, 2 * number + 2, "no"] for number in range(4)), "Timeout", 4]
+            *([2 * number, 2 * number + 2, "no"] for number in range(4)),
+            "Timeout",
+            4,
+        ]
         assert [event for event in node.events if event["event"] == "job.output"] == []
 
 
@@ -41,8 +49,10 @@ slot_wait.WAIT_MAX_S = 30.0  # however busy the machine is
 def test_a_parent_does_not_sleep_for_short_children(tmp_path, executor):
     (tmp_path / "shorts.py").write_text(SHORT_CHILDREN)
     place = Place(tmp_path)
-    with (callboard.connect(f"sqlite:///{tmp_path}/callboard.db") as queue,
-          place.node("--executor", executor, "--queue", "default:2", app="shorts")):
+    with (
+        callboard.connect(f"sqlite:///{tmp_path}/callboard.db") as queue,
+        place.node("--executor", executor, "--queue", "default:2", app="shorts"),
+    ):
         job_id = place.ok("push", "runs_short_ones", "--app", "shorts").strip()
         assert queue.result(job_id, timeout=60) == [0, 1, 2]
         assert queue.store.job(job_id).history == ()

@@ -69,8 +69,10 @@ def test_executor_stops_durable_jobs(tmp_path, executor):
         eventually(lambda: queue.job(name).state in ("completed", "failed", "cancelled"), 60, f"the end of {name}")
         return queue.job(name).state, (tmp_path / name).read_text().split()
 
-    with (callboard.connect(f"sqlite:///{tmp_path}/callboard.db") as queue,
-          place.node("--executor", executor, "--queue", "default:3", "--timeout", "5", app="stops") as node):
+    with (
+        callboard.connect(f"sqlite:///{tmp_path}/callboard.db") as queue,
+        place.node("--executor", executor, "--queue", "default:3", "--timeout", "5", app="stops") as node,
+    ):
         for name in ("order", "async_order", "plain"):
             place.ok("push", name, "--id", name, "--app", "stops")
             eventually(lambda file=tmp_path / name: file.exists() and file.read_text(), 60, "the first step")
@@ -82,6 +84,9 @@ def test_executor_stops_durable_jobs(tmp_path, executor):
         assert (end_of("stuck"), queue.job("stuck").error_kind) == (("failed", ["pay"]), "StepFailed")
         assert "warning: step 'pay' has a timeout of 60 s" in place.ok("job", "stuck")
         assert [(event["job"], event["code"]) for event in node.events if event["event"] == "job.warning"] == [
-            ("order", "step_skipped"), ("async_order", "step_skipped"),
-            ("stuck", "step_timeout_too_long"), ("stuck", "step_still_running")]
+            ("order", "step_skipped"),
+            ("async_order", "step_skipped"),
+            ("stuck", "step_timeout_too_long"),
+            ("stuck", "step_still_running"),
+        ]
         assert queue.job("stuck").warnings[-1].code == "step_still_running"

@@ -42,8 +42,11 @@ def test_a_step_is_done_once_though_its_job_fails_and_is_killed(place, executor)
 
 @pytest.mark.slow
 def test_on_a_server_too(place):
-    with (shared.redis_database() as url, place.node(app="steps_app", CALLBOARD_STORE=url),
-          callboard.Client(url) as client):
+    with (
+        shared.redis_database() as url,
+        place.node(app="steps_app", CALLBOARD_STORE=url),
+        callboard.Client(url) as client,
+    ):
         job_id = client.push_named("asettle", {"order": 9})
         assert client.queue.result(job_id, 60)["receipt"] == "charge 9"
         assert done(place) == ["charge 9"]
@@ -81,12 +84,22 @@ def test_steps_side_by_side_are_each_done_once_though_one_of_them_fails(place, e
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("executor", "name"), [("process", "outlasts"), ("process", "aoutlasts"),
-                                                ("thread", "outlasts"), ("asyncio", "aoutlasts"),
-                                                ("process", "plain_in_async")])
+@pytest.mark.parametrize(
+    ("executor", "name"),
+    [
+        ("process", "outlasts"),
+        ("process", "aoutlasts"),
+        ("thread", "outlasts"),
+        ("asyncio", "aoutlasts"),
+        ("process", "plain_in_async"),
+    ],
+)
 def test_a_step_waits_until_its_store_is_back(place, executor, name):
-    with (servers.redis() as server, place.node("--executor", executor, app="steps_app", CALLBOARD_STORE=server.url),
-          callboard.Client(server.url) as client):
+    with (
+        servers.redis() as server,
+        place.node("--executor", executor, app="steps_app", CALLBOARD_STORE=server.url),
+        callboard.Client(server.url) as client,
+    ):
         job_id = client.push_named(name, {})
         eventually((place.folder / "done.txt").exists, 30, "the step's function")
         server.stop()
@@ -97,13 +110,23 @@ def test_a_step_waits_until_its_store_is_back(place, executor, name):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("executor", "name"), [("process", "outlasts"), ("process", "aoutlasts"),
-                                                ("thread", "outlasts"), ("asyncio", "aoutlasts"),
-                                                ("process", "OutlastsLate"), ("asyncio", "OutlastsLate")])
+@pytest.mark.parametrize(
+    ("executor", "name"),
+    [
+        ("process", "outlasts"),
+        ("process", "aoutlasts"),
+        ("thread", "outlasts"),
+        ("asyncio", "aoutlasts"),
+        ("process", "OutlastsLate"),
+        ("asyncio", "OutlastsLate"),
+    ],
+)
 def test_a_store_that_is_away_for_longer_than_the_job_may_run_fails_it_for_good(place, executor, name):
-    with (servers.redis() as server,
-          place.node("--executor", executor, app="steps_app", CALLBOARD_STORE=server.url) as node,
-          callboard.Client(server.url) as client):
+    with (
+        servers.redis() as server,
+        place.node("--executor", executor, app="steps_app", CALLBOARD_STORE=server.url) as node,
+        callboard.Client(server.url) as client,
+    ):
         job_id = client.push_named(name, {}, timeout=10)
         eventually((place.folder / "done.txt").exists, 30, "the step's function")
         server.stop()

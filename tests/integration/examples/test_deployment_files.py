@@ -74,19 +74,24 @@ def test_systemd_takes_the_unit(tmp_path: Path):
     text = (FOLDER / "callboard.service").read_text()
     copy = tmp_path / "callboard.service"
     copy.write_text(re.sub(r"(?m)^ExecStart=\S+", f"ExecStart={sys.executable}", text))
-    done = subprocess.run(["systemd-analyze", "verify", "--man=no", str(copy)], capture_output=True, text=True,
-                          timeout=60, check=False)
+    done = subprocess.run(
+        ["systemd-analyze", "verify", "--man=no", str(copy)], capture_output=True, text=True, timeout=60, check=False
+    )
     ours = [line for line in done.stderr.splitlines() if "callboard" in line]
     assert ours == []
     copy.write_text(text.replace("KillMode=mixed", "KillMod=mixed"))
-    again = subprocess.run(["systemd-analyze", "verify", "--man=no", str(copy)], capture_output=True, text=True,
-                           timeout=60, check=False)
+    again = subprocess.run(
+        ["systemd-analyze", "verify", "--man=no", str(copy)], capture_output=True, text=True, timeout=60, check=False
+    )
     assert "KillMod" in again.stderr, "it reads the file"
 
 
 def test_the_container_s_command_is_the_node_itself():
-    lines = dict(line.split(" ", 1) for line in (FOLDER / "Containerfile").read_text().splitlines()
-                 if line.startswith(("ENTRYPOINT", "CMD", "USER", "STOPSIGNAL")))
+    lines = dict(
+        line.split(" ", 1)
+        for line in (FOLDER / "Containerfile").read_text().splitlines()
+        if line.startswith(("ENTRYPOINT", "CMD", "USER", "STOPSIGNAL"))
+    )
     assert json.loads(lines["ENTRYPOINT"]) == ["callboard"]
     name, params = parsed(json.loads(lines["CMD"]))
     assert (name, float(params["stop_grace"])) == ("node", STOP_GRACE_S)

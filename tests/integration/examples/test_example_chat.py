@@ -27,8 +27,11 @@ def held_copy(folder):
     """Copy the example, with a model that stands still within its long answer until the file `go` exists."""
     script = shutil.copytree(EXAMPLES / "chat", folder / "chat") / "scripted.py"
     assert PAUSE in script.read_text()
-    script.write_text(script.read_text().replace(
-        PAUSE, f"        while word == 'back ' and not Path({str(folder / 'go')!r}).exists():\n    {PAUSE}"))
+    script.write_text(
+        script.read_text().replace(
+            PAUSE, f"        while word == 'back ' and not Path({str(folder / 'go')!r}).exists():\n    {PAUSE}"
+        )
+    )
     return folder / "chat" / "run.py"
 
 
@@ -47,8 +50,10 @@ def keep(browser, variable, name):
 
 def test_the_chat_survives_kill_9_in_the_middle_of_an_answer(tmp_path, tmp_path_factory):
     place = Place(tmp_path)
-    with (browsers(tmp_path_factory.mktemp("browser")) as make,
-          running(held_copy(tmp_path), env=place.env | agentkit.variables()) as example):
+    with (
+        browsers(tmp_path_factory.mktemp("browser")) as make,
+        running(held_copy(tmp_path), env=place.env | agentkit.variables()) as example,
+    ):
         url, place.env["CALLBOARD_STORE"] = (example.process.stdout.readline().split()[-1] for _ in range(2))
         assert url.startswith("http://127.0.0.1:"), example.wait()
         chat, operator = make(), make()

@@ -31,7 +31,9 @@ def test_claims_are_paid_refused_or_not_answered_and_each_step_is_done_once(tmp_
     book = (tmp_path / "book.txt").read_text().splitlines()
     assert len(book) == len(set(book)) == 2 * claims
     assert [line for line in book if "person 0" in line] == [
-        "asked the chief about person 0's 20 euros", "paid person 0 20 euros"]
+        "asked the chief about person 0's 20 euros",
+        "paid person 0 20 euros",
+    ]
 
 
 def test_the_night_goes_on_without_one_of_50_parts_and_is_done_again_once_that_is_mended(tmp_path: Path):

@@ -46,8 +46,7 @@ def test_a_folder_of_one_s_own_is_taken_as_it_is(tmp_path: Path):
     assert "there is no picture" in run_example("files", str(tmp_path / "empty"), "--work", str(tmp_path / "w"), code=2)
 
 
-def test_invalid_picture_fails_at_once_and_a_full_disk_is_retried(tmp_path: Path,
-                                                                  monkeypatch: pytest.MonkeyPatch):
+def test_invalid_picture_fails_at_once_and_a_full_disk_is_retried(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     jobs = load_jobs("files")
     good, bad = tmp_path / "good.png", tmp_path / "bad.png"
     Image.new("RGB", (300, 200)).save(good)

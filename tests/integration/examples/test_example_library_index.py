@@ -96,14 +96,19 @@ def test_the_whole_library_is_indexed_although_all_of_it_is_killed_halfway(tmp_p
         assert (record.attempts, record.max_attempts) == (1, 3)
         assert f"  {path}: {error.kind}: {error.message}" in output
 
-    twice = query(tmp_path, "SELECT path FROM modules JOIN (SELECT path, count(*) AS n FROM definitions GROUP BY path) "
-                            "USING (path) WHERE n != functions + classes")
+    twice = query(
+        tmp_path,
+        "SELECT path FROM modules JOIN (SELECT path, count(*) AS n FROM definitions GROUP BY path) "
+        "USING (path) WHERE n != functions + classes",
+    )
     assert twice == []
     seed = random.randrange(1 << 32)
     for path, functions, classes in random.Random(seed).sample(rows, 40):
         nodes = list(ast.walk(parse(path)))
-        defined = [sum(isinstance(node, kind) for node in nodes)
-                   for kind in (ast.FunctionDef | ast.AsyncFunctionDef, ast.ClassDef)]
+        defined = [
+            sum(isinstance(node, kind) for node in nodes)
+            for kind in (ast.FunctionDef | ast.AsyncFunctionDef, ast.ClassDef)
+        ]
         assert [functions, classes] == defined, (path, seed)
 
 
@@ -147,7 +152,10 @@ def test_invalid_python_fails_at_once_with_the_reason(tmp_path: Path):
     assert [run.error.kind for run in queue.report.failed if run.error is not None][0] == "SyntaxError"  # noqa: RUF015 - the whole list shows on failure
     assert query(tmp_path, "SELECT * FROM modules") == [("good.py", 5, 2, 1)]
     assert sorted(query(tmp_path, "SELECT line, kind, name FROM definitions")) == [
-        (3, "function", "f"), (4, "class", "C"), (5, "function", "g")]
+        (3, "function", "f"),
+        (4, "class", "C"),
+        (5, "function", "g"),
+    ]
     assert query(tmp_path, "SELECT line, module FROM imports") == [(1, "os")]
 
 

@@ -21,15 +21,21 @@ def test_mails_arrive_once_the_server_is_there_and_refused_ones_fail_for_good(tm
     output = run_example("mail", "--work", str(tmp_path))
     mails = [email.message_from_bytes(path.read_bytes()) for path in (tmp_path / "mails").glob("*.eml")]
     assert sorted(str(mail["To"]) for mail in mails) == [
-        "ada@example.org", "barbara@example.org", "edsger@greylisted.example", "grace@example.org"]
+        "ada@example.org",
+        "barbara@example.org",
+        "edsger@greylisted.example",
+        "grace@example.org",
+    ]
     assert "https://shop.example/reset/8b1f" in next(
-        mail.get_payload() for mail in mails if mail["To"] == "barbara@example.org")
+        mail.get_payload() for mail in mails if mail["To"] == "barbara@example.org"
+    )
     assert output.count("Connection refused") >= 6
     assert output.count("attempt 1 of") == 6
     assert "451 4.7.1 greylisted" in output
     assert "6 mails: 4 sent, 2 given up." in output
     assert (tmp_path / "bounces.txt").read_text() == (
-        "nobody@refused.example\tPermanentError: 550 5.1.1 no such user\n" * 2)
+        "nobody@refused.example\tPermanentError: 550 5.1.1 no such user\n" * 2
+    )
     queue = callboard.connect(f"sqlite:///{tmp_path}/jobs.db")
     assert {job.error for job in queue.failed.list()} == {"550 5.1.1 no such user"}
     queue.close()
@@ -57,16 +63,23 @@ class Server:
         self.sent.append(message)
 
 
-@pytest.mark.parametrize(("answer", "permanent"), [
-    (ConnectionRefusedError(), False),
-    (smtplib.SMTPServerDisconnected("gone"), False),
-    (smtplib.SMTPRecipientsRefused({"a@b.example": (550, b"no such user")}), True),
-    (smtplib.SMTPRecipientsRefused({"a@b.example": (451, b"come again")}), False),
-    (smtplib.SMTPDataError(554, b"rejected"), True),
-    (smtplib.SMTPSenderRefused(421, b"too busy", "shop@example.org"), False),
-], ids=repr)
-def test_5xx_is_final_and_everything_else_is_tried_again(monkeypatch: pytest.MonkeyPatch, answer: Exception,
-                                                         permanent: bool):  # noqa: FBT001 - a table's column
+@pytest.mark.parametrize(
+    ("answer", "permanent"),
+    [
+        (ConnectionRefusedError(), False),
+        (smtplib.SMTPServerDisconnected("gone"), False),
+        (smtplib.SMTPRecipientsRefused({"a@b.example": (550, b"no such user")}), True),
+        (smtplib.SMTPRecipientsRefused({"a@b.example": (451, b"come again")}), False),
+        (smtplib.SMTPDataError(554, b"rejected"), True),
+        (smtplib.SMTPSenderRefused(421, b"too busy", "shop@example.org"), False),
+    ],
+    ids=repr,
+)
+def test_5xx_is_final_and_everything_else_is_tried_again(
+    monkeypatch: pytest.MonkeyPatch,
+    answer: Exception,
+    permanent: bool,  # noqa: FBT001 - a table's column
+):
     jobs = load_jobs("mail")
     monkeypatch.setattr(smtplib, "SMTP", Server(answer))
     queue = testing.memory_queue()

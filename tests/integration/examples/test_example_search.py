@@ -18,14 +18,20 @@ def test_killed_run_goes_on_after_its_last_batch_and_finds_by_meaning(tmp_path, 
     (folder / "accounts.md").write_text(" ".join(f"Invoice {number} was paid by transfer." for number in range(2500)))
     (folder / "broken.pdf").write_text("no PDF")
     (folder / "pets.TXT").write_text("Kittens need meat three times a day.", encoding="utf-16")
-    command = (EXAMPLES / "search/run.py", f"--folder={folder}", f"--work={tmp_path}", "--slots=1",
-               "--ask=How do I feed my cat?")
+    command = (
+        EXAMPLES / "search/run.py",
+        f"--folder={folder}",
+        f"--work={tmp_path}",
+        "--slots=1",
+        "--ask=How do I feed my cat?",
+    )
     env = os.environ | nativekit.variables("search")
 
     with callboard.connect(f"sqlite:///{tmp_path}/jobs.db") as queue:
         with running(*command, env=env):
-            (job_id,) = eventually(lambda: [job.id for job in queue.jobs() if "embed 16" in queue.steps(job.id)], 400,
-                                   "two batches")
+            (job_id,) = eventually(
+                lambda: [job.id for job in queue.jobs() if "embed 16" in queue.steps(job.id)], 400, "two batches"
+            )
         before = queue.steps(job_id)
         assert queue.job(job_id).state == "running"
         with running(*command, env=env) as second:

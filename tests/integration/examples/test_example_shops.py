@@ -70,8 +70,11 @@ class Shop(NamedTuple):
 def copied(name: str, folder: Path) -> tuple[Path, dict[str, str]]:
     """The example, and an environment without settings of whoever runs the tests."""
     shutil.copytree(EXAMPLES / name, folder / name, ignore=shutil.ignore_patterns("*.db*", "__pycache__"))
-    return folder / name, {key: value for key, value in os.environ.items()
-                           if not key.startswith(("CALLBOARD_", "QUEUE_", "DJANGO_")) or key == "CALLBOARD_TEST_RUN"}
+    return folder / name, {
+        key: value
+        for key, value in os.environ.items()
+        if not key.startswith(("CALLBOARD_", "QUEUE_", "DJANGO_")) or key == "CALLBOARD_TEST_RUN"
+    }
 
 
 @pytest.fixture
@@ -90,15 +93,22 @@ def django(tmp_path: Path) -> Iterator[Shop]:
     folder, env = copied("django_shop", tmp_path)
     with shared.database("postgresql", prepare_nothing) as url:
         env["DATABASE_URL"] = url
-        shop = Shop(folder, env, ("manage.py", "runserver", "--noreload"), free_port(), "item=tea",
-                    ("manage.py", "callboard", "node"))
+        shop = Shop(
+            folder,
+            env,
+            ("manage.py", "runserver", "--noreload"),
+            free_port(),
+            "item=tea",
+            ("manage.py", "callboard", "node"),
+        )
         manage(shop, "migrate")
         yield shop
 
 
 def manage(shop: Shop, *args: str) -> str:
-    done = subprocess.run([sys.executable, "manage.py", *args], cwd=shop.folder, env=shop.env, capture_output=True,
-                          text=True, check=False)
+    done = subprocess.run(
+        [sys.executable, "manage.py", *args], cwd=shop.folder, env=shop.env, capture_output=True, text=True, check=False
+    )
     assert done.returncode == 0, done.stderr
     return done.stderr
 
@@ -122,8 +132,9 @@ def test_each_order_is_sent_whoever_is_killed(name: str, request: pytest.Fixture
         node = ending.enter_context(shop.node())
         buyer = threading.Thread(target=buy)
         buyer.start()
-        eventually(lambda: any(shop.ask(f"orders/{order}")["state"] != "new" for order in orders[:1]), SENT_S,
-                   "the node works")
+        eventually(
+            lambda: any(shop.ask(f"orders/{order}")["state"] != "new" for order in orders[:1]), SENT_S, "the node works"
+        )
         node.kill()
         so_far = len(orders)
         eventually(lambda: len(orders) > so_far + 10, SENT_S, "orders are taken without a node")
@@ -133,8 +144,11 @@ def test_each_order_is_sent_whoever_is_killed(name: str, request: pytest.Fixture
         ending.enter_context(shop.server())
         eventually(shop.serving, START_S, "the server answers again")
         orders.append(shop.order("plain-orders" if name == "fastapi" else "orders"))
-        eventually(lambda: {shop.ask(f"orders/{order}")["state"] for order in orders} == {"sent"}, SENT_S,
-                   "all orders are sent")
+        eventually(
+            lambda: {shop.ask(f"orders/{order}")["state"] for order in orders} == {"sent"},
+            SENT_S,
+            "all orders are sent",
+        )
 
 
 def test_the_django_shop_s_own_tests_pass(django: Shop):

@@ -51,12 +51,26 @@ class Unequal:
 
 
 @job
-def typed(*, decimal: Decimal | None = None, uuid: UUID | None = None, day: date | None = None,  # noqa: PLR0913
-          clock: time | None = None, span: timedelta | None = None, when: datetime | None = None,
-          colour: Colour = Colour.RED, size: Size | None = None, path: Path | None = None, order: Order | None = None,
-          orders: list[Order] | None = None, point: Point | None = None, pair: tuple[int, str] | None = None,
-          names: set[str] | None = None, either: str | Path | None = None, numbered: dict[int, str] | None = None,
-          unequal: Unequal | None = None):
+def typed(  # noqa: PLR0913
+    *,
+    decimal: Decimal | None = None,
+    uuid: UUID | None = None,
+    day: date | None = None,
+    clock: time | None = None,
+    span: timedelta | None = None,
+    when: datetime | None = None,
+    colour: Colour = Colour.RED,
+    size: Size | None = None,
+    path: Path | None = None,
+    order: Order | None = None,
+    orders: list[Order] | None = None,
+    point: Point | None = None,
+    pair: tuple[int, str] | None = None,
+    names: set[str] | None = None,
+    either: str | Path | None = None,
+    numbered: dict[int, str] | None = None,
+    unequal: Unequal | None = None,
+):
     return repr([one for one in locals().values() if one is not None])
 
 
@@ -66,8 +80,15 @@ def star(first: Decimal, *rest: Decimal, **more: Path):
 
 
 @job
-def plain(n: int, ratio: float = 1.0, name: str = "x", *, delete: bool = False, limit: int | None = None,
-          tags: list[str] | None = None):
+def plain(
+    n: int,
+    ratio: float = 1.0,
+    name: str = "x",
+    *,
+    delete: bool = False,
+    limit: int | None = None,
+    tags: list[str] | None = None,
+):
     return repr((n, ratio, name, delete, limit, tags))
 
 
@@ -140,6 +161,7 @@ def supplies(function):
     @functools.wraps(function)
     def wrapper(*args, **kwargs):
         return function(*args, session="a session", **kwargs)
+
     return wrapper
 
 
@@ -147,6 +169,7 @@ def supplies_first(function):
     @functools.wraps(function)
     def wrapper(*args, **kwargs):
         return function("a session", *args, **kwargs)
+
     return wrapper
 
 
@@ -154,6 +177,7 @@ def takes_one(function):
     @functools.wraps(function)
     def wrapper(tenant, *args, **kwargs):
         return [tenant, *function(*args, **kwargs)]
+
     return wrapper
 
 
@@ -161,6 +185,7 @@ def by_place(function):
     @functools.wraps(function)
     def wrapper(*args):
         return function(*args)
+
     return wrapper
 
 
@@ -168,6 +193,7 @@ def by_name(function):
     @functools.wraps(function)
     def wrapper(*args, **kwargs):
         return [kwargs["order"], *function(*args, **kwargs)]
+
     return wrapper
 
 
@@ -175,6 +201,7 @@ def explicit(function):
     @functools.wraps(function)
     def wrapper(item):
         return function(item, "a session")
+
     return wrapper
 
 
@@ -187,9 +214,11 @@ def take_second(session, order):
 
 
 DECORATED = {
-    "supplies": job(name="supplies")(supplies(take)), "supplies_first": job(name="supplies_first")(
-        supplies_first(take_second)), "takes_one": job(name="takes_one")(takes_one(take)),
-    "by_place": job(name="by_place")(by_place(take)), "by_name": job(name="by_name")(by_name(take)),
+    "supplies": job(name="supplies")(supplies(take)),
+    "supplies_first": job(name="supplies_first")(supplies_first(take_second)),
+    "takes_one": job(name="takes_one")(takes_one(take)),
+    "by_place": job(name="by_place")(by_place(take)),
+    "by_name": job(name="by_name")(by_name(take)),
     "explicit": job(name="explicit")(explicit(take)),
 }
 
@@ -197,6 +226,7 @@ DECORATED = {
 def hides(function):
     def inner(*args):
         return function(*args)
+
     return inner
 
 

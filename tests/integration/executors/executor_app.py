@@ -25,6 +25,7 @@ _leak = contextvars.ContextVar("leak", default="clean")
 @job
 def breaks_what_comes_after_it():
     """Stands for a mistake of callboard's own, outside of the job's code."""
+
     def broken(*_):
         raise RuntimeError("a mistake of ours")
 
@@ -46,6 +47,7 @@ def wait_for(path):
 
 async def pause(seconds):
     from asyncio import sleep  # noqa: PLC0415 - most templates that load this module need none of it
+
     await sleep(seconds)
 
 
@@ -132,8 +134,11 @@ def two_arguments(a, b=1, *, c=2):
 @job
 def context(path):
     current = current_job()
-    append_line(path, f"{current.job_id} {current.token.epoch} {current.token.seq} {current.attempt} {current.losses} "
-                      f"{current.timeout_s:g} {current.queue} {current.headers.get('h')} {os.getpid()}")
+    append_line(
+        path,
+        f"{current.job_id} {current.token.epoch} {current.token.seq} {current.attempt} {current.losses} "
+        f"{current.timeout_s:g} {current.queue} {current.headers.get('h')} {os.getpid()}",
+    )
 
 
 @job

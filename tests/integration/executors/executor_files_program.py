@@ -17,8 +17,10 @@ def main() -> None:
     path = Path(sys.argv[4])
     resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
     with running("process", slots=slots) as rig:
-        rig.recorder.wait(lambda recorder: recorder.of("child.refused") or len(recorder.of("child.started")) == slots,
-                          "all worker processes")
+        rig.recorder.wait(
+            lambda recorder: recorder.of("child.refused") or len(recorder.of("child.started")) == slots,
+            "all worker processes",
+        )
         for _ in range(2):  # the second one in a new worker process
             died = rig.run("exits_hard", status=1)
         end = rig.run("soft_limit", path=str(path), of="RLIMIT_NOFILE")

@@ -82,14 +82,36 @@ class Rig:
         self.submitted: list[Token] = []
         self._seq = itertools.count(1)
 
-    def job(self, name, *, timeout_s=None, losses=0, attempt=1, step=Step.HANDLE, error=None, body=None, headers=None,
-            **arguments):
+    def job(
+        self,
+        name,
+        *,
+        timeout_s=None,
+        losses=0,
+        attempt=1,
+        step=Step.HANDLE,
+        error=None,
+        body=None,
+        headers=None,
+        **arguments,
+    ):
         seq = next(self._seq)
         return TakenJob(
-            ref=seq, id=id_of(Token(7, seq)), token=Token(7, seq), name=name, queue="q",
+            ref=seq,
+            id=id_of(Token(7, seq)),
+            token=Token(7, seq),
+            name=name,
+            queue="q",
             body=encode_body(name, arguments, {"h": headers} if headers else {}) if body is None else body,
-            attempt=attempt, losses=losses, step=step, max_attempts=None, timeout_s=timeout_s, backoff=None,
-            error=error, has_failed_hook=False, pushed_ms=0,
+            attempt=attempt,
+            losses=losses,
+            step=step,
+            max_attempts=None,
+            timeout_s=timeout_s,
+            backoff=None,
+            error=error,
+            has_failed_hook=False,
+            pushed_ms=0,
         )
 
     def submit(self, *jobs):
@@ -112,8 +134,9 @@ class Rig:
         return [self.end(token).kind for token in tokens]
 
     def output(self, token=None):
-        return [event.fields["line"] for event in self.recorder.of("job.output")
-                if token is None or event.token == token]
+        return [
+            event.fields["line"] for event in self.recorder.of("job.output") if token is None or event.token == token
+        ]
 
 
 def _options(variables=None, **options):

@@ -28,8 +28,12 @@ class Slow(dict):  # type: ignore[type-arg]  # of anything
 
 
 RETURNS = {
-    "plain": {"a": [1, "two"]}, "object": object(), "keys": {1: 2}, "odd": Odd(a=1),
-    "slow": Slow(a=1), "none": None,
+    "plain": {"a": [1, "two"]},
+    "object": object(),
+    "keys": {1: 2},
+    "odd": Odd(a=1),
+    "slow": Slow(a=1),
+    "none": None,
 }
 
 

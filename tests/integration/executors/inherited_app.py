@@ -54,10 +54,20 @@ web = requests.Session()
 web.get(os.environ["SHOP_WEB"])
 
 at = urlsplit(POSTGRESQL)
-settings.configure(DATABASES={"default": {
-    "ENGINE": "django.db.backends.postgresql", "NAME": at.path[1:], "USER": at.username, "PASSWORD": at.password,
-    "HOST": at.hostname, "PORT": at.port, "CONN_MAX_AGE": 60, "CONN_HEALTH_CHECKS": True,
-}})
+settings.configure(
+    DATABASES={
+        "default": {
+            "ENGINE": "django.db.backends.postgresql",
+            "NAME": at.path[1:],
+            "USER": at.username,
+            "PASSWORD": at.password,
+            "HOST": at.hostname,
+            "PORT": at.port,
+            "CONN_MAX_AGE": 60,
+            "CONN_HEALTH_CHECKS": True,
+        }
+    }
+)
 django.setup()
 
 

@@ -26,10 +26,16 @@ def snapshot():
     mask = os.umask(0)
     os.umask(mask)
     return {
-        "folder": str(Path.cwd()), "umask": mask, "variables": dict(os.environ), "zone": time.tzname[0],
-        "path": sys.path, "timeout": socket.getdefaulttimeout(), "locale": locale.setlocale(locale.LC_ALL),
+        "folder": str(Path.cwd()),
+        "umask": mask,
+        "variables": dict(os.environ),
+        "zone": time.tzname[0],
+        "path": sys.path,
+        "timeout": socket.getdefaulttimeout(),
+        "locale": locale.setlocale(locale.LC_ALL),
         "handlers": [str(signal.getsignal(number)) for number in signals],
-        "timer": signal.getitimer(signal.ITIMER_REAL)[0] > 0, "output": type(sys.stdout.buffer).__name__,
+        "timer": signal.getitimer(signal.ITIMER_REAL)[0] > 0,
+        "output": type(sys.stdout.buffer).__name__,
     }
 
 

@@ -97,8 +97,14 @@ def with_ffmpeg(hangs):
 def browser():
     from playwright.sync_api import sync_playwright
 
-    return sync_playwright().start().chromium.launch(
-        executable_path=shutil.which("chromium"), args=["--host-resolver-rules=MAP * ~NOTFOUND", "--no-proxy-server"])
+    return (
+        sync_playwright()
+        .start()
+        .chromium.launch(
+            executable_path=shutil.which("chromium"),
+            args=["--host-resolver-rules=MAP * ~NOTFOUND", "--no-proxy-server"],
+        )
+    )
 
 
 @functools.cache

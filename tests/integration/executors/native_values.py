@@ -10,10 +10,14 @@ from numpy.typing import NDArray
 
 import callboard
 
-callboard.register_type(np.ndarray, encode=lambda array: [array.dtype.str, array.shape, array.tobytes()],
-                        decode=lambda data: np.frombuffer(data[2], data[0]).reshape(data[1]))
-callboard.register_type(pd.DataFrame, encode=pd.DataFrame.to_parquet,
-                        decode=lambda data: pd.read_parquet(io.BytesIO(data)))
+callboard.register_type(
+    np.ndarray,
+    encode=lambda array: [array.dtype.str, array.shape, array.tobytes()],
+    decode=lambda data: np.frombuffer(data[2], data[0]).reshape(data[1]),
+)
+callboard.register_type(
+    pd.DataFrame, encode=pd.DataFrame.to_parquet, decode=lambda data: pd.read_parquet(io.BytesIO(data))
+)
 
 
 @dataclass

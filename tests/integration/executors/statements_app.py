@@ -23,8 +23,9 @@ def connected(url):
     if url.startswith("postgresql"):
         return psycopg.connect(url)
     at = make_url(url)
-    return pymysql.connect(host=at.host, port=at.port, user=at.username, password=at.password or "",
-                           database=at.database)
+    return pymysql.connect(
+        host=at.host, port=at.port, user=at.username, password=at.password or "", database=at.database
+    )
 
 
 def _waits(url, mark):

@@ -10,9 +10,21 @@ from django.conf import settings
 from sqlalchemy.engine import make_url
 
 _at = make_url(os.environ["DATABASE_OF_JOBS"])
-settings.configure(USE_TZ=True, INSTALLED_APPS=[], DATABASES={"default": {
-    "ENGINE": "django.db.backends.postgresql", "NAME": _at.database, "USER": _at.username, "PASSWORD": _at.password,
-    "HOST": _at.host, "PORT": _at.port, "CONN_MAX_AGE": 60}})
+settings.configure(
+    USE_TZ=True,
+    INSTALLED_APPS=[],
+    DATABASES={
+        "default": {
+            "ENGINE": "django.db.backends.postgresql",
+            "NAME": _at.database,
+            "USER": _at.username,
+            "PASSWORD": _at.password,
+            "HOST": _at.host,
+            "PORT": _at.port,
+            "CONN_MAX_AGE": 60,
+        }
+    },
+)
 django.setup()
 
 from asgiref.sync import sync_to_async  # noqa: E402 - needs the settings

@@ -24,11 +24,23 @@ from callboard.testing import assert_pushed, drain, memory_queue
 BERLIN = ZoneInfo("Europe/Berlin")
 JULY = dt.datetime(2026, 7, 1, tzinfo=BERLIN)  # in UTC it is June
 TYPED = {
-    "decimal": Decimal("1.50"), "uuid": UUID(int=5), "day": dt.date(2026, 7, 1), "clock": dt.time(8, 30),
-    "span": dt.timedelta(days=1, microseconds=5), "when": dt.datetime(2026, 7, 1, 8),  # noqa: DTZ001 - as a wall clock has it
-    "colour": Colour.ODD, "size": Size.SMALL, "path": Path("a/b"), "order": Order(Decimal(1), {3: "c"}, JULY),
-    "orders": [Order(Decimal("nan"))], "point": Point(1, 2.0), "pair": (1, "a"), "names": {"b", "a"},
-    "either": Path("p"), "numbered": {7: "x"}, "unequal": app.Unequal([1.0, float("nan")]),
+    "decimal": Decimal("1.50"),
+    "uuid": UUID(int=5),
+    "day": dt.date(2026, 7, 1),
+    "clock": dt.time(8, 30),
+    "span": dt.timedelta(days=1, microseconds=5),
+    "when": dt.datetime(2026, 7, 1, 8),  # noqa: DTZ001 - as a wall clock has it
+    "colour": Colour.ODD,
+    "size": Size.SMALL,
+    "path": Path("a/b"),
+    "order": Order(Decimal(1), {3: "c"}, JULY),
+    "orders": [Order(Decimal("nan"))],
+    "point": Point(1, 2.0),
+    "pair": (1, "a"),
+    "names": {"b", "a"},
+    "either": Path("p"),
+    "numbered": {7: "x"},
+    "unequal": app.Unequal([1.0, float("nan")]),
 }
 IN_ANY_ORDER = re.compile(r"\{'(a|b)', '(a|b)'\}")
 
@@ -55,7 +67,8 @@ def test_types_by_their_annotations(ran):
     reported, wanted = ran(app.typed.bind(**TYPED)), repr([*TYPED.values()])
     assert IN_ANY_ORDER.sub("SET", reported) == IN_ANY_ORDER.sub("SET", wanted)
     assert ran(app.typed.bind(day="2026-07-01", path="a", order={"price": 1})) == repr(
-        ["2026-07-01", Colour.RED, "a", {"price": 1}]), "what is plain stays as it is"
+        ["2026-07-01", Colour.RED, "a", {"price": 1}]
+    ), "what is plain stays as it is"
     star = app.star.bind(Decimal(1), Decimal(2), a=Path("x"))
     assert ran(star) == repr((Decimal(1), (Decimal(2),), {"a": Path("x")}))
 
@@ -70,7 +83,10 @@ def test_datetimes_keep_their_zone(ran):
     assert ran(app.report.bind(JULY)) == "2026-07-01 00:00 CEST"
     fixed = JULY.astimezone(dt.timezone(dt.timedelta(hours=-3)))
     assert ran(app.async_report.bind([JULY, JULY.astimezone(dt.UTC), fixed])) == [
-        "2026-07-01 00:00 CEST", "2026-06-30 22:00 UTC", "2026-06-30 19:00 UTC-03:00"]
+        "2026-07-01 00:00 CEST",
+        "2026-06-30 22:00 UTC",
+        "2026-06-30 19:00 UTC-03:00",
+    ]
     back = ran(app.same_day.bind(JULY))
     assert (back, back.tzinfo) == (JULY, BERLIN), "so do results"
 
@@ -85,11 +101,19 @@ def test_an_instance_arrives_as_it_was(ran):
     assert ran(app.OwnInit("/a")) == "/base/a"
 
 
-@pytest.mark.parametrize(("name", "args", "kwargs"), [
-    ("supplies", (1,), {}), ("supplies", (), {"order": 1}), ("supplies_first", (1,), {}),
-    ("takes_one", ("acme", 1), {}), ("by_place", (1, "mine"), {}), ("by_name", (), {"order": 1}),
-    ("explicit", (1,), {}), ("explicit", (), {"item": 1}),
-])
+@pytest.mark.parametrize(
+    ("name", "args", "kwargs"),
+    [
+        ("supplies", (1,), {}),
+        ("supplies", (), {"order": 1}),
+        ("supplies_first", (1,), {}),
+        ("takes_one", ("acme", 1), {}),
+        ("by_place", (1, "mine"), {}),
+        ("by_name", (), {"order": 1}),
+        ("explicit", (1,), {}),
+        ("explicit", (), {"item": 1}),
+    ],
+)
 def test_below_a_decorator_as_in_a_direct_call(ran, name, args, kwargs):
     job = app.DECORATED[name]
     assert ran(job.bind(*args, **kwargs)) == job(*args, **kwargs)
@@ -122,12 +146,15 @@ def test_a_missing_argument_below_a_decorator_fails_permanently(ran):
     assert (end.kind, end.permanent, end.error.kind) == (EndKind.RAISED, True, "InvalidArgument")
 
 
-@pytest.mark.parametrize(("job", "says"), [
-    (lambda: app.plain.bind("5"), r"'plain': n must be int, not str \('5'\)"),
-    (lambda: app.plain.bind(1, delete="false"), "delete must be bool"),
-    (lambda: app.plain.bind(1, name=None), "name must be str"),
-    (lambda: app.plain.bind(Decimal(1)), "n must be int, not Decimal"),
-])
+@pytest.mark.parametrize(
+    ("job", "says"),
+    [
+        (lambda: app.plain.bind("5"), r"'plain': n must be int, not str \('5'\)"),
+        (lambda: app.plain.bind(1, delete="false"), "delete must be bool"),
+        (lambda: app.plain.bind(1, name=None), "name must be str"),
+        (lambda: app.plain.bind(Decimal(1)), "n must be int, not Decimal"),
+    ],
+)
 def test_a_wrong_type_is_refused_where_it_is_plain(job, says):
     with pytest.raises(InvalidArgument, match=says):
         memory_queue().push(job())
@@ -141,16 +168,19 @@ def test_substitutes_for_plain_types_are_accepted():
     assert len(drain(queue).completed) == 6
 
 
-@pytest.mark.parametrize(("job", "says"), [
-    (lambda: app.report.bind(Decimal(1)), r"day can't be sent, a Decimal.*annotate it \(day: Decimal\)"),
-    (lambda: app.report.bind(dt.datetime(2026, 7, 1)), r"annotate it \(day: datetime\)"),  # noqa: DTZ001 - that is the case
-    (lambda: app.report.bind(object()), "day can't be sent, a object.*what the job finds it by"),
-    (lambda: app.report.bind("caf\udce9"), r"surrogates.*annotate it \(day: Path\) and give a Path"),
-    (lambda: app.typed.bind(path=object()), "path can't be sent"),
-    (lambda: app.sign_in.bind(app.Account.model_validate({"password": "a"})), r"account can't be sent.*\*\*"),
-    (lambda: app.typed.bind(order=Order("not a decimal")), "order can't be sent, a Order"),
-    (lambda: app.typed.bind(either=PurePosixPath("a")), "either can't be sent"),
-])
+@pytest.mark.parametrize(
+    ("job", "says"),
+    [
+        (lambda: app.report.bind(Decimal(1)), r"day can't be sent, a Decimal.*annotate it \(day: Decimal\)"),
+        (lambda: app.report.bind(dt.datetime(2026, 7, 1)), r"annotate it \(day: datetime\)"),  # noqa: DTZ001 - that is the case
+        (lambda: app.report.bind(object()), "day can't be sent, a object.*what the job finds it by"),
+        (lambda: app.report.bind("caf\udce9"), r"surrogates.*annotate it \(day: Path\) and give a Path"),
+        (lambda: app.typed.bind(path=object()), "path can't be sent"),
+        (lambda: app.sign_in.bind(app.Account.model_validate({"password": "a"})), r"account can't be sent.*\*\*"),
+        (lambda: app.typed.bind(order=Order("not a decimal")), "order can't be sent, a Order"),
+        (lambda: app.typed.bind(either=PurePosixPath("a")), "either can't be sent"),
+    ],
+)
 def test_argument_that_cannot_arrive_unchanged_is_named(job, says):
     with pytest.raises(Unserialisable, match=says):
         memory_queue().push(job())

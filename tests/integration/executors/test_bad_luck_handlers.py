@@ -99,8 +99,14 @@ def raises_unpicklable():
     raise Local(1, 2)
 '''
 FAILURES = {
-    "raises": "ValueError", "raises_for_good": "PermanentError", "hangs": "Timeout", "exits": "SystemExit",
-    "exits_hard": "ChildDied", "kills_itself": "ChildDied", "allocates": "MemoryError", "raises_unpicklable": "Local",
+    "raises": "ValueError",
+    "raises_for_good": "PermanentError",
+    "hangs": "Timeout",
+    "exits": "SystemExit",
+    "exits_hard": "ChildDied",
+    "kills_itself": "ChildDied",
+    "allocates": "MemoryError",
+    "raises_unpicklable": "Local",
 }
 """Jobs that fail, and the kind of error that the failed list names."""
 GOOD = ("forks", "leaves_a_fork", "prints_binary", "returns_unserialisable")
@@ -127,11 +133,17 @@ def records(place: Place) -> list[str]:
 
 def ends_as_it_should(place: Place, node: NodeProcess) -> None:
     """Every job has ended once, for its own reason; the node works on."""
-    place.until("all have ended", lambda s: queue_of(s, "default")["completed"] == len(GOOD)
-                and queue_of(s, "default")["failed"] == len(FAILURES), 40.0)
+    place.until(
+        "all have ended",
+        lambda s: (
+            queue_of(s, "default")["completed"] == len(GOOD) and queue_of(s, "default")["failed"] == len(FAILURES)
+        ),
+        40.0,
+    )
     rows = {row.name: row for row in place.client.queue.failed.list()}
     assert {name: (row.error_kind, row.attempts, row.losses) for name, row in rows.items()} == {
-        name: (kind, 1, 0) for name, kind in FAILURES.items()}
+        name: (kind, 1, 0) for name, kind in FAILURES.items()
+    }
     push_all(place, ("good",), n=1)
     eventually(lambda: "good 1" in records(place), 20.0, "the node works on")
     assert node.process.poll() is None
@@ -177,7 +189,8 @@ def test_a_node_that_is_killed_takes_hanging_handlers_and_their_forks_along(tmp_
     place = made(tmp_path)
     (place.folder / "hang.py").write_text(
         "import os, time, callboard\n@callboard.job(max_attempts=1)\ndef hang():\n    os.fork()\n"
-        "    open('pids.txt', 'a').write(f'{os.getpid()}\\n')\n    time.sleep(600)\n")
+        "    open('pids.txt', 'a').write(f'{os.getpid()}\\n')\n    time.sleep(600)\n"
+    )
     with place.node(app="hang") as node:
         place.client.push_named("hang", {})
         path = place.folder / "pids.txt"

@@ -152,8 +152,7 @@ def test_a_death_cuts_it_and_loses_no_result(rig, log, monkeypatch):
     monkeypatch.setattr(PoolContext, "prefers_polls", lambda _, link: link.work.held > link.work.slots)
     monkeypatch.setattr(watchdog.Watchdog, "poll", lambda *_: None)  # results are left to a poll that never comes
     (dying,), reads = rig.pool.processes.links, WorkerProcesses._on_readable
-    monkeypatch.setattr(WorkerProcesses, "_on_readable",
-                        lambda workers, link: link is dying or reads(workers, link))
+    monkeypatch.setattr(WorkerProcesses, "_on_readable", lambda workers, link: link is dying or reads(workers, link))
     tokens = submit_range(rig, ["waits"] + ["returns", ""] * 5 + ["dies"] + [""] * 5, log)
     Path(f"{log}.go").touch()
     assert rig.kinds(tokens) == DONE * 11 + [EndKind.CHILD_DIED] + DONE * 5
@@ -168,8 +167,9 @@ def test_small_results_need_no_frame_unless_their_job_sent_one(rig, log, monkeyp
     fits = "x" * (CELL_MAX_BYTES - 4)
     assert len(encode_result(fits)) == CELL_MAX_BYTES
     cases = [("returns", 1), ("returns", fits), ("returns", fits + "x"), ("prints", 2), ("returns", {"a": [3]})]
-    tokens = rig.submit(rig.job("acts", log=log, how="waits"), *(rig.job("acts", how=how, value=value)
-                                                                 for how, value in cases))
+    tokens = rig.submit(
+        rig.job("acts", log=log, how="waits"), *(rig.job("acts", how=how, value=value) for how, value in cases)
+    )
     Path(f"{log}.go").touch()
     assert [decode_result(rig.end(token).result) for token in tokens[1:]] == [value for _, value in cases]
     assert all(rig.end(token).duration_s > 0 for token in tokens[1:])
@@ -202,8 +202,9 @@ def test_jobs_that_block_behind_quick_ones_get_all_slots(hosts, log):
     """Threads that stood by while one did the quick ones."""
     with hosts.running("thread", 4) as rig:
         rig.kinds(submit_range(rig, [""] * 500))
-        tokens = rig.submit(*(rig.job("acts") for _ in range(3_000)),
-                            *(rig.job("acts", log=log, how="waits") for _ in range(4)))
+        tokens = rig.submit(
+            *(rig.job("acts") for _ in range(3_000)), *(rig.job("acts", log=log, how="waits") for _ in range(4))
+        )
         eventually(lambda: len(pids(f"{log}.started")) == 4, 20, "all four run")
         Path(f"{log}.go").touch()
         assert set(rig.kinds(tokens)) == {EndKind.COMPLETED}

@@ -61,8 +61,10 @@ async def awaits(): await asyncio.sleep(0.01)
 
 
 def app_with(folder, text):
-    (folder / "app.py").write_text("import asyncio, mmap, os, subprocess, sys, time, callboard\n"
-                                   f"from concurrent.futures import ThreadPoolExecutor\n{text}")
+    (folder / "app.py").write_text(
+        "import asyncio, mmap, os, subprocess, sys, time, callboard\n"
+        f"from concurrent.futures import ThreadPoolExecutor\n{text}"
+    )
     return (str(folder / "app.py"),)
 
 
@@ -77,7 +79,9 @@ def complete_in_one_process(rig, *names):
 @pytest.mark.parametrize("kind", [pytest.param("process", marks=pytest.mark.smoke), "thread", "asyncio"])
 def test_variables_of_a_late_import_stay_and_those_of_the_job_do_not(tmp_path, kind):
     (tmp_path / "billing.py").write_text("import os\nos.environ['MODE'] = 'live'\nos.environ['TENANT'] += ''\n")
-    app = app_with(tmp_path, """
+    app = app_with(
+        tmp_path,
+        """
 @callboard.job
 def charge():
     assert "TENANT" not in os.environ
@@ -85,38 +89,45 @@ def charge():
     import billing
     assert os.environ["MODE"] == "live"
     os.environ["MODE"] = "the job's own"
-""")
+""",
+    )
     with running(kind, 1, app=app) as rig:
         complete_in_one_process(rig, "charge", "charge", "charge")
 
 
 def test_neither_a_hooks_memory_nor_reserved_addresses_count(tmp_path):
-    with running("process", 1, app=app_with(tmp_path, MEMORY), child_memory_max_mb=100,
-                 variables={"MODEL_MB": "150"}) as rig:
+    with running(
+        "process", 1, app=app_with(tmp_path, MEMORY), child_memory_max_mb=100, variables={"MODEL_MB": "150"}
+    ) as rig:
         complete_in_one_process(rig, "reserves")
         assert not rig.recorder.of("child.memory_limit")
 
 
 @pytest.mark.smoke
 def test_a_job_s_limit_begins_above_the_loaded_app(tmp_path):
-    with running("process", 1, app=app_with(tmp_path, MEMORY), child_memory_max_mb=100,
-                 variables={"MODEL_MB": "110"}) as rig:
+    with running(
+        "process", 1, app=app_with(tmp_path, MEMORY), child_memory_max_mb=100, variables={"MODEL_MB": "110"}
+    ) as rig:
         complete_in_one_process(rig, "outlasts_a_poll")
         assert not rig.recorder.of("child.memory_limit")
 
 
 def test_a_job_that_fills_what_it_has_reserved_is_killed(tmp_path):
-    with running("process", 1, app=app_with(tmp_path, MEMORY), child_memory_max_mb=100,
-                 child_memory_reserve_mb=3_000) as rig:
+    with running(
+        "process", 1, app=app_with(tmp_path, MEMORY), child_memory_max_mb=100, child_memory_reserve_mb=3_000
+    ) as rig:
         assert "it took more memory than 100 MiB" in rig.run("fills").error.message
 
 
 @pytest.mark.linux
-@pytest.mark.parametrize(("kind", "reserve_mb", "size_mb"), [
-    ("process", None, 400), ("thread", None, 400), ("asyncio", None, 400), ("process", 1, 120)])
+@pytest.mark.parametrize(
+    ("kind", "reserve_mb", "size_mb"),
+    [("process", None, 400), ("thread", None, 400), ("asyncio", None, 400), ("process", 1, 120)],
+)
 def test_a_job_catches_the_memory_error_of_one_large_allocation(tmp_path, kind, reserve_mb, size_mb):
-    with running(kind, 1, app=app_with(tmp_path, MEMORY), child_memory_max_mb=100,
-                 child_memory_reserve_mb=reserve_mb) as rig:
+    with running(
+        kind, 1, app=app_with(tmp_path, MEMORY), child_memory_max_mb=100, child_memory_reserve_mb=reserve_mb
+    ) as rig:
         for _ in range(2):
             end = rig.run("falls_back", size_mb=size_mb)
             assert end.kind == EndKind.COMPLETED, end.error
@@ -125,8 +136,9 @@ def test_a_job_catches_the_memory_error_of_one_large_allocation(tmp_path, kind, 
 
 @pytest.mark.linux
 def test_a_thread_pool_may_grow_by_more_stacks_than_it_may_allocate(tmp_path):
-    with running("thread", 1, app=app_with(tmp_path, MEMORY), child_memory_max_mb=100,
-                 disabled_patches=("threads",)) as rig:
+    with running(
+        "thread", 1, app=app_with(tmp_path, MEMORY), child_memory_max_mb=100, disabled_patches=("threads",)
+    ) as rig:
         complete_in_one_process(rig, "caches")
         rig.pool.resize(200)
         threads = Path(f"/proc/{rig.recorder.of('child.started')[0].pid}/task")
@@ -155,7 +167,9 @@ def test_a_cache_that_costs_each_process_its_life_is_warned_of(tmp_path):
 
 
 def test_a_hooks_current_loop_outlasts_asyncio_run(tmp_path):
-    app = app_with(tmp_path, """
+    app = app_with(
+        tmp_path,
+        """
 @callboard.on_child_start
 def start():
     global LOOP
@@ -164,7 +178,8 @@ def start():
 def runs():
     assert asyncio.get_event_loop() is LOOP
     asyncio.run(asyncio.sleep(0))
-""")
+""",
+    )
     with running("process", 1, app=app) as rig:
         complete_in_one_process(rig, "runs", "runs")
 

@@ -41,8 +41,9 @@ def lost(rig, name, **arguments):
 
 
 def reserved(rig, *tokens, times=1):
-    rig.recorder.wait(lambda recorder: all(recorder.reserved.count(token) >= times for token in tokens),
-                      f"{tokens} are poised")
+    rig.recorder.wait(
+        lambda recorder: all(recorder.reserved.count(token) >= times for token in tokens), f"{tokens} are poised"
+    )
 
 
 def start_blocked(rig, folder, *, how=careful, name="gate"):
@@ -101,7 +102,7 @@ def test_one_that_has_lost_a_node_takes_its_turn_among_the_suspects(rig):
     tokens = [how(rig, "nothing") for how in (careful, lost, careful)]
     for number, token in enumerate(tokens):
         reserved(rig, token)
-        assert rig.recorder.reserved == tokens[:number + 1]
+        assert rig.recorder.reserved == tokens[: number + 1]
         rig.pool.admit([token])
     assert rig.kinds(tokens) == [EndKind.COMPLETED] * 3
 
@@ -137,8 +138,9 @@ def test_careful_job_is_not_reserved_behind_another(rig, tmp_path):
 
 def test_one_that_is_queued_behind_others_is_caught(rig, tmp_path, monkeypatch):
     real = pool_jobs.place
-    monkeypatch.setattr(pool_jobs, "place",
-                        lambda line, loads: real([(time_s, Need.ROOM, jobs) for time_s, _, jobs in line], loads))
+    monkeypatch.setattr(
+        pool_jobs, "place", lambda line, loads: real([(time_s, Need.ROOM, jobs) for time_s, _, jobs in line], loads)
+    )
     rig.pool.jobs.expectations.add("gate", 1, 0.0001)  # known to be short: others may wait behind it
     with pytest.raises(AssertionError):
         check_not_reserved_behind_another(rig, tmp_path)

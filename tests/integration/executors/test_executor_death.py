@@ -34,19 +34,23 @@ def rig(hosts, kind):
         yield made
 
 
-@pytest.mark.parametrize(("name", "arguments", "how"), [
-    ("exits_hard", {"status": 5}, "exit status 5"),
-    ("exits_hard", {"status": 0}, "exit status 0"),
-    ("kills_itself", {}, "SIGKILL"),
-    ("kills_itself", {"number": int(signal.SIGSEGV)}, "SIGSEGV"),
-    ("kills_itself", {"number": int(signal.SIGTERM)}, "SIGTERM"),
-])
+@pytest.mark.parametrize(
+    ("name", "arguments", "how"),
+    [
+        ("exits_hard", {"status": 5}, "exit status 5"),
+        ("exits_hard", {"status": 0}, "exit status 0"),
+        ("kills_itself", {}, "SIGKILL"),
+        ("kills_itself", {"number": int(signal.SIGSEGV)}, "SIGSEGV"),
+        ("kills_itself", {"number": int(signal.SIGTERM)}, "SIGTERM"),
+    ],
+)
 def test_a_job_whose_process_dies_under_it_is_charged_and_the_next_one_runs(rig, name, arguments, how):
     end = rig.run(name, **arguments)
     assert (end.kind, end.error.kind) == (EndKind.CHILD_DIED, "ChildDied")
     assert how in end.error.message
-    rig.recorder.wait(lambda recorder: any(how in event.fields["status"] for event in recorder.of("child.died")),
-                      "the death")
+    rig.recorder.wait(
+        lambda recorder: any(how in event.fields["status"] for event in recorder.of("child.died")), "the death"
+    )
     assert rig.run("nothing").kind == EndKind.COMPLETED
 
 
@@ -117,8 +121,10 @@ def test_completed_jobs_stay_completed_and_waiting_ones_run_when_their_process_i
 def test_poison_among_a_thousand_harms_none_of_them(tmp_path):
     path = tmp_path / "ran"
     with running("process", slots=4) as rig:
-        jobs = [rig.job("kills_itself") if n % 50 == 7 else rig.job("record", path=str(path), text=str(n))
-                for n in range(1_000)]
+        jobs = [
+            rig.job("kills_itself") if n % 50 == 7 else rig.job("record", path=str(path), text=str(n))
+            for n in range(1_000)
+        ]
         kinds = rig.kinds(rig.submit(*jobs))
     for number, kind in enumerate(kinds):
         assert kind == (EndKind.CHILD_DIED if number % 50 == 7 else EndKind.COMPLETED)
@@ -169,8 +175,9 @@ def test_a_process_that_a_job_forks_never_runs_our_loop(rig, tmp_path, how):
         rig.end(submitted)
     assert lines(path).count("after") == 10
     if how == "print":  # through the descriptor, as our socket is not the fork's
-        rig.recorder.wait(lambda recorder: any(event.fields["line"] == "from the fork"
-                                               for event in recorder.of("job.output")), "it")
+        rig.recorder.wait(
+            lambda recorder: any(event.fields["line"] == "from the fork" for event in recorder.of("job.output")), "it"
+        )
 
 
 def test_a_job_that_closes_all_descriptors_ends_with_its_process(rig, tmp_path):

@@ -69,8 +69,10 @@ async def unstorable():
 def place(tmp_path_factory):
     made = Place(tmp_path_factory.mktemp("diagnosis"))
     (made.folder / "shop.py").write_text(APP)
-    with (callboard.connect(f"sqlite:///{made.folder}/callboard.db") as made.queue,
-          made.node("--queue", "default:1", "--session-ttl", "30")):
+    with (
+        callboard.connect(f"sqlite:///{made.folder}/callboard.db") as made.queue,
+        made.node("--queue", "default:1", "--session-ttl", "30"),
+    ):
         yield made
 
 
@@ -89,8 +91,15 @@ def lines_of(place, job_id):
 
 
 def measured(place, job_id, cpu_min_ms=0, peak_min_mib=0):
-    return eventually(lambda: [one for one in stored(place, job_id).usage if one.cpu_ms is not None
-                               and one.cpu_ms >= cpu_min_ms and one.peak_bytes >> 20 >= peak_min_mib], 90, "usage")[0]
+    return eventually(
+        lambda: [
+            one
+            for one in stored(place, job_id).usage
+            if one.cpu_ms is not None and one.cpu_ms >= cpu_min_ms and one.peak_bytes >> 20 >= peak_min_mib
+        ],
+        90,
+        "usage",
+    )[0]
 
 
 def test_each_job_has_the_output_of_its_own_program(place):
@@ -107,8 +116,10 @@ def test_failure_shows_captured_stderr_and_the_pid(place):
     assert f"pid {usage.pid}\n" in shown
 
 
-@pytest.mark.parametrize(("how", "end"), [("segfault", "SIGSEGV, in step 'embed'"), ("between", "SIGSEGV"),
-                                          ("killed", "SIGKILL, in step 'embed'")])
+@pytest.mark.parametrize(
+    ("how", "end"),
+    [("segfault", "SIGSEGV, in step 'embed'"), ("between", "SIGSEGV"), ("killed", "SIGKILL, in step 'embed'")],
+)
 def test_crash_names_its_step_and_shows_its_stack(place, how, end):
     job = ended(place, "crash", f"how={how}")
     assert job.error == f"the job's process was killed by {end}"

@@ -44,16 +44,19 @@ def test_context_variables_do_not_leak_from_job_to_job(rig, tmp_path):
     assert lines(path) == ["clean"] * 6
 
 
-@pytest.mark.parametrize(("what", "kind", "message"), [
-    ("value", "ValueError", "a bad value"),
-    ("surrogate", "ValueError", "half \\udc80 a character"),
-    ("rude", "Rude", "<its __str__ raised ValueError>"),
-    ("exit", "SystemExit", "3"),
-    ("interrupt", "KeyboardInterrupt", ""),
-    ("generator", "GeneratorExit", ""),
-    ("base", "BaseException", "the root"),
-    ("memory", "MemoryError", "claimed"),
-])
+@pytest.mark.parametrize(
+    ("what", "kind", "message"),
+    [
+        ("value", "ValueError", "a bad value"),
+        ("surrogate", "ValueError", "half \\udc80 a character"),
+        ("rude", "Rude", "<its __str__ raised ValueError>"),
+        ("exit", "SystemExit", "3"),
+        ("interrupt", "KeyboardInterrupt", ""),
+        ("generator", "GeneratorExit", ""),
+        ("base", "BaseException", "the root"),
+        ("memory", "MemoryError", "claimed"),
+    ],
+)
 def test_any_job_error_is_reported_as_strings(rig, raises, what, kind, message):
     end = rig.run(raises, what=what)
     assert end.kind == EndKind.RAISED
@@ -107,8 +110,9 @@ def test_a_job_may_ask_to_be_tried_later_or_to_be_snoozed(rig, raises):
 def test_non_numeric_retry_delay_is_reported(rig):
     token = rig.start("raises", what="later-bad")
     assert rig.end(token).retry_after_s is None
-    rig.recorder.wait(lambda recorder: any(event.token == token for event in recorder.of("job.retry_after_failed")),
-                      "a bad wish")
+    rig.recorder.wait(
+        lambda recorder: any(event.token == token for event in recorder.of("job.retry_after_failed")), "a bad wish"
+    )
     end = rig.run("raises", what="snooze-bad")
     assert (end.error.kind, end.snooze_s) == ("InvalidArgument", None)
 
@@ -128,8 +132,9 @@ def test_failing_retry_after_is_reported_and_keeps_the_backoff(rig, text):
     token = rig.start("Exponential", text=text)
     end = rig.end(token)
     assert (end.error.message, end.retry_after_s) == (text, None)
-    rig.recorder.wait(lambda recorder: any(event.token == token for event in recorder.of("job.retry_after_failed")),
-                      "its failure")
+    rig.recorder.wait(
+        lambda recorder: any(event.token == token for event in recorder.of("job.retry_after_failed")), "its failure"
+    )
 
 
 def test_failed_hooks_get_the_error_in_strings(rig, tmp_path):
@@ -155,16 +160,23 @@ def test_a_job_that_the_app_lacks(rig):
 
 
 @pytest.mark.parametrize(
-    "body", [b"", b"\xc1", b"\x80", b"os\nsystem", b"\xc7\x00\x01", b"\x81\xa1a\x01", b"x" * 2_000_000],
+    "body",
+    [b"", b"\xc1", b"\x80", b"os\nsystem", b"\xc7\x00\x01", b"\x81\xa1a\x01", b"x" * 2_000_000],
 )
 def test_a_body_that_is_none_of_ours_fails_permanently(rig, body):
     end = rig.run("nothing", body=body)
     assert (end.kind, end.error.kind, end.permanent) == (EndKind.RAISED, "CodecError", True)
 
 
-@pytest.mark.parametrize(("name", "arguments"), [
-    ("two_arguments", {}), ("two_arguments", {"a": 1, "old": 2}), ("Strict", {"m": 1}), ("nothing_async", {"x": 1}),
-])
+@pytest.mark.parametrize(
+    ("name", "arguments"),
+    [
+        ("two_arguments", {}),
+        ("two_arguments", {"a": 1, "old": 2}),
+        ("Strict", {"m": 1}),
+        ("nothing_async", {"x": 1}),
+    ],
+)
 def test_arguments_that_no_longer_fit_fail_permanently(rig, name, arguments):
     end = rig.run(name, **arguments)
     assert (end.kind, end.error.kind, end.permanent) == (EndKind.RAISED, "InvalidArgument", True)

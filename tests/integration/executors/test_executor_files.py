@@ -102,6 +102,7 @@ def test_where_no_more_processes_can_be_made_those_that_die_are_replaced_at_once
 @pytest.mark.parametrize("slots", [3, 9])
 def test_where_no_more_processes_can_be_made_old_ones_make_room_for_new_ones(crowded, slots):
     with crowded(pause_s=0.01, slots=slots, recycle_jobs=2) as rig:
+
         def one_more():  # an old worker process goes on taking jobs until it may go
             rig.run("nothing")
             return len(rig.recorder.of("child.recycled")) > 2

@@ -134,8 +134,9 @@ def test_a_node_that_is_killed_while_its_fork_server_is_unloaded_leaves_no_proce
     started = tmp_path / "pids"
     command = kind, str(started), str(tmp_path / "never"), how, "rests"
     with (tmp_path / "told").open("w") as recorder:
-        node = commandhost.start("executor_host_program", command, tmp_path, dict(os.environ), out=recorder,
-                                 err=recorder)
+        node = commandhost.start(
+            "executor_host_program", command, tmp_path, dict(os.environ), out=recorder, err=recorder
+        )
     try:
         (grandchild,) = eventually(lambda: pids(started), 30, "the grandchild runs")
         (guard,) = eventually(lambda: pids(f"{started}.host"), 30, "the host has named its fork server")
@@ -153,9 +154,13 @@ def test_a_node_that_is_killed_while_its_fork_server_is_unloaded_leaves_no_proce
 def test_a_fork_server_that_is_needed_is_not_unloaded(kind, why, tmp_path):
     """Its hook is to run once; what the import started is its own; and worker processes share its memory."""
     file = tmp_path / "app.py"
-    file.write_text("import callboard, executor_app, subprocess\n" + {
-        "a hook of the node": "@callboard.on_node_start\ndef begin(): pass\n",
-        "a process of the import": "subprocess.Popen(['sleep', '1000'])\n"}.get(why, ""))
+    file.write_text(
+        "import callboard, executor_app, subprocess\n"
+        + {
+            "a hook of the node": "@callboard.on_node_start\ndef begin(): pass\n",
+            "a process of the import": "subprocess.Popen(['sleep', '1000'])\n",
+        }.get(why, "")
+    )
     with running("process" if why == "processes" else kind, slots=1, app=(str(file),)) as rig:
         if why == "two pools":
             rig.host.executor("other", 1)

@@ -14,15 +14,18 @@ hosts = lasting_hosts(app=(str(Path(__file__).with_name("executor_assignments_ap
 
 
 @pytest.mark.parametrize("kind", ["process", "thread", "asyncio"])
-@pytest.mark.parametrize(("assigned", "started"), [("giver other taker", "giver taker other"),
-                                                   ("other giver taker", "giver other taker")])
+@pytest.mark.parametrize(
+    ("assigned", "started"), [("giver other taker", "giver taker other"), ("other giver taker", "giver other taker")]
+)
 def test_the_slot_goes_to_the_taker_unless_a_job_was_assigned_before_the_giver(
-        hosts, kind, assigned, started, tmp_path, monkeypatch):
+    hosts, kind, assigned, started, tmp_path, monkeypatch
+):
     monkeypatch.setattr(Expectations, "of", lambda *_: 10.0)  # so that no job is queued in the worker process
     log, names = str(tmp_path / "log"), assigned.split()
     with hosts.running(kind, 1) as rig:
-        jobs = {name: rig.job("acts", log=log, how="waits" * (name == "giver"), value=names.index(name))
-                for name in names}
+        jobs = {
+            name: rig.job("acts", log=log, how="waits" * (name == "giver"), value=names.index(name)) for name in names
+        }
         rig.submit(jobs["giver"])
         eventually(lambda: pids(f"{log}.started"), 20, "the giver runs")
         rig.submit(jobs["other"])

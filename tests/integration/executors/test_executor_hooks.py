@@ -98,21 +98,26 @@ def app_of(tmp_path, text):
 
 def test_a_node_whose_hook_fails_does_not_start_and_says_why(tmp_path):
     app = app_of(tmp_path, "@callboard.on_node_start\ndef load(): raise OSError('no model')\n")
-    with pytest.raises(AppImportFailed, match=r"the on_node_start hook .*load raised OSError: no model"), \
-            running("process", 1, app=app):
+    with (
+        pytest.raises(AppImportFailed, match=r"the on_node_start hook .*load raised OSError: no model"),
+        running("process", 1, app=app),
+    ):
         pass
 
 
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_process_whose_hook_fails_is_tried_again(tmp_path, kind):
     there = tmp_path / "there"
-    app = app_of(tmp_path, f"""
+    app = app_of(
+        tmp_path,
+        f"""
 import os
 @callboard.on_child_start
 def connect():
     if not os.path.exists({str(there)!r}):
         raise ConnectionError("no server")
-""")
+""",
+    )
     with running(kind, 1, app=app) as rig:
         token = rig.start("nothing")
         rig.recorder.wait(lambda recorder: recorder.of("child.hook_failed"), "why there is no worker process")
@@ -124,7 +129,9 @@ def connect():
 
 def test_one_end_that_fails_holds_up_no_other(tmp_path):
     path = tmp_path / "ended"
-    app = app_of(tmp_path, f"""
+    app = app_of(
+        tmp_path,
+        f"""
 import atexit, logging, logging.handlers
 file = logging.handlers.MemoryHandler(100, target=logging.FileHandler({str(path)!r}))
 logging.getLogger("shop").addHandler(file)
@@ -136,7 +143,8 @@ def fails(): raise OSError("gone")
 def leaves():
     atexit.register(lambda: logging.getLogger("shop").warning("registered by a job"))
     logging.getLogger("shop").warning("ran")
-""")
+""",
+    )
     with running("process", 1, app=app) as rig:
         assert rig.run("leaves").kind == EndKind.COMPLETED
         rig.pool.resize(0)
@@ -173,8 +181,9 @@ def test_the_manuals_hook_reports_an_error_to_sentry_before_the_process_ends(tmp
 
     with ThreadingHTTPServer(("127.0.0.1", 0), Sentry) as server:
         threading.Thread(target=server.serve_forever).start()
-        with running("process", 1, app=(str(app),),
-                     variables={"SENTRY_DSN": f"http://key@127.0.0.1:{server.server_port}/1"}) as rig:
+        with running(
+            "process", 1, app=(str(app),), variables={"SENTRY_DSN": f"http://key@127.0.0.1:{server.server_port}/1"}
+        ) as rig:
             assert rig.run("divide", a=1, b=0).error.kind == "ZeroDivisionError"
             rig.pool.resize(0)
             rig.recorder.wait(lambda recorder: recorder.of("child.ended"), "its end")
@@ -188,7 +197,9 @@ def test_the_manuals_hook_reports_an_error_to_sentry_before_the_process_ends(tmp
 @pytest.mark.templates
 def test_processes_that_are_spawned_for_the_apps_threads_have_their_hooks_too(tmp_path, kind):
     path = tmp_path / "calls"
-    app = app_of(tmp_path, f"""
+    app = app_of(
+        tmp_path,
+        f"""
 import threading
 threading.Thread(target=threading.Event().wait, daemon=True).start()
 def record(text):
@@ -202,7 +213,8 @@ def around(job):
     record("in")
     yield
     record("out")
-""")
+""",
+    )
     with running(kind, 1, app=app) as rig:
         assert rig.run("nothing").kind == EndKind.COMPLETED
         assert rig.recorder.of("template.threads")

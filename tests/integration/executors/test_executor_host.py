@@ -78,8 +78,12 @@ def test_the_app_may_be_modules_and_scripts(tmp_path, monkeypatch):
     package.mkdir()
     script(package, "", "__init__.py")
     script(package, "import callboard\n@callboard.job\ndef sell(): pass\n", "jobs.py")
-    script(tmp_path, "import helper\nimport callboard\n@callboard.job\ndef buy(): return helper.X\n"
-                     "if __name__ == '__main__':\n    raise SystemExit('the guarded part ran')\n", "main.py")
+    script(
+        tmp_path,
+        "import helper\nimport callboard\n@callboard.job\ndef buy(): return helper.X\n"
+        "if __name__ == '__main__':\n    raise SystemExit('the guarded part ran')\n",
+        "main.py",
+    )
     script(tmp_path, "X = 1\n", "helper.py")
     monkeypatch.chdir(tmp_path)
     with running("process", app=("shop.jobs", "main.py")) as rig:
@@ -88,14 +92,17 @@ def test_the_app_may_be_modules_and_scripts(tmp_path, monkeypatch):
 
 @pytest.mark.parametrize("how", ["async ", ""])
 def test_an_async_job_finds_asyncio_imported_and_other_apps_do_not_pay_for_it(tmp_path, how):
-    app = script(tmp_path, f"""
+    app = script(
+        tmp_path,
+        f"""
 import sys, callboard
 BEFORE = 'asyncio' in sys.modules
 @callboard.job
 {how}def waits(): pass
 @callboard.job
 def checks(): assert (BEFORE, 'asyncio' in sys.modules) == (False, {bool(how)})
-""")
+""",
+    )
     with running("process", app=(app,)) as rig:
         end = rig.run("checks")
         assert end.kind == EndKind.COMPLETED, end.error
@@ -112,13 +119,16 @@ def test_an_app_that_raises_shows_the_last_lines_of_why(tmp_path):
     assert "line 2, in broken" in why
 
 
-@pytest.mark.parametrize(("text", "why"), [
-    ("import sys\nsys.exit('no licence')", "SystemExit: no licence"),
-    ("def f(:", "SyntaxError"),
-    ("print('last words', flush=True)\nimport os\nos._exit(3)", "last words"),
-    ("import os, signal\nos.kill(os.getpid(), signal.SIGKILL)", "its process ended with status -9"),
-    ("import callboard as c\n@c.job\ndef f(): pass\n@c.job(name='f')\ndef g(): pass", "two jobs are named 'f'"),
-])
+@pytest.mark.parametrize(
+    ("text", "why"),
+    [
+        ("import sys\nsys.exit('no licence')", "SystemExit: no licence"),
+        ("def f(:", "SyntaxError"),
+        ("print('last words', flush=True)\nimport os\nos._exit(3)", "last words"),
+        ("import os, signal\nos.kill(os.getpid(), signal.SIGKILL)", "its process ended with status -9"),
+        ("import callboard as c\n@c.job\ndef f(): pass\n@c.job(name='f')\ndef g(): pass", "two jobs are named 'f'"),
+    ],
+)
 def test_an_app_whose_import_ends_the_process(tmp_path, text, why):
     assert why in import_error(script(tmp_path, text))
 
@@ -130,11 +140,14 @@ def test_an_import_that_never_ends(tmp_path):
 
 def test_an_import_that_stops_for_no_signal_is_killed_with_what_it_started(tmp_path):
     path = tmp_path / "pids"
-    file = script(tmp_path, "import executor_app, os, signal, subprocess, time\n"
-                            "signal.signal(signal.SIGTERM, lambda *_: None)\n"
-                            "process = subprocess.Popen(['sleep', '1000'])\n"
-                            f"executor_app.append_line({str(path)!r}, f'{{os.getpid()}}\\n{{process.pid}}')\n"
-                            "while True:\n    time.sleep(1)\n")
+    file = script(
+        tmp_path,
+        "import executor_app, os, signal, subprocess, time\n"
+        "signal.signal(signal.SIGTERM, lambda *_: None)\n"
+        "process = subprocess.Popen(['sleep', '1000'])\n"
+        f"executor_app.append_line({str(path)!r}, f'{{os.getpid()}}\\n{{process.pid}}')\n"
+        "while True:\n    time.sleep(1)\n",
+    )
     host = host_of(file)
     failed = []
 
@@ -164,10 +177,13 @@ def test_an_unknown_kind_is_refused():
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.templates
 def test_an_import_that_leaves_threads_gets_processes_that_are_spawned(tmp_path, kind):
-    file = script(tmp_path, "import threading, callboard, executor_app\n"
-                            "threading.Thread(target=threading.Event().wait, daemon=True).start()\n"
-                            "@callboard.job\ndef count(path):\n"
-                            "    executor_app.append_line(path, threading.active_count())\n")
+    file = script(
+        tmp_path,
+        "import threading, callboard, executor_app\n"
+        "threading.Thread(target=threading.Event().wait, daemon=True).start()\n"
+        "@callboard.job\ndef count(path):\n"
+        "    executor_app.append_line(path, threading.active_count())\n",
+    )
     with running(kind, slots=1, app=(file,)) as rig:
         assert rig.run("count", path=str(tmp_path / "threads")).kind == EndKind.COMPLETED
         assert rig.recorder.of("template.threads")[0].fields["threads"] == 2
@@ -182,10 +198,13 @@ def test_an_import_that_leaves_threads_gets_processes_that_are_spawned(tmp_path,
 @pytest.mark.templates
 def test_processes_started_at_import_die_with_the_spawned_process(tmp_path):
     started = tmp_path / "pids"
-    file = script(tmp_path, "import subprocess, threading, executor_app\n"
-                            "threading.Thread(target=threading.Event().wait, daemon=True).start()\n"
-                            "daemon = subprocess.Popen(['sleep', '1000'], start_new_session=True)\n"
-                            f"executor_app.append_line({str(started)!r}, daemon.pid)\n")
+    file = script(
+        tmp_path,
+        "import subprocess, threading, executor_app\n"
+        "threading.Thread(target=threading.Event().wait, daemon=True).start()\n"
+        "daemon = subprocess.Popen(['sleep', '1000'], start_new_session=True)\n"
+        f"executor_app.append_line({str(started)!r}, daemon.pid)\n",
+    )
     with running("process", slots=1, app=(file,)) as rig:
         assert rig.run("exits_hard", status=0).kind == EndKind.CHILD_DIED
         of_server, of_worker = pids(started)[:2]
@@ -219,9 +238,12 @@ def test_processes_lead_a_session_read_nothing_and_inherit_nothing(tmp_path, kin
 
 
 def test_a_program_that_a_job_starts_inherits_nothing_either(tmp_path):
-    file = script(tmp_path, "import callboard, subprocess\n@callboard.job\ndef list_fds(path):\n"
-                            "    command = ['sh', '-c', f'ls /proc/self/fd > {path}']\n"
-                            "    subprocess.run(command, check=True, close_fds=False)\n")
+    file = script(
+        tmp_path,
+        "import callboard, subprocess\n@callboard.job\ndef list_fds(path):\n"
+        "    command = ['sh', '-c', f'ls /proc/self/fd > {path}']\n"
+        "    subprocess.run(command, check=True, close_fds=False)\n",
+    )
     with running("process", slots=2, app=(file,)) as rig:
         rig.run("list_fds", path=str(tmp_path / "fds"))
     assert set(pids(tmp_path / "fds")) <= {0, 1, 2, 3}  # 3 is the listing itself
@@ -318,8 +340,9 @@ def test_processes_are_killed_in_groups_too(tmp_path):
         asked = threading.Event()
         abandoning = threading.Thread(target=rig.pool.abandon)
         abandoning.start()
-        eventually(lambda: all(link.killed_for for link in rig.pool.processes.links), DEADLINE_S,
-                   "all are to be killed")
+        eventually(
+            lambda: all(link.killed_for for link in rig.pool.processes.links), DEADLINE_S, "all are to be killed"
+        )
         rig.host.io_loop.call(asked.set)
         assert asked.wait(DEADLINE_S)
         os.kill(rig.host.fork_server_pid, signal.SIGCONT)
@@ -347,8 +370,9 @@ def test_a_fork_server_that_cant_be_started_again_is_tried_until_it_can(monkeypa
             rebuilt.setattr(sys, "executable", "/no/such/python")
             os.kill(rig.host.fork_server_pid, signal.SIGKILL)
             rig.recorder.wait(lambda recorder: len(recorder.of("template.died")) >= 3, "two starts that failed")
-        assert "could not be started: FileNotFoundError: [Errno 2]" in rig.recorder.of(
-            "template.died")[1].fields["reason"]
+        assert (
+            "could not be started: FileNotFoundError: [Errno 2]" in rig.recorder.of("template.died")[1].fields["reason"]
+        )
         assert rig.run("nothing").kind == EndKind.COMPLETED
 
 
@@ -381,8 +405,9 @@ def test_a_node_that_is_killed_leaves_no_process(tmp_path, kind, how, number):
     started = tmp_path / "pids"
     command = kind, str(started), str(tmp_path / "never"), how
     with (tmp_path / "told").open("w") as recorder:
-        node = commandhost.start("executor_host_program", command, tmp_path, dict(os.environ), out=recorder,
-                                 err=recorder)
+        node = commandhost.start(
+            "executor_host_program", command, tmp_path, dict(os.environ), out=recorder, err=recorder
+        )
     try:
         (grandchild,) = eventually(lambda: pids(started), DEADLINE_S, "the grandchild runs")
         (server_pid,) = eventually(lambda: pids(f"{started}.host"), DEADLINE_S, "the host has named its fork server")

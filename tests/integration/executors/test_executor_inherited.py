@@ -17,8 +17,16 @@ from callboard.core.execution.runs import EndKind
 APP = str(Path(__file__).with_name("inherited_app.py"))
 KINDS = ["process", "thread", "asyncio"]
 LIBRARIES = [
-    "SQLAlchemy's engine", "SQLAlchemy's session", "SQLAlchemy's connection", "psycopg", "psycopg, autocommit",
-    "PyMySQL", "redis-py", "redis-py, one connection", "requests", "Django",
+    "SQLAlchemy's engine",
+    "SQLAlchemy's session",
+    "SQLAlchemy's connection",
+    "psycopg",
+    "psycopg, autocommit",
+    "PyMySQL",
+    "redis-py",
+    "redis-py, one connection",
+    "requests",
+    "Django",
 ]
 
 
@@ -58,8 +66,13 @@ def postgresql():
 @pytest.fixture(scope="module")
 def hosts(web, postgresql):
     with shared.database("mariadb", prepare_nothing) as mariadb, shared.redis_database() as redis:
-        variables = {"SHOP_POSTGRESQL": postgresql, "SHOP_MARIADB": mariadb, "SHOP_REDIS": redis,
-                     "SHOP_WEB": f"http://{web}", "PYTHONPATH": str(Path(APP).parents[2])}
+        variables = {
+            "SHOP_POSTGRESQL": postgresql,
+            "SHOP_MARIADB": mariadb,
+            "SHOP_REDIS": redis,
+            "SHOP_WEB": f"http://{web}",
+            "PYTHONPATH": str(Path(APP).parents[2]),
+        }
         made = Hosts(app=(APP,), variables=variables)
         yield made
         made.close()

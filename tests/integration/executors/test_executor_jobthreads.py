@@ -14,10 +14,16 @@ hosts = lasting_hosts(app=(str(Path(__file__).with_name("threads_app.py")),))
 
 
 @pytest.mark.parametrize("kind", ["process", "thread", "asyncio"])
-@pytest.mark.parametrize(("job", "arguments"), [
-    ("Works", {"way": "thread"}), ("Works", {"way": "futures"}), ("Works", {"way": "processing"}),
-    ("awaits_threads", {}), ("calls_by_keyword", {}),
-])
+@pytest.mark.parametrize(
+    ("job", "arguments"),
+    [
+        ("Works", {"way": "thread"}),
+        ("Works", {"way": "futures"}),
+        ("Works", {"way": "processing"}),
+        ("awaits_threads", {}),
+        ("calls_by_keyword", {}),
+    ],
+)
 def test_a_thread_knows_the_job_that_it_works_for(hosts, kind, job, arguments):
     with hosts.running(kind, 1) as rig:
         for attempt in (1, 2, 3):

@@ -141,7 +141,7 @@ linux.end_all_descendants()
 """
 
 
-@pytest.mark.parametrize(("ident", "other"), [(1, 2), (12_345, 123_456), (123_456, 12_345), (10 ** 12, 10 ** 12 + 1)])
+@pytest.mark.parametrize(("ident", "other"), [(1, 2), (12_345, 123_456), (123_456, 12_345), (10**12, 10**12 + 1)])
 def test_daemon_is_attributed_to_its_child_among_many_children(ident, other):
     output = subprocess.check_output([sys.executable, "-c", DAEMONS, str(ident), str(other)], text=True, timeout=30)
     assert output == "True 0\n"

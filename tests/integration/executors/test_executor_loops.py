@@ -23,8 +23,9 @@ def result(rig, job):
 
 
 @pytest.mark.parametrize("kind", KINDS)
-@pytest.mark.parametrize("job", [
-    "leaves_one_running", "sets_a_closed_one", "sets_a_policy", "stops_its_loop", "leaves_a_task_that_exits"])
+@pytest.mark.parametrize(
+    "job", ["leaves_one_running", "sets_a_closed_one", "sets_a_policy", "stops_its_loop", "leaves_a_task_that_exits"]
+)
 def test_the_next_jobs_do_not_notice(kind, job):
     with running(kind, 1, app=(APP,)) as rig:
         for _ in range(2):

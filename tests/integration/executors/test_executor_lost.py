@@ -48,8 +48,10 @@ def admit(rig, token):
 def start_blocked(rig, folder, *losses):
     """Start a job for each number of losses, which runs until the file `go` exists. Return the tokens and pids."""
     paths = [folder / f"started-{len(rig.submitted) + number}" for number in range(len(losses))]
-    tokens = [rig.start("gate", path=str(folder / "go"), started=str(path), losses=lost)
-              for path, lost in zip(paths, losses, strict=True)]
+    tokens = [
+        rig.start("gate", path=str(folder / "go"), started=str(path), losses=lost)
+        for path, lost in zip(paths, losses, strict=True)
+    ]
     for token, lost in zip(tokens, losses, strict=True):
         if lost:
             admit(rig, token)

@@ -81,9 +81,16 @@ def start_method_of(folder, library, **variables):
         return rig.recorder.of("template.started")[0].fields["start_method"]
 
 
-@pytest.mark.parametrize(("library", "method"), [
-    ("numpy", "fork"), ("pandas", "fork"), ("pyarrow", "spawn"), ("polars", "spawn"), ("onnxruntime", "spawn"),
-])
+@pytest.mark.parametrize(
+    ("library", "method"),
+    [
+        ("numpy", "fork"),
+        ("pandas", "fork"),
+        ("pyarrow", "spawn"),
+        ("polars", "spawn"),
+        ("onnxruntime", "spawn"),
+    ],
+)
 def test_a_library_in_use_is_forked_only_if_it_survives_that(tmp_path, library, method):
     assert start_method_of(tmp_path, library) == method
 
@@ -97,18 +104,30 @@ if TORCH := os.environ.get("CALLBOARD_TEST_TORCH"):  # a folder from `pip instal
 
 
 def test_a_grpc_channel_in_use_is_not_forked(tmp_path):
-    with subprocess.Popen([sys.executable, "-c", ECHO], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True,
-                          env=os.environ | nativekit.variables()) as server:
+    with subprocess.Popen(
+        [sys.executable, "-c", ECHO],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        text=True,
+        env=os.environ | nativekit.variables(),
+    ) as server:
         assert start_method_of(tmp_path, "grpc", ECHO=server.stdout.readline().strip()) == "spawn"
 
 
-@pytest.mark.parametrize(("flags", "variables", "threads"), [
-    ((), {}, 1), ((), {"OMP_NUM_THREADS": "2"}, 2), (("--threads-per-slot", "2"), {"OPENBLAS_NUM_THREADS": "1"}, 2),
-])
+@pytest.mark.parametrize(
+    ("flags", "variables", "threads"),
+    [
+        ((), {}, 1),
+        ((), {"OMP_NUM_THREADS": "2"}, 2),
+        (("--threads-per-slot", "2"), {"OPENBLAS_NUM_THREADS": "1"}, 2),
+    ],
+)
 def test_numpy_has_the_threads_per_slot(tmp_path, flags, variables, threads):
     place = Place(tmp_path)
     place.env = {name: value for name, value in place.env.items() if name not in THREAD_VARIABLES}
-    (tmp_path / "app.py").write_text("import callboard, numpy, threadpoolctl\n@callboard.on_child_start\n"
-                                     "def show(): print(threadpoolctl.threadpool_info()[0]['num_threads'])\n")
+    (tmp_path / "app.py").write_text(
+        "import callboard, numpy, threadpoolctl\n@callboard.on_child_start\n"
+        "def show(): print(threadpoolctl.threadpool_info()[0]['num_threads'])\n"
+    )
     with place.node(*flags, app="app", program=nativekit.PROGRAM, **nativekit.variables(), **variables) as node:
         assert int(node.wait_event("job.output")["line"]) == min(threads, len(os.sched_getaffinity(0)))

@@ -20,6 +20,7 @@ def rig(hosts, request):
 
 def lines_of(rig, token, count):
     """The lines of a job, once there are so many."""
+
     def enough(recorder):
         return len([event for event in recorder.of("job.output") if event.token == token]) >= count
 
@@ -85,8 +86,9 @@ def test_output_of_programs_and_c_code_has_no_token(rig):
     assert rig.end(token).kind == EndKind.COMPLETED
 
     def both(recorder):
-        return {"raw words", "raw words from a program"} <= {event.fields["line"]
-                                                             for event in recorder.of("job.output")}
+        return {"raw words", "raw words from a program"} <= {
+            event.fields["line"] for event in recorder.of("job.output")
+        }
 
     rig.recorder.wait(both, "both lines")
     streams = {event.fields["line"]: event for event in rig.recorder.of("job.output")}
@@ -108,8 +110,10 @@ def test_a_job_that_closes_stdout_closes_only_its_own(rig):
 def test_no_other_job_has_a_process_whose_output_a_job_has_closed(hosts, tmp_path, fd, reused):
     with hosts.running("process", slots=1) as rig:
         other = str(tmp_path / "other") if reused else None
-        tokens = rig.submit(rig.job("closes_descriptor", fd=fd, path=other),
-                            *(rig.job("prints_raw", text=f"raw {number}") for number in range(3)))
+        tokens = rig.submit(
+            rig.job("closes_descriptor", fd=fd, path=other),
+            *(rig.job("prints_raw", text=f"raw {number}") for number in range(3)),
+        )
         assert rig.kinds(tokens) == [EndKind.COMPLETED] * 4
         lines = {f"raw {number}{end}" for number in range(3) for end in ("", " from a program")}
         rig.recorder.wait(lambda _: lines <= set(rig.output()), "all lines")
@@ -139,8 +143,9 @@ def test_progress_is_reported_before_the_outcome(rig, monkeypatch):
 
 def test_newest_progress_of_a_flood_is_reported_while_the_job_runs(rig, tmp_path):
     token = rig.start("progresses_often", path=str(tmp_path / "go"))
-    rig.recorder.wait(lambda recorder: any(event.fields["fraction"] == 1 for event in recorder.of("job.progress")),
-                      "the newest")
+    rig.recorder.wait(
+        lambda recorder: any(event.fields["fraction"] == 1 for event in recorder.of("job.progress")), "the newest"
+    )
     assert token not in rig.recorder.ends
     fractions = [event.fields["fraction"] for event in rig.recorder.of("job.progress")]
     assert fractions == sorted(fractions)
@@ -154,8 +159,12 @@ def test_newest_progress_of_a_brief_job_is_reported(rig, tmp_path):
     (tmp_path / "go").touch()
     tokens = [rig.start("progresses_often", path=str(tmp_path / "go")) for _ in range(4)]
     for token in tokens:
-        rig.recorder.wait(lambda recorder, token=token: any(event.token == token and event.fields["fraction"] == 1
-                                                            for event in recorder.of("job.progress")), "the newest")
+        rig.recorder.wait(
+            lambda recorder, token=token: any(
+                event.token == token and event.fields["fraction"] == 1 for event in recorder.of("job.progress")
+            ),
+            "the newest",
+        )
 
 
 @pytest.mark.slow

@@ -60,7 +60,7 @@ def python(folder, *arguments):
 @pytest.mark.slow
 @pytest.mark.parametrize(("half", "method"), [(0, "auto"), (1, "spawn")])
 def test_a_node_installs_all_but_the_disabled_patches(tmp_path, half, method):
-    disabled, kept = list(PATCHES)[half::2], list(PATCHES)[1 - half::2]
+    disabled, kept = list(PATCHES)[half::2], list(PATCHES)[1 - half :: 2]
     place = Place(tmp_path)
     (tmp_path / "app.py").write_text(APP)
     with place.node("--start-method", method, *(f"--disable-patch={name}" for name in disabled), app="app") as node:

@@ -25,8 +25,10 @@ def test_a_single_job_process_is_replaced_after_so_many_jobs_and_never_by_two_at
         tokens = []
         for number in (1, 2):  # a worker process runs on until the next one is ready
             tokens += rig.submit(*(rig.job("alone", path=str(path)) for _ in range(30)))
-            rig.recorder.wait(lambda recorder, number=number: len(recorder.of("child.recycled")) >= number,
-                              "a worker process is replaced")
+            rig.recorder.wait(
+                lambda recorder, number=number: len(recorder.of("child.recycled")) >= number,
+                "a worker process is replaced",
+            )
         tokens += rig.submit(rig.job("alone", path=str(path)))  # the first two may have done all the others
         assert rig.kinds(tokens) == [EndKind.COMPLETED] * 61
         recycled = rig.recorder.of("child.recycled")
@@ -48,8 +50,10 @@ def test_one_process_for_all_jobs_is_replaced_too_if_that_is_asked_for(many, tmp
         tokens = []
         for number in (1, 2):
             tokens += rig.submit(*(rig.job("alone", path=str(path)) for _ in range(30)))
-            rig.recorder.wait(lambda recorder, number=number: len(recorder.of("child.recycled")) >= number,
-                              "the worker process is replaced")
+            rig.recorder.wait(
+                lambda recorder, number=number: len(recorder.of("child.recycled")) >= number,
+                "the worker process is replaced",
+            )
         assert rig.kinds(tokens) == [EndKind.COMPLETED] * 60
         assert all(event.fields["jobs"] >= 5 for event in rig.recorder.of("child.recycled"))
         assert not rig.recorder.of("child.killed")
@@ -110,8 +114,10 @@ def test_a_process_is_replaced_after_a_job_never_before(kind):
 @pytest.mark.templates
 def test_processes_that_die_at_once_are_made_ever_more_slowly_and_ask_for_no_work(tmp_path):
     app = tmp_path / "app.py"
-    app.write_text("import os, callboard\nos.register_at_fork(after_in_child=lambda: os._exit(4))\n"
-                   "@callboard.job\ndef nothing(): pass\n")
+    app.write_text(
+        "import os, callboard\nos.register_at_fork(after_in_child=lambda: os._exit(4))\n"
+        "@callboard.job\ndef nothing(): pass\n"
+    )
     with running("process", slots=1, app=(str(app),)) as rig:
         start_s = CLOCK.boot_s()
         rig.recorder.wait(lambda recorder: len(recorder.of("child.died")) >= 5, "five deaths")
@@ -135,8 +141,11 @@ def test_whatever_a_job_writes_over_the_shared_memory_every_job_ends_once(kind):
     with running(kind, slots=1) as rig:
         for _ in range(20):
             rig.run("nothing")
-        tokens = rig.submit(*(rig.job("nothing") for _ in range(20)), rig.job("vandalises"),
-                            *(rig.job("nothing", timeout_s=1.0) for _ in range(20)))
+        tokens = rig.submit(
+            *(rig.job("nothing") for _ in range(20)),
+            rig.job("vandalises"),
+            *(rig.job("nothing", timeout_s=1.0) for _ in range(20)),
+        )
         for token in tokens:
             rig.end(token)
         assert rig.run("nothing").kind == EndKind.COMPLETED
@@ -170,8 +179,9 @@ def without_barrier(kind):
 
 def test_without_a_barrier_hold_gets_back_what_waits_once_its_process_says_so(without_barrier, tmp_path):
     rig, go, started = without_barrier, tmp_path / "go", tmp_path / "started"
-    tokens = rig.submit(rig.job("usually_fast", path=str(go), started=str(started)),
-                        *(rig.job("nothing") for _ in range(20)))
+    tokens = rig.submit(
+        rig.job("usually_fast", path=str(go), started=str(started)), *(rig.job("nothing") for _ in range(20))
+    )
     eventually(lambda: pids(started), 10, "the first runs")
     rig.pool.hold()
     go.touch()
@@ -180,8 +190,9 @@ def test_without_a_barrier_hold_gets_back_what_waits_once_its_process_says_so(wi
 
 def test_without_a_barrier_a_waiting_job_is_cancelled_and_the_others_run(without_barrier, tmp_path):
     rig, go, started = without_barrier, tmp_path / "go", tmp_path / "started"
-    tokens = rig.submit(rig.job("usually_fast", path=str(go), started=str(started)),
-                        *(rig.job("nothing") for _ in range(20)))
+    tokens = rig.submit(
+        rig.job("usually_fast", path=str(go), started=str(started)), *(rig.job("nothing") for _ in range(20))
+    )
     eventually(lambda: pids(started), 10, "the first runs")
     rig.pool.cancel(tokens[10])
     go.touch()

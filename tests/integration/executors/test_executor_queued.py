@@ -66,8 +66,10 @@ def test_job_that_expires_while_it_waits_does_not_start(hosts, kind, tmp_path):
     with hosts.running(kind, slots=1) as rig:
         _, go, _ = start_blocked(rig, "gate", tmp_path)
         path, now_s = tmp_path / "ran", CLOCK.boot_s()
-        tokens = rig.submit(rig.job("record", path=str(path), text="late")._replace(start_by_s=now_s + 0.001),
-                            rig.job("record", path=str(path), text="in time")._replace(start_by_s=now_s + 600))
+        tokens = rig.submit(
+            rig.job("record", path=str(path), text="late")._replace(start_by_s=now_s + 0.001),
+            rig.job("record", path=str(path), text="in time")._replace(start_by_s=now_s + 600),
+        )
         eventually(lambda: CLOCK.boot_s() > now_s + 0.001, 5, "the first has expired")
         go.touch()
         assert rig.kinds(tokens) == [EndKind.NOT_STARTED, EndKind.COMPLETED]

@@ -35,8 +35,9 @@ def use(crash):
 
 
 def app_with(folder, text):
-    (folder / "app.py").write_text("import fcntl, os, pathlib, time, callboard, executor_app\n"
-                                   f"HERE = pathlib.Path(__file__).parent\n{text}")
+    (folder / "app.py").write_text(
+        f"import fcntl, os, pathlib, time, callboard, executor_app\nHERE = pathlib.Path(__file__).parent\n{text}"
+    )
     return (str(folder / "app.py"),)
 
 
@@ -109,6 +110,7 @@ def test_a_long_import_reports_its_last_line_and_times_out_with_a_code_that_is_r
 @pytest.mark.parametrize("method", ["auto", "spawn"])
 def test_a_replacement_gets_the_same_slot_once_its_device_is_free(tmp_path, method):
     with running("process", 3, app=app_with(tmp_path, CLAIMS), recycle_jobs=1, start_method=method) as rig:
+
         def await_starts(count):
             rig.recorder.wait(lambda recorder: len(recorder.of("child.started")) == count, f"start {count}")
 

@@ -33,10 +33,14 @@ def test_result_arrives_with_the_outcome(rig, name):
     assert rig.run(name, what="none").result is None
 
 
-@pytest.mark.parametrize(("what", "why"), [
-    ("object", "Unserialisable"), ("keys", "keys of a dict must be strings"),
-    ("odd", "RuntimeError: no items"),
-])
+@pytest.mark.parametrize(
+    ("what", "why"),
+    [
+        ("object", "Unserialisable"),
+        ("keys", "keys of a dict must be strings"),
+        ("odd", "RuntimeError: no items"),
+    ],
+)
 @pytest.mark.parametrize("name", ["returns", "returns_async"])
 def test_unstorable_result_is_explained_and_fails_no_job(rig, name, what, why):
     token = rig.start(name, what=what)

@@ -129,8 +129,10 @@ class Shop:
 def shop_with(folder, executor, slots=1, **env):
     place = Place(folder)
     (folder / "shop.py").write_text(APP)
-    with (callboard.connect(f"sqlite:///{folder}/callboard.db") as queue,
-          place.node("--executor", executor, "--queue", f"default:{slots}", "--session-ttl", "30", **env) as node):
+    with (
+        callboard.connect(f"sqlite:///{folder}/callboard.db") as queue,
+        place.node("--executor", executor, "--queue", f"default:{slots}", "--session-ttl", "30", **env) as node,
+    ):
         yield Shop(place, node, queue)
 
 

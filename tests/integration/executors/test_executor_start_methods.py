@@ -33,12 +33,15 @@ def completes(rig, name, **arguments):
 
 
 @pytest.mark.templates
-@pytest.mark.parametrize(("method", "more", "used", "warned"), [
-    pytest.param("auto", THREAD, "spawn", ["poller"], id="auto-thread"),
-    pytest.param("auto", "", "fork", [], id="auto", marks=pytest.mark.slow),
-    pytest.param("fork", THREAD, "fork", ["poller"], id="fork", marks=pytest.mark.slow),
-    pytest.param("spawn", "", "spawn", [], id="spawn", marks=pytest.mark.slow),
-])
+@pytest.mark.parametrize(
+    ("method", "more", "used", "warned"),
+    [
+        pytest.param("auto", THREAD, "spawn", ["poller"], id="auto-thread"),
+        pytest.param("auto", "", "fork", [], id="auto", marks=pytest.mark.slow),
+        pytest.param("fork", THREAD, "fork", ["poller"], id="fork", marks=pytest.mark.slow),
+        pytest.param("spawn", "", "spawn", [], id="spawn", marks=pytest.mark.slow),
+    ],
+)
 def test_jobs_find_what_on_node_start_has_loaded(tmp_path, method, more, used, warned):
     with running("process", 1, app=app_with(tmp_path, more), start_method=method) as rig:
         completes(rig, "check", forked=used == "fork")
@@ -65,9 +68,15 @@ def follow_feed():
 
 @pytest.mark.slow
 @pytest.mark.templates
-@pytest.mark.parametrize(("options", "thread", "runs", "warning"), [
-    ("", "feed", 1, "has left threads running (feed), so it runs only once"), ("(once=True)", "feed", 1, None),
-    ("(once=False)", "feed", 3, None), ("", "asyncio_0", 3, "runs again in each worker process")])
+@pytest.mark.parametrize(
+    ("options", "thread", "runs", "warning"),
+    [
+        ("", "feed", 1, "has left threads running (feed), so it runs only once"),
+        ("(once=True)", "feed", 1, None),
+        ("(once=False)", "feed", 3, None),
+        ("", "asyncio_0", 3, "runs again in each worker process"),
+    ],
+)
 def test_a_hook_that_leaves_a_thread_is_repeated_only_if_it_says_so(tmp_path, options, thread, runs, warning):
     app = app_with(tmp_path, FEED.format(options=options, thread=thread, record=str(tmp_path / "ran")))
     with running("process", 2, app=app) as rig:
@@ -123,8 +132,11 @@ def test_a_spawned_process_reports_why_it_cannot_import_the_app(tmp_path):
 def django_project(folder, views):
     (folder / "urls.py").write_text("from django.urls import path\nurlpatterns = [path('', ('views', None, None))]\n")
     (folder / "views.py").write_text(views)
-    return app_with(folder, "import django, django.conf\ndjango.conf.settings.configure(ROOT_URLCONF='urls')\n"
-                            "callboard.on_node_start(django.setup)\n@callboard.job\ndef mail(): pass")
+    return app_with(
+        folder,
+        "import django, django.conf\ndjango.conf.settings.configure(ROOT_URLCONF='urls')\n"
+        "callboard.on_node_start(django.setup)\n@callboard.job\ndef mail(): pass",
+    )
 
 
 @pytest.mark.slow

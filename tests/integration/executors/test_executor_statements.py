@@ -36,8 +36,11 @@ def url(request):
 
 def runs(url, mark):
     """Return whether the server is still at the job's statement."""
-    listed = ("SELECT query FROM pg_stat_activity WHERE state = 'active'" if url.startswith("postgresql")
-              else "SELECT info FROM information_schema.processlist")
+    listed = (
+        "SELECT query FROM pg_stat_activity WHERE state = 'active'"
+        if url.startswith("postgresql")
+        else "SELECT info FROM information_schema.processlist"
+    )
     with closing(statements_app.connected(url)) as connection, connection.cursor() as cursor:
         cursor.execute(listed)
         return any(mark in (text or "") for (text,) in cursor.fetchall())

@@ -75,9 +75,18 @@ class Place:
         memory = url.startswith("memory")
         self.store = Counted(self.queue.store if memory else open_store(url, clock))
         self.cluster = open_cluster(url, clock)
-        self.node = Node(NodeSettings(app=("executor_app",), store=url, executor="thread", log_style="off",
-                                      pools=(PoolConfig(tuple(map(QueueShare, queues)), 10),)),
-                         store=self.store, cluster=self.cluster, clock=clock)
+        self.node = Node(
+            NodeSettings(
+                app=("executor_app",),
+                store=url,
+                executor="thread",
+                log_style="off",
+                pools=(PoolConfig(tuple(map(QueueShare, queues)), 10),),
+            ),
+            store=self.store,
+            cluster=self.cluster,
+            clock=clock,
+        )
         self.node.start()
         self.messages = Counter()
         directory = self.node.parts.directory
@@ -128,8 +137,11 @@ def as_it_is(_url):
 
 def database(kind, tmp_path_factory):
     """An empty store."""
-    return shared.database(kind, as_it_is) if kind in {"postgresql", "mariadb"} else nullcontext(
-        address(kind, tmp_path_factory.mktemp("counted")))
+    return (
+        shared.database(kind, as_it_is)
+        if kind in {"postgresql", "mariadb"}
+        else nullcontext(address(kind, tmp_path_factory.mktemp("counted")))
+    )
 
 
 @pytest.fixture(params=["memory", "sqlite", "redis", "postgresql", "mariadb"], scope="module")
@@ -197,8 +209,9 @@ def test_idle_node_stays_within_its_call_budget(place):
         place.store.calls.clear()
         eventually(lambda: place.store.calls["beat"] >= 2, 10.0, "two beats")
         seen.append(dict(place.store.calls))
-        polls = sum(seen[-1].get(name, 0)
-                    for name in ("survey", "promote_due", "assign", "unroutable_jobs", "schedules"))
+        polls = sum(
+            seen[-1].get(name, 0) for name in ("survey", "promote_due", "assign", "unroutable_jobs", "schedules")
+        )
         if not polls and seen[-1]["poll"] + seen[-1].get("take", 0) <= most:
             return
     pytest.fail(f"calls between beats: {seen}")

@@ -8,8 +8,12 @@ import callboard
 from callboard import testing
 
 done: list[int] = []
-LAZY = {"generator": lambda: (done.append(one) for one in (1, 2)), "map": lambda: map(done.append, (1, 2)),
-        "filter": lambda: filter(done.append, (1, 2)), "list": lambda: [done.append(one) for one in (1, 2)]}
+LAZY = {
+    "generator": lambda: (done.append(one) for one in (1, 2)),
+    "map": lambda: map(done.append, (1, 2)),
+    "filter": lambda: filter(done.append, (1, 2)),
+    "list": lambda: [done.append(one) for one in (1, 2)],
+}
 
 
 @callboard.job(max_attempts=3)

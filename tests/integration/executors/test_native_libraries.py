@@ -28,8 +28,15 @@ def place(tmp_path):
 
 def run_script(place, name):
     shutil.copy(Path(__file__).with_name(name), place.folder / "shop.py")
-    done = subprocess.run([sys.executable, "shop.py"], cwd=place.folder, env=place.env, capture_output=True, text=True,
-                          timeout=600, check=False)
+    done = subprocess.run(
+        [sys.executable, "shop.py"],
+        cwd=place.folder,
+        env=place.env,
+        capture_output=True,
+        text=True,
+        timeout=600,
+        check=False,
+    )
     assert done.returncode == 0, done.stderr[-3000:]
 
 
@@ -48,8 +55,10 @@ def test_job_agrees_with_the_script_before_and_after_timeouts(place, library):
         finally:
             assert not any(map(alive, pids(place.folder / "program.pid")))
 
-    with (callboard.connect(f"sqlite:///{place.folder}/callboard.db") as queue,
-          place.node("--queue", "default:1", "--session-ttl", "60", program=nativekit.PROGRAM)):
+    with (
+        callboard.connect(f"sqlite:///{place.folder}/callboard.db") as queue,
+        place.node("--queue", "default:1", "--session-ttl", "60", program=nativekit.PROGRAM),
+    ):
         assert run("plain") == right
         with pytest.raises(callboard.JobFailed, match="Timeout: the job ran longer"):
             run("plain", "--arg=hangs=true", "--timeout=2")

@@ -72,8 +72,13 @@ def calls_by_keyword():
     from multiprocessing.pool import ThreadPool  # noqa: PLC0415 - see above
 
     with ThreadPool(1) as pool, ThreadPoolExecutor() as executor:
-        seen = [pool.apply_async(func=who, args=(1,)).get(), pool.apply(func=who), *pool.map(func=who, iterable=[1]),
-                *pool.imap(func=who, iterable=[1]), *pool.imap_unordered(func=who, iterable=[1])]
+        seen = [
+            pool.apply_async(func=who, args=(1,)).get(),
+            pool.apply(func=who),
+            *pool.map(func=who, iterable=[1]),
+            *pool.imap(func=who, iterable=[1]),
+            *pool.imap_unordered(func=who, iterable=[1]),
+        ]
         names = {"fn": 1, "func": 2, "function": 3, "pool": 4, "self": 5}
         assert executor.submit(dict, **names).result() == names
     threading.Thread.start(self=threading.Thread())

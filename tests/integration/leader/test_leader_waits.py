@@ -61,8 +61,11 @@ def store(request, tmp_path, monkeypatch):
     node.start()
     eventually(lambda: between.fence().epoch, 10.0, "a term")
     tell = node.parts.directory.tell
-    monkeypatch.setattr(node.parts.directory, "tell", lambda name, message: (
-        (name == "dispatcher" and isinstance(message, PollDue)) or tell(name, message)))
+    monkeypatch.setattr(
+        node.parts.directory,
+        "tell",
+        lambda name, message: (name == "dispatcher" and isinstance(message, PollDue)) or tell(name, message),
+    )
     yield between
     node.stop(0.0)
     assert node.wait(20.0) == 0

@@ -52,10 +52,12 @@ def cluster(folder, *flags):
     (folder / "broken").touch()
     with place.node("--node-id", "sick", *PATIENT, *flags, app="thumbs", BROKEN=str(folder / "broken")) as leader:
         leader.wait_event("dispatcher.term_begun")
-        with (place.node("--node-id", "well", *PATIENT, *flags, app="thumbs"),
-              callboard.connect(url_of(place)) as queue):
-            eventually(lambda: sum(pool.report.capacity > 0 for view in queue.store.sessions()
-                                   for pool in view.pools) == 2, 30.0, "both offer slots")
+        with place.node("--node-id", "well", *PATIENT, *flags, app="thumbs"), callboard.connect(url_of(place)) as queue:
+            eventually(
+                lambda: sum(pool.report.capacity > 0 for view in queue.store.sessions() for pool in view.pools) == 2,
+                30.0,
+                "both offer slots",
+            )
             yield place, leader, queue
 
 

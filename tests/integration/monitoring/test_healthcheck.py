@@ -37,8 +37,11 @@ def ailing() -> callboard.Queue:
 
 def test_check_now_reports_failed_jobs_and_backlog():
     alerts: list[tuple[str, Alert]] = []
-    checker = HealthChecker(ailing(), on_alert=lambda name, alert: alerts.append((name, alert)),
-                            thresholds=Thresholds(failed_warning=2, failed_critical=10, pending=4))
+    checker = HealthChecker(
+        ailing(),
+        on_alert=lambda name, alert: alerts.append((name, alert)),
+        thresholds=Thresholds(failed_warning=2, failed_critical=10, pending=4),
+    )
     expected = [("default", Alert("failed", 3, 2, "warning")), ("default", Alert("backlog", 5, 4, "warning"))]
     assert checker.check_now() == expected
     assert alerts == expected
@@ -75,8 +78,9 @@ def test_unroutable_jobs_are_reported_and_a_drain_warns_once():
 
 def test_healthcheck_runs_at_once_and_at_each_interval():
     alerts: queues.Queue[str] = queues.Queue()
-    with HealthChecker(ailing(), on_alert=lambda name, _: alerts.put(name), interval=0.01,
-                       thresholds=Thresholds(failed_warning=0)):
+    with HealthChecker(
+        ailing(), on_alert=lambda name, _: alerts.put(name), interval=0.01, thresholds=Thresholds(failed_warning=0)
+    ):
         assert [alerts.get(timeout=WAIT_S) for _ in range(3)] == ["default"] * 3
 
 
@@ -90,8 +94,12 @@ def test_the_interval_is_waited_for_and_stop_ends_the_wait(monkeypatch: pytest.M
 
     monkeypatch.setattr("callboard.healthcheck.threading", SimpleNamespace(**{**vars(threading), "Event": Recorded}))
     alerts: queues.Queue[threading.Thread] = queues.Queue()
-    checker = HealthChecker(ailing(), on_alert=lambda *_: alerts.put(threading.current_thread()), interval=3_600,
-                            thresholds=Thresholds(failed_warning=0))
+    checker = HealthChecker(
+        ailing(),
+        on_alert=lambda *_: alerts.put(threading.current_thread()),
+        interval=3_600,
+        thresholds=Thresholds(failed_warning=0),
+    )
     checker.start()
     checker.start()  # harmless
     thread = alerts.get(timeout=WAIT_S)
@@ -135,12 +143,15 @@ def test_a_callback_that_raises_and_a_store_that_is_gone_do_not_end_the_checks(c
     assert "the pager is broken" in caplog.text
 
 
-@pytest.mark.parametrize(("given", "says"), [
-    ({"queues": []}, "no queue"),
-    ({"queues": [testing.memory_queue(), testing.memory_queue()]}, "two queues have one name"),
-    ({"queues": testing.memory_queue(), "interval": 0}, "interval"),
-    ({"queues": testing.memory_queue(), "interval": "often"}, "interval"),
-])
+@pytest.mark.parametrize(
+    ("given", "says"),
+    [
+        ({"queues": []}, "no queue"),
+        ({"queues": [testing.memory_queue(), testing.memory_queue()]}, "two queues have one name"),
+        ({"queues": testing.memory_queue(), "interval": 0}, "interval"),
+        ({"queues": testing.memory_queue(), "interval": "often"}, "interval"),
+    ],
+)
 def test_misuse_is_refused_where_it_is_given(given: dict, says: str):
     with pytest.raises(InvalidArgument, match=says):
         HealthChecker(**given, on_alert=print)

@@ -59,8 +59,11 @@ def samples(port):
     """Values by name and labels."""
     status, text = ask(port, "/metrics")
     assert status == 200
-    return {(sample.name, *sorted(set(sample.labels.values()))): sample.value
-            for family in text_string_to_metric_families(text) for sample in family.samples}
+    return {
+        (sample.name, *sorted(set(sample.labels.values()))): sample.value
+        for family in text_string_to_metric_families(text)
+        for sample in family.samples
+    }
 
 
 def all_are_counted(seen):
@@ -80,9 +83,13 @@ def test_node_exports_its_own_work_and_the_leader_exports_totals(place):
         assert ask(port, "/live") == (200, "it lives\n")
         eventually(lambda: ask(port, "/ready") == (200, "it takes jobs\n"), 30.0, "a worker process is ready")
         fresh = eventually(lambda: ("callboard_slots", "default") in (seen := samples(port)) and seen, 20.0, "a pool")
-        for key in (("callboard_jobs_ended_total", "boom", "default", "failed"), ("callboard_jobs", "default", "ready"),
-                    ("callboard_job_duration_seconds_count", "boom", "default"),
-                    ("callboard_job_wait_seconds_count", "default"), ("callboard_jobs_waiting", "default", "limit")):
+        for key in (
+            ("callboard_jobs_ended_total", "boom", "default", "failed"),
+            ("callboard_jobs", "default", "ready"),
+            ("callboard_job_duration_seconds_count", "boom", "default"),
+            ("callboard_job_wait_seconds_count", "default"),
+            ("callboard_jobs_waiting", "default", "limit"),
+        ):
             assert fresh[key] == 0, "it is there before the first job"
         for number in range(3):
             place.push("send_email", "--arg", f"to={number}", "--queue", "default")
@@ -172,8 +179,11 @@ def test_a_store_that_hangs_holds_up_no_scrape_and_takes_one_thread(monkeypatch,
 
 
 def test_the_board_answers_without_its_store():
-    with servers.redis() as server, closing(Client(server.url)) as client, closing(
-            ClusterMonitor(client, "0")) as monitor:
+    with (
+        servers.redis() as server,
+        closing(Client(server.url)) as client,
+        closing(ClusterMonitor(client, "0")) as monitor,
+    ):
         assert samples(monitor.port)["callboard_store_up",] == 1
         server.kill()
         assert samples(monitor.port) == {("callboard_store_up",): 0}
@@ -190,8 +200,11 @@ def test_jobs_waiting_for_a_limit_or_step_have_a_count_and_an_age():
     queue.push(fails.bind(), queue="mail", priority=9)
     queue.push(fails.bind(), queue="mail", delay=3_600)
     clock.advance(20)
-    found = {(sample.name.removeprefix("callboard_"), *sample.labels.values()): sample.value
-             for family in of_cluster(queue.store) for sample in family.samples}
+    found = {
+        (sample.name.removeprefix("callboard_"), *sample.labels.values()): sample.value
+        for family in of_cluster(queue.store)
+        for sample in family.samples
+    }
     for name, reason, jobs in (("charges", "limit", 1), ("mail", "slot", 2), ("flows", "step", 1)):
         assert {why: found["jobs_waiting", name, why] for why in REASONS} == dict.fromkeys(REASONS, 0) | {reason: jobs}
         assert found["longest_wait_seconds", name, reason] == 120
@@ -248,9 +261,16 @@ def test_an_address_that_is_taken_is_named(place):
     assert f"can't listen at 127.0.0.1:{port}" in done.err
 
 
-@pytest.mark.parametrize(("text", "address"), [
-    ("9464", ("127.0.0.1", 9464)), (":9464", ("127.0.0.1", 9464)), ("10.0.0.1:9464", ("10.0.0.1", 9464)),
-    ("[::]:9464", ("::", 9464)), (" http://web-1:80/ ", ("web-1", 80))])
+@pytest.mark.parametrize(
+    ("text", "address"),
+    [
+        ("9464", ("127.0.0.1", 9464)),
+        (":9464", ("127.0.0.1", 9464)),
+        ("10.0.0.1:9464", ("10.0.0.1", 9464)),
+        ("[::]:9464", ("::", 9464)),
+        (" http://web-1:80/ ", ("web-1", 80)),
+    ],
+)
 def test_addresses_as_people_write_them(text, address):
     assert address_of(text) == address
 
@@ -288,22 +308,31 @@ def test_prometheus_reads_two_nodes_and_every_rule_and_panel_finds_its_numbers(p
             assert {rule["health"] for rule in prometheus.ask("rules")["groups"][0]["rules"]} == {"ok"}
             assert set(re.findall(r"callboard_\w+", rules.read_text())) <= set(prometheus.ask("label/__name__/values"))
             (failed,) = prometheus.query(
-                'sum by (job, name, exported_job) (callboard_jobs_ended_total{outcome="failed"}) > 0')
+                'sum by (job, name, exported_job) (callboard_jobs_ended_total{outcome="failed"}) > 0'
+            )
             assert failed["metric"] == {"job": "callboard", "name": "boom", "exported_job": "boom"}
 
 
 @pytest.mark.slow
 def test_a_node_that_cannot_load_its_model_holds_no_job_and_says_why(place):
-    (place.folder / "models.py").write_text("import callboard, shop\n@callboard.on_child_start\n"
-                                            "def load(): open('<weights>').close()\n")
+    (place.folder / "models.py").write_text(
+        "import callboard, shop\n@callboard.on_child_start\ndef load(): open('<weights>').close()\n"
+    )
     job = place.push("send_email", "--arg", "to=ada", "--queue", "default")
     with place.node("--monitor", "0", app="models") as node, board(place) as address:
         port = node.wait_event("node.monitored")["port"]
-        status = place.until("the failure", lambda status: status["leader"] and any(
-            one["readiness"]["error"] for one in status["unready"]))
+        status = place.until(
+            "the failure",
+            lambda status: status["leader"] and any(one["readiness"]["error"] for one in status["unready"]),
+        )
         assert (status["health"], status["jobs"]["processing_jobs"]) == ("warning", 0)
-        assert ask(port, "/ready") == (503, ("pool default has 0 of 2 slots ready: worker processes fail to start: "
-                                             "the on_child_start hook models.load raised FileNotFoundError\n"))
+        assert ask(port, "/ready") == (
+            503,
+            (
+                "pool default has 0 of 2 slots ready: worker processes fail to start: "
+                "the on_child_start hook models.load raised FileNotFoundError\n"
+            ),
+        )
         shown = " ".join(place.ok("status").split())
         assert "1 node lacks worker processes" in shown
         assert "'<weights>'" in shown
@@ -317,8 +346,9 @@ def test_a_node_that_cannot_load_its_model_holds_no_job_and_says_why(place):
 
 @pytest.mark.slow
 def test_node_that_loses_its_last_process_releases_its_jobs(place):
-    (place.folder / "models.py").write_text("import os, callboard, shop\n"
-                                            "callboard.on_child_start(lambda: os.mkdir('once'))\n")
+    (place.folder / "models.py").write_text(
+        "import os, callboard, shop\ncallboard.on_child_start(lambda: os.mkdir('once'))\n"
+    )
     with place.node("--queue", "default:1", "--log-level", "debug", app="models") as node:
         pid = node.wait_event("child.started")["pid"]
         os.kill(pid, signal.SIGSTOP)

@@ -48,8 +48,12 @@ async def sleeps():
     job = callboard.current_job()
     await asyncio.gather(job.asleep("short", 0.1), job.asleep("long", 1))
 """
-REPORTS = {"exits": "SystemExit", "exits_async": "SystemExit", "awaits_cancelled": "CancelledError",
-           "hangs": "TimeLimitExceeded"}
+REPORTS = {
+    "exits": "SystemExit",
+    "exits_async": "SystemExit",
+    "awaits_cancelled": "CancelledError",
+    "hangs": "TimeLimitExceeded",
+}
 
 
 @pytest.mark.slow
@@ -64,4 +68,5 @@ def test_each_failed_attempt_is_reported_once(executor, tmp_path):
             assert isinstance(outcome, callboard.JobFailed) == (name in REPORTS)
         client.queue.close()
     assert (tmp_path / "reports").read_text().splitlines() == [
-        f"failing.{name} {kind}" for name, kind in REPORTS.items()]
+        f"failing.{name} {kind}" for name, kind in REPORTS.items()
+    ]

@@ -52,19 +52,29 @@ def test_reader_of_a_sqlite_file_is_reported_everywhere(tmp_path, monkeypatch):
         ((_, alert),) = callboard.HealthChecker([queue, queue.named("b")], on_alert=lambda *_: None).check_now()
         assert "write-ahead log" in alert.text
         assert [one.subject for one in all_checks(Config({"store": url})) if one.result == "warn"] == ["snapshot"]
-        assert [one.labels["kind"] for family in of_cluster(queue.store) for one in family.samples
-                if one.name == "callboard_store_warning" and one.value] == ["snapshot"]
+        assert [
+            one.labels["kind"]
+            for family in of_cluster(queue.store)
+            for one in family.samples
+            if one.name == "callboard_store_warning" and one.value
+        ] == ["snapshot"]
 
 
 @pytest.mark.slow
 def test_postgresql_names_each_holder_to_a_limited_user(monkeypatch):
-    settings = {"max_prepared_transactions": "1", "hot_standby_feedback": "on", "wal_receiver_status_interval": "1",
-                "wal_level": "logical"}
+    settings = {
+        "max_prepared_transactions": "1",
+        "hot_standby_feedback": "on",
+        "wal_receiver_status_interval": "1",
+        "wal_level": "logical",
+    }
     with servers.postgresql(settings=settings) as server, ExitStack() as stack:
         opened(server.url).close()
         admin = stack.enter_context(psycopg.connect(server.url, autocommit=True, application_name="report"))
-        admin.execute("CREATE ROLE worker LOGIN PASSWORD 'test'; GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN "
-                      "SCHEMA public TO worker; GRANT USAGE ON ALL SEQUENCES IN SCHEMA public TO worker")
+        admin.execute(
+            "CREATE ROLE worker LOGIN PASSWORD 'test'; GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN "
+            "SCHEMA public TO worker; GRANT USAGE ON ALL SEQUENCES IN SCHEMA public TO worker"
+        )
         store = stack.enter_context(closing(opened(as_worker(server.url))))
 
         def after_an_hour() -> str:
@@ -99,8 +109,11 @@ def test_innodb_names_a_transaction_or_the_missing_privilege(kind, monkeypatch):
     monkeypatch.setattr(store_health, "SNAPSHOT_MAX_S", 0)
     with getattr(servers, kind)() as server, closing(opened(server.url)) as store, ExitStack() as stack:
         admin = stack.enter_context(closing(mariadbserver.connect(server.url)))
-        for text in ("CREATE USER worker IDENTIFIED BY 'test'", "GRANT SELECT, INSERT, UPDATE, DELETE ON * TO worker",
-                     "START TRANSACTION WITH CONSISTENT SNAPSHOT"):
+        for text in (
+            "CREATE USER worker IDENTIFIED BY 'test'",
+            "GRANT SELECT, INSERT, UPDATE, DELETE ON * TO worker",
+            "START TRANSACTION WITH CONSISTENT SNAPSHOT",
+        ):
             admin.cursor().execute(text)
         assert f"connection {admin.thread_id()} " in warnings_of(store)["snapshot"]
         limited = stack.enter_context(closing(opened(as_worker(server.url))))
@@ -113,8 +126,11 @@ def test_innodb_names_a_transaction_or_the_missing_privilege(kind, monkeypatch):
 
 @pytest.mark.slow
 def test_redis_reports_memory_and_connections():
-    with servers.redis() as server, closing(opened(server.url)) as store, redis.Redis.from_url(
-            server.url, protocol=2) as admin:
+    with (
+        servers.redis() as server,
+        closing(opened(server.url)) as store,
+        redis.Redis.from_url(server.url, protocol=2) as admin,
+    ):
         assert warnings_of(store) == {}
         info = admin.info()
         admin.config_set("maxmemory", info["used_memory"] // 2)

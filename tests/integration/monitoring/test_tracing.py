@@ -58,8 +58,14 @@ def test_a_request_can_be_followed_to_the_last_job(tmp_path, executor, one_trace
     more = {"SPANS": str(tmp_path / "spans"), "ONE_TRACE": one_trace}
     with place.node("--executor", executor, "--queue", "orders:2", app="tracing_app", **more) as node:
         path = {"PYTHONPATH": f"{tmp_path}:{Path(asgikit.__file__).parent}"}
-        done = subprocess.run([sys.executable, "-c", f"CALLER = {CALLER!r}\n{WEB}"], cwd=tmp_path,
-                              env=place.env | more | path, check=True, capture_output=True, text=True)
+        done = subprocess.run(
+            [sys.executable, "-c", f"CALLER = {CALLER!r}\n{WEB}"],
+            cwd=tmp_path,
+            env=place.env | more | path,
+            check=True,
+            capture_output=True,
+            text=True,
+        )
         eventually(lambda: sum(one.completed for one in place.client.store.counts()) == 2, 20.0, "both jobs are done")
         lines = [event for event in node.events if event["event"] == "job.output" and event["line"] == "an order"]
     spans = spans_of(tmp_path)
@@ -83,9 +89,12 @@ def test_a_request_can_be_followed_to_the_last_job(tmp_path, executor, one_trace
     assert len({span["context"]["trace_id"] for span in spans.values()}) == (1 if one_trace else 4)
     assert (first["status"]["status_code"], first["attributes"]["error.type"]) == ("ERROR", "ValueError")
     assert second["status"]["status_code"] == "UNSET"
-    assert (second["attributes"]["messaging.system"], second["attributes"]["messaging.destination.name"],
-            second["attributes"]["callboard.job.attempt"], second["kind"]) == (
-                "callboard", "orders", 2, "SpanKind.CONSUMER")
+    assert (
+        second["attributes"]["messaging.system"],
+        second["attributes"]["messaging.destination.name"],
+        second["attributes"]["callboard.job.attempt"],
+        second["kind"],
+    ) == ("callboard", "orders", 2, "SpanKind.CONSUMER")
     assert [f"0x{event['trace_id']}" for event in lines] == [run["context"]["trace_id"] for run in (first, second)]
 
 
@@ -115,7 +124,9 @@ def test_hooks_add_headers_to_each_form_of_a_push_and_see_its_ids(queue):
     one = queue.push(hooked.bind(1), headers={"own": "1"})
     many = queue.push_many([hooked.bind(2), hooked.bind(3)], queue="bulk")
     assert [(push.names, push.queue, push.count, push.ids) for push in seen] == [
-        (("hooked",), "default", 1, (one,)), (("hooked",), "bulk", 2, tuple(many))]
+        (("hooked",), "default", 1, (one,)),
+        (("hooked",), "bulk", 2, tuple(many)),
+    ]
     assert queue.job(one).headers == {"own": "1", "tenant": "t1"}
     assert queue.job(many[1]).headers == {"tenant": "t1"}
 
@@ -160,7 +171,9 @@ trace.set_tracer_provider(provider)
 metrics.set_meter_provider(MeterProvider([reader]))
 tracing.instrument()
 """
-BATCHES = INSTRUMENTED + """
+BATCHES = (
+    INSTRUMENTED
+    + """
 @callboard.job
 def greet(): ...
 
@@ -171,6 +184,7 @@ for size in (1, 2, 3):
 print([point.count for point in pushes.data.data_points],
       [span.attributes.get("messaging.batch.message_count") for span in spans.get_finished_spans()])
 """
+)
 
 
 @pytest.mark.slow
@@ -179,7 +193,9 @@ def test_the_size_of_a_batch_is_in_its_span_and_makes_no_series():
     assert done.stdout == "[3] [None, 2, 3]\n", done.stderr
 
 
-SNOOZES = INSTRUMENTED + """
+SNOOZES = (
+    INSTRUMENTED
+    + """
 @callboard.job
 def poll(case: int):
     snooze = callboard.Snooze(60)
@@ -192,6 +208,7 @@ _, runs = reader.get_metrics_data().resource_metrics[0].scope_metrics[0].metrics
 print([(point.attributes.get("error.type"), point.count) for point in runs.data.data_points],
       [span.status.is_ok for span in spans.get_finished_spans()[1:]])
 """
+)
 
 
 @pytest.mark.slow
@@ -200,7 +217,9 @@ def test_a_snooze_is_no_error_in_spans_or_metrics_also_in_a_group():
     assert done.stdout == "[(None, 2), ('ExceptionGroup', 1)] [True, True, False]\n", done.stderr
 
 
-STEPS = INSTRUMENTED + """
+STEPS = (
+    INSTRUMENTED
+    + """
 def query(replies):
     with trace.get_tracer("app").start_as_current_span("query"):
         return 1 // replies.pop()
@@ -221,11 +240,16 @@ for span in spans.get_finished_spans():
         print(names[span.parent.span_id], ">", span.name, span.attributes.get("callboard.step.attempt"),
               span.status.is_ok)
 """
+)
 
 
 @pytest.mark.slow
 def test_each_attempt_of_a_step_is_a_span_and_a_replay_adds_none():
     done = subprocess.run([sys.executable, "-c", STEPS], capture_output=True, text=True, timeout=100, check=False)
     assert done.stdout.splitlines() == [
-        "step charge > query None False", "process default > step charge 1 False", "step charge > query None True",
-        "process default > step charge 2 True", "process default > step mail 1 True"], done.stderr
+        "step charge > query None False",
+        "process default > step charge 1 False",
+        "step charge > query None True",
+        "process default > step charge 2 True",
+        "process default > step mail 1 True",
+    ], done.stderr

@@ -27,15 +27,21 @@ def test_heavy_import_would_be_detected() -> None:
 
 def loaded(program: str) -> set[str]:
     """All modules that a new interpreter has loaded after the program."""
-    done = subprocess.run([sys.executable, "-c", f"{program}\nimport sys; print(*sys.modules)"],
-                          capture_output=True, text=True, check=True, timeout=60)
+    done = subprocess.run(
+        [sys.executable, "-c", f"{program}\nimport sys; print(*sys.modules)"],
+        capture_output=True,
+        text=True,
+        check=True,
+        timeout=60,
+    )
     return set(done.stdout.split())
 
 
 def test_a_log_in_json_needs_no_structlog() -> None:
     assert "structlog" not in loaded(
         "from callboard.backends.clock import SystemClock; from callboard.runtime.logs import EventLog\n"
-        "EventLog('n', SystemClock(), style='json').emit('node', 'node.ready', jobs=1)")
+        "EventLog('n', SystemClock(), style='json').emit('node', 'node.ready', jobs=1)"
+    )
 
 
 def test_a_template_loads_nothing_that_few_jobs_need() -> None:

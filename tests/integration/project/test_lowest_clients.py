@@ -43,8 +43,9 @@ def python() -> str:
 
 
 def asked(python: str, *args: str, folder: Path, **env: str) -> subprocess.CompletedProcess[str]:
-    return subprocess.run([python, *args], cwd=folder, env=environment(**env), capture_output=True, text=True,
-                          timeout=WAIT_S, check=False)
+    return subprocess.run(
+        [python, *args], cwd=folder, env=environment(**env), capture_output=True, text=True, timeout=WAIT_S, check=False
+    )
 
 
 @contextmanager
@@ -64,8 +65,9 @@ def test_a_job_runs(python, kind, cluster, tmp_path):
     (tmp_path / "push.py").write_text(PUSH)
     with store_of(kind) as url:
         env = {"CALLBOARD_STORE": url, "CALLBOARD_CLUSTER": named(shared.url(cluster)), "CALLBOARD_QUEUES": "default:1"}
-        with running(python, "-m", "callboard", "node", "--app", "app", folder=tmp_path, env=environment(**env),
-                     log="node.log"):
+        with running(
+            python, "-m", "callboard", "node", "--app", "app", folder=tmp_path, env=environment(**env), log="node.log"
+        ):
             done = asked(python, "push.py", folder=tmp_path, **env)
         assert float(done.stdout or 0) > 0, done.stderr + (tmp_path / "node.log").read_text()
 
@@ -74,6 +76,12 @@ def test_the_name_of_a_host_is_checked(python, tmp_path):
     """redis-py 5 does so only where it is told."""
     for name, says in ("127.0.0.1", ""), ("redis.example.org", "certificate"):
         with servers.redis(tls=True, tls_names=(name,)) as server:
-            done = asked(python, "-m", "callboard", "status", folder=tmp_path,
-                         CALLBOARD_STORE=f"{server.url}?ca={quote(str(server.ca))}")
+            done = asked(
+                python,
+                "-m",
+                "callboard",
+                "status",
+                folder=tmp_path,
+                CALLBOARD_STORE=f"{server.url}?ca={quote(str(server.ca))}",
+            )
         assert (says in done.stderr) if says else not done.returncode, done

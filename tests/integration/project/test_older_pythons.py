@@ -44,8 +44,9 @@ def test_a_worker_runs_jobs_without_the_names(executor, tmp_path):
     (tmp_path / "sitecustomize.py").write_text(LACKS)
     (tmp_path / "run.py").write_text(PROGRAM.replace("EXECUTOR", executor))
     env = Place(tmp_path).env | {"PYTHONPATH": str(tmp_path)}
-    done = subprocess.run([sys.executable, "run.py"], cwd=tmp_path, env=env, capture_output=True, text=True, timeout=60,
-                          check=False)
+    done = subprocess.run(
+        [sys.executable, "run.py"], cwd=tmp_path, env=env, capture_output=True, text=True, timeout=60, check=False
+    )
     assert (done.returncode, done.stdout) == (0, "hello, Ada\n"), done.stderr
 
 

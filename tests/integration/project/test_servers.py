@@ -126,8 +126,12 @@ def test_a_server_dies_with_its_test_run_and_the_next_run_removes_its_data(kind)
     require(sys.platform == "linux", "only Linux tells a process of its parent's death")
     getattr(servers, kind)().close()  # skips, or fails, where there is none
     path = os.pathsep.join([str(ROOT / "tests"), *sys.path])
-    orphaner = subprocess.Popen([sys.executable, "-c", ORPHANER.format(kind=kind)], stdout=subprocess.PIPE, text=True,
-                                env={**os.environ, "PYTHONPATH": path})
+    orphaner = subprocess.Popen(
+        [sys.executable, "-c", ORPHANER.format(kind=kind)],
+        stdout=subprocess.PIPE,
+        text=True,
+        env={**os.environ, "PYTHONPATH": path},
+    )
     pid, folder = orphaner.stdout.readline().split()
     orphaner.kill()
     orphaner.wait(WAIT_S)
@@ -207,8 +211,10 @@ def seen(url: str) -> tuple:
 
 @pytest.mark.parametrize("kind", ["postgresql", "mariadb"])
 def test_a_shared_database_is_as_it_was_prepared_whatever_the_last_test_did(kind) -> None:
-    for bad in (*["INSERT INTO a (v) VALUES (5)", "DELETE FROM b", "UPDATE b SET v = 9"],
-                *["ALTER TABLE a ADD w int", "DROP TABLE b", "SELECT 1"]):
+    for bad in (
+        *["INSERT INTO a (v) VALUES (5)", "DELETE FROM b", "UPDATE b SET v = 9"],
+        *["ALTER TABLE a ADD w int", "DROP TABLE b", "SELECT 1"],
+    ):
         with shared.database(kind, tables) as url:
             assert seen(url) == (0, 1)
             open_still, ask = client(url)
@@ -251,8 +257,9 @@ def test_unavailable_program_is_reported_missing(monkeypatch: pytest.MonkeyPatch
 
 
 @pytest.mark.parametrize("message", ["Redis server v=7.0.15", "Valkey server v=8.1.1"])
-def test_a_program_that_only_has_the_server_s_name_is_passed_over(message: str, tmp_path: Path,
-                                                                  monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_program_that_only_has_the_server_s_name_is_passed_over(
+    message: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     program = tmp_path / "redis-server"
     program.write_text(f"#!/bin/sh\necho '{message}'\n")
     program.chmod(0o755)
@@ -295,8 +302,10 @@ def test_two_runs_that_fetch_at_once_get_the_same_whole_programs() -> None:
                 shutil.copytree(home / "apt", Path(folder, "callboard-tests", "servers", "apt"))
         environment = {**os.environ, "XDG_CACHE_HOME": folder, packages.FORCE: "fetch"}
         environment["PYTHONPATH"] = os.pathsep.join([str(ROOT / "tests"), *sys.path])
-        runs = [subprocess.Popen([sys.executable, "-c", FETCH], stdout=subprocess.PIPE, text=True, env=environment)
-                for _ in range(2)]
+        runs = [
+            subprocess.Popen([sys.executable, "-c", FETCH], stdout=subprocess.PIPE, text=True, env=environment)
+            for _ in range(2)
+        ]
         found = {run.communicate(timeout=100)[0].strip() for run in runs}
         assert len(found) == 1
         program = Path(found.pop())
@@ -332,8 +341,10 @@ def test_a_server_is_whole_where_its_client_is_installed_and_after_damage(tmp_pa
         apt = packages.Apt(home / "apt")
         apt.update(3_600)
         shutil.copytree(home / "apt", tmp_path / "apt")
-    client = packages.run(["apt-cache", "show", "--no-all-versions", "redis-tools"],
-                          variables={"APT_CONFIG": str(home / "apt" / "apt.conf")})
+    client = packages.run(
+        ["apt-cache", "show", "--no-all-versions", "redis-tools"],
+        variables={"APT_CONFIG": str(home / "apt" / "apt.conf")},
+    )
     status = tmp_path / "status"
     status.write_text(f"Status: install ok installed\n{client}{packages._DPKG_STATUS.read_text()}")
     monkeypatch.setattr(packages, "_DPKG_STATUS", status)
@@ -351,16 +362,24 @@ def test_a_missing_server_is_named_in_the_summary(monkeypatch) -> None:
     with pytest.raises(pytest.skip.Exception) as skipped:
         servers.redis()
     assert untested.summary([str(skipped.value)] * 2, quick=False) == (
-        "NOT TESTED, for lack of a server: redis (2 skipped).")
+        "NOT TESTED, for lack of a server: redis (2 skipped)."
+    )
 
 
-@pytest.mark.parametrize(("stanzas", "old_lines", "release", "expected"), [
-    ("URIs: http://m/security\nSuites: b-security\n\nURIs: http://m/debian http://n\nSuites: b\n", "", "debian",
-     "http://m/debian"),
-    ("", "deb [signed-by=/k] http://m/debian b main\n", "debian", "http://m/debian"),
-    ("", "deb http://m/ubuntu b main\n", "ubuntu", "http://deb.debian.org/debian"),
-    ("", "", "debian", "http://deb.debian.org/debian"),
-])
+@pytest.mark.parametrize(
+    ("stanzas", "old_lines", "release", "expected"),
+    [
+        (
+            "URIs: http://m/security\nSuites: b-security\n\nURIs: http://m/debian http://n\nSuites: b\n",
+            "",
+            "debian",
+            "http://m/debian",
+        ),
+        ("", "deb [signed-by=/k] http://m/debian b main\n", "debian", "http://m/debian"),
+        ("", "deb http://m/ubuntu b main\n", "ubuntu", "http://deb.debian.org/debian"),
+        ("", "", "debian", "http://deb.debian.org/debian"),
+    ],
+)
 def test_another_release_comes_from_this_machines_mirror(monkeypatch, stanzas, old_lines, release, expected) -> None:
     monkeypatch.setattr(packages, "sources", lambda: stanzas)
     monkeypatch.setattr(packages, "lines", lambda: old_lines)

@@ -51,8 +51,9 @@ def test_a_file_that_cannot_be_imported_ends_the_run_before_it_begins(tmp_path: 
 def _run(folder: Path, *arguments: str, code: int = 0) -> str:
     environment = {**os.environ, "PYTHONPATH": os.pathsep.join([str(ROOT / "tests"), *sys.path])}
     command = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", *arguments]
-    ran = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, timeout=RUN_S,
-                         check=False)
+    ran = subprocess.run(
+        command, cwd=folder, env=environment, capture_output=True, text=True, timeout=RUN_S, check=False
+    )
     assert ran.returncode == code, ran.stdout + ran.stderr
     return ran.stdout + ran.stderr
 

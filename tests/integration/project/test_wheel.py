@@ -109,8 +109,15 @@ def test_the_command_is_there(python: Path, tmp_path: Path) -> None:
 def test_type_checkers_see_its_types(checker: tuple[str, ...], python: Path, tmp_path: Path) -> None:
     shutil.copy(ROOT / "tests/integration/project/typed_program.py", tmp_path / "program.py")
     # Strict, as mypy; that one's marks are its own.
-    (tmp_path / "pyrightconfig.json").write_text(json.dumps({
-        "typeCheckingMode": "strict", "enableTypeIgnoreComments": False, "reportUnnecessaryTypeIgnoreComment": True}))
+    (tmp_path / "pyrightconfig.json").write_text(
+        json.dumps(
+            {
+                "typeCheckingMode": "strict",
+                "enableTypeIgnoreComments": False,
+                "reportUnnecessaryTypeIgnoreComment": True,
+            }
+        )
+    )
     command = [sys.executable, "-m", *checker, str(python), "program.py"]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False, timeout=110)
     assert done.returncode == 0, done.stdout + done.stderr
@@ -144,8 +151,9 @@ def test_a_newer_python_installs_it_and_runs_what_init_writes(release: str, whee
     env = environment(PYTHONPATH="")
 
     def run(*command: object) -> str:
-        done = subprocess.run([*map(str, command)], cwd=tmp_path, env=env, capture_output=True, text=True, check=False,
-                              timeout=200)
+        done = subprocess.run(
+            [*map(str, command)], cwd=tmp_path, env=env, capture_output=True, text=True, check=False, timeout=200
+        )
         assert done.returncode == 0, done.stdout + done.stderr
         assert "Warning" not in done.stderr
         return done.stdout

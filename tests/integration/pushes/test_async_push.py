@@ -19,8 +19,13 @@ from callboard.backends.store_threads import threads_of
 from callboard.core.errors import InvalidArgument, QueueFull
 
 WAIT_S = 20.0
-DRIVERS = {"aiosqlite": "sqlite", "psycopg": "postgresql", "asyncpg": "postgresql", "aiomysql": "mariadb",
-           "mysql": "mysql"}
+DRIVERS = {
+    "aiosqlite": "sqlite",
+    "psycopg": "postgresql",
+    "asyncpg": "postgresql",
+    "aiomysql": "mariadb",
+    "mysql": "mysql",
+}
 """The store of each; "mysql" is aiomysql on MySQL."""
 
 
@@ -39,9 +44,15 @@ class Place:
     def __init__(self, driver, url):
         self.driver = "aiomysql" if driver == "mysql" else driver
         self.queue = callboard.connect(url)
-        self.url = url.partition("?")[0].replace(f"{DRIVERS[driver]}://", {
-            "aiosqlite": "sqlite+aiosqlite://", "psycopg": "postgresql+psycopg://", "asyncpg": "postgresql+asyncpg://",
-            "aiomysql": "mysql+aiomysql://"}[self.driver])
+        self.url = url.partition("?")[0].replace(
+            f"{DRIVERS[driver]}://",
+            {
+                "aiosqlite": "sqlite+aiosqlite://",
+                "psycopg": "postgresql+psycopg://",
+                "asyncpg": "postgresql+asyncpg://",
+                "aiomysql": "mysql+aiomysql://",
+            }[self.driver],
+        )
 
     @asynccontextmanager
     async def engine(self, **options):
@@ -139,6 +150,7 @@ def test_a_refused_push_leaves_the_transaction_as_it_was(place):
 
 def test_the_loop_goes_on_while_a_push_waits_for_another_transaction(place):
     """Two tasks of one loop push the same id: the second waits for the first one's commit, which needs the loop."""
+
     async def push(engine, name, pushed, go):
         async with AsyncSession(engine) as session:
             await place.queue.apush(log_call.bind(name), id="one", connection=session)
@@ -194,8 +206,10 @@ def test_unsuitable_connection_is_refused_with_alternatives(tmp_path):
             with pytest.raises(InvalidArgument, match="stores on SQL"):
                 await callboard.connect("memory://async").apush(log_call.bind("x"), connection=session)
         await engine.dispose()
-        with Session(create_engine(f"sqlite:///{tmp_path}/jobs.db")) as plain, pytest.raises(
-                InvalidArgument, match="not from apush"):
+        with (
+            Session(create_engine(f"sqlite:///{tmp_path}/jobs.db")) as plain,
+            pytest.raises(InvalidArgument, match="not from apush"),
+        ):
             await queue.apush(log_call.bind("x"), connection=plain)
 
     asyncio.run(main())
@@ -232,6 +246,7 @@ def test_a_push_that_is_cancelled_again_and_again_ends_before_it_raises(place):
 @pytest.mark.parametrize("cache_size", [0, 100])
 def test_asyncpg_is_left_no_named_statement(place, cache_size):
     """Behind PgBouncer its name would clash with that of the next process."""
+
     async def main():
         db = await asyncpg.connect(place.url.replace("+asyncpg", ""), statement_cache_size=cache_size)
         try:

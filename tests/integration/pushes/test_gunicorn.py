@@ -55,8 +55,19 @@ def url(request, tmp_path):
 def gunicorn(place, url, *flags):
     """Yield the site's address. Its socket listens from the start, so requests wait for the worker."""
     with socket.create_server(("127.0.0.1", 0), backlog=REQUESTS) as listener:
-        command = [sys.executable, "-m", "gunicorn", "-k", "gevent", "-b", f"fd://{listener.fileno()}", *flags,
-                   "--graceful-timeout", "5", "site_app"]
+        command = [
+            sys.executable,
+            "-m",
+            "gunicorn",
+            "-k",
+            "gevent",
+            "-b",
+            f"fd://{listener.fileno()}",
+            *flags,
+            "--graceful-timeout",
+            "5",
+            "site_app",
+        ]
         env = place.env | {"CALLBOARD_STORE": url, "PYTHONPATH": pinned.packages("gunicorn"), "HOME": str(place.folder)}
         with subprocess.Popen(command, cwd=place.folder, env=env, pass_fds=[listener.fileno()]) as server:
             try:
@@ -74,8 +85,11 @@ def get(address):
 def test_concurrent_requests_get_their_results(url, flags, tmp_path, capfd):
     place = Place(tmp_path)
     (tmp_path / "site_app.py").write_text(SITE)
-    with (place.node("--executor", "thread", app="site_app", CALLBOARD_STORE=url),
-          gunicorn(place, url, *flags) as site, ThreadPoolExecutor(30) as threads):
+    with (
+        place.node("--executor", "thread", app="site_app", CALLBOARD_STORE=url),
+        gunicorn(place, url, *flags) as site,
+        ThreadPoolExecutor(30) as threads,
+    ):
         results = list(threads.map(get, [f"{site}/?{n}" for n in range(REQUESTS)]))
     assert results == [2 * n for n in range(REQUESTS)]
     assert "Traceback" not in capfd.readouterr().err

@@ -56,8 +56,15 @@ with callboard.Worker(queue):
 
 @pytest.mark.slow
 def test_in_a_node_on_memory_it_says_why_it_can_not(place):
-    done = subprocess.run([sys.executable, "-c", PROGRAM], cwd=place.folder, env=place.env, capture_output=True,
-                          text=True, timeout=60, check=True)
+    done = subprocess.run(
+        [sys.executable, "-c", PROGRAM],
+        cwd=place.folder,
+        env=place.env,
+        capture_output=True,
+        text=True,
+        timeout=60,
+        check=True,
+    )
     assert "keeps its jobs in the memory of its own process, where no job can push" in done.stdout
 
 
@@ -88,10 +95,16 @@ def push_in_each_way() -> list:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("executor", "at_import"), [
-    ("process", ""), ("thread", ""), ("asyncio", ""),
-    ("process", "threading.Thread(target=threading.Event().wait, daemon=True).start()"),
-    ("process", 'callboard.configure(os.environ["CALLBOARD_STORE"])')])
+@pytest.mark.parametrize(
+    ("executor", "at_import"),
+    [
+        ("process", ""),
+        ("thread", ""),
+        ("asyncio", ""),
+        ("process", "threading.Thread(target=threading.Event().wait, daemon=True).start()"),
+        ("process", 'callboard.configure(os.environ["CALLBOARD_STORE"])'),
+    ],
+)
 def test_jobs_push_in_each_way_and_have_no_secret_in_their_environment(executor, at_import, tmp_path, monkeypatch):
     (tmp_path / "secretive.py").write_text(SECRETIVE.format(at_import=at_import))
     place, key = Place(tmp_path), canaries.made()
@@ -99,9 +112,13 @@ def test_jobs_push_in_each_way_and_have_no_secret_in_their_environment(executor,
     with shared.redis_database() as url, closing(callboard.connect(url)) as queue:
         assert canaries.keep(canaries.secret_of(url)) in canaries.SECRETS
         place.env |= {
-            "CALLBOARD_STORE": url, "CALLBOARD_CLUSTER": url, "CALLBOARD_CLUSTER_KEY": canaries.made(),
-            "CALLBOARD_PAYLOAD_KEY": key, "QUEUE_DATABASE_CONNECTION": url,
-            "QUEUE_REDIS_PASSWORD": canaries.made()}
+            "CALLBOARD_STORE": url,
+            "CALLBOARD_CLUSTER": url,
+            "CALLBOARD_CLUSTER_KEY": canaries.made(),
+            "CALLBOARD_PAYLOAD_KEY": key,
+            "QUEUE_DATABASE_CONNECTION": url,
+            "QUEUE_REDIS_PASSWORD": canaries.made(),
+        }
         with place.node("--executor", executor, app="secretive"):
             canaries.none_in(_result(queue, "surroundings_seen"), "a job's environment")
             assert [queue.result(one, 20) for one in _result(queue, "push_in_each_way")] == [0, 1, 1, 1, 1, 2, 3]

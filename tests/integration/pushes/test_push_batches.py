@@ -92,8 +92,9 @@ class Store:
 
     @property
     def batches(self):
-        return [[len(part.bodies) if isinstance(part, NewBatch) else 1 for part in parts_in(jobs)]
-                for jobs in self.pushes]
+        return [
+            [len(part.bodies) if isinstance(part, NewBatch) else 1 for part in parts_in(jobs)] for jobs in self.pushes
+        ]
 
     @property
     def jobs(self):
@@ -158,9 +159,17 @@ def test_jobs_stay_in_their_order_and_each_pack_has_its_own_head(queue):
     assert queue.store.jobs == [queue.prepare(job, {"id": job_id}) for job, job_id in zip(jobs, ids, strict=True)]
 
 
-@pytest.mark.parametrize("options", [{"ids": ["a", "b", "c"]}, {"ids": ids_from(new_batch_ids(1)[0], 3)},
-                                     {"unique": "k"}, {"tenant": "acme"}, {"at_most_once": True}],
-                         ids=["own", "counting", "unique", "tenant", "once"])
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"ids": ["a", "b", "c"]},
+        {"ids": ids_from(new_batch_ids(1)[0], 3)},
+        {"unique": "k"},
+        {"tenant": "acme"},
+        {"at_most_once": True},
+    ],
+    ids=["own", "counting", "unique", "tenant", "once"],
+)
 @pytest.mark.parametrize("hook", [False, True])
 def test_unsuitable_jobs_are_not_batched(queue, options, hook, monkeypatch):
     monkeypatch.setattr(hooks, "around_push", [lambda _push: nullcontext()] if hook else [])
@@ -187,24 +196,34 @@ def test_batch_due_soon_notifies_and_keeps_its_time(queue):
 
 
 @pytest.mark.parametrize("options", [{}, {"headers": {"a": "b"}, "tags": ["t"]}])
-@pytest.mark.parametrize("jobs", [
-    lambda: [packed.bind() for _ in range(3)],
-    lambda: [packed.bind(value=1, other="a"), packed.bind(2, "b"), packed.bind(other="c", value=3)],
-    lambda: [packed.bind(1), packed.bind(2), packed.bind(other=3), packed.bind(4, 5), packed.bind()],
-    lambda: [packed.bind(1), packed.bind(2), packed.bind((3, 4)), packed.bind({"k": [5]})],
-    lambda: [packed_below.bind(value=1), packed_below.bind(value=2), packed_below.bind(3)],
-    lambda: [PackedPath("a"), PackedPath("b"), PackedPath("C")],
-])
+@pytest.mark.parametrize(
+    "jobs",
+    [
+        lambda: [packed.bind() for _ in range(3)],
+        lambda: [packed.bind(value=1, other="a"), packed.bind(2, "b"), packed.bind(other="c", value=3)],
+        lambda: [packed.bind(1), packed.bind(2), packed.bind(other=3), packed.bind(4, 5), packed.bind()],
+        lambda: [packed.bind(1), packed.bind(2), packed.bind((3, 4)), packed.bind({"k": [5]})],
+        lambda: [packed_below.bind(value=1), packed_below.bind(value=2), packed_below.bind(3)],
+        lambda: [PackedPath("a"), PackedPath("b"), PackedPath("C")],
+    ],
+)
 def test_bodies_are_those_of_single_pushes(queue, jobs, options):
     queue.push_many(jobs(), **options)
-    assert [replace(job, id="") for job in queue.store.jobs] == [replace(queue.prepare(job, options), id="")
-                                                                 for job in jobs()]
+    assert [replace(job, id="") for job in queue.store.jobs] == [
+        replace(queue.prepare(job, options), id="") for job in jobs()
+    ]
 
 
-@pytest.mark.parametrize(("bad", "raised"), [
-    (packed_number.bind("3", "c"), InvalidArgument), (packed_number.bind(1 << 70, "c"), Unserialisable),
-    (packed_number.bind(3, "\udc80"), Unserialisable), (packed_number.bind(3, "c" * (1 << 20)), PayloadTooLarge)],
-    ids=["type", "number", "text", "size"])
+@pytest.mark.parametrize(
+    ("bad", "raised"),
+    [
+        (packed_number.bind("3", "c"), InvalidArgument),
+        (packed_number.bind(1 << 70, "c"), Unserialisable),
+        (packed_number.bind(3, "\udc80"), Unserialisable),
+        (packed_number.bind(3, "c" * (1 << 20)), PayloadTooLarge),
+    ],
+    ids=["type", "number", "text", "size"],
+)
 @pytest.mark.parametrize("good", [1, 2])
 def test_a_bad_job_behind_good_ones_is_refused(queue, good, bad, raised):
     with pytest.raises(raised):
@@ -214,8 +233,9 @@ def test_a_bad_job_behind_good_ones_is_refused(queue, good, bad, raised):
 
 def test_a_right_type_under_another_name_is_refused(queue):
     with pytest.raises(InvalidArgument, match="text must be str"):
-        queue.push_many([packed_number.bind(1), packed_number.bind(2),
-                         replace(packed_number.bind(3), arguments={"text": 3})])
+        queue.push_many(
+            [packed_number.bind(1), packed_number.bind(2), replace(packed_number.bind(3), arguments={"text": 3})]
+        )
 
 
 def test_the_fullest_pack_has_room_for_its_seals():
@@ -254,8 +274,9 @@ def test_a_single_push_has_its_own_options_whatever_the_last_one_had(queue):
 def test_pushes_with_changing_keys_reuse_a_bounded_number_of_templates(queue, monkeypatch):
     made = []
     monkeypatch.setattr("callboard.queue.pushes._TEMPLATES_MAX", 3)
-    monkeypatch.setattr("callboard.queue.pushes.template_of",
-                        lambda *of: made.append(of[1]["limit"]) or template_of(*of))
+    monkeypatch.setattr(
+        "callboard.queue.pushes.template_of", lambda *of: made.append(of[1]["limit"]) or template_of(*of)
+    )
     for key in "ababcdb":
         queue.push(packed.bind(), limit=key)
     assert "".join(made) == "abcdb"

@@ -55,9 +55,19 @@ class Interrupt:
         file = frame.f_code.co_filename
         if event == "call" and frame.f_code.co_flags & 0x20:  # closing a generator is a call too, and runs no handler
             return
-        if event in {"call", "c_return"} and file.endswith((
-                "database.py", "pool.py", "interrupts.py", "client.py", "contextlib.py", "threading.py",
-                "mariadb/connection.py", "postgresql/connection.py", "wire.py")):
+        if event in {"call", "c_return"} and file.endswith(
+            (
+                "database.py",
+                "pool.py",
+                "interrupts.py",
+                "client.py",
+                "contextlib.py",
+                "threading.py",
+                "mariadb/connection.py",
+                "postgresql/connection.py",
+                "wire.py",
+            )
+        ):
             self.left -= 1
             if self.left < 0:
                 self.where = f"{event} at {file}:{frame.f_lineno}"
@@ -120,8 +130,13 @@ def test_large_push_on_a_slow_line_outlasts_the_timeouts(kind, url, monkeypatch)
     jobs = [NewJob(f"job-{number}", "app.work", "q", os.urandom(100_000)) for number in range(10)]
     with closing(Proxy(urlsplit(url).port)) as proxy:
         slow = through(url, proxy.port)
-        store = (open_redis(slow, rediskit.SOON) if kind == "redis" else
-                 postgresqlkit.opened(slow, postgresqlkit.QUICK) if kind == "postgresql" else open_mariadb(slow))
+        store = (
+            open_redis(slow, rediskit.SOON)
+            if kind == "redis"
+            else postgresqlkit.opened(slow, postgresqlkit.QUICK)
+            if kind == "postgresql"
+            else open_mariadb(slow)
+        )
         proxy.bytes_per_s = 250_000
         with closing(store):
             assert store.push(jobs).new == len(jobs)
@@ -131,8 +146,11 @@ def test_large_push_on_a_slow_line_outlasts_the_timeouts(kind, url, monkeypatch)
 def test_commit_behind_a_pooler_that_loses_its_server_is_unknown():
     with servers.postgresql() as server, callboard.connect(server.url) as direct, closing(Proxy(server.port)) as proxy:
         behind = SimpleNamespace(port=proxy.port, url=server.url, user=server.user, password=server.password)
-        with (servers.pgbouncer(behind=behind) as pooler, callboard.connect(pooler.url) as queue,
-              ThreadPoolExecutor(1) as other):
+        with (
+            servers.pgbouncer(behind=behind) as pooler,
+            callboard.connect(pooler.url) as queue,
+            ThreadPoolExecutor(1) as other,
+        ):
             queue.store._notify_before_commit = lambda *_: proxy.cut(BACK)  # the last call before the commit
             pushed = other.submit(queue.push_many, [index_document.bind()] * 2, ids=["a", "b"])
             eventually(lambda: direct.store.job("a"), WAIT_S, "the commit")
@@ -162,8 +180,10 @@ def test_commit_answered_by_a_proxy_error_is_unknown(url, monkeypatch, code):
 @pytest.mark.parametrize("kind", ["postgresql", "mariadb", "redis"])
 def test_debounced_push_without_a_reply_is_unknown(kind, url):
     with closing(Proxy(urlsplit(url).port)) as proxy, callboard.connect(through(url, proxy.port)) as queue:
-        unique, hook = (callboard.Unique("key", debounce=60), "apply_changes" if kind == "redis"
-                        else "_notify_before_commit")
+        unique, hook = (
+            callboard.Unique("key", debounce=60),
+            "apply_changes" if kind == "redis" else "_notify_before_commit",
+        )
         job_id, original = queue.push(index_document.bind(), unique=unique), getattr(queue.store, hook)
 
         def reset_next_request(*args, **kwargs):

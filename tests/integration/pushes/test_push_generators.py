@@ -99,12 +99,15 @@ def test_large_arguments_are_not_read_far_ahead(queue, monkeypatch):
     assert waiting(queue) == MANY
 
 
-@pytest.mark.parametrize(("jobs", "written"), [
-    (lambda good, bad: (*good[:AHEAD - 1], bad), 0),
-    (lambda good, bad: [*good, bad], 0),
-    (lambda good, bad: iter([*good[:AHEAD - 1], bad]), 0),
-    (lambda good, bad: iter([*good, bad]), MANY - AHEAD),
-])
+@pytest.mark.parametrize(
+    ("jobs", "written"),
+    [
+        (lambda good, bad: (*good[: AHEAD - 1], bad), 0),
+        (lambda good, bad: [*good, bad], 0),
+        (lambda good, bad: iter([*good[: AHEAD - 1], bad]), 0),
+        (lambda good, bad: iter([*good, bad]), MANY - AHEAD),
+    ],
+)
 def test_bad_job_stops_the_push_after_the_batches_already_written(queue, jobs, written):
     good = [streamed.bind(number) for number in range(MANY)]
     with pytest.raises(Unserialisable):
@@ -149,8 +152,10 @@ def test_a_time_is_the_same_however_long_it_takes():
     assert [queue.job(job_id).due_at for job_id in (ids[0], ids[-1])] == [when, when]
 
 
-@pytest.mark.parametrize(("jobs", "counts"), [
-    (iter, [AHEAD, AHEAD, 500]), (list, [2_500]), (lambda jobs: iter(jobs[:AHEAD]), [AHEAD]), (lambda _: [], [0])])
+@pytest.mark.parametrize(
+    ("jobs", "counts"),
+    [(iter, [AHEAD, AHEAD, 500]), (list, [2_500]), (lambda jobs: iter(jobs[:AHEAD]), [AHEAD]), (lambda _: [], [0])],
+)
 def test_hooks_see_a_long_one_as_several_pushes(queue, jobs, counts):
     seen = []
     callboard.around_push(lambda push: nullcontext(seen.append(push)))

@@ -79,9 +79,14 @@ def test_serializable_pushes_all_commit(url, kind):
         callers = [stack.enter_context(begin(url, "SERIALIZABLE")) for _ in range(3)]
         for number, caller in enumerate(callers):
             PUSHES[kind](stack.enter_context(closing(callboard.connect(url))), caller, number)
-        read = callers[0].execute(
-            "SELECT DISTINCT relation::regclass::text FROM pg_locks WHERE mode = 'SIReadLock' "
-            "AND database = (SELECT oid FROM pg_database WHERE datname = current_database())").fetchall()
+        read = (
+            callers[0]
+            .execute(
+                "SELECT DISTINCT relation::regclass::text FROM pg_locks WHERE mode = 'SIReadLock' "
+                "AND database = (SELECT oid FROM pg_database WHERE datname = current_database())"
+            )
+            .fetchall()
+        )
         assert {name.removesuffix("_pkey") for (name,) in read} <= {"callboard_store", "callboard_queues"}
         for caller in callers:
             caller.commit()
@@ -96,8 +101,11 @@ def test_one_statement_at_each_level(url, queue, level, monkeypatch):
         queue.push(receipt.bind(), connection=caller)
         caller.commit()
         queue.store._bound._far.clear()
-        monkeypatch.setattr(psycopg.Cursor, "execute", lambda self, query, *more, **named: (
-            sent.append(query.split()[0]) or execute(self, query, *more, **named)))
+        monkeypatch.setattr(
+            psycopg.Cursor,
+            "execute",
+            lambda self, query, *more, **named: sent.append(query.split()[0]) or execute(self, query, *more, **named),
+        )
         queue.push(receipt.bind(), connection=caller)  # it begins the transaction
         assert sent == ONE_STATEMENT
         caller.rollback()
@@ -178,8 +186,7 @@ def test_the_transaction_itself_notifies_nobody(url, queue, kind, monkeypatch):
 
 def test_only_a_commit_is_notified(url, queue):
     store = queue.store
-    with (psycopg.connect(url, autocommit=True) as listener, psycopg.connect(url) as slow,
-          psycopg.connect(url) as quick):
+    with psycopg.connect(url, autocommit=True) as listener, psycopg.connect(url) as slow, psycopg.connect(url) as quick:
         listener.execute(f'LISTEN "{store._notifier.channel}"')
         store.push([job("slow", delay_s=1.0)], connection=slow)
         store.push([job("undone", delay_s=1.0)], connection=quick)
@@ -194,12 +201,14 @@ def test_only_a_commit_is_notified(url, queue):
 
 @pytest.mark.slow
 def test_a_program_that_ends_after_its_commit_notifies(url, queue):
-    program = ("import sys, psycopg, callboard\n"
-               "from callboard.backends.store.sql.postgresql import commit_watcher\n"
-               "commit_watcher.PAUSE_MIN_S = 600\n"
-               "queue = callboard.connect(sys.argv[1])\n"
-               "with psycopg.connect(sys.argv[1]) as db:\n"
-               "    queue.push(callboard.job(name='brief')(lambda: None).bind(), connection=db)\n")
+    program = (
+        "import sys, psycopg, callboard\n"
+        "from callboard.backends.store.sql.postgresql import commit_watcher\n"
+        "commit_watcher.PAUSE_MIN_S = 600\n"
+        "queue = callboard.connect(sys.argv[1])\n"
+        "with psycopg.connect(sys.argv[1]) as db:\n"
+        "    queue.push(callboard.job(name='brief')(lambda: None).bind(), connection=db)\n"
+    )
     queue.store.listen("leader", (notified := threading.Event()).set)
     subprocess.run([sys.executable, "-c", program, url], check=True, timeout=WAIT_S)
     assert notified.wait(WAIT_S)

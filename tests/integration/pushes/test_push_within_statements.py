@@ -68,8 +68,11 @@ def sent(monkeypatch):
 
     monkeypatch.setattr(psycopg.Cursor, "execute", record)
     encode = Pipeline.encode
-    monkeypatch.setattr(Pipeline, "encode",
-                        lambda self, calls: found.extend(text.split()[0] for text, _ in calls) or encode(self, calls))
+    monkeypatch.setattr(
+        Pipeline,
+        "encode",
+        lambda self, calls: found.extend(text.split()[0] for text, _ in calls) or encode(self, calls),
+    )
     return found
 
 
@@ -79,12 +82,24 @@ def written(caller, job_id):
         "SELECT nullif(due_ms, 0) - pushed_ms, place - pushed_ms, expires_ms - pushed_ms, line, first, till, "
         "to_jsonb(p) - '{id,pack,due_ms,pushed_ms,expires_ms}'::text[], ARRAY(SELECT DISTINCT n.id || n.state "
         "FROM callboard_news n WHERE n.data = convert_to('1 ' || place || ' ' || line, 'UTF8')) "
-        "FROM callboard_packs p JOIN callboard_waits USING (pack) WHERE id = %s", [job_id]).fetchall()
+        "FROM callboard_packs p JOIN callboard_waits USING (pack) WHERE id = %s",
+        [job_id],
+    ).fetchall()
 
 
-@pytest.mark.parametrize("options", [
-    {}, {"priority": 3}, {"delay_s": 60.0}, {"max_attempts": 7}, {"gate": KEYED}, {"gate": KEYED, "delay_s": 60.0},
-    {"gate": pack_key_spec(KeySpec("q", tenant=Tenant("\u00e4 b")))}], ids="-".join)
+@pytest.mark.parametrize(
+    "options",
+    [
+        {},
+        {"priority": 3},
+        {"delay_s": 60.0},
+        {"max_attempts": 7},
+        {"gate": KEYED},
+        {"gate": KEYED, "delay_s": 60.0},
+        {"gate": pack_key_spec(KeySpec("q", tenant=Tenant("\u00e4 b")))},
+    ],
+    ids="-".join,
+)
 def test_postgresql_takes_one_statement_and_writes_the_same(store, caller, sent, options):
     assert store.push([job("within", **options)], connection=caller).new == 1
     assert sent == ["SAVEPOINT", "WITH", "RELEASE"]
@@ -141,8 +156,9 @@ def test_postgresql_pushes_once_more_where_the_answer_is_lost(url, store, monkey
     assert sorted(one.id for one in store.jobs(JobState.READY, "q", 9)) == ["a", "first"]
 
 
-@pytest.mark.parametrize(("topic", "options"), [
-    ("leader", {}), (DUE_TOPIC, {"delay_s": 5.0}), ("flows", {"gate": KEYED})])
+@pytest.mark.parametrize(
+    ("topic", "options"), [("leader", {}), (DUE_TOPIC, {"delay_s": 5.0}), ("flows", {"gate": KEYED})]
+)
 def test_postgresql_notifies_at_commit(url, store, caller, topic, options):
     notified, after = threading.Event(), threading.Event()
     store.listen(topic, notified.set)
@@ -184,8 +200,9 @@ def test_postgresql_goes_by_the_queues_own_aging(store, caller):
     caller.commit()
     caller.execute("SELECT 1")
     store.push([job("a", priority=2)], connection=caller)
-    assert caller.execute("SELECT place - pushed_ms FROM callboard_packs JOIN callboard_waits USING (pack) "
-                          "WHERE id = 'a'").fetchone() == (-14,)
+    assert caller.execute(
+        "SELECT place - pushed_ms FROM callboard_packs JOIN callboard_waits USING (pack) WHERE id = 'a'"
+    ).fetchone() == (-14,)
 
 
 def test_postgresql_goes_on_after_a_push_that_failed(url, store, caller):
@@ -198,9 +215,13 @@ def test_postgresql_goes_on_after_a_push_that_failed(url, store, caller):
     assert store.push([job("b")], connection=caller).new == 1
 
 
-@pytest.mark.parametrize(("change", "error"), [
-    ("UPDATE callboard_store SET schema_version = 999", SchemaTooNew),
-    ("UPDATE callboard_store SET store_id = 'another'", InvalidArgument)])
+@pytest.mark.parametrize(
+    ("change", "error"),
+    [
+        ("UPDATE callboard_store SET schema_version = 999", SchemaTooNew),
+        ("UPDATE callboard_store SET store_id = 'another'", InvalidArgument),
+    ],
+)
 def test_postgresql_writes_to_its_own_store_alone(store, caller, change, error):
     caller.execute("SAVEPOINT before")
     caller.execute(change)

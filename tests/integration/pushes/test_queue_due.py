@@ -30,11 +30,14 @@ def notified(queue):
     subscription.close()
 
 
-@pytest.mark.parametrize("push", [
-    lambda queue: queue.later(0.5, nothing_due.bind()),
-    lambda queue: queue.push(nothing_due.bind(), delay=0.5),
-    lambda queue: queue.push_many([nothing_due.bind()] * 3, delay=0.5),
-])
+@pytest.mark.parametrize(
+    "push",
+    [
+        lambda queue: queue.later(0.5, nothing_due.bind()),
+        lambda queue: queue.push(nothing_due.bind(), delay=0.5),
+        lambda queue: queue.push_many([nothing_due.bind()] * 3, delay=0.5),
+    ],
+)
 def test_job_due_soon_notifies(queue, notified, push):
     push(queue)
     assert notified.wait(10.0)

@@ -35,8 +35,9 @@ def test_exit_prints_nothing(kind, tmp_path):
             url = ending.enter_context(servers.redis(durable=True)).url
         else:
             url = shared.url(kind) + "?table=exits"
-        ended = subprocess.run([sys.executable, "program.py", url], cwd=tmp_path, capture_output=True, text=True,
-                               check=False)
+        ended = subprocess.run(
+            [sys.executable, "program.py", url], cwd=tmp_path, capture_output=True, text=True, check=False
+        )
     assert (ended.returncode, ended.stdout, ended.stderr) == (0, "3\n", "")
 
 

@@ -32,8 +32,11 @@ class Caller:
         self.tag = secrets.token_hex(4)
         self.store = open_postgresql(url) if postgresql else open_mariadb(url)
         self.raw = psycopg.connect(url, autocommit=True) if postgresql else connect(url)
-        self.run(f"SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL {level}" if postgresql
-                 else f"SET SESSION TRANSACTION ISOLATION LEVEL {level}")
+        self.run(
+            f"SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL {level}"
+            if postgresql
+            else f"SET SESSION TRANSACTION ISOLATION LEVEL {level}"
+        )
 
     def run(self, text: str) -> None:
         cursor = self.raw.cursor()
@@ -166,7 +169,6 @@ def test_one_connection_again_and_again(caller):
     assert caller.store.counts([f"{caller.tag}-all"])[0].ready == 3
 
 
-
 def test_push_handles_names_taken_after_the_callers_check(caller, level, monkeypatch):
     prepare = caller.store._prepare_outside
 
@@ -196,6 +198,9 @@ def test_the_other_levels_do_as_well(caller):
     caller.store.push([caller.job("there", key="k")])
     caller.begin()
     assert caller.push(caller.job("m", "new", key="m"), caller.job("there"), caller.job("late", key="k")) == (
-        "m", "there", "there")
+        "m",
+        "there",
+        "there",
+    )
     caller.commit()
     assert caller.store.push([caller.job("late", key="m")]).ids == (f"{caller.tag}-m",)

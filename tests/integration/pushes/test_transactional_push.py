@@ -39,8 +39,11 @@ class Place:
     def __init__(self, kind, place, options=None):
         self.kind, self.place = kind, place
         options = options or SqlStoreOptions(queue_max_jobs=20)
-        self.store = (open_sqlite(place, clock=SystemClock(), options=options) if kind == "sqlite"
-                      else open_postgresql(place, options=options))
+        self.store = (
+            open_sqlite(place, clock=SystemClock(), options=options)
+            if kind == "sqlite"
+            else open_postgresql(place, options=options)
+        )
 
     def driver(self, **options):
         connect = sqlite3.connect if self.kind == "sqlite" else psycopg.connect
@@ -311,8 +314,11 @@ def test_another_drivers_connection_is_refused(place):
 
 def test_a_wrong_database_is_refused_and_left_as_it_was(place, tmp_path):
     with shared.database("postgresql", prepare) as url:
-        others = ([sqlite3.connect(":memory:"), sqlite3.connect(str(tmp_path / "other.db"))] if place.kind == "sqlite"
-                  else [psycopg.connect(url), psycopg.connect(shared.url("postgresql"))])
+        others = (
+            [sqlite3.connect(":memory:"), sqlite3.connect(str(tmp_path / "other.db"))]
+            if place.kind == "sqlite"
+            else [psycopg.connect(url), psycopg.connect(shared.url("postgresql"))]
+        )
         if place.kind == "sqlite":
             open_sqlite(str(tmp_path / "other.db"), clock=SystemClock()).close()
         else:

@@ -95,11 +95,14 @@ def test_many_jobs_pushed_again_under_their_ids_are_the_same_jobs(tmp_path, url:
     queue.close()
 
 
-@pytest.mark.parametrize(("given", "says"), [
-    ({"ids": ["one"]}, "more jobs than the 1 ids"),
-    ({"ids": ["one", "no spaces"]}, "id must be"),
-    ({"id": "one"}, r"ids=\[...\]"),
-])
+@pytest.mark.parametrize(
+    ("given", "says"),
+    [
+        ({"ids": ["one"]}, "more jobs than the 1 ids"),
+        ({"ids": ["one", "no spaces"]}, "id must be"),
+        ({"id": "one"}, r"ids=\[...\]"),
+    ],
+)
 def test_ids_that_do_not_fit_write_nothing(given: dict, says: str):
     queue = testing.memory_queue()
     with pytest.raises(InvalidArgument, match=says):

@@ -38,7 +38,11 @@ def test_a_job_shows_what_became_of_it(queue, clock):
     job_id = queue.push(add_up.bind(1, b=2), headers={"request": "8b1f"}, delay=60)
     waiting = queue.job(job_id)
     assert (waiting.state, waiting.arguments, waiting.headers, waiting.tags) == (
-        "delayed", {"a": 1, "b": 2}, {"request": "8b1f"}, ("sums",))
+        "delayed",
+        {"a": 1, "b": 2},
+        {"request": "8b1f"},
+        ("sums",),
+    )
     assert waiting.due_at - waiting.pushed_at == timedelta(seconds=60)
     assert (waiting.result, waiting.started_at, waiting.finished_at, waiting.error) == (None, None, None, "")
     clock.advance(60)

@@ -84,7 +84,8 @@ def test_progress_is_seen_in_status_and_why_while_it_runs(shop):
 def test_a_queues_depth_is_bounded_by_an_order(shop):
     assert shop.ok("limit", "slow") == "slow: no bound of its own\n"
     assert shop.ok("limit", "slow", "--max-depth", "2", "--aging", "30") == (
-        "slow: at most 2 jobs wait, a priority higher after each 30 s\n")
+        "slow: at most 2 jobs wait, a priority higher after each 30 s\n"
+    )
     for number in range(2):
         shop.ok("push", "add", "--arg", "a=1", "--arg", f"b={number}", "--queue", "slow", "--app", "counter")
     done = shop.run("push", "add", "--arg", "a=1", "--arg", "b=2", "--queue", "slow", "--app", "counter")

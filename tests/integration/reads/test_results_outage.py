@@ -43,6 +43,7 @@ def queue(monkeypatch):
 
 def fail_reads(monkeypatch, store, times):
     """Let each kind of read fail so many times."""
+
     def failing(read, left):
         def call(*args, **kwargs):
             if next(left, None) is not None:

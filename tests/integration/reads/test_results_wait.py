@@ -47,8 +47,9 @@ class Bench:
         self.store.assign(self.epoch, Plan((Assignment(self.session, "q", "q", 10),)))
         jobs = self.store.take(self.session, ["q"])
         assert jobs
-        self.store.finish(self.session, [Outcome(Held(job.ref, job.id, job.token), kind, 0.0, error, result)
-                                         for job in jobs])
+        self.store.finish(
+            self.session, [Outcome(Held(job.ref, job.id, job.token), kind, 0.0, error, result) for job in jobs]
+        )
 
 
 @pytest.fixture

@@ -88,9 +88,17 @@ def place(request, tmp_path):
     made = Place(tmp_path)
     (tmp_path / "shop.py").write_text(APP)
     with ExitStack() as stack:
-        made.env["CALLBOARD_STORE"] = f"sqlite:///{tmp_path}/jobs.db" if request.param == "sqlite" else (
-            stack.enter_context(shared.redis_database() if request.param == "redis"
-                                else shared.database(request.param, migrate_store)))
+        made.env["CALLBOARD_STORE"] = (
+            f"sqlite:///{tmp_path}/jobs.db"
+            if request.param == "sqlite"
+            else (
+                stack.enter_context(
+                    shared.redis_database()
+                    if request.param == "redis"
+                    else shared.database(request.param, migrate_store)
+                )
+            )
+        )
         yield made
 
 

@@ -21,7 +21,9 @@ import callboard
 def work():
     pass
 """
-PROGRAM = WORK + """
+PROGRAM = (
+    WORK
+    + """
 import time
 from pathlib import Path
 from callboard.core.errors import Unavailable
@@ -51,12 +53,14 @@ if __name__ == "__main__":
             time.sleep(0.05)
     print(queue.stats().completed_jobs)
 """
+)
 
 
 def run(folder, program):
     (folder / "program.py").write_text(program)
-    return subprocess.run([sys.executable, "program.py"], capture_output=True, text=True, timeout=100, check=False,
-                          cwd=folder)
+    return subprocess.run(
+        [sys.executable, "program.py"], capture_output=True, text=True, timeout=100, check=False, cwd=folder
+    )
 
 
 @pytest.mark.slow
@@ -70,7 +74,9 @@ def test_a_worker_whose_node_gave_up_says_why(tmp_path):
     assert completed == "1"
 
 
-KILLED = WORK + """
+KILLED = (
+    WORK
+    + """
 import os
 import signal
 from callboard.core.errors import Unavailable
@@ -84,13 +90,19 @@ def start_and_kill(by=signal.SIGKILL, **settings):
     os.kill(worker.pool.handle._process.pid, by)
     return queue, worker
 """
-RETURNS = KILLED + """
+)
+RETURNS = (
+    KILLED
+    + """
 if __name__ == "__main__":
     queue, worker = start_and_kill()
     print(queue.result(queue.push(work.bind()), timeout=30), worker.pool.stats().total_workers)
     worker.stop()
 """
-STAYS_AWAY = KILLED + """
+)
+STAYS_AWAY = (
+    KILLED
+    + """
 if __name__ == "__main__":
     queue, worker = start_and_kill(BY, restarts=0 if BY == signal.SIGKILL else 5)
     while True:
@@ -104,6 +116,7 @@ if __name__ == "__main__":
     print(queue.result(queue.push(work.bind()), timeout=30))
     worker.stop()
 """
+)
 
 
 @pytest.mark.slow
@@ -126,7 +139,9 @@ def test_one_that_was_killed_too_often_or_asked_to_stop_is_gone_until_its_worker
     assert f"callboard: {asked}; this program's worker runs no jobs until you stop() it and" in done.stderr
 
 
-FORKS = WORK + """
+FORKS = (
+    WORK
+    + """
 import os
 import signal
 import sys
@@ -144,6 +159,7 @@ if __name__ == "__main__":
         print(fork, worker.pool.handle._process.pid, flush=True)
         os.kill(os.getpid(), signal.SIGKILL)
 """
+)
 
 
 @pytest.mark.slow

@@ -27,6 +27,7 @@ SEEN_TO = ["finally", "thread", "registered last", "registered first"]
 
 @pytest.mark.parametrize(("end", "last"), [("end_process", []), ("sys.exit", ["taken apart"])])
 def test_a_process_ends_as_by_sys_exit_but_for_its_taking_apart(end, last):
-    done = subprocess.run([sys.executable, "-c", PROGRAM.format(end=end)], capture_output=True, text=True, timeout=60,
-                          check=False)
+    done = subprocess.run(
+        [sys.executable, "-c", PROGRAM.format(end=end)], capture_output=True, text=True, timeout=60, check=False
+    )
     assert (done.returncode, done.stdout.splitlines(), done.stderr) == (3, SEEN_TO + last, "")

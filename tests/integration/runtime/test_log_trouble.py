@@ -86,8 +86,15 @@ with callboard.Worker(callboard.connect("sqlite:///callboard.db"), config):
 
 @pytest.mark.slow
 def test_a_programs_node_ends_with_it_though_the_reader_of_its_log_has_gone_too(place):
-    with subprocess.Popen([sys.executable, "-c", PROGRAM], cwd=place.folder, env=place.env, stdin=subprocess.PIPE,
-                          stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as program:
+    with subprocess.Popen(
+        [sys.executable, "-c", PROGRAM],
+        cwd=place.folder,
+        env=place.env,
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+    ) as program:
         next(line for line in program.stdout if line == "works\n")
         pid = place.until("its node is there", lambda s: s["nodes"])["nodes"][0]["pid"]
         program.stderr.close()

@@ -37,8 +37,11 @@ def edit(place, text):
 
 
 def lives(node, count):
-    eventually(lambda: sum(event["event"] == "node.ready" for event in node.events) >= count, WAIT_S,
-               f"{count} nodes were ready")
+    eventually(
+        lambda: sum(event["event"] == "node.ready" for event in node.events) >= count,
+        WAIT_S,
+        f"{count} nodes were ready",
+    )
 
 
 def logged(node, text):
@@ -98,8 +101,14 @@ def test_a_change_of_the_same_size_within_the_same_second_is_served(place):
 
 def test_without_the_extra_it_names_it(place):
     (place.folder / "watchfiles.py").write_text("raise ImportError('none')")
-    done = subprocess.run([sys.executable, *REAL, "node", "--reload", "--app", "shop"], cwd=place.folder, env=place.env,
-                          capture_output=True, text=True, check=False)
+    done = subprocess.run(
+        [sys.executable, *REAL, "node", "--reload", "--app", "shop"],
+        cwd=place.folder,
+        env=place.env,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
     assert done.returncode == 2
     assert "error: --reload needs watchfiles, which is not installed: pip install 'watchfiles>=" in done.stderr
     assert place.run("node", "--reload", "drain", "n1").code == 2
@@ -113,5 +122,9 @@ def test_an_app_is_watched_wherever_its_files_are(place, tmp_path_factory, monke
     monkeypatch.syspath_prepend(str(elsewhere))
     monkeypatch.chdir(place.folder)
     app = ["shop", "reload_whole.jobs", "reload_parts.jobs", "nowhere.jobs", str(elsewhere / "scripts" / "jobs.py")]
-    assert folders_of(app) == (place.folder, elsewhere / "reload_whole", elsewhere / "reload_parts",
-                               elsewhere / "scripts")
+    assert folders_of(app) == (
+        place.folder,
+        elsewhere / "reload_whole",
+        elsewhere / "reload_parts",
+        elsewhere / "scripts",
+    )

@@ -21,13 +21,18 @@ from callboard.cli.main import run
 from callboard.core.execution.result import decode_result
 from callboard.core.records import JobState, NewJob
 
-OLD_JOBS = JOBS + """
+OLD_JOBS = (
+    JOBS
+    + """
 @callboard.job(version="1")
 def report(number: int):
     with open("reports.txt", "a") as file:
         file.write("by old code\\n")
 """
-NEW_JOBS = JOBS + """
+)
+NEW_JOBS = (
+    JOBS
+    + """
 def report(number: int):
     with open("reports.txt", "a") as file:
         file.write(f"{number}\\n")
@@ -35,6 +40,7 @@ def report(number: int):
 callboard.job(name="fresh", max_attempts=1)(report)
 callboard.job(version="2", max_attempts=1)(report)
 """
+)
 NAMES = ("fresh", "report@2")
 COUNT = 40
 _VERBOSE = ("--log-level", "debug")
@@ -91,7 +97,8 @@ def test_jobs_run_where_their_code_is_at_their_first_attempt(place, run_command)
         assert status["health"] == "warning"
         assert sorted(status["unknown"], key=itemgetter("name")) == [
             {"name": name, "queue": "default", "jobs": COUNT // 2, "nodes": [], "missing": "unknown_job"}
-            for name in NAMES]
+            for name in NAMES
+        ]
         assert "no node: start one whose app defines it" in run_command("status")
         why = json.loads(run_command("why", ids[0], "--json"))
         assert (why["code"], why["state"]) == ("unknown_job", "delayed")
@@ -110,9 +117,11 @@ def test_jobs_run_where_their_code_is_at_their_first_attempt(place, run_command)
         given = [event for event in old.events if event.get("event") == "job.not_known"]
     records = [place.client.store.job(job_id) for job_id in [*ids, *more]]
     assert {(record.state, record.node, record.attempts, record.losses, record.doubts) for record in records} == {
-        (JobState.COMPLETED, "new", 1, 0, 0)}
+        (JobState.COMPLETED, "new", 1, 0, 0)
+    }
     assert sorted((place.folder / "reports.txt").read_text().split(), key=int) == sorted(
-        [str(number) for number in range(COUNT)] * 2, key=int)
+        [str(number) for number in range(COUNT)] * 2, key=int
+    )
     reported = [event["job"] for event in given]
     assert len(reported) == len(set(reported)), "no job was given to the old node twice"
 
@@ -199,9 +208,13 @@ for job in (shop.invoice.bind(1, language="en"), shop.bill.bind(1), shop.Letter(
             shop.decorated.bind(1, language="en"), shop.dated.bind(datetime.date(2026, 1, 2))):
     print(queue.push(job))
 """
-NEEDS = {"invoice": "takes argument language", "bill": "can be called with order",
-         "Letter": "takes argument copies",
-         "decorated": "takes argument language", "dated": "reads argument day as date"}
+NEEDS = {
+    "invoice": "takes argument language",
+    "bill": "can be called with order",
+    "Letter": "takes argument copies",
+    "decorated": "takes argument language",
+    "dated": "reads argument day as date",
+}
 
 
 @pytest.mark.slow
@@ -216,10 +229,12 @@ def test_jobs_with_arguments_that_a_node_does_not_take_wait_for_one_that_does(pl
         status = place.until("they are named", lambda s: len(s["unknown"]) == len(ids))
         assert status["health"] == "warning"
         assert {row["name"]: (row["missing"], row["nodes"]) for row in status["unknown"]} == {
-            name: (f"a function that {needs}", []) for name, needs in NEEDS.items()}
+            name: (f"a function that {needs}", []) for name, needs in NEEDS.items()
+        }
         assert "no node takes argument language" in run_command("status")
         assert {old.wait_event("dispatcher.unknown_job", name=name)["needs"] for name in NEEDS} == {
-            f"a function that {needs}" for needs in NEEDS.values()}
+            f"a function that {needs}" for needs in NEEDS.values()
+        }
         for job_id, needs in zip(ids, NEEDS.values(), strict=True):
             reported = json.loads(run_command("why", job_id, "--json"))
             assert reported["code"] == "unfit"

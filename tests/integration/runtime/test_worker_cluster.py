@@ -44,8 +44,11 @@ def worker(store, **given):
 
 
 def distributed(store, **given):
-    return callboard.DistributedQueue(callboard.DistributedConfig(
-        "mine", store=store, worker=callboard.WorkerConfig(app=(__name__,), log_style="off"), **given))
+    return callboard.DistributedQueue(
+        callboard.DistributedConfig(
+            "mine", store=store, worker=callboard.WorkerConfig(app=(__name__,), log_style="off"), **given
+        )
+    )
 
 
 @pytest.fixture

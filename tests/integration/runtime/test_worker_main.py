@@ -25,20 +25,24 @@ if __name__ == "__main__":
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("message", "file", "how"), [
-    (("-m", "hall"), "hall/__main__.py", "from . import text"),
-    (("-m", "hall.porter"), "hall/porter.py", "from . import text"),
-    (("-m", "porter"), "porter.py", "from hall import text"),
-    (("porter.py",), "porter.py", "from hall import text"),
-    (("hall",), "hall/__main__.py", "import text"),
-])
+@pytest.mark.parametrize(
+    ("message", "file", "how"),
+    [
+        (("-m", "hall"), "hall/__main__.py", "from . import text"),
+        (("-m", "hall.porter"), "hall/porter.py", "from . import text"),
+        (("-m", "porter"), "porter.py", "from hall import text"),
+        (("porter.py",), "porter.py", "from hall import text"),
+        (("hall",), "hall/__main__.py", "import text"),
+    ],
+)
 def test_the_node_finds_the_jobs_of_the_main_module(tmp_path, message, file, how):
     (tmp_path / "hall").mkdir()
     (tmp_path / "hall/__init__.py").touch()
     (tmp_path / "hall/text.py").write_text("HELLO = 'hello, '\n")
     (tmp_path / file).write_text(PROGRAM.format(how=how))
-    done = subprocess.run([sys.executable, *message], cwd=tmp_path, capture_output=True, text=True, timeout=60,
-                          check=False)
+    done = subprocess.run(
+        [sys.executable, *message], cwd=tmp_path, capture_output=True, text=True, timeout=60, check=False
+    )
     assert (done.returncode, done.stdout) == (0, "hello, Ada\n"), done.stderr
 
 
@@ -60,6 +64,13 @@ def test_program_without_a_main_guard_fails_instead_of_spawning_forever(tmp_path
 
 @pytest.mark.parametrize("message", [["-"], ["-c", PROGRAM.format(how="")]])
 def test_program_without_a_file_gets_the_remedy(tmp_path, message):
-    done = subprocess.run([sys.executable, *message], cwd=tmp_path, input=PROGRAM.format(how=""), capture_output=True,
-                          text=True, timeout=60, check=False)
+    done = subprocess.run(
+        [sys.executable, *message],
+        cwd=tmp_path,
+        input=PROGRAM.format(how=""),
+        capture_output=True,
+        text=True,
+        timeout=60,
+        check=False,
+    )
     assert "put them into a module" in done.stderr.splitlines()[-1]

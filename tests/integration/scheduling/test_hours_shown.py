@@ -50,9 +50,15 @@ def test_limit_sets_shows_and_lifts_hours_apart_from_other_limits(place):
     assert shown("--off") == (None, None)
 
 
-@pytest.mark.parametrize(("flags", "message"), [
-    ("night --zone UTC", "goes with --open"), ("--open 1-2", "name it"), ("night --open 9-9", "--open always"),
-    ("night --max-depth 3 --open 1-2 --zone Berlin", "Europe/Berlin")])
+@pytest.mark.parametrize(
+    ("flags", "message"),
+    [
+        ("night --zone UTC", "goes with --open"),
+        ("--open 1-2", "name it"),
+        ("night --open 9-9", "--open always"),
+        ("night --max-depth 3 --open 1-2 --zone Berlin", "Europe/Berlin"),
+    ],
+)
 def test_invalid_hours_are_reported_and_not_written(place, flags, message):
     done = place.run("limit", *flags.split())
     assert (done.code, message in " ".join(done.err.split())) == (2, True), done.err

@@ -49,6 +49,7 @@ def test_a_node_starts_jobs_only_within_the_hours_and_so_does_the_next_leader(ki
     (tmp_path / "shift.py").write_text(APP)
     flags = ("--queue", "night,day:2", "--executor", "thread", "--lease-ttl", "10", "--session-ttl", "10")
     with address(kind, tmp_path) as url, callboard.Client(url) as client, closing(client.queue):
+
         def push(queue, **options):
             return client.push_named("night_shift", {}, queue=queue, **options)
 
@@ -105,8 +106,9 @@ def led(request, tmp_path):
         store.open_session(other, 600.0, (PoolReport("p", (QueueShare("night"), QueueShare("day")), 10, 10),))
         store.set_time(0)
         set_hours(store, "night", parse("1-2"))
-        node = Node(NodeSettings(app=(), store=url, pools=(), log_style="off"), store=store, cluster=cluster,
-                    clock=clock)
+        node = Node(
+            NodeSettings(app=(), store=url, pools=(), log_style="off"), store=store, cluster=cluster, clock=clock
+        )
         node.log.follow(lambda line: events.append(line["event"]))
         node.start()
         yield store, events

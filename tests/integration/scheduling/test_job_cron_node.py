@@ -44,13 +44,20 @@ def test_each_release_has_the_lines_of_its_code(place):
     release(place, clean='(cron="0 3 * * *")', report='(cron=["0 4 * * *", "0 16 * * *"], queue="reports")')
     with place.node(app="shop_cron") as node:
         assert node.wait_event("node.schedules")["entries"] == 3
-        assert names_of(place) == ["by-hand", "clean@0_3_any_any_any", "report@0_16_any_any_any",
-                                   "report@0_4_any_any_any"]
+        assert names_of(place) == [
+            "by-hand",
+            "clean@0_3_any_any_any",
+            "report@0_16_any_any_any",
+            "report@0_4_any_any_any",
+        ]
         assert place.client.store.schedules(["report@0_4_any_any_any"])[0].job.queue == "reports"
     release(place, clean='(cron="30 2 * * *")')
     with place.node(app="shop_cron") as node:
         assert node.wait_event("node.schedules")["removed"] == [
-            "clean@0_3_any_any_any", "report@0_16_any_any_any", "report@0_4_any_any_any"]
+            "clean@0_3_any_any_any",
+            "report@0_16_any_any_any",
+            "report@0_4_any_any_any",
+        ]
         with place.node(app="shop"):  # another app on the same store
             assert names_of(place) == ["by-hand", "clean@30_2_any_any_any"]
     release(place)

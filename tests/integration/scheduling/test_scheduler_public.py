@@ -49,8 +49,17 @@ def test_an_entry_is_written_by_start_and_then_at_once(queue: callboard.Queue):
 
 def test_an_entry_in_the_store_says_everything(queue: callboard.Queue):
     with Scheduler(queue, SchedulerConfig(timezone="Asia/Shanghai")) as scheduler:
-        scheduler.add(SchedProcess(7), "0  9 * * *", "process", missed="once", window=timedelta(hours=2), priority=4,
-                      timeout=9, retry_after=Backoff(1, factor=2), headers={"by": "cron"})
+        scheduler.add(
+            SchedProcess(7),
+            "0  9 * * *",
+            "process",
+            missed="once",
+            window=timedelta(hours=2),
+            priority=4,
+            timeout=9,
+            retry_after=Backoff(1, factor=2),
+            headers={"by": "cron"},
+        )
     (entry,) = scheduler.list()
     assert (entry.cron, entry.timezone, entry.missed, entry.window_s) == ("0 9 * * *", "Asia/Shanghai", "once", 7_200)
     assert (entry.job, entry.queue, entry.arguments) == ("SchedProcess", "default", {"data_id": 7, "extra": None})
@@ -73,13 +82,16 @@ def test_the_zone_of_an_entry_goes_before_the_config_s(queue: callboard.Queue):
     assert scheduler.list()[0].timezone == "Europe/Berlin"
 
 
-@pytest.mark.parametrize(("cron", "name"), [
-    ("0 9 * * *", "sched_report@0_9_any_any_any"),
-    ("*/5  * * * MON-FRI", "sched_report@any/5_any_any_any_MON-FRI"),
-    ("0 0 1,15 * *", "sched_report@0_0_1+15_any_any"),
-    ("0 0 * * MON#2", "sched_report@0_0_any_any_MONn2"),
-    ("@daily", "sched_report@daily"),
-])
+@pytest.mark.parametrize(
+    ("cron", "name"),
+    [
+        ("0 9 * * *", "sched_report@0_9_any_any_any"),
+        ("*/5  * * * MON-FRI", "sched_report@any/5_any_any_any_MON-FRI"),
+        ("0 0 1,15 * *", "sched_report@0_0_1+15_any_any"),
+        ("0 0 * * MON#2", "sched_report@0_0_any_any_MONn2"),
+        ("@daily", "sched_report@daily"),
+    ],
+)
 def test_a_name_is_made_that_can_be_read(queue: callboard.Queue, cron: str, name: str):
     assert Scheduler(queue).add(sched_report.bind(), cron) == name
 
@@ -145,14 +157,20 @@ def test_sync_takes_away_what_the_code_names_no_more_and_leaves_what_is_others(q
     after.add(sched_report.bind(), "30 2 * * *")
     after.add(sched_report.bind(), "0 4 * * *")
     assert after.sync("shop") == ("minutely", "sched_report@0_3_any_any_any")
-    assert names_of(queue) == ["at-runtime", "by-start", "sched_report@0_4_any_any_any",
-                               "sched_report@30_2_any_any_any", "theirs"]
+    assert names_of(queue) == [
+        "at-runtime",
+        "by-start",
+        "sched_report@0_4_any_any_any",
+        "sched_report@30_2_any_any_any",
+        "theirs",
+    ]
     assert {entry.program for entry in after.list()} == {"", "mail", "shop"}
     assert Scheduler(queue).sync("shop") == ("sched_report@0_4_any_any_any", "sched_report@30_2_any_any_any")
 
 
-def test_old_and_new_code_that_sync_in_turn_leave_what_the_last_one_names(queue: callboard.Queue,
-                                                                         clock: testing.FakeClock):
+def test_old_and_new_code_that_sync_in_turn_leave_what_the_last_one_names(
+    queue: callboard.Queue, clock: testing.FakeClock
+):
     for minute in range(6):
         release = Scheduler(queue)
         release.add(sched_report.bind(), "0 * * * *", name="both")
@@ -171,7 +189,8 @@ def test_entry_also_named_by_another_program_is_reported(queue: callboard.Queue,
         with caplog.at_level(logging.WARNING, "callboard.scheduler"):
             scheduler.sync(program)
     assert [record.getMessage() for record in caplog.records] == [
-        "schedule report was program mail's, and is shop's now: give each its own name=..."]
+        "schedule report was program mail's, and is shop's now: give each its own name=..."
+    ]
 
 
 def test_earlier_expression_written_by_start_is_reported(queue: callboard.Queue, caplog: pytest.LogCaptureFixture):
@@ -198,11 +217,15 @@ def due_for(queue: callboard.Queue, minutes: int) -> None:
 
 
 @pytest.mark.parametrize("write", [Scheduler.start, lambda scheduler: scheduler.sync("shop")], ids=["start", "sync"])
-@pytest.mark.parametrize(("given", "pushed"), [
-    ({"cron": "* * * * *", "priority": 1}, 0),  # due as before: the next leader fires it
-    ({"cron": "0 0 1 1 *"}, 3),
-    ({"cron": "* * * * *", "timezone": "Asia/Tokyo"}, 3),
-], ids=["option", "line", "zone"])
+@pytest.mark.parametrize(
+    ("given", "pushed"),
+    [
+        ({"cron": "* * * * *", "priority": 1}, 0),  # due as before: the next leader fires it
+        ({"cron": "0 0 1 1 *"}, 3),
+        ({"cron": "* * * * *", "timezone": "Asia/Tokyo"}, 3),
+    ],
+    ids=["option", "line", "zone"],
+)
 def test_a_change_loses_no_tick_that_is_due(alone: callboard.Queue, write: Any, given: dict[str, Any], pushed: int):
     first, second = Scheduler(alone), Scheduler(alone)
     first.add(sched_report.bind("old"), "* * * * *", name="report", missed="all")
@@ -221,7 +244,8 @@ def test_a_change_loses_no_tick_that_is_due(alone: callboard.Queue, write: Any, 
 
 
 def test_an_edited_line_without_a_name_loses_no_tick_that_is_due_and_a_deleted_entry_fires_no_more(
-        alone: callboard.Queue):
+    alone: callboard.Queue,
+):
     first, second = Scheduler(alone), Scheduler(alone)
     first.add(sched_report.bind(), "* * * * *", missed="all")
     first.add(SchedProcess(1), "* * * * *", missed="all")
@@ -265,23 +289,30 @@ def test_ticks_go_to_the_job_s_queue_with_its_policy(queue: callboard.Queue, clo
         scheduler.add(SchedProcess(2), "*/5 * * * *", name="third", queue="third", delay=30)
         clock.advance(300)
     assert sorted((job.queue, job.max_attempts, job.delay_s) for job in testing.pushed(queue)) == [
-        ("other", None, 0), ("reports", 5, 0), ("third", None, 30)]
+        ("other", None, 0),
+        ("reports", 5, 0),
+        ("third", None, 30),
+    ]
 
 
-@pytest.mark.parametrize(("given", "error", "says"), [
-    ({"cron": "0 9 * *"}, InvalidSchedule, "needs five"),
-    ({"cron": "61 9 * * *"}, InvalidSchedule, "can't be read"),
-    ({"cron": "0 0 30 2 *"}, InvalidSchedule, "never fires"),
-    ({"cron": "@dayly"}, InvalidSchedule, "did you mean '@daily'"),
-    ({"job": "0 9 * * *", "cron": SchedProcess(1)}, InvalidArgument, "str is not a job"),
-    ({"timezone": "Europe/Berlinn"}, InvalidSchedule, "did you mean 'Europe/Berlin'"),
-    ({"missed": "twice"}, InvalidSchedule, "policy"),
-    ({"window": 0}, InvalidArgument, "window"),
-    ({"name": "no spaces"}, InvalidArgument, "name"),
-    ({"priorty": 3}, UnknownOption, "did you mean 'priority'"),
-    ({"id": "x"}, UnknownOption, "each tick's job gets its own"),
-    ({"priority": 1_000}, InvalidArgument, "priority"),
-], ids=lambda value: next(iter(value)) if isinstance(value, dict) else None)
+@pytest.mark.parametrize(
+    ("given", "error", "says"),
+    [
+        ({"cron": "0 9 * *"}, InvalidSchedule, "needs five"),
+        ({"cron": "61 9 * * *"}, InvalidSchedule, "can't be read"),
+        ({"cron": "0 0 30 2 *"}, InvalidSchedule, "never fires"),
+        ({"cron": "@dayly"}, InvalidSchedule, "did you mean '@daily'"),
+        ({"job": "0 9 * * *", "cron": SchedProcess(1)}, InvalidArgument, "str is not a job"),
+        ({"timezone": "Europe/Berlinn"}, InvalidSchedule, "did you mean 'Europe/Berlin'"),
+        ({"missed": "twice"}, InvalidSchedule, "policy"),
+        ({"window": 0}, InvalidArgument, "window"),
+        ({"name": "no spaces"}, InvalidArgument, "name"),
+        ({"priorty": 3}, UnknownOption, "did you mean 'priority'"),
+        ({"id": "x"}, UnknownOption, "each tick's job gets its own"),
+        ({"priority": 1_000}, InvalidArgument, "priority"),
+    ],
+    ids=lambda value: next(iter(value)) if isinstance(value, dict) else None,
+)
 def test_invalid_entry_is_refused_at_add(queue: callboard.Queue, given: dict[str, Any], error: type, says: str):
     scheduler = Scheduler(queue)
     with pytest.raises(error, match=says):
@@ -290,17 +321,23 @@ def test_invalid_entry_is_refused_at_add(queue: callboard.Queue, given: dict[str
     assert scheduler.list() == ()
 
 
-@pytest.mark.parametrize("job", [SchedProcess(1, extra=object()), SchedProcess, sched_report, "sched_report"],
-                         ids=["unserialisable", "class", "function", "name"])
+@pytest.mark.parametrize(
+    "job",
+    [SchedProcess(1, extra=object()), SchedProcess, sched_report, "sched_report"],
+    ids=["unserialisable", "class", "function", "name"],
+)
 def test_a_job_that_can_t_be_pushed_is_refused_at_add(queue: callboard.Queue, job: Any):
     with pytest.raises(UsageError):
         Scheduler(queue).add(job, "0 9 * * *")
 
 
-@pytest.mark.parametrize(("config", "error"), [
-    (SchedulerConfig(timezone="Mars/Olympus"), InvalidSchedule),
-    (SchedulerConfig(log_level="loud"), UnknownOption),
-])
+@pytest.mark.parametrize(
+    ("config", "error"),
+    [
+        (SchedulerConfig(timezone="Mars/Olympus"), InvalidSchedule),
+        (SchedulerConfig(log_level="loud"), UnknownOption),
+    ],
+)
 def test_a_wrong_config_is_refused(queue: callboard.Queue, config: SchedulerConfig, error: type):
     with pytest.raises(error):
         Scheduler(queue, config)
@@ -319,16 +356,18 @@ def test_store_without_nodes_is_reported_once(tmp_path, caplog: pytest.LogCaptur
 
 
 @pytest.mark.parametrize(("level", "expected"), [("info", ["INFO", "INFO"]), ("warning", [])])
-def test_the_log_level_is_kept(queue: callboard.Queue, caplog: pytest.LogCaptureFixture, level: str,
-                               expected: list[str]):
+def test_the_log_level_is_kept(
+    queue: callboard.Queue, caplog: pytest.LogCaptureFixture, level: str, expected: list[str]
+):
     config = SchedulerConfig(log_level=level)
     with caplog.at_level(logging.DEBUG, "callboard.scheduler"), Scheduler(queue, config) as scheduler:
         scheduler.remove(scheduler.add(sched_report.bind(), "0 9 * * *"))
     assert [record.levelname for record in caplog.records] == expected
 
 
-def test_a_store_that_is_gone_keeps_what_waits_for_the_next_start(queue: callboard.Queue,
-                                                                  monkeypatch: pytest.MonkeyPatch):
+def test_a_store_that_is_gone_keeps_what_waits_for_the_next_start(
+    queue: callboard.Queue, monkeypatch: pytest.MonkeyPatch
+):
     scheduler = Scheduler(queue)
     for name in ("a", "b"):
         scheduler.add(sched_report.bind(), "0 9 * * *", name=name)

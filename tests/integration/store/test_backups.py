@@ -60,8 +60,10 @@ def test_a_copy_that_is_made_at_work_is_whole_and_can_be_worked_with(kind, tmp_p
         lost = max(lead(store, term).number for term in (2, 3))
         eventually(lambda: next_number(0, store.store_now_ms()) > lost, WAIT_S, "the time that a restore takes")
         with place.restored() as url, closing(open_store(url, SystemClock())) as copy:
-            pairs = [[copy.job(f"{side}-{number}") is not None for side in ("left", "right")]
-                     for number in range(pushing.operations)]
+            pairs = [
+                [copy.job(f"{side}-{number}") is not None for side in ("left", "right")]
+                for number in range(pushing.operations)
+            ]
             assert all(left == right for left, right in pairs), "no act is there by half"
             assert all(left for left, _ in pairs[:operations]), "what was pushed before is there"
             (counts,) = copy.counts()

@@ -53,8 +53,10 @@ def replace(folder: Path) -> None:
 FOR_GOOD = {
     "replaced": (replace, "the file was moved, deleted or replaced; start the node again"),
     "emptied": (lambda folder: edit(folder, "DELETE FROM callboard_store"), "the store was emptied; start the node ag"),
-    "of a newer schema": (lambda folder: edit(folder, "UPDATE callboard_store SET schema_version = 999"),
-                          "schema version 999, this callboard knows"),
+    "of a newer schema": (
+        lambda folder: edit(folder, "UPDATE callboard_store SET schema_version = 999"),
+        "schema version 999, this callboard knows",
+    ),
 }
 
 
@@ -102,8 +104,10 @@ def test_a_copy_that_was_made_while_a_node_ran_is_whole(place, tmp_path):
     restored = Place(other)
     assert queue_of(restored.status(), "elsewhere")["ready"] == 1
     with restored.node(*TTLS, "--queue", "emails:1", "--queue", "elsewhere:1"):
-        restored.until("all of it has run", lambda s: not any(
-            queue["ready"] + queue["assigned"] + queue["running"] for queue in s["queues"]))
+        restored.until(
+            "all of it has run",
+            lambda s: not any(queue["ready"] + queue["assigned"] + queue["running"] for queue in s["queues"]),
+        )
     assert "waits 1" in (other / "sent.txt").read_text()
 
 

@@ -41,16 +41,23 @@ def url(kind: str) -> Iterator[str]:
 @contextmanager
 def opened(kind: str, url: str):
     """A store that gives up soon, where that can be set."""
-    ways = {"postgresql": lambda: postgresqlkit.opened(url, postgresqlkit.QUICK), "mariadb": lambda: open_mariadb(url),
-            "redis": lambda: open_redis(url, rediskit.SOON)}
+    ways = {
+        "postgresql": lambda: postgresqlkit.opened(url, postgresqlkit.QUICK),
+        "mariadb": lambda: open_mariadb(url),
+        "redis": lambda: open_redis(url, rediskit.SOON),
+    }
     with closing(ways[kind]()) as store:
         yield store
 
 
 def other_idle_ones_are_used(kind: str, url: str, fail: Callable[[Any, Proxy], None]) -> bool:
     """Return whether the store still uses them after it failed on a dead one. Each would cost a timeout."""
-    with (closing(Proxy(urlsplit(url).port)) as proxy, opened(kind, through(url, proxy.port)) as store,
-          ThreadPoolExecutor(4) as threads):
+    with (
+        closing(Proxy(urlsplit(url).port)) as proxy,
+        opened(kind, through(url, proxy.port)) as store,
+        ThreadPoolExecutor(4) as threads,
+    ):
+
         def four_at_once() -> set[int]:
             """The connections that were used by then."""
             proxy.delay_s = 0.05  # so that each needs one of its own
@@ -88,6 +95,7 @@ def test_idle_connections_are_not_reused_after_one_died_in_a_transaction(kind: s
 
 def test_the_other_end_is_asked_within_seconds(kind: str, url: str):
     """Pings find dead connections before they are needed, and keep middleboxes from dropping live ones."""
+
     def raw(store) -> int:
         if kind == "redis":
             return store._client._idle[0]._sock.fileno()
@@ -98,6 +106,8 @@ def test_the_other_end_is_asked_within_seconds(kind: str, url: str):
         store.counts()
         with socket.socket(fileno=os.dup(raw(store))) as connected:
             assert connected.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
-            idle_s, again_s, times = (connected.getsockopt(socket.IPPROTO_TCP, option) for option in (
-                socket.TCP_KEEPIDLE, socket.TCP_KEEPINTVL, socket.TCP_KEEPCNT))
+            idle_s, again_s, times = (
+                connected.getsockopt(socket.IPPROTO_TCP, option)
+                for option in (socket.TCP_KEEPIDLE, socket.TCP_KEEPINTVL, socket.TCP_KEEPCNT)
+            )
             assert idle_s + again_s * times < 15

@@ -46,6 +46,7 @@ def postgresql() -> Iterator[tuple[str, Callable[[], int]]]:
 def mariadb() -> Iterator[tuple[str, Callable[[], int]]]:
     """Statements that clients sent, each of a transaction's; a block is one."""
     with servers.mariadb() as server, closing(connect(server.url)) as own, own.cursor() as cursor:
+
         def count() -> int:
             cursor.execute("SHOW GLOBAL STATUS LIKE 'Questions'")
             return int(cursor.fetchone()[1])
@@ -57,8 +58,12 @@ def mariadb() -> Iterator[tuple[str, Callable[[], int]]]:
 def redis_server() -> Iterator[tuple[str, Callable[[], int]]]:
     """Scripts."""
     with servers.redis() as server, redis.Redis.from_url(server.url) as own:
-        yield server.url, lambda: sum(kind["calls"] for name, kind in own.info("commandstats").items()
-                                      if name.startswith("cmdstat_eval"))
+        yield (
+            server.url,
+            lambda: sum(
+                kind["calls"] for name, kind in own.info("commandstats").items() if name.startswith("cmdstat_eval")
+            ),
+        )
 
 
 def rate_once_calm(count: Callable[[], int], most: float) -> float:
@@ -79,8 +84,11 @@ def rate_once_calm(count: Callable[[], int], most: float) -> float:
     return rate
 
 
-@pytest.mark.parametrize(("server", "most"), [(postgresql, 4.0), (mariadb, 25.0), (redis_server, 4.0)],
-                         ids=["postgresql", "mariadb", "redis"])
+@pytest.mark.parametrize(
+    ("server", "most"),
+    [(postgresql, 4.0), (mariadb, 25.0), (redis_server, 4.0)],
+    ids=["postgresql", "mariadb", "redis"],
+)
 def test_an_idle_node_is_quiet_and_a_job_starts_at_once(server, most, tmp_path, monkeypatch, record_property):
     place = Place(tmp_path)
     (tmp_path / "idle_clock.py").write_text(APP)
@@ -93,6 +101,8 @@ def test_an_idle_node_is_quiet_and_a_job_starts_at_once(server, most, tmp_path, 
             pushed_s = time.time()
             job = queue.push(import_module("idle_clock").now.bind())
             took_s = queue.result(job, timeout=10) - pushed_s
-    record_property("figures", f"idle node, {server.__name__}: {rate:.1f} acts a second; then a job starts after "
-                               f"{took_s * 1000:.0f} ms")
+    record_property(
+        "figures",
+        f"idle node, {server.__name__}: {rate:.1f} acts a second; then a job starts after {took_s * 1000:.0f} ms",
+    )
     assert took_s < START_S

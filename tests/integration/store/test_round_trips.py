@@ -61,8 +61,12 @@ def mariadb_port(store: Any) -> int:
     return store._database.pool._idle[-1]._sock.getsockname()[1]
 
 
-CLUSTERS = {"postgresql": PostgresqlCluster, "mariadb": MariadbCluster, "mysql": MariadbCluster,
-            "redis": open_redis_cluster}
+CLUSTERS = {
+    "postgresql": PostgresqlCluster,
+    "mariadb": MariadbCluster,
+    "mysql": MariadbCluster,
+    "redis": open_redis_cluster,
+}
 PORT = {"postgresql": postgresql_port, "mariadb": mariadb_port, "mysql": mariadb_port}
 OPEN = {"postgresql": open_postgresql, "mariadb": open_mariadb, "mysql": open_mariadb}
 POOLS = (PoolReport("p", (QueueShare("q", 1), QueueShare("r", 1)), 10, 20),)
@@ -102,8 +106,9 @@ class Counted:
 
     def plan(self, count: int, *queues: str) -> Plan:
         """So many of each queue to each session."""
-        return Plan(tuple(Assignment(session, "p", queue, count)
-                          for session in self.sessions for queue in queues or ("q",)))
+        return Plan(
+            tuple(Assignment(session, "p", queue, count) for session in self.sessions for queue in queues or ("q",))
+        )
 
     def running(self, count: int) -> list[Held]:
         """Jobs that the first session runs."""
@@ -159,8 +164,10 @@ def test_a_single_job_takes_one(counted):
 def test_single_job_is_dispatched_by_its_push(counted):
     """By a dispatch rule, whose locks and reads are sent with the job's insert."""
     order = DirectDispatch(counted.sessions[0], "p", "q", 10)
-    with closing(OPEN[counted.kind](counted.url)) as node, closing(
-            node.subscribe_dispatch(order.session, "p", lambda _job: None)):
+    with (
+        closing(OPEN[counted.kind](counted.url)) as node,
+        closing(node.subscribe_dispatch(order.session, "p", lambda _job: None)),
+    ):
         counted.store.assign(counted.epoch, Plan())
         assert counted.store.assign(counted.epoch, Plan(dispatch_rules=(order,))).idle
         counted.push(1)  # its statements are prepared
@@ -224,13 +231,20 @@ def test_rerouting_stays_within_its_round_trips(counted):
         counted.push(4, queue)
         counted.store.assign(counted.epoch, Plan((Assignment(counted.sessions[0], "p", queue, 4),)))
         taken = counted.store.take(counted.sessions[0], ("q", "r"))
-        outcomes = [Outcome(Held(one.ref, one.id, one.token), OutcomeKind.NOT_KNOWN, shelf=unroutable_list(queue, name))
-                    for one in taken]
+        outcomes = [
+            Outcome(Held(one.ref, one.id, one.token), OutcomeKind.NOT_KNOWN, shelf=unroutable_list(queue, name))
+            for one in taken
+        ]
         assert counted.count(lambda outcomes=outcomes: counted.store.finish(counted.sessions[0], outcomes)) <= 2
     found = []
     assert counted.count(lambda: found.append(counted.store.unroutable_jobs())) == 1 + 3
-    plan = Plan(reroutes=tuple(RerouteAssignment(session, "p", group.queue, group.list_name, 2)
-                               for group in found[0].groups for session in counted.sessions))
+    plan = Plan(
+        reroutes=tuple(
+            RerouteAssignment(session, "p", group.queue, group.list_name, 2)
+            for group in found[0].groups
+            for session in counted.sessions
+        )
+    )
     receipts = []
     assert counted.count(lambda: receipts.append(counted.store.assign(counted.epoch, plan))) <= 2
     assert set(receipts[0].assigned.values()) == {6}
@@ -307,8 +321,11 @@ def test_a_push(counted):
 def proxied_cluster(request) -> Iterator[tuple[Any, Proxy]]:
     """A cluster behind a proxy. Nobody follows it, and it notifies nobody elsewhere: only operations are counted."""
     kind = request.param
-    with (shared.redis_database() if kind == "redis" else shared.database(kind, lambda _url: None) as url,
-          closing(Proxy(urlsplit(url).port)) as proxy, closing(CLUSTERS[kind](through(url, proxy.port))) as cluster):
+    with (
+        shared.redis_database() if kind == "redis" else shared.database(kind, lambda _url: None) as url,
+        closing(Proxy(urlsplit(url).port)) as proxy,
+        closing(CLUSTERS[kind](through(url, proxy.port))) as cluster,
+    ):
         if kind == "mariadb":  # on a connection of their own, at a time of their own
             cluster._kv._notifier.notify = lambda _topic: None
         yield cluster, proxy

@@ -24,13 +24,23 @@ if TYPE_CHECKING:
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 """The first test fetches the server, which takes minutes on a slow connection."""
-STORES = (("postgresql", "bullseye"), ("postgresql", "trixie"), ("postgresql", "sid"), ("mariadb", "trixie"),
-          ("redis", "6.2"), ("redis", "trixie"), ("valkey", "trixie"), ("valkey", "sid"),
-          ("mysql", "8.0.28"), ("mysql", "9.6.0"))
+STORES = (
+    ("postgresql", "bullseye"),
+    ("postgresql", "trixie"),
+    ("postgresql", "sid"),
+    ("mariadb", "trixie"),
+    ("redis", "6.2"),
+    ("redis", "trixie"),
+    ("valkey", "trixie"),
+    ("valkey", "sid"),
+    ("mysql", "8.0.28"),
+    ("mysql", "9.6.0"),
+)
 CLUSTERS = (*STORES, ("etcd", "trixie"), ("zookeeper", "trixie"))
 _DENIED = ("ACL", "BGREWRITEAOF", "BGSAVE", "CONFIG", "DEBUG", "MIGRATE", "PSYNC", "REPLICAOF", "SAVE", "SHUTDOWN")
-MANAGED = "\n".join(["maxmemory 200mb", "maxmemory-policy volatile-lru",
-                     *(f'rename-command {name} ""' for name in _DENIED), ""])
+MANAGED = "\n".join(
+    ["maxmemory 200mb", "maxmemory-policy volatile-lru", *(f'rename-command {name} ""' for name in _DENIED), ""]
+)
 """As managed services run it: with another policy than Redis's own, and no commands that are for administrators."""
 SERVERS = {"valkey": lambda release: servers.redis(program="valkey-server", release=release)}
 
@@ -71,9 +81,11 @@ def test_server_version_supports_callboard(kind: str, release: str):
 @pytest.mark.parametrize("appendonly", [True, False])
 def test_a_managed_redis_does_as_well(program: str, appendonly: bool):  # noqa: FBT001 - a parameter
     release = "trixie" if program == "valkey-server" else ""
-    with servers.redis(program=program, release=release, appendonly=appendonly, settings=MANAGED) as server, \
-            closing(open_store(server.url, SystemClock())) as store, \
-            closing(open_cluster(server.url, SystemClock())) as cluster:
+    with (
+        servers.redis(program=program, release=release, appendonly=appendonly, settings=MANAGED) as server,
+        closing(open_store(server.url, SystemClock())) as store,
+        closing(open_cluster(server.url, SystemClock())) as cluster,
+    ):
         a_job_runs(store)
         a_node_leads(cluster)
 

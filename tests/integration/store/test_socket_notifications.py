@@ -210,6 +210,7 @@ def test_an_odd_topic_is_a_topic(notifier):
 
 def test_listeners_come_and_go_at_the_same_moment(base):
     """Each removes the folder that it found empty, while another is about to use it."""
+
     def come_and_go(number):
         one = SocketNotifier("subject")
         for _ in range(50):

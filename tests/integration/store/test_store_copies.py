@@ -106,6 +106,7 @@ def test_nothing_of_a_copy_runs_before_it_is_resumed(copied):
         node.wait_event("dispatcher.term_begun")
         place.ok("push", "last", "--app", "stock")
         with Client(copy) as client:
+
             def completed(queue):
                 return client.store.counts([queue])[0].completed
 

@@ -59,8 +59,12 @@ def test_without_a_leader_what_is_over_stays_bounded(monkeypatch):
 def test_heaps_do_not_grow_with_what_was_cancelled():
     store = MemoryStore(max_jobs=10)
     for number in range(2_000):
-        store.push([NewJob(f"ready-{number}", "n", "q", b"", priority=-1),
-                    NewJob(f"late-{number}", "n", "q", b"", delay_s=1e6)])
+        store.push(
+            [
+                NewJob(f"ready-{number}", "n", "q", b"", priority=-1),
+                NewJob(f"late-{number}", "n", "q", b"", delay_s=1e6),
+            ]
+        )
         store.cancel(f"ready-{number}")
         store.cancel(f"late-{number}")
     assert len(store._table.queues["q"].ready._heap) <= 100

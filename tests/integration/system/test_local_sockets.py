@@ -173,7 +173,7 @@ def test_a_greeting_may_come_in_pieces(control):
     with socket.create_connection(("127.0.0.1", endpoint.port), WAIT_S) as client:
         client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         for at in range(len(endpoint.call)):
-            client.sendall(endpoint.call[at:at + 1])
+            client.sendall(endpoint.call[at : at + 1])
         client.sendall(frame(AskJobs()))
         assert exactly(client, len(endpoint.answer)) == endpoint.answer
         assert isinstance(receive(client), KnownJobs)
@@ -182,8 +182,9 @@ def test_a_greeting_may_come_in_pieces(control):
 def test_a_program_that_got_a_dead_nodes_port_does_not_pass_for_it(control):
     with socket.create_server(("127.0.0.1", 0)) as other:
         endpoint = endpoint_of(control.path)
-        Path(control.path).write_text(f"{other.getsockname()[1]} {endpoint.call.hex()} {endpoint.answer.hex()} "
-                                      f"{endpoint.pid} {endpoint.started}")
+        Path(control.path).write_text(
+            f"{other.getsockname()[1]} {endpoint.call.hex()} {endpoint.answer.hex()} {endpoint.pid} {endpoint.started}"
+        )
         answered = threading.Thread(target=lambda: other.accept()[0].sendall(b"x" * 16))
         answered.start()
         with pytest.raises(Unavailable, match="is not a node of this user"):

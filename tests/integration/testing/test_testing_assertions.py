@@ -84,8 +84,10 @@ def test_a_failure_shows_what_was_pushed(queue: callboard.Queue):
     assert str(raised.value).splitlines() == [
         "assert_send(to='c@example.org') was not pushed; what was pushed:",
         "  1. assert_send(to='a@example.org') on 'default'",
-        ("  2. assert_send(to='b@example.org', tags=['x']) on 'default', in 60 s, priority 3, unique 'b', "
-         "headers {'trace': 't'}"),
+        (
+            "  2. assert_send(to='b@example.org', tags=['x']) on 'default', in 60 s, priority 3, unique 'b', "
+            "headers {'trace': 't'}"
+        ),
         "  3. AssertResize(path='cat.png', size=100) on 'pictures'",
     ]
 

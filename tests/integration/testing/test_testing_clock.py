@@ -60,7 +60,9 @@ def test_cron_entries_fire_on_the_way_each_at_its_instant():
         testing.assert_not_pushed(queue, clock_report)
         clock.advance(1)
         assert [job.id for job in testing.pushed(queue)] == [
-            "cron:daily:20260105T090000Z", "cron:hourly:20260105T090000Z"]
+            "cron:daily:20260105T090000Z",
+            "cron:hourly:20260105T090000Z",
+        ]
         clock.advance(timedelta(days=7))
     testing.assert_pushed(queue, clock_report, count=1 + 5, kind="daily")
     testing.assert_pushed(queue, clock_report, count=1 + 7 * 24, kind="hourly")
@@ -79,10 +81,13 @@ def test_ticks_are_run_by_drain():
             assert [run.name for run in testing.drain(queue).completed] == ["ClockBeat"]
 
 
-@pytest.mark.parametrize(("start", "expected"), [
-    (datetime(2026, 3, 29, 0, 0, tzinfo=UTC), ["20260329T010000Z"]),  # 02:30 does not exist: 03:00 CEST
-    (datetime(2026, 10, 25, 0, 0, tzinfo=UTC), ["20261025T003000Z"]),  # 02:30 comes twice: the first
-])
+@pytest.mark.parametrize(
+    ("start", "expected"),
+    [
+        (datetime(2026, 3, 29, 0, 0, tzinfo=UTC), ["20260329T010000Z"]),  # 02:30 does not exist: 03:00 CEST
+        (datetime(2026, 10, 25, 0, 0, tzinfo=UTC), ["20261025T003000Z"]),  # 02:30 comes twice: the first
+    ],
+)
 def test_days_when_clocks_change_can_be_tested(start: datetime, expected: list[str]):
     clock = testing.FakeClock(start)
     queue = testing.memory_queue(clock)
@@ -100,7 +105,9 @@ def test_two_queues_may_share_a_clock():
             scheduler.add(clock_report.bind(), f"{minute} * * * *", name="own")
     clock.advance(3_600)
     assert [[job.id for job in testing.pushed(queue)] for queue in queues] == [
-        ["cron:own:20240101T000100Z"], ["cron:own:20240101T000200Z"]]
+        ["cron:own:20240101T000100Z"],
+        ["cron:own:20240101T000200Z"],
+    ]
 
 
 def test_a_job_may_advance_the_clock_itself():
@@ -130,7 +137,9 @@ def test_cron_entries_of_jobs_fire_as_on_a_node():
     testing.assert_not_pushed(queue, at_nine)
     clock.advance(timedelta(days=1))
     assert [job.id for job in testing.assert_pushed(queue, at_nine, count=2)] == [
-        "cron:clock_cron@0_9_any_any_any:20260105T090000Z", "cron:clock_cron@0_12_any_any_any:20260105T110000Z"]
+        "cron:clock_cron@0_9_any_any_any:20260105T090000Z",
+        "cron:clock_cron@0_12_any_any_any:20260105T110000Z",
+    ]
     ran = [run for run in testing.drain(queue).completed if run.name == "clock_cron"]
     assert len(ran) == 2
     clock.advance(timedelta(minutes=1))

@@ -75,8 +75,9 @@ def test_push_returns_despite_a_failure_and_the_block_raises_at_its_end():
     queue = block.__enter__()
     assert queue.push(InlineFlaky(good_from=9))
     assert queue.stats().failed_jobs == 1
-    with pytest.raises(AssertionError,
-                       match=r"(?s)InlineFlaky\(good_from=9\) attempt 1 .*attempt 3 failed: C") as reported:
+    with pytest.raises(
+        AssertionError, match=r"(?s)InlineFlaky\(good_from=9\) attempt 1 .*attempt 3 failed: C"
+    ) as reported:
         block.__exit__(None, None, None)
     assert isinstance(reported.value.__cause__, ConnectionError)
 

@@ -36,8 +36,12 @@ starts: list[str] = []
 
 def test_job_results_are_kept():
     queue = testing.memory_queue()
-    ids = [queue.push(life_add.bind(2, 3)), queue.push(life_shout.bind("hey")), queue.push(life_odd.bind()),
-           queue.push(life_add.bind(2, 3), result_ttl=0)]
+    ids = [
+        queue.push(life_add.bind(2, 3)),
+        queue.push(life_shout.bind("hey")),
+        queue.push(life_odd.bind()),
+        queue.push(life_add.bind(2, 3), result_ttl=0),
+    ]
     testing.drain(queue)
     assert queue.result(ids[0], timeout=0) == 5
     assert queue.result(ids[1], timeout=0) == {"text": "HEY"}

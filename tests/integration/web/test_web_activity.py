@@ -72,8 +72,12 @@ def test_charts_show_measured_times_of_the_current_minute_by_queue_and_name(queu
     assert re.search(r"\d\d:\d\d: median 0.1 s, p95 32 s", chart(page, "durations"))
     assert "emails 21 1.0 s 7.9 s 40 s 0.1 s 0.1 s reports 1 ≤ 5 ms ≤ 5 ms ≤ 5 ms 32 s 32 s" in read(page)
     assert ("<script>alert" in page, "are missing" in page) == (False, False)
-    for choice, completed in (({"queue": "emails"}, 21), ({"name": "sum"}, 2), ({"queue": "emails", "name": "sum"}, 1),
-                              ({"queue": "unknown"}, 0)):
+    for choice, completed in (
+        ({"queue": "emails"}, 21),
+        ({"name": "sum"}, 2),
+        ({"queue": "emails", "name": "sum"}, 1),
+        ({"queue": "unknown"}, 0),
+    ):
         assert f"minute {completed} completed" in chart(board.page(**choice), "throughput")
     assert "95th percentile ≤ 5 ms" in chart(board.page(name="sum"), "waiting")
 
@@ -89,8 +93,10 @@ def test_chart_follows_a_minute_that_is_reported_again(queue):
 def test_chart_names_a_node_that_measures_no_waits(queue):
     entry = report(queue, [("emails", "send", 4, 1.0)], node="old-1")
     *head, rows = decode(entry.data)
-    pasts.write(queue.store, [entry._replace(data=encode([*head, [row[:6] for row in rows]])),
-                              entry._replace(part="damaged", data=b"\x01")])
+    pasts.write(
+        queue.store,
+        [entry._replace(data=encode([*head, [row[:6] for row in rows]])), entry._replace(part="damaged", data=b"\x01")],
+    )
     report(queue, [("emails", "send", 1, 1.0)], waits_s=[2.0])
     page = Board(DEFAULT_STORE).page()
     assert "Waits on old-1 are missing" in page
@@ -106,9 +112,15 @@ def test_page_is_bounded_with_thousands_of_names(queue):
     assert "may lack some runs" in board.page(name="job-7-7")
 
 
-@pytest.mark.parametrize(("text", "key", "value", "search"), [
-    ("state:failed word", "state", "ready", "word state:ready"), ("state:failed", "state", "", "queue:*"),
-    ("step:a result:1 since:1h", "step", "b c", 'since:1h step:"b c"'), ("queue:*", "step", 'say "a" b', None)])
+@pytest.mark.parametrize(
+    ("text", "key", "value", "search"),
+    [
+        ("state:failed word", "state", "ready", "word state:ready"),
+        ("state:failed", "state", "", "queue:*"),
+        ("step:a result:1 since:1h", "step", "b c", 'since:1h step:"b c"'),
+        ("queue:*", "step", 'say "a" b', None),
+    ],
+)
 def test_choice_replaces_its_term(text, key, value, search):
     assert search_for(text, key, value) == search
 
@@ -142,8 +154,10 @@ def test_chart_follows_the_first_jobs_and_menus_find_a_steps_runs(queue, tmp_pat
         report(queue, [("default", "activity.ingest", 3, 0.2, 1, "PermanentError")], waits_s=[0.1, 0.1, 0.1, 2.0])
         window.until("#throughput", "3 completed")
         window.until("#latest", "failed: PermanentError")
-        x, y = window.run("const box = document.querySelector('#throughput .bad').getBoundingClientRect();"
-                          "return [box.x + box.width / 2, box.y + 1]")
+        x, y = window.run(
+            "const box = document.querySelector('#throughput .bad').getBoundingClientRect();"
+            "return [box.x + box.width / 2, box.y + 1]"
+        )
         window.devtools("Input.dispatchMouseEvent", type="mouseMoved", x=x, y=y)
         window.until("#throughput g:hover text", "completed, 1 failed")
         window.click(".menus summary", "Queue")

@@ -130,11 +130,16 @@ def test_people_answer_in_the_dashboard_by_a_link_and_by_a_command(tmp_path, tmp
     (tmp_path / "refunds.py").write_text(APP)
     place = Place(tmp_path)
     place.env.update(CALLBOARD_API_KEY=KEY, CALLBOARD_API_URL="/")
-    with place.node(app="refunds"), board(place, "--role", "operate") as url, served(place) as api, \
-            browsers(tmp_path_factory.mktemp("browser")) as make:
+    with (
+        place.node(app="refunds"),
+        board(place, "--role", "operate") as url,
+        served(place) as api,
+        browsers(tmp_path_factory.mktemp("browser")) as make,
+    ):
         for order, (customer, cents) in enumerate(((7, 90), (7, -1), (7, 500), (7, 20), (8, 700), (9, 900)), 58):
-            place.client.push_named("refund", {"customer": customer, "order": order, "cents": cents},
-                                    id=f"refund:{order}")
+            place.client.push_named(
+                "refund", {"customer": customer, "order": order, "cents": cents}, id=f"refund:{order}"
+            )
         link, browser = tmp_path / "link62", make()
         answer_in_the_dashboard(browser, url)
         eventually(lambda: link.exists() and link.read_text(), 60, "the hook has run")

@@ -103,7 +103,8 @@ def test_the_board_needs_neither_the_code_nor_a_node(board, app, monkeypatch, na
 def test_a_node_names_the_parameters_of_a_task_that_was_sent_by_name(tmp_path, app):
     place = Place(tmp_path)
     (tmp_path / "remote.py").write_text(
-        "from callboard.celery import Celery\napp = Celery()\n@app.task\ndef enter(user, password): ...\n")
+        "from callboard.celery import Celery\napp = Celery()\n@app.task\ndef enter(user, password): ...\n"
+    )
     with place.node(app="remote"), testing.as_default(place.client.queue):
         app.send_task("remote.enter", ["grace", SECRET]).get(30)
         assert '["grace", "***"]' in Board(place.client.url).page("jobs.json")
@@ -143,9 +144,14 @@ def update(user: int, patches: dict[str, list[Patch]], one: Other | Patch):
     return [user, [patch.model_dump(exclude_unset=True) for patch in (*patches["all"], one)], type(one).__name__]
 
 
-@pytest.mark.parametrize(("old", "new", "user", "patch"), [
-    ("1", "2", 2, {"name": "Ada"}), ("Ada", "Bob", 1, {"name": "Bob"}),
-    ('"Ada"', '"Ada", "mailAddress": null', 1, {"name": "Ada", "mail_address": None})])
+@pytest.mark.parametrize(
+    ("old", "new", "user", "patch"),
+    [
+        ("1", "2", 2, {"name": "Ada"}),
+        ("Ada", "Bob", 1, {"name": "Bob"}),
+        ('"Ada"', '"Ada", "mailAddress": null', 1, {"name": "Ada", "mail_address": None}),
+    ],
+)
 def test_an_edit_keeps_types_and_sets_no_other_fields(old, new, user, patch):
     with testing.as_default(testing.memory_queue(cron=False)) as queue:
         job_id = update.push(1, {"all": [Patch(name="Ada")]}, Patch())

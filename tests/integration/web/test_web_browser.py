@@ -56,8 +56,11 @@ def an_hour(store):
         quick, busy = 30 + ago * 7 % 17, 40 if ago < 25 else 9 + ago % 5
         away = 12 * (33 <= ago <= 38)
         for name, slots, busy_slots, done, failed in (
-            ("emails", 2, 1, quick - away, away), ("imports", 2, 1, ago % 3, 0), ("webhooks", 1, 1, busy, 0),
-            ("payments", 1, 0, quick // 3, ago % 11 == 0), ("reports", 1, 0, ago % 20 == 0, 0),
+            ("emails", 2, 1, quick - away, away),
+            ("imports", 2, 1, ago % 3, 0),
+            ("webhooks", 1, 1, busy, 0),
+            ("payments", 1, 0, quick // 3, ago % 11 == 0),
+            ("reports", 1, 0, ago % 20 == 0, 0),
         ):
             tally = Tally()
             tally.begin(0.0)
@@ -180,8 +183,13 @@ def runs_a_cron_entry(window, place):
     window.click("nav a", "Schedule")
     window.click("tbody button", "Run now")
     window.click("dialog button", "Run now")
-    eventually(lambda: [job for job in place.client.queue.jobs(state="completed", queue="reports")
-                        if not job.id.startswith("cron:")], 20, "the report ran, whatever the clock says")
+    eventually(
+        lambda: [
+            job for job in place.client.queue.jobs(state="completed", queue="reports") if not job.id.startswith("cron:")
+        ],
+        20,
+        "the report ran, whatever the clock says",
+    )
 
 
 def test_an_operator_s_day(place, browser):
@@ -219,8 +227,11 @@ def test_viewer_sees_each_page_and_cannot_issue_commands(place, browser):
     """Neither by a button nor without one."""
     window = browser()
     asks = "return fetch('order', {method: 'POST', body: new URLSearchParams(%s)}).then((answer) => answer.status)"
-    commands = ({"order": "resume", "queue": "exports"}, {"order": "scale", "queue": "emails", "slots": "4"},
-                {"order": "cancel", "q": "state:delayed", "jobs": "4", "sure": "yes", "typed": "4"})
+    commands = (
+        {"order": "resume", "queue": "exports"},
+        {"order": "scale", "queue": "emails", "slots": "4"},
+        {"order": "cancel", "q": "state:delayed", "jobs": "4", "sure": "yes", "typed": "4"},
+    )
     with board(place) as url:
         for name in ("Board", "Queues", "Jobs", "Failures", "Nodes", "Schedule", "Workflows"):
             window.open(url)

@@ -62,8 +62,11 @@ def keep(browser, name):
 def test_a_person_answers_on_the_page_of_a_job_and_of_a_workflow(tmp_path, tmp_path_factory):
     (tmp_path / "browsed.py").write_text(APP)
     place = Place(tmp_path)
-    with place.node("--executor", "thread", app="browsed"), board(place, "--role", "operate") as url, \
-            browsers(tmp_path_factory.mktemp("browser")) as make:
+    with (
+        place.node("--executor", "thread", app="browsed"),
+        board(place, "--role", "operate") as url,
+        browsers(tmp_path_factory.mktemp("browser")) as make,
+    ):
         client = place.client
         order = client.push_named("browsed_order", {})
         client.queue.send(order, "aproved", {"by": "ada"})
@@ -90,8 +93,11 @@ def test_a_person_answers_on_the_page_of_a_job_and_of_a_workflow(tmp_path, tmp_p
 def test_a_person_follows_a_bad_child_to_its_parent_and_on_to_the_compensations(tmp_path, tmp_path_factory):
     (tmp_path / "browsed.py").write_text(APP)
     place = Place(tmp_path)
-    with place.node("--executor", "thread", app="browsed"), board(place, "--role", "operate") as url, \
-            browsers(tmp_path_factory.mktemp("browser")) as make:
+    with (
+        place.node("--executor", "thread", app="browsed"),
+        board(place, "--role", "operate") as url,
+        browsers(tmp_path_factory.mktemp("browser")) as make,
+    ):
         doc = place.client.push_named("document", {"mended": str(tmp_path / "mended")})
         eventually(lambda: place.client.queue.job(doc).state == "failed", 60, "the failure")
         assert "11 of 12 jobs done, 1 did not complete" in place.ok("job", doc)

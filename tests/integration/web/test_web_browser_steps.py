@@ -29,17 +29,31 @@ def check_widths(browser):
         if folder := os.environ.get("CALLBOARD_LOOK"):
             browser.picture(Path(folder, f"waterfall-{width}.png"))
     if PICTURES:
-        browser.run("held = true; for (const frame of document.querySelectorAll('.own')) "
-                    "frame.textContent = frame.textContent.replace(/File .*[/]/g, 'File \"/srv/shop/')")
+        browser.run(
+            "held = true; for (const frame of document.querySelectorAll('.own')) "
+            "frame.textContent = frame.textContent.replace(/File .*[/]/g, 'File \"/srv/shop/')"
+        )
         browser.picture(ROOT / PICTURES / "board-waterfall.png")
 
 
 def test_three_clicks_lead_to_a_tools_error_and_a_fork_repairs_the_job(tmp_path, tmp_path_factory):
     place = Place(tmp_path)
-    with place.node("--executor", "asyncio", "--lease-ttl", "30", "--session-ttl", "60", app="refund_agent",
-                    program=("-m", "callboard"), PACE_S="0.4" if PICTURES else "", **agentkit.variables()), \
-            board(place, "--role", "operate", "--user-header", "X-User") as url, \
-            browsers(tmp_path_factory.mktemp("browser")) as make:
+    with (
+        place.node(
+            "--executor",
+            "asyncio",
+            "--lease-ttl",
+            "30",
+            "--session-ttl",
+            "60",
+            app="refund_agent",
+            program=("-m", "callboard"),
+            PACE_S="0.4" if PICTURES else "",
+            **agentkit.variables(),
+        ),
+        board(place, "--role", "operate", "--user-header", "X-User") as url,
+        browsers(tmp_path_factory.mktemp("browser")) as make,
+    ):
         job_id, queue, browser = fail_a_turn(place.client), place.client.queue, make()
         browser.devtools("Network.enable")
         browser.devtools("Network.setExtraHTTPHeaders", headers={"X-User": "oncall"})

@@ -61,12 +61,21 @@ def test_page_shows_an_anomaly_and_the_changes_before_it(board, now):
     page = board.page("changes")
     text = read(page)
     assert headline(board) == BEGAN.format(clock(now - 15))
-    assert ("900 of 3,150 runs failed (29 %) with TimeoutError; a run took 23 times as long as yesterday at this hour. "
-            "4,950 waited; 330 more each minute.") in text
-    expected = ["% against yesterday", "0.4 s yesterday", "grows by 330 a minute", "mail_receipt and import_rows",
-                "as yesterday", "Version 2.14.0 came on pg-1 was 2.13.2, since",
-                "3 minutes before it began. Only jobs that ran there fail.",
-                "grace limited the key stripe to 60 in 10 s was 30 in 10 s, since", "pg-2 leads pg-1 led, since"]
+    assert (
+        "900 of 3,150 runs failed (29 %) with TimeoutError; a run took 23 times as long as yesterday at this hour. "
+        "4,950 waited; 330 more each minute."
+    ) in text
+    expected = [
+        "% against yesterday",
+        "0.4 s yesterday",
+        "grows by 330 a minute",
+        "mail_receipt and import_rows",
+        "as yesterday",
+        "Version 2.14.0 came on pg-1 was 2.13.2, since",
+        "3 minutes before it began. Only jobs that ran there fail.",
+        "grace limited the key stripe to 60 in 10 s was 30 in 10 s, since",
+        "pg-2 leads pg-1 led, since",
+    ]
     assert re.search(".*".join(map(re.escape, expected)), text), text
     assert page.count('class="ghost"') == 4
 
@@ -75,8 +84,11 @@ def test_page_shows_an_anomaly_and_the_changes_before_it(board, now):
 def test_each_span_comes_to_the_same_minute_and_a_calm_one_says_so(board, now):
     pasts.fold_all(board.client.store)
     for span in ("hour", "day", "week"):
-        assert headline(board, span=span) == headline(board, span=span, at=(now - 4) * 60_000) == BEGAN.format(
-            clock(now - 15))
+        assert (
+            headline(board, span=span)
+            == headline(board, span=span, at=(now - 4) * 60_000)
+            == BEGAN.format(clock(now - 15))
+        )
     assert "dotted: the week before" in board.page("changes", span="week")
     assert headline(board, at=(now - 30) * 60_000) == f"At {clock(now - 30)}, nothing began to go wrong."
     old = board.page("changes", at=(now - 3 * DAY) * 60_000, span="hour")
@@ -85,8 +97,18 @@ def test_each_span_comes_to_the_same_minute_and_a_calm_one_says_so(board, now):
     assert ">Hour<" not in old
 
 
-@pytest.mark.parametrize(("at", "status"), [("14:05", 400), ("2026-03-01T14:05", 400), (EVIL, 400), ("-1", 400),
-                                            ("0", 404), ("9" * 15, 200), ("9999-12-31T23:59-23:00", 200)])
+@pytest.mark.parametrize(
+    ("at", "status"),
+    [
+        ("14:05", 400),
+        ("2026-03-01T14:05", 400),
+        (EVIL, 400),
+        ("-1", 400),
+        ("0", 404),
+        ("9" * 15, 200),
+        ("9999-12-31T23:59-23:00", 200),
+    ],
+)
 def test_a_wrong_minute_is_refused(board, at, status):
     assert board.http.get("/changes", params={"at": at, "span": EVIL}).status_code == status
 
@@ -105,11 +127,18 @@ def test_limit_is_undone_once_and_only_with_the_role(board, url):
     assert (late.status_code, "no longer as that change left it" in late.text) == (409, True)
 
 
-@pytest.mark.parametrize("change", [
-    "[" * 20_000, "{}", '["Melt", "q", {}, {}]', '["Scale", "q", {"queue": "q"}, {"queue": 1}]',
-    json.dumps(["PurgeQueue", "q", {"queue": "q"}, {"queue": "q"}]),
-    json.dumps(["SetPaused", "q", {"queue": "q", "paused": False}, {"queue": "other", "paused": True}])],
-    ids=["deep", "no list", "no order", "wrong fields", "needs another role", "another queue"])
+@pytest.mark.parametrize(
+    "change",
+    [
+        "[" * 20_000,
+        "{}",
+        '["Melt", "q", {}, {}]',
+        '["Scale", "q", {"queue": "q"}, {"queue": 1}]',
+        json.dumps(["PurgeQueue", "q", {"queue": "q"}, {"queue": "q"}]),
+        json.dumps(["SetPaused", "q", {"queue": "q", "paused": False}, {"queue": "other", "paused": True}]),
+    ],
+    ids=["deep", "no list", "no order", "wrong fields", "needs another role", "another queue"],
+)
 def test_only_a_setting_can_be_undone(board, change):
     assert board.give("set-back", change=change, sure="yes").status_code in {400, 409}
     assert not read_changes(board.client.store).changes
@@ -120,8 +149,10 @@ def test_pause_and_stop_are_undone_and_redone(board):
     client.pause("exports")
     client.stop_key("stripe", until=600, reason="503")
     assert "stopped the key stripe: 503" in read(board.page("changes"))
-    for labels, held in ((("Resume exports…", "Start stripe again…"), False),
-                         (("Pause exports again…", "Stop stripe as before…"), True)):
+    for labels, held in (
+        (("Resume exports…", "Start stripe again…"), False),
+        (("Pause exports again…", "Stop stripe as before…"), True),
+    ):
         for label in labels:
             assert board.give(**button(board.page("changes"), label), sure="yes").status_code == 303
         assert (client.store.counts(["exports"])[0].paused, bool(client.stopped_keys())) == (held, held)

@@ -22,8 +22,10 @@ def place(tmp_path):
 def users(place):
     """A file with a reader and an operator."""
     file = place.folder / "users"
-    lines = [place.run("web", "user", name, "--role", role, stdin=f"{name}'s password\n").out
-             for name, role in (("ada", "operate"), ("eve", "read"))]
+    lines = [
+        place.run("web", "user", name, "--role", role, stdin=f"{name}'s password\n").out
+        for name, role in (("ada", "operate"), ("eve", "read"))
+    ]
     file.write_text("# who may sign in\n" + "".join(lines))
     file.chmod(0o600)
     return file

@@ -43,19 +43,25 @@ def costs_in(queue) -> list[dict[str, int]]:
     return [job.costs for job in testing.pushed(queue, ask)]
 
 
-@pytest.mark.parametrize(("push", "expected"), [
-    (lambda queue: queue.push(ask.bind(), unique=callboard.Unique("u", replace=True)), [{"tokens:m": 40}]),
-    (lambda queue: queue.push(ask.bind()), [{"tokens:m": 40}]),
-    (lambda queue: queue.push(ask.bind(), serial="s", tenant="t"), [{"tokens:m": 40}]),
-    (lambda queue: queue.push(ask.bind(), limit="tokens:m"), [{}]),
-    (lambda queue: queue.push_many([ask.bind(1), ask.bind(7, "x")]), [{}, {"tokens:x": 7}]),
-    (lambda queue: queue.push_many([ask.bind()] * 2, limit={"gpu": 3}), [{"gpu": 3}] * 2),
-    (lambda queue: queue.push(ask.bind(0)), [{}]),
-    (lambda queue: queue.push(ask.bind(), limit={"gpu": 0}), [{}]),
-    (lambda queue: queue.push(parent.bind()), [{"tokens:m": 40}]),
-    (lambda queue: queue.push(callboard.chain(ask.bind()), limit={"tokens:m": 2, "a": 3}), [{"a": 3, "tokens:m": 40}]),
-    (lambda queue: queue.push(callboard.chain(adds.bind()), limit={"a": 3}), [{"a": 3, "tokens:m": 40}]),
-])
+@pytest.mark.parametrize(
+    ("push", "expected"),
+    [
+        (lambda queue: queue.push(ask.bind(), unique=callboard.Unique("u", replace=True)), [{"tokens:m": 40}]),
+        (lambda queue: queue.push(ask.bind()), [{"tokens:m": 40}]),
+        (lambda queue: queue.push(ask.bind(), serial="s", tenant="t"), [{"tokens:m": 40}]),
+        (lambda queue: queue.push(ask.bind(), limit="tokens:m"), [{}]),
+        (lambda queue: queue.push_many([ask.bind(1), ask.bind(7, "x")]), [{}, {"tokens:x": 7}]),
+        (lambda queue: queue.push_many([ask.bind()] * 2, limit={"gpu": 3}), [{"gpu": 3}] * 2),
+        (lambda queue: queue.push(ask.bind(0)), [{}]),
+        (lambda queue: queue.push(ask.bind(), limit={"gpu": 0}), [{}]),
+        (lambda queue: queue.push(parent.bind()), [{"tokens:m": 40}]),
+        (
+            lambda queue: queue.push(callboard.chain(ask.bind()), limit={"tokens:m": 2, "a": 3}),
+            [{"a": 3, "tokens:m": 40}],
+        ),
+        (lambda queue: queue.push(callboard.chain(adds.bind()), limit={"a": 3}), [{"a": 3, "tokens:m": 40}]),
+    ],
+)
 def test_each_kind_of_push_stores_the_costs(queue, push, expected):
     push(queue)
     testing.drain(queue)
@@ -92,8 +98,10 @@ def test_a_cost_comes_from_a_field_of_an_argument(queue):
 
 
 def test_api_takes_the_cost_from_the_arguments_and_refuses_a_bad_one(queue, http):
-    good, bad = (http.post("/v1/jobs", json={"job": "costs.ask", "args": {"tokens": tokens}},
-                           headers=bearer(push=["costs.*"])) for tokens in (9, -9))
+    good, bad = (
+        http.post("/v1/jobs", json={"job": "costs.ask", "args": {"tokens": tokens}}, headers=bearer(push=["costs.*"]))
+        for tokens in (9, -9)
+    )
     assert (good.is_success, bad.is_client_error, costs_in(queue)) == (True, True, [{"tokens:m": 9}])
 
 

@@ -24,11 +24,16 @@ FORMULA = '=HYPERLINK("http://evil.example","click")'
 def board(monkeypatch):
     for url in without_nodes(monkeypatch):
         board = Board(url, "read")
-        board.client.store.push([
-            *(NewJob(f"j{number:03}", "mail", "emails", body(to=f"u{number}@x"), delay_s=60.0 + number)
-              for number in range(120)),
-            NewJob("evil", f"j{EVIL}", "odd", body(to=FORMULA, **{EVIL: 'a\nb,"c"'}), priority=-1),
-            NewJob("formula", FORMULA[:30], "odd", body(to="x"))])
+        board.client.store.push(
+            [
+                *(
+                    NewJob(f"j{number:03}", "mail", "emails", body(to=f"u{number}@x"), delay_s=60.0 + number)
+                    for number in range(120)
+                ),
+                NewJob("evil", f"j{EVIL}", "odd", body(to=FORMULA, **{EVIL: 'a\nb,"c"'}), priority=-1),
+                NewJob("formula", FORMULA[:30], "odd", body(to="x")),
+            ]
+        )
         yield board
 
 
@@ -68,8 +73,13 @@ def test_partly_scanned_page_does_not_shorten_the_export(board, monkeypatch):
 @pytest.mark.parametrize("kind", export.KINDS)
 def test_export_explains_values_that_it_cannot_show(board, kind):
     deep = b"\x81\xa1a\x81\xa1x" + b"\x91" * 600 + b"\x00"
-    board.client.store.push([NewJob("sealed", "j", "worn", SEALED + b"?"), NewJob("deep", "j", "worn", deep),
-                             NewJob("broken", "j", "worn", b"?")])
+    board.client.store.push(
+        [
+            NewJob("sealed", "j", "worn", SEALED + b"?"),
+            NewJob("deep", "j", "worn", deep),
+            NewJob("broken", "j", "worn", b"?"),
+        ]
+    )
     found = {row["id"]: str(row["arguments"]) for row in rows(board, kind, q="queue:worn state:ready")}
     assert "no payload key of this process opens it" in found["sealed"]
     assert "nested more than 500 deep" in found["deep"]
@@ -81,8 +91,12 @@ def test_no_cell_is_a_formula(board):
     assert found["formula"]["name"] == f"'{FORMULA[:30]}"
     assert json.loads(found["evil"]["arguments"])[EVIL] == 'a\nb,"c"'
     assert found["evil"]["priority"] == "-1", "a number is none"
-    assert not [cell for row in found.values() for name, cell in row.items()
-                if cell.startswith(("=", "+", "-", "@")) and name != "priority"]
+    assert not [
+        cell
+        for row in found.values()
+        for name, cell in row.items()
+        if cell.startswith(("=", "+", "-", "@")) and name != "priority"
+    ]
 
 
 def test_no_formula_begins_where_a_spreadsheet_parts_cells_at_semicolons(board):

@@ -34,11 +34,20 @@ def board(url):
     return board
 
 
-@pytest.mark.parametrize(("cookie", "says", "fires"), [
-    ("Asia%2FTokyo", "Times are yours: Asia/Tokyo", "12:00"), ("Asia/Tokyo", "Times are yours: Asia/Tokyo", "12:00"),
-    ("Etc%2FGMT%2B2", "Times are yours: Etc/GMT+2", "01:00"), ("UTC", "Times are yours: UTC", "03:00"),
-    *((wrong, "Times are in UTC", "03:00") for wrong in ("", "Mars%2FBase", "Europe", "..%2Fx", "%00", "x" * 3_000)),
-], ids=lambda value: value[:20])
+@pytest.mark.parametrize(
+    ("cookie", "says", "fires"),
+    [
+        ("Asia%2FTokyo", "Times are yours: Asia/Tokyo", "12:00"),
+        ("Asia/Tokyo", "Times are yours: Asia/Tokyo", "12:00"),
+        ("Etc%2FGMT%2B2", "Times are yours: Etc/GMT+2", "01:00"),
+        ("UTC", "Times are yours: UTC", "03:00"),
+        *(
+            (wrong, "Times are in UTC", "03:00")
+            for wrong in ("", "Mars%2FBase", "Europe", "..%2Fx", "%00", "x" * 3_000)
+        ),
+    ],
+    ids=lambda value: value[:20],
+)
 def test_times_use_the_browser_zone_or_are_labelled_otherwise(board, cookie, says, fires):
     page = board.http.get("/schedule", headers={"cookie": f"callboard_zone={cookie}"}).text
     assert says in page
@@ -72,8 +81,11 @@ def test_each_page_has_its_files(board):
 
 
 def test_the_installation_is_named_on_each_page_and_in_each_question(url, tmp_path):
-    config = Config({"web_hosts": ("board",), "web_role": "operate"},
-                    {"CALLBOARD_WEB_NAME": "<prod>", "CALLBOARD_WEB_COLOUR": "red"}, tmp_path)
+    config = Config(
+        {"web_hosts": ("board",), "web_role": "operate"},
+        {"CALLBOARD_WEB_NAME": "<prod>", "CALLBOARD_WEB_COLOUR": "red"},
+        tmp_path,
+    )
     mounted = callboard.web.app(url, login=lambda _: ("ada", "operate"), name="<prod>", colour="red")
     for http in (Http(site_of(config, callboard.Client(url))[0]), Http(mounted)):
         asked = http.post("/order", data={"order": "pause", "queue": "emails"}, headers=OURS).text
@@ -92,8 +104,10 @@ def test_each_colour_has_a_style_and_an_icon(board):
         assert board.page(f"static/pin-{colour}.svg").startswith("<svg")
 
 
-@pytest.mark.parametrize(("how", "says"), [({"colour": "gray"}, "'grey'"), ({"name": "x" * 41}, "40 characters"),
-                                           ({"name": "a\nb"}, "one line")])
+@pytest.mark.parametrize(
+    ("how", "says"),
+    [({"colour": "gray"}, "'grey'"), ({"name": "x" * 41}, "40 characters"), ({"name": "a\nb"}, "one line")],
+)
 def test_wrong_name_or_colour_is_reported_at_once(url, how, says):
     with pytest.raises(UsageError, match=says):
         callboard.web.app(url, login=lambda _: None, **how)
@@ -108,6 +122,9 @@ def test_a_workflow_s_drawing_is_open_to_screen_readers():
 
 def test_buttons_name_their_subject_and_their_absence_is_explained(board, url):
     assert re.findall(r'<button[^>]*aria-label="([^"]*)"', board.page("schedule")) == [
-        "Run now: books", "Pause: books", "Remove: books"]
+        "Run now: books",
+        "Pause: books",
+        "Remove: books",
+    ]
     assert "admin commands need the role operate" in Board(url, "read").page("schedule")
     assert "admin commands need the role" not in board.page("schedule")

@@ -27,10 +27,17 @@ ORDERS = 20
 FILE = re.compile(r"<!-- file: (\S+) -->\n```\w+\n(.*?)^```$", re.DOTALL | re.MULTILINE)
 COMMAND = re.compile(r"^(?:callboard|uvicorn|flask|curl) .*$", re.MULTILINE)
 SERVERS = ("uvicorn", "flask --app shop run")
-SECTIONS = dict(re.findall(r"^## ([^\n]*)\n(.*?)(?=^## |\Z)", (ROOT / "docs" / "frameworks.md").read_text(),
-                           re.DOTALL | re.MULTILINE))
-READS = {"fastapi": ("FastAPI", "Tests"), "starlette": ("FastAPI", "Starlette", "Tests"),
-         "litestar": ("Litestar", "Tests"), "flask": ("Flask",)}
+SECTIONS = dict(
+    re.findall(
+        r"^## ([^\n]*)\n(.*?)(?=^## |\Z)", (ROOT / "docs" / "frameworks.md").read_text(), re.DOTALL | re.MULTILINE
+    )
+)
+READS = {
+    "fastapi": ("FastAPI", "Tests"),
+    "starlette": ("FastAPI", "Starlette", "Tests"),
+    "litestar": ("Litestar", "Tests"),
+    "flask": ("Flask",),
+}
 """The sections behind the common one; a later file takes the place of an earlier one of its name."""
 FAILS = {
     "fastapi": """
@@ -105,8 +112,9 @@ def words(command: str, python: str, port: int) -> list[str]:
 
 
 def run(command: list[str], folder: Path) -> str:
-    done = subprocess.run(command, cwd=folder, env=environment(), capture_output=True, text=True, timeout=WAIT_S,
-                          check=False)
+    done = subprocess.run(
+        command, cwd=folder, env=environment(), capture_output=True, text=True, timeout=WAIT_S, check=False
+    )
     assert done.returncode == 0, f"{command}\n{done.stdout}\n{done.stderr}"
     return done.stdout
 
@@ -136,12 +144,14 @@ def test_each_order_commits_with_its_job(name, tmp_path):
             else:
                 run(one, tmp_path)
         with ThreadPoolExecutor(4) as customers:
-            ids = list(customers.map(lambda _: client.post("/orders", json={"item": "tea"}).json()["order"],
-                                     range(ORDERS)))
+            ids = list(
+                customers.map(lambda _: client.post("/orders", json={"item": "tea"}).json()["order"], range(ORDERS))
+            )
         assert len(set(ids)) == ORDERS
         for order in [1, *ids]:
-            eventually(lambda order=order: client.get(f"/orders/{order}").json()["state"] == "packed", WAIT_S,
-                       "it is packed")
+            eventually(
+                lambda order=order: client.get(f"/orders/{order}").json()["state"] == "packed", WAIT_S, "it is packed"
+            )
         assert client.post("/fail").status_code == 500
     (database,) = tmp_path.rglob("shop.db")
     queue = callboard.connect(f"sqlite:///{database}")

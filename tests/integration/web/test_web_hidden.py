@@ -49,16 +49,27 @@ def place(tmp_path):
             "running": place.client.push_named("follow", {"to": CANARY}),
             "delayed": place.client.push_named("invite", {"to": CANARY}, delay=500, **more),
         }
-        eventually(lambda: queue.job(place.ids["running"]).progress and queue.jobs(state="failed")
-                   and queue.jobs(state="completed"), 20, "all are there")
+        eventually(
+            lambda: (
+                queue.job(place.ids["running"]).progress
+                and queue.jobs(state="failed")
+                and queue.jobs(state="completed")
+            ),
+            20,
+            "all are there",
+        )
         yield place
         (tmp_path / "over").touch()
 
 
 def pages(http, ids):
     """All that can be asked for, and what is answered."""
-    asked = [f"/{path}" for path in PAGES if path != "job"] + [f"/job?id={one}" for one in ids.values()] + [
-        f"/jobs?q=state:{state}" for state in ids] + ["/jobs?q=tag:spring", "/jobs?q=invite", "/queue?name=mail"]
+    asked = (
+        [f"/{path}" for path in PAGES if path != "job"]
+        + [f"/job?id={one}" for one in ids.values()]
+        + [f"/jobs?q=state:{state}" for state in ids]
+        + ["/jobs?q=tag:spring", "/jobs?q=invite", "/queue?name=mail"]
+    )
     return {path: http.get(path).text for path in asked}
 
 
@@ -66,8 +77,11 @@ def pages(http, ids):
 def test_arguments_appear_nowhere_without_permission(place, monkeypatch):
     monkeypatch.setattr("callboard.web.nodes.LONG_S", 0.0)
     roles = {"eve": "read", "ada": "operate"}
-    site = callboard.web.app(place.client.url, arguments="operate",
-                             login=lambda request: (request.headers["x-user"], roles[request.headers["x-user"]]))
+    site = callboard.web.app(
+        place.client.url,
+        arguments="operate",
+        login=lambda request: (request.headers["x-user"], roles[request.headers["x-user"]]),
+    )
     seen = pages(Http(site, {"x-user": "ada"}), place.ids)
     assert sum(CANARY in text for text in seen.values()) >= 12, "who may see them does, and both share the reads"
     eve = Http(site, {"x-user": "eve"})

@@ -59,8 +59,13 @@ def press(board, page, label, **typed):
 
 def test_each_key_and_prefix_has_a_row(board):
     now = board.client.store.store_now_ms() // 60_000
-    write(board.client.store, [keys_minute(now - ago, {"stripe": KeyUse(30, 900 - 88 * ago),
-                                                       "account:*": KeyUse(12, 16 + 4 * ago)}) for ago in range(1, 9)])
+    write(
+        board.client.store,
+        [
+            keys_minute(now - ago, {"stripe": KeyUse(30, 900 - 88 * ago), "account:*": KeyUse(12, 16 + 4 * ago)})
+            for ago in range(1, 9)
+        ],
+    )
     shown = text(board.page("work"))
     assert "40 jobs wait for stripe." in shown
     assert re.search(r"stripe called by charge and refund 40 for \S+ m?s 0 of 3 grows by 88 a minute Stop…", shown)
@@ -101,18 +106,31 @@ def test_changed_limit_can_be_undone(board):
 
 
 def test_time_of_day_is_the_next_one_in_the_users_zone(board):
-    board.give("stop-key", {"sec-fetch-site": "same-origin", "cookie": "callboard_zone=Asia%2FTokyo"},
-               key="account:*", minutes="15", at="9:30")
+    board.give(
+        "stop-key",
+        {"sec-fetch-site": "same-origin", "cookie": "callboard_zone=Asia%2FTokyo"},
+        key="account:*",
+        minutes="15",
+        at="9:30",
+    )
     stop = board.client.stopped_keys()["account:*"]
     assert (stop.until_ms % 86_400_000, 0 < stop.until_ms - stop.since_ms <= 86_400_000) == (30 * 60_000, True)
     assert "ada stopped all of account:*" in text(board.page("work", key="account:7"))
 
 
-@pytest.mark.parametrize(("order", "fields"), [
-    ("stop-key", {"key": "stripe"}), ("stop-key", {"key": "a*b", "minutes": "5"}),
-    ("stop-key", {"key": "stripe", "at": "25:00"}), ("stop-key", {"key": "stripe", "until": "5"}),
-    ("stop-key", {"key": "stripe", "minutes": "9" * 30}), ("limit-key", {"key": "stripe", "running": "-1"}),
-    ("limit-key", {"key": "stripe", "rate": "1", "per_s": "nan"}), ("start-key", {})])
+@pytest.mark.parametrize(
+    ("order", "fields"),
+    [
+        ("stop-key", {"key": "stripe"}),
+        ("stop-key", {"key": "a*b", "minutes": "5"}),
+        ("stop-key", {"key": "stripe", "at": "25:00"}),
+        ("stop-key", {"key": "stripe", "until": "5"}),
+        ("stop-key", {"key": "stripe", "minutes": "9" * 30}),
+        ("limit-key", {"key": "stripe", "running": "-1"}),
+        ("limit-key", {"key": "stripe", "rate": "1", "per_s": "nan"}),
+        ("start-key", {}),
+    ],
+)
 def test_invalid_input_is_refused_and_changes_nothing(board, order, fields):
     before = board.client.store.key_limits()
     assert board.give(order, **fields).status_code == 400

@@ -124,9 +124,18 @@ def test_the_manual_s_way_into_django(tmp_path):
     page = (ROOT / "docs" / "board-access.md").read_text()
     block = re.search(r"<!-- file: asgi.py -->\n```python\n(.*?)```", page, re.DOTALL)
     (tmp_path / "asgi.py").write_text(block[1])
-    (tmp_path / "urls.py").write_text("from django.http import HttpResponse\nfrom django.urls import path\n"
-                                      "urlpatterns = [path('hello', lambda _: HttpResponse('hello from Django'))]\n")
+    (tmp_path / "urls.py").write_text(
+        "from django.http import HttpResponse\nfrom django.urls import path\n"
+        "urlpatterns = [path('hello', lambda _: HttpResponse('hello from Django'))]\n"
+    )
     (tmp_path / "program.py").write_text(DJANGO)
-    done = subprocess.run([sys.executable, "program.py"], cwd=tmp_path, capture_output=True, text=True, timeout=100,
-                          check=False, env={**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)})
+    done = subprocess.run(
+        [sys.executable, "program.py"],
+        cwd=tmp_path,
+        capture_output=True,
+        text=True,
+        timeout=100,
+        check=False,
+        env={**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)},
+    )
     assert done.stdout.splitlines() == ["hello from Django", "200 True", "403 False", "403 False"], done.stderr

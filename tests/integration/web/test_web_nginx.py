@@ -63,8 +63,10 @@ def keep(window, name):
 def test_works_below_a_path_without_forwarded_headers(browser, place, users, scheme):
     """A link that was sent, signing in, a command, a refresh, and signing out."""
     more = "proxy_set_header Host $http_host;"
-    with (board(place, "--users", users, "--host", HOST) as url,
-          servers.nginx(BELOW.format(board=url, more=more)) as proxy):
+    with (
+        board(place, "--users", users, "--host", HOST) as url,
+        servers.nginx(BELOW.format(board=url, more=more)) as proxy,
+    ):
         root = f"{scheme}://{HOST}:{proxy.port if scheme == 'http' else proxy.secure_port}/ops/board"
         window = browser(host=HOST)
         window.open(f"{root}/queue?name=emails")
@@ -91,16 +93,20 @@ def test_works_below_a_path_without_forwarded_headers(browser, place, users, sch
 def test_command_behind_a_proxy_that_drops_the_port(browser, place):
     """The page names a remedy, and the remedy works."""
     asked = ("--role", "operate", "--host", HOST)
-    with (board(place, *asked) as url,
-          servers.nginx(BELOW.format(board=url, more="proxy_set_header Host $host;")) as proxy):
+    with (
+        board(place, *asked) as url,
+        servers.nginx(BELOW.format(board=url, more="proxy_set_header Host $host;")) as proxy,
+    ):
         window = browser(host=HOST)
         window.open(f"http://{HOST}:{proxy.port}/ops/board/queue?name=emails")
         window.click("button", "Pause")
         window.click("dialog button", "Pause")
         window.until("body", "proxy_set_header Host $http_host;")
         keep(window, "refused")
-    with (board(place, *asked) as url,
-          servers.nginx(BELOW.format(board=url, more="proxy_set_header Host $http_host;")) as proxy):
+    with (
+        board(place, *asked) as url,
+        servers.nginx(BELOW.format(board=url, more="proxy_set_header Host $http_host;")) as proxy,
+    ):
         window.open(f"http://{HOST}:{proxy.port}/ops/board/queue?name=emails")
         pause(window)
 
@@ -111,9 +117,12 @@ def test_nginx_signs_people_in(browser, place):
               proxy_set_header X-Forwarded-User $remote_user;
               proxy_set_header X-Forwarded-For $proxy_add_x_forwarded_for; proxy_set_header Host $http_host;"""
     asked = ("--user-header", "X-Forwarded-User", "--role", "operate", "--host", HOST, "--path", "/ops/board")
-    with (board(place, *asked) as url,
-          servers.nginx(f"location /ops/board {{ proxy_pass {url.rstrip('/')}; {more} }}",
-                        people="ada:{PLAIN}secret\n") as proxy):
+    with (
+        board(place, *asked) as url,
+        servers.nginx(
+            f"location /ops/board {{ proxy_pass {url.rstrip('/')}; {more} }}", people="ada:{PLAIN}secret\n"
+        ) as proxy,
+    ):
         window = browser(host=HOST)
         window.open(f"http://ada:secret@{HOST}:{proxy.port}/ops/board")
         window.until(".who", "ada")

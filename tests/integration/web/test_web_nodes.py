@@ -15,8 +15,12 @@ def test_a_node_shows_its_busy_slots_cpu_and_memory(tmp_path):
     place = Place(tmp_path)
     with place.node("--queue", "default:2", "--executor", "thread"):
         place.push("wait_for", "--arg", f"path={tmp_path / 'go'}")
-        found = place.until("the job runs and the CPU is known", lambda status: any(
-            node["busy"] and node["usage"] and node["usage"]["cpu_percent"] is not None for node in status["nodes"]))
+        found = place.until(
+            "the job runs and the CPU is known",
+            lambda status: any(
+                node["busy"] and node["usage"] and node["usage"]["cpu_percent"] is not None for node in status["nodes"]
+            ),
+        )
         (node,) = found["nodes"]
         assert (node["busy"], node["usage"]["memory_bytes"] > 10 << 20) == (1, True)
         assert re.search(r"default:2 +2 +1 +1 +\d+% +[\d,]+ MiB", place.ok("status"))

@@ -90,8 +90,12 @@ def test_timed_stop_needs_no_operator_but_counts_as_behind(board, node):
 
 
 def test_steps_count_as_waiting_and_need_attention_after_a_failure(board, node):
-    node.store.push([NewJob("f", FLOW_NAME, "emails", pack_body([]), waits=True),
-                     NewJob("f~b", "send", "emails", b"\x81\xa1a\x80", waits=True)])
+    node.store.push(
+        [
+            NewJob("f", FLOW_NAME, "emails", pack_body([]), waits=True),
+            NewJob("f~b", "send", "emails", b"\x81\xa1a\x80", waits=True),
+        ]
+    )
     assert read(board.page(), "h1") == "All queues keep up."
     assert "2 jobs wait for other steps." in board.page()
     assert re.search(r"All queues 2 ([\d.]+ m?s) .* emails 2 \1", read(board.page())), "the same longest wait"
@@ -108,7 +112,8 @@ def test_a_queue_says_by_how_much_it_grows_or_when_it_is_empty(board, node, caps
     node.past(charges=(500, 33), emails=(300, -20))
     assert re.search(r"charges 500 .* grows by 33 a minute emails 300 .* empty at ", read(board.page()))
     assert read(board.page("queue", name="charges"), "h1") == (
-        "500 jobs wait in charges for stripe; it grows by 33 a minute.")
+        "500 jobs wait in charges for stripe; it grows by 33 a minute."
+    )
     assert [(one.grows, one.empty_in_s) for one in board.client.status().queues] == [(33, None), (0, 900)]
     assert all("grows by 33 a minute" in text for text in in_terminals(board, capsys))
 
@@ -128,8 +133,17 @@ def test_jobs_that_wait_on_a_node_keep_no_slot_busy(board, node, monkeypatch):
     (view,) = node.store.sessions()
     assert re.search(r"does not answer CPU -; memory - - - -", read(board.page("nodes")))
     job = node.store.jobs(JobState.RUNNING, None, 1)[0]
-    of_1_2_0 = NodeStatus(view.info.node, view.info.boot_id, 1, leading=True, epoch=1, session=1, actors={}, pools=(),
-                          running=((job.id, job.name, "emails", 2, 0.5),))
+    of_1_2_0 = NodeStatus(
+        view.info.node,
+        view.info.boot_id,
+        1,
+        leading=True,
+        epoch=1,
+        session=1,
+        actors={},
+        pools=(),
+        running=((job.id, job.name, "emails", 2, 0.5),),
+    )
     monkeypatch.setattr(type(board.client), "_ask_each", lambda *_: {view.info.boot_id: of_1_2_0})
     page = fresh(board, "nodes")
     assert ("1 of 4 - -" in read(page), "1 job is running; 1 more is assigned." in page) == (True, True)
@@ -232,8 +246,11 @@ def test_the_node_that_leads_counts_each_minute(board, url):
     leader = Node(NodeSettings(app=(), store=url, pools=(), log_style="off"))
     leader.start()
     try:
-        eventually(lambda: leader.tell("dispatcher", MinuteDue()) and causes.read_counted(store).jobs == 1, 30.0,
-                   "it leads, and has counted")
+        eventually(
+            lambda: leader.tell("dispatcher", MinuteDue()) and causes.read_counted(store).jobs == 1,
+            30.0,
+            "it leads, and has counted",
+        )
     finally:
         leader.stop(0.0)
         leader.wait(30.0)

@@ -11,8 +11,15 @@ from callboard.cli.main import cli
 from callboard.core.body import read_body
 from callboard.core.definitions.options import CARRIED
 
-SAMPLES = {"name": "sample-7", "key": "sample-7", "words": ["sample-7"], "pairs": {"a": "sample-7"}, "flag": True,
-           "whole": 17, "seconds": 17}
+SAMPLES = {
+    "name": "sample-7",
+    "key": "sample-7",
+    "words": ["sample-7"],
+    "pairs": {"a": "sample-7"},
+    "flag": True,
+    "whole": 17,
+    "seconds": 17,
+}
 
 
 @callboard.job(name="options.report")

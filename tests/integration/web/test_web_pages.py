@@ -30,8 +30,13 @@ def fill(store):
     """A queue whose every text is hostile: a store may have been written by anybody."""
     names = {"queue": f"q{EVIL}", "name": f"j{EVIL}"}
     jobs = [NewJob(f"failed-{number}{EVIL}", body=body(**{EVIL: EVIL}), max_attempts=1, **names) for number in range(3)]
-    store.push([*jobs, NewJob("waits", body=body(to=EVIL), unique=EVIL, **names), NewJob("later", delay_s=90.0,
-                                                                                       body=body(to="x"), **names)])
+    store.push(
+        [
+            *jobs,
+            NewJob("waits", body=body(to=EVIL), unique=EVIL, **names),
+            NewJob("later", delay_s=90.0, body=body(to="x"), **names),
+        ]
+    )
     epoch = store.begin_term(claim(owner="boot-of-<i>n1</i>"))
     session = node_of(store, "<i>n1</i>", queue=names["queue"])
     store.assign(epoch, plan(session, 3, names["queue"]))
@@ -76,8 +81,11 @@ def test_users_text_stays_text_on_each_page(board):
     ids = [record.id for record in board.client.store.jobs(JobState.FAILED, None, 10)]
     assert len(ids) == 3
     asked = [(path, queries.get(path, {})) for path in PAGES] + [
-        ("job", {"id": ids[0]}), ("jobs", {"q": "evil"}), ("jobs", {"q": f'"{EVIL}"'}),
-        ("jobs", {"q": "state:delayed"})]
+        ("job", {"id": ids[0]}),
+        ("jobs", {"q": "evil"}),
+        ("jobs", {"q": f'"{EVIL}"'}),
+        ("jobs", {"q": "state:delayed"}),
+    ]
     seen = 0
     for path, query in asked:
         text = board.page(path, **query)
@@ -113,9 +121,15 @@ def test_an_empty_store_has_all_pages(board):
 
 def test_missing_object_is_reported(board):
     fill(board.client.store)
-    for path, query, code in (("job", {"id": "none"}, 404), ("job", {}, 404), ("queue", {"name": "none"}, 404),
-                              ("jobs", {"q": "state:odd"}, 404), ("jobs", {"q": "state:failed", "after": "x"}, 400),
-                              ("static/other", {}, 404), ("none", {}, 404)):
+    for path, query, code in (
+        ("job", {"id": "none"}, 404),
+        ("job", {}, 404),
+        ("queue", {"name": "none"}, 404),
+        ("jobs", {"q": "state:odd"}, 404),
+        ("jobs", {"q": "state:failed", "after": "x"}, 400),
+        ("static/other", {}, 404),
+        ("none", {}, 404),
+    ):
         assert board.http.get(f"/{path}", params=query).status_code == code, path
 
 
@@ -147,8 +161,12 @@ def reads_of(url, viewers, monkeypatch):
     with ThreadPoolExecutor(8) as people:
         for path in PAGES:
             query = {"job": {"id": "waits"}, "workflow": {"id": "flow"}, "jobs": {"q": "evil"}}.get(path, {})
-            seen = people.map(lambda number, path=path, query=query: board.http.get(
-                f"/{path}", params=query, headers={"x-user": f"user-{number}"}).status_code, range(viewers))
+            seen = people.map(
+                lambda number, path=path, query=query: (
+                    board.http.get(f"/{path}", params=query, headers={"x-user": f"user-{number}"}).status_code
+                ),
+                range(viewers),
+            )
             assert set(seen) == {200}
     return store.asked
 
@@ -205,8 +223,9 @@ def test_irreversible_command_needs_typed_confirmation(board):
     assert store.counts(["emails"])[0].ready == 0
 
 
-@pytest.mark.parametrize(("role", "may"), [("read", set()), ("operate", {"pause", "scale"}),
-                                           ("delete", {"pause", "scale", "purge"})])
+@pytest.mark.parametrize(
+    ("role", "may"), [("read", set()), ("operate", {"pause", "scale"}), ("delete", {"pause", "scale", "purge"})]
+)
 def test_role_limits_buttons_and_commands(url, role, may):
     board = Board(url, role)
     board.client.store.push([NewJob("j", "any", "emails", body(to="x"))])
@@ -256,8 +275,12 @@ def test_malformed_commands_are_refused(board):
 
 def test_every_response_has_the_security_headers(url):
     http = Http(Site(callboard.Client(url), lambda _: ("ada", "read")).application(["board.example"]))
-    for host, path, code in (("board.example", "/", 200), ("board.example:81", "/none", 404),
-                             ("evil.example", "/", 421), ("board.example", "/static/board.js", 200)):
+    for host, path, code in (
+        ("board.example", "/", 200),
+        ("board.example:81", "/none", 404),
+        ("evil.example", "/", 421),
+        ("board.example", "/static/board.js", 200),
+    ):
         answer = http.get(path, headers={"host": host})
         assert answer.status_code == code
         assert "default-src 'none'" in answer.headers["content-security-policy"]
@@ -271,8 +294,12 @@ def ids_on(page):
 
 def test_search_shows_what_it_scanned_and_continues(board, monkeypatch):
     store = board.client.store
-    store.push([NewJob(f"j{number:03}", "any", "emails", body(to=f"u{number}@x"), delay_s=60.0 + number)
-                for number in range(120)])
+    store.push(
+        [
+            NewJob(f"j{number:03}", "any", "emails", body(to=f"u{number}@x"), delay_s=60.0 + number)
+            for number in range(120)
+        ]
+    )
     first = board.page("jobs", q="state:delayed")
     assert "120 jobs match." in first
     assert ids_on(first) == [f"j{number:03}" for number in range(50)], "the next one first"
@@ -291,8 +318,11 @@ def test_search_shows_what_it_scanned_and_continues(board, monkeypatch):
 def test_ready_jobs_are_shown_queue_by_queue(board):
     """All together they have no index: a million of them would be sorted."""
     store = board.client.store
-    pushed = [NewJob(f"{queue}-{number:02}", "any", queue, body(to=f"u{number}")) for queue in ("b@x", "a", "c.d", "e")
-              for number in range(40)]
+    pushed = [
+        NewJob(f"{queue}-{number:02}", "any", queue, body(to=f"u{number}"))
+        for queue in ("b@x", "a", "c.d", "e")
+        for number in range(40)
+    ]
     store.push(pushed)
     page, seen = board.page("jobs", q="state:ready"), []
     while page:

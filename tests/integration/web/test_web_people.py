@@ -63,8 +63,12 @@ def client(monkeypatch):
 
 
 def board_of(client, role):
-    return callboard.web.app(client.url, login=lambda _: ("ada.lovelace@engineering.example.org", role),
-                             name="production eu-west-1", colour="red")
+    return callboard.web.app(
+        client.url,
+        login=lambda _: ("ada.lovelace@engineering.example.org", role),
+        name="production eu-west-1",
+        colour="red",
+    )
 
 
 def enter(client, name, cron):
@@ -75,22 +79,46 @@ def enter(client, name, cron):
 def fill(client):
     """Two or more of all that has a button, and texts that don't wrap. Returns the pages that the rail lacks."""
     store = client.store
-    store.push([NewJob(f"{queue}-{number}", f"{queue}_job", queue, max_attempts=1,
-                       body=encode_body("any", {"n": number, "path": "s3://bucket/" + "folder/" * 60}, {}))
-                for queue in (LONG, "emails", "exports", "reports") for number in range(6)])
+    store.push(
+        [
+            NewJob(
+                f"{queue}-{number}",
+                f"{queue}_job",
+                queue,
+                max_attempts=1,
+                body=encode_body("any", {"n": number, "path": "s3://bucket/" + "folder/" * 60}, {}),
+            )
+            for queue in (LONG, "emails", "exports", "reports")
+            for number in range(6)
+        ]
+    )
     epoch = store.begin_term(claim(owner="boot-of-n1"))
     for name, queue in (("n1", LONG), ("n2", "emails")):
         session = node_of(store, name, queue=queue)
         store.assign(epoch, plan(session, 3, queue))
         error = encode_error(ErrorRecord("TimeoutError", "x" * 300, f'  File "/srv/{"a" * 200}.py", line 1, in work'))
-        store.finish(session, [Outcome(Held(one.ref, one.id, one.token), OutcomeKind.FAILED, error=error)
-                               for one in store.take(session, [queue])[:2]])
+        store.finish(
+            session,
+            [
+                Outcome(Held(one.ref, one.id, one.token), OutcomeKind.FAILED, error=error)
+                for one in store.take(session, [queue])[:2]
+            ],
+        )
     for queue in ("exports", "reports"):
         client.pause(queue)
     for key in ("stripe", LONG):
         client.limit_key(key, running=3)
-        store.push([NewJob(f"calls-{key}", f"call_{key}", "emails", encode_body("any", {}, {}),
-                           gate=pack_key_spec(KeySpec("emails", (key,))))])
+        store.push(
+            [
+                NewJob(
+                    f"calls-{key}",
+                    f"call_{key}",
+                    "emails",
+                    encode_body("any", {}, {}),
+                    gate=pack_key_spec(KeySpec("emails", (key,))),
+                )
+            ]
+        )
     client.stop_key(LONG, until=600, reason="503 from their side")
     now = store.store_now_ms() // 60_000
     ran = [("emails", "send", 90, 0.1), (LONG, f"{LONG}_job", 9, 30.0, 1, "TimeoutError")]
@@ -98,26 +126,40 @@ def fill(client):
     enter(client, LONG, "0 3 * * *")
     enter(client, "clean-up", "*/5 * * * *")
     flow = callboard.Workflow(LONG).add("fetch", step.bind(1)).add("store", step.bind(2), after="fetch")
-    return [f"job?id={LONG}-0", f"queue?name={LONG}", "jobs?q=state:ready",
-            f"work?key={LONG}", f"changes?at={datetime.now(UTC):%Y-%m-%dT%H:%M}Z&span=week",
-            f"workflow?{urlencode({'id': client.queue.push(flow)})}"]
+    return [
+        f"job?id={LONG}-0",
+        f"queue?name={LONG}",
+        "jobs?q=state:ready",
+        f"work?key={LONG}",
+        f"changes?at={datetime.now(UTC):%Y-%m-%dT%H:%M}Z&span=week",
+        f"workflow?{urlencode({'id': client.queue.push(flow)})}",
+    ]
 
 
 def faults_of_names(window):
     """By what Chromium tells a screen reader. Links may share a name where they lead to the same place."""
-    nodes = [node for node in window.devtools("Accessibility.getFullAXTree")["nodes"]
-             if not node["ignored"] and node["role"]["value"] in CONTROLS]
-    controls = {(node["role"]["value"], node["name"]["value"].strip(),
-                 next((one["value"]["value"] for one in node["properties"] if one["name"] == "url"), node["nodeId"]))
-                for node in nodes}
+    nodes = [
+        node
+        for node in window.devtools("Accessibility.getFullAXTree")["nodes"]
+        if not node["ignored"] and node["role"]["value"] in CONTROLS
+    ]
+    controls = {
+        (
+            node["role"]["value"],
+            node["name"]["value"].strip(),
+            next((one["value"]["value"] for one in node["properties"] if one["name"] == "url"), node["nodeId"]),
+        )
+        for node in nodes
+    }
     counts = Counter((role, name) for role, name, _ in controls)
     return [f"{count} of {role} {name[:80]!r}" for (role, name), count in counts.items() if count > 1 or not name]
 
 
 def faults_of_widths(window, name):
     for width in WIDTHS:
-        window.devtools("Emulation.setDeviceMetricsOverride", width=width, height=900, deviceScaleFactor=1,
-                        mobile=False)
+        window.devtools(
+            "Emulation.setDeviceMetricsOverride", width=width, height=900, deviceScaleFactor=1, mobile=False
+        )
         if out := window.run(TOO_WIDE):
             yield f"scrolls sideways at {width}: {out}"
         if over := window.run(RUNS_OVER):
@@ -201,8 +243,9 @@ def test_ruler_stays_at_the_pointer_during_a_refresh(window, client):
     client.store.push([NewJob("first", "send", "emails", encode_body("any", {}, {}))])
     with served(board_of(client, "read")) as url:
         window.open(f"{url}queue?name=emails")
-        x, y = window.run("const box = document.querySelector('tbody .past').getBoundingClientRect();"
-                          "return [box.x + 20, box.y + 20]")
+        x, y = window.run(
+            "const box = document.querySelector('tbody .past').getBoundingClientRect();return [box.x + 20, box.y + 20]"
+        )
         window.devtools("Input.dispatchMouseEvent", type="mouseMoved", x=x, y=y)
         window.one(".ruler")
         client.store.push([NewJob("second", "greet", "emails", encode_body("any", {}, {}))])

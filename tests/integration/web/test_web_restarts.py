@@ -90,16 +90,28 @@ def test_preview_says_if_it_leaves_matches_out(monkeypatch):
 def test_readers_and_other_sites_cannot_fork(queue):
     board, reader = Board(DEFAULT_STORE), Board(DEFAULT_STORE, "read")
     form = form_of(board.page("restart", action="fork", job="done-1"))
-    answers = [reader.give(**form), reader.http.get("/restart", params=form),
-               board.give(**form, headers={"sec-fetch-site": "cross-site"})]
+    answers = [
+        reader.give(**form),
+        reader.http.get("/restart", params=form),
+        board.give(**form, headers={"sec-fetch-site": "cross-site"}),
+    ]
     assert ([one.status_code for one in answers], len(queue.jobs())) == ([403] * 3, 4)
     assert "restart?" not in reader.page("jobs", q=WRONG) + reader.page("job", id="done-1")
 
 
 def test_selection_without_a_single_meaning_cancels_nothing(queue):
     board = Board(DEFAULT_STORE)
-    for text in ('version:""', '""', "state:ready state:waiting", "queue:default queue:b", "since:6M", "",
-                 "tenant:Asleep", "step:Amount result:cents!='1'", "* " * 250 + "tenant:right"):
+    for text in (
+        'version:""',
+        '""',
+        "state:ready state:waiting",
+        "queue:default queue:b",
+        "since:6M",
+        "",
+        "tenant:Asleep",
+        "step:Amount result:cents!='1'",
+        "* " * 250 + "tenant:right",
+    ):
         assert board.give(order="cancel", q=text, sure="yes").status_code == 400, text
     assert board.http.get("/restart?action=cancel&q=tenant:right&q=queue:default").status_code == 400
     assert board.http.get("/restart?action=cancel&q=tenant:Asleep").status_code == 400

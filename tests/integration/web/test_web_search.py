@@ -140,8 +140,13 @@ def test_masked_arguments_are_on_no_page_and_found_by_no_search(board):
     bound = charge.bind(1, card={"owners": [{"IBAN": "s3cret-1"}], "kind": "visa"}, api_token="s3cret-2")  # noqa: S106 - made up
     job_id = board.client.queue.push(bound, headers={"Authorization": "s3cret-3"})
     board.client.store.cancel(job_id)
-    pages = [board.page("job", id=job_id), board.page("job", id=job_id, edit="yes"), board.page("jobs", q="visa"),
-             board.page("jobs.csv", q="visa"), board.page("jobs.json", q="visa")]
+    pages = [
+        board.page("job", id=job_id),
+        board.page("job", id=job_id, edit="yes"),
+        board.page("jobs", q="visa"),
+        board.page("jobs.csv", q="visa"),
+        board.page("jobs.json", q="visa"),
+    ]
     assert [("visa" in page, "***" in page, "s3cret" in page) for page in pages] == [(True, True, False)] * 5
     assert ids_on(board.page("jobs", q="api_token:s3*")) == ids_on(board.page("jobs", q="s3cret-1")) == []
 

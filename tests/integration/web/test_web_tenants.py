@@ -34,20 +34,32 @@ def fill(store):
     """Of globex five wait for their turn and three for the key; of the other tenant, one for its turn."""
     for tenant, jobs in (("globex", 8), (EVIL, 1)):
         key_spec = pack_key_spec(KeySpec("docs", ("ocr",), Tenant(tenant)))
-        store.push([NewJob(f"{jobs}-{n}", "read", "docs", encode_body("read", {}, {}), gate=key_spec)
-                    for n in range(jobs)])
+        store.push(
+            [NewJob(f"{jobs}-{n}", "read", "docs", encode_body("read", {}, {}), gate=key_spec) for n in range(jobs)]
+        )
     about = KeySpec("docs", ("ocr",), Tenant("globex"))
     store.apply_changes(
-        [Change(moves=[Move(f"8-{n}", Event.REQUEUE, leaves=wait_list_of(about, None),
-                            list_name=wait_list_of(about, "ocr"))
-                       for n in range(3)])])
+        [
+            Change(
+                moves=[
+                    Move(
+                        f"8-{n}", Event.REQUEUE, leaves=wait_list_of(about, None), list_name=wait_list_of(about, "ocr")
+                    )
+                    for n in range(3)
+                ]
+            )
+        ]
+    )
 
 
 def test_the_pages_of_work_a_queue_and_a_key_list_the_tenants(board):
     fill(board.client.store)
     both = f"globex their turn in docs (5), ocr (3) 8 {EVIL} their turn in docs 1"
-    for page, rows in ((board.page("work"), both), (board.page("queue", name="docs"), both),
-                       (board.page("work", key="ocr"), "globex ocr 3")):
+    for page, rows in (
+        (board.page("work"), both),
+        (board.page("queue", name="docs"), both),
+        (board.page("work", key="ocr"), "globex ocr 3"),
+    ):
         assert read(page, 'section class="sheet" id="tenants"') == f"Tenant Its jobs wait for Waiting {rows}"
         assert EVIL not in page
 
@@ -65,7 +77,9 @@ def test_commands_agree_with_the_dashboard(tmp_path):
         fill(client.store)
     assert re.search(r"globex +8 +their turn in docs \(5\), ocr \(3\)", place.ok("key", "list"))
     assert [(one["tenant"], one["waiting"]) for one in place.run("key", "list", "--tenants", "--json").json] == [
-        ("globex", 8), (EVIL, 1)]
+        ("globex", 8),
+        (EVIL, 1),
+    ]
     assert re.search(r"tenant +globex\nkeys +ocr\n", place.ok("job", "8-0"))
 
 
@@ -86,8 +100,12 @@ def test_dashboard_does_not_claim_that_all_keep_up_during_a_long_wait(board, mon
 
 def test_marks_keep_their_distance_and_have_a_legend(board, monkeypatch):
     now_ms = board.client.store.store_now_ms()
-    changes = [Changed(DEPLOY if ago == 9 else "PurgeQueue", "q", "ada", {"version": "7"}, None, 1,
-                       at_ms=now_ms - ago * 60_000) for ago in range(20, 2, -1)]
+    changes = [
+        Changed(
+            DEPLOY if ago == 9 else "PurgeQueue", "q", "ada", {"version": "7"}, None, 1, at_ms=now_ms - ago * 60_000
+        )
+        for ago in range(20, 2, -1)
+    ]
     monkeypatch.setattr(axis, "read_changes", lambda *_: Changes(now_ms, tuple(changes)))
     page = board.page()
     places = [float(x) for x in re.findall(r'<circle cx="([\d.]+)%" cy="50%" r="9"', page)]

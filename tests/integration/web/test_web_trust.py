@@ -61,11 +61,21 @@ def links_of(page):
     return set(re.findall(r'(?:href|src|action)="([^"#]+)', page))
 
 
-@pytest.mark.parametrize(("peer", "proxies", "status"), [
-    (PROXY, (PROXY,), 200), (STRANGER, (PROXY,), 403), ("127.0.0.1", (PROXY,), 403), ("10.9.9.9", ("10.0.0.0/8",), 200),
-    ("::ffff:10.0.0.7", (PROXY,), 200), ("127.0.0.1", (), 200), ("::1", (), 200), ("127.0.0.2", (), 403),
-    ("127.0.0.1", ("localhost",), 200), (STRANGER, ("localhost",), 403),
-])
+@pytest.mark.parametrize(
+    ("peer", "proxies", "status"),
+    [
+        (PROXY, (PROXY,), 200),
+        (STRANGER, (PROXY,), 403),
+        ("127.0.0.1", (PROXY,), 403),
+        ("10.9.9.9", ("10.0.0.0/8",), 200),
+        ("::ffff:10.0.0.7", (PROXY,), 200),
+        ("127.0.0.1", (), 200),
+        ("::1", (), 200),
+        ("127.0.0.2", (), 403),
+        ("127.0.0.1", ("localhost",), 200),
+        (STRANGER, ("localhost",), 403),
+    ],
+)
 def test_only_a_trusted_proxy_can_name_the_user(serve, peer, proxies, status):
     board = serve(peer, **{**NAMED, "web_proxies": proxies})
     for more in ({}, {"x-forwarded-for": PROXY}, {"x-forwarded-for": "127.0.0.1"}, {"forwarded": f"for={PROXY}"}):
@@ -82,8 +92,9 @@ def test_servers_own_setting_does_not_make_a_client_trusted(tmp_path):
     place.env["FORWARDED_ALLOW_IPS"] = "*"
     with board(place, "--user-header", "X-Forwarded-User", "--role", "operate") as url:
         for source, status in (("127.0.0.1", 200), ("127.0.0.2", 403)):
-            connection = http.client.HTTPConnection("127.0.0.1", urlsplit(url).port, timeout=30,
-                                                    source_address=(source, 0))
+            connection = http.client.HTTPConnection(
+                "127.0.0.1", urlsplit(url).port, timeout=30, source_address=(source, 0)
+            )
             connection.request("GET", "/", headers={"X-Forwarded-User": "ada", "X-Forwarded-For": "127.0.0.1"})
             assert connection.getresponse().status == status
             connection.close()
@@ -91,9 +102,13 @@ def test_servers_own_setting_does_not_make_a_client_trusted(tmp_path):
 
 def test_a_name_as_proxies_send_it(serve, users):
     board = serve(**NAMED)
-    for sent, shown in (("Grace Hopper", "Grace Hopper"), (" Jörg ".encode(), "Jörg"),
-                        ("Jörg".encode("latin-1"), "Jörg"), ("GRACE@Example.org", "GRACE@Example.org"),
-                        (EVIL, "&lt;script&gt;")):
+    for sent, shown in (
+        ("Grace Hopper", "Grace Hopper"),
+        (" Jörg ".encode(), "Jörg"),
+        ("Jörg".encode("latin-1"), "Jörg"),
+        ("GRACE@Example.org", "GRACE@Example.org"),
+        (EVIL, "&lt;script&gt;"),
+    ):
         assert shown in board.get("/", headers=[(b"x-forwarded-user", sent)]).text
     two = board.get("/", headers=[("x-forwarded-user", "mallory"), ("x-forwarded-user", "ada")])
     assert (two.status_code, "several names" in two.text) == (403, True)
@@ -111,8 +126,10 @@ def test_wrong_proxy_or_path_is_reported_at_once(serve):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("given", [{}, {"web_path": "/ops/board/"}, {"web_path": "https://tools.example.org/ops/board"},
-                                   {"web_proxies": (PROXY,)}])
+@pytest.mark.parametrize(
+    "given",
+    [{}, {"web_path": "/ops/board/"}, {"web_path": "https://tools.example.org/ops/board"}, {"web_proxies": (PROXY,)}],
+)
 @pytest.mark.parametrize("takes_away", [True, False])
 def test_below_a_path_all_ways_lead_to_its_pages(serve, given, takes_away):
     if not given and not takes_away:
@@ -131,8 +148,10 @@ def test_below_a_path_all_ways_lead_to_its_pages(serve, given, takes_away):
         assert place.startswith("/ops/board/"), place
         assert board.get(f"{within}{place.removeprefix('/ops/board')}").status_code in {200, 405}, place
     done = board.post(f"{within}/order", data=PAUSE, headers={**OURS, **headers})
-    assert (done.status_code, urljoin("/ops/board/order", done.headers["location"])) == (303,
-                                                                                         "/ops/board/queue?name=emails")
+    assert (done.status_code, urljoin("/ops/board/order", done.headers["location"])) == (
+        303,
+        "/ops/board/queue?name=emails",
+    )
 
 
 def test_a_board_below_the_name_of_a_page(serve):
@@ -142,8 +161,16 @@ def test_a_board_below_the_name_of_a_page(serve):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("prefix", ["//elsewhere.example", "/\\elsewhere.example", "https://elsewhere.example",
-                                    "/a;Domain=example.org", '/"><script>'])
+@pytest.mark.parametrize(
+    "prefix",
+    [
+        "//elsewhere.example",
+        "/\\elsewhere.example",
+        "https://elsewhere.example",
+        "/a;Domain=example.org",
+        '/"><script>',
+    ],
+)
 def test_a_hostile_path_is_in_no_link_and_no_cookie(serve, users, prefix):
     for peer in (PROXY, STRANGER):
         board = serve(peer, {"x-forwarded-prefix": prefix}, web_users=str(users), web_proxies=(PROXY,))
@@ -158,20 +185,26 @@ def test_untrusted_client_cannot_change_links(serve):
     assert "evil" not in board.get("/").text
 
 
-@pytest.mark.parametrize(("peer", "headers", "flags", "status"), [
-    (STRANGER, {}, {}, 403),
-    (STRANGER, {}, {"web_hosts": ("board.example.org:8080",)}, 303),
-    (STRANGER, {}, {"web_hosts": ("http://Board.example.org:8080/",)}, 303),
-    (PROXY, {"x-forwarded-host": "board.example.org:8080"}, {}, 303),
-    (PROXY, {"x-forwarded-port": "8080"}, {}, 303),
-    (STRANGER, {"x-forwarded-host": "board.example.org:8080"}, {}, 403),
-    (STRANGER, {"x-forwarded-port": "8080"}, {}, 403),
-    (PROXY, {"x-forwarded-port": "80"}, {}, 403),
-])
+@pytest.mark.parametrize(
+    ("peer", "headers", "flags", "status"),
+    [
+        (STRANGER, {}, {}, 403),
+        (STRANGER, {}, {"web_hosts": ("board.example.org:8080",)}, 303),
+        (STRANGER, {}, {"web_hosts": ("http://Board.example.org:8080/",)}, 303),
+        (PROXY, {"x-forwarded-host": "board.example.org:8080"}, {}, 303),
+        (PROXY, {"x-forwarded-port": "8080"}, {}, 303),
+        (STRANGER, {"x-forwarded-host": "board.example.org:8080"}, {}, 403),
+        (STRANGER, {"x-forwarded-port": "8080"}, {}, 403),
+        (PROXY, {"x-forwarded-port": "80"}, {}, 403),
+    ],
+)
 def test_commands_work_behind_a_port(serve, peer, headers, flags, status):
     """nginx's $host has no port."""
-    board = serve(peer, {"host": "board.example.org", "origin": "http://board.example.org:8080", **headers},
-                  **{"web_role": "operate", "web_hosts": ("board.example.org",), "web_proxies": (PROXY,), **flags})
+    board = serve(
+        peer,
+        {"host": "board.example.org", "origin": "http://board.example.org:8080", **headers},
+        **{"web_role": "operate", "web_hosts": ("board.example.org",), "web_proxies": (PROXY,), **flags},
+    )
     answer = board.post("/order", data=PAUSE)
     assert answer.status_code == status
     if status == 403:
@@ -186,8 +219,9 @@ def test_a_host_that_is_not_served_is_named(serve):
         assert origin in answer.text
 
 
-@pytest.mark.parametrize("place", ["jobs?q=state%3Afailed+name%3Acharge", "job?id=a%26b%23c", "queue?name=%C3%BC",
-                                   "nodes"])
+@pytest.mark.parametrize(
+    "place", ["jobs?q=state%3Afailed+name%3Acharge", "job?id=a%26b%23c", "queue?name=%C3%BC", "nodes"]
+)
 def test_sign_in_redirects_to_the_requested_link(serve, users, place):
     board = serve(web_users=str(users), web_path="/board")
     asked = board.get(f"/board/{place}").headers["location"]
@@ -199,8 +233,22 @@ def test_sign_in_redirects_to_the_requested_link(serve, users, place):
     assert sign_in(board, to=to).headers["location"] == f"/board/{place}"
 
 
-@pytest.mark.parametrize("to", ["//elsewhere.example", "https://elsewhere.example/", "/\\elsewhere.example",
-                                "javascript:x", "../admin", "order", "sign-out", "\r\nx: y", "", "?", "jobs.csv"])
+@pytest.mark.parametrize(
+    "to",
+    [
+        "//elsewhere.example",
+        "https://elsewhere.example/",
+        "/\\elsewhere.example",
+        "javascript:x",
+        "../admin",
+        "order",
+        "sign-out",
+        "\r\nx: y",
+        "",
+        "?",
+        "jobs.csv",
+    ],
+)
 def test_sign_in_never_redirects_to_another_site(serve, users, to):
     board = serve(web_users=str(users), web_path="/board")
     assert sign_in(board, to=to).headers["location"] == "/board/"
@@ -286,10 +334,16 @@ def test_two_boards_of_one_host_keep_their_own_cookies(serve, users, tmp_path):
     assert "ada <i>read only</i>" in other.get("/", headers=both).text
 
 
-@pytest.mark.parametrize(("peer", "headers", "secure"), [
-    (PROXY, {"x-forwarded-proto": "https"}, True), (STRANGER, {"x-forwarded-proto": "https"}, False),
-    (PROXY, {}, False), (STRANGER, {"origin": "https://board"}, True), (PROXY, {"origin": "http://board"}, False),
-])
+@pytest.mark.parametrize(
+    ("peer", "headers", "secure"),
+    [
+        (PROXY, {"x-forwarded-proto": "https"}, True),
+        (STRANGER, {"x-forwarded-proto": "https"}, False),
+        (PROXY, {}, False),
+        (STRANGER, {"origin": "https://board"}, True),
+        (PROXY, {"origin": "http://board"}, False),
+    ],
+)
 def test_cookie_is_secure_after_a_sign_in_over_tls(serve, users, peer, headers, secure):
     board = serve(peer, headers, web_users=str(users), web_proxies=(PROXY,), web_path="/board")
     cookie = sign_in(board).headers["set-cookie"]

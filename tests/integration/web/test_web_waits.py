@@ -39,8 +39,11 @@ def look_later(node, monkeypatch):
 
 
 def gauges(store):
-    return {(sample.name.removeprefix("callboard_"), *sample.labels.values()): sample.value
-            for family in of_cluster(store) for sample in family.samples}
+    return {
+        (sample.name.removeprefix("callboard_"), *sample.labels.values()): sample.value
+        for family in of_cluster(store)
+        for sample in family.samples
+    }
 
 
 @pytest.mark.parametrize("is_fetched", [True, False])
@@ -86,9 +89,14 @@ def test_job_that_stays_on_a_node_with_idle_slots_is_a_warning(board, node, look
     assert "Warning: a job of queue emails has waited on a node for 5 min while slots are idle" in board.page()
 
 
-@pytest.mark.parametrize(("spec", "reason"), [
-    (KeySpec("emails", ("stripe",)), "stripe"), (KeySpec("emails", (), Tenant("acme")), "a tenant's turn"),
-    (KeySpec("emails", serial="order:1"), "a serial key")])
+@pytest.mark.parametrize(
+    ("spec", "reason"),
+    [
+        (KeySpec("emails", ("stripe",)), "stripe"),
+        (KeySpec("emails", (), Tenant("acme")), "a tenant's turn"),
+        (KeySpec("emails", serial="order:1"), "a serial key"),
+    ],
+)
 def test_overview_says_what_jobs_wait_for_and_whether_slots_would_help(board, node, look_later, spec, reason):
     node.store.push([NewJob("j", "send", "emails", b"\x81\xa1a\x80", gate=pack_key_spec(spec))])
     look_later()

@@ -22,9 +22,17 @@ def two_days(store):
     entries = [pasts.pools_minute(now - 300, [("night", f"report_{number}", 1, 1.0) for number in range(SHOWN)])]
     for ago in (*range(1, 55), *range(1_436, 1_501)):
         charge = (105, 10.0, 47, "TimeoutError") if ago < 15 else (152, 0.4)
-        entries.append(pasts.pools_minute(now - ago, [
-            ("live-charges", "charge", *charge), ("video", "render_video", 1, 200.0 + ago % 7 * 5),
-            ("emails", "send_receipt", 1_970 if ago < 60 else 985, 0.03), ("imports", EVIL, 126, 0.7)]))
+        entries.append(
+            pasts.pools_minute(
+                now - ago,
+                [
+                    ("live-charges", "charge", *charge),
+                    ("video", "render_video", 1, 200.0 + ago % 7 * 5),
+                    ("emails", "send_receipt", 1_970 if ago < 60 else 985, 0.03),
+                    ("imports", EVIL, 126, 0.7),
+                ],
+            )
+        )
     pasts.write(store, entries)
     pasts.fold_all(store)
 

@@ -18,15 +18,29 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]  # a browser on a busy
 
 def an_hour(store):
     now = store.store_now_ms() // 60_000
-    write(store, [entry for ago in range(1, 60) for entry in (
-        keys_minute(now - ago, {"stripe": KeyUse(27 + ago * 5 % 7, 70 - ago), "account:*": KeyUse(11 + ago % 3, ago)}),
-        pools_minute(now - ago, [("default", "wait_for", 30, 9.0), ("emails", "send_email", 900, 0.05)]))])
+    write(
+        store,
+        [
+            entry
+            for ago in range(1, 60)
+            for entry in (
+                keys_minute(
+                    now - ago, {"stripe": KeyUse(27 + ago * 5 % 7, 70 - ago), "account:*": KeyUse(11 + ago % 3, ago)}
+                ),
+                pools_minute(now - ago, [("default", "wait_for", 30, 9.0), ("emails", "send_email", 900, 0.05)]),
+            )
+        ],
+    )
 
 
 def test_stop_all_that_calls_an_api(tmp_path):
     place = Place(tmp_path)
-    with (place.client as client, place.node("--executor", "thread", "--queue", "emails:2", "--queue", "default:2"),
-          board(place, "--role", "operate") as url, browsers(tmp_path) as browser):
+    with (
+        place.client as client,
+        place.node("--executor", "thread", "--queue", "emails:2", "--queue", "default:2"),
+        board(place, "--role", "operate") as url,
+        browsers(tmp_path) as browser,
+    ):
         an_hour(client.store)
         client.limit_key("account:*", running=0)
         runs = client.push_named("wait_for", {"path": "go"}, limit="stripe")
@@ -51,8 +65,9 @@ def test_stop_all_that_calls_an_api(tmp_path):
         eventually(lambda: client.store.job(runs).state.name == "COMPLETED", 20, "what ran has ended")
         assert {state.name for state in client.store.job_states(ids).values()} == {"WAITING"}
         window.click("#toast button", "Undo")
-        eventually(lambda: {state.name for state in client.store.job_states(ids).values()} == {"COMPLETED"}, 20,
-                   "all have run")
+        eventually(
+            lambda: {state.name for state in client.store.job_states(ids).values()} == {"COMPLETED"}, 20, "all have run"
+        )
         assert window.complaints() == []
 
 

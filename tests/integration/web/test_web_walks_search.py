@@ -69,8 +69,9 @@ def fits(window, name):
 def test_the_job_of_a_customer(place, walk):
     window, url = walk
     other = encode_body("charge", {"customer": 1}, {})
-    place.client.store.push(NewJobs([NewBatch(NewJob(head, "charge", "billing", other), [other] * 500)
-                                     for head in new_batch_ids(24)]))
+    place.client.store.push(
+        NewJobs([NewBatch(NewJob(head, "charge", "billing", other), [other] * 500) for head in new_batch_ids(24)])
+    )
     wanted = place.client.push_named("charge", {"customer": 4711, "note": "Lorem" * 4_000, "password": "s3cret"})
     assert [one["id"] for one in place.run("jobs", "--tag", "customer:4711", "--json").json] == [wanted]
     window.open(url)

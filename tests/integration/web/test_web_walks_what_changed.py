@@ -48,12 +48,22 @@ def window(browser, url):
 
 def point(window, minutes_ago, *then):
     """Move the pointer to a minute of the first line."""
-    cell, width = window.run("const one = document.querySelector('tbody .past:has(svg[data-v])');"
-                             "return [one, one.clientWidth]")
-    move = {"type": "pointerMove", "origin": {ELEMENT: cell[ELEMENT]}, "y": 0,
-            "x": round((30.5 - minutes_ago) / 60 * width)}
-    window.ask("POST", "/actions", actions=[{"type": "pointer", "id": "mouse", "actions": [
-        move, *({"type": kind, "button": 0} for kind in then)]}])
+    cell, width = window.run(
+        "const one = document.querySelector('tbody .past:has(svg[data-v])');return [one, one.clientWidth]"
+    )
+    move = {
+        "type": "pointerMove",
+        "origin": {ELEMENT: cell[ELEMENT]},
+        "y": 0,
+        "x": round((30.5 - minutes_ago) / 60 * width),
+    }
+    window.ask(
+        "POST",
+        "/actions",
+        actions=[
+            {"type": "pointer", "id": "mouse", "actions": [move, *({"type": kind, "button": 0} for kind in then)]}
+        ],
+    )
 
 
 def test_author_of_a_pause_is_shown_a_day_later(window):

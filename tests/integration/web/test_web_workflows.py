@@ -45,8 +45,11 @@ class Node:
         self.store.assign(self.epoch, plan(self.session, 100, "default"))
         for one in self.store.take(self.session, ["default"]):
             held = Held(one.ref, one.id, one.token)
-            outcome = Outcome(held, OutcomeKind.FAILED, error=BOOM) if one.id.partition("~")[2] in fails else (
-                Outcome(held, OutcomeKind.COMPLETED, result=encode_result(returns)))
+            outcome = (
+                Outcome(held, OutcomeKind.FAILED, error=BOOM)
+                if one.id.partition("~")[2] in fails
+                else (Outcome(held, OutcomeKind.COMPLETED, result=encode_result(returns)))
+            )
             self.store.finish(self.session, [outcome])
         workflows.settle(self.store, self.epoch, 500)
 
@@ -74,7 +77,8 @@ def test_workflow_page_shows_failed_and_blocked_steps_and_resumes(board, jobs):
     assert page.count(">Retry photos and go on<") == 1
     assert "held by captions" in page
     assert board.give("retry-step", flow=flow_id, step="captions", steps="1", sure="yes").headers["location"] == (
-        f"/workflow?id={flow_id}")
+        f"/workflow?id={flow_id}"
+    )
     node.run()
     assert "Retry photos and go on" in board.page("workflow", id=flow_id)
     board.give("retry-step", flow=flow_id, step="", steps="1", sure="yes")
@@ -95,7 +99,10 @@ def test_cancel_the_rest(board, jobs):
     Node(board.client.store).run()
     assert heading(board.page("workflow", id=flow_id)) == "shop was cancelled."
     assert {record.id for record in board.client.store.jobs(JobState.CANCELLED, None, 10)} >= {
-        flow_id, f"{flow_id}~search", f"{flow_id}~photos~0"}
+        flow_id,
+        f"{flow_id}~search",
+        f"{flow_id}~photos~0",
+    }
 
 
 def test_a_step_of_many_jobs_has_a_page(board, jobs):

@@ -67,8 +67,9 @@ def mortal(tmp_path):
 
 @pytest.mark.slow
 def test_callbacks_run_although_all_parts_end_at_nearly_the_same_time(here, jobs):
-    flows = [here.queue.push(chord([jobs.say.bind("crowd")] * 100, jobs.say.bind("crowd's callback")))
-             for _ in range(5)]
+    flows = [
+        here.queue.push(chord([jobs.say.bind("crowd")] * 100, jobs.say.bind("crowd's callback"))) for _ in range(5)
+    ]
     assert here.queue.results(flows, DEADLINE_S) == ["crowd's callback"] * 5
     assert len(here.records("crowd")) == 505
 
@@ -101,8 +102,11 @@ def test_a_workflow_does_not_wait_for_ever_for_a_part_that_failed(here, jobs):
 
 def test_a_workflow_does_not_wait_for_ever_for_a_part_that_was_deleted(here, jobs):
     here.place.ok("pause", "attic")
-    flow = here.queue.push(Workflow().add("a", jobs.say.bind("deleted"), queue="attic").add(
-        "clean", jobs.say.bind("clean after deleted"), after="a", always=True))
+    flow = here.queue.push(
+        Workflow()
+        .add("a", jobs.say.bind("deleted"), queue="attic")
+        .add("clean", jobs.say.bind("clean after deleted"), after="a", always=True)
+    )
     here.place.ok("purge", "attic", "--yes")
     here.until("clean after deleted")
     here.state(flow, "failed")
@@ -142,9 +146,12 @@ def test_deeply_nested_error_is_reported_once(here, jobs):
 
 
 def test_cancelling_one_cancels_all_that_is_left(here, jobs):
-    flow = here.queue.push(Workflow().add("a", jobs.waits.bind("cancelled")).add(
-        "b", jobs.say.bind("cancelled rest"), after="a").add(
-        "clean", jobs.say.bind("clean after cancel"), after="b", always=True))
+    flow = here.queue.push(
+        Workflow()
+        .add("a", jobs.waits.bind("cancelled"))
+        .add("b", jobs.say.bind("cancelled rest"), after="a")
+        .add("clean", jobs.say.bind("clean after cancel"), after="b", always=True)
+    )
     here.until("cancelled")
     here.place.ok("cancel", flow)
     here.until("clean after cancel")
@@ -167,8 +174,9 @@ def test_a_callback_of_no_parts_runs(here, jobs):
 @pytest.mark.slow
 def test_cleaning_up_begins_although_the_step_before_died_with_its_node(mortal, jobs):
     mortal.queue.push(chain(jobs.waits_once.bind("alone"), jobs.say.bind("never")))
-    flow = mortal.queue.push(Workflow().add("a", jobs.waits_once.bind("doomed")).add(
-        "clean", jobs.say.bind("clean"), after="a", always=True))
+    flow = mortal.queue.push(
+        Workflow().add("a", jobs.waits_once.bind("doomed")).add("clean", jobs.say.bind("clean"), after="a", always=True)
+    )
     with mortal.node() as node:
         mortal.until("doomed")
         node.signal(signal.SIGKILL)

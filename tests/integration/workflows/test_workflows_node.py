@@ -38,7 +38,8 @@ def jobs():
 @pytest.mark.parametrize("store", ["sqlite", "redis", "postgresql", "mariadb", "mysql"])
 def test_a_chord_and_a_chain_on_each_store(place, jobs, store):
     database = {"sqlite": lambda: nullcontext(f"sqlite:///{place.folder}/jobs.db"), "redis": shared.redis_database}.get(
-        store, lambda: shared.database(store, lambda url: callboard.connect(url).close()))
+        store, lambda: shared.database(store, lambda url: callboard.connect(url).close())
+    )
     with database() as url, place.node(app="flows_app", CALLBOARD_STORE=url):
         queue = callboard.connect(url)
         first = queue.push(chord([jobs.fetch.bind(page) for page in (1, 2, -3)], jobs.total.bind(numbers=result())))

@@ -11,13 +11,21 @@ from callboard.config.environment_keys import job_secrets, secret_of_environment
 from callboard.core.errors import InvalidArgument, UnknownOption
 
 NODE = {
-    "CALLBOARD_STORE": "'Redis://u:one@h:1/0?name=x'", "CALLBOARD_CLUSTER": "consul://two@h", "HOME": "/home/shop",
-    "CALLBOARD_CLUSTER_KEY": "three", "CALLBOARD_PAYLOAD_KEY": "four", "QUEUE_REDIS_PASSWORD": "five",
-    "QUEUE_DATABASE_CONNECTION": "postgresql://u@h/d?password=six", "CALLBOARD_NODE_STORE": "sqlite:////shop/jobs.db",
+    "CALLBOARD_STORE": "'Redis://u:one@h:1/0?name=x'",
+    "CALLBOARD_CLUSTER": "consul://two@h",
+    "HOME": "/home/shop",
+    "CALLBOARD_CLUSTER_KEY": "three",
+    "CALLBOARD_PAYLOAD_KEY": "four",
+    "QUEUE_REDIS_PASSWORD": "five",
+    "QUEUE_DATABASE_CONNECTION": "postgresql://u@h/d?password=six",
+    "CALLBOARD_NODE_STORE": "sqlite:////shop/jobs.db",
 }
 SEEN = {
-    "CALLBOARD_STORE": "redis://u:***@h:1/0?name=x", "CALLBOARD_CLUSTER": "consul://***@h", "HOME": "/home/shop",
-    "QUEUE_DATABASE_CONNECTION": "postgresql://u@h/d?password=***", "CALLBOARD_NODE_STORE": "sqlite:////shop/jobs.db",
+    "CALLBOARD_STORE": "redis://u:***@h:1/0?name=x",
+    "CALLBOARD_CLUSTER": "consul://***@h",
+    "HOME": "/home/shop",
+    "QUEUE_DATABASE_CONNECTION": "postgresql://u@h/d?password=***",
+    "CALLBOARD_NODE_STORE": "sqlite:////shop/jobs.db",
 }
 
 

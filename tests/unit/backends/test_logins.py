@@ -66,9 +66,16 @@ def test_others_who_began_with_the_old_one_find_the_file_too(server):
     assert server.connect() == "connected"
 
 
-@pytest.mark.parametrize(("found", "message"), [
-    ("redis://u:new@other:1/0", "names another server now"), ("redis://u:n", "names another server now"),
-    ("mariadb://u:new@h:1/0", "names another server now"), (InvalidArgument("it is empty"), "it is empty"), (OLD, "")])
+@pytest.mark.parametrize(
+    ("found", "message"),
+    [
+        ("redis://u:new@other:1/0", "names another server now"),
+        ("redis://u:n", "names another server now"),
+        ("mariadb://u:new@h:1/0", "names another server now"),
+        (InvalidArgument("it is empty"), "it is empty"),
+        (OLD, ""),
+    ],
+)
 def test_incomplete_login_changes_nothing_and_is_reported_once(server, caplog, found, message):
     server.file = found
     for _ in range(3):

@@ -83,8 +83,9 @@ def results_in(folder):
 
 def leader_of(store, message):
     epoch = store.engine._epoch
-    large = LargeResults(SimpleNamespace(store=store, clock=store.clock,
-                                         emit=lambda *what, **_: message.append(what[1])))
+    large = LargeResults(
+        SimpleNamespace(store=store, clock=store.clock, emit=lambda *what, **_: message.append(what[1]))
+    )
 
     def remove(after_s):
         store.clock.advance(after_s)
@@ -179,8 +180,17 @@ def test_files_of_1_0_0_are_foreign_once_any_store_has_adopted_them(tmp_path):
 
 def test_a_location_ignores_the_login_but_not_the_database():
     assert location_of("postgres://a:x@db/shop?sslmode=require") == location_of("postgresql://b@db/shop")
-    others = ["postgresql://db/shop", "postgresql://db/shop?schema=s", "postgresql://db2/shop", "postgresql://a@db",
-              "postgresql://b@db", "redis://db/0", "redis://db/0?name=s", "sqlite:///a.db", "sqlite:///a.db?table=s"]
+    others = [
+        "postgresql://db/shop",
+        "postgresql://db/shop?schema=s",
+        "postgresql://db2/shop",
+        "postgresql://a@db",
+        "postgresql://b@db",
+        "redis://db/0",
+        "redis://db/0?name=s",
+        "sqlite:///a.db",
+        "sqlite:///a.db?table=s",
+    ]
     assert len({*map(location_of, others)}) == len(others)
 
 

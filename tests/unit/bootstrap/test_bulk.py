@@ -36,10 +36,15 @@ def reserve():
 @callboard.job(name="bulk.program", max_attempts=1)
 def program(text):
     job = current_job()
-    calls = {"wait": lambda: job.receive("wait"), "ask": lambda: job.receive("ask"), "undo": reserve,
-             "child": lambda: job.run("child", program.bind("inner ask wait")),
-             "fail": lambda: job.step("fail", int, ""),
-             "nested": lambda: job.step("nested", reserve), "save": lambda: job.state.update(saved=True)}
+    calls = {
+        "wait": lambda: job.receive("wait"),
+        "ask": lambda: job.receive("ask"),
+        "undo": reserve,
+        "child": lambda: job.run("child", program.bind("inner ask wait")),
+        "fail": lambda: job.step("fail", int, ""),
+        "nested": lambda: job.step("nested", reserve),
+        "save": lambda: job.state.update(saved=True),
+    }
     return [calls[word]() if word in calls else job.step(word, count, word) for word in text.split()]
 
 
@@ -110,11 +115,18 @@ def test_rerun_removes_the_later_pages_of_a_long_history(queue):
     assert queue.result(job_id, 0) == [1] * 10 + [2] * 140 + [1]
 
 
-@pytest.mark.parametrize(("action", "text", "options", "reason"), [
-    ("fork", "a wait", {}, "has not ended"), ("rerun", "a", {}, "completed: fork it"),
-    ("fork", "a undo fail", {}, "compensations have begun"), ("rerun", "a undo fail", {}, "compensations have begun"),
-    ("fork", "a save", {"serial": "k"}, "saved job.state"), ("rerun", "a fail", {"unique": "u"}, "unique key"),
-    ("rerun", "a child", {}, "callboard cancel run-of-job")])
+@pytest.mark.parametrize(
+    ("action", "text", "options", "reason"),
+    [
+        ("fork", "a wait", {}, "has not ended"),
+        ("rerun", "a", {}, "completed: fork it"),
+        ("fork", "a undo fail", {}, "compensations have begun"),
+        ("rerun", "a undo fail", {}, "compensations have begun"),
+        ("fork", "a save", {"serial": "k"}, "saved job.state"),
+        ("rerun", "a fail", {"unique": "u"}, "unique key"),
+        ("rerun", "a child", {}, "callboard cancel run-of-job"),
+    ],
+)
 def test_an_unsafe_restart_is_refused_with_its_reason(queue, action, text, options, reason):
     job_id = ran(queue, text, **options)
     jobs = queue.jobs()

@@ -17,12 +17,23 @@ def test_plain_arguments_are_read(arguments):
     assert plain_arguments(encode_body("job", arguments, {})) == arguments
 
 
-@pytest.mark.parametrize("body", [
-    b"", b"\x81\xa1a", b"\x81\xa1a\x80\x00", b"\x81\xa1a\x90", b"\x81\xa1a\x81\x01\x01", b"\x81\xa1a\x81\xa1n\xa1\xff",
-    b"\x81\xa1a\x81\xa1n\xdd\xff\xff\xff\xff", msgpack.packb({"a": {"n": msgpack.ExtType(1, b"x")}}),
-    msgpack.packb({"a": {}, "h": {"k": "v"}}), msgpack.packb({"b": {}}),
-    b"\x81\xa1a\x81\xa1n" + b"\x91" * 1_023 + b"\x00",
-], ids=lambda body: body[:12].hex())
+@pytest.mark.parametrize(
+    "body",
+    [
+        b"",
+        b"\x81\xa1a",
+        b"\x81\xa1a\x80\x00",
+        b"\x81\xa1a\x90",
+        b"\x81\xa1a\x81\x01\x01",
+        b"\x81\xa1a\x81\xa1n\xa1\xff",
+        b"\x81\xa1a\x81\xa1n\xdd\xff\xff\xff\xff",
+        msgpack.packb({"a": {"n": msgpack.ExtType(1, b"x")}}),
+        msgpack.packb({"a": {}, "h": {"k": "v"}}),
+        msgpack.packb({"b": {}}),
+        b"\x81\xa1a\x81\xa1n" + b"\x91" * 1_023 + b"\x00",
+    ],
+    ids=lambda body: body[:12].hex(),
+)
 def test_all_else_is_left_to_the_whole_reading(body):
     assert plain_arguments(body) is None
 

@@ -16,7 +16,12 @@ from callboard.core.codec import ARRAY_MAX, DEPTH_MAX, FRAME_MAX_BYTES, decode, 
 from callboard.core.errors import CodecError, PayloadTooLarge, Unserialisable
 
 PLAIN = st.recursive(
-    st.none() | st.booleans() | st.integers(-(2**63), 2**64 - 1) | st.floats(allow_nan=False) | st.text() | st.binary()
+    st.none()
+    | st.booleans()
+    | st.integers(-(2**63), 2**64 - 1)
+    | st.floats(allow_nan=False)
+    | st.text()
+    | st.binary()
     | st.datetimes(min_value=dt.datetime(1970, 1, 1), max_value=dt.datetime(2200, 1, 1), timezones=st.just(dt.UTC)),  # noqa: DTZ001 - Hypothesis wants bounds without a zone
     lambda inner: st.lists(inner, max_size=5) | st.dictionaries(st.text(), inner, max_size=5),
     max_leaves=20,
@@ -101,9 +106,15 @@ def nested(depth: int, within):
     return value
 
 
-@pytest.mark.parametrize("within", [
-    lambda value: [value], lambda value: {"a": value}, lambda value: [1, "é" * 3, value],
-], ids=["list", "dict", "beside others"])
+@pytest.mark.parametrize(
+    "within",
+    [
+        lambda value: [value],
+        lambda value: {"a": value},
+        lambda value: [1, "é" * 3, value],
+    ],
+    ids=["list", "dict", "beside others"],
+)
 def test_arguments_that_are_nested_too_deeply_are_refused_where_they_are_given(within):
     value = nested(DEPTH_MAX, within)
     assert decode_body(encode_body("mail", {"value": value}, {}))[0] == {"value": value}

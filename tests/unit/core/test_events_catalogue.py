@@ -18,8 +18,13 @@ PREFIXES = tuple(sorted({name.partition(".")[0] + "." for name in EVENTS}))
 @pytest.fixture(scope="module")
 def code():
     """(path, node) of all constants and calls, parsed once for all tests and let go after them."""
-    return [(path, node) for folder in FOLDERS for path in (ROOT / folder).rglob("*.py")
-            for node in ast.walk(ast.parse(path.read_text())) if isinstance(node, ast.Constant | ast.Call)]
+    return [
+        (path, node)
+        for folder in FOLDERS
+        for path in (ROOT / folder).rglob("*.py")
+        for node in ast.walk(ast.parse(path.read_text()))
+        if isinstance(node, ast.Constant | ast.Call)
+    ]
 
 
 def strings_in(code):
@@ -45,9 +50,15 @@ def test_every_event_of_the_catalogue_is_emitted_somewhere(code):
 
 
 def test_the_catalogue_names_each_field_that_is_emitted_by_keyword(code):
-    emitted = {(argument.value, keyword.arg) for _, node in code if isinstance(node, ast.Call)
-               for argument in node.args[:2] if isinstance(argument, ast.Constant) and argument.value in EVENTS
-               for keyword in node.keywords if keyword.arg not in (None, *COMMON_FIELDS)}
+    emitted = {
+        (argument.value, keyword.arg)
+        for _, node in code
+        if isinstance(node, ast.Call)
+        for argument in node.args[:2]
+        if isinstance(argument, ast.Constant) and argument.value in EVENTS
+        for keyword in node.keywords
+        if keyword.arg not in (None, *COMMON_FIELDS)
+    }
     assert ("node.beat_started", "pid") in emitted
     assert not {(event, field) for event, field in emitted if not re.search(rf"\b{field}\b", EVENTS[event].meaning)}
 
@@ -55,7 +66,6 @@ def test_the_catalogue_names_each_field_that_is_emitted_by_keyword(code):
 def test_an_event_has_a_level_and_a_meaning():
     levels = ("debug", "info", "warning", "error", "critical")
     assert [event for event in EVENTS if level_of(event) not in levels or len(EVENTS[event].meaning) <= 10] == []
-
 
 
 def test_event_is_shown_without_job_data():

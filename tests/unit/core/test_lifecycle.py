@@ -56,14 +56,21 @@ def test_groups_of_states_cover_all_and_do_not_meet():
 def test_completed_or_cancelled_is_final_unless_the_step_is_rerun():
     ends = {JobState.COMPLETED, JobState.CANCELLED, JobState.FORGOTTEN}
     assert {(row.state, row.event) for row in ROWS if row.state in ends} == {
-        (JobState.COMPLETED, Event.RERUN), (JobState.CANCELLED, Event.RERUN), (JobState.COMPLETED, Event.RESUME)}
+        (JobState.COMPLETED, Event.RERUN),
+        (JobState.CANCELLED, Event.RERUN),
+        (JobState.COMPLETED, Event.RESUME),
+    }
 
 
 def test_a_job_holds_a_token_exactly_while_a_session_holds_it():
     for row in ROWS:
         before, after = row.state in HELD, row.then.to in HELD
-        expected = {(False, False): TokenFate.NONE, (False, True): TokenFate.ISSUED,
-                    (True, True): TokenFate.KEPT, (True, False): TokenFate.RETIRED}[before, after]
+        expected = {
+            (False, False): TokenFate.NONE,
+            (False, True): TokenFate.ISSUED,
+            (True, True): TokenFate.KEPT,
+            (True, False): TokenFate.RETIRED,
+        }[before, after]
         assert row.then.token is expected, row
 
 
@@ -116,8 +123,19 @@ def test_every_outcome_of_a_run_leads_somewhere(kind):
 def test_a_session_can_always_end(state):
     for held in product(Step, range(LOSSES_MAX), *[[True, False]] * 6):
         step, losses, started, careful, once, has_hook, cancel_asked, planned = held
-        event = release_event(Holding(state, step, losses, started=started, careful=careful or once, once=once,
-                                      has_hook=has_hook, cancel_asked=cancel_asked, planned=planned))
+        event = release_event(
+            Holding(
+                state,
+                step,
+                losses,
+                started=started,
+                careful=careful or once,
+                once=once,
+                has_hook=has_hook,
+                cancel_asked=cancel_asked,
+                planned=planned,
+            )
+        )
         then = transition(state, step, event)
         assert then is not None, held
         assert then.to not in HELD, held
@@ -130,8 +148,9 @@ def test_a_session_can_always_end(state):
 
 
 def test_a_run_that_nobody_marked_is_a_doubt_once_and_then_proof():
-    job = Holding(JobState.RUNNING, Step.HANDLE, 2, started=False, careful=False, once=False, has_hook=True,
-                  cancel_asked=False)
+    job = Holding(
+        JobState.RUNNING, Step.HANDLE, 2, started=False, careful=False, once=False, has_hook=True, cancel_asked=False
+    )
     assert release_event(job) is Event.DOUBT
     assert release_event(job._replace(careful=True)) is Event.RELEASE
     assert release_event(job._replace(cancel_asked=True)) is Event.CANCEL
@@ -181,8 +200,20 @@ def test_three_losses_are_quarantine_and_two_are_isolation():
     events = [event_of(OutcomeKind.LOST, Step.HANDLE, losses, has_hook=True) for losses in range(3)]
     assert events == [Event.LOSE, Event.LOSE, Event.QUARANTINE]
     assert events == [
-        release_event(Holding(JobState.RUNNING, Step.HANDLE, losses, started=True, careful=False, once=False,
-                              has_hook=True, cancel_asked=False)) for losses in range(3)]
+        release_event(
+            Holding(
+                JobState.RUNNING,
+                Step.HANDLE,
+                losses,
+                started=True,
+                careful=False,
+                once=False,
+                has_hook=True,
+                cancel_asked=False,
+            )
+        )
+        for losses in range(3)
+    ]
 
 
 def test_the_number_of_an_attempt():
@@ -192,8 +223,9 @@ def test_the_number_of_an_attempt():
 
 
 def test_no_delay_is_no_waiting():
-    retry, unroutable, fail = (transition(JobState.RUNNING, Step.HANDLE, one)
-                               for one in (Event.RETRY, Event.SET_ASIDE, Event.FAIL))
+    retry, unroutable, fail = (
+        transition(JobState.RUNNING, Step.HANDLE, one) for one in (Event.RETRY, Event.SET_ASIDE, Event.FAIL)
+    )
     assert landing(retry, 0.0) is JobState.READY
     assert landing(retry, 0.001) is JobState.DELAYED
     assert landing(unroutable, 0.0) is JobState.DELAYED

@@ -65,8 +65,10 @@ def impurities(source: str) -> list[str]:
                 found += [f"{node.lineno}: imports {n.name}" for n in names if n.name.partition(".")[0] not in PURE]
             case ast.ImportFrom(module="threading", names=[ast.alias(name="Lock")]):
                 continue  # around what is made once, on first use, by whichever thread comes first
-            case (ast.ImportFrom(module="uuid", names=[ast.alias(name="UUID")])
-                  | ast.ImportFrom(module="email.utils", names=[ast.alias(name="parsedate_to_datetime")])):
+            case (
+                ast.ImportFrom(module="uuid", names=[ast.alias(name="UUID")])
+                | ast.ImportFrom(module="email.utils", names=[ast.alias(name="parsedate_to_datetime")])
+            ):
                 continue  # a value and a parser, of modules that are not pure as a whole
             case ast.ImportFrom(module=module) if (module or "").partition(".")[0] not in PURE:
                 found.append(f"{node.lineno}: imports {module or '.'}")

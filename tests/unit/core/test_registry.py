@@ -44,8 +44,10 @@ def modules(tmp_path, monkeypatch):
 def test_two_functions_under_one_decorator_are_not_one_job(modules):
     modules(plainutil=DECORATOR)
     with pytest.raises(InvalidJob, match=r"two jobs are named 'inner'.*shop1.charge and shop1.refund.*functools.wraps"):
-        modules(shop1="from plainutil import logged\n@callboard.job\n@logged\ndef charge(): ...\n"
-                      "@callboard.job\n@logged\ndef refund(): ...")
+        modules(
+            shop1="from plainutil import logged\n@callboard.job\n@logged\ndef charge(): ...\n"
+            "@callboard.job\n@logged\ndef refund(): ..."
+        )
 
 
 def test_reloaded_module_redefines_its_jobs(modules):
@@ -57,10 +59,12 @@ def test_reloaded_module_redefines_its_jobs(modules):
 
 def test_a_function_that_is_gone_leaves_its_name():
     """As in tests that define their jobs themselves, one after the other."""
+
     def define(handler):
         @callboard.job(name="unit.gone")
         def work():
             return handler()
+
         return work
 
     for handler in (len, print, len):
@@ -72,8 +76,10 @@ def test_a_function_that_is_gone_leaves_its_name():
 
 
 def test_a_prefix_is_set_once_for_a_package(modules):
-    text = ("@callboard.job\ndef notify(): ...\n@callboard.job(name='exact')\ndef other(): ...\n"
-            "class Report(callboard.Job):\n    def handle(self): ...")
+    text = (
+        "@callboard.job\ndef notify(): ...\n@callboard.job(name='exact')\ndef other(): ...\n"
+        "class Report(callboard.Job):\n    def handle(self): ..."
+    )
     tasks = modules("billing", tasks=text, __init__="callboard.prefix_jobs(__name__, 'billing')")
     assert (tasks.notify.job_name, tasks.other.job_name) == ("billing.notify", "exact")
     assert registry.definition_of(tasks.Report()).name == "billing.Report"

@@ -18,13 +18,38 @@ from callboard import testing
 from callboard.core.definitions.hooks import Hooks, hooks
 from callboard.core.registry import Registry, registry
 
-MODULES = ("client", "connections", "distributed.cluster", "failed", "healthcheck", "jobs", "queue", "scheduler",
-           "client.commands", "client.monitoring", "client.pushes",
-           "queue.control", "queue.messages", "queue.pushes", "queue.results", "queue.views",
-           "testing.assertions", "testing.clock", "testing.queues", "workflows",
-           "core.context", "core.definitions.hooks", "core.definitions.options", "core.job")
-EXAMPLES = {found.name: found for module in MODULES
-            for found in doctest.DocTestFinder().find(import_module(f"callboard.{module}"), globs={}) if found.examples}
+MODULES = (
+    "client",
+    "connections",
+    "distributed.cluster",
+    "failed",
+    "healthcheck",
+    "jobs",
+    "queue",
+    "scheduler",
+    "client.commands",
+    "client.monitoring",
+    "client.pushes",
+    "queue.control",
+    "queue.messages",
+    "queue.pushes",
+    "queue.results",
+    "queue.views",
+    "testing.assertions",
+    "testing.clock",
+    "testing.queues",
+    "workflows",
+    "core.context",
+    "core.definitions.hooks",
+    "core.definitions.options",
+    "core.job",
+)
+EXAMPLES = {
+    found.name: found
+    for module in MODULES
+    for found in doctest.DocTestFinder().find(import_module(f"callboard.{module}"), globs={})
+    if found.examples
+}
 
 
 def send_receipt(order_id: int) -> None:
@@ -61,7 +86,31 @@ def test_an_example_prints_what_it_shows(name, names, capsys):
 
 
 def test_the_names_in_daily_use_have_an_example():
-    daily = {"job", "connect", "bind", "push", "later", "Client", "Scheduler", "Workflow", "chain", "group", "chord",
-             "Job", "current_job", "step", "sleep", "receive", "run", "emit", "progress", "Unique", "around_job",
-             "around_push", "on_node_start", "on_child_start", "on_child_stop"}
+    daily = {
+        "job",
+        "connect",
+        "bind",
+        "push",
+        "later",
+        "Client",
+        "Scheduler",
+        "Workflow",
+        "chain",
+        "group",
+        "chord",
+        "Job",
+        "current_job",
+        "step",
+        "sleep",
+        "receive",
+        "run",
+        "emit",
+        "progress",
+        "Unique",
+        "around_job",
+        "around_push",
+        "on_node_start",
+        "on_child_start",
+        "on_child_stop",
+    }
     assert daily <= {name.rpartition(".")[2] for name in EXAMPLES}

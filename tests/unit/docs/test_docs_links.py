@@ -12,8 +12,10 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 FOLDERS = ("docs", "benchmarks", "examples", "tests")
-PAGES = sorted(str(path.relative_to(ROOT)) for path in
-               [*ROOT.glob("*.md"), *(path for folder in FOLDERS for path in (ROOT / folder).rglob("*.md"))])
+PAGES = sorted(
+    str(path.relative_to(ROOT))
+    for path in [*ROOT.glob("*.md"), *(path for folder in FOLDERS for path in (ROOT / folder).rglob("*.md"))]
+)
 CODE = re.compile(r"^```.*?^```|`[^`\n]*`", re.DOTALL | re.MULTILINE)
 FILE = re.compile(r"`((?:core|actors|backends|bootstrap|tests|docs|benchmarks)/[\w/.*-]+|test_\w+\.py)`")
 LINK = re.compile(r"\]\((?!\w+:)([^)#\s]*)(?:#([^)\s]*))?\)")
@@ -43,8 +45,12 @@ def test_links_lead_somewhere(name: str):
 def gone(page: Path) -> list[str]:
     """Files of ours that the page names and that are not there."""
     text = page.read_text()
-    return [name for name in FILE.findall(text) if f"<!-- file: {name} -->" not in text  # the reader writes those
-            if not any(ROOT.glob(name) if "/" in name else (ROOT / "tests").rglob(name))]
+    return [
+        name
+        for name in FILE.findall(text)
+        if f"<!-- file: {name} -->" not in text  # the reader writes those
+        if not any(ROOT.glob(name) if "/" in name else (ROOT / "tests").rglob(name))
+    ]
 
 
 @pytest.mark.parametrize("name", [name for name in PAGES if name != "CHANGELOG.md"])

@@ -17,16 +17,19 @@ site = SimpleNamespace(**runpy.run_path(str(ROOT / "docs" / "make_site.py")))
 
 @pytest.fixture
 def root(tmp_path):
-    site.write(tmp_path, {
-        "docs/index.md": b"# shop\n\nA small\nshop.\n\n## Jobs\n\n| [Old](old.md) | its subject |\n",
-        "docs/old.md": b"# Old\n[a](../examples/a/README.md#run) [b](internals/b.md#why) `[c](c.md)` [`d`](new.md)",
-        "docs/new.md": b"# A new page\n",
-        "docs/api.md": b"# API\n| Queues | `Old` |\n",
-        "docs/internals/b.md": b"",
-        "examples/a/README.md": b"[back](../../docs/old.md) [code](run.py)",
-        "examples/a/run.py": b"",
-        "bootstrap/__init__.py": b"from a import Old as Old, New as New, private\n",
-    })
+    site.write(
+        tmp_path,
+        {
+            "docs/index.md": b"# shop\n\nA small\nshop.\n\n## Jobs\n\n| [Old](old.md) | its subject |\n",
+            "docs/old.md": b"# Old\n[a](../examples/a/README.md#run) [b](internals/b.md#why) `[c](c.md)` [`d`](new.md)",
+            "docs/new.md": b"# A new page\n",
+            "docs/api.md": b"# API\n| Queues | `Old` |\n",
+            "docs/internals/b.md": b"",
+            "examples/a/README.md": b"[back](../../docs/old.md) [code](run.py)",
+            "examples/a/run.py": b"",
+            "bootstrap/__init__.py": b"from a import Old as Old, New as New, private\n",
+        },
+    )
     return tmp_path
 
 
@@ -54,8 +57,9 @@ def test_a_page_or_name_that_nobody_listed_is_in_the_site(root):
 
 def test_links_follow_the_files_into_the_site(root):
     files = site.collect(root)
-    assert files["old.md"] == (b"# Old\n[a](examples/a/README.md#run) b (`docs/internals/b.md` in the repository) "
-                               b"`[c](c.md)` [`d`](new.md)")
+    assert files["old.md"] == (
+        b"# Old\n[a](examples/a/README.md#run) b (`docs/internals/b.md` in the repository) `[c](c.md)` [`d`](new.md)"
+    )
     assert files["examples/a/README.md"] == b"[back](../../old.md) [code](run.py)"
     assert "examples/a/run.py" in files
 

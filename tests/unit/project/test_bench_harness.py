@@ -48,12 +48,19 @@ from peers import callers, evidence
 from results import Results, check_idle, load
 
 PEERS = Path(evidence.__file__).parent
-REAL = {*(f"real {kind}{shape.name}" for shape in realwork.SHAPES for kind in ("", "cpu ", "push ")),
-        *(f"real {name}" for name in realwork.WAITS)}
-LOADS = {f"{load.name} {name}" for _, _, tables in loadreport.SECTIONS for columns, _, name, _ in tables
-         for load in columns}
-CALLS = {calls.metric(load, count, unit) for load in calls.MEASURES for count in (*calls.CALLERS, 1_000)
-         for unit in calls.UNITS}
+REAL = {
+    *(f"real {kind}{shape.name}" for shape in realwork.SHAPES for kind in ("", "cpu ", "push ")),
+    *(f"real {name}" for name in realwork.WAITS),
+}
+LOADS = {
+    f"{load.name} {name}" for _, _, tables in loadreport.SECTIONS for columns, _, name, _ in tables for load in columns
+}
+CALLS = {
+    calls.metric(load, count, unit)
+    for load in calls.MEASURES
+    for count in (*calls.CALLERS, 1_000)
+    for unit in calls.UNITS
+}
 README = (ROOT / "README.md").read_text()
 
 
@@ -72,10 +79,12 @@ def test_evidence_of_several_processes_is_in_one_file(tmp_path):
 
 @pytest.mark.linux
 def test_cpu_and_memory_of_a_tree_with_its_ended_children():
-    code = ("import subprocess, sys, time\n"
-            "burn = 'import time\\nwhile time.process_time() < 0.2: pass'\n"
-            "subprocess.run([sys.executable, '-S', '-c', burn])\n"
-            "print(flush=True)\nsys.stdin.read()")
+    code = (
+        "import subprocess, sys, time\n"
+        "burn = 'import time\\nwhile time.process_time() < 0.2: pass'\n"
+        "subprocess.run([sys.executable, '-S', '-c', burn])\n"
+        "print(flush=True)\nsys.stdin.read()"
+    )
     with subprocess.Popen([sys.executable, "-S", "-c", code], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as parent:
         parent.stdout.readline()
         assert measure.tree(parent.pid) == [parent.pid]
@@ -131,7 +140,8 @@ def test_summary_compares_with_the_best_python_queue_and_computes_the_losses():
         r"| empty jobs/s, pushed in bulk, Redis | 1,200 | 20\* (SAQ) | ahead, 62 x |",
         r"| single pushes/s, Redis | 21 | 20\* (SAQ) | level |",
         r"| ms from push to start, Redis | 30 | 10\* (Dramatiq) | **behind, 3 x** |",
-        r"| workers' MiB, Redis | 1,200 | 10\* (Dramatiq) | **behind, 120 x** |"]
+        r"| workers' MiB, Redis | 1,200 | 10\* (Dramatiq) | **behind, 120 x** |",
+    ]
     readme = summary.update_readme(README, results)
     assert r"| ms from push to start, Redis | 30 | **10\* (Dramatiq)** |" in readme
     assert "single pushes/s" not in readme
@@ -231,8 +241,17 @@ def test_more_is_better_unless_a_goal_says_less(reached, word):
 
 
 def test_each_goal_speaks_of_contenders_that_exist():
-    every = {"drain noop": 1.0, "bulk push": 1.0, "single push": 1.0, "idle p50": 1.0, "idle p99": 1.0, "rss": 1.0,
-             "bytes": 1.0, "cpu sleep 10 ms": 1.0, **dict.fromkeys(REAL | LOADS | CALLS, 1.0)}
+    every = {
+        "drain noop": 1.0,
+        "bulk push": 1.0,
+        "single push": 1.0,
+        "idle p50": 1.0,
+        "idle p99": 1.0,
+        "rss": 1.0,
+        "bytes": 1.0,
+        "cpu sleep 10 ms": 1.0,
+        **dict.fromkeys(REAL | LOADS | CALLS, 1.0),
+    }
     results = Results()
     for one in contenders.CONTENDERS:
         results.add(one.name, every)
@@ -242,14 +261,27 @@ def test_each_goal_speaks_of_contenders_that_exist():
 
 
 def about(command, **other):
-    return {"started": "2026-01-01 00:00", "machine": "m", "load": 0.1, "command": command, "commit": f"at-{command}",
-            "seed": 1, "repetitions": 2, "size": {"drain_s": 1.0, "pings": 3}, **other}
+    return {
+        "started": "2026-01-01 00:00",
+        "machine": "m",
+        "load": 0.1,
+        "command": command,
+        "commit": f"at-{command}",
+        "seed": 1,
+        "repetitions": 2,
+        "size": {"drain_s": 1.0, "pings": 3},
+        **other,
+    }
 
 
 def test_parts_add_up_to_one_page_and_a_later_one_replaces_an_earlier_one():
     results = Results()
-    for command, rates in (("one", {"rq": 100.0, goals.THREAD: 1.0}), ("two", {"arq": 1.0}), ("three", {"arq": 50.0}),
-                           ("four", {goals.THREAD: 4_000.0})):
+    for command, rates in (
+        ("one", {"rq": 100.0, goals.THREAD: 1.0}),
+        ("two", {"arq": 1.0}),
+        ("three", {"arq": 50.0}),
+        ("four", {goals.THREAD: 4_000.0}),
+    ):
         results.begin(about(command), list(rates))
         for name, rate in rates.items():
             results.add(name, {"drain noop": rate})
@@ -282,8 +314,10 @@ def test_part_with_fewer_repetitions_joins_and_loads_name_their_commit():
     assert "| DBOS, postgresql, +2 ms | - | 3.00 |" in page
 
 
-@pytest.mark.parametrize(("name", "metric", "section"), [("callboard-mysql-thread", "idle p50", "MySQL"),
-                                                         ("load-dbos", "reply quiet ms", "Production loads")])
+@pytest.mark.parametrize(
+    ("name", "metric", "section"),
+    [("callboard-mysql-thread", "idle p50", "MySQL"), ("load-dbos", "reply quiet ms", "Production loads")],
+)
 def test_results_of_another_machine_stay_in_their_own_section(name, metric, section):
     results = Results()
     results.begin(about("one", machine="first"), ["rq"])
@@ -298,9 +332,12 @@ def test_results_of_another_machine_stay_in_their_own_section(name, metric, sect
 
 
 def test_latency_delays_a_round_trip():
-    with (socket.create_server((network.HOST, 0)) as server,
-          closing(network.Latency(server.getsockname()[1], 20)) as latency,
-          socket.create_connection((network.HOST, latency.port)) as client, server.accept()[0] as accepted):
+    with (
+        socket.create_server((network.HOST, 0)) as server,
+        closing(network.Latency(server.getsockname()[1], 20)) as latency,
+        socket.create_connection((network.HOST, latency.port)) as client,
+        server.accept()[0] as accepted,
+    ):
         started_s = time.monotonic()
         client.sendall(b"a")
         accepted.sendall(accepted.recv(1))
@@ -309,8 +346,16 @@ def test_latency_delays_a_round_trip():
 
 
 def test_the_places_and_the_scripts_are_all_of_a_run():
-    parts = ["@redis", "@redis-everysec", "@sqlite", "@postgresql", "@mariadb,@mysql", "growth,leader,startup",
-             "streams,backlogs,keys,sleepers,api", "@restate"]
+    parts = [
+        "@redis",
+        "@redis-everysec",
+        "@sqlite",
+        "@postgresql",
+        "@mariadb,@mysql",
+        "growth,leader,startup",
+        "streams,backlogs,keys,sleepers,api",
+        "@restate",
+    ]
     assert sorted(name for part in parts for name in contenders.chosen(part)) == sorted(contenders.chosen(""))
     assert contenders.chosen("rq,redis-thread") == [goals.THREAD, "rq"]
 
@@ -334,8 +379,10 @@ def test_the_bytes_of_a_waiting_job_are_what_its_store_grows_by(monkeypatch):
     assert len(b"\x81\xa1a\x81\xa1n\xcd..") < once.values["bytes"] < 1_000
 
 
-@pytest.mark.parametrize(("name", "slots", "wave_ms", "recorded_ns", "most"), [
-    ("sleep 100 ms", 10, 100, 0, 100), ("http", 100, 100, 0, 1_000), ("compute 10 ms", 10, 50, 7, 200)])
+@pytest.mark.parametrize(
+    ("name", "slots", "wave_ms", "recorded_ns", "most"),
+    [("sleep 100 ms", 10, 100, 0, 100), ("http", 100, 100, 0, 1_000), ("compute 10 ms", 10, 50, 7, 200)],
+)
 def test_slots_that_never_rest_have_the_highest_possible_rate_and_no_more(name, slots, wave_ms, recorded_ns, most):
     (work,) = [one for one in (*works.WORKS, works.HTTP) if one.name == name]
     ends_ns = [7 + wave * wave_ms * 1_000_000 for wave in range(1, 11) for _ in range(slots)]
@@ -344,8 +391,10 @@ def test_slots_that_never_rest_have_the_highest_possible_rate_and_no_more(name, 
 
 @pytest.mark.linux
 def test_no_thread_of_a_suspended_worker_goes_on(tmp_path):
-    program = ("import os, threading as t\nfor _ in range(10): t.Thread(target=t.Event().wait).start()\n"
-               "print(os.getpid(), flush=True)")
+    program = (
+        "import os, threading as t\nfor _ in range(10): t.Thread(target=t.Event().wait).start()\n"
+        "print(os.getpid(), flush=True)"
+    )
     workers = processes.Workers([[sys.executable, "-c", program]], dict(os.environ), tmp_path)
     try:
         pid = int(eventually((tmp_path / "worker.log").read_text, 60, "its threads have started"))
@@ -409,9 +458,20 @@ def test_goal_metrics_are_measured_in_each_repetition():
 
 
 def test_the_page_names_who_did_not_run_and_its_plots_are_whole(tmp_path):
-    results = Results(about={
-        "started": "2026-01-01 00:00", "machine": "m", "load": 0.1, "command": "c", "commit": "x", "seed": 1,
-        "repetitions": 2, "size": {"drain_s": 1.0, "pings": 3}, "versions": {"rq": "1"}, "servers": {"redis": "7"}})
+    results = Results(
+        about={
+            "started": "2026-01-01 00:00",
+            "machine": "m",
+            "load": 0.1,
+            "command": "c",
+            "commit": "x",
+            "seed": 1,
+            "repetitions": 2,
+            "size": {"drain_s": 1.0, "pings": 3},
+            "versions": {"rq": "1"},
+            "servers": {"redis": "7"},
+        }
+    )
     results.failures["oban"] = "needs a newer Python"
     results.add("rq", {"drain noop": 100.0})
     results.add("rq", {"drain noop": 300.0})
@@ -467,8 +527,12 @@ def test_the_server_that_jobs_call_answers_them(monkeypatch, tmp_path):
     server = answers.Answers()
     try:
         code = "import asyncio, sys, work; asyncio.run(work.http(1, int(sys.argv[1])))"
-        subprocess.run([sys.executable, "-c", code, str(server.port)], check=True, cwd=PEERS, env={
-            **os.environ, "PYTHONPATH": str(PEERS)})
+        subprocess.run(
+            [sys.executable, "-c", code, str(server.port)],
+            check=True,
+            cwd=PEERS,
+            env={**os.environ, "PYTHONPATH": str(PEERS)},
+        )
     finally:
         server.close()
     assert [bool(at) for at in evidence.marks_of(path)] == [False, True]

@@ -46,8 +46,9 @@ def test_the_arguments_of_processes_are_seen():
 def test_a_test_that_shows_one_fails(secret, outcome, pytestconfig):
     conftest = pytestconfig.pluginmanager.get_plugin(str(ROOT / "tests" / "conftest.py"))
     for text, expected in (("quiet", outcome), (f"it prints {secret}", "failed")):
-        report = SimpleNamespace(outcome=outcome, passed=outcome == "passed", longrepr="as it was",
-                                 sections=[("Captured stdout call", text)])
+        report = SimpleNamespace(
+            outcome=outcome, passed=outcome == "passed", longrepr="as it was", sections=[("Captured stdout call", text)]
+        )
         hook = conftest.pytest_runtest_makereport(SimpleNamespace(nodeid="a test"), SimpleNamespace(when="call"))
         next(hook)
         with pytest.raises(StopIteration):

@@ -11,13 +11,17 @@ from callboard.core.execution.stopping import StepTimeout
 INTERNALS = re.compile(
     r"\b(?:f_(?:locals|globals|code|lasti|lineno|back)|co_[a-z]+|(?:tb|cr|gi|ag)_(?:frame|await|lasti)|walk_(?:tb|stack)|"
     r"_getframe|currentframe|_current_frames|inspect\.stack|(?:import|from) (?:dis|opcode)|__closure__|getrefcount|"
-    r"gc\.get_(?:objects|refer\w+)|_fut_waiter|_log_traceback|_[gs]et_running_loop|pythonapi)\b")
+    r"gc\.get_(?:objects|refer\w+)|_fut_waiter|_log_traceback|_[gs]et_running_loop|pythonapi)\b"
+)
 
 
 def test_the_page_names_each_read_outside_the_folder():
-    found = {path.relative_to(ROOT).as_posix(): names
-             for part in ("core", "actors", "backends", "bootstrap") for path in (ROOT / part).rglob("*.py")
-             if path.parent != ROOT / "backends/interpreter" and (names := set(INTERNALS.findall(path.read_text())))}
+    found = {
+        path.relative_to(ROOT).as_posix(): names
+        for part in ("core", "actors", "backends", "bootstrap")
+        for path in (ROOT / part).rglob("*.py")
+        if path.parent != ROOT / "backends/interpreter" and (names := set(INTERNALS.findall(path.read_text())))
+    }
     table = (ROOT / "docs/internals/interpreter.md").read_text().partition("## Exceptions")[2]
     assert found == {path: set(names.split("`, `")) for path, names in re.findall(r"\| `(.+?)` \| `(.+?)` \|", table)}
 

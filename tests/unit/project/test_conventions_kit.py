@@ -51,8 +51,9 @@ sys.stdin.read()
 
 @pytest.mark.linux
 def test_a_process_is_stopped_only_once_it_has_left_its_lock(tmp_path) -> None:
-    with subprocess.Popen([sys.executable, "-c", LOCKS_UNTIL_CONTINUED, tmp_path / "a.db"], stdin=subprocess.PIPE,
-                          stdout=subprocess.PIPE) as process:
+    with subprocess.Popen(
+        [sys.executable, "-c", LOCKS_UNTIL_CONTINUED, tmp_path / "a.db"], stdin=subprocess.PIPE, stdout=subprocess.PIPE
+    ) as process:
         try:
             process.stdout.readline()
             assert locks_others_out(process.pid)

@@ -46,13 +46,15 @@ def test_each_dependency_is_pinned_within_its_bounds(setup_cfg: configparser.Con
     for line in [*setup_cfg["options"]["install_requires"].split(), *build]:
         wanted = Requirement(line)
         assert wanted.specifier.contains((pins("windows") if wanted.marker else locked)[wanted.name.lower()]), (
-            f"{line}: `make lock` is due")
+            f"{line}: `make lock` is due"
+        )
 
 
 def test_the_lowest_versions_are_those_that_are_tested(setup_cfg: configparser.ConfigParser) -> None:
     """`make lowest` runs the tests on them: a lower bound that is not locked was tried by nobody."""
-    extras = [line for name, lines in setup_cfg["options.extras_require"].items() if name != "all"
-              for line in lines.split()]
+    extras = [
+        line for name, lines in setup_cfg["options.extras_require"].items() if name != "all" for line in lines.split()
+    ]
     for line in [*setup_cfg["options"]["install_requires"].split(), *extras]:
         wanted = Requirement(line)
         locked = pins("windows") if wanted.marker else pins("broker-oldest") | pins("agents") | pins("lowest")

@@ -41,16 +41,19 @@ def test_a_test_runs_on_one_executor_and_each_gets_its_share():
     assert {tuple(one) for one in chosen} == {(f"{name}-a", f"{name}-b") for name in EXECUTORS}
 
 
-@pytest.mark.parametrize(("folder", "marks", "is_quick"), [
-    ("integration", {}, True),
-    ("a_new_folder", {}, True),
-    ("integration", {"slow": True}, False),
-    ("integration", {"slow": True, "smoke": True}, True),
-    ("unit", {"mutant": True}, False),
-    ("faults", {}, False),
-    ("faults", {"smoke": True}, True),
-    ("faults", {"smoke": True, "mutant": True}, False),
-])
+@pytest.mark.parametrize(
+    ("folder", "marks", "is_quick"),
+    [
+        ("integration", {}, True),
+        ("a_new_folder", {}, True),
+        ("integration", {"slow": True}, False),
+        ("integration", {"slow": True, "smoke": True}, True),
+        ("unit", {"mutant": True}, False),
+        ("faults", {}, False),
+        ("faults", {"smoke": True}, True),
+        ("faults", {"smoke": True, "mutant": True}, False),
+    ],
+)
 def test_a_test_is_quick_unless_a_marker_or_its_folder_says_otherwise(folder, marks, is_quick):
     assert bool(rules.quick([Case(f"tests/{folder}/test_x.py::test_y", **marks)])) == is_quick
 
@@ -62,11 +65,18 @@ def test_any_eight_slices_in_a_row_have_each_case_once_and_equal_shares_of_a_fil
     assert {len(one) for one in slices} == {5}
 
 
-@pytest.mark.parametrize(("path", "feature"), [
-    ("backends/store/redis/lua/take.lua", "redis"), ("backends/store/sql/tx.py", "mariadb"),
-    ("backends/system/linux.py", "system"), ("backends/store/migration/redis_jobs.py", "migration"),
-    ("bootstrap/web/redaction.py", "web"), ("core/limits/wait_lists.py", "limits"), ("docs/jobs.md", "docs"),
-])
+@pytest.mark.parametrize(
+    ("path", "feature"),
+    [
+        ("backends/store/redis/lua/take.lua", "redis"),
+        ("backends/store/sql/tx.py", "mariadb"),
+        ("backends/system/linux.py", "system"),
+        ("backends/store/migration/redis_jobs.py", "migration"),
+        ("bootstrap/web/redaction.py", "web"),
+        ("core/limits/wait_lists.py", "limits"),
+        ("docs/jobs.md", "docs"),
+    ],
+)
 def test_a_file_belongs_to_its_feature(path, feature):
     assert feature in features_of([path])
 
@@ -110,14 +120,25 @@ def run_pytest(folder, text, *args):
     (folder / "test_x.py").write_text(text)
     (folder / "pytest.ini").write_text("[pytest]\nmarkers =\n slow\n smoke\n")
     env = os.environ | {"PYTHONPATH": str(ROOT / "tests"), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
-    return subprocess.run([sys.executable, "-m", "pytest", "-p", "tiers.plugin", "-v", *args], cwd=folder, env=env,
-                          capture_output=True, text=True, check=False)
+    return subprocess.run(
+        [sys.executable, "-m", "pytest", "-p", "tiers.plugin", "-v", *args],
+        cwd=folder,
+        env=env,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
 
 
 def test_markers_choose_by_what_a_case_runs_on_and_the_run_says_its_choice(tmp_path):
     output = run_pytest(tmp_path, MARKED, "--tier", "quick").stdout
     assert re.findall(r"::test_(\S+) PASSED", output) == [
-        "plain[sqlite]", "plain[redis]", "slow_on_one[sqlite]", "smoke_on_one[redis]", "with_a_bug[-redis]"]
+        "plain[sqlite]",
+        "plain[redis]",
+        "slow_on_one[sqlite]",
+        "smoke_on_one[redis]",
+        "with_a_bug[-redis]",
+    ]
     assert "--tier quick: 5 of 10 cases" in output
 
 
@@ -135,7 +156,8 @@ def test_other(): pytest.skip("no browser")
 def test_a_run_names_the_servers_that_it_lacked(tmp_path):
     run_pytest(tmp_path, WITHOUT_SERVERS, "--tier", "quick", "--untested-to=line")
     assert (tmp_path / "line").read_text() == (
-        "NOT TESTED, for lack of a server: etcd (1 skipped), redis (1 skipped). MySQL is left to make test-all.")
+        "NOT TESTED, for lack of a server: etcd (1 skipped), redis (1 skipped). MySQL is left to make test-all."
+    )
 
 
 def test_a_marker_that_names_no_store_is_refused(tmp_path):

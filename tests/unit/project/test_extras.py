@@ -16,8 +16,10 @@ from callboard.backends import extras
 from callboard.cli.main import run
 
 PLACES = ("actors", "backends", "bootstrap", "core", "docs", "examples", "README.md", "CONTRIBUTING.md")
-FROM_AN_INDEX = re.compile(r"callboard\[[\w,.]+\](?! @ )|"
-                           r"pip3? install (?:-\S+ )*['\"]?callboard(?! @ )(?=[\s'\"`=<>~])")
+FROM_AN_INDEX = re.compile(
+    r"callboard\[[\w,.]+\](?! @ )|"
+    r"pip3? install (?:-\S+ )*['\"]?callboard(?! @ )(?=[\s'\"`=<>~])"
+)
 """By its name alone; behind `@` stands an address. The second part is a command that names it without extras."""
 
 
@@ -26,19 +28,33 @@ def mentioned(text):
 
 
 def test_no_page_and_no_message_names_a_package_of_an_index():
-    paths = [path for place in PLACES for path in [ROOT / place, *(ROOT / place).rglob("*")]
-             if path.is_file() and "__pycache__" not in path.parts]
+    paths = [
+        path
+        for place in PLACES
+        for path in [ROOT / place, *(ROOT / place).rglob("*")]
+        if path.is_file() and "__pycache__" not in path.parts
+    ]
     texts = {str(path.relative_to(ROOT)): path.read_bytes().decode(errors="replace") for path in paths}
     assert len(texts) > 300
     assert {name: found for name, text in texts.items() if (found := mentioned(text))} == {}
 
 
 def test_search_pattern_finds_its_targets():
-    for text in ("pip install callboard[redis]", "pip install 'callboard[top]'", "`pip install callboard`",
-                 "the extra `callboard[web]`", "pip install --upgrade callboard\n", "pip install 'callboard>=1'"):
+    for text in (
+        "pip install callboard[redis]",
+        "pip install 'callboard[top]'",
+        "`pip install callboard`",
+        "the extra `callboard[web]`",
+        "pip install --upgrade callboard\n",
+        "pip install 'callboard>=1'",
+    ):
         assert mentioned(text), text
-    for text in ("pip install '.[web]' in callboard's clone", "pip install 'callboard @ git+ADDRESS'",
-                 "callboard[etcd] @ https://git.example.org/c.tar.gz", "pip install callboard-*.whl"):
+    for text in (
+        "pip install '.[web]' in callboard's clone",
+        "pip install 'callboard @ git+ADDRESS'",
+        "callboard[etcd] @ https://git.example.org/c.tar.gz",
+        "pip install callboard-*.whl",
+    ):
         assert not mentioned(text), text
 
 

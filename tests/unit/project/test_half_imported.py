@@ -49,6 +49,7 @@ assert name in around._watched | patched(), "it is seen to once it is whole"
 
 @pytest.mark.parametrize("module", ["asyncio", "asyncio.events", "concurrent.futures.thread"])
 def test_the_end_of_a_job_leaves_alone_what_another_thread_still_imports(module):
-    done = subprocess.run([sys.executable, "-c", PROGRAM, module], capture_output=True, text=True, timeout=60,
-                          check=False)
+    done = subprocess.run(
+        [sys.executable, "-c", PROGRAM, module], capture_output=True, text=True, timeout=60, check=False
+    )
     assert (done.returncode, done.stderr) == (0, "")

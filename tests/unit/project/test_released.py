@@ -55,18 +55,28 @@ def broken_call(name, old, new):
         yield f"{name} takes {places[1]} by place instead of {places[0]}"
     now = {one: (kind, default) for one, kind, default in new}
     for one, kind, default in old:
-        if (one not in now or (kind in BY_NAME and now[one][0] not in BY_NAME)
-                or not is_same_default(default, now[one][1])):
+        if (
+            one not in now
+            or (kind in BY_NAME and now[one][0] not in BY_NAME)
+            or not is_same_default(default, now[one][1])
+        ):
             yield f"{name}: argument {one}={default} is now {now.get(one)}"
-    yield from (f"{name} needs {one}" for one, (kind, default) in now.items()
-                if one not in [before for before, *_ in old] and default is None and not kind.startswith("VAR_"))
+    yield from (
+        f"{name} needs {one}"
+        for one, (kind, default) in now.items()
+        if one not in [before for before, *_ in old] and default is None and not kind.startswith("VAR_")
+    )
 
 
 @pytest.mark.parametrize("release", RELEASES)
 def test_no_public_name_is_gone_or_takes_less(release):
     now = public_names()
-    assert [what for name, old in OLD[release].items() if name not in ON_PURPOSE
-            for what in (broken(name, old, now[name]) if name in now else [f"{name} is gone"])] == []
+    assert [
+        what
+        for name, old in OLD[release].items()
+        if name not in ON_PURPOSE
+        for what in (broken(name, old, now[name]) if name in now else [f"{name} is gone"])
+    ] == []
 
 
 def test_a_changed_call_is_noticed():

@@ -84,8 +84,9 @@ class MariadbAddress(NamedTuple):
             if self.ssl_cipher:
                 context.set_ciphers(self.ssl_cipher)
         except (OSError, ssl.SSLError) as error:
-            raise StoreUnavailable(f"job store {self.name}: the certificates of its address can't be read: {error}",
-                                   cause=error) from error
+            raise StoreUnavailable(
+                f"job store {self.name}: the certificates of its address can't be read: {error}", cause=error
+            ) from error
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # Python 3.13's default refuses what MySQL generates
         context.check_hostname = self.ssl_mode == "verify_identity"
         if self.ssl_mode == "required":
@@ -111,14 +112,24 @@ def parse_address(url: str) -> MariadbAddress:
         port = parts.port or PORT
         given = parse_qsl(parts.query, keep_blank_values=True, strict_parsing=bool(parts.query))
     except ValueError:  # its text may show the password
-        raise InvalidArgument(f"the address of a {title} store can't be read: it is "
-                              f"{scheme}://USER:PASSWORD@HOST:PORT/DATABASE, with %-codes for what is not a letter "
-                              "or digit in user and password") from None
+        raise InvalidArgument(
+            f"the address of a {title} store can't be read: it is "
+            f"{scheme}://USER:PASSWORD@HOST:PORT/DATABASE, with %-codes for what is not a letter "
+            "or digit in user and password"
+        ) from None
     if parts.scheme != scheme or parts.fragment:
         raise InvalidArgument(f"the address of a {title} store begins with {scheme}:// and has no # in it (write %23)")
     database = unquote(parts.path.removeprefix("/"))
     if not 1 <= len(database) <= _NAME_MAX or "/" in database or "\0" in database:
-        raise InvalidArgument(f"the address of a {title} store names a database: "
-                              f"{scheme}://USER:PASSWORD@HOST/DATABASE")
-    return MariadbAddress(parts.hostname or "localhost", port, unquote(parts.username or ""), Login(url, is_refused),
-                          database, scheme=scheme, **parse_options(given, title))
+        raise InvalidArgument(
+            f"the address of a {title} store names a database: {scheme}://USER:PASSWORD@HOST/DATABASE"
+        )
+    return MariadbAddress(
+        parts.hostname or "localhost",
+        port,
+        unquote(parts.username or ""),
+        Login(url, is_refused),
+        database,
+        scheme=scheme,
+        **parse_options(given, title),
+    )

@@ -69,7 +69,8 @@ class CallerConnection(ImmediateConnection):
             if code_of(error) != _NO_SAVEPOINT:
                 raise
             raise InvalidArgument(
-                "the connection is in no transaction, and in autocommit mode: begin one first") from None
+                "the connection is in no transaction, and in autocommit mode: begin one first"
+            ) from None
 
     def undo(self) -> None:
         """Roll back to the savepoint."""

@@ -20,23 +20,49 @@ _OFFLINE: Final = 3032
 _NOT_REPLICATED: Final = 3100
 _TLS_REQUIRED: Final = 3159
 _READ_ONLY: Final = (ER.OPTION_PREVENTS_STATEMENT, 1792, 1836)  # by read_only, transaction_read_only, innodb_read_only
-_GONE: Final = frozenset({
-    0, CR.CR_CONN_HOST_ERROR, CR.CR_CONNECTION_ERROR, CR.CR_SERVER_GONE_ERROR, CR.CR_SERVER_LOST,
-    CR.CR_SERVER_LOST_EXTENDED, CR.CR_UNKNOWN_HOST, CR.CR_COMMANDS_OUT_OF_SYNC, _KILLED, _SHUTDOWN, _AFTER_GONE,
-})
-_INCONCLUSIVE: Final = frozenset({
-    ER.UNKNOWN_ERROR, ER.ERROR_DURING_COMMIT, ER.QUERY_INTERRUPTED, ER.ABORTING_CONNECTION, ER.NEW_ABORTING_CONNECTION,
-    ER.NET_READ_ERROR, ER.NET_READ_INTERRUPTED, ER.NET_ERROR_ON_WRITE, ER.NET_WRITE_INTERRUPTED,
-})
+_GONE: Final = frozenset(
+    {
+        0,
+        CR.CR_CONN_HOST_ERROR,
+        CR.CR_CONNECTION_ERROR,
+        CR.CR_SERVER_GONE_ERROR,
+        CR.CR_SERVER_LOST,
+        CR.CR_SERVER_LOST_EXTENDED,
+        CR.CR_UNKNOWN_HOST,
+        CR.CR_COMMANDS_OUT_OF_SYNC,
+        _KILLED,
+        _SHUTDOWN,
+        _AFTER_GONE,
+    }
+)
+_INCONCLUSIVE: Final = frozenset(
+    {
+        ER.UNKNOWN_ERROR,
+        ER.ERROR_DURING_COMMIT,
+        ER.QUERY_INTERRUPTED,
+        ER.ABORTING_CONNECTION,
+        ER.NEW_ABORTING_CONNECTION,
+        ER.NET_READ_ERROR,
+        ER.NET_READ_INTERRUPTED,
+        ER.NET_ERROR_ON_WRITE,
+        ER.NET_WRITE_INTERRUPTED,
+    }
+)
 _OF_CLIENTS: Final = range(2000, 3000)
 _OF_PROXIES: Final = range(9000, 10_000)
-_CONFLICTS: Final = frozenset({
-    ER.LOCK_DEADLOCK, ER.LOCK_WAIT_TIMEOUT, ER.CHECKREAD, ER.DUP_ENTRY,  # the last: a lost race for a key
-})
+_CONFLICTS: Final = frozenset(
+    {
+        ER.LOCK_DEADLOCK,
+        ER.LOCK_WAIT_TIMEOUT,
+        ER.CHECKREAD,
+        ER.DUP_ENTRY,  # the last: a lost race for a key
+    }
+)
 _MEANS: Final = {
-    **dict.fromkeys((ER.ACCESS_DENIED_ERROR, _NO_PASSWORD),
-                    "user and password are not accepted; check them and ssl_mode in the address, and that this host "
-                    "may log in"),
+    **dict.fromkeys(
+        (ER.ACCESS_DENIED_ERROR, _NO_PASSWORD),
+        "user and password are not accepted; check them and ssl_mode in the address, and that this host may log in",
+    ),
     ER.DBACCESS_DENIED_ERROR: "this user may not use the database; grant it SELECT, INSERT, UPDATE, DELETE there",
     ER.BAD_DB_ERROR: "there is no such database; create it",
     ER.CON_COUNT_ERROR: "the server has no connection left; raise max_connections or start fewer programs",
@@ -52,10 +78,12 @@ _MEANS: Final = {
     ER.OUTOFMEMORY: "the server has no memory left",
     ER.OUT_OF_RESOURCES: "the server has no memory left",
     ER.UNKNOWN_COM_ERROR: "the server is a member of a Galera cluster, and cut off from most of the others; it serves "
-                          "again once it is back",
+    "again once it is back",
     ER.QUERY_INTERRUPTED: "a statement took too long, or was cancelled on the server",
-    **dict.fromkeys((ER.UNKNOWN_COLLATION, ER.UNKNOWN_SYSTEM_VARIABLE),
-                    "the server lacks a feature of MariaDB or MySQL; use one of these two"),
+    **dict.fromkeys(
+        (ER.UNKNOWN_COLLATION, ER.UNKNOWN_SYSTEM_VARIABLE),
+        "the server lacks a feature of MariaDB or MySQL; use one of these two",
+    ),
     **dict.fromkeys(_PASSWORD_EXPIRED, "this user's password has expired; set a new one"),
     _OFFLINE: "the server is in offline mode; wait, or name the one that takes writes",
     _NOT_REPLICATED: "the server could not replicate a commit; wait, or name the one that takes writes",
@@ -64,8 +92,14 @@ _MEANS: Final = {
 }
 _TIMES_OUT: Final = (1969, 3024)  # MariaDB's, MySQL's
 _NOT_OURS: Final = frozenset({ER.NO_SUCH_TABLE, ER.BAD_FIELD_ERROR, ER.BAD_TABLE_ERROR, 1932, 4091})
-DENIED: Final = frozenset({ER.TABLEACCESS_DENIED_ERROR, ER.DBACCESS_DENIED_ERROR, ER.COLUMNACCESS_DENIED_ERROR,
-                           ER.SPECIFIC_ACCESS_DENIED_ERROR})
+DENIED: Final = frozenset(
+    {
+        ER.TABLEACCESS_DENIED_ERROR,
+        ER.DBACCESS_DENIED_ERROR,
+        ER.COLUMNACCESS_DENIED_ERROR,
+        ER.SPECIFIC_ACCESS_DENIED_ERROR,
+    }
+)
 
 
 def code_of(error: BaseException) -> int:

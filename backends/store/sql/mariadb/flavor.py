@@ -44,8 +44,10 @@ class Flavor(NamedTuple):
         """Return the session variables that set these timeouts."""
         locks = dict.fromkeys(("innodb_lock_wait_timeout", "lock_wait_timeout"), str(timeouts.lock_s))
         if self is MYSQL:
-            return locks | {"max_execution_time": str(round(timeouts.statement_s * 1000)),
-                            "net_write_timeout": str(timeouts.idle_s)}
+            return locks | {
+                "max_execution_time": str(round(timeouts.statement_s * 1000)),
+                "net_write_timeout": str(timeouts.idle_s),
+            }
         return locks | {"max_statement_time": f"{timeouts.statement_s:g}"} | dict.fromkeys(_IDLE, str(timeouts.idle_s))
 
     def idle_guard(self, timeouts: Timeouts) -> tuple[tuple[str, ...], tuple[str, ...]]:
@@ -58,14 +60,26 @@ class Flavor(NamedTuple):
         return (), ()
 
 
-MARIADB: Final = Flavor("mariadb", "MariaDB", (10, 11), "utf8mb4_nopad_bin", {
-    "sql_mode": f"'{_STRICT},SIMULTANEOUS_ASSIGNMENT'",
-    "in_predicate_conversion_threshold": "0",  # else long lists of keys become temporary tables
-})
-MYSQL: Final = Flavor("mysql", "MySQL", (8, 0, 28), "utf8mb4_0900_bin", {
-    "sql_mode": f"'{_STRICT}'",
-    "range_optimizer_max_mem_size": "0",  # else long lists of keys become table scans
-})
+MARIADB: Final = Flavor(
+    "mariadb",
+    "MariaDB",
+    (10, 11),
+    "utf8mb4_nopad_bin",
+    {
+        "sql_mode": f"'{_STRICT},SIMULTANEOUS_ASSIGNMENT'",
+        "in_predicate_conversion_threshold": "0",  # else long lists of keys become temporary tables
+    },
+)
+MYSQL: Final = Flavor(
+    "mysql",
+    "MySQL",
+    (8, 0, 28),
+    "utf8mb4_0900_bin",
+    {
+        "sql_mode": f"'{_STRICT}'",
+        "range_optimizer_max_mem_size": "0",  # else long lists of keys become table scans
+    },
+)
 
 
 def flavor_of(version: str, store: str) -> Flavor:
@@ -77,6 +91,8 @@ def flavor_of(version: str, store: str) -> Flavor:
     flavor = MARIADB if "mariadb" in version.lower() else MYSQL
     found = _VERSION.match(version)
     if found is None or tuple(map(int, found.groups())) < flavor.version_min:
-        raise StoreUnavailable(f"job store {store}: the server is {flavor.title} {version[:60]}; callboard needs "
-                               f"{flavor.title} {'.'.join(map(str, flavor.version_min))} or later")
+        raise StoreUnavailable(
+            f"job store {store}: the server is {flavor.title} {version[:60]}; callboard needs "
+            f"{flavor.title} {'.'.join(map(str, flavor.version_min))} or later"
+        )
     return flavor

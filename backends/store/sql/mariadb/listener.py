@@ -45,8 +45,13 @@ class Listener:
     """The receiver of other processes' notifications. It has its own connection and calls the local subscribers."""
 
     def __init__(
-        self, connect: Callable[[float], Driver], statements: Mapping[str, str], local: Notifier, sender: str, *,
-        callers: bool
+        self,
+        connect: Callable[[float], Driver],
+        statements: Mapping[str, str],
+        local: Notifier,
+        sender: str,
+        *,
+        callers: bool,
     ) -> None:
         """Set up the listener without starting it.
 
@@ -138,8 +143,11 @@ class Listener:
             self._receive()
         except (MySQLError, OSError, QueueError) as error:
             if not self._closed:
-                _LOG.warning("notifications between nodes are unavailable until the store is reachable again; "
-                             "polling continues: %s", error)
+                _LOG.warning(
+                    "notifications between nodes are unavailable until the store is reachable again; "
+                    "polling continues: %s",
+                    error,
+                )
 
     def _disconnected(self, pause_s: float) -> None:
         self.is_listening = False
@@ -203,8 +211,15 @@ class Listener:
             known = Many({0, *self._seen.values()})
         quick = time.monotonic() - self._lively_s < LIVELY_S
         wait_s, pause_s = (LIVELY_S, POLL_MIN_S) if quick else (_WAIT_S, POLL_S)
-        values = (Many(key_of(topic) for topic in topics), known, self._sender, round(wait_s / pause_s), pause_s,
-                  self._callers, round(_CALLERS_S / pause_s))
+        values = (
+            Many(key_of(topic) for topic in topics),
+            known,
+            self._sender,
+            round(wait_s / pause_s),
+            pause_s,
+            self._callers,
+            round(_CALLERS_S / pause_s),
+        )
         self.is_listening = True
         try:
             rows = connection.block(self._statements["notifications.wait"], values)

@@ -92,7 +92,12 @@ def _text(value: Any) -> str:
 
 
 _WRITERS: Final[dict[type, Any]] = {
-    int: _int, str: _text, bytes: lambda value: f"x'{value.hex()}'", float: _float, Many: _many, Listed: _listed,
+    int: _int,
+    str: _text,
+    bytes: lambda value: f"x'{value.hex()}'",
+    float: _float,
+    Many: _many,
+    Listed: _listed,
     type(None): lambda _: "NULL",
 }
 

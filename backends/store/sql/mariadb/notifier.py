@@ -48,7 +48,12 @@ class MariadbNotifier:
     """
 
     def __init__(
-        self, connect: Callable[[float], Driver], statements: Mapping[str, str], subject: str, wait_s: float, *,
+        self,
+        connect: Callable[[float], Driver],
+        statements: Mapping[str, str],
+        subject: str,
+        wait_s: float,
+        *,
         callers: bool = False,
     ) -> None:
         """Set up the notifier, which connects at the first subscription or notification.
@@ -116,9 +121,10 @@ class MariadbNotifier:
 
     def notify_sql(self, *topics: str) -> str:
         """Return the SQL that notifies other machines, for callers that already have a connection."""
-        rows = Listed(Many((key_of(topic), secrets.randbits(63), "" if topic == self._listener.own else self._sender,
-                            _NOW))
-                      for topic in sorted(topics, key=key_of))  # InnoDB locks them in this order
+        rows = Listed(
+            Many((key_of(topic), secrets.randbits(63), "" if topic == self._listener.own else self._sender, _NOW))
+            for topic in sorted(topics, key=key_of)
+        )  # InnoDB locks them in this order
         return statement(self._statements["notifications.send"]).filled((rows,))
 
     def discard(self, topics: Sequence[str]) -> None:
@@ -233,6 +239,7 @@ class MariadbNotifier:
 
 
 # Fetching of directly dispatched jobs. Notifications have no payload here, so each one triggers a read.
+
 
 class DispatchedJobs:
     """The receiver of one pool's jobs. Assignment numbers grow in commit order, so any above the last seen are new."""

@@ -31,7 +31,8 @@ MIGRATION_TIMEOUT_S: Final = 3_600
 """The read timeout for schema changes, which are slow on large tables."""
 _SERVER: Final = (
     "SELECT @@version, @@max_allowed_packet, @@innodb_flush_log_at_trx_commit, @@log_bin, @@binlog_format, "
-    "@@sync_binlog")
+    "@@sync_binlog"
+)
 
 
 class Server(NamedTuple):
@@ -101,11 +102,15 @@ def _ask(raw: Driver, text: str) -> tuple[tuple[Any, ...], ...]:
 def _inspect(raw: Driver, name: str) -> Server:
     ((version, packet_max_bytes, flush, log_bin, log_format, sync_binlog),) = _ask(raw, _SERVER)
     if packet_max_bytes < PACKET_MIN_BYTES:
-        raise StoreUnavailable(f"job store {name}: the server takes messages of {packet_max_bytes:,} bytes only; set "
-                               f"its max_allowed_packet to {PACKET_MIN_BYTES >> 20}M or more")
+        raise StoreUnavailable(
+            f"job store {name}: the server takes messages of {packet_max_bytes:,} bytes only; set "
+            f"its max_allowed_packet to {PACKET_MIN_BYTES >> 20}M or more"
+        )
     if log_bin and log_format == "STATEMENT":
-        raise StoreUnavailable(f"job store {name}: the server logs statements, which can't be done for READ COMMITTED; "
-                               "set its binlog_format to ROW or MIXED")
+        raise StoreUnavailable(
+            f"job store {name}: the server logs statements, which can't be done for READ COMMITTED; "
+            "set its binlog_format to ROW or MIXED"
+        )
     galera = any(value == "ON" for _, value in _ask(raw, "SHOW VARIABLES LIKE 'wsrep_on'"))
     unsynced = "" if flush == 1 else "innodb_flush_log_at_trx_commit"
     if raw.flavor is MYSQL and log_bin and sync_binlog != 1:  # its recovery rolls back what the binary log lacks
@@ -138,8 +143,10 @@ def turn(raw: Driver, address: MariadbAddress, wait_s: float, prefix: str) -> Ge
     """Hold the lock for schema changes. After an error, closing the connection releases it."""
     lock = f"{prefix}{sha256(address.database.encode()).hexdigest()}"[:64]
     if _ask(raw, f"SELECT GET_LOCK('{lock}', {max(1, round(wait_s))})") != ((1,),):
-        raise StoreUnavailable(f"job store {address.name}: another process has been changing its tables for "
-                               f"{wait_s:g} s; wait, and start again")
+        raise StoreUnavailable(
+            f"job store {address.name}: another process has been changing its tables for "
+            f"{wait_s:g} s; wait, and start again"
+        )
     yield
     _ask(raw, f"DO RELEASE_LOCK('{lock}')")
 

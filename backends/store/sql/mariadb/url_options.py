@@ -22,13 +22,25 @@ def _flag(if_true: Sequence[str], if_false: Sequence[str]) -> dict[str, Sequence
 
 
 _ALLOWED: Final[dict[str, dict[str, Sequence[str]]]] = {
-    "ssl_mode": {**{mode: (mode,) for mode in _MODES}, "disable": _PLAIN, "prefer": ("preferred",),
-                 "require": ("required",), "verify_full": _OWN_NAME},
-    "ssl": {**_flag(_ENCRYPTED, _PLAIN), '{"rejectunauthorized":true}': _OWN_NAME,
-            '{"rejectunauthorized":false}': ("required",)},
+    "ssl_mode": {
+        **{mode: (mode,) for mode in _MODES},
+        "disable": _PLAIN,
+        "prefer": ("preferred",),
+        "require": ("required",),
+        "verify_full": _OWN_NAME,
+    },
+    "ssl": {
+        **_flag(_ENCRYPTED, _PLAIN),
+        '{"rejectunauthorized":true}': _OWN_NAME,
+        '{"rejectunauthorized":false}': ("required",),
+    },
     "ssl_disabled": _flag(_PLAIN, _MODES[1:]),
-    "ssl_verify_cert": {**_flag(_VERIFIED, _UNVERIFIED), "required": _VERIFIED, "optional": _VERIFIED,
-                        "none": _UNVERIFIED},
+    "ssl_verify_cert": {
+        **_flag(_VERIFIED, _UNVERIFIED),
+        "required": _VERIFIED,
+        "optional": _VERIFIED,
+        "none": _UNVERIFIED,
+    },
     "ssl_verify_identity": _flag(_OWN_NAME, _ANY_NAME),
     "ssl_check_hostname": _flag(_OWN_NAME, _ANY_NAME),
     "ssl_verify_server_cert": _flag(_OWN_NAME, _ANY_NAME),
@@ -40,18 +52,47 @@ _ALLOWED: Final[dict[str, dict[str, Sequence[str]]]] = {
 """The modes that each value of each option allows."""
 _OF_TLS: Final = ("ssl_ca", "ssl_capath", "ssl_cert", "ssl_key", "ssl_key_password", "ssl_cipher")
 _OWN: Final = ("ssl_mode", *_OF_TLS, "socket", "bind_address")
-_UNUSED: Final = frozenset({
-    "charset", "collation", "encoding", "character_encoding", "use_unicode", "binary_prefix", "autocommit", "sql_mode",
-    "connect_timeout", "read_timeout", "write_timeout", "socket_timeout", "compress", "local_infile", "program_name",
-    "max_allowed_packet", "reconnect", "auto_reconnect", "pool", "pool_timeout", "connection_limit", "server_timezone",
-    "time_zone", "server_version", "parse_time", "use_pure", "buffered",
-})
+_UNUSED: Final = frozenset(
+    {
+        "charset",
+        "collation",
+        "encoding",
+        "character_encoding",
+        "use_unicode",
+        "binary_prefix",
+        "autocommit",
+        "sql_mode",
+        "connect_timeout",
+        "read_timeout",
+        "write_timeout",
+        "socket_timeout",
+        "compress",
+        "local_infile",
+        "program_name",
+        "max_allowed_packet",
+        "reconnect",
+        "auto_reconnect",
+        "pool",
+        "pool_timeout",
+        "connection_limit",
+        "server_timezone",
+        "time_zone",
+        "server_version",
+        "parse_time",
+        "use_pure",
+        "buffered",
+    }
+)
 """Options that tune another client's sessions. None protects a connection."""
 _NEGOTIATED: Final = ("mysql_native_password", "caching_sha2_password")
 """Values of `auth_plugin` that only save a round trip: the account decides how it logs in."""
 _NAMES: Final = {name.replace("_", ""): name for name in (*_ALLOWED, *_OWN, *_UNUSED, "auth_plugin")} | {
-    "unixsocket": "socket", "socketpath": "socket", "verifyservercertificate": "ssl_verify_cert",
-    "sslpassword": "ssl_key_password", "defaultauth": "auth_plugin"}
+    "unixsocket": "socket",
+    "socketpath": "socket",
+    "verifyservercertificate": "ssl_verify_cert",
+    "sslpassword": "ssl_key_password",
+    "defaultauth": "auth_plugin",
+}
 
 
 def parse_options(pairs: Sequence[tuple[str, str]], title: str) -> dict[str, str]:
@@ -68,8 +109,10 @@ def parse_options(pairs: Sequence[tuple[str, str]], title: str) -> dict[str, str
     for name, value in given.items():
         if name not in _OWN and name not in _ALLOWED:
             known = ("table", *_OWN)
-            raise UnknownOption(f"a {title} store's address has no option {name!r}{did_you_mean(name, known)}; it has "
-                                f"{', '.join(known)}")
+            raise UnknownOption(
+                f"a {title} store's address has no option {name!r}{did_you_mean(name, known)}; it has "
+                f"{', '.join(known)}"
+            )
         if not value or "\0" in value:
             raise InvalidArgument(f"the option {name} of a {title} store's address is empty")
     if "ssl_key" in given and "ssl_cert" not in given:

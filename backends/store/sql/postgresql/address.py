@@ -20,11 +20,28 @@ from callboard.core.errors import InvalidArgument, UnknownOption
 
 C = TypeVar("C", bound=psycopg.Connection[Any])
 _SCHEMA: Final = re.compile(r"[a-z_][a-z0-9_]{0,62}")
-_UNUSED: Final = frozenset({
-    "pgbouncer", "supa", "workaround", "uselibpqcompat", "connection_limit", "pool", "pool_timeout", "socket_timeout",
-    "timeout", "command_timeout", "statement_cache_size", "prepared_statement_cache_size", "prepare_threshold",
-    "async_fallback", "charset", "encoding", "serverVersion", "reconnect",
-})
+_UNUSED: Final = frozenset(
+    {
+        "pgbouncer",
+        "supa",
+        "workaround",
+        "uselibpqcompat",
+        "connection_limit",
+        "pool",
+        "pool_timeout",
+        "socket_timeout",
+        "timeout",
+        "command_timeout",
+        "statement_cache_size",
+        "prepared_statement_cache_size",
+        "prepare_threshold",
+        "async_fallback",
+        "charset",
+        "encoding",
+        "serverVersion",
+        "reconnect",
+    }
+)
 """Options that tune another client's sessions. None protects a connection."""
 _LISTEN: Final = ("listen_host", "listen_port", "listen_dbname")
 _SSL_MODES: Final = dict.fromkeys((*TRUE, "no-verify"), "require") | dict.fromkeys(FALSE, "disable")
@@ -56,12 +73,17 @@ class PostgresqlAddress:
             parts: dict[str, Any] = dict(conninfo_to_dict(url)) | instead
         except (psycopg.ProgrammingError, UnicodeDecodeError):  # the latter from %FF, say
             _refuse_unknown_options(url)
-            raise InvalidArgument("the store's address can't be read: use postgresql://USER@HOST:PORT/DATABASE, with "
-                                  "special characters as %XX") from None
+            raise InvalidArgument(
+                "the store's address can't be read: use postgresql://USER@HOST:PORT/DATABASE, with "
+                "special characters as %XX"
+            ) from None
         timeout_ms = round(timeout_s * 1000)
         defaults: dict[str, Any] = {
-            "connect_timeout": max(2, math.ceil(timeout_s)), "tcp_user_timeout": timeout_ms,
-            "keepalives": 1, "keepalives_idle": keepalive.IDLE_S, "keepalives_interval": keepalive.AGAIN_S,
+            "connect_timeout": max(2, math.ceil(timeout_s)),
+            "tcp_user_timeout": timeout_ms,
+            "keepalives": 1,
+            "keepalives_idle": keepalive.IDLE_S,
+            "keepalives_interval": keepalive.AGAIN_S,
             "keepalives_count": keepalive.TIMES,
             "application_name": "callboard",
         }
@@ -93,8 +115,13 @@ class PostgresqlAddress:
     def server_of(self, connection: psycopg.Connection[Any]) -> Server | None:
         """Return the server of an open connection, where `primary` has one."""
         raw = connection.pgconn
-        found = [one for one in self._order.servers if one.port in {"", raw.port.decode()}
-                 and one.host in {"", raw.host.decode()} and one.hostaddr in {"", raw.hostaddr.decode()}]
+        found = [
+            one
+            for one in self._order.servers
+            if one.port in {"", raw.port.decode()}
+            and one.host in {"", raw.host.decode()}
+            and one.hostaddr in {"", raw.hostaddr.decode()}
+        ]
         return max(found, key=lambda one: one.port, default=None)
 
     def _renew(self, url: str) -> None:
@@ -132,8 +159,10 @@ def _check_role(connection: psycopg.Connection[Any]) -> None:
     """Refuse a session without the role that `options` asks for. Poolers can be set to ignore that parameter."""
     with connection.transaction():
         if connection.execute("SELECT 1 WHERE current_setting('role') = 'none'", prepare=False).rowcount:
-            raise psycopg.OperationalError("a pooler has dropped the role in `options` (Django's assume_role): connect "
-                                           "directly, or use ALTER ROLE ... SET role")
+            raise psycopg.OperationalError(
+                "a pooler has dropped the role in `options` (Django's assume_role): connect "
+                "directly, or use ALTER ROLE ... SET role"
+            )
 
 
 def _for_libpq(url: str) -> str:
@@ -164,8 +193,10 @@ def _host_options(hosts: list[str]) -> list[str]:
     """Convert SQLAlchemy's `host=a:5432&host=b:5433`, of which libpq would keep only the last."""
     found = [match for host in hosts if (match := _HOST_PORT.fullmatch(unquote(host)))]
     if len(found) == len(hosts) and any(match[2] for match in found):
-        return [f"host={','.join(quote(match[1]) for match in found)}",
-                f"port={','.join(match[2] or '' for match in found)}"]
+        return [
+            f"host={','.join(quote(match[1]) for match in found)}",
+            f"port={','.join(match[2] or '' for match in found)}",
+        ]
     return [f"host={','.join(hosts)}"] if hosts else []
 
 
@@ -197,8 +228,10 @@ def _split_schema(url: str) -> tuple[str, str]:
     if not found:
         return url, ""
     if len(found) > 1 or not _SCHEMA.fullmatch(found[0]):
-        raise InvalidArgument("schema= in the address of a PostgreSQL store names one schema: up to 63 of a-z, 0-9 and "
-                              "_, with no digit at the beginning")
+        raise InvalidArgument(
+            "schema= in the address of a PostgreSQL store names one schema: up to 63 of a-z, 0-9 and "
+            "_, with no digit at the beginning"
+        )
     left = "&".join(option for option in options if not option.startswith("schema="))
     return f"{address}?{left}" if left else address, found[0]
 
@@ -212,5 +245,6 @@ def _refuse_unknown_options(url: str) -> None:
             near = did_you_mean(name, known)
             is_name = near or name.startswith("ssl")  # anything else may be a secret
             shown = f"has no option {name[:60]!r}{near}" if is_name else "has an unknown option"
-            raise UnknownOption(f"the address of a PostgreSQL store {shown}; it has table, schema, "
-                                "and libpq's parameters") from None
+            raise UnknownOption(
+                f"the address of a PostgreSQL store {shown}; it has table, schema, and libpq's parameters"
+            ) from None

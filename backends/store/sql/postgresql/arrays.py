@@ -117,7 +117,11 @@ def register_dumpers(adapters: AdaptersMap) -> None:
 
 
 KINDS: Final[dict[str, type[Array]]] = {
-    "bigint": Ints, "smallint": Ints, "integer": Ints, "text": Texts, "bytea": Blobs,
+    "bigint": Ints,
+    "smallint": Ints,
+    "integer": Ints,
+    "text": Texts,
+    "bytea": Blobs,
 }
 """Array classes by the element type of a statement's cast."""
 

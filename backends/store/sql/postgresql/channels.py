@@ -52,9 +52,12 @@ def watch(connection: PostgresqlConnection, statements: Mapping[str, str], topic
     """Return a value for each topic that changes whenever the topic would be notified. It takes one statement."""
     jobs = [topic.removeprefix(JOB) for topic in topics if topic.startswith(JOB)]
     sessions = {topic: session for topic in topics if (session := recipient_of(topic)) > 0}
-    wanted = {"notifications.watch_leader": topics & _OF_LEADER, "notifications.watch_jobs": jobs,
-              "notifications.watch_node": sessions or topics & {"nodes", "recalls"},
-              "notifications.watch_cluster": "cluster" in topics}
+    wanted = {
+        "notifications.watch_leader": topics & _OF_LEADER,
+        "notifications.watch_jobs": jobs,
+        "notifications.watch_node": sessions or topics & {"nodes", "recalls"},
+        "notifications.watch_cluster": "cluster" in topics,
+    }
     statement = " UNION ALL ".join(f"({statements[name]})" for name, needed in wanted.items() if needed)
     values = Texts(names_of(jobs)), Ints(sorted(set(sessions.values()))), Texts(list(sessions))
     if not jobs:

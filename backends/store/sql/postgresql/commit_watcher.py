@@ -117,8 +117,10 @@ class CommitWatcher:
 
     def _report(self, error: Exception) -> None:
         if not self._has_failed:
-            _LOG.warning("the leader is not notified of jobs that are pushed in transactions, and finds them by "
-                         "polling: %s", error)
+            _LOG.warning(
+                "the leader is not notified of jobs that are pushed in transactions, and finds them by polling: %s",
+                error,
+            )
         self._has_failed = True
 
 

@@ -26,7 +26,7 @@ _MEANS: Final = {
     "53100": "the server's disk is full, nothing was written; free some space",
     "53200": "the server is out of memory",
     _FULL: "the server has no connection left; raise max_connections (or the user's own limit), run fewer nodes and "
-           "programs, or let a pooler share connections",
+    "programs, or let a pooler share connections",
     "57P01": "the server is shutting down, or ended this connection",
     "57P02": "the server crashed and is recovering",
     "57P03": "the server is starting up",

@@ -38,8 +38,14 @@ class PostgresqlNotifier:
     milliseconds.
     """
 
-    def __init__(self, join: Callable[[PostgresqlNotifier], None], wake: Callable[[], None], channel: str,
-                 wait_s: float, statements: Mapping[str, str]) -> None:
+    def __init__(
+        self,
+        join: Callable[[PostgresqlNotifier], None],
+        wake: Callable[[], None],
+        channel: str,
+        wait_s: float,
+        statements: Mapping[str, str],
+    ) -> None:
         """Set up the notifier, which connects at the first subscription or notification.
 
         Args:
@@ -238,11 +244,20 @@ class PostgresqlNotifier:
 
 # The notification payload of a directly dispatched job, which saves its node a read.
 
+
 def encode_dispatch(row: BatchGroup) -> str:
     """Encode, as ASCII, the fields that are known before the row is written."""
     common, ((job_id, _, body, _),) = row.common, row.own
-    encoded = (job_id, common.name, common.queue, b64encode(body).decode(), b64encode(common.options).decode(),
-               common.pushed_ms, common.due_ms, common.expires_ms)
+    encoded = (
+        job_id,
+        common.name,
+        common.queue,
+        b64encode(body).decode(),
+        b64encode(common.options).decode(),
+        common.pushed_ms,
+        common.due_ms,
+        common.expires_ms,
+    )
     return json.dumps(encoded, separators=(",", ":"))
 
 
@@ -251,5 +266,29 @@ def decode_dispatch(text: str) -> TakenJob:
     batch, epoch, assignment, encoded = text.split(" ", 3)
     job_id, name, queue, body, options, pushed_ms, due_ms, *later = json.loads(encoded)
     expires_ms = later[0] if later else None  # older producers omit it
-    return taken((int(batch), job_id, name, queue, b64decode(body), b64decode(options), pushed_ms, None, 0, 0, 0, 0,
-                  due_ms, None, 1, 0, 1, expires_ms, int(epoch), int(assignment), 0, 1))
+    return taken(
+        (
+            int(batch),
+            job_id,
+            name,
+            queue,
+            b64decode(body),
+            b64decode(options),
+            pushed_ms,
+            None,
+            0,
+            0,
+            0,
+            0,
+            due_ms,
+            None,
+            1,
+            0,
+            1,
+            expires_ms,
+            int(epoch),
+            int(assignment),
+            0,
+            1,
+        )
+    )

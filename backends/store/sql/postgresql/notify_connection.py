@@ -119,8 +119,10 @@ class NotifyConnection:
             with closing(self._connect()) as connection:
                 (self._poll if connection.shared else self._listen)(connection, waker)
         except (psycopg.Error, OSError) as error:
-            _LOG.warning("notifications between nodes are unavailable until the store is reachable again; "
-                         "polling continues: %s", first_line(error) if isinstance(error, psycopg.Error) else str(error))
+            _LOG.warning(
+                "notifications between nodes are unavailable until the store is reachable again; polling continues: %s",
+                first_line(error) if isinstance(error, psycopg.Error) else str(error),
+            )
 
     def _listen(self, connection: PostgresqlConnection, waker: Waker) -> None:
         raw = connection.raw
@@ -132,8 +134,10 @@ class NotifyConnection:
             wanted = {channel for one in subscribers for channel in one.channels()}
             if wanted != active or not ready:
                 connection.restart_deadline()
-                changes = [*(f'LISTEN "{name}"' for name in wanted - active),
-                           *(f'UNLISTEN "{name}"' for name in active - wanted)]
+                changes = [
+                    *(f'LISTEN "{name}"' for name in wanted - active),
+                    *(f'UNLISTEN "{name}"' for name in active - wanted),
+                ]
                 raw.execute(trusted_sql("; ".join(changes) or "SELECT 1"))
                 active = wanted
             for one in subscribers:
@@ -161,8 +165,11 @@ class NotifyConnection:
                 one.connected(polls=True)
             if not self._remove(closed):
                 return
-            pause_s = pace.next_s(lively=True in found, took_s=time.monotonic() - begun_s,
-                                  is_follower=any(one.is_follower() for one in self._subscribers))
+            pause_s = pace.next_s(
+                lively=True in found,
+                took_s=time.monotonic() - begun_s,
+                is_follower=any(one.is_follower() for one in self._subscribers),
+            )
             _wait(_PING_S if set(found) == {None} else pause_s, waker)
 
     def _on_notification(self, channel: str, payload: str) -> None:
@@ -215,5 +222,7 @@ def _check_store(connection: PostgresqlConnection, read_row: str, store_id: str)
     with suppress(psycopg.errors.UndefinedTable):
         if any(store_id in row for row in connection.run(read_row)):
             return
-    raise psycopg.OperationalError("listen_host, listen_port and listen_dbname in the store's address lead to another "
-                                   "database than the store's; correct them")
+    raise psycopg.OperationalError(
+        "listen_host, listen_port and listen_dbname in the store's address lead to another "
+        "database than the store's; correct them"
+    )

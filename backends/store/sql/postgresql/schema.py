@@ -110,6 +110,7 @@ def _create(connection: psycopg.Connection[Any], address: PostgresqlAddress, pre
 # Repair of sequences that lag behind their tables. Logical replication copies rows but not sequences. After a
 # switchover to such a replica, or a restore of only the tables, numbers would be issued twice.
 
+
 def catch_up(connection: PostgresqlConnection, statements: Mapping[str, str], last_assignment: int = 0) -> None:
     """Advance the sequences that lag.
 
@@ -128,8 +129,11 @@ def catch_up(connection: PostgresqlConnection, statements: Mapping[str, str], la
         connection.run(statements["sequences.lock"])
         for name, last in connection.run(*query).fetchall():
             connection.run(statements["sequences.set"], (name, last))
-            _LOG.warning("the sequence %s was behind its rows, as after a switch-over to a logical replica: it goes on "
-                         "after %d", name, last)
+            _LOG.warning(
+                "the sequence %s was behind its rows, as after a switch-over to a logical replica: it goes on after %d",
+                name,
+                last,
+            )
 
 
 def catch_up_at(address: PostgresqlAddress, prefix: str) -> None:

@@ -66,10 +66,15 @@ def _step_write(write: Change, test: Change) -> StepWrite | None:
     if write.run is None or not len(write.writes) == len(write.expects) == len(test.expects) == 1:
         return None
     (job_id, token), put, (_, page, version, _), other = write.run, write.writes[0], write.expects[0], test.expects[0]
-    if not (isinstance(put, Put) and isinstance(data := put.data, bytes)
-            and put == (STEP, page, data, job_id, 0, True) and write.expects[0] == (STEP, page, version, False)
-            and other == (STEP, other.id, ABSENT, False)
-            and sum(map(bool, write)) == _WRITE_FIELDS and sum(map(bool, test)) == 1):
+    if not (
+        isinstance(put, Put)
+        and isinstance(data := put.data, bytes)
+        and put == (STEP, page, data, job_id, 0, True)
+        and write.expects[0] == (STEP, page, version, False)
+        and other == (STEP, other.id, ABSENT, False)
+        and sum(map(bool, write)) == _WRITE_FIELDS
+        and sum(map(bool, test)) == 1
+    ):
         return None
     assignment, position = divmod(token.seq, ASSIGNMENT_SPAN)
     batch_id, index = split_id(job_id) or (job_id, 0)
@@ -105,10 +110,16 @@ def completions(outcomes: Sequence[Outcome | Completed]) -> Completions | None:
     keys = [save.key for save in saves]
     if len(set(keys)) < len(keys) or any(write.data is None for save in saves for write in save.writes):
         return None
-    writes = [(*write, save.version if (write.kind, write.id) == (STATE, save.key) else None)
-              for save in saves for write in save.writes]
-    jobs = [*transposed((Ints, Texts, Ints, Ints), runs), Blobs([one.result for one in singles]),
-            Ints([int(one.state is not None) for one in singles])]
+    writes = [
+        (*write, save.version if (write.kind, write.id) == (STATE, save.key) else None)
+        for save in saves
+        for write in save.writes
+    ]
+    jobs = [
+        *transposed((Ints, Texts, Ints, Ints), runs),
+        Blobs([one.result for one in singles]),
+        Ints([int(one.state is not None) for one in singles]),
+    ]
     return Completions(jobs, keys, transposed((Texts, Texts, Blobs, Texts, Ints, Ints), writes) if writes else [])
 
 
@@ -116,16 +127,25 @@ def completions(outcomes: Sequence[Outcome | Completed]) -> Completions | None:
 # statement writes nothing and the general path takes over: an existing id; a new, limited or full queue; direct
 # dispatch; another database.
 
+
 def is_plain(job: NewJob) -> bool:
     """Return whether the statement writes all that the job needs: it knows no unique keys, expiry, eta or batches."""
-    return (job.unique is None and job.expires_s is None and job.eta_ms is None and not waits_for_others(job)
-            and split_id(job.id) is None)
+    return (
+        job.unique is None
+        and job.expires_s is None
+        and job.eta_ms is None
+        and not waits_for_others(job)
+        and split_id(job.id) is None
+    )
 
 
 def is_refused(job: NewJob, aging_ms: int | None, max_depth: int | None, rule: str | None) -> bool:
     """Return whether the statement would write nothing to a queue with these settings."""
-    return (max_depth is not None or (aging_ms is not None and job.priority != 0)
-            or (rule is not None and may_dispatch((job,))))
+    return (
+        max_depth is not None
+        or (aging_ms is not None and job.priority != 0)
+        or (rule is not None and may_dispatch((job,)))
+    )
 
 
 def topic_of(job: NewJob) -> str:
@@ -135,8 +155,16 @@ def topic_of(job: NewJob) -> str:
     return DUE_TOPIC if job.delay_s > 0 else "leader"
 
 
-def call_for(job: NewJob, store_id: str, aging_s: float, most: int | None, now_ms: int | None,
-             *, is_callers: bool = False, must_count: bool = False) -> tuple[str, tuple[object, ...]]:
+def call_for(
+    job: NewJob,
+    store_id: str,
+    aging_s: float,
+    most: int | None,
+    now_ms: int | None,
+    *,
+    is_callers: bool = False,
+    must_count: bool = False,
+) -> tuple[str, tuple[object, ...]]:
     """Return the name of the cheapest statement that can push the job, and its parameters.
 
     Args:
@@ -153,16 +181,43 @@ def call_for(job: NewJob, store_id: str, aging_s: float, most: int | None, now_m
     is_direct = not is_callers and may_dispatch((job,))
     usual = "producer.push_single_ready" if is_direct else "producer.push_single_waiting"
     return usual if most is None and not is_callers else "producer.push_single", (
-        job.queue, job.name, job.priority, row.due_ms or 0, row.options, job.id, job.body, int(not ready), int(ready),
-        store_id, SCHEMA_VERSION, row.list_name, row.position, most, job.key_spec, now_ms, int(is_direct),
-        int(must_count) if is_callers else None)
+        job.queue,
+        job.name,
+        job.priority,
+        row.due_ms or 0,
+        row.options,
+        job.id,
+        job.body,
+        int(not ready),
+        int(ready),
+        store_id,
+        SCHEMA_VERSION,
+        row.list_name,
+        row.position,
+        most,
+        job.key_spec,
+        now_ms,
+        int(is_direct),
+        int(must_count) if is_callers else None,
+    )
 
 
 def group_row(job: NewJob, aging_s: float) -> tuple[object, ...]:
     """Return the row of `producer.push_group` for a job for which `is_plain` is true."""
     row = cast("SingleRow", single_row(shared_of(job), aging_s))
-    return (job.id, job.queue, job.name, job.priority, job.body, job.gate, row.options, row.list_name, row.position,
-            row.due_ms, int(row.state is JobState.READY))
+    return (
+        job.id,
+        job.queue,
+        job.name,
+        job.priority,
+        job.body,
+        job.gate,
+        row.options,
+        row.list_name,
+        row.position,
+        row.due_ms,
+        int(row.state is JobState.READY),
+    )
 
 
 def status_write(changes: Sequence[Change]) -> tuple[str, bytes, int | None] | None:

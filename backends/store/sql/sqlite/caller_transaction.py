@@ -104,6 +104,7 @@ def visit(given: object, path: str, claim: str, busy_s: float) -> Generator[Call
 
 def _take_write_lock(caller: CallerConnection, path: str, claim: str, busy_s: float) -> None:
     """Take the write lock before any read. A transaction that has read can't write after another one commits."""
+
     def write() -> None:
         try:
             caller.do(claim)

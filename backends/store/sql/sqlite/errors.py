@@ -36,8 +36,10 @@ _MEANS: Final = {
     sqlite3.SQLITE_NOLFS: "the file is too large for this system",
     sqlite3.SQLITE_NOMEM: "no memory is left",
 }
-_BEYOND: Final = ("a number in it is beyond all that callboard writes: another program changed it, or the disk is "
-                  "failing; restore the file from a copy: ")
+_BEYOND: Final = (
+    "a number in it is beyond all that callboard writes: another program changed it, or the disk is "
+    "failing; restore the file from a copy: "
+)
 _BROKEN: Final = {
     sqlite3.SQLITE_CORRUPT: "the file is corrupt; restore it from a copy, or `sqlite3 FILE .recover` into a new one",
     sqlite3.SQLITE_NOTADB: "the file is not a SQLite database; give another path",

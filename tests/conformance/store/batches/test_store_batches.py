@@ -34,19 +34,48 @@ def test_push_returns_the_id_of_each_batched_job(rig: Rig):
 
 
 def test_each_job_has_its_own_body_and_the_options_of_its_batch(rig: Rig):
-    options = {"priority": 3, "max_attempts": 7, "timeout_s": 9.5, "backoff": Backoff(2.0, 3.0), "expires_s": 60.0,
-               "has_failed_hook": True, "result_ttl_s": 0.0, "name": "app.other"}
+    options = {
+        "priority": 3,
+        "max_attempts": 7,
+        "timeout_s": 9.5,
+        "backoff": Backoff(2.0, 3.0),
+        "expires_s": 60.0,
+        "has_failed_hook": True,
+        "result_ttl_s": 0.0,
+        "name": "app.other",
+    }
     made, now_ms = pack(1, 4, **options), rig.store.store_now_ms()
     push(rig, made)
     for new in made.each():
         seen = rig.record(new.id)
         assert (seen.id, seen.name, seen.body, seen.priority, seen.max_attempts, seen.pushed_ms, seen.expires_ms) == (
-            new.id, "app.other", new.body, 3, 7, now_ms, now_ms + 60_000)
+            new.id,
+            "app.other",
+            new.body,
+            3,
+            7,
+            now_ms,
+            now_ms + 60_000,
+        )
     taken = rig.get(rig.node(), 4)
     assert [(one.id, one.body) for one in taken] == [(new.id, new.body) for new in made.each()]
-    assert {(one.name, one.queue, one.attempt, one.step, one.max_attempts, one.timeout_s, one.backoff,
-             one.has_failed_hook, one.keeps_result, one.pushed_ms, one.due_ms, one.careful) for one in taken} == {
-        ("app.other", "q", 1, Step.HANDLE, 7, 9.5, Backoff(2.0, 3.0), True, False, now_ms, now_ms, False)}
+    assert {
+        (
+            one.name,
+            one.queue,
+            one.attempt,
+            one.step,
+            one.max_attempts,
+            one.timeout_s,
+            one.backoff,
+            one.has_failed_hook,
+            one.keeps_result,
+            one.pushed_ms,
+            one.due_ms,
+            one.careful,
+        )
+        for one in taken
+    } == {("app.other", "q", 1, Step.HANDLE, 7, 9.5, Backoff(2.0, 3.0), True, False, now_ms, now_ms, False)}
     assert [one.ref for one in taken] == [rig.record(one.id).ref for one in taken]
 
 
@@ -149,9 +178,12 @@ def test_a_survey_and_a_wait_list_count_jobs(rig: Rig):
     session = rig.node()
     rig.assign(session, 2)
     assert [rig.store.survey(rig.epoch, limit).ready for limit in (2, 4, 7, 100)] == [
-        {"q": count} for count in (2, 4, 7, 7)]
+        {"q": count} for count in (2, 4, 7, 7)
+    ]
     assert [ids(head) for head in rig.store.read_wait_lists([ListHead("q", 1), ListHead("q", 5)]).heads] == [
-        job_ids[2:3], job_ids[2:7]]
+        job_ids[2:3],
+        job_ids[2:7],
+    ]
     (view,) = rig.store.survey(rig.epoch, 1).sessions
     assert (view.held, dict(view.pools[0].held_by_queue)) == (2, {"q": 2})
 
@@ -174,8 +206,9 @@ def test_one_plan_shares_a_batch_among_nodes(rig: Rig):
     job_ids = pushed(rig, 9)
     own, two, three = rig.node("n1"), rig.node("n2", capacity=2), rig.node("n3")
     assignments = ((two, 3), (own, 3), (three, 2), (own, 1))
-    receipt = rig.store.assign(rig.epoch, Plan(tuple(Assignment(one, "q", "q", count) for one, count in assignments)),
-                               own)
+    receipt = rig.store.assign(
+        rig.epoch, Plan(tuple(Assignment(one, "q", "q", count) for one, count in assignments)), own
+    )
     assert receipt.assigned == {own: 4, two: 2, three: 2}
     got = [receipt.taken, rig.take(two), rig.take(three)]
     assert [len(jobs) for jobs in got] == [4, 2, 2]
@@ -236,7 +269,9 @@ def test_a_node_takes_its_own_part_of_a_batch_once(rig: Rig):
     assert ids(rig.take(one)) == [*job_ids[:2], job_ids[5]]
     assert (rig.take(one), states(rig, job_ids + other)) == ((), "RRaaaRraa")
     assert [(seen.assigned_ms, seen.taken_ms) for seen in map(rig.record, job_ids[1:3])] == [
-        (assigned_ms, assigned_ms + 1_000), (assigned_ms, None)]
+        (assigned_ms, assigned_ms + 1_000),
+        (assigned_ms, None),
+    ]
     assert [one.body for one in rig.take(two)] == list(pack(1, 7).bodies[2:5])
 
 

@@ -49,9 +49,21 @@ def test_a_whole_run_completes_each_of_its_jobs(rig: Rig):
     for one in taken:
         seen = rig.record(one.id)
         assert (seen.token, seen.node, seen.attempts, seen.body, seen.result, seen.error, seen.history) == (
-            one.token, "n1", 1, one.body, None, None, ())
+            one.token,
+            "n1",
+            1,
+            one.body,
+            None,
+            None,
+            (),
+        )
         assert (seen.assigned_ms, seen.taken_ms, seen.started_ms, seen.finished_ms, seen.result_until_ms) == (
-            began_ms, began_ms + 1_000, None, began_ms + 3_000, began_ms + 3_603_000)
+            began_ms,
+            began_ms + 1_000,
+            None,
+            began_ms + 3_000,
+            began_ms + 3_603_000,
+        )
 
 
 @pytest.mark.parametrize("parts", [((0, 2), (2, 4), (4, 6)), ((4, 6), (2, 4), (0, 2)), ((2, 3), (4, 5), (0, 2))])
@@ -65,19 +77,30 @@ def test_part_of_an_assignment_completes_and_the_rest_runs_on(rig: Rig, parts: t
             expected[place], ended_ms[place] = "C", rig.store.store_now_ms()
         check_counts(rig, ids(taken), "".join(expected))
     assert [(seen.token, seen.finished_ms) for seen in map(rig.record, ids(taken))] == [
-        (one.token, at_ms) for one, at_ms in zip(taken, ended_ms, strict=True)]
+        (one.token, at_ms) for one, at_ms in zip(taken, ended_ms, strict=True)
+    ]
 
 
 def test_one_finish_takes_ranges_and_other_outcomes_in_any_order(rig: Rig):
     job_ids = pushed(rig, 8) + pushed(rig, 3, 2) + list(rig.push("a").ids)
     session = rig.node(capacity=20)
     taken = rig.get(session, 3) + rig.get(session, 9)
-    ends = [*runs(taken[9:]), Outcome(held(taken[5]), OutcomeKind.FAILED, error=BOOM), *runs(taken[6:9]),
-            done(taken[4], b"4"), Outcome(held(taken[0]), OutcomeKind.RETRY, 5.0, BOOM), *runs(taken[2:4])]
+    ends = [
+        *runs(taken[9:]),
+        Outcome(held(taken[5]), OutcomeKind.FAILED, error=BOOM),
+        *runs(taken[6:9]),
+        done(taken[4], b"4"),
+        Outcome(held(taken[0]), OutcomeKind.RETRY, 5.0, BOOM),
+        *runs(taken[2:4]),
+    ]
     assert rig.store.finish(session, ends) == FinishReceipt(11, ())
     check_counts(rig, job_ids, "dRCCCFCCCCCC")
     assert [(seen.error, seen.result) for seen in map(rig.record, job_ids[3:7])] == [
-        (None, None), (None, b"4"), (BOOM, None), (None, None)]
+        (None, None),
+        (None, b"4"),
+        (BOOM, None),
+        (None, None),
+    ]
 
 
 def test_a_run_that_is_sent_twice_completes_once(rig: Rig):
@@ -213,7 +236,13 @@ def test_a_run_keeps_the_marks_of_its_jobs(rig: Rig):
     rig.begin(session, *taken[2:4], taken[5])
     complete(rig, session, taken)
     assert [rig.record(one.id).started_ms for one in taken] == [
-        began_ms, None, began_ms + 1_000, began_ms, None, began_ms + 1_000]
+        began_ms,
+        None,
+        began_ms + 1_000,
+        began_ms,
+        None,
+        began_ms + 1_000,
+    ]
     check_counts(rig, ids(taken), "CCCCCC")
     assert rig.store.mark_started(session, [held(taken[1])]) == (held(taken[1]),)
 
@@ -223,8 +252,12 @@ def test_completed_range_notifies_waiters_of_its_jobs(rig: Rig, since: str):
     job_ids = pushed(rig, 5, delay_s=1.0)
     session, listeners = rig.node(), []
     rig.clock.advance(1.0)
-    steps = {"delayed": lambda: rig.store.promote_due(rig.epoch, 10), "ready": lambda: rig.assign(session, 5),
-             "assigned": lambda: rig.take(session), "running": lambda: None}
+    steps = {
+        "delayed": lambda: rig.store.promote_due(rig.epoch, 10),
+        "ready": lambda: rig.assign(session, 5),
+        "assigned": lambda: rig.take(session),
+        "running": lambda: None,
+    }
     for state, step in steps.items():
         if state == since:
             listeners = [await_end(rig, job_ids[place])[0] for place in (1, 4)]
@@ -256,7 +289,12 @@ def test_progress_and_steps_are_of_one_job_and_go_with_it(rig: Rig):
     ends = [*runs(taken[:3]), done(taken[3])._replace(progress=(1.0, "all")), done(taken[4])]
     assert rig.store.finish(session, ends) == FinishReceipt(5, ())
     assert [seen.progress and seen.progress.message for seen in map(rig.record, ids(taken))] == [
-        None, "half", None, "all", None]
+        None,
+        "half",
+        None,
+        "all",
+        None,
+    ]
     assert [rig.store.remembered(one.id) for one in taken] == [None, None, b"steps", None, None]
     assert rig.store.prune_finished() == 5
     assert not any(rig.store.read_entries([InList(kind, one.id) for kind in OF_A_JOB for one in taken]).entries)
@@ -270,7 +308,11 @@ def test_a_run_completes_jobs_at_their_second_attempt(rig: Rig):
     assert [(one.attempt, one.losses) for one in again] == [(1, 0), (2, 0), (1, 1), (1, 0)]
     assert rig.store.finish(session, list(map(done, again))) == FinishReceipt(4, ())
     assert [(seen.attempts, seen.losses, len(seen.history)) for seen in map(rig.record, ids(taken))] == [
-        (1, 0, 1), (2, 0, 1), (1, 1, 1), (1, 0, 1)]
+        (1, 0, 1),
+        (2, 0, 1),
+        (1, 1, 1),
+        (1, 0, 1),
+    ]
     check_counts(rig, ids(taken), "CCCC")
 
 
@@ -296,9 +338,11 @@ def test_each_job_of_a_run_has_its_own_result_for_its_time(rig: Rig):
     assert rig.store.finish(session, [done(one, b"again") for one in taken]) == FinishReceipt(8, ())
     rig.store.prune(rig.epoch, 100)
     assert [(seen.result or None, seen.result_until_ms) for seen in map(rig.record, ids(taken))] == [
-        (result or None, until_ms) for result in results]
+        (result or None, until_ms) for result in results
+    ]
     assert [one.result or None for one in rig.store.jobs(JobState.COMPLETED, None, 10)] == [
-        result or None for result in results[::-1]]
+        result or None for result in results[::-1]
+    ]
     rig.clock.advance(0.5)
     for _ in range(2):
         assert {(seen.result, seen.result_until_ms) for seen in map(rig.record, ids(taken))} == {(None, until_ms)}

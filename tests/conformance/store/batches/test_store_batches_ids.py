@@ -119,7 +119,10 @@ def test_ids_that_were_purged_or_forgotten_are_free_and_the_others_are_not(rig: 
     assert [(push(rig, replacement) if as_pack else rig.store.push(replacement.each())).new for _ in range(2)] == [4, 0]
     check_counts(rig, IDS, "CrRrrr")
     assert [(seen.body, seen.attempts, seen.error) for seen in map(rig.record, IDS[1:4])] == [
-        (b"new 1", 0, None), (JOBS[2].body, 0, None), (b"new 3", 0, None)]
+        (b"new 1", 0, None),
+        (JOBS[2].body, 0, None),
+        (b"new 3", 0, None),
+    ]
     assert rig.finish(session, taken[1]).applied == 0
     assert [one.body for one in drain(rig)] == [b"new 1", b"new 3", b"new 4", b"new 5"]
     assert rig.store.push(JOBS).new == 0

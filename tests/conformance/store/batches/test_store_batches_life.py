@@ -36,8 +36,8 @@ def test_only_marked_jobs_of_an_assignment_are_lost(rig: Rig, marked: tuple[int,
     assert released == Released(2, len(marked), doubted=5 - len(marked))
     check_counts(rig, job_ids, "rrCrrrrrr")
     assert [(one.id, one.losses, one.doubts > 0) for one in drain(rig)] == [
-        (job_ids[place], int(place in marked), place < 6 and place not in marked)
-        for place in (0, 1, 3, 4, 5, 6, 7, 8)]
+        (job_ids[place], int(place in marked), place < 6 and place not in marked) for place in (0, 1, 3, 4, 5, 6, 7, 8)
+    ]
 
 
 def test_rescue_keeps_assignments_of_other_nodes(rig: Rig):
@@ -100,7 +100,9 @@ def test_a_batch_is_due_at_its_time(rig: Rig):
     rig.clock.advance(4.0)
     assert rig.store.promote_due(rig.epoch, 100) == (3, None, 0)
     assert [(one.id, one.due_ms - now_ms) for one in drain(rig)] == [
-        *((one, 5_000) for one in names(soon)), *((one, 9_000) for one in names(late))]
+        *((one, 5_000) for one in names(soon)),
+        *((one, 9_000) for one in names(late)),
+    ]
 
 
 def test_the_limit_of_a_promotion_counts_jobs(rig: Rig):
@@ -135,7 +137,8 @@ def test_unroutable_jobs_of_a_batch_wait_in_push_order(rig: Rig):
     assert rig.reroute(knows, 3).assigned == {knows: 3}
     again = rig.take(knows)
     assert [(one.id, one.body, one.attempt) for one in again] == [
-        (one.id, one.body, 1) for one in taken[:2] + taken[3:4]]
+        (one.id, one.body, 1) for one in taken[:2] + taken[3:4]
+    ]
     complete(rig, knows, again)
     check_counts(rig, job_ids, "CCRCddr")
 

@@ -136,8 +136,15 @@ def test_each_operation_treats_a_batched_job_like_a_single_one(rig: Rig, tmp_pat
     with ExitStack() as cleanup:
         model = rigs(memory_place, tmp_path, cleanup)
         for number, (name, operation) in enumerate(OPERATIONS.items()):
-            made = pack(number, JOBS, f"q{number}", delay_s=5.0 * (state == "delayed"),
-                        expires_s=60.0 if state == "cancelled" or number % 2 else None)
-            packed, singly = (Scene(one, jobs, one.node("n1", made.job.queue)).play(state, operation)
-                              for one, jobs in ((rig, NewJobs([made])), (model, made.each())))
+            made = pack(
+                number,
+                JOBS,
+                f"q{number}",
+                delay_s=5.0 * (state == "delayed"),
+                expires_s=60.0 if state == "cancelled" or number % 2 else None,
+            )
+            packed, singly = (
+                Scene(one, jobs, one.node("n1", made.job.queue)).play(state, operation)
+                for one, jobs in ((rig, NewJobs([made])), (model, made.each()))
+            )
             assert packed == singly, name

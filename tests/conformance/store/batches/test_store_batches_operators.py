@@ -33,14 +33,17 @@ def test_one_job_is_cancelled_and_its_batch_goes_on(rig: Rig, state: str):
     if state == "a":
         rig.assign(session, 7)
     assert [rig.store.cancel(job_ids[place]) for place in (3, 0, 6, 3)] == [
-        *[CancelResult.CANCELLED] * 3, CancelResult.TOO_LATE]
+        *[CancelResult.CANCELLED] * 3,
+        CancelResult.TOO_LATE,
+    ]
     check_counts(rig, job_ids, "X..X..X".replace(".", state))
     rig.clock.advance(1.0)
     rig.store.promote_due(rig.epoch, 100)
     rig.assign(session, 7)
     taken = rig.take(session)
     assert [(one.id, one.body) for one in taken] == [
-        (job_ids[place], pack(1, 7).bodies[place]) for place in (1, 2, 4, 5)]
+        (job_ids[place], pack(1, 7).bodies[place]) for place in (1, 2, 4, 5)
+    ]
     complete(rig, session, taken)
     check_counts(rig, job_ids, "XCCXCCX")
 
@@ -91,8 +94,15 @@ def test_a_purge_counts_jobs_and_leaves_what_runs_or_has_ended(rig: Rig):
 def in_state(rig: Rig, state: JobState) -> list[str]:
     """Jobs of batches and single ones in this state, and a gap in a batch; their ids, by push."""
     delay_s = 5.0 * (state is JobState.DELAYED)
-    job_ids = list(push(rig, pack(1, 7, delay_s=delay_s), job("a", delay_s=delay_s), pack(2, 4, delay_s=delay_s),
-                        pack(3, 3, "r", delay_s=delay_s)).ids)[:-3]
+    job_ids = list(
+        push(
+            rig,
+            pack(1, 7, delay_s=delay_s),
+            job("a", delay_s=delay_s),
+            pack(2, 4, delay_s=delay_s),
+            pack(3, 3, "r", delay_s=delay_s),
+        ).ids
+    )[:-3]
     rig.store.cancel(job_ids.pop(4))
     session = rig.node(capacity=20)
     if state not in {JobState.DELAYED, JobState.READY}:
@@ -104,8 +114,9 @@ def in_state(rig: Rig, state: JobState) -> list[str]:
     return job_ids
 
 
-@pytest.mark.parametrize("state", [JobState.DELAYED, JobState.READY, JobState.ASSIGNED, JobState.RUNNING,
-                                   JobState.COMPLETED])
+@pytest.mark.parametrize(
+    "state", [JobState.DELAYED, JobState.READY, JobState.ASSIGNED, JobState.RUNNING, JobState.COMPLETED]
+)
 def test_pages_of_the_newest_jobs_end_within_runs(rig: Rig, state: JobState):
     job_ids = in_state(rig, state)
     for limit in (1, 3, 100):
@@ -129,8 +140,9 @@ def test_pages_in_a_states_own_order_end_within_runs(rig: Rig, state: JobState):
             assert len(pages) < 20
             pages.append(rig.store.in_order(state, "q", limit, pages[-1].next))
         assert max(len(page.jobs) for page in pages) == min(limit, len(job_ids))
-        assert [one for page in pages for one in page.jobs] == list(map(
-            rig.record, job_ids[::-1] if state is JobState.COMPLETED else job_ids))
+        assert [one for page in pages for one in page.jobs] == list(
+            map(rig.record, job_ids[::-1] if state is JobState.COMPLETED else job_ids)
+        )
 
 
 def test_the_newest_end_comes_first_whatever_its_position_in_the_batch(rig: Rig):
@@ -189,7 +201,8 @@ def test_the_oldest_end_of_a_batch_goes_first_and_what_lives_keeps_its_body(rig:
         small.clock.advance(seconds)
         assert (prune(small), states(small, job_ids)) == (went, expected)
         assert {seen.id: seen.body for seen in small.store.records(job_ids)} == {
-            new.id: new.body for new, letter in zip(pack(1, 8).each(), expected, strict=True) if letter != "-"}
+            new.id: new.body for new, letter in zip(pack(1, 8).each(), expected, strict=True) if letter != "-"
+        }
     assert small.take(session, holding=()) == taken[5:]
 
 

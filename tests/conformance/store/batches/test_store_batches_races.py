@@ -41,8 +41,13 @@ def test_a_batch_and_its_jobs_are_pushed_at_the_same_moment(rig: Rig):
     stores = [rig.store, rig.another(), rig.another()]
     for number in range(2 * ROUNDS):
         one, two = pack(2 * number, 4), pack(2 * number + 1, 3)
-        ways = [NewJobs([one, two]), NewJobs([two, one]), [*two.each(), *one.each()][::-1], one.each()[2:3],
-                [two.at(0), one.at(3)]]
+        ways = [
+            NewJobs([one, two]),
+            NewJobs([two, one]),
+            [*two.each(), *one.each()][::-1],
+            one.each()[2:3],
+            [two.at(0), one.at(3)],
+        ]
         batches = [ways[0], *random.Random(number).sample(ways, 2)]
         receipts = race(*(partial(store.push, batch) for store, batch in zip(stores, batches, strict=True)))
         assert not [receipt for receipt in receipts if isinstance(receipt, QueueError)]
@@ -152,7 +157,8 @@ class Round:
         drained = drain(rig, self.queue)
         after = states(rig, self.job_ids)
         assert sorted((one.id, one.body) for one in drained) == [
-            (one, bodies[one]) for one, was, now in zip(self.job_ids, before, after, strict=True) if was != now == "C"]
+            (one, bodies[one]) for one, was, now in zip(self.job_ids, before, after, strict=True) if was != now == "C"
+        ]
         assert set(after) <= set("CFX-")
         assert set(self.ends) <= set(zip(self.job_ids, after, strict=True))
         assert (after.count("-"), rig.counts(self.queue)[1:8]) == (sum(self.gone), tuple(map(after.count, "draRFCX")))
@@ -172,11 +178,26 @@ OPERATIONS = {
     "expired": [*WAITING, by(Round.promote, 3), by(Round.promote, 100)],
     "ready": [*WAITING, by(Round.assign, 1), Round.pause],
     "assigned": [*ON_ONE, Round.take, Round.take, Round.pause, Round.purge, Round.end],
-    "running": [*ON_ONE[1:], by(Round.complete, 0, 3), by(Round.complete, 2, 7), by(Round.complete, 0, JOBS),
-                by(Round.complete, 4, JOBS, results=True), by(Round.release, 3), by(Round.mark, 1, 6),
-                by(Round.mark, 4), by(Round.progress, 5), Round.end],
-    "failed": [by(Round.forget, 0), by(Round.forget, 3), by(Round.forget, 4), by(Round.forget, 7), by(Round.retry, 3),
-               by(Round.retry, 5)],
+    "running": [
+        *ON_ONE[1:],
+        by(Round.complete, 0, 3),
+        by(Round.complete, 2, 7),
+        by(Round.complete, 0, JOBS),
+        by(Round.complete, 4, JOBS, results=True),
+        by(Round.release, 3),
+        by(Round.mark, 1, 6),
+        by(Round.mark, 4),
+        by(Round.progress, 5),
+        Round.end,
+    ],
+    "failed": [
+        by(Round.forget, 0),
+        by(Round.forget, 3),
+        by(Round.forget, 4),
+        by(Round.forget, 7),
+        by(Round.retry, 3),
+        by(Round.retry, 5),
+    ],
 }
 
 
@@ -186,8 +207,9 @@ def test_concurrent_operations_on_one_range_stay_consistent(rig: Rig, state: str
     assert rig.epoch
     for number in range(ROUNDS * (2 if state == "running" else 1)):
         queue = f"q{number}"
-        made = pack(number, JOBS, queue, delay_s=float(state == "delayed"),
-                    expires_s=1.0 if state == "expired" else None)
+        made = pack(
+            number, JOBS, queue, delay_s=float(state == "delayed"), expires_s=1.0 if state == "expired" else None
+        )
         one = Round(rig, queue, list(push(rig, made).ids), (rig.node("n1", queue), rig.node("n2", queue)))
         one.reach(state)
         operations = random.Random(number).sample(OPERATIONS[state], AT_ONCE)

@@ -36,12 +36,18 @@ def rows(rig: Rig) -> list[str]:
     """As texts: each row of the tables of jobs; on Redis each field and member of each key."""
     if rig.place.name != "redis":
         with sql(rig.store)._database.read() as (connection, _):
-            return [repr((table, *(bytes(one) if isinstance(one, memoryview) else one for one in row)))
-                    for table in TABLES for row in connection.run(f"SELECT * FROM callboard_{table}")]  # noqa: S608 - ours
+            return [
+                repr((table, *(bytes(one) if isinstance(one, memoryview) else one for one in row)))
+                for table in TABLES
+                for row in connection.run(f"SELECT * FROM callboard_{table}")  # noqa: S608 - ours
+            ]
     with redis.Redis.from_url(shared.url("redis"), protocol=2) as admin:
         found = everything(rig, admin)
-    return [repr((key, one)) for key, value in found.items()
-            for one in (value.items() if isinstance(value, dict) else [value] if isinstance(value, bytes) else value)]
+    return [
+        repr((key, one))
+        for key, value in found.items()
+        for one in (value.items() if isinstance(value, dict) else [value] if isinstance(value, bytes) else value)
+    ]
 
 
 def bodies_kept(rig: Rig, jobs: int) -> str:
@@ -82,13 +88,19 @@ def test_neighbours_that_are_marked_together_stay_one_run(rig: Rig):
 
 def test_the_way_of_a_batch_takes_few_rows_however_many_jobs_it_has(rig: Rig):
     """Its bodies may lie in some slices."""
+
     def way(store: Rig, jobs: int) -> list[int]:
         session, counts = store.node(capacity=jobs), []
-        operations = [lambda: pushed(store, 3 * jobs, delay_s=1.0, expires_s=60.0), lambda: store.clock.advance(1.0),
-                      lambda: store.store.promote_due(store.epoch, 1_000), lambda: store.assign(session, jobs),
-                      lambda: complete(store, session, store.take(session)),
-                      lambda: store.store.finish(session, [done(one, b"\x01") for one in give(store, session, jobs)]),
-                      lambda: store.store.purge("q"), lambda: prune_all(store, 101.0)]
+        operations = [
+            lambda: pushed(store, 3 * jobs, delay_s=1.0, expires_s=60.0),
+            lambda: store.clock.advance(1.0),
+            lambda: store.store.promote_due(store.epoch, 1_000),
+            lambda: store.assign(session, jobs),
+            lambda: complete(store, session, store.take(session)),
+            lambda: store.store.finish(session, [done(one, b"\x01") for one in give(store, session, jobs)]),
+            lambda: store.store.purge("q"),
+            lambda: prune_all(store, 101.0),
+        ]
         for operation in operations:
             operation()
             counts.append(len(rows(store)))
@@ -143,8 +155,9 @@ def all_ways(rig: Rig, number: int) -> None:
     rig.store.report_progress(session, [Progress(held(taken[2]), 0.5)])
     rig.store.await_end(job_ids[10])
     complete(rig, session, taken[:3])
-    rig.store.finish(session, [done(taken[3], b"\x01"), *(
-        Outcome(held(one), OutcomeKind.FAILED, error=BOOM) for one in taken[4:6])])
+    rig.store.finish(
+        session, [done(taken[3], b"\x01"), *(Outcome(held(one), OutcomeKind.FAILED, error=BOOM) for one in taken[4:6])]
+    )
     rig.store.forget_failed(job_ids[4:5])
     rig.store.cancel(job_ids[9])
     rig.end(session)

@@ -94,10 +94,15 @@ class Twins:
         rng = self.rng
         jobs = rng.choice((2, 30, 150))
         most = rng.choice((3, min(2_000, JOB_BATCH_MAX_BYTES // jobs)))
-        made = pack(len(self.batches), jobs, bodies=[rng.randbytes(rng.randint(0, most)) for _ in range(jobs)],
-                    priority=rng.randint(0, 1), delay_s=rng.choice((0.0, 0.0, 1.0)),
-                    result_ttl_s=rng.choice((1.0, 60.0)),
-                    expires_s=rng.choice((None, 2.0)) if self.expires else None)
+        made = pack(
+            len(self.batches),
+            jobs,
+            bodies=[rng.randbytes(rng.randint(0, most)) for _ in range(jobs)],
+            priority=rng.randint(0, 1),
+            delay_s=rng.choice((0.0, 0.0, 1.0)),
+            result_ttl_s=rng.choice((1.0, 60.0)),
+            expires_s=rng.choice((None, 2.0)) if self.expires else None,
+        )
         self.batches.append(made)
         self.ids += names(made)
         self.both(lambda twin: push(twin.rig, made)[:2])
@@ -118,8 +123,9 @@ class Twins:
 
     def heal(self) -> None:
         named = self.running()
-        self.both(lambda twin: twin.got(twin.rig.take(
-            twin.session, holding=tuple(held(twin.taken[one]) for one in named))))
+        self.both(
+            lambda twin: twin.got(twin.rig.take(twin.session, holding=tuple(held(twin.taken[one]) for one in named)))
+        )
 
     def mark(self) -> None:
         named = self.running()[::5]
@@ -128,27 +134,47 @@ class Twins:
     def finish(self) -> None:
         self.both(lambda twin: twin.got(twin.rig.take(twin.session)))
         named, how = self.running(), self.rng.choice(("runs", "runs", "results", "mixed"))
-        kinds = {one: self.rng.choice((OutcomeKind.FAILED, OutcomeKind.RETRY, OutcomeKind.HANDED_BACK))
-                 for one in named if how == "mixed" and self.rng.random() < 0.2}
+        kinds = {
+            one: self.rng.choice((OutcomeKind.FAILED, OutcomeKind.RETRY, OutcomeKind.HANDED_BACK))
+            for one in named
+            if how == "mixed" and self.rng.random() < 0.2
+        }
 
         def finish(twin: Twin) -> object:
             jobs = [twin.taken[one] for one in named]
-            return twin.store.finish(twin.session, runs(jobs) if how == "runs" else [
-                Outcome(held(one), kinds[one.id], error=BOOM) if one.id in kinds else done(one, one.body or None)
-                for one in jobs])
+            return twin.store.finish(
+                twin.session,
+                runs(jobs)
+                if how == "runs"
+                else [
+                    Outcome(held(one), kinds[one.id], error=BOOM) if one.id in kinds else done(one, one.body or None)
+                    for one in jobs
+                ],
+            )
 
         self.both(finish)
 
     def one(self) -> None:
         job_id = self.rng.choice(self.ids[-200:])
-        self.both(self.rng.choice((lambda twin: twin.store.cancel(job_id),
-                                   lambda twin: comparable(twin.store.await_end(job_id)))))
+        self.both(
+            self.rng.choice(
+                (lambda twin: twin.store.cancel(job_id), lambda twin: comparable(twin.store.await_end(job_id)))
+            )
+        )
 
     def rarely(self) -> None:
-        self.both(self.rng.choice((
-            Twin.die, lambda twin: twin.store.purge("q"), lambda twin: twin.store.forget_failed(None),
-            lambda twin: twin.store.retry_all_failed(), lambda twin: twin.store.prune_finished(),
-            lambda twin: [twin.store.set_paused("q", paused=paused) for paused in (True, False)])))
+        self.both(
+            self.rng.choice(
+                (
+                    Twin.die,
+                    lambda twin: twin.store.purge("q"),
+                    lambda twin: twin.store.forget_failed(None),
+                    lambda twin: twin.store.retry_all_failed(),
+                    lambda twin: twin.store.prune_finished(),
+                    lambda twin: [twin.store.set_paused("q", paused=paused) for paused in (True, False)],
+                )
+            )
+        )
 
 
 @pytest.mark.parametrize("seed", range(SEEDS))

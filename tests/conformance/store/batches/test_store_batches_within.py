@@ -49,8 +49,13 @@ def caller(rig: Rig) -> Iterator[Any]:
         connection = psycopg.connect(address)
     else:
         at = urlsplit(address)
-        connection = pymysql.connect(host=at.hostname, port=at.port, user=unquote(at.username),
-                                     password=unquote(at.password), database=at.path[1:])
+        connection = pymysql.connect(
+            host=at.hostname,
+            port=at.port,
+            user=unquote(at.username),
+            password=unquote(at.password),
+            database=at.path[1:],
+        )
     with closing(connection):
         yield connection
 

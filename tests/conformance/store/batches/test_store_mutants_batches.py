@@ -39,6 +39,7 @@ BUGS: list[tuple[Any, str, Callable[..., Any], Check]] = []
 
 def instead_of(owner: Any, name: str, *checks: Check) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
     """The function is a bug that each of these tests must see; its first argument is what it stands in for."""
+
     def register(bug: Callable[..., Any]) -> Callable[..., Any]:
         BUGS.extend((owner, name, bug, check) for check in checks)
         return bug
@@ -103,8 +104,9 @@ def a_token_is_made_of_the_pack(real, found, row, session, token, now_ms):
     real(found, row, session, Token(token.epoch, row.ref), now_ms)
 
 
-@instead_of(MemoryStore, "take",
-            partial(going.test_take_reconciles_the_part_of_an_assignment_that_the_node_omits, named=(3,)))
+@instead_of(
+    MemoryStore, "take", partial(going.test_take_reconciles_the_part_of_an_assignment_that_the_node_omits, named=(3,))
+)
 def one_name_stands_for_its_range(real, store, session, queues, holding=None):
     return real(store, session, queues, None if holding else holding)
 
@@ -124,9 +126,12 @@ def a_range_has_jobs_that_differ(_real, before, job):
 # Finished -------------------------------------------------------------------------------------------------------------
 
 
-@instead_of(nodes, "_may_end", finishing.test_a_run_that_names_its_jobs_wrongly_is_stale,
-            partial(finishing.test_a_job_that_is_anothers_by_now_is_stale_and_the_rest_of_the_run_completes,
-                    place=2))
+@instead_of(
+    nodes,
+    "_may_end",
+    finishing.test_a_run_that_names_its_jobs_wrongly_is_stale,
+    partial(finishing.test_a_job_that_is_anothers_by_now_is_stale_and_the_rest_of_the_run_completes, place=2),
+)
 def tokens_are_not_compared(real, row, outcome):
     return real(row, outcome._replace(held=outcome.held._replace(token=row.token)))
 
@@ -137,26 +142,33 @@ def only_the_head_of_an_id_is_compared(real, row, outcome):
     return alike and real(row, outcome._replace(held=outcome.held._replace(id=row.job.id)))
 
 
-@instead_of(nodes, "_has_ended", finishing.test_a_run_that_is_sent_twice_completes_once,
-            finishing.test_runs_that_overlap_in_one_finish_complete_each_job_once)
+@instead_of(
+    nodes,
+    "_has_ended",
+    finishing.test_a_run_that_is_sent_twice_completes_once,
+    finishing.test_runs_that_overlap_in_one_finish_complete_each_job_once,
+)
 def a_run_that_comes_again_is_stale(_real, _row, _outcome):
     return False
 
 
-@instead_of(Completed, "each",
-            partial(finishing.test_part_of_an_assignment_completes_and_the_rest_runs_on, parts=((1, 3),)))
+@instead_of(
+    Completed, "each", partial(finishing.test_part_of_an_assignment_completes_and_the_rest_runs_on, parts=((1, 3),))
+)
 def a_run_ends_one_job_more(real, run):
     return real(run._replace(jobs=run.jobs + 1))
 
 
-@instead_of(nodes, "outcomes_in", partial(finishing.test_of_two_ends_of_a_job_in_one_finish_the_first_counts,
-                                          run_first=False))
+@instead_of(
+    nodes, "outcomes_in", partial(finishing.test_of_two_ends_of_a_job_in_one_finish_the_first_counts, run_first=False)
+)
 def runs_go_before_other_ends(real, ends):
     return real(sorted(ends, key=lambda end: not isinstance(end, Completed)))
 
 
 def forgetting(slot: str, value: object) -> Callable[..., Any]:
     """A run that ends as one row has no place for what one of its jobs had."""
+
     def bug(real, found, row, outcome, now_ms):
         setattr(row, slot, value)
         return real(found, row, outcome, now_ms)
@@ -167,7 +179,8 @@ def forgetting(slot: str, value: object) -> Callable[..., Any]:
 
 instead_of(nodes, "_apply", finishing.test_a_run_keeps_the_marks_of_its_jobs)(forgetting("started_ms", None))
 instead_of(nodes, "_apply", partial(finishing.test_completed_range_notifies_waiters_of_its_jobs, since="ready"))(
-    forgetting("awaited", value=False))
+    forgetting("awaited", value=False)
+)
 instead_of(nodes, "_apply", finishing.test_a_run_completes_jobs_at_their_second_attempt)(forgetting("attempts", 0))
 
 
@@ -197,8 +210,12 @@ def only_the_first_is_delayed(real, pack, place):
     return replace(real(pack, place), delay_s=0.0 if place else pack.job.delay_s)
 
 
-@instead_of(MemoryStore, "promote_due", living.test_the_limit_of_a_promotion_counts_jobs,
-            partial(living.test_a_batch_expires_and_the_limit_counts_jobs, delay_s=0.0))
+@instead_of(
+    MemoryStore,
+    "promote_due",
+    living.test_the_limit_of_a_promotion_counts_jobs,
+    partial(living.test_a_batch_expires_and_the_limit_counts_jobs, delay_s=0.0),
+)
 def a_limit_counts_runs(real, store, epoch, limit):
     return real(store, epoch, limit * 5)
 
@@ -208,8 +225,14 @@ def unroutable_jobs_are_in_arrival_order(_real, found, line, limit):
     return list(found.wait_lists.get(line, {}).values())[:limit]
 
 
-@instead_of(Table, "move", *(partial(living.test_released_part_of_a_half_held_batch_expires, back=back,
-                                     rest_expires_first=True) for back in ("handed back", "rescued")))
+@instead_of(
+    Table,
+    "move",
+    *(
+        partial(living.test_released_part_of_a_half_held_batch_expires, back=back, rest_expires_first=True)
+        for back in ("handed back", "rescued")
+    ),
+)
 def a_pack_expires_once(real, found, row, event, *more, **named):
     real(found, row, event, *more, **named)
     for one in of_batch(found.rows.values(), row.job.id) if event is Event.EXPIRE else ():
@@ -220,8 +243,12 @@ def a_pack_expires_once(real, found, row, event, *more, **named):
 # Known ids ------------------------------------------------------------------------------------------------------------
 
 
-@instead_of(Table, "is_known", partial(knowing.test_a_batch_after_some_of_its_jobs_brings_the_others, places=(3,)),
-            knowing.test_an_id_beyond_the_end_of_a_batch_is_a_job_of_its_own)
+@instead_of(
+    Table,
+    "is_known",
+    partial(knowing.test_a_batch_after_some_of_its_jobs_brings_the_others, places=(3,)),
+    knowing.test_an_id_beyond_the_end_of_a_batch_is_a_job_of_its_own,
+)
 def a_head_makes_all_its_ids_known(real, found, job_id):
     return real(found, job_id) or bool(of_batch(found.rows.values(), job_id))
 
@@ -231,8 +258,11 @@ def only_the_first_id_of_a_pack_is_known(real, found, job_id):
     return job_id.endswith("0000") and real(found, job_id)
 
 
-@instead_of(Table, "is_known", partial(knowing.test_ids_that_were_purged_or_forgotten_are_free_and_the_others_are_not,
-                                       as_pack=False))
+@instead_of(
+    Table,
+    "is_known",
+    partial(knowing.test_ids_that_were_purged_or_forgotten_are_free_and_the_others_are_not, as_pack=False),
+)
 def an_id_is_free_only_with_its_whole_pack(real, found, job_id):
     return real(found, job_id) or (job_id in found.remembered and bool(of_batch(found.rows.values(), job_id)))
 
@@ -245,8 +275,12 @@ def ids_go_with_their_run(_real, found, job_id):
 # Operators ------------------------------------------------------------------------------------------------------------
 
 
-@instead_of(MemoryStore, "cancel", partial(operating.test_one_job_is_cancelled_and_its_batch_goes_on, state="r"),
-            finishing.test_only_the_job_that_an_operator_named_is_asked_to_stop)
+@instead_of(
+    MemoryStore,
+    "cancel",
+    partial(operating.test_one_job_is_cancelled_and_its_batch_goes_on, state="r"),
+    finishing.test_only_the_job_that_an_operator_named_is_asked_to_stop,
+)
 def a_cancel_takes_the_rest_of_its_run(real, store, job_id):
     return [real(store, row.job.id) for row in of_batch(store._table.rows.values(), job_id) if row.job.id >= job_id][0]  # noqa: RUF015 - all are cancelled
 
@@ -256,9 +290,13 @@ def a_retry_compares_only_the_assignment(real, store, job_id, _token):
     real(store, job_id, None)
 
 
-@instead_of(Table, "_remember", operating.test_a_forgotten_job_leaves_the_others_their_bodies,
-            operating.test_a_purge_counts_jobs_and_leaves_what_runs_or_has_ended,
-            operating.test_the_oldest_end_of_a_batch_goes_first_and_what_lives_keeps_its_body)
+@instead_of(
+    Table,
+    "_remember",
+    operating.test_a_forgotten_job_leaves_the_others_their_bodies,
+    operating.test_a_purge_counts_jobs_and_leaves_what_runs_or_has_ended,
+    operating.test_the_oldest_end_of_a_batch_goes_first_and_what_lives_keeps_its_body,
+)
 def the_bodies_of_a_pack_go_with_one_job(real, found, row, *more, **named):
     real(found, row, *more, **named)
     for one in of_batch(found.rows.values(), row.job.id):
@@ -276,8 +314,9 @@ def a_page_goes_on_before_its_pack(_real, found, job_id):
     return of_batch(found.rows.values(), job_id)[0].ref
 
 
-@instead_of(MemoryStore, "in_order", partial(operating.test_pages_in_a_states_own_order_end_within_runs,
-                                             state=JobState.READY))
+@instead_of(
+    MemoryStore, "in_order", partial(operating.test_pages_in_a_states_own_order_end_within_runs, state=JobState.READY)
+)
 def a_page_goes_on_behind_its_run(real, store, *more):
     page = real(store, *more)
     rows = store._table.rows.values()

@@ -52,82 +52,114 @@ def check_byte_budget_ends_within_a_range(rig: Rig) -> None:
 MUTANTS = {
     "lines count runs": (
         in_lua("wait_lists", "ranges + more_in(key) or 0", "ranges or 0"),
-        batches.test_a_survey_and_a_wait_list_count_jobs),
+        batches.test_a_survey_and_a_wait_list_count_jobs,
+    ),
     "the store's bound counts packs": (
         in_lua("insert", "(tonumber(STORE[Store.batched] or '') or 0) + n <= most", "n <= most"),
-        batches.test_the_stores_own_bound_counts_jobs),
+        batches.test_the_stores_own_bound_counts_jobs,
+    ),
     "a lone push counts packs": (
-        in_lua("push_single", " + (tonumber(STORE[Store.batched] or '') or 0) >= A[Arg.queue_max]",
-               " >= A[Arg.queue_max]"),
-        check_single_push_counts_batched_jobs),
+        in_lua(
+            "push_single", " + (tonumber(STORE[Store.batched] or '') or 0) >= A[Arg.queue_max]", " >= A[Arg.queue_max]"
+        ),
+        check_single_push_counts_batched_jobs,
+    ),
     "a hand takes the whole run": (
-        in_lua("assign", "n = math.min(n, left_in(r))", "n = left_in(r)"), batches.test_capacity_counts_jobs),
+        in_lua("assign", "n = math.min(n, left_in(r))", "n = left_in(r)"),
+        batches.test_capacity_counts_jobs,
+    ),
     "each takes from the front of a run": (
         in_lua("jobs", "local first = r.first + (r.passed or 0)", "local first = r.first"),
-        batches.test_one_plan_shares_a_batch_among_nodes),
+        batches.test_one_plan_shares_a_batch_among_nodes,
+    ),
     "the rest of a run is lost": (
         in_lua("placement", "    keep_part(whole, at, whole.first + whole.jobs)\n", ""),
-        batches.test_one_plan_shares_a_batch_among_nodes),
+        batches.test_one_plan_shares_a_batch_among_nodes,
+    ),
     "the rest of a run loses its rank": (
         in_lua("placement", "whole.position = in_wait_list(whole.state)\n        and", "whole.position = NOW + 1 or"),
-        partial(batches.test_jobs_go_by_rank_across_batches_and_singles, step=1)),
+        partial(batches.test_jobs_go_by_rank_across_batches_and_singles, step=1),
+    ),
     "bytes of a run are not counted": (
-        in_lua("delivery", "if n == 1 or", "if true or"), check_byte_budget_ends_within_a_range),
+        in_lua("delivery", "if n == 1 or", "if true or"),
+        check_byte_budget_ends_within_a_range,
+    ),
     "a hand heals whole": (
         in_lua("take", "has_got[zero + offset]", "has_got[zero + first]"),
-        partial(batches.test_take_reconciles_the_part_of_an_assignment_that_the_node_omits, named=(0,))),
+        partial(batches.test_take_reconciles_the_part_of_an_assignment_that_the_node_omits, named=(0,)),
+    ),
     "a run ends in its first row": (
-        in_lua("finish", "do cut_as_stored(i) end", "do end"), finishing.test_a_run_keeps_the_marks_of_its_jobs),
+        in_lua("finish", "do cut_as_stored(i) end", "do end"),
+        finishing.test_a_run_keeps_the_marks_of_its_jobs,
+    ),
     "a part has the token of its run": (
         in_lua("jobs", "r.offset + first - r.first", "r.offset"),
-        finishing.test_a_whole_run_completes_each_of_its_jobs),
+        finishing.test_a_whole_run_completes_each_of_its_jobs,
+    ),
     "each has the first result of its run": (
         in_lua("records", "r.first - whole.first, r.first - whole.first + 1", "0, 1"),
-        finishing.test_each_job_of_a_run_has_its_own_result_for_its_time),
+        finishing.test_each_job_of_a_run_has_its_own_result_for_its_time,
+    ),
     "a job with a life stays in its run": (
         in_lua("placement", "if r.whole then touch(r) end", ""),
-        finishing.test_only_the_job_that_an_operator_named_is_asked_to_stop),
+        finishing.test_only_the_job_that_an_operator_named_is_asked_to_stop,
+    ),
     "a mark does not cut": (
-        in_lua("mark_in_batches", "    touch(piece)\n", ""), finishing.test_a_run_keeps_the_marks_of_its_jobs),
+        in_lua("mark_in_batches", "    touch(piece)\n", ""),
+        finishing.test_a_run_keeps_the_marks_of_its_jobs,
+    ),
     "single jobs do not look into packs": (
         in_lua("insert", "elseif split_id(ids[i]) then", "elseif false then"),
-        partial(ids.test_single_jobs_after_their_batch_are_known, places=(1,))),
+        partial(ids.test_single_jobs_after_their_batch_are_known, places=(1,)),
+    ),
     "a pack does not look for its single jobs": (
         in_lua("insert", "if split_id(id) then put('ZADD', P .. 'counting', 0, id) end", ""),
-        partial(ids.test_a_batch_after_some_of_its_jobs_brings_the_others, places=(1,))),
+        partial(ids.test_a_batch_after_some_of_its_jobs_brings_the_others, places=(1,)),
+    ),
     "a pack does not look for its head": (
         in_lua("insert", " or CALL('HEXISTS', P .. 'packs', id) == 1", ""),
-        ids.test_batches_with_one_head_and_different_lengths_make_no_duplicates),
+        ids.test_batches_with_one_head_and_different_lengths_make_no_duplicates,
+    ),
     "a purged job of a pack stays known": (
         in_lua("insert", "r and not has(r.end_flags, FREE_ID)", "r"),
-        ids.test_a_batch_can_be_purged_and_pushed_again_and_again),
+        ids.test_a_batch_can_be_purged_and_pushed_again_and_again,
+    ),
     "a pack goes with its first run": (
         in_lua("placement", "'LIMIT', 0, 1)[1] then return end", "'LIMIT', 0, 1)[2] then return end"),
-        partial(ids.test_a_job_that_lives_long_stays_known_when_the_ids_beside_it_are_old, as_pack=True)),
+        partial(ids.test_a_job_that_lives_long_stays_known_when_the_ids_beside_it_are_old, as_pack=True),
+    ),
     "a promotion counts runs": (
         in_lua("promote", "local jobs = math.min(left, n)", "local jobs = left"),
-        life.test_the_limit_of_a_promotion_counts_jobs),
+        life.test_the_limit_of_a_promotion_counts_jobs,
+    ),
     "an expiry counts runs": (
         in_lua("promote", "math.min(r.jobs, LIMIT - expired_jobs)", "r.jobs"),
-        partial(life.test_a_batch_expires_and_the_limit_counts_jobs, delay_s=0.0)),
+        partial(life.test_a_batch_expires_and_the_limit_counts_jobs, delay_s=0.0),
+    ),
     "a forget takes the whole slice": (
         in_lua("pieces", "if other - one == n then", "if true then"),
-        operators.test_a_forgotten_job_leaves_the_others_their_bodies),
+        operators.test_a_forgotten_job_leaves_the_others_their_bodies,
+    ),
     "pruning cuts no run": (
         in_lua("prune", "take_next(r, jobs)", "take_next(r, r.jobs)"),
-        operators.test_the_bound_of_a_number_cuts_a_run),
+        operators.test_the_bound_of_a_number_cuts_a_run,
+    ),
     "what pruning leaves of a run has no results": (
         in_lua("placement", "    if results then", "    if false then"),
-        operators.test_the_bound_of_a_number_cuts_a_run),
+        operators.test_the_bound_of_a_number_cuts_a_run,
+    ),
     "a page begins with its run": (
         in_lua("ordered_page", "if cursor and score == cursor[Item.position] then", "if false then"),
-        partial(operators.test_pages_in_a_states_own_order_end_within_runs, state=JobState.READY)),
+        partial(operators.test_pages_in_a_states_own_order_end_within_runs, state=JobState.READY),
+    ),
     "the newest jobs end with a run": (
         in_lua("index", "or r and ref_of(r) or -1", "or r and ref_of(r.whole or r) or -1"),
-        partial(operators.test_pages_of_the_newest_jobs_end_within_runs, state=JobState.READY)),
+        partial(operators.test_pages_of_the_newest_jobs_end_within_runs, state=JobState.READY),
+    ),
     "a recount counts runs": (
         in_lua("prune", "+ jobs_in_range(row[Held.range])", "+ 1"),
-        operators.test_pruning_recounts_assigned_jobs),
+        operators.test_pruning_recounts_assigned_jobs,
+    ),
 }
 
 

@@ -34,8 +34,9 @@ class Admin(TestCase):
 
     def test_a_stranger_signs_in_first(self):
         for path in ("", "board/", "board/jobs", "1/change/"):
-            self.assertRedirects(self.client.get(f"/admin/callboard/job/{path}"),
-                                 f"/admin/login/?next=/admin/callboard/job/{path}")
+            self.assertRedirects(
+                self.client.get(f"/admin/callboard/job/{path}"), f"/admin/login/?next=/admin/callboard/job/{path}"
+            )
 
     def test_user_without_permission_sees_no_jobs(self):
         self.sign_in()
@@ -50,8 +51,13 @@ class Admin(TestCase):
         page = self.client.get("/admin/callboard/job/")
         self.assertContains(page, "shelf.tasks.refuse")
         self.assertContains(page, "Refused: &lt;b&gt;no&lt;/b&gt;")
-        for query, names in (("state=failed", {"shelve", "shelf.tasks.refuse"}), ("queue=slow", {"shelf.tasks.refuse"}),
-                             ("name=shelve", {"shelve"}), ("state=running", set()), (f"before={first}", set())):
+        for query, names in (
+            ("state=failed", {"shelve", "shelf.tasks.refuse"}),
+            ("queue=slow", {"shelf.tasks.refuse"}),
+            ("name=shelve", {"shelve"}),
+            ("state=running", set()),
+            (f"before={first}", set()),
+        ):
             shown = self.client.get(f"/admin/callboard/job/?{query}").context["jobs"]
             self.assertEqual({job.name for job in shown}, names, query)
         self.assertContains(self.client.get("/admin/callboard/job/?state=nonsense"), "here is no state")
@@ -89,9 +95,13 @@ class Admin(TestCase):
         board = callboard.web.app(f"memory://{uuid.uuid4().hex}", login=django_board._login)
         self.enterContext(mock.patch.object(django_board, "_board", return_value=board))
         root = "/admin/callboard/job/board"
-        give = partial(self.client.post, f"{root}/order", "order=pause&queue=a&sure=yes",
-                       content_type="application/x-www-form-urlencoded",
-                       headers={"origin": "http://testserver:8080", "x-forwarded-host": "testserver:8080"})
+        give = partial(
+            self.client.post,
+            f"{root}/order",
+            "order=pause&queue=a&sure=yes",
+            content_type="application/x-www-form-urlencoded",
+            headers={"origin": "http://testserver:8080", "x-forwarded-host": "testserver:8080"},
+        )
         refused = give()
         self.assertEqual((refused.status_code, "$http_host" in refused.content.decode()), (403, True))
         for more in ({"USE_X_FORWARDED_HOST": True}, {"CSRF_TRUSTED_ORIGINS": ["http://testserver:8080"]}):

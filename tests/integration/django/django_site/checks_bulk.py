@@ -50,7 +50,8 @@ class Bulk(TestCase):
         (third,) = enqueue_many(tasks.add, [(3,)])
         self.assertEqual(([second.id, third.id], third.args, self.received), ([first.id] * 2, [1], [first.id]))
 
-    @override_settings(TASKS={"default": {
-        "BACKEND": f"{task_api.base.__package__}.backends.immediate.ImmediateBackend"}})
+    @override_settings(
+        TASKS={"default": {"BACKEND": f"{task_api.base.__package__}.backends.immediate.ImmediateBackend"}}
+    )
     async def test_another_backend_gets_them_one_by_one(self):
         self.assertEqual([one.return_value for one in await aenqueue_many(tasks.add, [(1,), {"a": 2}])], [2, 3])

@@ -28,8 +28,9 @@ class Rows(TestCase):
     def test_a_row_that_is_gone_fails_the_task(self):
         book = Book.objects.create(title="Emma")
         reported = []
-        signals.task_failure.connect(lambda exception, **_: reported.append(type(exception)),
-                                     sender=self.title, weak=False)
+        signals.task_failure.connect(
+            lambda exception, **_: reported.append(type(exception)), sender=self.title, weak=False
+        )
         result = self.title.delay(book, more=[])
         Book.objects.all().delete()
         testing.drain(self.queue)

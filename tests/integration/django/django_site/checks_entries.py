@@ -31,8 +31,10 @@ def note(text: str, times: int = 1):
     calls.append(text * times)
 
 
-@callboard.job(name="entries_code", cron=["0 6 29 2 *", callboard.Cron("0 7 29 2 *", missed="once"),
-                                          callboard.Cron("0 8 29 2 *", timezone="UTC")])
+@callboard.job(
+    name="entries_code",
+    cron=["0 6 29 2 *", callboard.Cron("0 7 29 2 *", missed="once"), callboard.Cron("0 8 29 2 *", timezone="UTC")],
+)
 def of_the_code():
     calls.append("code")
 
@@ -45,8 +47,9 @@ def debounced():
 class Zones(TestCase):
     @override_settings(TIME_ZONE="Europe/Berlin")
     def test_cron_expression_defaults_to_the_projects_zone(self):
-        self.assertEqual([entry.timezone for entry in registry.spec("entries_code").cron],
-                         ["Europe/Berlin", "Europe/Berlin", "UTC"])
+        self.assertEqual(
+            [entry.timezone for entry in registry.spec("entries_code").cron], ["Europe/Berlin", "Europe/Berlin", "UTC"]
+        )
 
 
 @override_settings(TIME_ZONE="Europe/Berlin")
@@ -65,16 +68,28 @@ class Entries(TestCase):
         return user
 
     def save(self, page=f"{LIST}add/", **fields):
-        values = {"name": "night", "job": "entries_note", "cron": "0 3 * * *", "timezone": "Europe/Berlin",
-                  "kwargs": '{"text": "a"}', "missed": "once", "enabled": "on", **fields}
+        values = {
+            "name": "night",
+            "job": "entries_note",
+            "cron": "0 3 * * *",
+            "timezone": "Europe/Berlin",
+            "kwargs": '{"text": "a"}',
+            "missed": "once",
+            "enabled": "on",
+            **fields,
+        }
         return self.client.post(page, {name: value for name, value in values.items() if value}, follow=True)
 
     def run_action(self, action, name="admin:night"):
         return self.client.post(f"{LIST}act/", {"action": action, "entry": name}, follow=True)
 
     def deploy(self, *jobs):
-        sync_entries(self.store, program_of([NODE_APP]), rows_of(map(registry.spec, jobs)),
-                     {row.name: row for row in self.store.schedules()})
+        sync_entries(
+            self.store,
+            program_of([NODE_APP]),
+            rows_of(map(registry.spec, jobs)),
+            {row.name: row for row in self.store.schedules()},
+        )
 
     def ran_within(self, hours):
         self.clock.advance(hours * 3_600)
@@ -98,8 +113,10 @@ class Entries(TestCase):
         self.assertContains(self.client.post(f"{OWN}delete/", follow=True), "was deleted successfully")
         self.assertEqual(self.store.schedules(), ())
         self.assertEqual([one.action_flag for one in LogEntry.objects.order_by("pk")], [1, 2, 2, 2, 3])
-        self.assertEqual({(one.by, one.what) for one in read_changes(self.store).changes},
-                         {("ada0", "SaveSchedule"), ("ada0", "PauseSchedule"), ("ada0", "RemoveSchedule")})
+        self.assertEqual(
+            {(one.by, one.what) for one in read_changes(self.store).changes},
+            {("ada0", "SaveSchedule"), ("ada0", "PauseSchedule"), ("ada0", "RemoveSchedule")},
+        )
         self.assertContains(self.client.get("/admin/"), f"{OWN}change/")
         self.assertContains(self.client.get(f"{OWN}change/", follow=True), "Perhaps it was deleted")
 
@@ -110,14 +127,23 @@ class Entries(TestCase):
 
     def test_invalid_entry_is_explained_and_not_saved(self):
         for fields, values in (
-            ({"cron": "0 3 * *"}, "has 4 fields"), ({"cron": "0 0 30 2 *"}, "never"),
-            ({"timezone": "Europe/Berlinn"}, "did you mean"), ({"job": "os.system"}, "Select a valid choice"),
-            ({"kwargs": "{"}, "valid JSON"), ({"kwargs": "[1]"}, "Write it like this"),
-            ({"kwargs": "[" * 100_000}, "valid JSON"), ({"kwargs": '{"txet": "a"}'}, "no argument"),
-            ({"kwargs": ""}, "needs text"), ({"kwargs": '{"text": 1}'}, "str"), ({"args": "[1]"}, "by name"),
+            ({"cron": "0 3 * *"}, "has 4 fields"),
+            ({"cron": "0 0 30 2 *"}, "never"),
+            ({"timezone": "Europe/Berlinn"}, "did you mean"),
+            ({"job": "os.system"}, "Select a valid choice"),
+            ({"kwargs": "{"}, "valid JSON"),
+            ({"kwargs": "[1]"}, "Write it like this"),
+            ({"kwargs": "[" * 100_000}, "valid JSON"),
+            ({"kwargs": '{"txet": "a"}'}, "no argument"),
+            ({"kwargs": ""}, "needs text"),
+            ({"kwargs": '{"text": 1}'}, "str"),
+            ({"args": "[1]"}, "by name"),
             ({"kwargs": f'{{"text": "a", "times": {10**30}}}'}, "errorlist"),
-            ({"kwargs": '{"text": "\\ud800"}'}, "errorlist"), ({"timezone": "../x"}, "nknown time zone"),
-            ({"name": "a@b"}, "slug"), ({"queue": "a b"}, "letters, digits"), ({"missed": "twice"}, "valid choice"),
+            ({"kwargs": '{"text": "\\ud800"}'}, "errorlist"),
+            ({"timezone": "../x"}, "nknown time zone"),
+            ({"name": "a@b"}, "slug"),
+            ({"queue": "a b"}, "letters, digits"),
+            ({"missed": "twice"}, "valid choice"),
             ({"job": "entries_debounced", "kwargs": ""}, "is debounced"),
             ({"job": "shelf.tasks.add", "kwargs": ""}, "missing a required argument"),
         ):
@@ -181,9 +207,15 @@ class Entries(TestCase):
     def test_each_action_needs_its_permission(self):
         self.save()
         before = self.store.schedules()
-        actions = {"add": [lambda: self.save(name="more")], "delete": [lambda: self.client.post(f"{OWN}delete/")],
-                   "change": [lambda: self.save(f"{OWN}change/"), lambda: self.run_action("run"),
-                              lambda: self.run_action("off")]}
+        actions = {
+            "add": [lambda: self.save(name="more")],
+            "delete": [lambda: self.client.post(f"{OWN}delete/")],
+            "change": [
+                lambda: self.save(f"{OWN}change/"),
+                lambda: self.run_action("run"),
+                lambda: self.run_action("off"),
+            ],
+        }
         for lacking, tries in actions.items():
             self.sign_in(*{"view", *ALL} - {lacking})
             self.assertEqual({one().status_code for one in tries}, {403}, lacking)
@@ -236,7 +268,10 @@ class Entries(TestCase):
     def test_django_s_words_are_in_the_user_s_language(self):
         self.assertContains(self.save(), "erfolgreich hinzugefügt")
         self.assertContains(self.save(), "existiert bereits")
-        for page, words in ((LIST, ("Start", "Aktion:", "Ausführen")), (f"{OWN}change/", ("Aktiv", "Löschen")),
-                            (f"{OWN}delete/", ("Ja, ich bin sicher",))):
+        for page, words in (
+            (LIST, ("Start", "Aktion:", "Ausführen")),
+            (f"{OWN}change/", ("Aktiv", "Löschen")),
+            (f"{OWN}delete/", ("Ja, ich bin sicher",)),
+        ):
             for word in words:
                 self.assertContains(self.client.get(page), word)

@@ -39,8 +39,11 @@ class Arguments(SimpleTestCase):
             with self.assertRaisesMessage(InvalidJob, "rows of Django's models are not plain data"):
                 registry.add_function(function, None, None, {})
         with self.assertRaisesMessage(InvalidJob, "can't take book as Book"):
-            type("Print", (callboard.Job,), {"__annotations__": {"book": Book}, "__module__": __name__,
-                                             "handle": lambda _: None})
+            type(
+                "Print",
+                (callboard.Job,),
+                {"__annotations__": {"book": Book}, "__module__": __name__, "handle": lambda _: None},
+            )
 
     def test_job_that_accepts_a_primary_key_is_not_refused(self):
         jobs = Registry()

@@ -15,8 +15,9 @@ from callboard.core.registry import registry
 from callboard.django import task_api
 from callboard.django.backend import TaskBackend
 
-READY, RUNNING, FAILED, SUCCESSFUL = (task_api.base.TaskResultStatus[name]
-                                      for name in ("READY", "RUNNING", "FAILED", "SUCCESSFUL"))
+READY, RUNNING, FAILED, SUCCESSFUL = (
+    task_api.base.TaskResultStatus[name] for name in ("READY", "RUNNING", "FAILED", "SUCCESSFUL")
+)
 
 
 class WithQueue(TestCase):
@@ -91,8 +92,10 @@ class Enqueued(WithQueue):
         task = task_api.base.task(**unset | given)(tasks.add.func)
         task.enqueue(7)
         task.using(priority=1).enqueue(b=2, a=8)
-        self.assertEqual([(job.keys, job.tenant, job.serial, job.delay_s) for job in testing.pushed(self.queue)],
-                         [(("stripe",), "shop:1", "account:7", 60), (("stripe",), "shop:2", "account:8", 60)])
+        self.assertEqual(
+            [(job.keys, job.tenant, job.serial, job.delay_s) for job in testing.pushed(self.queue)],
+            [(("stripe",), "shop:1", "account:7", 60), (("stripe",), "shop:2", "account:8", 60)],
+        )
         self.assertTrue(registry.find(task.module_path).strict)
 
     def test_a_task_that_the_backend_cant_take_is_refused(self):
@@ -115,8 +118,10 @@ class Ran(WithQueue):
             self.assertEqual((result.status, result.return_value, result.attempts), (SUCCESSFUL, 3, 1))
             self.assertLessEqual(result.enqueued_at, result.started_at)
             self.assertLessEqual(result.started_at, result.finished_at)
-            self.assertEqual([(name, status) for name, _, _, status in self.received],
-                             [("task_enqueued", READY), ("task_started", RUNNING), ("task_finished", SUCCESSFUL)])
+            self.assertEqual(
+                [(name, status) for name, _, _, status in self.received],
+                [("task_enqueued", READY), ("task_started", RUNNING), ("task_finished", SUCCESSFUL)],
+            )
             self.received.clear()
 
     def test_task_receives_its_context(self):
@@ -142,8 +147,9 @@ class Ran(WithQueue):
     def test_each_state_is_in_django_s_log(self):
         with self.assertLogs(task_api.signals.logger, "DEBUG") as logs:
             result = self.ran(tasks.add.enqueue(1))
-        self.assertEqual(["enqueued" in line or line.rpartition("=")[2] for line in logs.output],
-                         [True, "RUNNING", "SUCCESSFUL"])
+        self.assertEqual(
+            ["enqueued" in line or line.rpartition("=")[2] for line in logs.output], [True, "RUNNING", "SUCCESSFUL"]
+        )
         self.assertTrue(all(result.id in line for line in logs.output))
 
     def test_a_task_that_exits_has_failed(self):

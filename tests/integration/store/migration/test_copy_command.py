@@ -28,10 +28,28 @@ POOLS = "--queue", "default=1,timers=1:3", "--queue", "ordered:1"
 ASLEEP = ("streamer", "parent", "failing", "cancelled", "cart", "replaced")
 ORDERED = [f"ordered {number}" for number in range(30)]
 BEFORE = ["killed before", "sleeper before", "child", "part 0", "part 1", "rated 0", "deposit", "plan silver"]
-AFTER = ["killed after", "sleeper after", "retried", "undo failing", "undo cancelled", "sum", "debounced", "cron",
-         "plan gold", "plan stop", "newest"]
-RESULTS = {"streamer": 700_000, "parent": "go", "deposit-1": 1, "deposit-20": 21, "deposit-300": 321,
-           "flow~sum": ["part 0", "part 1"], "cart": ["tea", "milk", "cake"]}
+AFTER = [
+    "killed after",
+    "sleeper after",
+    "retried",
+    "undo failing",
+    "undo cancelled",
+    "sum",
+    "debounced",
+    "cron",
+    "plan gold",
+    "plan stop",
+    "newest",
+]
+RESULTS = {
+    "streamer": 700_000,
+    "parent": "go",
+    "deposit-1": 1,
+    "deposit-20": 21,
+    "deposit-300": 321,
+    "flow~sum": ["part 0", "part 1"],
+    "cart": ["tea", "milk", "cake"],
+}
 
 
 @pytest.fixture
@@ -44,25 +62,43 @@ def effects(place):
 
 
 def push(place, when):
-    subprocess.run([sys.executable, "-c", f"import copy_app; copy_app.push_{when}()"], cwd=place.folder,
-                   env=place.env, check=True, timeout=WAIT_S)
+    subprocess.run(
+        [sys.executable, "-c", f"import copy_app; copy_app.push_{when}()"],
+        cwd=place.folder,
+        env=place.env,
+        check=True,
+        timeout=WAIT_S,
+    )
 
 
 def leave_in_mid_flight(place):
     def at_rest():
         states = {job.id: job.state for job in queue.jobs()}
         busy = {job_id for job_id, state in states.items() if state in {"ready", "assigned", "running"}}
-        return (busy - {"sleeper"} == {"killed"} and states["sleeper"] != "running"
-                and all(states[job_id] == "delayed" for job_id in ASLEEP)
-                and sorted(states[one] for one in states if one.startswith(READER)) == ["completed", "waiting"])
+        return (
+            busy - {"sleeper"} == {"killed"}
+            and states["sleeper"] != "running"
+            and all(states[job_id] == "delayed" for job_id in ASLEEP)
+            and sorted(states[one] for one in states if one.startswith(READER)) == ["completed", "waiting"]
+        )
 
     shutil.copy(Path(__file__).with_name("copy_app.py"), place.folder)
     (place.folder / "effects.txt").touch()
     push(place, "before_node")
-    with (closing(callboard.connect(place.env["CALLBOARD_STORE"])) as queue,
-          place.node(*POOLS, "--session-ttl", "10", app="copy_app") as node):
-        eventually(lambda: sorted(effects(place)) == sorted(BEFORE) and (place.folder / "running").exists()
-                   and at_rest() and queue.store.schedules(), WAIT_S, "all jobs are in mid-flight")
+    with (
+        closing(callboard.connect(place.env["CALLBOARD_STORE"])) as queue,
+        place.node(*POOLS, "--session-ttl", "10", app="copy_app") as node,
+    ):
+        eventually(
+            lambda: (
+                sorted(effects(place)) == sorted(BEFORE)
+                and (place.folder / "running").exists()
+                and at_rest()
+                and queue.store.schedules()
+            ),
+            WAIT_S,
+            "all jobs are in mid-flight",
+        )
         refused = place.run("copy", "sqlite:///early.db")
         assert ("still at work" in refused.err, (place.folder / "early.db").exists()) == (True, False)
         node.signal(signal.SIGKILL)
@@ -84,9 +120,14 @@ def end_all_work(place, queue):
         assert {job_id: queue.result(job_id, WAIT_S) for job_id in RESULTS} == RESULTS
         assert queue.job("rated-1").state == "waiting", "the day's rate is still spent"
         place.ok("limit", "--key", "daily", "--off")
-        eventually(lambda: {job.id: job.state for job in queue.jobs(limit=200) if job.state != "completed"} == {
-            "failing": "failed", "cancelled": "cancelled", "expired": "cancelled", "replaced": "cancelled"},
-            WAIT_S, "all jobs have ended")
+        eventually(
+            lambda: (
+                {job.id: job.state for job in queue.jobs(limit=200) if job.state != "completed"}
+                == {"failing": "failed", "cancelled": "cancelled", "expired": "cancelled", "replaced": "cancelled"}
+            ),
+            WAIT_S,
+            "all jobs have ended",
+        )
     assert [event for event in node.events if event["event"] == "job.warning" or "unreadable" in event["event"]] == []
 
 

@@ -46,8 +46,22 @@ from callboard.core.records import Assignment, JobState, NewJob, NodeInfo, Plan,
 from callboard.stores import migrate_store, open_cluster, open_store
 
 SQL = ("sqlite", "postgresql", "mariadb")
-KINDS = ("cluster", "cron", "desired", "draining", "minute", "limit", "spent", "holds", "plan", "result", "progress",
-         "step", "expires", "migration")
+KINDS = (
+    "cluster",
+    "cron",
+    "desired",
+    "draining",
+    "minute",
+    "limit",
+    "spent",
+    "holds",
+    "plan",
+    "result",
+    "progress",
+    "step",
+    "expires",
+    "migration",
+)
 
 
 @pytest.fixture(autouse=True)
@@ -95,10 +109,15 @@ def expected(kind, empty):
 
 @pytest.fixture
 def small_batches(monkeypatch):
-    for module, name, value in ((sql_parts, "BATCH_MAX_ROWS", 3), (sql_parts, "BATCH_MAX_BYTES", 600),
-                                (ledger, "WRITE_MAX_ENTRIES", 2), (redis_parts, "LARGE_MAX_FIELDS", 2),
-                                (redis_jobs, "BATCH_MAX_JOBS", 5), (redis_jobs, "BATCH_MAX_BYTES", 600),
-                                (redis_jobs, "BATCH_MAX_FEED", 2)):
+    for module, name, value in (
+        (sql_parts, "BATCH_MAX_ROWS", 3),
+        (sql_parts, "BATCH_MAX_BYTES", 600),
+        (ledger, "WRITE_MAX_ENTRIES", 2),
+        (redis_parts, "LARGE_MAX_FIELDS", 2),
+        (redis_jobs, "BATCH_MAX_JOBS", 5),
+        (redis_jobs, "BATCH_MAX_BYTES", 600),
+        (redis_jobs, "BATCH_MAX_FEED", 2),
+    ):
         monkeypatch.setattr(module, name, value)
 
 
@@ -127,20 +146,43 @@ def all_of(url):
 def tables(kind, url):
     """Each table's columns and indexes."""
     if kind == "sqlite":
-        return set(asked(url, """SELECT t.name, c.name, c.type, c."notnull", c.dflt_value
+        return set(
+            asked(
+                url,
+                """SELECT t.name, c.name, c.type, c."notnull", c.dflt_value
             FROM sqlite_schema t, pragma_table_info(t.name) c UNION
             SELECT tbl_name, name, replace(replace(sql, ' ', ''), char(10), ''), 0, 0 FROM sqlite_schema
-            WHERE type = 'index'"""))
+            WHERE type = 'index'""",
+            )
+        )
     if kind == "postgresql":
-        return {*asked(url, """SELECT table_name, column_name, data_type, is_nullable, column_default, collation_name
-            FROM information_schema.columns WHERE table_schema = 'public'"""), *asked(url, """
+        return {
+            *asked(
+                url,
+                """SELECT table_name, column_name, data_type, is_nullable, column_default, collation_name
+            FROM information_schema.columns WHERE table_schema = 'public'""",
+            ),
+            *asked(
+                url,
+                """
             SELECT tablename, indexdef FROM pg_indexes WHERE schemaname = 'public' AND tablename NOT LIKE '%schema'
-            UNION SELECT relname, reloptions::text FROM pg_class WHERE relname LIKE 'callboard%' AND relkind <> 'i'""")}
-    return {*asked(url, """SELECT table_name, column_name, column_type, is_nullable, column_default,
+            UNION SELECT relname, reloptions::text FROM pg_class WHERE relname LIKE 'callboard%' AND relkind <> 'i'""",
+            ),
+        }
+    return {
+        *asked(
+            url,
+            """SELECT table_name, column_name, column_type, is_nullable, column_default,
             generation_expression, IF(table_name LIKE '%schema', '', collation_name)
-        FROM information_schema.columns WHERE table_schema = database()"""), *asked(url, """
+        FROM information_schema.columns WHERE table_schema = database()""",
+        ),
+        *asked(
+            url,
+            """
         SELECT table_name, index_name, column_name, seq_in_index, non_unique FROM information_schema.statistics
-        WHERE table_schema = database()""")}
+        WHERE table_schema = database()""",
+        ),
+    }
 
 
 def server(url):
@@ -173,11 +215,54 @@ def test_a_migrated_store_has_the_tables_of_a_new_one(kind, release, empty):
 
 @pytest.mark.parametrize("kind", ["redis"])
 def test_no_old_key_stays(url):
-    gone = {"schedules", "ticks", "fired", "programs", "desired", "ordered", "draining", "limits", "spent", "gated",
-            "let_in", "lines", "line", "plans", "looks", "steps", "step", "minute", "term", "members", "member_infos",
-            "locks", "lock_holders", "messages", "rows", "jobs", "ids", "error", "result", "results", "progress",
-            "history", "remembered", "gone", "failed", "finished", "expiring", "unique", "periods", "nodes", "news",
-            "ready", "alone", "delayed", "s", "sessions"}
+    gone = {
+        "schedules",
+        "ticks",
+        "fired",
+        "programs",
+        "desired",
+        "ordered",
+        "draining",
+        "limits",
+        "spent",
+        "gated",
+        "let_in",
+        "lines",
+        "line",
+        "plans",
+        "looks",
+        "steps",
+        "step",
+        "minute",
+        "term",
+        "members",
+        "member_infos",
+        "locks",
+        "lock_holders",
+        "messages",
+        "rows",
+        "jobs",
+        "ids",
+        "error",
+        "result",
+        "results",
+        "progress",
+        "history",
+        "remembered",
+        "gone",
+        "failed",
+        "finished",
+        "expiring",
+        "unique",
+        "periods",
+        "nodes",
+        "news",
+        "ready",
+        "alone",
+        "delayed",
+        "s",
+        "sessions",
+    }
     with server(url) as admin:
         admin.hset(f"{{callboard}}:minute:{admin.time()[0] // 60 - 1_000}", "", b"\x80")
         assert len({key.decode().split(":")[1] for key in admin.scan_iter()} & gone) > 35
@@ -274,17 +359,26 @@ def test_no_session_holds_a_job_and_counters_and_report_are_accurate(url):
     report = migrate(url).ledger
     jobs, counts, feed, entries = all_of(url)
     assert {job_id: jobs[job_id].state for job_id in (*HELD, "unknown")} == dict.fromkeys(
-        (*HELD, "unknown"), JobState.READY) | {"running-once": JobState.FAILED}
+        (*HELD, "unknown"), JobState.READY
+    ) | {"running-once": JobState.FAILED}
     assert (jobs["running"].losses, jobs["running"].progress, jobs["running"].history[-1].end) == (1, None, "lose")
     assert (jobs["alone"].list_name, jobs["for-years"].list_name, jobs["unheard~b"].list_name) == (
-        "/alone risky", "/later", "/wait job step flows")
+        "/alone risky",
+        "/later",
+        "/wait job step flows",
+    )
     assert report.states == Counter(job.state.name.lower() for job in jobs.values()) | Counter(forgotten=3)
     assert (report.carried["jobs"], report.released, report.unshelved) == (len(jobs), {"failed": 1, "ready": 7}, 1)
     assert (report.not_carried["sessions"], report.not_carried["progress of running jobs"]) == (3, 7)
-    there = Counter((job.queue, "delayed" if job.state is JobState.WAITING else job.state.name.lower())
-                    for job in jobs.values())
-    assert [(one.queue, state) for one in counts for state in ("delayed", "ready", "assigned", "running", "failed")
-            if getattr(one, state) != there[one.queue, state]] == []
+    there = Counter(
+        (job.queue, "delayed" if job.state is JobState.WAITING else job.state.name.lower()) for job in jobs.values()
+    )
+    assert [
+        (one.queue, state)
+        for one in counts
+        for state in ("delayed", "ready", "assigned", "running", "failed")
+        if getattr(one, state) != there[one.queue, state]
+    ] == []
     assert feed == [("unheard~a", JobState.COMPLETED, b"\x92"), ("unseen", JobState.WAITING, None)]
     assert [entry.id for entry in entries["holds", ""]] == ["account:1-0", "account:1-1", "stripe-0", "stripe-1"]
     assert [entry.position for entry in entries["expires", ""]] == [jobs["careful"].expires_ms]
@@ -299,12 +393,21 @@ def tell(kind, url, job_id, state, data):
             n = admin.hincrby("{callboard}:store", "news")
             admin.zadd("{callboard}:news", {msgpack.packb([n, job_id, state, data]): n})
     else:
-        execute(url, f"INSERT INTO callboard_news (id, state, data) VALUES ('{job_id}', {state}, "  # noqa: S608 - ours
-                     + (f"x'{data.encode().hex()}')" if kind == "sqlite" else f"'{data}')"))
+        execute(
+            url,
+            f"INSERT INTO callboard_news (id, state, data) VALUES ('{job_id}', {state}, "  # noqa: S608 - ours
+            + (f"x'{data.encode().hex()}')" if kind == "sqlite" else f"'{data}')"),
+        )
 
 
-PLACES = {"state": ("B", 1), "epoch": ("<I", 25), "seq": ("<Q", 29), "started_ms": ("<Q", 53), "losses": ("B", 64),
-          "due_ms": ("<Q", 66)}
+PLACES = {
+    "state": ("B", 1),
+    "epoch": ("<I", 25),
+    "seq": ("<Q", 29),
+    "started_ms": ("<Q", 53),
+    "losses": ("B", 64),
+    "due_ms": ("<Q", 66),
+}
 
 
 def change(kind, url, job_id, **columns):
@@ -335,7 +438,9 @@ def test_unprocessed_limit_changes_strand_no_job_and_exceed_no_limit(kind, url):
     migrate(url)
     jobs, _, feed, entries = all_of(url)
     assert [(jobs[job_id].list_name, jobs[job_id].position) for job_id in ("unheard~b", "account:1-0")] == [
-        ("/wait gate later", 1234), ("/wait gate later", 2345)]
+        ("/wait gate later", 1234),
+        ("/wait gate later", 2345),
+    ]
     assert [entry.id for entry in entries["holds", ""]] == ["account:1-1", "stripe-1"]
     assert [one[:2] for one in feed[2:]] == [("~account:1-1", JobState.DELAYED), ("chain~b", JobState.FAILED)]
     with closing(open_store(url, SystemClock())) as store:
@@ -361,8 +466,11 @@ def test_a_job_that_fails_with_its_session_frees_its_key_unless_that_is_held_for
 def test_new_refs_and_tokens_are_above_all_old_ones_and_forgotten_ids_stay_known(kind, url):
     last = 10**12  # of a job that is gone; those of Redis went on from the time, and are higher still
     if kind != "redis":
-        counts = {"sqlite": "UPDATE callboard_store SET seq = {}", "mariadb": "UPDATE callboard_tokens SET seq = {}",
-                  "postgresql": "SELECT setval('callboard_tokens', {})"}
+        counts = {
+            "sqlite": "UPDATE callboard_store SET seq = {}",
+            "mariadb": "UPDATE callboard_tokens SET seq = {}",
+            "postgresql": "SELECT setval('callboard_tokens', {})",
+        }
         execute(url, counts[kind].format(last))
     migrate(url)
     with closing(open_store(url, SystemClock())) as store:
@@ -472,12 +580,19 @@ def only_rows(kind, url):
     at = urlsplit(url)
     user = f"u{at.path[-12:]}"
     if kind == "postgresql":
-        execute(url, RIGHTS.format(role=user) + f"""
+        execute(
+            url,
+            RIGHTS.format(role=user)
+            + f"""
             ALTER DEFAULT PRIVILEGES IN SCHEMA public GRANT SELECT, INSERT, UPDATE, DELETE ON TABLES TO {user};
-            ALTER DEFAULT PRIVILEGES IN SCHEMA public GRANT USAGE ON SEQUENCES TO {user}""")
+            ALTER DEFAULT PRIVILEGES IN SCHEMA public GRANT USAGE ON SEQUENCES TO {user}""",
+        )
     else:
-        execute(url, f"""CREATE USER {user} IDENTIFIED BY 'few-rights';
-            GRANT SELECT, INSERT, UPDATE, DELETE ON `{at.path[1:]}`.* TO {user}""")
+        execute(
+            url,
+            f"""CREATE USER {user} IDENTIFIED BY 'few-rights';
+            GRANT SELECT, INSERT, UPDATE, DELETE ON `{at.path[1:]}`.* TO {user}""",
+        )
     try:
         yield urlunsplit(at._replace(netloc=f"{user}:few-rights@{at.hostname}:{at.port}"))
     finally:
@@ -513,9 +628,12 @@ def cluster(kind, url):
             admin.delete(*(key for key in admin.scan_iter() if key.split(b":")[1] not in own))
             admin.hset("{callboard}:cluster", mapping={"id": "the-cluster", "number": 41, "lock_number": 17})
     else:
-        execute(url, """UPDATE callboard_sessions SET ended_ms = 1; DELETE FROM callboard_cluster_nodes;
+        execute(
+            url,
+            """UPDATE callboard_sessions SET ended_ms = 1; DELETE FROM callboard_cluster_nodes;
             UPDATE callboard_cluster SET cluster_id = 'the-cluster', number = 41, lock_number = 17, owner = 'busy-7',
-                ttl_s = 600""")
+                ttl_s = 600""",
+        )
     return url
 
 
@@ -556,8 +674,9 @@ def test_a_release_makes_no_second_cluster_on_a_migrated_or_a_new_server(cluster
     with empty() as new:
         open_cluster(new, SystemClock()).close()
         for url in (cluster, new):
-            done = subprocess.run([sys.executable, "-c", code, url], env=env, text=True, capture_output=True,
-                                  timeout=60, check=False)
+            done = subprocess.run(
+                [sys.executable, "-c", code, url], env=env, text=True, capture_output=True, timeout=60, check=False
+            )
             assert "WRONGTYPE" in done.stderr
 
 
@@ -567,13 +686,18 @@ def test_a_release_makes_no_second_cluster_on_a_migrated_or_a_new_server(cluster
 @pytest.mark.parametrize("kind", ["sqlite"])
 @pytest.mark.usefixtures("small_batches")
 def test_damaged_rows_are_named_and_stop_no_others(expected, url):
-    execute(url, """
+    execute(
+        url,
+        """
         INSERT INTO callboard_schedules VALUES ('broken', '* * * * *', 'UTC', 'skip', 1, x'c1', 0, 1);
         INSERT INTO callboard_desired VALUES ('q', 'far', -1, 99);
-        INSERT INTO callboard_plans VALUES (CAST(x'00ff' AS TEXT), 1, zeroblob(400), 0)""")
+        INSERT INTO callboard_plans VALUES (CAST(x'00ff' AS TEXT), 1, zeroblob(400), 0)""",
+    )
     report = migrate(url).ledger
     assert [entry.partition(" (")[0] for entry in report.unreadable] == [
-        "orders for slots: 'q on far'", r"workflows: '\x00\udcff'"]
+        "orders for slots: 'q on far'",
+        r"workflows: '\x00\udcff'",
+    ]
     assert report.carried == expected[0].carried | {"cron entries": expected[0].carried["cron entries"] + 1}
     with closing(open_store(url, SystemClock())) as store:
         assert "could not be read" in store.schedules(["broken"])[0].unreadable
@@ -588,17 +712,25 @@ def test_damaged_values_are_named_and_stop_no_others(expected, url):
         admin.zadd("{callboard}:gone", {b"garbled": 1})
     report = migrate(url).ledger
     assert sorted(entry.partition(" (")[0] for entry in report.unreadable) == [
-        "forgotten ids: 'garbled'", "jobs: 'row garbled'", "keys with limits: 'garbled'", "news: 'garbled'",
-        "unique keys: 'garbled'", "workflows: 'garbled'"]
+        "forgotten ids: 'garbled'",
+        "jobs: 'row garbled'",
+        "keys with limits: 'garbled'",
+        "news: 'garbled'",
+        "unique keys: 'garbled'",
+        "workflows: 'garbled'",
+    ]
     assert report.carried == expected[0].carried | {"cron entries": expected[0].carried["cron entries"] + 1}
 
 
 def spoil(kind, url):
     """The id of `holds-key`, the options of `chord~parts~1`, the limits of `stripe-2`."""
     if kind == "sqlite":
-        execute(url, """UPDATE callboard_jobs SET id = CAST(CAST('holds-ke' AS BLOB) || x'ff' AS TEXT)
+        execute(
+            url,
+            """UPDATE callboard_jobs SET id = CAST(CAST('holds-ke' AS BLOB) || x'ff' AS TEXT)
             WHERE id = 'holds-key'; UPDATE callboard_jobs SET unique_until = 9 WHERE id = 'chord~parts~1';
-            DELETE FROM callboard_gated WHERE id = 'stripe-2'""")
+            DELETE FROM callboard_gated WHERE id = 'stripe-2'""",
+        )
         return
     with server(url) as admin:
         holder, part = admin.hmget("{callboard}:ids", "holds-key", "chord~parts~1")
@@ -615,7 +747,8 @@ def test_damaged_jobs_are_named_and_go_to_the_failed_list(kind, url):
     assert sorted(entry.partition(" (")[0] for entry in report.damaged) == [ascii(job_id) for job_id in ids]
     jobs, _, feed, _ = all_of(url)
     assert {(jobs[job_id].state, decode_error(jobs[job_id].error).kind) for job_id in ids} == {
-        (JobState.FAILED, "DamagedRow")}
+        (JobState.FAILED, "DamagedRow")
+    }
     assert feed[-1] == ("chord~parts~1", JobState.FAILED, None)
     with closing(open_store(url, SystemClock())) as store:
         assert store.push([NewJob("next", "work", "q", b"\x80", unique="invoice:1")]).new == 1, "its key is free"

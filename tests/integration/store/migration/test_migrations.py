@@ -138,8 +138,11 @@ def test_a_node_lives_with_what_a_newer_version_adds_and_stops_when_that_needs_a
     store, cluster = open_store(url, SystemClock()), open_cluster(url, SystemClock())
     whole_life(store)
     assert {"callboard_packs", "callboard_queues", "callboard_notes"} <= set(tables)
-    expand = [f"ALTER TABLE {table} ADD COLUMN from_later INTEGER NOT NULL DEFAULT 7;" for table in tables
-              if table != "callboard_schema"]
+    expand = [
+        f"ALTER TABLE {table} ADD COLUMN from_later INTEGER NOT NULL DEFAULT 7;"
+        for table in tables
+        if table != "callboard_schema"
+    ]
     execute(url, "\n".join([*expand, "UPDATE callboard_schema SET version_num = '9999';"]))
     whole_life(store)
     assert cluster.campaign("owner", 30.0) is not None

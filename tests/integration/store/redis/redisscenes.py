@@ -27,8 +27,17 @@ if TYPE_CHECKING:
 
     from callboard.core.records import TakenJob
 
-GARBAGE = [b"", b"\x00", b"\x90", b"\x9e" + b"\x01" * 14, b"\xdd\xff\xff\xff\xff", b"\x91" * 50_000, b"x" * 100,
-           b"\xc1\xc1", bytes(range(256)) * 4]
+GARBAGE = [
+    b"",
+    b"\x00",
+    b"\x90",
+    b"\x9e" + b"\x01" * 14,
+    b"\xdd\xff\xff\xff\xff",
+    b"\x91" * 50_000,
+    b"x" * 100,
+    b"\xc1\xc1",
+    bytes(range(256)) * 4,
+]
 ALWAYS = {"store", "cluster", "queues", "q:q", "sessions", "s:", "s::q"}
 """Keys of a store without jobs; sessions' numbers are left out."""
 
@@ -56,8 +65,10 @@ class Scene:
         with self.admin.monitor() as monitor:
             operation()
             self.admin.echo(self.prefix)
-            seen = takewhile(lambda one: one != ["ECHO", self.prefix],
-                             (command["command"].split(" ", 2)[:2] for command in monitor.listen()))
+            seen = takewhile(
+                lambda one: one != ["ECHO", self.prefix],
+                (command["command"].split(" ", 2)[:2] for command in monitor.listen()),
+            )
             return {(one[0], self.short(one[-1])) for one in seen if one[-1].startswith(self.prefix)}
 
     def run(self, count: int = 1) -> tuple[TakenJob, ...]:

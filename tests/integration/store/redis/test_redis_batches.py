@@ -69,8 +69,9 @@ def calls(scene: Scene, operation: Callable[[], object]) -> list[str]:
     with scene.admin.monitor() as monitor:
         operation()
         scene.admin.echo(scene.prefix)
-        seen = takewhile(lambda one: one != f"ECHO {scene.prefix}",
-                         (command["command"] for command in monitor.listen()))
+        seen = takewhile(
+            lambda one: one != f"ECHO {scene.prefix}", (command["command"] for command in monitor.listen())
+        )
         return [one for one in seen if scene.prefix in one and not one.startswith("EVAL")]
 
 
@@ -100,8 +101,14 @@ def test_one_job_costs_the_same_however_often_its_batch_is_cut(scene: Scene):
     taken = scene.run(1_000)
 
     def cost(place: int) -> tuple[int, int]:
-        found = calls(scene, lambda: (scene.store.mark_started(scene.session, [Held(*taken[place][:3])]),
-                                      scene.end(taken[place]), scene.store.job(ids[place])))
+        found = calls(
+            scene,
+            lambda: (
+                scene.store.mark_started(scene.session, [Held(*taken[place][:3])]),
+                scene.end(taken[place]),
+                scene.store.job(ids[place]),
+            ),
+        )
         return len(found), sum(map(len, found)) // 1_000
 
     cost(990)  # the scripts are loaded
@@ -216,8 +223,12 @@ def test_an_absurd_count_of_a_list_keeps_no_job_back_and_ends_with_the_list(scen
     assert scene.store.counts(["q"])[0].ready == 1
 
 
-WAITING = {"ready": {}, "delayed": {"delay_s": 9.0}, "for its steps": {"waits": True},
-           "at a gate": {"gate": pack_key_spec(KeySpec("q", ("k",), None, 0))}}
+WAITING = {
+    "ready": {},
+    "delayed": {"delay_s": 9.0},
+    "for its steps": {"waits": True},
+    "at a gate": {"gate": pack_key_spec(KeySpec("q", ("k",), None, 0))},
+}
 
 
 @pytest.mark.parametrize("options", WAITING.values(), ids=WAITING)

@@ -37,8 +37,11 @@ def campaigns(cluster) -> bool:
 @pytest.mark.slow
 @pytest.mark.parametrize("way", ["url", "direct_url"])
 def test_after_a_failover_the_new_primary_is_found(way: str):
-    with servers.redis_watched() as group, opened(getattr(group, way)) as store, \
-            closing(open_redis_cluster(getattr(group, way))) as cluster:
+    with (
+        servers.redis_watched() as group,
+        opened(getattr(group, way)) as store,
+        closing(open_redis_cluster(getattr(group, way))) as cluster,
+    ):
         assert campaigns(cluster)
         notified = threading.Event()
         store.listen("leader", notified.set)
@@ -77,8 +80,11 @@ def test_a_primary_that_became_a_replica_is_asked_once_more_and_no_more():
 def test_a_deposed_primary_that_still_takes_writes_is_left(monkeypatch):
     monkeypatch.setattr(failover, "TRUST_S", 0.0)
     monkeypatch.setattr(failover, "_ANSWER_S", WAIT_S)
-    with servers.redis_watched() as group, opened(group.url) as store, \
-            redis.Redis(host="127.0.0.1", port=group.sentinel.port, protocol=2) as sentinel:
+    with (
+        servers.redis_watched() as group,
+        opened(group.url) as store,
+        redis.Redis(host="127.0.0.1", port=group.sentinel.port, protocol=2) as sentinel,
+    ):
         old, new = group.servers
         sentinel.sentinel_set("jobs", "down-after-milliseconds", 60_000)
         store.listen("leader", lambda: None)
@@ -105,8 +111,11 @@ def test_the_primary_is_used_while_no_sentinel_answers(monkeypatch, caplog):
 @pytest.mark.slow
 def test_a_silent_sentinel_is_asked_only_briefly(monkeypatch):
     timeouts_s, primaries = [], failover.PrimaryFinder._primaries
-    monkeypatch.setattr(failover.PrimaryFinder, "_primaries",
-                        lambda finder, timeout_s: timeouts_s.append(timeout_s) or primaries(finder, timeout_s))
+    monkeypatch.setattr(
+        failover.PrimaryFinder,
+        "_primaries",
+        lambda finder, timeout_s: timeouts_s.append(timeout_s) or primaries(finder, timeout_s),
+    )
     monkeypatch.setattr(failover, "_ANSWER_S", 2.0)  # for the other one, on a busy machine
     with servers.redis_watched() as group, socket.create_server(("127.0.0.1", 0)) as silent:
         login, _, sentinel = group.url.rpartition("@")

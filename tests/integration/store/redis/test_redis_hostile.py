@@ -56,8 +56,10 @@ class Scene:
     def everything(self) -> dict[bytes, object]:
         """All keys and what they hold."""
         enemy = self.enemy  # the dump of a large hash changes as it is read
-        return {key: enemy.hgetall(key) if enemy.type(key) == b"hash" else enemy.dump(key)
-                for key in enemy.scan_iter(self.key("*"))}
+        return {
+            key: enemy.hgetall(key) if enemy.type(key) == b"hash" else enemy.dump(key)
+            for key in enemy.scan_iter(self.key("*"))
+        }
 
     def push(self, *ids: str, **options: object) -> None:
         """Push jobs."""
@@ -84,13 +86,16 @@ class Scene:
 
     def ends(self, taken) -> None:
         """Finish jobs."""
-        self.store.finish(self.session, [Outcome(Held(one.ref, one.id, one.token), OutcomeKind.COMPLETED)
-                                         for one in taken])
+        self.store.finish(
+            self.session, [Outcome(Held(one.ref, one.id, one.token), OutcomeKind.COMPLETED) for one in taken]
+        )
 
     def failed_kinds(self) -> list[str]:
         """Why jobs are on the failed list."""
-        return [decode_error(self.enemy.hget(self.key("lives:error"), run[:18])).kind
-                for run in self.enemy.zrange(self.key("over:failed"), 0, -1)]
+        return [
+            decode_error(self.enemy.hget(self.key("lives:error"), run[:18])).kind
+            for run in self.enemy.zrange(self.key("over:failed"), 0, -1)
+        ]
 
 
 @pytest.fixture(scope="module")
@@ -144,9 +149,20 @@ def test_job_with_corrupt_state_does_not_restart(scene: Scene, garbage: bytes, t
     assert [one.id for one in scene.assign(take=True).taken] == ["bad"]
 
 
-@pytest.mark.parametrize(("place", "value"), [
-    (OPTIONS, b""), (OPTIONS, b"\xc1\xc1"), (OPTIONS, b"\x90"), (OPTIONS, b"x" * 5_000), (NAME, b"\xff"), (BODIES, 700),
-    (DUE, 0.5), (DUE, float("nan"))], ids=range(8))
+@pytest.mark.parametrize(
+    ("place", "value"),
+    [
+        (OPTIONS, b""),
+        (OPTIONS, b"\xc1\xc1"),
+        (OPTIONS, b"\x90"),
+        (OPTIONS, b"x" * 5_000),
+        (NAME, b"\xff"),
+        (BODIES, 700),
+        (DUE, 0.5),
+        (DUE, float("nan")),
+    ],
+    ids=range(8),
+)
 def test_a_job_with_a_part_of_garbage_fails_and_the_others_run(scene: Scene, place: int, value: object):
     scene.push("a", "bad", "c")
     scene.spoil("bad", place, value)
@@ -186,8 +202,10 @@ def test_corrupt_data_of_a_failed_job_hides_no_other(scene: Scene):
     scene.push("a", "b")
     scene.assign()
     taken = scene.store.take(scene.session, ["q"])
-    scene.store.finish(scene.session, [Outcome(Held(one.ref, one.id, one.token), OutcomeKind.FAILED,
-                                               progress=(0.5, "half")) for one in taken])
+    scene.store.finish(
+        scene.session,
+        [Outcome(Held(one.ref, one.id, one.token), OutcomeKind.FAILED, progress=(0.5, "half")) for one in taken],
+    )
     for key in ("lives:history", "lives:error"):
         scene.enemy.hset(scene.key(key), scene.run("a")[:18], b"\xff\xc1")
     scene.enemy.hset(scene.key("notes:progress"), "a", b"\xff\xc1")
@@ -204,9 +222,14 @@ def test_corrupt_data_of_a_failed_job_hides_no_other(scene: Scene):
 def test_an_absurd_number_in_the_stores_own_record_is_a_clear_error(scene: Scene, url: str, field: str, number: str):
     scene.push("a")
     scene.enemy.hset(scene.key("store"), field, number)
-    operations = [lambda: scene.push("b"), scene.assign, scene.store.counts, scene.store.fence,
-                  lambda: scene.store.begin_term(TermClaim("c", "redis", 2, "boot")),
-                  lambda: open_redis(f"{url}?name={scene.name}").counts()]
+    operations = [
+        lambda: scene.push("b"),
+        scene.assign,
+        scene.store.counts,
+        scene.store.fence,
+        lambda: scene.store.begin_term(TermClaim("c", "redis", 2, "boot")),
+        lambda: open_redis(f"{url}?name={scene.name}").counts(),
+    ]
     for operation in operations:
         with pytest.raises(StoreError, match=r"own record says .* restore the store from a copy"):
             operation()
@@ -275,11 +298,43 @@ def test_a_session_with_an_absurd_count_of_jobs_gets_nothing_and_hides_no_other(
     assert other in {view.session for view in scene.store.sessions()}
 
 
-KEYS = ["packs", "bodies", "moved", "lives", "ends", "queues", "q:q", "waits", "waits:q", "waits:/later", "later:q",
-        "asks:q", "waits:/alone q", "notes:expires:in:", "over:completed", "over:cancelled", "over:failed",
-        "over:forgotten", "keys", "keys:until", "sessions", "notes:draining", "notes:desired", "notes:cron",
-        "notes:cron:in:", "notes:guard", "ends:until", "s:*", "s:*:q", "s:*:stop", "hands:*", "hands:*:new",
-        "runs", "more", "counting"]
+KEYS = [
+    "packs",
+    "bodies",
+    "moved",
+    "lives",
+    "ends",
+    "queues",
+    "q:q",
+    "waits",
+    "waits:q",
+    "waits:/later",
+    "later:q",
+    "asks:q",
+    "waits:/alone q",
+    "notes:expires:in:",
+    "over:completed",
+    "over:cancelled",
+    "over:failed",
+    "over:forgotten",
+    "keys",
+    "keys:until",
+    "sessions",
+    "notes:draining",
+    "notes:desired",
+    "notes:cron",
+    "notes:cron:in:",
+    "notes:guard",
+    "ends:until",
+    "s:*",
+    "s:*:q",
+    "s:*:stop",
+    "hands:*",
+    "hands:*:new",
+    "runs",
+    "more",
+    "counting",
+]
 
 
 @pytest.mark.parametrize("key", KEYS)
@@ -288,14 +343,22 @@ def test_a_key_of_another_type_raises_no_other_error_than_ours(scene: Scene, key
     key = key.replace("*", str(scene.session))
     scene.enemy.delete(scene.key(key))
     scene.enemy.set(scene.key(key), "not of this type")
-    operations = [lambda: scene.push("x"), lambda: scene.store.push([NewJob("large", "app.work", "q", bytes(2_000))]),
-                  lambda: scene.push("y", delay_s=900.0, expires_s=1_000.0, unique="k"),
-                  lambda: scene.store.cancel("y"),
-                  lambda: scene.store.survey(scene.epoch, 10), lambda: scene.assign(take=True),
-                  lambda: scene.store.promote_due(scene.epoch, 10), lambda: scene.store.beat(scene.session, POOL),
-                  lambda: scene.store.prune(scene.epoch, 10), scene.store.counts, lambda: scene.store.cancel("a"),
-                  lambda: scene.store.jobs(JobState.READY, None, 10), lambda: scene.store.job("a"),
-                  scene.store.schedules]
+    operations = [
+        lambda: scene.push("x"),
+        lambda: scene.store.push([NewJob("large", "app.work", "q", bytes(2_000))]),
+        lambda: scene.push("y", delay_s=900.0, expires_s=1_000.0, unique="k"),
+        lambda: scene.store.cancel("y"),
+        lambda: scene.store.survey(scene.epoch, 10),
+        lambda: scene.assign(take=True),
+        lambda: scene.store.promote_due(scene.epoch, 10),
+        lambda: scene.store.beat(scene.session, POOL),
+        lambda: scene.store.prune(scene.epoch, 10),
+        scene.store.counts,
+        lambda: scene.store.cancel("a"),
+        lambda: scene.store.jobs(JobState.READY, None, 10),
+        lambda: scene.store.job("a"),
+        scene.store.schedules,
+    ]
     for operation in operations:
         before = scene.everything()
         try:
@@ -332,6 +395,7 @@ def test_an_answer_of_another_program_is_a_store_error(scene: Scene, monkeypatch
 
 def test_mutant_that_trusts_bytes_is_caught(scene: Scene, monkeypatch: pytest.MonkeyPatch):
     """The mutant of S6: what reading a row raises is not made an error of ours."""
+
     class Nobodys(Exception):
         """Raised by nobody."""
 

@@ -41,7 +41,10 @@ def scene() -> Iterator[Scene]:
 def test_single_push_writes_three_keys(scene: Scene):
     called = scene.commands(lambda: scene.store.push([job("a")]))
     assert {key for command, key in called if command in {"HSET", "HSETNX", "ZADD", "SADD", "HINCRBY"}} == {
-        "packs", "waits:q", "store"}
+        "packs",
+        "waits:q",
+        "store",
+    }
 
 
 @pytest.mark.parametrize("options", [{}, {"unique": "k"}, {"expires_s": 9.0}], ids=["plain", "unique", "expires"])
@@ -80,10 +83,18 @@ def test_large_arguments_are_read_only_for_who_gets_them(scene: Scene):
 @pytest.mark.parametrize("at_once", [True, False], ids=["at once", "its id later"])
 def test_nothing_stays_of_jobs_that_are_gone(scene: Scene, *, at_once: bool):
     store = scene.store
-    store.push([replace(job("done", unique="p", unique_until=UniqueUntil.PERIOD, unique_period_s=5.0), body=LARGE),
-                job("failed", unique="k"), job("shelved"), job("retried", expires_s=50.0), job("stopped"),
-                job("gated", gate=pack_key_spec(KeySpec("q", ("k",), None, 0))),
-                job("later", delay_s=9.0, expires_s=99.0), job("f~a", waits=True)])
+    store.push(
+        [
+            replace(job("done", unique="p", unique_until=UniqueUntil.PERIOD, unique_period_s=5.0), body=LARGE),
+            job("failed", unique="k"),
+            job("shelved"),
+            job("retried", expires_s=50.0),
+            job("stopped"),
+            job("gated", gate=pack_key_spec(KeySpec("q", ("k",), None, 0))),
+            job("later", delay_s=9.0, expires_s=99.0),
+            job("f~a", waits=True),
+        ]
+    )
     done, failed, unroutable, retried, stopped = scene.run(5)
     store.remember("done", done.token, b"step")
     store.await_end("retried")

@@ -38,7 +38,6 @@ from callboard.core.records import (
 )
 
 if TYPE_CHECKING:
-
     from servers import RedisServer
 
     from callboard.backends.store.redis import RedisStore
@@ -165,10 +164,17 @@ def test_every_operation_detects_an_emptied_server(server: RedisServer, again: b
         with ExitStack() as others:
             if again:
                 others.enter_context(opened(server.url)).push([job("new")])
-            for operation in (lambda: store.push([job("a")]), lambda: store.survey(epoch, 10), store.counts,
-                              lambda: store.assign(epoch, Plan()), lambda: store.beat(session, POOL),
-                              lambda: store.begin_term(TermClaim("c", "redis", 2, "boot")),
-                              lambda: store.take(session, ["q"]), lambda: store.job("a"), store.store_now_ms):
+            for operation in (
+                lambda: store.push([job("a")]),
+                lambda: store.survey(epoch, 10),
+                store.counts,
+                lambda: store.assign(epoch, Plan()),
+                lambda: store.beat(session, POOL),
+                lambda: store.begin_term(TermClaim("c", "redis", 2, "boot")),
+                lambda: store.take(session, ["q"]),
+                lambda: store.job("a"),
+                store.store_now_ms,
+            ):
                 with pytest.raises(StoreReset, match="emptied"):
                     operation()
             if not again:
@@ -330,7 +336,7 @@ def test_a_unix_socket(server: RedisServer):
 
 
 def test_minimal_permissions_suffice_and_fewer_are_reported():
-    rules = ("~{callboard}:* &{callboard}:* -@all +@read +@write +@pubsub +@scripting +info +ping +time +select")
+    rules = "~{callboard}:* &{callboard}:* -@all +@read +@write +@pubsub +@scripting +info +ping +time +select"
     with servers.redis(durable=True, limited=rules) as server:
         with opened(server.url_of("limited")) as store:
             epoch, session = lead(store)

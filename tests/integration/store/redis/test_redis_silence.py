@@ -27,7 +27,6 @@ from callboard.core.records import (
 )
 
 if TYPE_CHECKING:
-
     from servers import RedisServer
 
 

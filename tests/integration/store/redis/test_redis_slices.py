@@ -56,16 +56,22 @@ def scene(store: RedisStore) -> None:
     epoch = store.begin_term(TermClaim("c", "redis", 1, "boot"))
     pools = tuple(PoolReport(queue, (QueueShare(queue),), 500, 500) for queue in QUEUES)
     sessions = [store.open_session(NodeInfo(f"n{n}", f"b{n}"), 5.0, pools) for n in range(3)]
-    store.push([job(n, priority=chance.randint(-5, 5), delay_s=chance.choice([0.0, 0.0, 0.0, 0.0, 900.0]))
-                for n in range(300)])
+    store.push(
+        [job(n, priority=chance.randint(-5, 5), delay_s=chance.choice([0.0, 0.0, 0.0, 0.0, 900.0])) for n in range(300)]
+    )
     for session in sessions:
         for queue in QUEUES:
             store.assign(epoch, Plan((Assignment(session, queue, queue, 30),)))
         taken = list(store.take(session, QUEUES))
         chance.shuffle(taken)
         kinds = [chance.choice([OutcomeKind.COMPLETED, OutcomeKind.FAILED, OutcomeKind.CANCELLED]) for _ in taken[:45]]
-        store.finish(session, [Outcome(Held(one.ref, one.id, one.token), kind, 0.0, b"x")
-                               for one, kind in zip(taken, kinds, strict=False)])
+        store.finish(
+            session,
+            [
+                Outcome(Held(one.ref, one.id, one.token), kind, 0.0, b"x")
+                for one, kind in zip(taken, kinds, strict=False)
+            ],
+        )
         store.assign(epoch, Plan((Assignment(session, "q", "q", 5),)))
 
 
@@ -111,8 +117,11 @@ def test_purge_takes_all_that_waited_however_many_are_pushed_meanwhile(store: Re
 
     monkeypatch.setattr(store, "_call", and_push)
     store.purge("q")
-    waiting = {one.id for state in (JobState.DELAYED, JobState.READY, JobState.ASSIGNED)
-               for one in store.jobs(state, "q", 1_000)}
+    waiting = {
+        one.id
+        for state in (JobState.DELAYED, JobState.READY, JobState.ASSIGNED)
+        for one in store.jobs(state, "q", 1_000)
+    }
     assert waiting == set(pushed)
 
 
@@ -125,8 +134,11 @@ def test_poll_reads_only_due_jobs_and_the_next_one(store: RedisStore):
             assert store.promote_due(epoch, 100).moved == 0
             admin.echo("done")
             seen = (command["command"].split() for command in monitor.listen())
-            reads = [one for one in takewhile(lambda one: one != ["ECHO", "done"], seen)
-                     if one[0].startswith("Z") and one[1].startswith(store._key.decode().removesuffix("store"))]
+            reads = [
+                one
+                for one in takewhile(lambda one: one != ["ECHO", "done"], seen)
+                if one[0].startswith("Z") and one[1].startswith(store._key.decode().removesuffix("store"))
+            ]
         found = [admin.execute_command(*one) for one in reads]
     assert max(map(len, found)) == 2, "one job, and when it is due"
 

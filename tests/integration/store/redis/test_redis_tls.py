@@ -26,8 +26,10 @@ def test_tls_with_a_certificate_that_is_checked():
 
 
 def test_tls_with_a_certificate_for_somebody_else():
-    with servers.redis(tls=True, tls_names=("redis.example.org",)) as server, \
-            pytest.raises(StoreUnavailable, match="can't be reached"):
+    with (
+        servers.redis(tls=True, tls_names=("redis.example.org",)) as server,
+        pytest.raises(StoreUnavailable, match="can't be reached"),
+    ):
         open_redis(f"{server.url}?ca={quote(str(server.ca))}", SOON)
 
 

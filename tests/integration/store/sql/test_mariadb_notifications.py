@@ -247,8 +247,11 @@ def test_notifier_does_not_wait_for_listeners(url: str, two, monkeypatch: pytest
 def test_notifications_are_polled_where_the_server_cannot_wait(two, monkeypatch: pytest.MonkeyPatch):
     one, other = two
     known = one._notifier._listener._statements
-    monkeypatch.setattr(one._notifier._listener, "_statements",
-                        {**known, "notifications.wait": known["notifications.wait"] + " NONSENSE"})
+    monkeypatch.setattr(
+        one._notifier._listener,
+        "_statements",
+        {**known, "notifications.wait": known["notifications.wait"] + " NONSENSE"},
+    )
     ear = Ear(one, "leader")
     eventually(lambda: one._notifier._listener._polls_until_s, WAIT_S, "it tried")
     for _ in range(3):
@@ -270,8 +273,10 @@ def test_push_sends_its_own_notification(two, monkeypatch: pytest.MonkeyPatch):
     assert ear.wait_notified()
 
 
-@pytest.mark.parametrize(("options", "topic"), [
-    ({}, "leader"), ({"delay_s": 1.0}, "due"), ({"gate": pack_key_spec(KeySpec("q", keys=("k",)))}, "flows")])
+@pytest.mark.parametrize(
+    ("options", "topic"),
+    [({}, "leader"), ({"delay_s": 1.0}, "due"), ({"gate": pack_key_spec(KeySpec("q", keys=("k",)))}, "flows")],
+)
 def test_commit_of_a_callers_transaction_notifies(url: str, two, options: dict, topic: str):
     one, other = two
     ear = Ear(one, topic)

@@ -32,6 +32,7 @@ def tables(url: str) -> list[str]:
 
 def test_connections_make_no_tls_context_of_their_own(monkeypatch):
     """The driver's own has all authorities of the machine in it, for each connection: megabytes at a reconnection."""
+
     def refuse(*_: object) -> None:
         raise AssertionError("a connection makes a TLS context of its own")
 
@@ -156,14 +157,18 @@ def test_unreachable_server_is_reported():
         open_mariadb(at(url, "127.0.0.1", 9))
 
 
-@pytest.mark.parametrize(("message", "says"), [
-    (("11.4.2-MariaDB", 1 << 20, 1, 0, "ROW", 1), "max_allowed_packet"),
-    (("10.11.2-MariaDB-log", 1 << 24, 1, 1, "STATEMENT", 1), "binlog_format"),
-])
+@pytest.mark.parametrize(
+    ("message", "says"),
+    [
+        (("11.4.2-MariaDB", 1 << 20, 1, 0, "ROW", 1), "max_allowed_packet"),
+        (("10.11.2-MariaDB-log", 1 << 24, 1, 1, "STATEMENT", 1), "binlog_format"),
+    ],
+)
 def test_a_server_that_does_not_do_is_refused(monkeypatch: pytest.MonkeyPatch, message: tuple[object, ...], says: str):
     with database(prepare_nothing) as url:
-        monkeypatch.setattr(schema, "_ask",
-                            lambda _raw, text: (message,) if text.startswith("SELECT @@version") else ())
+        monkeypatch.setattr(
+            schema, "_ask", lambda _raw, text: (message,) if text.startswith("SELECT @@version") else ()
+        )
         with pytest.raises(StoreUnavailable, match=says):
             open_mariadb(url)
 

@@ -40,8 +40,16 @@ OWN_VALUES = {
 }
 """Of statements whose values can't be inferred from what stands before them."""
 PLACE = re.compile(r"(?:(LIMIT) |(\w+) (=|IN|<=|>=|>|<|<>) |\((?=\?\d* IS NULL))?\?(\d*)")
-TEXTS = {"id": "j7", "queue": "q1", "line": "q1", "live_node": "n1", "unique_key": "k", "topic": "leader",
-         "kind": "expires", "pool": "pool"}
+TEXTS = {
+    "id": "j7",
+    "queue": "q1",
+    "line": "q1",
+    "live_node": "n1",
+    "unique_key": "k",
+    "topic": "leader",
+    "kind": "expires",
+    "pool": "pool",
+}
 FILL = (
     """INSERT INTO callboard_packs (pack, due_ms, pushed_ms, at, jobs, priority, id, queue, name, options, bodies)
     SELECT seq, seq, seq, 0, 1, 0, concat('j', seq), 'q1', 'app.work', x'90', x'81a16180' FROM seq_1_to_{jobs}""",
@@ -85,6 +93,7 @@ def kind(request):
 
 def fill(cursor, text: str) -> None:
     """Run a statement that reads one of MariaDB's sequence tables, which MySQL lacks."""
+
     def table(found: re.Match[str]) -> str:
         numbers = list(range(int(found[1]), int(found[2]) + 1, int(found[3] or 1)))
         return f"JSON_TABLE('{numbers}', '$[*]' COLUMNS (seq INT PATH '$')) AS numbers"
@@ -113,12 +122,17 @@ def cut_up(request, kind: str):
     """A cursor, and the runs of the only batch: they have one length, and the tables take turns to have them."""
     length, tables = request.param
     with database(kind=kind) as url, closing(connections.connect(parse_address(url))) as raw, raw.cursor() as cursor:
-        cursor.execute("""INSERT INTO callboard_packs (pack, due_ms, pushed_ms, at, jobs, priority, id, queue, name,
-            options, bodies) VALUES (1, 0, 1, 0, 4096, 0, %s, 'q1', 'app.work', '', '')""", [HEAD])
+        cursor.execute(
+            """INSERT INTO callboard_packs (pack, due_ms, pushed_ms, at, jobs, priority, id, queue, name,
+            options, bodies) VALUES (1, 0, 1, 0, 4096, 0, %s, 'q1', 'app.work', '', '')""",
+            [HEAD],
+        )
         for turn, table in enumerate(tables):
             rows = RUNS[table].format(run=f"seq, seq + {length}")
-            fill(cursor, f"INSERT INTO callboard_{table} {rows} "
-                         f"FROM seq_{turn * length}_to_4095_step_{length * len(tables)}")
+            fill(
+                cursor,
+                f"INSERT INTO callboard_{table} {rows} FROM seq_{turn * length}_to_4095_step_{length * len(tables)}",
+            )
         yield cursor, [(tables[at // length % len(tables)], at - at % length, at - at % length + length) for at in PAGE]
 
 
@@ -146,7 +160,8 @@ def parts_of(kind: str, name: str, number: int = 7, texts: dict[str, str] = TEXT
     elif "JSON_ARRAY" in text:  # of jobs by their ids, or by their refs
         values[1] = Many([f"0000{texts['id']}", f"0000{texts['id']}0"] if "VARCHAR" in text else [number * 4096])
     whole = Statement(text).filled(
-        OWN_VALUES.get(name) or [values.get(place) for place in range(1, max(values, default=0) + 1)])
+        OWN_VALUES.get(name) or [values.get(place) for place in range(1, max(values, default=0) + 1)]
+    )
     whole = whole if kind == "mysql" else whole.replace("ROW(", "(")
     return [whole] if text.startswith("BEGIN") else whole.split(";")
 
@@ -170,8 +185,11 @@ def run(cursor, parts: list[str]) -> int:
 
 
 def test_the_server_accepts_each_statement_and_reads_few_rows(kind: str, cursor):
-    read = {(name, number): run(cursor, parts_of(kind, name, number)) for name in sorted(OF_KIND[kind])
-            for number in (7, JOBS // 2)}  # at the beginning of an order, and deep within it
+    read = {
+        (name, number): run(cursor, parts_of(kind, name, number))
+        for name in sorted(OF_KIND[kind])
+        for number in (7, JOBS // 2)
+    }  # at the beginning of an order, and deep within it
     assert {key: rows for key, rows in read.items() if rows > FEW and key[0] not in LONG | WALKS} == {}
 
 
@@ -192,9 +210,11 @@ def test_the_run_that_is_found_is_the_one_that_has_the_job(kind: str, cut_up):
 
 @pytest.mark.parametrize("name", sorted(WALKS))
 def test_a_walk_ends_when_it_has_enough(kind: str, cursor, name: str):
-    values = {"operator.scan_waits": ["q1", JOBS // 2 * 4096, 7, "q1", "q1 ", "/alone q1", "/alone q1 "],
-              "operator.scan_ends": ["q1", JOBS // 2 * 4096, 7, 4],
-              "aging.ready_after": [JOBS // 2, JOBS, "q1", "/alone q1", 7, 1]}[name]
+    values = {
+        "operator.scan_waits": ["q1", JOBS // 2 * 4096, 7, "q1", "q1 ", "/alone q1", "/alone q1 "],
+        "operator.scan_ends": ["q1", JOBS // 2 * 4096, 7, 4],
+        "aging.ready_after": [JOBS // 2, JOBS, "q1", "/alone q1", 7, 1],
+    }[name]
     assert run(cursor, [Statement(OF_KIND[kind][name]).filled(values)]) <= FEW
 
 
@@ -216,8 +236,9 @@ def test_no_statement_waits_for_jobs_that_it_does_not_name(kind: str, jobs: int)
             holder.execute(f"SELECT * FROM callboard_{table} FOR UPDATE")  # noqa: S608 - ours
         waiting = []
         for name in sorted(set(OF_KIND[kind]) - WALKS):
-            parts = [part.replace("session = 7", "session = 8")
-                     for part in parts_of(kind, name, 99, TEXTS | {"id": "j99"})]
+            parts = [
+                part.replace("session = 7", "session = 8") for part in parts_of(kind, name, 99, TEXTS | {"id": "j99"})
+            ]
             try:
                 run(cursor, parts)
             except MySQLError as error:
@@ -229,11 +250,15 @@ def test_no_statement_waits_for_jobs_that_it_does_not_name(kind: str, jobs: int)
 def test_no_statement_about_some_rows_of_a_small_table_waits_for_the_others(kind: str, jobs: int):
     """If a statement names much of a table by key, the server prefers a full scan despite index hints."""
     with filled(kind, jobs) as (url, cursor), closing(connect(url)) as other, other.cursor() as holder:
-        for text in ("waits (line, place, pack, till, first) SELECT 'q1', seq, seq, 1, 0",
-                     "ends (pack, finished_ms, first, till, state) SELECT seq, seq, 0, 1, 4",
-                     "lives (pack, due_ms, place) SELECT seq, seq, 0",
-                     ("hands (hand, session, epoch, pack, assigned_ms, taken_ms, first, till, plain, alone, queue, "
-                      "pool) SELECT seq, 7, 1, seq, 1, 1, 0, 1, 1, 0, 'q1', 'pool'")):
+        for text in (
+            "waits (line, place, pack, till, first) SELECT 'q1', seq, seq, 1, 0",
+            "ends (pack, finished_ms, first, till, state) SELECT seq, seq, 0, 1, 4",
+            "lives (pack, due_ms, place) SELECT seq, seq, 0",
+            (
+                "hands (hand, session, epoch, pack, assigned_ms, taken_ms, first, till, plain, alone, queue, "
+                "pool) SELECT seq, 7, 1, seq, 1, 1, 0, 1, 1, 0, 'q1', 'pool'"
+            ),
+        ):
             fill(cursor, f"REPLACE INTO callboard_{text} FROM seq_1_to_{jobs}")
         holder.execute("SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
         holder.execute("START TRANSACTION")
@@ -241,8 +266,12 @@ def test_no_statement_about_some_rows_of_a_small_table_waits_for_the_others(kind
             holder.execute(f"SELECT * FROM callboard_{table} WHERE pack = 1 FOR UPDATE")  # noqa: S608 - ours
         waiting = []
         for name in sorted(name for name, text in STATEMENTS.items() if re.search(r"pack IN \?|JSON_ARRAY", text)):
-            parts = [part.replace("place IN (3,3)", "place IN (0)").replace("(3,3)", "(3,4)")
-                     .replace("(12288)", "(12288,16384)") for part in parts_of(kind, name, 3, TEXTS | {"id": "j3"})]
+            parts = [
+                part.replace("place IN (3,3)", "place IN (0)")
+                .replace("(3,3)", "(3,4)")
+                .replace("(12288)", "(12288,16384)")
+                for part in parts_of(kind, name, 3, TEXTS | {"id": "j3"})
+            ]
             try:
                 run(cursor, parts)
             except MySQLError as error:

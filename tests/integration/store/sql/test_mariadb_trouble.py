@@ -140,7 +140,8 @@ def test_each_connection_is_set_up(store):
         (row,) = connection.run(
             "SELECT @@tx_isolation, @@sql_mode, @@innodb_lock_wait_timeout, @@idle_transaction_timeout, "
             "@@idle_write_transaction_timeout, @@time_zone, @@character_set_client, @@lock_wait_timeout, "
-            "@@optimizer_switch").fetchall()
+            "@@optimizer_switch"
+        ).fetchall()
     isolation, mode, lock_s, idle_s, write_s, zone, charset, table_s, switches = row
     assert "derived_merge=off" in switches.split(",")
     assert isolation == "READ-COMMITTED"
@@ -254,10 +255,21 @@ def test_an_assign_passes_over_what_another_has_locked(url: str, store):
 # Text and sizes -------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("names", [
-    ("job", "Job"), ("job", "job "), ("jöb", "job"), ("straße", "strasse"), ("\U0001f680", "\U0001f681"), ("é", "é"),
-    ("a\\", "a"), ("o'neill", "o''neill"), ("%s", "%"), ('"', '""'),
-])
+@pytest.mark.parametrize(
+    "names",
+    [
+        ("job", "Job"),
+        ("job", "job "),
+        ("jöb", "job"),
+        ("straße", "strasse"),
+        ("\U0001f680", "\U0001f681"),
+        ("é", "é"),
+        ("a\\", "a"),
+        ("o'neill", "o''neill"),
+        ("%s", "%"),
+        ('"', '""'),
+    ],
+)
 def test_similar_ids_keys_and_queues_stay_distinct(store, names: tuple[str, str]):
     assert store.push([job(name, queue=name, unique=name) for name in names]).ids == names
     assert [store.job(name).id for name in names] == list(names)
@@ -283,8 +295,13 @@ def test_results_of_any_length_are_kept_whole_in_one_finish(store):
     epoch, session = store.begin_term(claim()), node_of(store)
     store.push([job(f"{number}") for number in range(len(results))])
     store.assign(epoch, plan(session, len(results)))
-    store.finish(session, [Outcome(Held(one.ref, one.id, one.token), OutcomeKind.COMPLETED, result=result)
-                           for one, result in zip(store.take(session, ["q"]), results, strict=True)])
+    store.finish(
+        session,
+        [
+            Outcome(Held(one.ref, one.id, one.token), OutcomeKind.COMPLETED, result=result)
+            for one, result in zip(store.take(session, ["q"]), results, strict=True)
+        ],
+    )
     assert [store.job(f"{number}").result for number in range(len(results))] == results
 
 

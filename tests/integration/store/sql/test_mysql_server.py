@@ -108,8 +108,11 @@ def test_a_node_with_few_rights_follows_a_switchover_to_a_replica(tmp_path):
     """Old connections stay with the old primary, which is read-only then; the address leads to the new one."""
     place = Place(tmp_path)
     with servers.mysql() as old, servers.mysql(settings={"read_only": "ON"}) as new:
-        asked(new.url, f"CHANGE REPLICATION SOURCE TO SOURCE_HOST = '127.0.0.1', SOURCE_PORT = {old.port}, "
-                       "SOURCE_AUTO_POSITION = 1, SOURCE_SSL = 1")
+        asked(
+            new.url,
+            f"CHANGE REPLICATION SOURCE TO SOURCE_HOST = '127.0.0.1', SOURCE_PORT = {old.port}, "
+            "SOURCE_AUTO_POSITION = 1, SOURCE_SSL = 1",
+        )
         asked(new.url, f"START REPLICA USER = 'callboard' PASSWORD = '{old.password}'")
         prepare(old.url)
         with line(user_with(old, "worker", "SELECT, INSERT, UPDATE, DELETE")) as way:

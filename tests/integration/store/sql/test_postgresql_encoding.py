@@ -55,7 +55,9 @@ def test_a_text_that_is_not_utf8_fails_alone(url):
         store.assign(epoch, plan(session, 2))
         assert [one.id for one in store.take(session, ("q",))] == ["d"]
         assert {one.id: decode_error(one.error).kind for one in store.jobs(JobState.FAILED, None, 9)} == {
-            "b": "DamagedRow", r"A\xff": "DamagedRow"}
+            "b": "DamagedRow",
+            r"A\xff": "DamagedRow",
+        }
         assert store.forget_failed([r"A\xff"]) == 1
 
 

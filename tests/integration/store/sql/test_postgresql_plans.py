@@ -24,8 +24,7 @@ if TYPE_CHECKING:
 
 NOT_HERE = {"store.set_anchor", "store.wakes", "store.not_idle"}
 """Common statements that this dialect has others for."""
-STATEMENTS = {name: text for name, text in postgresql_dialect().statements.items()
-              if name not in NOT_HERE}
+STATEMENTS = {name: text for name, text in postgresql_dialect().statements.items() if name not in NOT_HERE}
 LARGE = {f"callboard_{table}" for table in ("packs", "waits", "hands", "ends", "lives")}
 AT_ITS_END = {"operator.last_batch", "sequences.behind"}
 """Read the last entry of an index."""
@@ -88,17 +87,37 @@ def test_no_statement_reads_a_whole_table(connection):
     assert wrong == set()
 
 
-@pytest.mark.parametrize(("name", "index"), [
-    ("leader.choose", "waits_line"), ("leader.assigned", "hands_pkey"), ("leader.due", "waits_line"),
-    ("leader.next_expiry", "notes_line"), ("leader.idle_queues", "waits_line"), ("node.assigned_jobs", "hands_session"),
-    ("finding.lock_hands_of", "hands_session"), ("operator.assigned_of_queue", "hands_session"),
-    ("leader.sessions", "hands_alone"), ("leader.session_for", "hands_alone"), ("prune.older", "ends_over"),
-    ("prune.carrying", "ends_over"), ("prune.sample", "ends_pkey"), ("prune.drop_results", "ends_results"),
-    ("leader.ready", "waits_line"), ("notifications.missed", "waits_line"), ("producer.known_ids", "packs_id"),
-    ("cuts.leave_waits", "waits_pkey"), ("changes.complete_held", "hands_pkey"), ("board.ended_flows", "ends_pkey"),
-    ("finding.hands", "hands_pkey"), ("leader.long_ranges", "waits_line"), ("finding.rows_by_id", "packs_id"),
-    ("finding.tracked", "lives_pkey"), ("finding.new_waiters", "packs_id"), ("changes.count_attempt", "lives_pkey"),
-])
+@pytest.mark.parametrize(
+    ("name", "index"),
+    [
+        ("leader.choose", "waits_line"),
+        ("leader.assigned", "hands_pkey"),
+        ("leader.due", "waits_line"),
+        ("leader.next_expiry", "notes_line"),
+        ("leader.idle_queues", "waits_line"),
+        ("node.assigned_jobs", "hands_session"),
+        ("finding.lock_hands_of", "hands_session"),
+        ("operator.assigned_of_queue", "hands_session"),
+        ("leader.sessions", "hands_alone"),
+        ("leader.session_for", "hands_alone"),
+        ("prune.older", "ends_over"),
+        ("prune.carrying", "ends_over"),
+        ("prune.sample", "ends_pkey"),
+        ("prune.drop_results", "ends_results"),
+        ("leader.ready", "waits_line"),
+        ("notifications.missed", "waits_line"),
+        ("producer.known_ids", "packs_id"),
+        ("cuts.leave_waits", "waits_pkey"),
+        ("changes.complete_held", "hands_pkey"),
+        ("board.ended_flows", "ends_pkey"),
+        ("finding.hands", "hands_pkey"),
+        ("leader.long_ranges", "waits_line"),
+        ("finding.rows_by_id", "packs_id"),
+        ("finding.tracked", "lives_pkey"),
+        ("finding.new_waiters", "packs_id"),
+        ("changes.count_attempt", "lives_pkey"),
+    ],
+)
 def test_each_hot_statement_goes_by_its_index(connection, name, index):
     used = {node.get("Index Name") for node in nodes(plan(connection, STATEMENTS[name]))}
     assert f"callboard_{index}" in used
@@ -113,32 +132,48 @@ def test_the_index_leads_to_a_jobs_run_and_the_search_ends_there(connection, nam
 
 def test_a_page_of_few_jobs_passes_by_all_others_that_came_later():
     with shared.database("postgresql", prepare) as url:
-        edit(url, """INSERT INTO callboard_ends (pack, first, till, state, finished_ms)
+        edit(
+            url,
+            """INSERT INTO callboard_ends (pack, first, till, state, finished_ms)
                   SELECT n, 0, 1, CASE WHEN n <= 1000 THEN 5 ELSE 4 END, n FROM generate_series(1, 20000) n""",
-             """INSERT INTO callboard_waits (pack, first, till, line, place)
+            """INSERT INTO callboard_waits (pack, first, till, line, place)
              SELECT n, 0, 1, CASE WHEN n <= 1000 THEN '/later' ELSE 'q' END, n FROM generate_series(1, 20000) n""",
-             "ANALYZE callboard_ends, callboard_waits")
+            "ANALYZE callboard_ends, callboard_waits",
+        )
         with closing(PostgresqlConnection(PostgresqlAddress(url, 5.0), 5.0)) as connection:
-            for name, index in (("page_ends", "ends_over"), ("page_waits", "waits_line"), ("scan_ends", "ends_pkey"),
-                                ("scan_waits", "waits_pkey")):
+            for name, index in (
+                ("page_ends", "ends_over"),
+                ("page_waits", "waits_line"),
+                ("scan_ends", "ends_pkey"),
+                ("scan_waits", "waits_pkey"),
+            ):
                 used = {node.get("Index Name") for node in nodes(plan(connection, STATEMENTS[f"operator.{name}"]))}
                 assert used == {None, f"callboard_{index}", "callboard_packs_pkey"}, name
 
 
-@pytest.mark.parametrize("drop", [lambda store: store.purge("b"), lambda store: store.forget_failed(None, "b")],
-                         ids=["delayed", "failed"])
+@pytest.mark.parametrize(
+    "drop", [lambda store: store.purge("b"), lambda store: store.forget_failed(None, "b")], ids=["delayed", "failed"]
+)
 def test_to_drop_a_queues_jobs_reads_those_of_others_once_however_many_batches_it_takes(monkeypatch, drop, request):
     monkeypatch.setattr("callboard.backends.store.sql.operator.BATCH_ROWS", 10)
     fetched = "SELECT idx_tup_fetch FROM pg_stat_user_tables WHERE relname = 'callboard_packs'"
     with shared.database("postgresql", prepare) as url:
         [(before,)] = edit(url, fetched)  # by who had this database earlier
         with closing(opened(url)) as store:
-            store.push([NewJob(f"{queue}{n}", "app.work", queue, b"\x81\xa1a\x80", delay_s=delay_s + n)
-                        for queue, jobs, delay_s in (("a", 1_000, 60), ("b", 100, 6_000)) for n in range(jobs)])
+            store.push(
+                [
+                    NewJob(f"{queue}{n}", "app.work", queue, b"\x81\xa1a\x80", delay_s=delay_s + n)
+                    for queue, jobs, delay_s in (("a", 1_000, 60), ("b", 100, 6_000))
+                    for n in range(jobs)
+                ]
+            )
             if "failed" in request.node.name:
-                edit(url, """WITH gone AS (DELETE FROM callboard_waits RETURNING pack, place)
+                edit(
+                    url,
+                    """WITH gone AS (DELETE FROM callboard_waits RETURNING pack, place)
                      INSERT INTO callboard_ends (pack, first, till, state, finished_ms)
-                     SELECT pack, 0, 1, 5, place - 100000000 FROM gone""")
+                     SELECT pack, 0, 1, 5, place - 100000000 FROM gone""",
+                )
             assert drop(store) == 100
         ours = "SELECT 1 FROM pg_stat_activity WHERE datname = current_database() AND application_name = 'callboard'"
         eventually(lambda: not edit(url, ours), WAIT_S, "its connections have told what they read, and ended")
@@ -173,8 +208,18 @@ def test_a_job_that_goes_its_usual_way_changes_no_batch_and_has_no_life():
         assert edit(url, "SELECT * FROM callboard_lives") == []
 
 
-@pytest.mark.parametrize("name", ["leader.choose", "leader.due", "board.head", "board.heads", "board.lists_after",
-                                  "board.lengths", "prune.carrying"])
+@pytest.mark.parametrize(
+    "name",
+    [
+        "leader.choose",
+        "leader.due",
+        "board.head",
+        "board.heads",
+        "board.lists_after",
+        "board.lengths",
+        "prune.carrying",
+    ],
+)
 def test_the_order_of_jobs_is_the_indexes(connection, name):
     """Only the rows selected up to the limit are sorted."""
     limits = [node for node in nodes(plan(connection, STATEMENTS[name])) if node["Node Type"] == "Limit"]

@@ -31,8 +31,11 @@ def server():
         yield server
 
 
-@pytest.fixture(scope="module", params=[("transaction", ""), ("transaction", "trixie"), ("session", "")],
-                ids=["transaction", "transaction-newer", "session"])
+@pytest.fixture(
+    scope="module",
+    params=[("transaction", ""), ("transaction", "trixie"), ("session", "")],
+    ids=["transaction", "transaction-newer", "session"],
+)
 def pooler(server, request):
     """A newer one keeps prepared statements apart by itself."""
     mode, release = request.param
@@ -75,8 +78,12 @@ def test_each_cluster_change_notifies(url):
         two.watch(hint.set)
         two.subscribe(lambda _: got.set())
         assert hint.wait(WAIT_S)
-        for change in (lambda: one.register(NodeInfo("n", "b"), 600.0), lambda: one.unregister("b"),
-                       lambda: one.campaign("A", 600.0), lambda: one.resign(one.leader())):
+        for change in (
+            lambda: one.register(NodeInfo("n", "b"), 600.0),
+            lambda: one.unregister("b"),
+            lambda: one.campaign("A", 600.0),
+            lambda: one.resign(one.leader()),
+        ):
             hint.clear()
             change()
             assert hint.wait(WAIT_S)
@@ -93,8 +100,9 @@ def test_our_settings_hold_within_a_transaction(url):
     with closing(opened(url)) as store:
         for _ in range(2):
             with store._database.write() as (connection, _):
-                assert connection.run("SELECT current_setting('enable_seqscan'), current_setting('lock_timeout')"
-                                      ).fetchall() == [("off", "4s")]
+                assert connection.run(
+                    "SELECT current_setting('enable_seqscan'), current_setting('lock_timeout')"
+                ).fetchall() == [("off", "4s")]
 
 
 @pytest.mark.slow
@@ -153,6 +161,7 @@ def test_a_poll_stands_in_for_each_topic_of_a_node(server):
     edit(server.url, "CREATE DATABASE polled")
     url, topics = server.url_of("polled"), {"leader", "due", "flows", "hours", "runs", "recalls", "requests-1"}
     with closing(opened(url)) as store, psycopg.connect(url) as caller:
+
         def polled():
             with store._database.read() as (connection, _):
                 return watch(connection, store._dialect.statements, topics)
@@ -166,8 +175,12 @@ def test_a_poll_stands_in_for_each_topic_of_a_node(server):
             ("leader", lambda: (store.push([job("a")], connection=caller), caller.commit())),
             ("due", lambda: store.push([job("b", delay_s=0.5)])),
             ("flows", lambda: store.apply_changes([Change(feed_items=[("a", JobState.COMPLETED, None)])])),
-            ("flows", put("wakes")), ("flows", put("saga")), ("hours", put("hours")), ("runs", put("runs")),
-            ("recalls", put("recall", "n1")), ("requests-1", put("request", "requests-1")),
+            ("flows", put("wakes")),
+            ("flows", put("saga")),
+            ("hours", put("hours")),
+            ("runs", put("runs")),
+            ("recalls", put("recall", "n1")),
+            ("requests-1", put("request", "requests-1")),
         ]:
             before = polled().get(topic)
             change()

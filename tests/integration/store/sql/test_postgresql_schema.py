@@ -95,8 +95,11 @@ def test_the_manuals_rights_cover_the_tables_of_later_migrations(url: str):
 
 def waiting(url: str) -> int:
     """Count the database's lock waiters."""
-    return edit(url, "SELECT count(*) FROM pg_locks WHERE NOT granted AND database = "
-                     "(SELECT oid FROM pg_database WHERE datname = current_database())")[0][0]
+    return edit(
+        url,
+        "SELECT count(*) FROM pg_locks WHERE NOT granted AND database = "
+        "(SELECT oid FROM pg_database WHERE datname = current_database())",
+    )[0][0]
 
 
 def test_a_migration_and_a_programs_transaction_never_wait_for_each_other(url: str):

@@ -76,9 +76,13 @@ def test_missing_sequence_permission_names_who_has_it(url):
     store = opened(url)
     store.push([job(f"old-{number}") for number in range(20)])
     store.close()
-    edit(url, "DROP ROLE IF EXISTS few_rights", "CREATE ROLE few_rights LOGIN PASSWORD 'w0rker'",
-         "GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA public TO few_rights",
-         "GRANT USAGE ON ALL SEQUENCES IN SCHEMA public TO few_rights")
+    edit(
+        url,
+        "DROP ROLE IF EXISTS few_rights",
+        "CREATE ROLE few_rights LOGIN PASSWORD 'w0rker'",
+        "GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA public TO few_rights",
+        "GRANT USAGE ON ALL SEQUENCES IN SCHEMA public TO few_rights",
+    )
     worker = url.replace(url.partition("//")[2].partition("@")[0], "few_rights:w0rker")
     opened(worker).close()
     switch_over(url)
@@ -102,17 +106,27 @@ def test_with_the_replication_of_the_server_itself():
         prepare(replica)
         tables = edit(replica, "SELECT tablename FROM pg_tables WHERE schemaname = 'public'")
         edit(replica, f"TRUNCATE {', '.join(name for (name,) in tables)}")
-        edit(source, "CREATE PUBLICATION jobs FOR ALL TABLES",
-             "SELECT pg_create_logical_replication_slot('jobs', 'pgoutput')")
-        edit(replica, f"CREATE SUBSCRIPTION jobs CONNECTION '{source}' PUBLICATION jobs "
-                      "WITH (create_slot = false, slot_name = 'jobs')")
+        edit(
+            source,
+            "CREATE PUBLICATION jobs FOR ALL TABLES",
+            "SELECT pg_create_logical_replication_slot('jobs', 'pgoutput')",
+        )
+        edit(
+            replica,
+            f"CREATE SUBSCRIPTION jobs CONNECTION '{source}' PUBLICATION jobs "
+            "WITH (create_slot = false, slot_name = 'jobs')",
+        )
         store.push([job(f"later-{number}") for number in range(5)])
         copied = "SELECT count(*) FROM pg_subscription_rel WHERE srsubstate <> 'r'"
         eventually(lambda: edit(replica, copied) == [(0,)], WAIT_S, "all tables are there")
         eventually(lambda: edit(replica, "SELECT count(*) FROM callboard_packs") == [(10,)], WAIT_S, "all jobs, too")
         store.close()
-        edit(replica, "ALTER SUBSCRIPTION jobs DISABLE", "ALTER SUBSCRIPTION jobs SET (slot_name = NONE)",
-             "DROP SUBSCRIPTION jobs")
+        edit(
+            replica,
+            "ALTER SUBSCRIPTION jobs DISABLE",
+            "ALTER SUBSCRIPTION jobs SET (slot_name = NONE)",
+            "DROP SUBSCRIPTION jobs",
+        )
         moved = opened(replica)
         assert [moved.push([job(f"new-{number}")]).new for number in range(3)] == [1, 1, 1]
         assert len(moved.jobs(JobState.READY, None, 100)) == 13

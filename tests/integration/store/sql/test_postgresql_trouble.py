@@ -180,14 +180,18 @@ def test_a_session_that_is_read_only_is_not_kept(own):
         cut(own.url)
         with pytest.raises(StoreUnavailable, match="read-only"):
             store.push([job("refused")])
-        edit(f"{own.url}?options=-cdefault_transaction_read_only%3Doff",
-             "ALTER ROLE callboard RESET default_transaction_read_only")
+        edit(
+            f"{own.url}?options=-cdefault_transaction_read_only%3Doff",
+            "ALTER ROLE callboard RESET default_transaction_read_only",
+        )
         with suppress(StoreUnavailable):  # by a connection that was made meanwhile
             store.push([job("perhaps")])
         assert store.push([job("after")]).new == 1
     finally:
-        edit(f"{own.url}?options=-cdefault_transaction_read_only%3Doff",
-             "ALTER ROLE callboard RESET default_transaction_read_only")
+        edit(
+            f"{own.url}?options=-cdefault_transaction_read_only%3Doff",
+            "ALTER ROLE callboard RESET default_transaction_read_only",
+        )
         store.close()
 
 
@@ -318,10 +322,13 @@ def test_a_server_without_a_free_connection_says_so_and_what_to_do(own):
         assert "it can not be reached" not in str(caught.value)
 
 
-@pytest.mark.parametrize("message", [
-    "FATAL:  sorry, too many clients already",
-    "FATAL:  remaining connection slots are reserved for roles with the SUPERUSER attribute",
-])
+@pytest.mark.parametrize(
+    "message",
+    [
+        "FATAL:  sorry, too many clients already",
+        "FATAL:  remaining connection slots are reserved for roles with the SUPERUSER attribute",
+    ],
+)
 def test_as_a_server_says_it_that_is_full(message):
     assert "raise max_connections" in str(translate(psycopg.OperationalError(f"connection failed: {message}"), "shop"))
 
@@ -344,8 +351,10 @@ def test_dead_rows_that_pile_up_are_warned_of(url, store, monkeypatch):
 # What is not as it was ------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("statement", ["DELETE FROM callboard_store", "DROP TABLE callboard_packs",
-                                       "UPDATE callboard_store SET store_id = 'another'"])
+@pytest.mark.parametrize(
+    "statement",
+    ["DELETE FROM callboard_store", "DROP TABLE callboard_packs", "UPDATE callboard_store SET store_id = 'another'"],
+)
 def test_an_emptied_or_other_store_is_noticed(url, store, statement):
     lead(store)
     edit(url, statement)
@@ -391,10 +400,15 @@ def test_unstorable_text_is_a_caller_error(store):
 # Addresses and forks --------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("url", [
-    "postgresql://someone:c4nary@127.0.0.1:1/nowhere", "postgresql://someone:c4nary@[::bad/x?y",
-    "postgresql://someone:c4nary@127.0.0.1:1/x?c4nary=1", "postgresql:c4nary",
-])
+@pytest.mark.parametrize(
+    "url",
+    [
+        "postgresql://someone:c4nary@127.0.0.1:1/nowhere",
+        "postgresql://someone:c4nary@[::bad/x?y",
+        "postgresql://someone:c4nary@127.0.0.1:1/x?c4nary=1",
+        "postgresql:c4nary",
+    ],
+)
 def test_bad_address_is_reported_without_its_password(url):
     with pytest.raises((StoreUnavailable, InvalidArgument, StoreError, UnknownOption)) as caught:
         opened(url, QUICK)

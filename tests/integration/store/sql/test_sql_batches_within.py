@@ -26,8 +26,10 @@ def both(request, tmp_path):
     """A store, and a program's own connection to its database."""
     with ExitStack() as cleanup:
         if request.param == "sqlite":
-            store, caller = open_sqlite(str(tmp_path / "jobs.db"), clock=SystemClock()), sqlite3.connect(
-                tmp_path / "jobs.db")
+            store, caller = (
+                open_sqlite(str(tmp_path / "jobs.db"), clock=SystemClock()),
+                sqlite3.connect(tmp_path / "jobs.db"),
+            )
         elif request.param == "postgresql":
             url = cleanup.enter_context(shared.database("postgresql", postgresqlkit.prepare))
             store, caller = open_postgresql(url), psycopg.connect(url)

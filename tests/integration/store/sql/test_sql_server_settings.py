@@ -22,15 +22,31 @@ from callboard.stores import migrate_store, open_cluster, open_store
 
 WAIT_S = 30.0
 MARIADB = (
-    "sql_safe_updates = 1", "sql_select_limit = 1", "max_join_size = 1", "completion_type = 'CHAIN'",
-    "completion_type = 'RELEASE'", "group_concat_max_len = 4", "unique_checks = 0, foreign_key_checks = 0",
+    "sql_safe_updates = 1",
+    "sql_select_limit = 1",
+    "max_join_size = 1",
+    "completion_type = 'CHAIN'",
+    "completion_type = 'RELEASE'",
+    "group_concat_max_len = 4",
+    "unique_checks = 0, foreign_key_checks = 0",
     "sql_auto_is_null = 1, autocommit = 0, auto_increment_increment = 7, sql_mode = 'ANSI', time_zone = '+05:30'",
 )
 POSTGRESQL = (
-    "default_transaction_isolation = serializable", "default_transaction_deferrable = on", "array_nulls = off",
-    "standard_conforming_strings = off", "bytea_output = escape", "DateStyle = German", "extra_float_digits = -15",
-    "TimeZone = 'Asia/Kolkata'", "transform_null_equals = on", "quote_all_identifiers = on", "client_encoding = LATIN1",
-    "enable_indexscan = off", "enable_nestloop = off", "synchronous_commit = off", "lock_timeout = 1",
+    "default_transaction_isolation = serializable",
+    "default_transaction_deferrable = on",
+    "array_nulls = off",
+    "standard_conforming_strings = off",
+    "bytea_output = escape",
+    "DateStyle = German",
+    "extra_float_digits = -15",
+    "TimeZone = 'Asia/Kolkata'",
+    "transform_null_equals = on",
+    "quote_all_identifiers = on",
+    "client_encoding = LATIN1",
+    "enable_indexscan = off",
+    "enable_nestloop = off",
+    "synchronous_commit = off",
+    "lock_timeout = 1",
 )
 
 
@@ -80,8 +96,10 @@ def set_global(server):
             cursor.execute(f"SET GLOBAL {name} = DEFAULT")
 
 
-@pytest.mark.parametrize("settings", [
-    pytest.param(", ".join(MARIADB), id="all"), *(pytest.param(one, marks=pytest.mark.slow) for one in MARIADB)])
+@pytest.mark.parametrize(
+    "settings",
+    [pytest.param(", ".join(MARIADB), id="all"), *(pytest.param(one, marks=pytest.mark.slow) for one in MARIADB)],
+)
 def test_global_variables_do_no_harm(server, set_global, settings: str):
     with closing(connect(server.url, autocommit=False, init_command="SET sql_safe_updates = 1")) as caller:
         set_global(settings)

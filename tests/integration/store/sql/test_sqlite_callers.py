@@ -70,7 +70,8 @@ def at_write(connection, number, operation):
     """Act when this connection begins to write, or tries to, for the nth time."""
     left = [operation, *[lambda: None] * (number - 1)]
     connection.set_trace_callback(
-        lambda text: left.pop()() if left and text.startswith(("BEGIN", "UPDATE", "INSERT")) else None)
+        lambda text: left.pop()() if left and text.startswith(("BEGIN", "UPDATE", "INSERT")) else None
+    )
 
 
 @pytest.mark.parametrize("number", [1, 3])

@@ -45,10 +45,18 @@ class Walk:
 
     def push(self):
         self.number += 1
-        self.store.push([
-            job(f"j{self.number}-{k}", self.draw.choice(QUEUES), delay_s=self.draw.choice([0, 0, 1]),
-                has_failed_hook=self.draw.random() < 0.3, unique=self.draw.choice([None, "u1", "u2"]))
-            for k in range(self.draw.randrange(1, 4))])
+        self.store.push(
+            [
+                job(
+                    f"j{self.number}-{k}",
+                    self.draw.choice(QUEUES),
+                    delay_s=self.draw.choice([0, 0, 1]),
+                    has_failed_hook=self.draw.random() < 0.3,
+                    unique=self.draw.choice([None, "u1", "u2"]),
+                )
+                for k in range(self.draw.randrange(1, 4))
+            ]
+        )
 
     def assign(self):
         queue = self.draw.choice(QUEUES)
@@ -105,8 +113,17 @@ def test_counters_are_right_after_any_operations(tmp_path, life):
     keep = Retention(finished_max=3, finished_age_s=8, failed_max=2, failed_age_s=20, ids_age_s=4)
     store = opened(tmp_path / "jobs.db", SqlStoreOptions(retention=keep), clock)
     walk = Walk(store, clock, random.Random(seed))
-    operations = [walk.push, walk.assign, walk.assign, walk.alone, walk.finish, walk.finish, walk.end, walk.operate,
-                  walk.pass_time]
+    operations = [
+        walk.push,
+        walk.assign,
+        walk.assign,
+        walk.alone,
+        walk.finish,
+        walk.finish,
+        walk.end,
+        walk.operate,
+        walk.pass_time,
+    ]
     for _ in range(150):
         walk.draw.choice(operations)()
         check_counters(tmp_path / "jobs.db")
@@ -118,8 +135,12 @@ def test_pruning_repairs_a_sessions_job_count(tmp_path):
     epoch, session = lead(store), node(store)
     store.push([job("a"), job("b")])
     store.assign(epoch, Plan((Assignment(session, "q", "q", 1),)), session)
-    edit(tmp_path / "jobs.db", "UPDATE callboard_held SET held = 7", "UPDATE callboard_sessions SET alone = 3",
-         "INSERT INTO callboard_held VALUES (99, 'gone', 4)")
+    edit(
+        tmp_path / "jobs.db",
+        "UPDATE callboard_held SET held = 7",
+        "UPDATE callboard_sessions SET alone = 3",
+        "INSERT INTO callboard_held VALUES (99, 'gone', 4)",
+    )
     store.prune(epoch, 10)
     check_counters(tmp_path / "jobs.db")
     (view,) = store.sessions()

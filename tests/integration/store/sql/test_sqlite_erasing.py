@@ -50,8 +50,9 @@ def test_job_is_erased_after_a_busy_leader_pruned_the_rest_of_its_batch(path):
         epoch, session = lead(store), node(store)
         bodies = [ADDRESS if place == 150 else b"x" * 200 for place in range(200)]
         store.push(NewJobs([NewBatch(replace(job(HEAD + "0000"), body=bodies[0]), bodies)]))
-        store.finish(session, [failing(one) if one.body == ADDRESS else outcome(one)
-                               for one in run(store, epoch, session, 200)])
+        store.finish(
+            session, [failing(one) if one.body == ADDRESS else outcome(one) for one in run(store, epoch, session, 200)]
+        )
         assert store.prune(epoch, 1_000) == 199
         assert store.forget_failed(None) == 1
         assert copies(path) == 0

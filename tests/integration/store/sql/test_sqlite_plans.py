@@ -55,8 +55,11 @@ def statement_values(statement: str) -> int:
 def test_the_order_of_jobs_is_the_indexes(connection, name):
     """Only the rows selected up to the limit are sorted."""
     statement = STATEMENTS[name]
-    sorts = [row for row in connection.execute(f"EXPLAIN QUERY PLAN {statement}", (1,) * statement_values(statement))
-             if "TEMP B-TREE" in row[3]]
+    sorts = [
+        row
+        for row in connection.execute(f"EXPLAIN QUERY PLAN {statement}", (1,) * statement_values(statement))
+        if "TEMP B-TREE" in row[3]
+    ]
     selects_first = steps(connection, statement)[0].startswith(("CO-ROUTINE", "MATERIALIZE"))
     assert [row for row in sorts if row[1] or not selects_first] == []
 

@@ -36,7 +36,8 @@ def names(url):
     else:
         with psycopg.connect(url) as connection:
             found = connection.execute(
-                "SELECT relname FROM pg_class WHERE relnamespace = 'public'::regnamespace").fetchall()
+                "SELECT relname FROM pg_class WHERE relnamespace = 'public'::regnamespace"
+            ).fetchall()
     return {name for (name,) in found}
 
 
@@ -65,7 +66,8 @@ def test_two_sets_of_tables_know_nothing_of_each_other(url):
     assert found
     assert {name for name in found if not name.startswith((PREFIX, "foo_"))} == set()
     assert {name.removeprefix("foo_") for name in found if name.startswith("foo_")} == {
-        name.removeprefix(PREFIX) for name in found if name.startswith(PREFIX)}
+        name.removeprefix(PREFIX) for name in found if name.startswith(PREFIX)
+    }
     for opened in (*clusters, one, two):
         opened.close()
 

@@ -24,13 +24,30 @@ def test_omitted_parts_have_defaults():
     assert parse_address("consul://:t@h").token == parse_address("consul://t@h").token == "t"  # noqa: S105 - a test's own
 
 
-@pytest.mark.parametrize("url", [
-    "consul://t@h?name=", "consul://t@h?name=a/b", "consul://t@h?name=" + "x" * 65, "consul://t@h?dc=a%20b",
-    "consul://t@h?ca=/x", "consuls://t@h?key=/x", "consul://t@h?nonsense=1", "consul://t@h/path", "consul://t@h:0",
-    "consul://t@h:70000", "consul://t@h:x", "consul://t@a,,b:y", "consul://t@h ost", "consul://user:t@h",
-    "consul://t%0a@h", "consul://%C3%A9@h", "consul://" + "t" * 256 + "@h", "http://t@h",
-    "consul://t@" + ",".join(["h"] * 17),
-])
+@pytest.mark.parametrize(
+    "url",
+    [
+        "consul://t@h?name=",
+        "consul://t@h?name=a/b",
+        "consul://t@h?name=" + "x" * 65,
+        "consul://t@h?dc=a%20b",
+        "consul://t@h?ca=/x",
+        "consuls://t@h?key=/x",
+        "consul://t@h?nonsense=1",
+        "consul://t@h/path",
+        "consul://t@h:0",
+        "consul://t@h:70000",
+        "consul://t@h:x",
+        "consul://t@a,,b:y",
+        "consul://t@h ost",
+        "consul://user:t@h",
+        "consul://t%0a@h",
+        "consul://%C3%A9@h",
+        "consul://" + "t" * 256 + "@h",
+        "http://t@h",
+        "consul://t@" + ",".join(["h"] * 17),
+    ],
+)
 def test_invalid_address_is_refused_without_its_token(url: str):
     with pytest.raises(InvalidArgument) as refused:
         parse_address(url.replace("t@", "canary@"))

@@ -13,13 +13,16 @@ from callboard.config.addresses import mask_url
 from callboard.core.errors import InvalidArgument
 
 
-@pytest.mark.parametrize(("url", "servers"), [
-    ("etcd://", (("localhost", 2379),)),
-    ("etcd://h", (("h", 2379),)),
-    ("etcd://h:7000/", (("h", 7000),)),
-    ("etcds://h1:1,h2,h3.example.org:3", (("h1", 1), ("h2", 2379), ("h3.example.org", 3))),
-    ("etcd://[::1]:7000,[fe80::1]", (("[::1]", 7000), ("[fe80::1]", 2379))),
-])
+@pytest.mark.parametrize(
+    ("url", "servers"),
+    [
+        ("etcd://", (("localhost", 2379),)),
+        ("etcd://h", (("h", 2379),)),
+        ("etcd://h:7000/", (("h", 7000),)),
+        ("etcds://h1:1,h2,h3.example.org:3", (("h1", 1), ("h2", 2379), ("h3.example.org", 3))),
+        ("etcd://[::1]:7000,[fe80::1]", (("[::1]", 7000), ("[fe80::1]", 2379))),
+    ],
+)
 def test_which_servers_an_address_names(url: str, servers: tuple[tuple[str, int], ...]):
     found = parse_address(url)
     assert found.servers == servers
@@ -34,20 +37,45 @@ def test_user_password_name_and_files():
     assert found.shown == "etcds://h1:2379,h2:7/"
 
 
-@pytest.mark.parametrize("url", [
-    "http://h", "etcd:h", "etcd://h:port", "etcd://h:0", "etcd://h:99999", "etcd://h/db", "etcd://h1,,h2",
-    "etcd://h h", "etcd://user@h", "etcd://:p@h", "etcd://h?timeout=5", "etcd://h?ca=/ca.pem", "etcd://h?name=", "etcd://h?name={x}",
-    "etcds://h?cert=/c.pem", "etcds://h?key=/k.pem", "etcds://h?insecure=1", "etcd://" + ",".join("h" * 17),
-])
+@pytest.mark.parametrize(
+    "url",
+    [
+        "http://h",
+        "etcd:h",
+        "etcd://h:port",
+        "etcd://h:0",
+        "etcd://h:99999",
+        "etcd://h/db",
+        "etcd://h1,,h2",
+        "etcd://h h",
+        "etcd://user@h",
+        "etcd://:p@h",
+        "etcd://h?timeout=5",
+        "etcd://h?ca=/ca.pem",
+        "etcd://h?name=",
+        "etcd://h?name={x}",
+        "etcds://h?cert=/c.pem",
+        "etcds://h?key=/k.pem",
+        "etcds://h?insecure=1",
+        "etcd://" + ",".join("h" * 17),
+    ],
+)
 def test_invalid_address_is_refused(url: str):
     with pytest.raises(InvalidArgument):
         parse_address(url)
 
 
-@pytest.mark.parametrize("url", [
-    "etcd://u:canary@h:port", "etcd://u:canary@h/db", "etcd://u:canary@h?x=1", "etcds://u:canary@h?cert=/c.pem",
-    "etcd://u:canary@h?name={", "etcd://canary@h",
-])
+@pytest.mark.parametrize(
+    "url",
+    [
+        "etcd://u:canary@h:port",
+        "etcd://u:canary@h/db",
+        "etcd://u:canary@h?x=1",
+        "etcds://u:canary@h?cert=/c.pem",
+        "etcd://u:canary@h?name={",
+        "etcd://canary@h",
+    ],
+)
 def test_no_refusal_shows_the_password(url: str):
     with pytest.raises(InvalidArgument) as refused:
         parse_address(url)
@@ -65,11 +93,13 @@ def test_a_certificate_that_cannot_be_read_is_named(tmp_path):
 
 
 def test_missing_package_names_the_remedy():
-    code = ("import sys, importlib.util as u; real = u.find_spec; "
-            "u.find_spec = lambda name, *more: None if name == 'etcd3' else real(name, *more); "
-            "from callboard.core.errors import UsageError\n"
-            "try:\n    import callboard.backends.cluster.etcd\n"
-            "except UsageError as error:\n    print(error)\n")
+    code = (
+        "import sys, importlib.util as u; real = u.find_spec; "
+        "u.find_spec = lambda name, *more: None if name == 'etcd3' else real(name, *more); "
+        "from callboard.core.errors import UsageError\n"
+        "try:\n    import callboard.backends.cluster.etcd\n"
+        "except UsageError as error:\n    print(error)\n"
+    )
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, timeout=60, check=True)
     assert "which is not installed: pip install 'python3-etcd3>=" in done.stdout
 
@@ -80,8 +110,11 @@ def test_certificates_that_are_half_written_never_reach_grpc(tmp_path, spoilt, c
     """It would abort the process."""
     authority = trustme.CA()
     one, other = (authority.issue_cert("localhost") for _ in range(2))
-    files = {"ca": authority.cert_pem.bytes(), "cert": one.cert_chain_pems[0].bytes(),
-             "key": one.private_key_pem.bytes()}
+    files = {
+        "ca": authority.cert_pem.bytes(),
+        "cert": one.cert_chain_pems[0].bytes(),
+        "key": one.private_key_pem.bytes(),
+    }
     for name, pem in files.items():
         (tmp_path / name).write_bytes(pem)
     address = parse_address("etcds://h/?" + "&".join(f"{name}={tmp_path}/{name}" for name in files))

@@ -63,16 +63,39 @@ def replay(context, *records):
         return [problem for changes in records for problem in tracker.restore(changes)]
 
 
-VALUES = [b"\xff", (1, 2.5), Decimal("1.50"), UUID(int=7), datetime(2030, 1, 2, tzinfo=UTC), timedelta(1), Plan.GOLD,
-          Account("new"), Profile(seat="7A"), SimpleNamespace(a=1), {UUID(int=1): [1]}, {7: {"a"}}, float("nan")]
+VALUES = [
+    b"\xff",
+    (1, 2.5),
+    Decimal("1.50"),
+    UUID(int=7),
+    datetime(2030, 1, 2, tzinfo=UTC),
+    timedelta(1),
+    Plan.GOLD,
+    Account("new"),
+    Profile(seat="7A"),
+    SimpleNamespace(a=1),
+    {UUID(int=1): [1]},
+    {7: {"a"}},
+    float("nan"),
+]
 
 
-@pytest.mark.parametrize("change", [
-    lambda chat: setattr(chat, "value", VALUES), lambda chat: chat.accounts.pop(0), lambda chat: chat.accounts.clear(),
-    lambda chat: chat.accounts.extend(VALUES), lambda chat: chat.accounts.reverse(), lambda chat: chat.tags.add("a"),
-    lambda chat: chat.groups["new"].append(chat.groups.pop("old")), lambda chat: chat.groups[Plan.GOLD].append(1),
-    lambda chat: setattr(chat.profile, "seat", "7A"), lambda chat: setattr(chat.profile, "_secret", 1),
-    lambda chat: setattr(chat.cart, "count", 2)])
+@pytest.mark.parametrize(
+    "change",
+    [
+        lambda chat: setattr(chat, "value", VALUES),
+        lambda chat: chat.accounts.pop(0),
+        lambda chat: chat.accounts.clear(),
+        lambda chat: chat.accounts.extend(VALUES),
+        lambda chat: chat.accounts.reverse(),
+        lambda chat: chat.tags.add("a"),
+        lambda chat: chat.groups["new"].append(chat.groups.pop("old")),
+        lambda chat: chat.groups[Plan.GOLD].append(1),
+        lambda chat: setattr(chat.profile, "seat", "7A"),
+        lambda chat: setattr(chat.profile, "_secret", 1),
+        lambda chat: setattr(chat.cart, "count", 2),
+    ],
+)
 def test_replay_leaves_an_equal_context(change):
     first, second = Chat(), Chat()
     assert replay(second, record(first, change)) == []

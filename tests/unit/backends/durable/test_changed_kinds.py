@@ -22,8 +22,15 @@ def lab():
 def order_of(lab, verbs, *, is_async, fails=0):
     """Return a job whose call under the name "x" is the last of `verbs`."""
     child, refund = as_job(lambda: lab.do("x", fails), max_attempts=1), as_job(lambda: lab.do("refund"))
-    arguments = {"step": [lambda: lab.do("x", fails)], "run": [child.bind()], "wait_first": [{"a": child.bind()}],
-                 "take": [0], "sleep": [0], "receive": [0], "compensate": [refund.bind()]}
+    arguments = {
+        "step": [lambda: lab.do("x", fails)],
+        "run": [child.bind()],
+        "wait_first": [{"a": child.bind()}],
+        "take": [0],
+        "sleep": [0],
+        "receive": [0],
+        "compensate": [refund.bind()],
+    }
 
     def plain():
         (job := current_job()).compensate("undo", refund.bind())
@@ -49,9 +56,15 @@ def deploy(lab, old, new, **options):
 
 
 @pytest.mark.parametrize("is_async", [False, True])
-@pytest.mark.parametrize(("old", "new", "fails"), [
-    *((*pair, 0) for pair in permutations(WITH_RESULT, 2)), ("step", "run", 1), ("run", "step", 1),
-    ("step", "sleep", 1)])
+@pytest.mark.parametrize(
+    ("old", "new", "fails"),
+    [
+        *((*pair, 0) for pair in permutations(WITH_RESULT, 2)),
+        ("step", "run", 1),
+        ("run", "step", 1),
+        ("step", "sleep", 1),
+    ],
+)
 def test_the_outcome_of_another_kind_is_refused_and_a_rollback_goes_on(lab, old, new, fails, is_async):
     verbs = deploy(lab, old, new, is_async=is_async, fails=fails)
     job, done = lab.queue.job(lab.id), ["x"] * (old != "take")
@@ -62,8 +75,10 @@ def test_the_outcome_of_another_kind_is_refused_and_a_rollback_goes_on(lab, old,
 
 
 @pytest.mark.parametrize("is_async", [False, True])
-@pytest.mark.parametrize(("old", "new"), [("step", "sleep"), ("sleep", "step"), ("step", "receive"),
-                                          ("receive", "take"), ("step", "compensate")])
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [("step", "sleep"), ("sleep", "step"), ("step", "receive"), ("receive", "take"), ("step", "compensate")],
+)
 def test_a_kind_that_shares_no_outcome_begins_with_a_warning(lab, old, new, is_async):
     deploy(lab, old, new, is_async=is_async)
     job = lab.queue.job(lab.id)

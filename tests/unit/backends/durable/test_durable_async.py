@@ -85,8 +85,9 @@ async def by_shield(awaitable, seconds):
 
 
 @pytest.mark.parametrize("limit", [asyncio.wait_for, by_timeout, by_anyio, by_wait, by_as_completed, by_shield])
-@pytest.mark.parametrize(("sent_s", "awake"), [(DAY_S - 60, True), (DAY_S - 60, False), (DAY_S + 1, True),
-                                               (DAY_S + 1, False)])
+@pytest.mark.parametrize(
+    ("sent_s", "awake"), [(DAY_S - 60, True), (DAY_S - 60, False), (DAY_S + 1, True), (DAY_S + 1, False)]
+)
 def test_a_timeout_outlasts_the_sleep_and_its_answer_stays(lab, limit, sent_s, awake):
     async def pay():
         job = current_job()

@@ -130,9 +130,13 @@ def test_other_arguments_in_a_replay_are_reported(lab, call, strict):
     assert warnings_of(lab) == ([] if fails else [("arguments_changed", "pay 0")])
 
 
-@pytest.mark.parametrize(("name", "outcome"), [
-    *((name, "failed") for name in ("3", "pay 3", "pay-3", "pay_3", "pay[3]", "order:17 mail")),
-    *((name, "completed") for name in ("mail", "upload to s3", "v2", "pay 0b5e7c1a-1234-4abc-9def-0123456789ab"))])
+@pytest.mark.parametrize(
+    ("name", "outcome"),
+    [
+        *((name, "failed") for name in ("3", "pay 3", "pay-3", "pay_3", "pay[3]", "order:17 mail")),
+        *((name, "completed") for name in ("mail", "upload to s3", "v2", "pay 0b5e7c1a-1234-4abc-9def-0123456789ab")),
+    ],
+)
 def test_changed_argument_fails_only_a_call_with_a_number_in_its_name(lab, name, outcome):
     lab.start(lambda: [current_job().step(name, ignore, uuid.uuid4()), current_job().sleep("nap", 5)], strict=True)
     assert (lab.work(5), bool(warnings_of(lab))) == ([outcome], outcome == "completed")
@@ -267,6 +271,7 @@ def test_a_cancelled_aiosqlite_statement_does_not_hold_up_its_cursors_close(lab)
 @pytest.fixture(params=["in threads", *range(8)])
 def store_calls(request, monkeypatch):
     """A store that answers after a few loop iterations lets a task get its error at each point of the job's return."""
+
     async def answer(_state, call):
         for _ in range(request.param):
             await asyncio.sleep(0)
@@ -293,7 +298,9 @@ def test_a_job_that_catches_one_failed_push_of_a_gather_is_warned_of_the_other(l
             await asyncio.gather(push("a"), push("b"))
 
     assert (lab.start(gathers, max_attempts=1, strict=True), warnings_of(lab)) == (
-        ["completed"], [("push_dropped", "b")])
+        ["completed"],
+        [("push_dropped", "b")],
+    )
 
 
 @pytest.mark.usefixtures("store_calls")
@@ -365,8 +372,10 @@ def test_async_step_that_changes_the_state_is_reported(lab, how, strict):
         await how(current_job().astep("answer", answer, current_job().state.setdefault("messages", [])))
 
     assert (lab.start(chat, serial="chat", strict=strict), lab.queue.state("chat"), warnings_of(lab)) == (
-        (["failed"], {}, []) if strict else
-        (["completed"], {"messages": ["answer"]}, [("state_changed_in_step", "answer")]))
+        (["failed"], {}, [])
+        if strict
+        else (["completed"], {"messages": ["answer"]}, [("state_changed_in_step", "answer")])
+    )
 
 
 def test_other_task_may_change_the_state_during_a_step(lab):
@@ -451,9 +460,15 @@ def test_methods_of_clients_only_warn_and_records_that_steps_fill_raise_no_alarm
 
 def test_checksum_of_a_record_ignores_defaults_and_cached_values():
     old = dataclasses.make_dataclass("Order", ["id"])(1)
-    new = dataclasses.make_dataclass("Order", [
-        "id", ("currency", str, "EUR"), ("tags", list, dataclasses.field(default_factory=list)),
-        ("loaded", int, dataclasses.field(default=0, compare=False))])(1, "eur".upper(), loaded=5)
+    new = dataclasses.make_dataclass(
+        "Order",
+        [
+            "id",
+            ("currency", str, "EUR"),
+            ("tags", list, dataclasses.field(default_factory=list)),
+            ("loaded", int, dataclasses.field(default=0, compare=False)),
+        ],
+    )(1, "eur".upper(), loaded=5)
     new.cached = 7
     assert checksums({"1": old}) == checksums({"1": new})
 
@@ -487,8 +502,9 @@ def test_decorator_cannot_retry_a_transactional_step(lab, is_async):
             await abook()
         await abook()
 
-    lab.start(lambda: asyncio.run(current_job().astep("s", aretrying)) if is_async else
-              current_job().step("s", retrying))
+    lab.start(
+        lambda: asyncio.run(current_job().astep("s", aretrying)) if is_async else current_job().step("s", retrying)
+    )
     assert (lab.did, "a second time" in lab.queue.job(lab.id).error) == (["book"], True)
 
 

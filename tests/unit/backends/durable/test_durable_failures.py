@@ -164,20 +164,28 @@ def rebuilt(error):
     return decode_failure("step", encode_failure(error))
 
 
-@pytest.mark.parametrize(("error", "fields"), [
-    (KeyError("a"), ["args"]), (FileNotFoundError(2, "gone", "/x"), ["errno", "filename"]),
-    (json.JSONDecodeError("bad", "{", 1), ["pos"]),
-    (subprocess.CalledProcessError(3, ("a", "b")), ["returncode", "cmd"]),
-    (UnicodeDecodeError("utf-8", b"\xff", 0, 1, "bad"), ["start"]), (ValueError(object()), []),
-    (Declined(status=HTTPStatus.GONE, amount=Decimal("9.90")), ["status", "amount"]),
-    (urllib.error.HTTPError("http://x", 404, "no", {}, None), ["code"]),
-    (callboard.JobFailed("no", "id", kind="K", traceback="t"), ["job", "kind", "traceback"]),
-], ids=lambda one: type(one).__name__)
+@pytest.mark.parametrize(
+    ("error", "fields"),
+    [
+        (KeyError("a"), ["args"]),
+        (FileNotFoundError(2, "gone", "/x"), ["errno", "filename"]),
+        (json.JSONDecodeError("bad", "{", 1), ["pos"]),
+        (subprocess.CalledProcessError(3, ("a", "b")), ["returncode", "cmd"]),
+        (UnicodeDecodeError("utf-8", b"\xff", 0, 1, "bad"), ["start"]),
+        (ValueError(object()), []),
+        (Declined(status=HTTPStatus.GONE, amount=Decimal("9.90")), ["status", "amount"]),
+        (urllib.error.HTTPError("http://x", 404, "no", {}, None), ["code"]),
+        (callboard.JobFailed("no", "id", kind="K", traceback="t"), ["job", "kind", "traceback"]),
+    ],
+    ids=lambda one: type(one).__name__,
+)
 def test_an_error_comes_back_with_its_class_text_and_fields(error, fields):
     again = rebuilt(error)
     assert isinstance(again, type(error))
     assert [str(again), *(getattr(again, name) for name in fields)] == [
-        str(error), *(getattr(error, name) for name in fields)]
+        str(error),
+        *(getattr(error, name) for name in fields),
+    ]
 
 
 def test_a_response_keeps_its_status_and_headers_and_no_secret():

@@ -29,8 +29,10 @@ OF_ASYNC = ("race", "step_race", "timeout", "gather")
 
 def write_program(rng, names, kinds, length):
     inner = [kind for kind in kinds if kind not in ("gather", "compensate", "hiccup")]
-    return [(kind, f"{kind}{next(names)}", [write_program(rng, names, inner, 1) for _ in range(2 * (kind == "gather"))])
-            for kind in rng.choices(kinds, k=length)]
+    return [
+        (kind, f"{kind}{next(names)}", [write_program(rng, names, inner, 1) for _ in range(2 * (kind == "gather"))])
+        for kind in rng.choices(kinds, k=length)
+    ]
 
 
 class World:
@@ -219,15 +221,17 @@ def check(seed):
         assert world.done.total() - len(world.done) <= under_way, f"seed {seed}, crash {write}"
 
 
-@pytest.mark.parametrize("seed", [
-    *QUICK, *(pytest.param(seed, marks=pytest.mark.slow) for seed in SEEDS if seed not in QUICK)])
+@pytest.mark.parametrize(
+    "seed", [*QUICK, *(pytest.param(seed, marks=pytest.mark.slow) for seed in SEEDS if seed not in QUICK)]
+)
 def test_a_program_ends_the_same_wherever_it_crashes_or_sleeps(seed):
     check(seed)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("owner", "name"), [
-    (RunState, "store_failure"), (RunState, "stage_order"), (ending, "needs_undo")])
+@pytest.mark.parametrize(
+    ("owner", "name"), [(RunState, "store_failure"), (RunState, "stage_order"), (ending, "needs_undo")]
+)
 def test_a_planted_bug_is_found(owner, name, monkeypatch):
     monkeypatch.setattr(owner, name, lambda *_: None)
     with pytest.raises(AssertionError):

@@ -74,6 +74,7 @@ def matched(reason):
 
 def run(reason, branch, **options):
     """Return the branches that a job with one replay took, and the job."""
+
     def card():
         raise Declined(reason)
 
@@ -94,25 +95,38 @@ def run(reason, branch, **options):
         return lab.did, lab.queue.job(lab.id)
 
 
-@pytest.mark.parametrize(("reason", "branch"), [
-    *((one, matched) for one in (NoFunds(5), Limit(cents=5), Pair(1, 2), httpx.Response(429))),
-    *((one, lambda got, one=one: got is one) for one in (SENTINEL, EMPTY, NoFunds, KeyError, re.ASCII | re.DOTALL)),
-    *((one, lambda got, one=one: (type(got), got, str(got)) == (type(one), one, str(one))) for one in (
-        NoFunds(NoFunds([NoFunds(Limit(cents=1))])), {1, 2}, {1: "a"}, Path("a"))),
-    (Limit(cents=5), lambda got: got.model_dump(exclude_unset=True) == {"cents": 5}),
-    (Plain(), lambda got: type(got) is Plain and got.is_final()),
-    (httpx.Response(429), lambda got: got and "429" in str(got) and not hasattr(got, "status")),
-    (httpx.Headers({"Set-Cookie": "a"}), lambda got: "set-cookie" in got),
-], ids=lambda one: type(one).__name__)
+@pytest.mark.parametrize(
+    ("reason", "branch"),
+    [
+        *((one, matched) for one in (NoFunds(5), Limit(cents=5), Pair(1, 2), httpx.Response(429))),
+        *((one, lambda got, one=one: got is one) for one in (SENTINEL, EMPTY, NoFunds, KeyError, re.ASCII | re.DOTALL)),
+        *(
+            (one, lambda got, one=one: (type(got), got, str(got)) == (type(one), one, str(one)))
+            for one in (NoFunds(NoFunds([NoFunds(Limit(cents=1))])), {1, 2}, {1: "a"}, Path("a"))
+        ),
+        (Limit(cents=5), lambda got: got.model_dump(exclude_unset=True) == {"cents": 5}),
+        (Plain(), lambda got: type(got) is Plain and got.is_final()),
+        (httpx.Response(429), lambda got: got and "429" in str(got) and not hasattr(got, "status")),
+        (httpx.Headers({"Set-Cookie": "a"}), lambda got: "set-cookie" in got),
+    ],
+    ids=lambda one: type(one).__name__,
+)
 def test_replay_takes_the_same_branch(reason, branch):
     did, job = run(reason, branch, strict=True)
     assert (did, job.state) == (["invoice"], "completed"), job.error
 
 
-@pytest.mark.parametrize(("reason", "branch"), [
-    (httpx.Response(429, json=1), lambda got: got.json()), ("x" * 20_000, len), ("x" * 20_000, lambda got: got > "a"),
-    (NoFunds(5, "live"), lambda got: got.api_key == "live"), (httpx.Response(429, json=1), lambda got: got._content),
-], ids=lambda one: type(one).__name__)
+@pytest.mark.parametrize(
+    ("reason", "branch"),
+    [
+        (httpx.Response(429, json=1), lambda got: got.json()),
+        ("x" * 20_000, len),
+        ("x" * 20_000, lambda got: got > "a"),
+        (NoFunds(5, "live"), lambda got: got.api_key == "live"),
+        (httpx.Response(429, json=1), lambda got: got._content),
+    ],
+    ids=lambda one: type(one).__name__,
+)
 def test_use_of_what_was_not_stored_fails_the_job_although_it_is_caught(reason, branch):
     did, job = run(reason, branch)
     assert (did, job.state, "the error of step 'card'" in job.error) == (["invoice"], "failed", True)
@@ -135,11 +149,16 @@ def test_secrets_are_stored_neither_as_fields_nor_as_text(reason):
     assert b"hunter2" not in encode_failure(Declined(reason))
 
 
-@pytest.mark.parametrize("stored", [
-    ["class", "subprocess:Popen", {}], ["enum", "subprocess:Popen", "a"], ["object", "Response", {"status": 1}],
-    ["object", "Popen", {}, {"classes": ["subprocess:Popen"], "constant": "", "record": []}],
-    ["object", "f", {}, {"classes": ["builtins:builtin_function_or_method"], "constant": "os:getcwd"}],
-])
+@pytest.mark.parametrize(
+    "stored",
+    [
+        ["class", "subprocess:Popen", {}],
+        ["enum", "subprocess:Popen", "a"],
+        ["object", "Response", {"status": 1}],
+        ["object", "Popen", {}, {"classes": ["subprocess:Popen"], "constant": "", "record": []}],
+        ["object", "f", {}, {"classes": ["builtins:builtin_function_or_method"], "constant": "os:getcwd"}],
+    ],
+)
 def test_stored_names_give_no_callable_or_active_object(stored):
     error = decode_failure("a", encode([["builtins:Exception"], "", [], {"reason": stored}, None]))
     assert issubclass(type(error.reason), NotStored)

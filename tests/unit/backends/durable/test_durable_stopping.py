@@ -40,8 +40,10 @@ def warnings_of(lab):
 
 
 @pytest.mark.parametrize("caught", [Exception, BaseException, callboard.QueueError, (Snooze, TimeLimitExceeded)])
-@pytest.mark.parametrize(("stop", "outcome"), [(time_out, "retried"), (lambda: fail(Snooze(9)), "snoozed"),
-                                               (lambda: fail(Throttled(9)), "snoozed")])
+@pytest.mark.parametrize(
+    ("stop", "outcome"),
+    [(time_out, "retried"), (lambda: fail(Snooze(9)), "snoozed"), (lambda: fail(Throttled(9)), "snoozed")],
+)
 def test_stop_takes_no_fallback_and_runs_cleanup(lab, caught, stop, outcome):
     def order():
         job = current_job()
@@ -281,8 +283,15 @@ async def holding_cancel_back(work):
         await thread
 
 
-@pytest.mark.parametrize("elsewhere", [asyncio.to_thread, anyio.to_thread.run_sync, holding_cancel_back,
-                                       lambda work: asyncio.shield(asyncio.to_thread(work))])
+@pytest.mark.parametrize(
+    "elsewhere",
+    [
+        asyncio.to_thread,
+        anyio.to_thread.run_sync,
+        holding_cancel_back,
+        lambda work: asyncio.shield(asyncio.to_thread(work)),
+    ],
+)
 @pytest.mark.parametrize("awaits_cancel", [True, False])
 def test_fallback_waits_for_the_thread_of_a_cancelled_step(lab, elsewhere, awaits_cancel):
     async def order():
@@ -309,6 +318,7 @@ def test_thread_that_outlasts_the_wait_is_reported(lab, monkeypatch):
     monkeypatch.setattr(stops, "WAIT_MAX_S", 0.0)
     release = threading.Event()
     with ThreadPoolExecutor() as pool:
+
         def charge():
             pool.submit(release.wait, 30)
             time_out()
@@ -405,6 +415,7 @@ def test_snooze_uses_no_attempt_of_a_concurrent_step(lab):
 @pytest.mark.slow
 def test_stopped_step_waits_for_its_work_in_a_process_pool(lab):
     with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
+
         def render():
             lab.do(pool.submit(time.sleep, 0.3))
             time_out()
@@ -441,10 +452,15 @@ async def clean_up_slowly(work):
         await work
 
 
-@pytest.mark.parametrize("block_on", [
-    asyncio.shield, lambda work: asyncio.wait([asyncio.create_task(work)]),
-    lambda work: asyncio.wait_for(asyncio.shield(work), 60),
-    lambda work: asyncio.gather(asyncio.sleep(60), clean_up_slowly(work))])
+@pytest.mark.parametrize(
+    "block_on",
+    [
+        asyncio.shield,
+        lambda work: asyncio.wait([asyncio.create_task(work)]),
+        lambda work: asyncio.wait_for(asyncio.shield(work), 60),
+        lambda work: asyncio.gather(asyncio.sleep(60), clean_up_slowly(work)),
+    ],
+)
 def test_stopped_step_awaits_only_the_tasks_that_it_was_blocked_on(lab, block_on):
     async def order():
         job, begun, stopped, kept = current_job(), asyncio.Event(), asyncio.Event(), []

@@ -60,7 +60,8 @@ def test_timeout_is_stored_and_closes_nothing(lab):
     testing.drain(lab.queue, check_replay=True)
     assert lab.finish() == ["none", [1], None]
     assert [(one.kind, one.state, one.result()) for one in lab.queue.steps(lab.id).values()] == [
-        ("take", "done", value) for value in (None, [1], None)]
+        ("take", "done", value) for value in (None, [1], None)
+    ]
 
 
 def test_take_that_loses_a_race_takes_nothing(lab):
@@ -96,8 +97,11 @@ def test_message_is_left_over_if_the_job_returns_during_its_take(lab, monkeypatc
     monkeypatch.setattr(Run, "within_hooks", property(lambda _: False, lambda *_: None))
     # This holds up both the message's delivery and the task's cancel.
     monkeypatch.setattr(OpenQuestions, "close", lambda *_: (taken.set(), returned.wait(60)))
-    monkeypatch.setattr(inbox_waits.RunInbox, "complete",
-                        lambda *args, **how: returned.is_set() or (complete(*args, **how), returned.set()))
+    monkeypatch.setattr(
+        inbox_waits.RunInbox,
+        "complete",
+        lambda *args, **how: returned.is_set() or (complete(*args, **how), returned.set()),
+    )
 
     async def job():
         lab.did.append(asyncio.create_task(current_job().atake("listener")))
@@ -136,10 +140,15 @@ async def both_at_once():
     await asyncio.gather(current_job().atake("a"), current_job().atake("b"))
 
 
-@pytest.mark.parametrize(("function", "error"), [
-    (both_at_once, "while 'a' does"), (lambda: current_job().take_many("a", 1001), "from 1 to 1,000"),
-    (lambda: current_job().continue_as_new(), "this job was pushed"),
-    (lambda: current_job().step("s", two), "within the step")])
+@pytest.mark.parametrize(
+    ("function", "error"),
+    [
+        (both_at_once, "while 'a' does"),
+        (lambda: current_job().take_many("a", 1001), "from 1 to 1,000"),
+        (lambda: current_job().continue_as_new(), "this job was pushed"),
+        (lambda: current_job().step("s", two), "within the step"),
+    ],
+)
 def test_misuse_fails_the_job(lab, function, error):
     lab.start(function, serial="key")
     with pytest.raises(callboard.JobFailed, match=error):
@@ -148,10 +157,14 @@ def test_misuse_fails_the_job(lab, function, error):
 
 def test_post_refuses_what_cannot_have_an_inbox(lab):
     queue, job = lab.queue, as_job(two).bind()
-    for to, error in [(job, "no serial key"), (as_job(two, serial="k", unique="u").bind(), "unique="),
-                      (as_job(two, serial="k", at_most_once=True).bind(), "at_most_once="), ("nobody", "no job has"),
-                      (queue.push(callboard.chain(job)), "is a workflow"),
-                      (queue.push(job, unique=callboard.Unique("d", debounce=5)), "debounced")]:
+    for to, error in [
+        (job, "no serial key"),
+        (as_job(two, serial="k", unique="u").bind(), "unique="),
+        (as_job(two, serial="k", at_most_once=True).bind(), "at_most_once="),
+        ("nobody", "no job has"),
+        (queue.push(callboard.chain(job)), "is a workflow"),
+        (queue.push(job, unique=callboard.Unique("d", debounce=5)), "debounced"),
+    ]:
         with pytest.raises(callboard.QueueError, match=error):
             queue.post(to, 1)
     with pytest.raises(callboard.InvalidArgument, match="transaction"):
@@ -316,8 +329,10 @@ def test_take_beside_a_step_gets_its_message_when_its_node_stops(lab, monkeypatc
     async def job():
         await current_job().atake("first")
         take = asyncio.create_task(current_job().atake("steer"))
-        await asyncio.wait([take, step := asyncio.create_task(current_job().astep("work", asyncio.sleep, 0))],
-                           return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.wait(
+            [take, step := asyncio.create_task(current_job().astep("work", asyncio.sleep, 0))],
+            return_when=asyncio.FIRST_COMPLETED,
+        )
         await step
         return take.done() and take.result()
 
@@ -348,8 +363,9 @@ def test_batch_after_a_burst_wakes_at_its_count(lab, monkeypatch):
     assert lab.work() == ["completed"]
 
 
-@pytest.mark.parametrize(("function", "case"), [
-    (atwo, ""), *((two, one) for one in ("", "full", "ready", "limit", "slow"))])
+@pytest.mark.parametrize(
+    ("function", "case"), [(atwo, ""), *((two, one) for one in ("", "full", "ready", "limit", "slow"))]
+)
 def test_job_in_a_conversation_waits_in_its_slot_unless_others_need_that(lab, monkeypatch, function, case):
     def seen(_timeout_s):
         if next(checks):  # the first is that of the take's start
@@ -382,8 +398,10 @@ def test_messages_and_readers_are_encrypted_and_need_the_key(lab):
 @pytest.mark.parametrize("started_by", ["leader", "post"])
 def test_each_reader_renews_the_payload_key_of_an_inbox_that_is_never_empty(lab, started_by):
     pytest.importorskip("cryptography")
-    old, both, new = (callboard.Queue(sealed(lab.queue.store, PayloadKeys([key * 32 for key in keys])), "memory://")
-                      for keys in ("o", "no", "n"))
+    old, both, new = (
+        callboard.Queue(sealed(lab.queue.store, PayloadKeys([key * 32 for key in keys])), "memory://")
+        for keys in ("o", "no", "n")
+    )
     both.cancel(reader := old.post(bound := as_job(two, serial="k").bind(), 1))
     if started_by == "post":
         both.post(bound, 2)

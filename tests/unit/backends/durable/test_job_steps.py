@@ -106,11 +106,14 @@ def test_async_steps_keep_types_too_and_take_plain_functions():
     assert done["receipt"] == 2
 
 
-@pytest.mark.parametrize(("function", "message"), [
-    (unannotated, r"annotate it \(`def unannotated\(...\) -> Decimal`\)"),
-    (thing, r"can't be kept, a type: .*; return plain data"),
-    (large, r"it is 67,108,\d+ bytes encoded, the limit is 67,108,864; name a folder"),
-])
+@pytest.mark.parametrize(
+    ("function", "message"),
+    [
+        (unannotated, r"annotate it \(`def unannotated\(...\) -> Decimal`\)"),
+        (thing, r"can't be kept, a type: .*; return plain data"),
+        (large, r"it is 67,108,\d+ bytes encoded, the limit is 67,108,864; name a folder"),
+    ],
+)
 @pytest.mark.parametrize("goes_on", [False, True])
 def test_unstorable_step_result_fails_the_job_at_once(function, message, goes_on):
     def job():
@@ -214,9 +217,16 @@ class Shop:
         return datetime(2026, 1, 2)  # noqa: DTZ001 - without a zone, on purpose
 
 
-@pytest.mark.parametrize("function", [
-    Shop().charge, Shop(), partial(receipt), partial(partial(Receipt, UUID(int=1)), Decimal(1), date(2026, 1, 2)),
-], ids=["method", "object", "partial", "class"])
+@pytest.mark.parametrize(
+    "function",
+    [
+        Shop().charge,
+        Shop(),
+        partial(receipt),
+        partial(partial(Receipt, UUID(int=1)), Decimal(1), date(2026, 1, 2)),
+    ],
+    ids=["method", "object", "partial", "class"],
+)
 def test_whatever_is_called_says_what_it_returns(function):
     value = function()
     assert decode_step("a", function, encode_step("a", function, value)) == value

@@ -204,9 +204,16 @@ def test_list_pages_through_equal_positions_and_the_count_stops_at_its_limit(lab
     assert approvals.count_approvals(lab.queue.store) == Total(4, at_least=True)
 
 
-@pytest.mark.parametrize("given", [{"details": {}}, {"question": "x" * 501}, {"question": "?", "details": [1]},
-                                   {"question": "?", "details": {"a": object()}},
-                                   {"question": "?", "details": {"a": "x" * 70_000}}])
+@pytest.mark.parametrize(
+    "given",
+    [
+        {"details": {}},
+        {"question": "x" * 501},
+        {"question": "?", "details": [1]},
+        {"question": "?", "details": {"a": object()}},
+        {"question": "?", "details": {"a": "x" * 70_000}},
+    ],
+)
 def test_invalid_question_fails_the_job(lab, given):
     lab.start(lambda: current_job().receive("ok", **given), max_attempts=1)
     with pytest.raises(callboard.JobFailed, match="details"):

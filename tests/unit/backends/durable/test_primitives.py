@@ -60,7 +60,8 @@ def test_the_rows_are_those_of_the_engine():
     for module in pkgutil.iter_modules(durable.__path__):
         importlib.import_module(f"{durable.__name__}.{module.name}")
     assert {(kind.primitive, issubclass(kind, Checkpoint)) for kind in subclasses(Wait)} == {
-        (row.name, row.has_result) for row in PRIMITIVES.values()}
+        (row.name, row.has_result) for row in PRIMITIVES.values()
+    }
     assert list(WAITS) == [History({}).waits(row.name).key() for row in WAITS.values()]
     keys = [key for row in PRIMITIVES.values() for key in row.keys]
     assert len(keys) == len(set(keys))
@@ -79,8 +80,11 @@ def test_each_kind_of_wait_has_words_and_is_stored_as_every_leader_knows_it(lab,
 
 
 def test_why_uses_the_wording(lab, monkeypatch):
-    monkeypatch.setitem(WORDING, WaitKind.TIME, WORDING[WaitKind.TIME]._replace(
-        code="rest", noun="its {name}", with_deadline="needs {noun}", hint="wake {id}"))
+    monkeypatch.setitem(
+        WORDING,
+        WaitKind.TIME,
+        WORDING[WaitKind.TIME]._replace(code="rest", noun="its {name}", with_deadline="needs {noun}", hint="wake {id}"),
+    )
     lab.start(nap)
     reason = reason_of(callboard.Client(), lab.queue.store.job(lab.id))
     assert (reason.code, reason.sentence) == ("rest", f"it needs its nap {{0}}; wake {lab.id}")
@@ -90,8 +94,10 @@ def test_fork_and_rerun_write_what_their_cells_return(lab, set_cells):
     def stored():
         return [one.data.decode() for one in lab.queue.store.read_entries([ByIds(DATA, ["own"])]).entries[0]]
 
-    set_cells(fork=lambda original, _, fork_id: [Put(DATA, "own", original.job.id.encode(), fork_id)],
-              rerun=lambda *_: [Drop(DATA, "own")])
+    set_cells(
+        fork=lambda original, _, fork_id: [Put(DATA, "own", original.job.id.encode(), fork_id)],
+        rerun=lambda *_: [Drop(DATA, "own")],
+    )
     lab.start(nap)
     lab.finish()
     fork_id = lab.queue.fork(lab.id)

@@ -84,7 +84,13 @@ def test_errors_of_a_job_that_completes_are_kept_within_their_limits(lab, monkey
     assert lab.start(job) == ["completed"]
     errors = [error for step in lab.queue.steps(lab.id).values() for error in step.errors]
     assert [(error.attempt, "in do" in error.traceback) for error in errors] == [
-        (1, True), (2, True), (3, False), (6, False), (1, True), (2, False)]
+        (1, True),
+        (2, True),
+        (3, False),
+        (6, False),
+        (1, True),
+        (2, False),
+    ]
     assert all(error.message == "x" * 500 + "…" and len(error.traceback) <= 4_000 for error in errors)
 
 
@@ -95,7 +101,8 @@ def test_step_that_the_jobs_timeout_stops_has_one_error(lab):
 
     lab.start(lambda: current_job().step("pay", hang), max_attempts=1)
     assert [(one.kind, "in hang" in one.traceback) for one in lab.queue.steps(lab.id)["pay"].errors] == [
-        ("Timeout", True)]
+        ("Timeout", True)
+    ]
 
 
 def test_cancelled_step_is_recorded_as_such(lab):
@@ -125,14 +132,18 @@ def test_arguments_are_named_and_secret_ones_never_stored(lab):
 
     lab.start(job, record_arguments=True)
     assert [step.arguments for step in lab.queue.steps(lab.id).values()] == [
-        {"order": 1, "password": "***", "headers": {"Cookie": "***"}}, {"order": 2, "password": "***"},
-        {"api_key": "***"}, {"1": 4, "2": 5}]
+        {"order": 1, "password": "***", "headers": {"Cookie": "***"}},
+        {"order": 2, "password": "***"},
+        {"api_key": "***"},
+        {"1": 4, "2": 5},
+    ]
     assert b"hunter2" not in b"".join(load_history(lab.queue.store, lab.id).values())
 
 
 def test_connection_of_a_transaction_shifts_no_name():
-    assert step_records.short_arguments(lambda _db, token, order: (token, order), {"1": "a", "2": 7},
-                                        in_transaction=True) == {"token": "***", "order": 7}
+    assert step_records.short_arguments(
+        lambda _db, token, order: (token, order), {"1": "a", "2": 7}, in_transaction=True
+    ) == {"token": "***", "order": 7}
 
 
 def test_children_and_compensations_have_their_jobs_outcomes(lab):
@@ -149,8 +160,12 @@ def test_children_and_compensations_have_their_jobs_outcomes(lab):
     lab.work(60)
     lab.work(60)
     steps = lab.queue.steps(lab.id)
-    assert [(one.name, one.kind, one.state, one.result(), [error.message for error in one.errors])
-            for one in steps.values()] == [
-        ("pause", "sleep", "done", None, []), ("ship", "child", "failed", None, ["no ship"]),
-        ("refund", "compensation", "failed", None, ["no refund"]), ("release", "compensation", "done", "released", [])]
+    assert [
+        (one.name, one.kind, one.state, one.result(), [error.message for error in one.errors]) for one in steps.values()
+    ] == [
+        ("pause", "sleep", "done", None, []),
+        ("ship", "child", "failed", None, ["no ship"]),
+        ("refund", "compensation", "failed", None, ["no refund"]),
+        ("release", "compensation", "done", "released", []),
+    ]
     assert steps["pause"].duration_s == 60

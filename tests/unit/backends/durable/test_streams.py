@@ -163,8 +163,11 @@ def test_values_arrive_as_they_were_emitted_or_are_refused(lab):
 
     def work():
         job, value = current_job(), {"at": now}
-        for bad, error in ((object(), callboard.Unserialisable), ({1: 2}, callboard.Unserialisable),
-                           (bytes(70_000), callboard.PayloadTooLarge)):
+        for bad, error in (
+            (object(), callboard.Unserialisable),
+            ({1: 2}, callboard.Unserialisable),
+            (bytes(70_000), callboard.PayloadTooLarge),
+        ):
             with pytest.raises(error, match="what the job emitted"):
                 job.emit(bad)
         for one in (value, None, b"\xff", ""):

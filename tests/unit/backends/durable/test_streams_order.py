@@ -122,8 +122,9 @@ def test_finished_step_can_be_retracted(lab):
     assert final(lab) == ([value for value in CHAPTERS if value != 1], [])
 
 
-@pytest.mark.parametrize(("source", "expected"), [
-    ("step", (["a", "b"], ["stream_not_replayed"])), ("job", (["token", "a", "b"], []))])
+@pytest.mark.parametrize(
+    ("source", "expected"), [("step", (["a", "b"], ["stream_not_replayed"])), ("job", (["token", "a", "b"], []))]
+)
 def test_pieces_beside_a_step_are_reported_if_the_replay_lacks_them(lab, source, expected):
     async def work():
         job, has_begun, is_emitted = current_job(), asyncio.Event(), asyncio.Event()

@@ -124,13 +124,16 @@ def test_a_serial_job_stores_its_values_with_its_state(lab):
     assert (lab.queue.query(lab.id, "reply"), lab.queue.state("account")) == (3, {"total": 3})
 
 
-@pytest.mark.parametrize(("misuse", "message"), [
-    (lambda job: job.step("pay", job.publish, "a", 1), "step 'pay' calls job.publish"),
-    (lambda job: job.publish("a", "x" * 70_000), "value 'a' is 70,0.* the limit is 65,536"),
-    (lambda job: job.publish("a", object()), "use plain data"),
-    (lambda job: job.publish("", 1), "1 to 200 printable"),
-    (lambda job: [job.publish(str(number // 2), 1) for number in range(2_001)], "'1000' is one too many"),
-])
+@pytest.mark.parametrize(
+    ("misuse", "message"),
+    [
+        (lambda job: job.step("pay", job.publish, "a", 1), "step 'pay' calls job.publish"),
+        (lambda job: job.publish("a", "x" * 70_000), "value 'a' is 70,0.* the limit is 65,536"),
+        (lambda job: job.publish("a", object()), "use plain data"),
+        (lambda job: job.publish("", 1), "1 to 200 printable"),
+        (lambda job: [job.publish(str(number // 2), 1) for number in range(2_001)], "'1000' is one too many"),
+    ],
+)
 def test_misuse_is_refused(lab, written, misuse, message):
     lab.start(lambda: misuse(current_job()))
     with pytest.raises(callboard.JobFailed, match=message):

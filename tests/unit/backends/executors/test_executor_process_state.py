@@ -19,11 +19,15 @@ assert os.getcwd() == folder
 """
 
 
-@pytest.mark.parametrize("line", [
-    "with contextlib.suppress(ValueError): signal.signal(signalnum=signal.SIGTERM, handler=print)",
-    "with contextlib.suppress(ValueError): signal.signal(signal.SIGTERM, print)",
-    "os.chdir(path='..'), locale.setlocale(category=locale.LC_ALL, locale='C')",
-], ids=["keywords and refused", "refused", "keywords"])
+@pytest.mark.parametrize(
+    "line",
+    [
+        "with contextlib.suppress(ValueError): signal.signal(signalnum=signal.SIGTERM, handler=print)",
+        "with contextlib.suppress(ValueError): signal.signal(signal.SIGTERM, print)",
+        "os.chdir(path='..'), locale.setlocale(category=locale.LC_ALL, locale='C')",
+    ],
+    ids=["keywords and refused", "refused", "keywords"],
+)
 def test_a_refused_call_and_keyword_arguments_do_no_harm(line):
     done = subprocess.run([sys.executable, "-c", PROGRAM.format(line)], capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr

@@ -12,8 +12,14 @@ DATA = b"nobody's long line\0a7 1 2 1 mine\none\n\0a8 1 3 1 x\ntwo\0a7 \nnobody'
 def test_marker_is_found_across_reads_and_a_forged_one_is_text():
     def owned(cut):
         seen, (ours, theirs) = [], os.pipe()
-        output = RawOutput(ours, SimpleNamespace(watch=lambda *_: None), SystemClock(), 200, 20,
-                           lambda lines, _: seen.extend((output.owner.fields.get("of_job"), line) for line in lines))
+        output = RawOutput(
+            ours,
+            SimpleNamespace(watch=lambda *_: None),
+            SystemClock(),
+            200,
+            20,
+            lambda lines, _: seen.extend((output.owner.fields.get("of_job"), line) for line in lines),
+        )
         output.marker = b"\0a7 "
         for part in (DATA[:cut], DATA[cut:]):
             os.write(theirs, part)
@@ -22,5 +28,6 @@ def test_marker_is_found_across_reads_and_a_forged_one_is_text():
         output.close()
         return tuple(seen)
 
-    assert {owned(cut) for cut in range(len(DATA))} == {(
-        (None, "nobody's long line"), ("mine", "one"), ("mine", "\0a8 1 3 1 x"), ("mine", "two"), (None, "nobody's"))}
+    assert {owned(cut) for cut in range(len(DATA))} == {
+        ((None, "nobody's long line"), ("mine", "one"), ("mine", "\0a8 1 3 1 x"), ("mine", "two"), (None, "nobody's"))
+    }

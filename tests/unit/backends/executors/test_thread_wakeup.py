@@ -56,10 +56,15 @@ def test_one_is_woken_at_a_time_and_the_last_to_go_idle_is_the_first(process):
     eventually(lambda: process.awake == [1, 0], 10, "it has called the next")
 
 
-@pytest.mark.parametrize(("jobs", "step_ns", "size", "stands_by"), [
-    (100, 100 * QUICK_NS - 1, 3, True), (100, 100 * QUICK_NS, 3, False), (QUICK_JOBS_MIN - 1, 1, 3, False),
-    (100, 1, 2, False),
-])
+@pytest.mark.parametrize(
+    ("jobs", "step_ns", "size", "stands_by"),
+    [
+        (100, 100 * QUICK_NS - 1, 3, True),
+        (100, 100 * QUICK_NS, 3, False),
+        (QUICK_JOBS_MIN - 1, 1, 3, False),
+        (100, 1, 2, False),
+    ],
+)
 def test_woken_thread_stands_by_while_others_progress_quickly(process, jobs, step_ns, size, stands_by):
     process.indices, process.step_ns, process.wakeup.size = [1 + jobs * poll for poll in range(5)], step_ns, size
     process.wakeup.wake_one()

@@ -55,6 +55,7 @@ def waiting(pool, count):
 
 def in_turn(pool, order, number):
     """A thread that waits for a connection, and gives it back."""
+
     def use():
         loan = borrow(pool)
         order.append(number)

@@ -117,11 +117,14 @@ def test_one_package_knows_what_a_system_lacks():
     assert not {name: asked for name, asked in found.items() if not name.startswith("backends/system/")}
 
 
-@pytest.mark.parametrize(("source", "found"), [
-    ("import os\nif hasattr(os, 'fork'): pass", ["2: hasattr(os, ...)"]),
-    ("getattr(socket, name, None)", ["1: getattr(socket, ...)"]),
-    ("import sys\nx = sys.platform == 'win32'", ["2: sys.platform"]),
-    ("getattr(job, 'name', None), sys.path", []),
-])
+@pytest.mark.parametrize(
+    ("source", "found"),
+    [
+        ("import os\nif hasattr(os, 'fork'): pass", ["2: hasattr(os, ...)"]),
+        ("getattr(socket, name, None)", ["1: getattr(socket, ...)"]),
+        ("import sys\nx = sys.platform == 'win32'", ["2: sys.platform"]),
+        ("getattr(job, 'name', None), sys.path", []),
+    ],
+)
 def test_such_a_question_is_found(source, found):
     assert questions(source) == found

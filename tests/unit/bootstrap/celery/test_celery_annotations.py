@@ -24,10 +24,17 @@ def annotated(annotations):
     return task
 
 
-@pytest.mark.parametrize("annotations", [
-    {"annotated.divide": {"rate_limit": "10/s"}}, {"*": {"rate_limit": "10/s"}}, OfTheShop(), f"{__name__}.OfTheShop",
-    ({"other": {"rate_limit": 1}}, OfTheShop(), {"annotated.divide": {"rate_limit": 2}}),
-    {"annotated.divide": {"rate_limit": 1}, "*": {"rate_limit": "10/s"}}])
+@pytest.mark.parametrize(
+    "annotations",
+    [
+        {"annotated.divide": {"rate_limit": "10/s"}},
+        {"*": {"rate_limit": "10/s"}},
+        OfTheShop(),
+        f"{__name__}.OfTheShop",
+        ({"other": {"rate_limit": 1}}, OfTheShop(), {"annotated.divide": {"rate_limit": 2}}),
+        {"annotated.divide": {"rate_limit": 1}, "*": {"rate_limit": "10/s"}},
+    ],
+)
 def test_first_matching_annotation_applies_and_then_the_wildcard(annotations):
     assert annotated(annotations).rate_limit == "10/s"
 

@@ -34,8 +34,15 @@ def app():
 
 
 def test_unset_setting_has_celerys_default(app):
-    names = ("task_protocol", "worker_prefetch_multiplier", "task_default_exchange_type", "task_acks_late", "timezone",
-             "result_expires", "task_default_routing_key")
+    names = (
+        "task_protocol",
+        "worker_prefetch_multiplier",
+        "task_default_exchange_type",
+        "task_acks_late",
+        "timezone",
+        "result_expires",
+        "task_default_routing_key",
+    )
     assert [app.conf[name] for name in names] == [2, 4, "direct", False, None, timedelta(days=1), "celery"]
     assert [app.conf.get(name, 5) for name in ("nothere", "worker_nothere", "redis_nothere")] == [5, 5, 5]
 
@@ -48,18 +55,28 @@ def test_each_of_celerys_settings_is_in_the_table():
 @pytest.mark.parametrize("name", [name for name, setting in SETTINGS.items() if setting.treatment == "works"])
 def test_setting_listed_as_supported_is_read(name):
     package = ROOT / "bootstrap" / "celery"
-    files = [path for path in package.rglob("*.py")
-             if path.name not in ("settings.py", "defaults.py") and path.parent.name != "check"]
-    assert name in _FROM_SETTINGS.values() or any(re.search(rf"conf\.{name}\b(?! =)", path.read_text())
-                                                  for path in files)
+    files = [
+        path
+        for path in package.rglob("*.py")
+        if path.name not in ("settings.py", "defaults.py") and path.parent.name != "check"
+    ]
+    assert name in _FROM_SETTINGS.values() or any(
+        re.search(rf"conf\.{name}\b(?! =)", path.read_text()) for path in files
+    )
 
 
-@pytest.mark.parametrize(("name", "value", "message"), [
-    ("worker_concurency", 2, "did you mean 'worker_concurrency'"), ("task_nothere", None, "no such setting"),
-    ("CELERYD_NOTHERE", 1, "celeryd_nothere"), ("worker_direct", True, "no queue of its own"),
-    ("task_create_missing_queues", False, "any queue"), ("result_backend", "django-db", "gets no rows"),
-    ("task_serializer", "yaml", "is not used"),
-])
+@pytest.mark.parametrize(
+    ("name", "value", "message"),
+    [
+        ("worker_concurency", 2, "did you mean 'worker_concurrency'"),
+        ("task_nothere", None, "no such setting"),
+        ("CELERYD_NOTHERE", 1, "celeryd_nothere"),
+        ("worker_direct", True, "no queue of its own"),
+        ("task_create_missing_queues", False, "any queue"),
+        ("result_backend", "django-db", "gets no rows"),
+        ("task_serializer", "yaml", "is not used"),
+    ],
+)
 def test_a_setting_that_is_unknown_or_differs_is_named(app, name, value, message):
     app.config_from_object({name: value})
     with pytest.warns(NotKept, match=message):
@@ -70,9 +87,13 @@ def test_a_setting_that_is_unknown_or_differs_is_named(app, name, value, message
 
 def test_settings_of_flask_and_of_connections_cause_no_warning(app):
     with warnings.catch_warnings(action="error"):
-        app.conf.update(SECURITY_PASSWORD_SALT="x", CACHE_TYPE="simple", worker_direct=False,  # noqa: S106 - a test's
-                        broker_transport_options={"master_name": "main", "sentinel_kwargs": {}},
-                        result_backend_transport_options={"master_name": "main"})
+        app.conf.update(
+            SECURITY_PASSWORD_SALT="x",  # noqa: S106 - a test's
+            CACHE_TYPE="simple",
+            worker_direct=False,
+            broker_transport_options={"master_name": "main", "sentinel_kwargs": {}},
+            result_backend_transport_options={"master_name": "main"},
+        )
     assert app.conf.CACHE_TYPE == "simple"
 
 
@@ -143,14 +164,20 @@ def test_late_receiver_is_called_when_tasks_are_finalized(app):
     assert calls == [1]
 
 
-@pytest.mark.parametrize(("settings", "wished"), [
-    ({}, {}), ({"task_default_queue": "default"}, {}),
-    ({"task_default_queue": "shop"}, {"queues": "default=1,shop=1:5"}),
-    ({"task_queues": [SimpleNamespace(name="celery"), SimpleNamespace(name="media")], "worker_concurrency": 2},
-     {"queues": "default=1,media=1:2"}),
-    ({"task_queues": {"a": {}}, "task_default_queue": "unserved"}, {"queues": "default=1,a=1:5"}),
-    ({"worker_concurrency": "auto", "worker_max_tasks_per_child": 7}, {"recycle_jobs": "7"}),
-])
+@pytest.mark.parametrize(
+    ("settings", "wished"),
+    [
+        ({}, {}),
+        ({"task_default_queue": "default"}, {}),
+        ({"task_default_queue": "shop"}, {"queues": "default=1,shop=1:5"}),
+        (
+            {"task_queues": [SimpleNamespace(name="celery"), SimpleNamespace(name="media")], "worker_concurrency": 2},
+            {"queues": "default=1,media=1:2"},
+        ),
+        ({"task_queues": {"a": {}}, "task_default_queue": "unserved"}, {"queues": "default=1,a=1:5"}),
+        ({"worker_concurrency": "auto", "worker_max_tasks_per_child": 7}, {"recycle_jobs": "7"}),
+    ],
+)
 def test_a_node_is_what_a_worker_without_flags_would_be(app, settings, wished):
     app.conf.update(settings)
     assert of_app(app.conf) == wished

@@ -55,7 +55,12 @@ def add(app):
 def test_a_call_runs_at_once_and_has_its_result(add):
     result = add.delay(1, y=2)
     assert (result.get(), result.state, result.ready(), result.successful(), result.failed()) == (
-        3, "SUCCESS", True, True, False)
+        3,
+        "SUCCESS",
+        True,
+        True,
+        False,
+    )
     assert CALLS == [("before_start", [1], {"y": 2}), ("on_success", 3), ("after_return", "SUCCESS", 3)]
 
 
@@ -73,8 +78,10 @@ def test_failure_is_reported_and_raised_when_the_result_is_read(app):
         raise RuntimeError("x")
 
     result = boom.delay()
-    assert CALLS[1:] == [("on_failure", "RuntimeError('x')", "RuntimeError: x"),
-                         ("after_return", "FAILURE", "RuntimeError('x')")]
+    assert CALLS[1:] == [
+        ("on_failure", "RuntimeError('x')", "RuntimeError: x"),
+        ("after_return", "FAILURE", "RuntimeError('x')"),
+    ]
     with pytest.raises(RuntimeError, match="x"):
         result.get()
     assert isinstance(result.get(propagate=False), RuntimeError)
@@ -185,9 +192,11 @@ def test_signals_are_sent_for_each_run(app, add):
     for signal in each:
         assert signal.disconnect(receive, sender=add)
     add.delay(1, 2)
-    assert calls == [("task_prerun", True, ["args", "kwargs", "task", "task_id"]),
-                     ("task_success", True, ["result", "runtime"]),
-                     ("task_postrun", True, ["args", "kwargs", "retval", "state", "task", "task_id"])]
+    assert calls == [
+        ("task_prerun", True, ["args", "kwargs", "task", "task_id"]),
+        ("task_success", True, ["result", "runtime"]),
+        ("task_postrun", True, ["args", "kwargs", "retval", "state", "task", "task_id"]),
+    ]
 
 
 def test_a_signal_that_nothing_sends_says_so(recwarn):
@@ -240,9 +249,14 @@ def test_a_request_can_be_given_by_a_test(app):
     assert who.run() == (None, 0)
 
 
-@pytest.mark.parametrize("use", [
-    lambda app: app.task(serializer="pickle")(print), lambda app: shared_task(serializer="pickle")(print),
-    lambda _: Celery("no", task_serializer="pickle", set_as_current=False)])
+@pytest.mark.parametrize(
+    "use",
+    [
+        lambda app: app.task(serializer="pickle")(print),
+        lambda app: shared_task(serializer="pickle")(print),
+        lambda _: Celery("no", task_serializer="pickle", set_as_current=False),
+    ],
+)
 def test_pickle_is_refused_when_the_module_loads(app, use):
     with pytest.raises(Unsupported, match=r"='pickle' is not supported.*'json'"):
         use(app)

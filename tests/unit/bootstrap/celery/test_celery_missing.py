@@ -9,17 +9,20 @@ from unittest import mock
 import pytest
 
 
-@pytest.mark.parametrize(("line", "name", "remedy"), [
-    ("import callboard.celery.platforms", "platforms", "nodes run the tasks"),
-    ("from callboard.celery import events", "events", "callboard events"),
-    ("from callboard.celery.bin.base import CeleryCommand", "bin", "callboard node --app"),
-    ("from callboard.celery.utils.term import colored", "utils.term", "internal helper of Celery"),
-    ("from callboard.celery.contrib import rdb", "contrib.rdb", "callboard replay"),
-    ("from callboard.celery.worker.request import Request", "worker.request", "on_failure"),
-    ("from callboard.celery.worker import WorkController", "worker.WorkController", "nodes run the tasks"),
-    ("from callboard.celery.schedules import ParseThis", "schedules.ParseThis", "callboard celery check"),
-    ("from callboard.celery.utils.log import ColorThis", "utils.log.ColorThis", "internal helper of Celery"),
-])
+@pytest.mark.parametrize(
+    ("line", "name", "remedy"),
+    [
+        ("import callboard.celery.platforms", "platforms", "nodes run the tasks"),
+        ("from callboard.celery import events", "events", "callboard events"),
+        ("from callboard.celery.bin.base import CeleryCommand", "bin", "callboard node --app"),
+        ("from callboard.celery.utils.term import colored", "utils.term", "internal helper of Celery"),
+        ("from callboard.celery.contrib import rdb", "contrib.rdb", "callboard replay"),
+        ("from callboard.celery.worker.request import Request", "worker.request", "on_failure"),
+        ("from callboard.celery.worker import WorkController", "worker.WorkController", "nodes run the tasks"),
+        ("from callboard.celery.schedules import ParseThis", "schedules.ParseThis", "callboard celery check"),
+        ("from callboard.celery.utils.log import ColorThis", "utils.log.ColorThis", "internal helper of Celery"),
+    ],
+)
 def test_the_import_names_it_and_the_remedy(line, name, remedy):
     with pytest.raises(ImportError, match=rf"^there is no callboard\.celery\.{re.escape(name)}: .*{remedy}"):
         exec(line, {})  # noqa: S102 - the statement itself is what is tested

@@ -14,5 +14,9 @@ def test_large_result_is_read_and_passed_on(monkeypatch):
     with testing.as_default(testing.memory_queue()) as queue:
         single, chained = much.delay(), (much.s() | length.s()).delay()
         testing.drain(queue)
-        assert (single.state, single.result, single.get(1),
-                chained.get(1)) == ("SUCCESS", "x" * 70_000, "x" * 70_000, 70_000)
+        assert (single.state, single.result, single.get(1), chained.get(1)) == (
+            "SUCCESS",
+            "x" * 70_000,
+            "x" * 70_000,
+            70_000,
+        )

@@ -22,12 +22,20 @@ def no_store(tmp_path, monkeypatch):
     monkeypatch.setenv("CALLBOARD_STORE", f"sqlite:///{tmp_path}/none.db")
 
 
-@pytest.mark.parametrize(("command", "message"), [
-    ("cancel --all --version ''", "not empty"), ("cancel --all --tag a --tag=b", "--tag takes one value"),
-    ("fork --all --job a --job ' '", "not empty"), ("rerun a --from b --from c", "--from takes one value"),
-    ("failed flush --queue a --queue b", "--queue takes one value"), ("purge q --tenant=", "not empty"),
-    ("erase --tenant a --tenant b -y", "--tenant takes one value"), ("retention --failed 6M", "minutes or months"),
-    ("retention --state 1d --key a --key b", "--key takes one value")])
+@pytest.mark.parametrize(
+    ("command", "message"),
+    [
+        ("cancel --all --version ''", "not empty"),
+        ("cancel --all --tag a --tag=b", "--tag takes one value"),
+        ("fork --all --job a --job ' '", "not empty"),
+        ("rerun a --from b --from c", "--from takes one value"),
+        ("failed flush --queue a --queue b", "--queue takes one value"),
+        ("purge q --tenant=", "not empty"),
+        ("erase --tenant a --tenant b -y", "--tenant takes one value"),
+        ("retention --failed 6M", "minutes or months"),
+        ("retention --state 1d --key a --key b", "--key takes one value"),
+    ],
+)
 def test_ambiguous_option_is_refused(command, message, capsys):
     assert run(shlex.split(command)) == 2
     assert message in capsys.readouterr().err
@@ -43,10 +51,17 @@ def test_duration_that_may_mean_months_gets_a_warning(capsys):
     assert "taken as minutes" in capsys.readouterr().err
 
 
-@pytest.mark.parametrize(("command", "found", "warning"), [
-    ("jobs --version ''", 1, "not empty"), ("jobs --queue a --queue default", 1, "--queue takes one value"),
-    ("jobs --since 30M", 1, "minutes or months"), ("jobs --step a --result 'who=Smith, J'", 0, "not one value"),
-    ("failed list --queue ''", 0, "not empty"), ("changes --about ''", 0, "not empty")])
+@pytest.mark.parametrize(
+    ("command", "found", "warning"),
+    [
+        ("jobs --version ''", 1, "not empty"),
+        ("jobs --queue a --queue default", 1, "--queue takes one value"),
+        ("jobs --since 30M", 1, "minutes or months"),
+        ("jobs --step a --result 'who=Smith, J'", 0, "not one value"),
+        ("failed list --queue ''", 0, "not empty"),
+        ("changes --about ''", 0, "not empty"),
+    ],
+)
 def test_read_only_warns_of_an_ambiguous_option(command, found, warning, capsys):
     with callboard.connect() as queue:
         job_id = queue.push(mail.bind())
@@ -77,10 +92,18 @@ def keyboard(monkeypatch):
     os.close(reader)
 
 
-@pytest.mark.parametrize(("flags", "answer", "failed_s"), [
-    ("--failed 1d", b"n\n", 172_800), ("--failed 1d", b"\n", 172_800), ("--failed 1d", b"y\n", 86_400),
-    ("--failed 1d", b"", 86_400), ("--failed 1d --yes", b"n\n", 86_400), ("--failed 1d --dry-run", b"y\n", 172_800),
-    ("--failed 3d", b"n\n", 259_200)])
+@pytest.mark.parametrize(
+    ("flags", "answer", "failed_s"),
+    [
+        ("--failed 1d", b"n\n", 172_800),
+        ("--failed 1d", b"\n", 172_800),
+        ("--failed 1d", b"y\n", 86_400),
+        ("--failed 1d", b"", 86_400),
+        ("--failed 1d --yes", b"n\n", 86_400),
+        ("--failed 1d --dry-run", b"y\n", 172_800),
+        ("--failed 3d", b"n\n", 259_200),
+    ],
+)
 def test_shorter_retention_asks_on_a_terminal(flags, answer, failed_s, keyboard, tmp_path, monkeypatch, capsys):
     if not answer:
         monkeypatch.setattr("callboard.cli.retention.ANSWER_S", 0.0)

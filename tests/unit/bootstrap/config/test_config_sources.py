@@ -23,8 +23,9 @@ def config(folder, flags=None, toml=None, pyproject=None, **environ):
 
 def test_each_source_is_stronger_than_the_next(tmp_path):
     toml = 'store = "sqlite:///file.db"\nlog_level = "error"\nlease_ttl = 7'
-    found = config(tmp_path, {"store": "sqlite:///flag.db", "log_level": None}, toml, store="sqlite:///var.db",
-                   log_level="debug")
+    found = config(
+        tmp_path, {"store": "sqlite:///flag.db", "log_level": None}, toml, store="sqlite:///var.db", log_level="debug"
+    )
     assert (found.store, found.source("store")) == ("sqlite:///flag.db", "--store")
     assert (found.get("log_level"), found.source("log_level")) == ("debug", "CALLBOARD_LOG_LEVEL")
     assert (found.get("lease_ttl"), found.source("lease_ttl")) == (7.0, "callboard.toml")
@@ -56,21 +57,24 @@ def test_two_files_with_settings_are_one_too_many(tmp_path):
         config(tmp_path, toml="lease_ttl = 1", pyproject="[tool.callboard]\nlease_ttl = 2")
 
 
-@pytest.mark.parametrize(("toml", "message"), [
-    ("lese_ttl = 1", r"callboard.toml has an unknown setting 'lese_ttl' \(did you mean 'lease_ttl'\?\)"),
-    ("LEASE_TTL = 1", r"unknown setting 'LEASE_TTL' \(did you mean 'lease_ttl'\?\)"),
-    ("lease_ttl = 'soon'", "lease_ttl in callboard.toml must be a number, not 'soon'"),
-    ("lease_ttl = true", "must be a number"),
-    ("lease_ttl = nan", "must be a number"),
-    ("timeout = 0", "must be more than 0"),
-    ("store = 5", "store in callboard.toml must be a string"),
-    ("app = [1]", "must be a list of strings"),
-    ("executor = 'proces'", r"did you mean 'process'\?"),
-    ("max_attempts = 1.5", "must be a whole number"),
-    ("recycle_jobs = 0", "must be a whole number"),
-    ("store = [", "callboard.toml can't be read"),
-    ("[lease_ttl]\nx = 1", "must be a number"),
-])
+@pytest.mark.parametrize(
+    ("toml", "message"),
+    [
+        ("lese_ttl = 1", r"callboard.toml has an unknown setting 'lese_ttl' \(did you mean 'lease_ttl'\?\)"),
+        ("LEASE_TTL = 1", r"unknown setting 'LEASE_TTL' \(did you mean 'lease_ttl'\?\)"),
+        ("lease_ttl = 'soon'", "lease_ttl in callboard.toml must be a number, not 'soon'"),
+        ("lease_ttl = true", "must be a number"),
+        ("lease_ttl = nan", "must be a number"),
+        ("timeout = 0", "must be more than 0"),
+        ("store = 5", "store in callboard.toml must be a string"),
+        ("app = [1]", "must be a list of strings"),
+        ("executor = 'proces'", r"did you mean 'process'\?"),
+        ("max_attempts = 1.5", "must be a whole number"),
+        ("recycle_jobs = 0", "must be a whole number"),
+        ("store = [", "callboard.toml can't be read"),
+        ("[lease_ttl]\nx = 1", "must be a number"),
+    ],
+)
 def test_a_wrong_file_says_what_is_wrong(toml, message, tmp_path):
     with pytest.raises(UsageError, match=message):
         config(tmp_path, toml=toml)
@@ -99,12 +103,23 @@ def test_a_variable_of_the_wrong_type_is_named(tmp_path):
 
 def test_unknown_variables_are_reported_with_a_suggestion(tmp_path):
     assert config(tmp_path, stoer="x", store="sqlite:///a.db", debug="1").unknown_variables() == [
-        "CALLBOARD_STOER (did you mean 'CALLBOARD_STORE'?)"]
+        "CALLBOARD_STOER (did you mean 'CALLBOARD_STORE'?)"
+    ]
 
 
 def test_a_node_gets_its_settings(tmp_path):
-    found = config(tmp_path, {"app": ("jobs",), "queues": ("emails:3", "a=2,b:4"), "timeout": "9", "max_attempts": "7",
-                              "retry_after": "1.5", "log_format": "json", "recycle_rss_mb": "64"}).node_settings()
+    found = config(
+        tmp_path,
+        {
+            "app": ("jobs",),
+            "queues": ("emails:3", "a=2,b:4"),
+            "timeout": "9",
+            "max_attempts": "7",
+            "retry_after": "1.5",
+            "log_format": "json",
+            "recycle_rss_mb": "64",
+        },
+    ).node_settings()
     assert found.app == ("jobs",)
     assert [(pool.name, pool.slots) for pool in found.pools] == [("emails", 3), ("a", 4)]
     assert found.pools[1].queues == (QueueShare("a", 2), QueueShare("b", 1))
@@ -117,8 +132,19 @@ def test_node_without_an_app_names_the_remedy(tmp_path):
         config(tmp_path).node_settings()
 
 
-@pytest.mark.parametrize("url", [URL, "redis://:pw@h", "redis://h/0?password=pw", "mariadb://h/x?a=1&passwd=y",
-                                 "consul://pw@h", "redis://u:p/pw@h", "redis://pw@h", "redis://h/0?pasword=pw"])
+@pytest.mark.parametrize(
+    "url",
+    [
+        URL,
+        "redis://:pw@h",
+        "redis://h/0?password=pw",
+        "mariadb://h/x?a=1&passwd=y",
+        "consul://pw@h",
+        "redis://u:p/pw@h",
+        "redis://pw@h",
+        "redis://h/0?pasword=pw",
+    ],
+)
 def test_a_password_in_a_flag_is_refused_and_not_repeated(url, tmp_path):
     with pytest.raises(InvalidArgument, match="--store carries a password") as caught:
         config(tmp_path, {"store": url})
@@ -126,8 +152,19 @@ def test_a_password_in_a_flag_is_refused_and_not_repeated(url, tmp_path):
     assert "hunter2" not in str(caught.value)
 
 
-@pytest.mark.parametrize("url", ["sqlite:///a.db", "redis://h", "postgresql://user@h/db", "http://[bad", "x",
-                                 "redis://h/0?nam=x", "zookeeper://h?auth=sasl", "postgresql://h/db?application_name=a@b"])
+@pytest.mark.parametrize(
+    "url",
+    [
+        "sqlite:///a.db",
+        "redis://h",
+        "postgresql://user@h/db",
+        "http://[bad",
+        "x",
+        "redis://h/0?nam=x",
+        "zookeeper://h?auth=sasl",
+        "postgresql://h/db?application_name=a@b",
+    ],
+)
 def test_addresses_without_a_password_are_none(url):
     assert not has_secret(url)
 
@@ -170,8 +207,10 @@ def test_the_stronger_source_decides_between_an_address_and_its_file(tmp_path):
         config(tmp_path, store="sqlite:///v.db", store_file=str(secret), stor="x", executor="none")
 
 
-@pytest.mark.parametrize(("store", "cluster"), [("sqlite:///a.db", "memory://"), ("memory://", "sqlite:///a.db"),
-                                                ("memory://a", "memory://b")])
+@pytest.mark.parametrize(
+    ("store", "cluster"),
+    [("sqlite:///a.db", "memory://"), ("memory://", "sqlite:///a.db"), ("memory://a", "memory://b")],
+)
 def test_a_cluster_that_forgets_is_refused_beside_a_store_that_remembers_its_leaders(store, cluster, tmp_path):
     with pytest.raises(InvalidArgument, match="go together only"):
         config(tmp_path, {"cluster": cluster}, store=store)

@@ -15,13 +15,16 @@ from callboard.core.errors import InvalidArgument
 TEXT = st.text(st.characters(codec="utf-8", exclude_characters="\0"), min_size=1, max_size=40)
 
 
-@pytest.mark.parametrize(("environ", "address"), [
-    ({}, "redis://localhost:6379/0"),
-    ({"QUEUE_REDIS_HOST": "", "QUEUE_REDIS_PORT": "", "QUEUE_REDIS_DB": ""}, "redis://localhost:6379/0"),
-    ({"QUEUE_REDIS_HOST": "r1", "QUEUE_REDIS_PORT": "6380", "QUEUE_REDIS_DB": "3"}, "redis://r1:6380/3"),
-    ({"QUEUE_REDIS_HOST": "::1"}, "redis://[::1]:6379/0"),
-    ({"QUEUE_REDIS_HOST": "/run/redis.sock", "QUEUE_REDIS_DB": "2"}, "unix:///run/redis.sock?db=2"),
-])
+@pytest.mark.parametrize(
+    ("environ", "address"),
+    [
+        ({}, "redis://localhost:6379/0"),
+        ({"QUEUE_REDIS_HOST": "", "QUEUE_REDIS_PORT": "", "QUEUE_REDIS_DB": ""}, "redis://localhost:6379/0"),
+        ({"QUEUE_REDIS_HOST": "r1", "QUEUE_REDIS_PORT": "6380", "QUEUE_REDIS_DB": "3"}, "redis://r1:6380/3"),
+        ({"QUEUE_REDIS_HOST": "::1"}, "redis://[::1]:6379/0"),
+        ({"QUEUE_REDIS_HOST": "/run/redis.sock", "QUEUE_REDIS_DB": "2"}, "unix:///run/redis.sock?db=2"),
+    ],
+)
 def test_the_variables_make_an_address(environ, address):
     assert redis_address(environ) == address
 
@@ -31,10 +34,16 @@ def test_any_password_survives(password):
     assert unquote(urlsplit(redis_address({"QUEUE_REDIS_PASSWORD": password})).password or "") == password
 
 
-@pytest.mark.parametrize(("name", "text"), [
-    ("QUEUE_REDIS_PORT", "http"), ("QUEUE_REDIS_PORT", "0"), ("QUEUE_REDIS_PORT", "70000"), ("QUEUE_REDIS_DB", "-1"),
-    ("QUEUE_REDIS_DB", "\u0663"),
-])
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        ("QUEUE_REDIS_PORT", "http"),
+        ("QUEUE_REDIS_PORT", "0"),
+        ("QUEUE_REDIS_PORT", "70000"),
+        ("QUEUE_REDIS_DB", "-1"),
+        ("QUEUE_REDIS_DB", "\u0663"),
+    ],
+)
 def test_a_wrong_number_names_its_variable(name, text):
     with pytest.raises(InvalidArgument, match=name):
         redis_address({name: text})
@@ -45,6 +54,6 @@ def test_each_driver_takes_its_own_default_queue(monkeypatch, name, start):
     monkeypatch.setenv("QUEUE_DATABASE_CONNECTION", "sqlite:///jobs.db")
     monkeypatch.setenv("QUEUE_REDIS_QUEUE", "of-redis")
     monkeypatch.setenv("QUEUE_DATABASE_QUEUE", "of-database")
-    monkeypatch.setattr(connections, "connect", lambda url, queue: (url[:len(start)], queue))
+    monkeypatch.setattr(connections, "connect", lambda url, queue: (url[: len(start)], queue))
     assert connections.driver(name) == (start, f"of-{name}")
     assert connections.driver(name, queue="given") == (start, "given")

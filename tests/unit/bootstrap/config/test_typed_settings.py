@@ -41,10 +41,24 @@ def test_a_text_file_says_its_encoding(encoding: str):
     assert decoded("größe = 1\n".encode(encoding)) == "größe = 1\n"
 
 
-@pytest.mark.parametrize(("text", "number"), [
-    ("10s", 10.0), ("5m", 300.0), ("5 min", 300.0), ("1h30m", 5_400.0), ("2D", 172_800.0), ("250ms", 0.25),
-    ("1.5h", 5_400.0), ("10", None), ("soon", None), ("10x", None), ("5m later", None), ("", None), ("-5s", None),
-])
+@pytest.mark.parametrize(
+    ("text", "number"),
+    [
+        ("10s", 10.0),
+        ("5m", 300.0),
+        ("5 min", 300.0),
+        ("1h30m", 5_400.0),
+        ("2D", 172_800.0),
+        ("250ms", 0.25),
+        ("1.5h", 5_400.0),
+        ("10", None),
+        ("soon", None),
+        ("10x", None),
+        ("5m later", None),
+        ("", None),
+        ("-5s", None),
+    ],
+)
 def test_times_with_units(text: str, number: float | None):
     assert duration_s(text) == number
 
@@ -61,8 +75,15 @@ def test_a_flags_time():
 
 @pytest.mark.parametrize("form", TYPED)
 def test_variables_as_containers_and_windows_give_them(form: str, tmp_path: Path):
-    given = {"STORE": "SQLITE:///jobs.db", "LOG_LEVEL": "INFO", "LEASE_TTL": "10s", "QUEUES": "emails:3", "APP": "jobs",
-             "MAX_ATTEMPTS": "4", "NODE_ID": ""}
+    given = {
+        "STORE": "SQLITE:///jobs.db",
+        "LOG_LEVEL": "INFO",
+        "LEASE_TTL": "10s",
+        "QUEUES": "emails:3",
+        "APP": "jobs",
+        "MAX_ATTEMPTS": "4",
+        "NODE_ID": "",
+    }
     found = Config({}, {f"CALLBOARD_{name}": form.format(value) for name, value in given.items()}, tmp_path)
     assert (found.store, found.get("log_level"), found.get("lease_ttl")) == ("sqlite:///jobs.db", "info", 10.0)
     assert (found.get("queues"), found.get("app"), found.get("max_attempts")) == (("emails:3",), ("jobs",), 4)
@@ -90,19 +111,30 @@ def test_ten_slots_however_they_are_written():
     assert parse_pool("emails=3,default=1").queues == (QueueShare("emails", 3), QueueShare("default"))
 
 
-@pytest.mark.parametrize("text", [
-    "emails:10 default:4", "emails: 10 default :4", "emails:10,default:4", "emails:10, default:4",
-    "emails=10 default = 4"])
+@pytest.mark.parametrize(
+    "text",
+    [
+        "emails:10 default:4",
+        "emails: 10 default :4",
+        "emails:10,default:4",
+        "emails:10, default:4",
+        "emails=10 default = 4",
+    ],
+)
 def test_several_queues_in_a_variable(text: str, tmp_path: Path):
     pools = Config({"app": ("shop",)}, {"CALLBOARD_QUEUES": text}, tmp_path).node_settings().pools
     assert [(pool.queues, pool.slots) for pool in pools] == [
-        ((QueueShare("emails"),), 10), ((QueueShare("default"),), 4)]
+        ((QueueShare("emails"),), 10),
+        ((QueueShare("default"),), 4),
+    ]
 
 
 def test_queues_that_share_slots_in_a_variable(tmp_path: Path):
     pools = Config({}, {"CALLBOARD_QUEUES": "a=3, b = 1: 4 c"}, tmp_path).pools
     assert [(pool.queues, pool.slots) for pool in pools] == [
-        ((QueueShare("a", 3), QueueShare("b")), 4), ((QueueShare("c"),), DEFAULT_SLOTS)]
+        ((QueueShare("a", 3), QueueShare("b")), 4),
+        ((QueueShare("c"),), DEFAULT_SLOTS),
+    ]
 
 
 # Secrets in files -----------------------------------------------------------------------------------------------------
@@ -115,12 +147,22 @@ def test_a_secret_with_a_byte_order_mark(tmp_path: Path):
     assert read_secret(secret, "store_file") == "postgresql://u:p@127.0.0.1/x"
 
 
-@pytest.mark.parametrize(("owner", "mode", "fine"), [
-    (0, 0o440, True), (0, 0o640, True), (0, 0o444, False), (0, 0o460, False), (0, 0o644, False),
-    (1000, 0o400, True), (1000, 0o440, False), (1001, 0o400, False),
-])
+@pytest.mark.parametrize(
+    ("owner", "mode", "fine"),
+    [
+        (0, 0o440, True),
+        (0, 0o640, True),
+        (0, 0o444, False),
+        (0, 0o460, False),
+        (0, 0o644, False),
+        (1000, 0o400, True),
+        (1000, 0o440, False),
+        (1001, 0o400, False),
+    ],
+)
 def test_secret_file_permissions_are_checked(owner: int, mode: int, fine: bool, monkeypatch: pytest.MonkeyPatch):  # noqa: FBT001 - a parameter of the test
     """Containers get theirs from root, for their group."""
+
     class Mounted:
         def stat(self) -> os.stat_result:
             return os.stat_result((0o100000 | mode, 1, 1, 1, owner, 1000, 5, 0, 0, 0))
@@ -132,15 +174,18 @@ def test_secret_file_permissions_are_checked(owner: int, mode: int, fine: bool, 
 # Addresses ------------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize(("url", "message"), [
-    ("sqlite:///jobs.db?tabel=shop", r"no option 'tabel' \(did you mean 'table'\?\)"),
-    ("sqlite:///jobs.db?mode=ro", "no option 'mode'; it has table"),
-    ("sqlite:///jobs.db?table=a&tabel=b", "no option 'tabel'"),
-    ("sqlite:///:memory:", "use memory://"),
-    ("sqlite:///file::memory:?cache=shared", "use memory://"),
-    ("sqlite:///file:x?mode=memory", "use memory://"),
-    ("memory://?table=shop", "no option 'table'"),
-])
+@pytest.mark.parametrize(
+    ("url", "message"),
+    [
+        ("sqlite:///jobs.db?tabel=shop", r"no option 'tabel' \(did you mean 'table'\?\)"),
+        ("sqlite:///jobs.db?mode=ro", "no option 'mode'; it has table"),
+        ("sqlite:///jobs.db?table=a&tabel=b", "no option 'tabel'"),
+        ("sqlite:///:memory:", "use memory://"),
+        ("sqlite:///file::memory:?cache=shared", "use memory://"),
+        ("sqlite:///file:x?mode=memory", "use memory://"),
+        ("memory://?table=shop", "no option 'table'"),
+    ],
+)
 def test_value_that_would_become_a_file_name_is_refused(url: str, message: str):
     with pytest.raises(UnknownOption, match=message):
         canonical_url(url)
@@ -152,8 +197,13 @@ def test_an_option_that_is_known_stays():
 
 @pytest.mark.parametrize("name", ["emails", "shard:1", "shard:eu", "a:1:2", "a:"])
 def test_any_queue_name_can_be_served(name: str, tmp_path: Path):
-    for text in (queue_flag(name).removeprefix("--queue "), f"{name}:5", f"{name}=5", f"{name}=1,b:2=1:5",
-                 f"{name}=1,b:2=1"):
+    for text in (
+        queue_flag(name).removeprefix("--queue "),
+        f"{name}:5",
+        f"{name}=5",
+        f"{name}=1,b:2=1:5",
+        f"{name}=1,b:2=1",
+    ):
         (pool,) = Config({}, {"CALLBOARD_QUEUES": text}, tmp_path).pools
         assert (pool.queues[0], pool.slots) == (QueueShare(name), 5), text
 

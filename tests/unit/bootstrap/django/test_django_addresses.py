@@ -17,9 +17,15 @@ from callboard.core.errors import UsageError
 @pytest.fixture
 def address(monkeypatch):
     def address_of(vendor, options, driver="pymysql", name="shop"):
-        connections = {"default": SimpleNamespace(
-            vendor=vendor, settings_dict={"NAME": name, "OPTIONS": options}, Database=SimpleNamespace(__name__=driver),
-            get_connection_params=lambda: {"database": name, **options}, is_in_memory_db=lambda: False)}
+        connections = {
+            "default": SimpleNamespace(
+                vendor=vendor,
+                settings_dict={"NAME": name, "OPTIONS": options},
+                Database=SimpleNamespace(__name__=driver),
+                get_connection_params=lambda: {"database": name, **options},
+                is_in_memory_db=lambda: False,
+            )
+        }
         # The real django.db would stay imported, and all later tests of this process would count as Django's.
         monkeypatch.setattr(django, "db", SimpleNamespace(connections=connections), raising=False)
         return runpy.run_path(find_spec("callboard.django.databases").origin)["address_of"]("default")
@@ -27,14 +33,30 @@ def address(monkeypatch):
     return address_of
 
 
-@pytest.mark.parametrize("options", [
-    {}, {"ssl_disabled": True, "ssl_ca": "f"}, {"ssl": {"any": True}}, {"ssl": {"ca": None}}, {"ssl": {"ca": "f"}},
-    {"ssl": {"capath": "d"}}, {"ssl": {"ca": "f", "check_hostname": False}},
-    {"ssl": {"ca": "f", "verify_mode": ssl.CERT_REQUIRED}}, {"ssl": {"ca": "f"}, "ssl_verify_cert": False},
-    {"ssl_ca": "f", "ssl_verify_cert": True}, {"ssl_ca": "f", "ssl_verify_cert": False},
-    pytest.param({"ssl_ca": "f", "ssl_verify_identity": True}, marks=pytest.mark.skipif(
-        pymysql.VERSION[:3] == (1, 2, 0), reason="this PyMySQL itself raises for these options")),
-    {"port": 3307, "init_command": "SET sql_mode='ANSI'"}], ids=str)
+@pytest.mark.parametrize(
+    "options",
+    [
+        {},
+        {"ssl_disabled": True, "ssl_ca": "f"},
+        {"ssl": {"any": True}},
+        {"ssl": {"ca": None}},
+        {"ssl": {"ca": "f"}},
+        {"ssl": {"capath": "d"}},
+        {"ssl": {"ca": "f", "check_hostname": False}},
+        {"ssl": {"ca": "f", "verify_mode": ssl.CERT_REQUIRED}},
+        {"ssl": {"ca": "f"}, "ssl_verify_cert": False},
+        {"ssl_ca": "f", "ssl_verify_cert": True},
+        {"ssl_ca": "f", "ssl_verify_cert": False},
+        pytest.param(
+            {"ssl_ca": "f", "ssl_verify_identity": True},
+            marks=pytest.mark.skipif(
+                pymysql.VERSION[:3] == (1, 2, 0), reason="this PyMySQL itself raises for these options"
+            ),
+        ),
+        {"port": 3307, "init_command": "SET sql_mode='ANSI'"},
+    ],
+    ids=str,
+)
 def test_mysql_store_checks_what_pymysql_checks(address, options, monkeypatch):
     def checks(arguments):
         driver = pymysql.connect(**arguments, defer_connect=True)
@@ -44,8 +66,10 @@ def test_mysql_store_checks_what_pymysql_checks(address, options, monkeypatch):
     assert checks(parse_address(address("mysql", options)).arguments()) == checks(options)
 
 
-@pytest.mark.parametrize(("driver", "secret", "mode", "socket"), [
-    ("pymysql", r"a\sb # c", "verify_identity", "/s"), ("MySQLdb", "a b", "verify_ca", "")])
+@pytest.mark.parametrize(
+    ("driver", "secret", "mode", "socket"),
+    [("pymysql", r"a\sb # c", "verify_identity", "/s"), ("MySQLdb", "a b", "verify_ca", "")],
+)
 def test_option_file_is_read_as_the_driver_reads_it(address, tmp_path, driver, secret, mode, socket):
     file = tmp_path / "my.cnf"
     file.write_text("[client]\nuser = 'a#b'\npassword = a\\sb # c\nhost=other\nsocket=/s\nssl-ca=f\n[mysqld]\nuser=x\n")
@@ -60,11 +84,19 @@ def test_included_option_file_counts(address, tmp_path):
     assert parse_address(address("mysql", options, "MySQLdb")).ssl_mode == "verify_identity"
 
 
-@pytest.mark.parametrize(("vendor", "name", "value"), [
-    ("mysql", "ssl", ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)), ("mysql", "server_public_key", b"canary"),
-    ("mysql", "auth_plugin", "authentication_kerberos_client"), ("mysql", "init_command", "set role shop"),
-    ("postgresql", "sslfuture", "canary"), ("postgresql", "conninfo", "sslmode=require"),
-    ("sqlite", "init_command", "PRAGMA key='canary'"), ("sqlite", "init_command", "PRAGMA query_only=ON")])
+@pytest.mark.parametrize(
+    ("vendor", "name", "value"),
+    [
+        ("mysql", "ssl", ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)),
+        ("mysql", "server_public_key", b"canary"),
+        ("mysql", "auth_plugin", "authentication_kerberos_client"),
+        ("mysql", "init_command", "set role shop"),
+        ("postgresql", "sslfuture", "canary"),
+        ("postgresql", "conninfo", "sslmode=require"),
+        ("sqlite", "init_command", "PRAGMA key='canary'"),
+        ("sqlite", "init_command", "PRAGMA query_only=ON"),
+    ],
+)
 def test_unsupported_security_option_is_refused_by_name(address, vendor, name, value):
     with pytest.raises(UsageError, match=f"DATABASES.*{name}") as caught:
         address(vendor, {name: value})

@@ -101,9 +101,16 @@ def test_other_keys_are_not(key):
     testing.memory_queue(cron=False).push(plain.bind(), limit=key)
 
 
-@pytest.mark.parametrize(("option", "says"), [
-    ("rate_limit", "--rate"), ("rate", "--rate"), ("max_concurrency", "--running"), ("time_limit", "mean 'timeout'"),
-    ("limits", "mean 'limit'")])
+@pytest.mark.parametrize(
+    ("option", "says"),
+    [
+        ("rate_limit", "--rate"),
+        ("rate", "--rate"),
+        ("max_concurrency", "--running"),
+        ("time_limit", "mean 'timeout'"),
+        ("limits", "mean 'limit'"),
+    ],
+)
 def test_an_option_of_another_queue_leads_to_ours(option, says):
     with pytest.raises(UnknownOption, match=says):
         testing.memory_queue(cron=False).push(plain.bind(), **{option: 2})

@@ -30,12 +30,18 @@ def test_other_rules_for_the_key_are_refused(more):
         Unique("key", **{"replace": True} | more)
 
 
-@pytest.mark.parametrize(("push", "message"), [
-    (lambda queue: queue.push_many([remind.bind(7)]), "in push_many"),
-    (lambda queue: queue.push(remind.bind(7), connection=object()), "in a transaction"),
-    (lambda queue: queue.push(callboard.chain(callboard.event("go")), unique=KEY, connection=object()), "transaction"),
-    (lambda queue: queue.push(callboard.chain(remind.bind(7))), "no job of a workflow"),
-])
+@pytest.mark.parametrize(
+    ("push", "message"),
+    [
+        (lambda queue: queue.push_many([remind.bind(7)]), "in push_many"),
+        (lambda queue: queue.push(remind.bind(7), connection=object()), "in a transaction"),
+        (
+            lambda queue: queue.push(callboard.chain(callboard.event("go")), unique=KEY, connection=object()),
+            "transaction",
+        ),
+        (lambda queue: queue.push(callboard.chain(remind.bind(7))), "no job of a workflow"),
+    ],
+)
 def test_a_push_that_could_not_cancel_is_refused(queue, push, message):
     with pytest.raises(InvalidArgument, match=message):
         push(queue)

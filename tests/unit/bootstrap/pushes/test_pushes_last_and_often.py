@@ -51,17 +51,20 @@ def test_a_drain_does_not_wait_for_room_that_never_comes():
     assert queue.job(job_id).state == "delayed"
 
 
-@pytest.mark.parametrize(("push", "says"), [
-    (lambda queue: queue.push(echo.bind(), unique=LAST, id="mine"), "with id="),
-    (lambda queue: queue.push(echo.bind(), unique=LAST, delay=5), "with a delay"),
-    (lambda queue: queue.push(echo.bind(), unique=LAST, connection=object()), "in a transaction"),
-    (lambda queue: queue.push_many([echo.bind()], unique=LAST), "in push_many"),
-    (lambda queue: queue.push(Workflow().add("a", echo.bind()), unique=LAST), "workflow can't be debounced"),
-    (lambda queue: callboard.Scheduler(queue).add(echo.bind(), "@daily", unique=LAST), "cron entry"),
-    (lambda _: Unique("k", debounce=0), "more than 0"),
-    (lambda _: Unique("k", period=5, debounce=5), "without until= and period="),
-    (lambda _: Unique("k", "started", debounce=5), "without until= and period="),
-])
+@pytest.mark.parametrize(
+    ("push", "says"),
+    [
+        (lambda queue: queue.push(echo.bind(), unique=LAST, id="mine"), "with id="),
+        (lambda queue: queue.push(echo.bind(), unique=LAST, delay=5), "with a delay"),
+        (lambda queue: queue.push(echo.bind(), unique=LAST, connection=object()), "in a transaction"),
+        (lambda queue: queue.push_many([echo.bind()], unique=LAST), "in push_many"),
+        (lambda queue: queue.push(Workflow().add("a", echo.bind()), unique=LAST), "workflow can't be debounced"),
+        (lambda queue: callboard.Scheduler(queue).add(echo.bind(), "@daily", unique=LAST), "cron entry"),
+        (lambda _: Unique("k", debounce=0), "more than 0"),
+        (lambda _: Unique("k", period=5, debounce=5), "without until= and period="),
+        (lambda _: Unique("k", "started", debounce=5), "without until= and period="),
+    ],
+)
 def test_unavailable_debounce_is_reported(push, says):
     queue = memory_queue()
     with pytest.raises(InvalidArgument, match=says):
@@ -74,10 +77,14 @@ def test_a_job_with_a_cron_line_is_not_debounced():
         callboard.job(name="often.both", cron="@daily", unique=LAST)(lambda: None)
 
 
-@pytest.mark.parametrize(("line", "period_s", "words"), [
-    ("@every 30s", 30, "Every 30 seconds"), (" @EVERY  90m", 5_400, "Every 90 minutes"),
-    ("@every 1h", 3_600, "Every hour"),
-])
+@pytest.mark.parametrize(
+    ("line", "period_s", "words"),
+    [
+        ("@every 30s", 30, "Every 30 seconds"),
+        (" @EVERY  90m", 5_400, "Every 90 minutes"),
+        ("@every 1h", 3_600, "Every hour"),
+    ],
+)
 def test_every_fires_at_whole_multiples_in_whatever_zone(line, period_s, words):
     read, at_ms = parse(line, "Asia/Kolkata"), 1_000 * period_s * 1_000
     assert (next_after(read, at_ms - 1), next_after(read, at_ms)) == (at_ms, at_ms + period_s * 1_000)

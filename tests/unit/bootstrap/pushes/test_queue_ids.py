@@ -44,8 +44,9 @@ def queue():
 
 def call_with(method, job_id) -> None:
     parameters = inspect.signature(method).parameters
-    arguments = {name: "x" for name, one in parameters.items() if one.default is one.empty
-                 and one.kind is not one.VAR_KEYWORD}
+    arguments = {
+        name: "x" for name, one in parameters.items() if one.default is one.empty and one.kind is not one.VAR_KEYWORD
+    }
     arguments |= {name: [job_id] if name == "job_ids" else job_id for name in ID_PARAMETERS & parameters.keys()}
     if inspect.iscoroutine(result := method(**arguments)):
         asyncio.run(result)
@@ -54,16 +55,25 @@ def call_with(method, job_id) -> None:
 @pytest.mark.parametrize("job_id", [uuid.UUID(int=7), 7, b"7", "\ud800"], ids=ascii)
 def test_every_lookup_refuses_an_unusable_id(queue, job_id):
     with callboard.Client() as client:
-        methods = [method for owner in (queue, client, queue.failed)
-                   for name, method in inspect.getmembers(owner, inspect.ismethod)
-                   if not name.startswith("_") and ID_PARAMETERS & inspect.signature(method).parameters.keys()]
+        methods = [
+            method
+            for owner in (queue, client, queue.failed)
+            for name, method in inspect.getmembers(owner, inspect.ismethod)
+            if not name.startswith("_") and ID_PARAMETERS & inspect.signature(method).parameters.keys()
+        ]
         assert len(methods) > 20
         for method in methods:
             with pytest.raises(InvalidArgument, match="an id must be"):
                 call_with(method, job_id)
-        for call in (queue.failed.retry, queue.failed.forget, lambda one: client.events(job=one),
-                     lambda one: queue.push(mail.bind(), id=one), lambda one: queue.push_many([mail.bind()], ids=[one]),
-                     lambda one: list(queue.stream(mail.push(), one, 0)), queue.results):
+        for call in (
+            queue.failed.retry,
+            queue.failed.forget,
+            lambda one: client.events(job=one),
+            lambda one: queue.push(mail.bind(), id=one),
+            lambda one: queue.push_many([mail.bind()], ids=[one]),
+            lambda one: list(queue.stream(mail.push(), one, 0)),
+            queue.results,
+        ):
             with pytest.raises(InvalidArgument):
                 call(job_id)
 

@@ -24,8 +24,9 @@ POOL = PoolReport("emails", (QueueShare("emails"), QueueShare("texts")), 2, 9)
 
 
 def row(job_id: str, queue: str, node: str) -> JobRecord:
-    return JobRecord(job_id, "send", queue, JobState.RUNNING, 0, 0, 0, None, 0, 0, None, None, node, b"", None,
-                     started_ms=1)
+    return JobRecord(
+        job_id, "send", queue, JobState.RUNNING, 0, 0, 0, None, 0, 0, None, None, node, b"", None, started_ms=1
+    )
 
 
 def node_status(node: str, *running: str) -> NodeStatus:
@@ -35,12 +36,23 @@ def node_status(node: str, *running: str) -> NodeStatus:
 
 def seen(rows: list[JobRecord], *answers: NodeStatus, running: tuple[int, int]) -> Status:
     """Nodes n1 and n2 live; who answers says what runs there."""
-    sessions = [SessionView(SessionId(number), NodeInfo(name, f"boot-{name}"), 1, 5.0, (PoolView(POOL, 4),))
-                for number, name in enumerate(("n1", "n2"), 1)]
-    counts = [QueueCounts(queue, 0, 5, 1, number, 0, 0, 0, paused=False)
-              for queue, number in zip(("emails", "texts"), running, strict=True)]
-    return status_of("memory://", FenceView(1, "boot-n1", "c", "b", 1), sessions, counts, rows,
-                     {answer.boot_id: answer for answer in answers}, UnroutableJobs())
+    sessions = [
+        SessionView(SessionId(number), NodeInfo(name, f"boot-{name}"), 1, 5.0, (PoolView(POOL, 4),))
+        for number, name in enumerate(("n1", "n2"), 1)
+    ]
+    counts = [
+        QueueCounts(queue, 0, 5, 1, number, 0, 0, 0, paused=False)
+        for queue, number in zip(("emails", "texts"), running, strict=True)
+    ]
+    return status_of(
+        "memory://",
+        FenceView(1, "boot-n1", "c", "b", 1),
+        sessions,
+        counts,
+        rows,
+        {answer.boot_id: answer for answer in answers},
+        UnroutableJobs(),
+    )
 
 
 def numbers(status: Status) -> list[tuple[int, int]]:

@@ -73,8 +73,9 @@ def test_overflow_neither_blocks_nor_fails_with_unwritable_stderr(held, monkeypa
 
 def test_thread_can_be_finished_by_its_own_callback():
     ended: queue.Queue[int] = queue.Queue()
-    thread: BackgroundThread[int] = BackgroundThread(lambda number: (thread.finish(WAIT_S), ended.put(number)), "own",
-                                                     "numbers wait")
+    thread: BackgroundThread[int] = BackgroundThread(
+        lambda number: (thread.finish(WAIT_S), ended.put(number)), "own", "numbers wait"
+    )
     thread.put(1)
     thread.put(2)
     assert [ended.get(timeout=WAIT_S) for _ in range(2)] == [1, 2]

@@ -44,7 +44,13 @@ def test_the_end_of_each_job_is_a_line_that_begins_with_its_name(clock: Clock):
     log.emit("worker:q", "worker.finished", pool="q", completed=1)
     completed, output = lines_of(log, stream)
     assert completed.split("] ")[1].split() == [
-        "job.completed", "name=shop.charge", "duration_s=0.25", "job=j1", "queue=q", "attempt=1"]
+        "job.completed",
+        "name=shop.charge",
+        "duration_s=0.25",
+        "job=j1",
+        "queue=q",
+        "attempt=1",
+    ]
     assert "[info" in completed
     assert output.index("name=") < output.index("line=")
     assert log.since(-1)[1][-1]["event"] == "worker.finished", "callboard events has what it had"
@@ -56,8 +62,11 @@ def test_a_traceback_stands_below_its_line_and_steers_no_terminal(clock: Clock):
     log = EventLog("n1", clock, style="text", stream=stream)
     log.emit("worker:q", "job.retrying", error_kind="ValueError", error="no", traceback=TRACEBACK, **END)
     _, *below = lines_of(log, stream)
-    assert below == ["Traceback (most recent call last):", '  File "shop.py", line 3, in charge',
-                     "ValueError: \\x1b[31mno"]
+    assert below == [
+        "Traceback (most recent call last):",
+        '  File "shop.py", line 3, in charge',
+        "ValueError: \\x1b[31mno",
+    ]
 
 
 def test_more_ends_than_a_person_can_follow_are_a_summary(clock: Clock):
@@ -91,8 +100,12 @@ class Terminal(io.StringIO):
 
 
 @pytest.mark.parametrize(("variable", "coloured"), [("", True), ("1", False)])
-def test_a_terminal_has_colours_unless_the_user_wants_none(clock: Clock, monkeypatch: pytest.MonkeyPatch,
-                                                           variable: str, coloured: bool):  # noqa: FBT001 - a table's column
+def test_a_terminal_has_colours_unless_the_user_wants_none(
+    clock: Clock,
+    monkeypatch: pytest.MonkeyPatch,
+    variable: str,
+    coloured: bool,  # noqa: FBT001 - a table's column
+):
     monkeypatch.setenv("NO_COLOR", variable)
     stream = Terminal()
     log = EventLog("n1", clock, stream=stream)

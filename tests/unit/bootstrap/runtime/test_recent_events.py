@@ -14,11 +14,15 @@ def filled(count):
     return recent
 
 
-@pytest.mark.parametrize(("count", "after", "first"), [
-    (0, -1, 0), (5, -1, 0), (250, 98, 99), (200, 199, 200), (250, 900, 250), (RECENT_MAX + 150, 3, 150)])
+@pytest.mark.parametrize(
+    ("count", "after", "first"),
+    [(0, -1, 0), (5, -1, 0), (250, 98, 99), (200, 199, 200), (250, 900, 250), (RECENT_MAX + 150, 3, 150)],
+)
 def test_events_after_a_number_come_whole_and_in_order(count, after, first):
-    assert filled(count).since(after) == (first, [
-        {"event": "job.output", "number": number, "text": "Zoë \udc80\n"} for number in range(first, count)])
+    assert filled(count).since(after) == (
+        first,
+        [{"event": "job.output", "number": number, "text": "Zoë \udc80\n"} for number in range(first, count)],
+    )
 
 
 def test_full_buffer_takes_under_a_megabyte():

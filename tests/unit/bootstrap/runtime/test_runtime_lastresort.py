@@ -37,7 +37,10 @@ def test_warnings_and_faults_are_events(capsys: pytest.CaptureFixture[str]):
         alone("callboard.bells").warning("too late")
     warning, error = map(json.loads, stream.getvalue().splitlines())
     assert (warning["event"], warning["logger"], warning["text"]) == (
-        "node.warning", "callboard.bells", "silent: no server")
+        "node.warning",
+        "callboard.bells",
+        "silent: no server",
+    )
     assert (error["level"], error["traceback"]) == ("error", "LookupError: this\n")
     assert capsys.readouterr().err == "not ours\ntoo late\n"
     assert logging.lastResort is before

@@ -44,12 +44,17 @@ def test_job_is_replayed_after_each_step_within_one_reported_run(lab, is_async):
 
 
 @pytest.mark.parametrize("is_async", [False, True])
-@pytest.mark.parametrize(("first", "later", "message"), [
-    ("a1 b1", "a1 c1", r"called 'c' \(.*replay_check.py:\d+\) where it had called 'b'"),
-    ("a1 b1", "b1 a1", "called 'b' .* where it had called 'a'"), ("a1 b1", "a1", "returned without calling 'b'"),
-    ("a1", "a1 b1", "called 'b' .* where it had returned"), ("a1", "a2", "'a'.*argument.*test_testing_replay_check.py"),
-    ("a1 b1", "a1 bad", "raised ValueError.* where it had called 'b'"),
-])
+@pytest.mark.parametrize(
+    ("first", "later", "message"),
+    [
+        ("a1 b1", "a1 c1", r"called 'c' \(.*replay_check.py:\d+\) where it had called 'b'"),
+        ("a1 b1", "b1 a1", "called 'b' .* where it had called 'a'"),
+        ("a1 b1", "a1", "returned without calling 'b'"),
+        ("a1", "a1 b1", "called 'b' .* where it had returned"),
+        ("a1", "a2", "'a'.*argument.*test_testing_replay_check.py"),
+        ("a1 b1", "a1 bad", "raised ValueError.* where it had called 'b'"),
+    ],
+)
 def test_divergence_is_named(lab, is_async, first, later, message):
     runs = itertools.chain([first], itertools.repeat(later))
     with pytest.raises(AssertionError, match=message):

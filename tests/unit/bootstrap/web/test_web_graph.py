@@ -53,8 +53,11 @@ def test_oversized_graph_becomes_a_list():
 
 def test_the_largest_is_drawn_within_a_moment():
     wide = STEPS_MAX // 10
-    after = {f"s{column}-{row}": " ".join(f"s{column - 1}-{other}" for other in range(0, wide, 2)) if column else ""
-             for column in range(10) for row in range(wide)}
+    after = {
+        f"s{column}-{row}": " ".join(f"s{column - 1}-{other}" for other in range(0, wide, 2)) if column else ""
+        for column in range(10)
+        for row in range(wide)
+    }
     large = steps(**after)
     assert fits(large)
     began_s = time.process_time()

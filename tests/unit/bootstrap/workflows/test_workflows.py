@@ -72,8 +72,9 @@ def test_a_chord_hands_over_what_its_jobs_returned(queue):
 
 
 def test_chain_passes_each_result_on(queue):
-    flow_id = queue.push(chain(fetch.bind(2), double.bind(number=result()), double.bind(number=result()),
-                               Report(number=result())))
+    flow_id = queue.push(
+        chain(fetch.bind(2), double.bind(number=result()), double.bind(number=result()), Report(number=result()))
+    )
     testing.drain(queue)
     assert queue.result(flow_id, 0) == "report 80"
 
@@ -114,7 +115,10 @@ def test_failure_is_reported_and_a_retry_resumes_there(queue):
         queue.result(flow_id, 0)
     steps = queue.steps(flow_id)
     assert {name: (step.state, step.jobs, step.done, step.failed) for name, step in steps.items()} == {
-        "pages": ("failed", 2, 1, 1), "sum": ("blocked", 1, 0, 0), "tell": ("done", 1, 1, 0)}
+        "pages": ("failed", 2, 1, 1),
+        "sum": ("blocked", 1, 0, 0),
+        "tell": ("done", 1, 1, 0),
+    }
     assert steps["pages"].result() == [0, None]
     broken.clear()
     queue.failed.retry(flow_id)
@@ -166,17 +170,20 @@ def test_inline_runs_all_of_it_at_the_push():
         assert queue.result(flow_id, 0) == 10
 
 
-@pytest.mark.parametrize(("build", "message"), [
-    (lambda: Workflow().add("a", fetch.bind(1)).add("a", fetch.bind(1)), "has a step 'a' already"),
-    (lambda: Workflow().add("a", fetch.bind(1), after="b"), "no step 'b'"),
-    (lambda: Workflow().add("alpha", fetch.bind(1)).add("b", fetch.bind(1), after="alpa"), "did you mean 'alpha'"),
-    (lambda: Workflow().add("a", fetch.bind(page=result())), "the step before returns, and there is none"),
-    (lambda: Workflow().add("a~b", fetch.bind(1)), "a step's name must be"),
-    (lambda: Workflow().add("a" * 101, fetch.bind(1)), "up to 100 characters"),
-    (lambda: Workflow().add("a", fetch.bind(1), unique="x"), r"queue.push\(flow, unique=...\)"),
-    (lambda: Workflow().add("a", [fetch.bind(1)] * 10_001), "up to 10,000 jobs"),
-    (lambda: Workflow().add("a", fetch), r"function.bind"),
-])
+@pytest.mark.parametrize(
+    ("build", "message"),
+    [
+        (lambda: Workflow().add("a", fetch.bind(1)).add("a", fetch.bind(1)), "has a step 'a' already"),
+        (lambda: Workflow().add("a", fetch.bind(1), after="b"), "no step 'b'"),
+        (lambda: Workflow().add("alpha", fetch.bind(1)).add("b", fetch.bind(1), after="alpa"), "did you mean 'alpha'"),
+        (lambda: Workflow().add("a", fetch.bind(page=result())), "the step before returns, and there is none"),
+        (lambda: Workflow().add("a~b", fetch.bind(1)), "a step's name must be"),
+        (lambda: Workflow().add("a" * 101, fetch.bind(1)), "up to 100 characters"),
+        (lambda: Workflow().add("a", fetch.bind(1), unique="x"), r"queue.push\(flow, unique=...\)"),
+        (lambda: Workflow().add("a", [fetch.bind(1)] * 10_001), "up to 10,000 jobs"),
+        (lambda: Workflow().add("a", fetch), r"function.bind"),
+    ],
+)
 def test_invalid_workflow_is_refused_at_once(build, message):
     with pytest.raises(InvalidArgument, match=message):
         build()

@@ -133,10 +133,13 @@ def test_a_single_job_or_a_workflow_is_the_same_by_its_name(queue):
     assert fetched == {1: 2, 10: 2}
 
 
-@pytest.mark.parametrize(("names", "message"), [
-    (["a", "a"], "step 'a' is added twice in this run"),
-    (["add"], "the workflow has a step 'add' already"),
-])
+@pytest.mark.parametrize(
+    ("names", "message"),
+    [
+        (["a", "a"], "step 'a' is added twice in this run"),
+        (["add"], "the workflow has a step 'add' already"),
+    ],
+)
 def test_a_single_job_of_a_name_that_is_taken_is_refused(queue, names, message):
     queue.push(Workflow().add("add", add_alone.bind(names)))
     assert message in testing.drain(queue, delayed=True).failed[0].error.message

@@ -128,8 +128,10 @@ def test_a_workflow_without_steps_keeps_its_place(queue):
 @pytest.mark.parametrize(("may_fail", "enough"), [(2, True), (1, False), (0.5, True), (0.49, False), (True, True)])
 def test_allowed_number_of_failures_is_tolerated(queue, may_fail, enough):
     broken.update({"1", "40"})
-    for jobs, expected in (([same.bind(n) for n in (1, 2, 3, 40)], [None, 2, 3, None]),
-                           (branches(1, 2, 3, 4), [None, 200, 300, None])):
+    for jobs, expected in (
+        ([same.bind(n) for n in (1, 2, 3, 40)], [None, 2, 3, None]),
+        (branches(1, 2, 3, 4), [None, 200, 300, None]),
+    ):
         flow = chord(jobs, same.bind(result()), may_fail=may_fail)
         if enough:
             assert outcome(queue, flow) == expected
@@ -219,30 +221,42 @@ def test_plan_without_new_features_is_readable_by_each_version():
     assert decode(last.body) == {"a": {}, "c": 0, "r": {"number": ["f~shapes.same", False, 1]}}
 
 
-@pytest.mark.parametrize(("build", "message"), [
-    (lambda: group([*branches(1), same.bind()]), "equal lengths.*number 1 has 1 where the first has 3"),
-    (lambda: group([chain()]), "of one job at least"),
-    (lambda: group([group([same.bind()])]), "chains of single jobs"),
-    (lambda: group([Workflow().add("a", same.bind()).add("b", same.bind())]), "is not, at its step 'b'"),
-    (lambda: group([chain(same.bind()), Workflow().add("a", same.bind(), delay=1)]), "the same options"),
-    (lambda: Workflow().add("a", branches(1), always=True), "not for a list of chains"),
-    (lambda: Workflow().add("a", chain(same.bind()), may_fail=1), "may_fail= is for single steps"),
-    (lambda: group([], may_fail=1.5), "may_fail is a number of jobs"),
-    (lambda: group([], may_fail=-1), "may_fail is a number of jobs"),
-    (lambda: Workflow().add("a", chain()).add("b", same.bind(result("a"))), "without steps, and has no result"),
-    (lambda: chain(same.bind(), same.bind([result(), object()])).jobs("f", "q", {}), r"value other than result\(\)"),
-    (lambda: chain(same.bind()).jobs("f", "q", {"delay": 5, "expires": 5}), "would expire"),
-    (lambda: group([same.bind()] * 10_001), r"current_job\(\).run"),
-])
+@pytest.mark.parametrize(
+    ("build", "message"),
+    [
+        (lambda: group([*branches(1), same.bind()]), "equal lengths.*number 1 has 1 where the first has 3"),
+        (lambda: group([chain()]), "of one job at least"),
+        (lambda: group([group([same.bind()])]), "chains of single jobs"),
+        (lambda: group([Workflow().add("a", same.bind()).add("b", same.bind())]), "is not, at its step 'b'"),
+        (lambda: group([chain(same.bind()), Workflow().add("a", same.bind(), delay=1)]), "the same options"),
+        (lambda: Workflow().add("a", branches(1), always=True), "not for a list of chains"),
+        (lambda: Workflow().add("a", chain(same.bind()), may_fail=1), "may_fail= is for single steps"),
+        (lambda: group([], may_fail=1.5), "may_fail is a number of jobs"),
+        (lambda: group([], may_fail=-1), "may_fail is a number of jobs"),
+        (lambda: Workflow().add("a", chain()).add("b", same.bind(result("a"))), "without steps, and has no result"),
+        (
+            lambda: chain(same.bind(), same.bind([result(), object()])).jobs("f", "q", {}),
+            r"value other than result\(\)",
+        ),
+        (lambda: chain(same.bind()).jobs("f", "q", {"delay": 5, "expires": 5}), "would expire"),
+        (lambda: group([same.bind()] * 10_001), r"current_job\(\).run"),
+    ],
+)
 def test_invalid_shape_is_refused_by_name(build, message):
     with pytest.raises(InvalidArgument, match=message):
         build()
 
 
-@pytest.mark.parametrize("found", [
-    ["f~a", True, 2, 2], ["f~a", True, 1 << 40], {"of": b"", "in": []},
-    {"of": b"\x92\x00\x90", "in": [[[3], ["f~a", False, 1]]]}, {"of": b"\x92\x00\x90", "in": [[[], ["f~a", False, 1]]]},
-])
+@pytest.mark.parametrize(
+    "found",
+    [
+        ["f~a", True, 2, 2],
+        ["f~a", True, 1 << 40],
+        {"of": b"", "in": []},
+        {"of": b"\x92\x00\x90", "in": [[[3], ["f~a", False, 1]]]},
+        {"of": b"\x92\x00\x90", "in": [[[], ["f~a", False, 1]]]},
+    ],
+)
 def test_inputs_that_are_none_of_ours_are_refused(found):
     with pytest.raises(CodecError):
         read_inputs(inputs_of({"x": found}), lambda _: {}, lambda _: None)

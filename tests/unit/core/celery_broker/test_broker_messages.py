@@ -22,17 +22,36 @@ NAMES = ("user", "password")
 
 
 def stored(body, call=CALL):
-    headers = {"task": "sign_in", "id": "t", "argsrepr": repr(tuple(call[0])), "kwargsrepr": repr(call[1]),
-               "api_token": "canary", "retries": 2}
+    headers = {
+        "task": "sign_in",
+        "id": "t",
+        "argsrepr": repr(tuple(call[0])),
+        "kwargsrepr": repr(call[1]),
+        "api_token": "canary",
+        "retries": 2,
+    }
     with closing(MemoryStore(clock=SystemClock())) as store:
         store.push([job_of("q", Message(body, "any", "binary", headers, {}), TaskOptions(positional=NAMES))])
         return store.job("t")
 
 
-@pytest.mark.parametrize("body", [
-    json.dumps(CALL).encode(), pickle.dumps(CALL), b"[[1.10], {}, null]", b"[[NaN], {}, null]", b"[[1],{},null]", b"",
-    b"[[%d], {}, null]" % 2 ** 70, b"[" * 600 + b"]" * 599 + b", {}, null]", b"[" * 100_000, b"[[\xff", b"x" * 2 ** 21,
-], ids=lambda body: ascii(body[:20]))
+@pytest.mark.parametrize(
+    "body",
+    [
+        json.dumps(CALL).encode(),
+        pickle.dumps(CALL),
+        b"[[1.10], {}, null]",
+        b"[[NaN], {}, null]",
+        b"[[1],{},null]",
+        b"",
+        b"[[%d], {}, null]" % 2**70,
+        b"[" * 600 + b"]" * 599 + b", {}, null]",
+        b"[" * 100_000,
+        b"[[\xff",
+        b"x" * 2**21,
+    ],
+    ids=lambda body: ascii(body[:20]),
+)
 def test_a_body_comes_back_byte_for_byte(body):
     assert message_of(stored(body)).body == body
 
@@ -53,9 +72,16 @@ def test_arguments_can_be_edited_but_not_the_rest_of_the_message():
     assert decode_message({**read_body(job.body).arguments, "args": ["bob"]}).body == b'[["bob"], {}, null]'
 
 
-@pytest.mark.parametrize("celery", [None, {}, {"headers": [], "properties": {}},
-                                    {"headers": {"task": "t", "id": "t"}, "properties": {}},
-                                    {"headers": {"task": "t", "id": "t"}, "properties": {}, "compressed_body": b"xx"}])
+@pytest.mark.parametrize(
+    "celery",
+    [
+        None,
+        {},
+        {"headers": [], "properties": {}},
+        {"headers": {"task": "t", "id": "t"}, "properties": {}},
+        {"headers": {"task": "t", "id": "t"}, "properties": {}, "compressed_body": b"xx"},
+    ],
+)
 def test_a_damaged_message_is_refused(celery):
     with pytest.raises(CodecError):
         decode_message({"celery": celery})

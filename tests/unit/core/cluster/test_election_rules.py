@@ -141,8 +141,13 @@ def test_a_refused_renewal_steps_down_at_once_and_has_nothing_to_resign():
 
 def test_replies_of_other_attempts_change_nothing():
     state = leader()
-    for event in (RenewAnswer(9, kept=True), RenewAnswer(9), RenewAnswer(9, error="x"), ResignAnswer(9),
-                  CampaignAnswer(1)):
+    for event in (
+        RenewAnswer(9, kept=True),
+        RenewAnswer(9),
+        RenewAnswer(9, error="x"),
+        ResignAnswer(9),
+        CampaignAnswer(1),
+    ):
         after, actions = el.step(state, event, 0.3)
         assert after == state
         assert actions == ()

@@ -89,14 +89,17 @@ def test_other_clusters_messages_are_rejected_even_with_the_same_key():
 
 
 def test_sender_without_the_key_is_rejected(draw):
-    tries = [broadcast(OTHER, me=f"client-{n}")
-             for n in range(TIMES)] + [broadcast(me=f"client-{n}") for n in range(TIMES)]
+    tries = [broadcast(OTHER, me=f"client-{n}") for n in range(TIMES)] + [
+        broadcast(me=f"client-{n}") for n in range(TIMES)
+    ]
     assert accepted(receiver(KEY), tries) == 0
     forged = [encode([1, "", draw.randbytes(32), unseal(broadcast(KEY, me=f"client-{n}")).inner]) for n in range(TIMES)]
     assert accepted(receiver(KEY), forged) == 0
     swapped = unseal(broadcast(KEY))  # a true mac, of other bytes
-    assert accepted(receiver(KEY),
-                    [encode([1, swapped.key_id, swapped.mac, unseal(broadcast(KEY, body=b"y")).inner])]) == 0
+    assert (
+        accepted(receiver(KEY), [encode([1, swapped.key_id, swapped.mac, unseal(broadcast(KEY, body=b"y")).inner])])
+        == 0
+    )
 
 
 def test_unknown_sender_is_rejected():
@@ -107,16 +110,27 @@ def test_unknown_sender_is_rejected():
 
 
 def test_rejection_reasons_are_distinct():
-    refusal = [receiver(KEY).refusal(unseal(data), everyone, NOW_S) for data in (
-        broadcast(KEY, cluster_id="c2"), broadcast(OTHER), broadcast(), broadcast(KEY, at_s=NOW_S + AHEAD_MAX_S + 1),
-        broadcast(KEY))]
+    refusal = [
+        receiver(KEY).refusal(unseal(data), everyone, NOW_S)
+        for data in (
+            broadcast(KEY, cluster_id="c2"),
+            broadcast(OTHER),
+            broadcast(),
+            broadcast(KEY, at_s=NOW_S + AHEAD_MAX_S + 1),
+            broadcast(KEY),
+        )
+    ]
     assert refusal == ["another cluster", "not authentic", "not signed", "a day ahead", ""]
 
 
 def test_two_keys_live_while_they_are_changed():
     old, both, new = receiver(OLD), receiver(KEY, OLD), receiver(KEY)
-    assert accepted(both, [broadcast(OLD, me="client-1"), broadcast(KEY, me="client-2"),
-                           broadcast(KEY, OLD, me="client-3")]) == 3
+    assert (
+        accepted(
+            both, [broadcast(OLD, me="client-1"), broadcast(KEY, me="client-2"), broadcast(KEY, OLD, me="client-3")]
+        )
+        == 3
+    )
     assert accepted(new, [broadcast(KEY, OLD)]) == 1  # the first signs
     assert accepted(old, [broadcast(KEY, OLD)]) == 0
     assert accepted(new, [broadcast(OLD)]) == 0
@@ -173,7 +187,8 @@ def test_a_senders_numbers_grow_even_when_its_clock_goes_back():
 def test_sizes_are_bounded():
     long_names = {"target": "t" * 255, "correlation": "c" * 255}
     most = Sender("i" * 255, "s" * 255, ClusterKeys((KEY,))).seal(
-        Kind.REPLY, b"x" * BODY_MAX_BYTES, NOW_S, part=PARTS_MAX - 1, parts=PARTS_MAX, **long_names)
+        Kind.REPLY, b"x" * BODY_MAX_BYTES, NOW_S, part=PARTS_MAX - 1, parts=PARTS_MAX, **long_names
+    )
     assert len(most) <= BROADCAST_MAX_BYTES
     unseal(most)
     with pytest.raises(PayloadTooLarge):
@@ -188,13 +203,38 @@ def test_sizes_are_bounded():
         parts_of(whole + b"x")
 
 
-@pytest.mark.parametrize("change", [
-    {"sender": ""}, {"sender": "s" * 256}, {"target": "t\n"}, {"correlation": "c" * 256}, {"sequence": 0},
-    {"sequence": 2**63}, {"sequence": -1}, {"part": 1}, {"parts": PARTS_MAX + 1}, {"part": -1}, {"timeout_s": -1.0},
-    {"timeout_s": 1e9}, {"timeout_s": float("nan")}, {"kind": 9}])
+@pytest.mark.parametrize(
+    "change",
+    [
+        {"sender": ""},
+        {"sender": "s" * 256},
+        {"target": "t\n"},
+        {"correlation": "c" * 256},
+        {"sequence": 0},
+        {"sequence": 2**63},
+        {"sequence": -1},
+        {"part": 1},
+        {"parts": PARTS_MAX + 1},
+        {"part": -1},
+        {"timeout_s": -1.0},
+        {"timeout_s": 1e9},
+        {"timeout_s": float("nan")},
+        {"kind": 9},
+    ],
+)
 def test_values_out_of_their_limits_are_no_broadcast(change):
-    fields = {"cluster_id": "c1", "sender": "a", "sequence": 1, "target": "", "kind": 0, "correlation": "",
-              "timeout_s": 0.0, "part": 0, "parts": 1, "body": b""}
+    fields = {
+        "cluster_id": "c1",
+        "sender": "a",
+        "sequence": 1,
+        "target": "",
+        "kind": 0,
+        "correlation": "",
+        "timeout_s": 0.0,
+        "part": 0,
+        "parts": 1,
+        "body": b"",
+    }
     unseal(encode([1, "", b"", encode(list(fields.values()))]))
     with pytest.raises(CodecError):
         unseal(encode([1, "", b"", encode(list((fields | change).values()))]))
@@ -207,13 +247,23 @@ def test_hostile_bytes_are_codec_errors_alone(draw):
         for _ in range(draw.randrange(1, 6)):
             data[draw.randrange(len(data))] = draw.randrange(256)
         try:
-            unseal(bytes(data[:draw.randrange(len(data) + 1)]) + draw.randbytes(draw.randrange(4)))
+            unseal(bytes(data[: draw.randrange(len(data) + 1)]) + draw.randbytes(draw.randrange(4)))
         except CodecError:
             continue
 
 
-@pytest.mark.parametrize("data", [b"", b"\xdd\xff\xff\xff\xff", b"\x91" * 5_000, encode([2, "", b"", b""]), encode([1]),
-                                  encode([1, "", b"", b"\xdd\xff\xff\xff\xff"]), encode({"a": 1})])
+@pytest.mark.parametrize(
+    "data",
+    [
+        b"",
+        b"\xdd\xff\xff\xff\xff",
+        b"\x91" * 5_000,
+        encode([2, "", b"", b""]),
+        encode([1]),
+        encode([1, "", b"", b"\xdd\xff\xff\xff\xff"]),
+        encode({"a": 1}),
+    ],
+)
 def test_foreign_broadcast_is_refused(data):
     with pytest.raises(CodecError):
         unseal(data)

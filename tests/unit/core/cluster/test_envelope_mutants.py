@@ -69,8 +69,9 @@ def every_cluster_is_ours(monkeypatch):
 
 def everyone_is_known(monkeypatch):
     inner = BroadcastFilter.refusal
-    monkeypatch.setattr(BroadcastFilter, "refusal", lambda self, sealed, _,
-                        wall_s: inner(self, sealed, rules.everyone, wall_s))
+    monkeypatch.setattr(
+        BroadcastFilter, "refusal", lambda self, sealed, _, wall_s: inner(self, sealed, rules.everyone, wall_s)
+    )
 
 
 def drawn(test):
@@ -89,8 +90,11 @@ MUTANTS = {
 }
 
 
-@pytest.mark.parametrize(("mutant", "test"), [(mutant, test) for mutant, tests in MUTANTS.items() for test in tests],
-                         ids=lambda value: value.__name__)
+@pytest.mark.parametrize(
+    ("mutant", "test"),
+    [(mutant, test) for mutant, tests in MUTANTS.items() for test in tests],
+    ids=lambda value: value.__name__,
+)
 def test_a_mutant_is_caught(mutant, test, monkeypatch):
     test()
     mutant(monkeypatch)

@@ -40,8 +40,9 @@ def test_a_leader_whose_term_is_in_the_store_is_ours_without_a_session():
     state = poll(ForeignLeader(), 100.0, fence=FenceView(3, "theirs", "c", "redis", 7))
     assert state.ours
     assert state.home
-    assert poll(ForeignLeader(), 0.0,
-                fence=FenceView(3, "theirs", "c", "redis", 6)).ours is False, "that was an earlier term"
+    assert poll(ForeignLeader(), 0.0, fence=FenceView(3, "theirs", "c", "redis", 6)).ours is False, (
+        "that was an earlier term"
+    )
 
 
 def test_in_a_copy_the_leaders_session_stands_still_and_is_given_less_time():
@@ -50,8 +51,9 @@ def test_in_a_copy_the_leaders_session_stands_still_and_is_given_less_time():
     assert not poll(state, 100.0 + SESSION_S - 0.1, fence=copied, counter=41).foreign_owner
     state = poll(state, 100.0 + SESSION_S, fence=copied, counter=41)
     assert (state.foreign_owner, state.stands_from_s) == ("theirs", 100.0 + SESSION_S + DOUBT_TTLS * LEASE_S)
-    assert poll(state, 111.0, fence=copied, counter=42) == ForeignLeader(7, 100.0, 41, ours=True,
-                                                                         home=True), "it beats here"
+    assert poll(state, 111.0, fence=copied, counter=42) == ForeignLeader(7, 100.0, 41, ours=True, home=True), (
+        "it beats here"
+    )
 
 
 def test_node_that_saw_its_store_led_in_the_cluster_never_yields():
@@ -68,13 +70,16 @@ def test_each_term_is_watched_afresh_and_a_store_outage_proves_nothing():
     assert unread(ours) is ours
 
 
-@pytest.mark.parametrize(("cluster", "option"), [
-    ("memory://", ""),
-    ("redis://h/0", "name"),
-    ("etcd://h", "name"),
-    ("sqlite:///b.db", "table"),
-    ("postgresql://h/d", "table"),
-])
+@pytest.mark.parametrize(
+    ("cluster", "option"),
+    [
+        ("memory://", ""),
+        ("redis://h/0", "name"),
+        ("etcd://h", "name"),
+        ("sqlite:///b.db", "table"),
+        ("postgresql://h/d", "table"),
+    ],
+)
 def test_the_remedy_names_the_option_that_the_clusters_address_takes(cluster, option):
     assert place_option(cluster) == option
     assert not option or f"?{option}=NAME" in remedy(option)

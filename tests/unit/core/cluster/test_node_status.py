@@ -19,9 +19,17 @@ from callboard.testing import FakeClock
 KEYS, OTHER, NONE = ClusterKeys(["a" * 32]), ClusterKeys(["b" * 32]), ClusterKeys()
 VIEW = SessionView(1, NodeInfo("n", "boot"), 1, 10.0, ())
 FENCE = FenceView(5, "boot", "c", "b", 1)
-STATUS = NodeStatus("n", "boot", 1, leading=False, epoch=0, session=1, actors={},
-                    pools=(PoolReport("q", (QueueShare("q"),), 2, 9),),
-                    running=(("of-acme", "send", "q", 7, 1.0), ("ended", "send", "q", 8, 1.0)))
+STATUS = NodeStatus(
+    "n",
+    "boot",
+    1,
+    leading=False,
+    epoch=0,
+    session=1,
+    actors={},
+    pools=(PoolReport("q", (QueueShare("q"),), 2, 9),),
+    running=(("of-acme", "send", "q", 7, 1.0), ("ended", "send", "q", 8, 1.0)),
+)
 
 
 def read(put, age_s=0.0, keys=KEYS):
@@ -62,9 +70,15 @@ def test_a_node_leads_if_it_was_elected_since_but_not_if_it_has_stepped_down(las
     assert read(put_status(STATUS, last_epoch, KEYS)).current(FENCE, []).leading is leads
 
 
-@pytest.mark.parametrize(("message", "keys", "changed", "reason"), [
-    (PurgeQueue("q"), KEYS, {}, "not allowed"), (AskStatus(), NONE, {}, "not signed"),
-    (AskStatus(), OTHER, {}, "not authentic"), (AskStatus(), KEYS, {"line": "requests-2"}, "not authentic")])
+@pytest.mark.parametrize(
+    ("message", "keys", "changed", "reason"),
+    [
+        (PurgeQueue("q"), KEYS, {}, "not allowed"),
+        (AskStatus(), NONE, {}, "not signed"),
+        (AskStatus(), OTHER, {}, "not authentic"),
+        (AskStatus(), KEYS, {"line": "requests-2"}, "not authentic"),
+    ],
+)
 def test_requests_are_refused(message, keys, changed, reason):
     (put,) = node_requests.asking({"a": 1}, message, keys).writes
     with pytest.raises(CodecError, match=reason):

@@ -13,22 +13,36 @@ BOOT_ID = boot_id_of("ab12", NODE)
 lives = st.builds(ProcessIdentity, st.sampled_from([HERE, THERE]), st.integers(1, 4), st.integers(0, 3))
 
 
-@pytest.mark.parametrize(("space", "started", "ended"), [
-    (HERE, 1_000, False),  # it lives
-    (HERE, 2_000, True),  # its pid is another's by now
-    (HERE, GONE, True),
-    (HERE, None, False),  # hidden from this user
-    (THERE, GONE, False),  # another machine or container: what has this pid there says nothing
-    ("", GONE, False),  # this process does not know where it is
-])
+@pytest.mark.parametrize(
+    ("space", "started", "ended"),
+    [
+        (HERE, 1_000, False),  # it lives
+        (HERE, 2_000, True),  # its pid is another's by now
+        (HERE, GONE, True),
+        (HERE, None, False),  # hidden from this user
+        (THERE, GONE, False),  # another machine or container: what has this pid there says nothing
+        ("", GONE, False),  # this process does not know where it is
+    ],
+)
 def test_an_end_is_proven_where_the_process_would_be_seen(space, started, ended):
     assert has_ended(BOOT_ID, space, lambda pid: started if pid == NODE.pid else None) is ended
 
 
-@pytest.mark.parametrize("boot_id", [
-    "", "0a1b2c3d4e5f6071", BOOT_ID + "\n", BOOT_ID + ".1", f"ab12.{HERE}.0.5", f"ab12.{HERE}.-1.5", f"ab12.{HERE}.5.",
-    f"ab12..{HERE}.5", f"ab12.{HERE}.99999999999.5", f"ab12.{HERE}.٣.5",
-])
+@pytest.mark.parametrize(
+    "boot_id",
+    [
+        "",
+        "0a1b2c3d4e5f6071",
+        BOOT_ID + "\n",
+        BOOT_ID + ".1",
+        f"ab12.{HERE}.0.5",
+        f"ab12.{HERE}.-1.5",
+        f"ab12.{HERE}.5.",
+        f"ab12..{HERE}.5",
+        f"ab12.{HERE}.99999999999.5",
+        f"ab12.{HERE}.٣.5",
+    ],
+)
 def test_boot_id_without_a_process_proves_nothing(boot_id):
     """Some systems tell none, and one may be spoiled; pid 0 and below would stand for groups of processes."""
     assert life_of(boot_id) is None

@@ -96,11 +96,18 @@ def test_invalid_key_value_keeps_its_prefix_and_stays_distinct(odd):
     assert made[0].startswith("of:")
 
 
-@pytest.mark.parametrize(("key", "says"), [
-    ("{customer}:{custmer}", "did you mean 'customer'"), ("{customer}{rest}", "not an argument"),
-    ("{customer.id}", "nothing else"), ("{customer[0]}", "nothing else"), ("{customer}{", "write two"),
-    ("{customer!r}", "nothing else"), ("{customer:>9}", "nothing else"),
-])
+@pytest.mark.parametrize(
+    ("key", "says"),
+    [
+        ("{customer}:{custmer}", "did you mean 'customer'"),
+        ("{customer}{rest}", "not an argument"),
+        ("{customer.id}", "nothing else"),
+        ("{customer[0]}", "nothing else"),
+        ("{customer}{", "write two"),
+        ("{customer!r}", "nothing else"),
+        ("{customer:>9}", "nothing else"),
+    ],
+)
 @pytest.mark.parametrize("option", ["limit", "unique", "tenant"])
 def test_a_key_is_checked_when_the_job_is_defined(option, key, says):
     with pytest.raises(callboard.InvalidJob, match=says):

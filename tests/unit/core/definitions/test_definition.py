@@ -111,6 +111,7 @@ def test_a_field_named_like_a_setting_is_an_error_at_the_class(name):
 
 def test_an_argument_that_is_no_field_is_an_error_at_the_class():
     """It would be gone at the push: what is sent are the fields."""
+
     def init(self, to, *rest, **more):
         del self, to, rest, more
 
@@ -150,6 +151,7 @@ def test_an_argument_for_a_field_that_a_job_sets_itself_would_be_lost():
 
 def test_a_generator_is_no_job():
     """To call it runs nothing: the job would be completed at once."""
+
     def parts(_self=None):
         yield 1
 
@@ -221,11 +223,27 @@ def test_an_unknown_job_is_named_with_what_is_near():
 def test_options_are_checked_by_name_and_range():
     with pytest.raises(UnknownOption, match="did you mean 'priority'"):
         parse_options({"prioritty": 1})
-    for bad in ({"priority": 101}, {"priority": True}, {"delay": float("nan")}, {"timeout": 0}, {"max_attempts": 0},
-                {"queue": "no spaces"}, {"queue": ""}, {"headers": {"a": 1}}, {"unique": "\n"}, {"retry_after": "1"},
-                {"at_most_once": 1}, {"at_most_once": True, "max_attempts": 2}, {"expires": 0}, {"result_ttl": -1},
-                {"tags": "one"}, {"tags": ["x" * 101]}, {"tags": [""]}, {"tags": list("abcdefghijklmnopqrstu")},
-                {"unique": 7}):
+    for bad in (
+        {"priority": 101},
+        {"priority": True},
+        {"delay": float("nan")},
+        {"timeout": 0},
+        {"max_attempts": 0},
+        {"queue": "no spaces"},
+        {"queue": ""},
+        {"headers": {"a": 1}},
+        {"unique": "\n"},
+        {"retry_after": "1"},
+        {"at_most_once": 1},
+        {"at_most_once": True, "max_attempts": 2},
+        {"expires": 0},
+        {"result_ttl": -1},
+        {"tags": "one"},
+        {"tags": ["x" * 101]},
+        {"tags": [""]},
+        {"tags": list("abcdefghijklmnopqrstu")},
+        {"unique": 7},
+    ):
         with pytest.raises(InvalidArgument):
             parse_options(bad)
 
@@ -242,8 +260,14 @@ def test_a_unique_key_says_how_long_it_is_held():
     assert Unique("k", until="started").holds is UniqueUntil.STARTED
     period = Unique("k", period=dt.timedelta(minutes=1))
     assert (period.holds, period.period_s) == (UniqueUntil.PERIOD, 60.0)
-    for bad in ({"key": ""}, {"key": 1}, {"until": "never"}, {"period": 0}, {"period": "1"},
-                {"until": "started", "period": 1}):
+    for bad in (
+        {"key": ""},
+        {"key": 1},
+        {"until": "never"},
+        {"period": 0},
+        {"period": "1"},
+        {"until": "started", "period": 1},
+    ):
         with pytest.raises(InvalidArgument, match="Unique"):
             Unique(**{"key": "k", **bad})
 

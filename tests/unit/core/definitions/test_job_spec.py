@@ -14,10 +14,27 @@ from callboard.core.messages import decode_message, encode_message
 from callboard.core.records import Backoff
 from callboard.runtime.control_server import known_jobs
 
-FULL = JobSpec("mail", ("to", "n"), ("to",), JobOptions(
-    queue="emails", delay_s=1.0, max_attempts=4, timeout_s=9.0, backoff=Backoff(1.0, 2.0), priority=-3,
-    unique=Unique("k", period=60.0), at_most_once=None, expires_s=90.0, result_ttl_s=0.0, tags=("a", "b")),
-    has_failed_hook=True, open_ended=True, doc="Mail.")
+FULL = JobSpec(
+    "mail",
+    ("to", "n"),
+    ("to",),
+    JobOptions(
+        queue="emails",
+        delay_s=1.0,
+        max_attempts=4,
+        timeout_s=9.0,
+        backoff=Backoff(1.0, 2.0),
+        priority=-3,
+        unique=Unique("k", period=60.0),
+        at_most_once=None,
+        expires_s=90.0,
+        result_ttl_s=0.0,
+        tags=("a", "b"),
+    ),
+    has_failed_hook=True,
+    open_ended=True,
+    doc="Mail.",
+)
 
 
 def test_client_receives_the_whole_job_spec():
@@ -31,12 +48,24 @@ def test_extra_fields_of_a_newer_node_are_ignored():
     assert answer.specs == (FULL,)
 
 
-@pytest.mark.parametrize(("name", "full", "plain"), [
-    ("queue", "emails", "default"), ("max_attempts", 4, None), ("timeout_s", 9.0, None),
-    ("backoff", Backoff(1.0, 2.0), None), ("priority", -3, 0), ("delay_s", 1.0, 0.0), ("at_most_once", False, False),
-    ("expires_s", 90.0, None), ("result_ttl_s", 0.0, None), ("tags", ("a", "b"), ()), ("unique", "k", None),
-    ("unique_until", 2, 1), ("unique_period_s", 60.0, None),
-])
+@pytest.mark.parametrize(
+    ("name", "full", "plain"),
+    [
+        ("queue", "emails", "default"),
+        ("max_attempts", 4, None),
+        ("timeout_s", 9.0, None),
+        ("backoff", Backoff(1.0, 2.0), None),
+        ("priority", -3, 0),
+        ("delay_s", 1.0, 0.0),
+        ("at_most_once", False, False),
+        ("expires_s", 90.0, None),
+        ("result_ttl_s", 0.0, None),
+        ("tags", ("a", "b"), ()),
+        ("unique", "k", None),
+        ("unique_until", 2, 1),
+        ("unique_period_s", 60.0, None),
+    ],
+)
 def test_programs_read_options_as_attributes_of_a_spec(name, full, plain):
     assert (getattr(FULL, name), getattr(JobSpec("plain"), name)) == (full, plain)
 

@@ -57,11 +57,24 @@ def test_option_is_documented_and_has_a_scope_in_workflows(name):
         assert re.search(rf"(?m)^ +(job_)?{name}: ", callboard.Job.__doc__), "see Job"
 
 
-@pytest.mark.parametrize("change", [
-    {"queue": "no spaces"}, {"priority": 101}, {"delay_s": -1.0}, {"max_attempts": 0}, {"timeout_s": 0.0},
-    {"backoff": Backoff(-1.0)}, {"unique": ""}, {"expires_s": 0.0}, {"result_ttl_s": -1.0}, {"unique_period_s": 0.0},
-    {"id": ""}, {"name": " "}, {"eta_ms": 1 << 60},
-])
+@pytest.mark.parametrize(
+    "change",
+    [
+        {"queue": "no spaces"},
+        {"priority": 101},
+        {"delay_s": -1.0},
+        {"max_attempts": 0},
+        {"timeout_s": 0.0},
+        {"backoff": Backoff(-1.0)},
+        {"unique": ""},
+        {"expires_s": 0.0},
+        {"result_ttl_s": -1.0},
+        {"unique_period_s": 0.0},
+        {"id": ""},
+        {"name": " "},
+        {"eta_ms": 1 << 60},
+    ],
+)
 def test_a_job_that_another_process_made_is_checked_in_each_option(change):
     good = NewJob("id", "name", "q", b"\x81\xa1a\x80", backoff=Backoff(1.0), unique="k", expires_s=1.0)
     check_job(good)
@@ -131,14 +144,20 @@ def test_a_push_s_instant_goes_before_the_class_s_delay():
         queue.push(patient.bind(), eta=clock.now() + dt.timedelta(seconds=90))
 
 
-@pytest.mark.parametrize(("given", "says"), [
-    ({"eta": dt.datetime(2026, 7, 1, 8)}, r"eta must say its time zone.*ZoneInfo.*astimezone"),  # noqa: DTZ001 - that is the case
-    ({"at": 60}, r"at must be a datetime.*delay"),
-    ({"eta": dt.date(2026, 7, 1)}, "eta must be a datetime"),
-    ({"eta": dt.datetime(2400, 1, 1, tzinfo=dt.UTC)}, "within ten years"),
-    ({"eta": dt.datetime(2026, 1, 1, tzinfo=dt.UTC), "delay": 5}, "delay and eta both say"),
-    ({"eta": dt.datetime(2026, 1, 1, tzinfo=dt.UTC), "at": dt.datetime(2026, 1, 1, tzinfo=dt.UTC)}, "eta and at both"),
-])
+@pytest.mark.parametrize(
+    ("given", "says"),
+    [
+        ({"eta": dt.datetime(2026, 7, 1, 8)}, r"eta must say its time zone.*ZoneInfo.*astimezone"),  # noqa: DTZ001 - that is the case
+        ({"at": 60}, r"at must be a datetime.*delay"),
+        ({"eta": dt.date(2026, 7, 1)}, "eta must be a datetime"),
+        ({"eta": dt.datetime(2400, 1, 1, tzinfo=dt.UTC)}, "within ten years"),
+        ({"eta": dt.datetime(2026, 1, 1, tzinfo=dt.UTC), "delay": 5}, "delay and eta both say"),
+        (
+            {"eta": dt.datetime(2026, 1, 1, tzinfo=dt.UTC), "at": dt.datetime(2026, 1, 1, tzinfo=dt.UTC)},
+            "eta and at both",
+        ),
+    ],
+)
 def test_invalid_instant_is_refused_with_the_remedy(given, says):
     with pytest.raises(InvalidArgument, match=says):
         memory_queue().push(log_call.bind("x"), **given)

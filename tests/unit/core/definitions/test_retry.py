@@ -33,7 +33,8 @@ def test_no_wait_at_a_base_of_zero():
 
 @given(
     st.builds(Backoff, st.floats(0, DELAY_MAX_S), st.floats(1, 100), st.floats(0, DELAY_MAX_S * 2), st.floats(0, 1)),
-    st.integers(1, ATTEMPTS_MAX), st.floats(0, 0.999),
+    st.integers(1, ATTEMPTS_MAX),
+    st.floats(0, 0.999),
 )
 @example(Backoff(2.2e-311, 26.0, 1.0), 218, 0.0)
 def test_within_bounds_never_overflows_never_shrinks_with_the_attempt(policy, attempt, draw):

@@ -68,20 +68,23 @@ def body(function, *args, **kwargs):
     return read_body(memory_queue().prepare(form(function).bind(args, kwargs), {}).body)
 
 
-@pytest.mark.parametrize(("pushed", "arguments", "here", "need"), [
-    (with_default, {"order": 1}, plain, ""),
-    (with_default, {"order": 1, "language": "en"}, plain, "language"),
-    (plain, {"order": 1}, one_more, "=order"),
-    (plain, {"order": 1}, with_default, ""),
-    (renamed, {"number": 1}, plain, "number"),
-    (plain, {"order": 1}, renamed, "order"),
-    (typed, {"order": 1, "day": date(2026, 1, 1)}, text, "day:date"),
-    (typed, {"order": 1, "day": None}, text, ""),
-    (open_ended, {"order": 1, "page": 2}, plain, "more"),
-    (with_default, {"order": 1, "language": "en"}, open_ended, ""),
-    (bundled, {"order": Order(1, "quick")}, bundled_before, "order.note"),
-    (bundled_before, {"order": OldOrder(1)}, bundled, ""),
-])
+@pytest.mark.parametrize(
+    ("pushed", "arguments", "here", "need"),
+    [
+        (with_default, {"order": 1}, plain, ""),
+        (with_default, {"order": 1, "language": "en"}, plain, "language"),
+        (plain, {"order": 1}, one_more, "=order"),
+        (plain, {"order": 1}, with_default, ""),
+        (renamed, {"number": 1}, plain, "number"),
+        (plain, {"order": 1}, renamed, "order"),
+        (typed, {"order": 1, "day": date(2026, 1, 1)}, text, "day:date"),
+        (typed, {"order": 1, "day": None}, text, ""),
+        (open_ended, {"order": 1, "page": 2}, plain, "more"),
+        (with_default, {"order": 1, "language": "en"}, open_ended, ""),
+        (bundled, {"order": Order(1, "quick")}, bundled_before, "order.note"),
+        (bundled_before, {"order": OldOrder(1)}, bundled, ""),
+    ],
+)
 def test_mismatch_with_arguments_of_another_signature_is_named(pushed, arguments, here, need):
     sent = body(pushed, **arguments)
     assert form(here).lacks(sent) == need
@@ -91,9 +94,13 @@ def test_mismatch_with_arguments_of_another_signature_is_named(pushed, arguments
         assert mark("invoice", need) not in set(marks(form(here).spec()))
 
 
-@pytest.mark.parametrize(("here", "arguments", "need"), [
-    (passing(plain), {"order": 1, "language": "en"}, "language"), (passing(one_more), {"order": 1}, "=order"),
-])
+@pytest.mark.parametrize(
+    ("here", "arguments", "need"),
+    [
+        (passing(plain), {"order": 1, "language": "en"}, "language"),
+        (passing(one_more), {"order": 1}, "=order"),
+    ],
+)
 def test_decorated_function_is_checked_by_its_call(here, arguments, need):
     definition = form(here)
     sent = read_body(memory_queue().prepare(form(with_default).bind((), arguments), {}).body)
@@ -110,8 +117,16 @@ def test_the_fields_of_a_class():
     registry = Registry()
 
     def of(**fields):
-        made = type("Invoice", (callboard.Job,), {"__annotations__": fields, "__module__": f"m{len(fields)}",
-                                                  "handle": lambda _: None, "job_name": f"invoice{len(fields)}"})
+        made = type(
+            "Invoice",
+            (callboard.Job,),
+            {
+                "__annotations__": fields,
+                "__module__": f"m{len(fields)}",
+                "handle": lambda _: None,
+                "job_name": f"invoice{len(fields)}",
+            },
+        )
         return registry.add_class(made, has_failed_hook=False), made
 
     (old, _), (new, made) = of(order=int), of(order=int, language=str)
@@ -119,10 +134,17 @@ def test_the_fields_of_a_class():
     assert (old.lacks(sent), new.lacks(sent)) == ("language", "")
 
 
-@pytest.mark.parametrize(("function", "supplied", "args", "kwargs", "need"), [
-    (plain, 0, [1], {}, ""), (plain, 0, [1, "en"], {}, "#2"), (plain, 0, [1], {"language": "en"}, "language"),
-    (one_more, 0, [1], {}, "=order"), (one_more, 1, [1], {}, ""), (plain, 1, [1], {}, "#2"),
-])
+@pytest.mark.parametrize(
+    ("function", "supplied", "args", "kwargs", "need"),
+    [
+        (plain, 0, [1], {}, ""),
+        (plain, 0, [1, "en"], {}, "#2"),
+        (plain, 0, [1], {"language": "en"}, "language"),
+        (one_more, 0, [1], {}, "=order"),
+        (one_more, 1, [1], {}, ""),
+        (plain, 1, [1], {}, "#2"),
+    ],
+)
 def test_a_call_within_a_job(function, supplied, args, kwargs, need):
     def call(args, kwargs): ...
 
@@ -139,8 +161,9 @@ def test_waiting_job_reports_what_it_needs(pushed, here, more):
         return  # that form does not take them
     need = form(here).lacks(read_body(job.body))
     line = unroutable_list("q", "invoice", mark("invoice", need) if need else "")
-    record = JobRecord("a", "invoice", "q", JobState.DELAYED, 0, 0, 0, None, 0, 0, None, None, None, job.body, None,
-                       line=line)
+    record = JobRecord(
+        "a", "invoice", "q", JobState.DELAYED, 0, 0, 0, None, 0, 0, None, None, None, job.body, None, line=line
+    )
     assert awaited(record) == need
     assert awaited(record._replace(body=b"\xc1")) == ""
 
@@ -158,12 +181,18 @@ def test_where_there_is_no_room_for_all_needs_go_first():
     assert UNSEALED in known
 
 
-@pytest.mark.parametrize(("need", "words"), [
-    ("language", "takes argument language"), ("order.note", "reads note in argument order"),
-    ("day:date", "reads argument day as date"), ("day:*", "takes argument day"),
-    ("=a,b", "can be called with a, b"),
-    ("=", "can be called with no arguments"), ("#2", "takes 2 positional arguments"),
-])
+@pytest.mark.parametrize(
+    ("need", "words"),
+    [
+        ("language", "takes argument language"),
+        ("order.note", "reads note in argument order"),
+        ("day:date", "reads argument day as date"),
+        ("day:*", "takes argument day"),
+        ("=a,b", "can be called with a, b"),
+        ("=", "can be called with no arguments"),
+        ("#2", "takes 2 positional arguments"),
+    ],
+)
 def test_needs_in_words(need, words):
     assert in_words(need) == words
 

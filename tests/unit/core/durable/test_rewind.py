@@ -21,8 +21,12 @@ def dropped(history, step):
 
 def test_race_takes_only_its_own_children_and_event_with_it():
     own = {keys.FIRST + "race": BEGUN, keys.CHILD + "race/a": BEGUN, keys.EVENT + "won": BEGUN, "race": RESULT}
-    earlier = {keys.CHILD + "other": BEGUN, keys.CHILD + "race/done": BEGUN, "race/done": RESULT,
-               keys.EVENT + "same moment": BEGUN}
+    earlier = {
+        keys.CHILD + "other": BEGUN,
+        keys.CHILD + "race/done": BEGUN,
+        "race/done": RESULT,
+        keys.EVENT + "same moment": BEGUN,
+    }
     for step in ("race", "race/a", "won"):
         assert dropped(earlier | own, step) == own.keys()
 
@@ -43,8 +47,9 @@ def test_question_of_a_race_stays_unless_a_race_starts_again(race, stays):
     assert (keys.ASKED + "lost" not in dropped(history, "race")) is stays
 
 
-@pytest.mark.parametrize(("until_ms", "is_concurrent", "stays"), [(50, True, True), (51, True, False),
-                                                                  (51, False, True)])
+@pytest.mark.parametrize(
+    ("until_ms", "is_concurrent", "stays"), [(50, True, True), (51, True, False), (51, False, True)]
+)
 def test_earlier_sleep_stays_unless_it_lost_against_the_step(until_ms, is_concurrent, stays):
     history = {keys.SLEEP + "nap": Begun(10, until_ms).pack(), "step": RESULT, keys.DONE_AT + "step": Begun(50).pack()}
     if is_concurrent:
@@ -54,13 +59,23 @@ def test_earlier_sleep_stays_unless_it_lost_against_the_step(until_ms, is_concur
 
 def test_only_timeouts_that_ended_before_the_step_stay():
     before = {keys.DEADLINE + "timeout 1": BEGUN, **order("timeout 1", 1), keys.FAILED + "0 caught": RESULT}
-    later = {keys.DEADLINE + "timeout 2": BEGUN, keys.DEADLINE + "timeout 3": BEGUN, "step": RESULT,
-             **order("0 step", 2), **order("timeout 2", 3)}
+    later = {
+        keys.DEADLINE + "timeout 2": BEGUN,
+        keys.DEADLINE + "timeout 3": BEGUN,
+        "step": RESULT,
+        **order("0 step", 2),
+        **order("timeout 2", 3),
+    }
     assert (dropped(before | later, "step"), dropped(before | later, None)) == (later.keys(), set())
 
 
 def test_errors_and_arguments_from_the_cut_on_go_with_the_counters():
     before = {keys.ARGUMENTS + "0 retried": RESULT, keys.FAILED + "0 retried": RESULT, **order("0 retried", 1)}
-    later = {keys.ARGUMENTS + "0 step": RESULT, keys.FAILED + "0 step": RESULT, keys.ARGUMENTS + "1 retried": RESULT,
-             "retried": RESULT, keys.LAST_WAIT: RESULT}
+    later = {
+        keys.ARGUMENTS + "0 step": RESULT,
+        keys.FAILED + "0 step": RESULT,
+        keys.ARGUMENTS + "1 retried": RESULT,
+        "retried": RESULT,
+        keys.LAST_WAIT: RESULT,
+    }
     assert dropped(before | later, "step") == later.keys()

@@ -18,16 +18,22 @@ def advised(status, headers=None):
     return error
 
 
-@pytest.mark.parametrize(("error", "pause_s"), [
-    (advised(429, {"retry-after": "120"}), 120), (advised(503, {"retry-after-ms": "1500", "retry-after": "2"}), 1.5),
-    (advised(429, {"retry-after": DATE}), 100), (advised(429, {"retry-after": "1e99"}), 86_400),
-    (advised(429, {"retry-after": DATE, "date": "Thu, 01 Jan 1970 00:01:00 GMT"}), 60),
-    *((advised(429, {"retry-after": value}), BACKOFF_S) for value in ("soon", "-1", "nan", "0", "0.1", "")),
-    *((advised(status), BACKOFF_S) for status in (None, 408, 409, 429, 500)),
-    *((advised(status), None) for status in (400, 401, 404, 413, 422)),
-    (advised(400, {"x-should-retry": "true"}), BACKOFF_S),
-    (ExceptionGroup("", [advised(400), advised(404)]), None),
-    (ExceptionGroup("", [advised(400), advised(503)]), BACKOFF_S),
-    (ExceptionGroup("", [advised(400), advised(429, {"retry-after": "9"})]), 9)])
+@pytest.mark.parametrize(
+    ("error", "pause_s"),
+    [
+        (advised(429, {"retry-after": "120"}), 120),
+        (advised(503, {"retry-after-ms": "1500", "retry-after": "2"}), 1.5),
+        (advised(429, {"retry-after": DATE}), 100),
+        (advised(429, {"retry-after": "1e99"}), 86_400),
+        (advised(429, {"retry-after": DATE, "date": "Thu, 01 Jan 1970 00:01:00 GMT"}), 60),
+        *((advised(429, {"retry-after": value}), BACKOFF_S) for value in ("soon", "-1", "nan", "0", "0.1", "")),
+        *((advised(status), BACKOFF_S) for status in (None, 408, 409, 429, 500)),
+        *((advised(status), None) for status in (400, 401, 404, 413, 422)),
+        (advised(400, {"x-should-retry": "true"}), BACKOFF_S),
+        (ExceptionGroup("", [advised(400), advised(404)]), None),
+        (ExceptionGroup("", [advised(400), advised(503)]), BACKOFF_S),
+        (ExceptionGroup("", [advised(400), advised(429, {"retry-after": "9"})]), 9),
+    ],
+)
 def test_pause_follows_the_advice(error, pause_s):
     assert policy_from({"retry_after": lambda _: BACKOFF_S}).pause_s(error, 1, 0.0) == pause_s

@@ -13,15 +13,18 @@ PLAIN, FINAL, LATE, LIMIT, NAP = ValueError("a"), PermanentError("b"), RetryLate
 PERMANENT = (PermanentError, LookupError)
 
 
-@pytest.mark.parametrize(("errors", "decides"), [
-    ([NAP], NAP),
-    ([NAP, PLAIN], PLAIN),
-    ([PLAIN, LATE], LATE),
-    ([LATE, LIMIT], LIMIT),
-    ([LIMIT, FINAL, LATE], FINAL),
-    ([PLAIN, KeyError("c")], KeyError),
-    ([Snooze(timedelta(seconds=9)), NAP, Snooze("soon")], timedelta(seconds=9)),
-])
+@pytest.mark.parametrize(
+    ("errors", "decides"),
+    [
+        ([NAP], NAP),
+        ([NAP, PLAIN], PLAIN),
+        ([PLAIN, LATE], LATE),
+        ([LATE, LIMIT], LIMIT),
+        ([LIMIT, FINAL, LATE], FINAL),
+        ([PLAIN, KeyError("c")], KeyError),
+        ([Snooze(timedelta(seconds=9)), NAP, Snooze("soon")], timedelta(seconds=9)),
+    ],
+)
 def test_the_most_serious_error_decides(errors, decides):
     for group in (ExceptionGroup("tasks", errors), ExceptionGroup("tasks", [ExceptionGroup("inner", errors)])):
         found = decisive(group, PERMANENT)

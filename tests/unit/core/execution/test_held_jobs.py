@@ -19,11 +19,27 @@ from callboard.core.records import (
 )
 from callboard.core.records import outcomes_in as singly
 
-FIRST = TakenJob(4096, f"{0:012x}f{7:015x}0000", Token(3, 8192), "work", "q", b"", 1, 0, Step.HANDLE, None, None, None,
-                 None, has_failed_hook=False, pushed_ms=0)
+FIRST = TakenJob(
+    4096,
+    f"{0:012x}f{7:015x}0000",
+    Token(3, 8192),
+    "work",
+    "q",
+    b"",
+    1,
+    0,
+    Step.HANDLE,
+    None,
+    None,
+    None,
+    None,
+    has_failed_hook=False,
+    pushed_ms=0,
+)
 WHOLE = AssignedRange(FIRST, tuple(b"x" * place for place in range(24)))
-STEPS = st.lists(st.tuples(st.sampled_from(["add", "add", "release", "pop"]), st.integers(0, 15), st.integers(1, 8)),
-                 max_size=20)
+STEPS = st.lists(
+    st.tuples(st.sampled_from(["add", "add", "release", "pop"]), st.integers(0, 15), st.integers(1, 8)), max_size=20
+)
 
 
 @settings(max_examples=150, deadline=None, derandomize=True)
@@ -34,11 +50,13 @@ def test_held_jobs_behave_like_a_dict_of_single_jobs(steps):
         assignment = WHOLE.part(start, start + jobs)
         known = [job for job in assignment.each() if job.token in model]
         assert sorted(singly(holding.completed(assignment.tokens))) == [
-            Outcome(Held(job.ref, job.id, job.token), OutcomeKind.COMPLETED) for job in known]
+            Outcome(Held(job.ref, job.id, job.token), OutcomeKind.COMPLETED) for job in known
+        ]
         if what == "add":
             fresh = holding.lacks(assignment)
-            assert [job for part in fresh
-                    for job in part.each()] == [job for job in assignment.each() if job not in known]
+            assert [job for part in fresh for job in part.each()] == [
+                job for job in assignment.each() if job not in known
+            ]
             for part in fresh:
                 holding.add(part)
             model |= {job.token: job for job in assignment.each()}

@@ -15,16 +15,19 @@ SHARED = Extra(is_ready=True, jobs=2)
 ALONE = Extra(is_ready=True, jobs=1, is_alone=True)
 
 
-@pytest.mark.parametrize(("losses", "extras", "allowed", "found"), [
-    (1, [BUSY, EMPTY], 2, 1),
-    (1, [BUSY], 2, NoExtra.STARTING),
-    (1, [BUSY, STARTING], 2, NoExtra.STARTING),
-    (1, [ALONE, SHARED, BUSY], 3, 2),
-    (2, [BUSY, BUSY], 2, NoExtra.STARTING),
-    (1, [BUSY], 0, 0),
-    (2, [BUSY], 0, NoExtra.UNAVAILABLE),
-    (1, [], 0, NoExtra.UNAVAILABLE),
-])
+@pytest.mark.parametrize(
+    ("losses", "extras", "allowed", "found"),
+    [
+        (1, [BUSY, EMPTY], 2, 1),
+        (1, [BUSY], 2, NoExtra.STARTING),
+        (1, [BUSY, STARTING], 2, NoExtra.STARTING),
+        (1, [ALONE, SHARED, BUSY], 3, 2),
+        (2, [BUSY, BUSY], 2, NoExtra.STARTING),
+        (1, [BUSY], 0, 0),
+        (2, [BUSY], 0, NoExtra.UNAVAILABLE),
+        (1, [], 0, NoExtra.UNAVAILABLE),
+    ],
+)
 def test_process_of_a_lost_job(losses, extras, allowed, found):
     assert extra_for(losses, extras, allowed) == found
 
@@ -40,8 +43,11 @@ def test_pool_with_one_slot_needs_none():
     assert [extras_allowed(slots) for slots in (0, 1, 2, 1_000)] == [0, 0, 2, EXTRA_MAX]
 
 
-@given(st.lists(st.sampled_from([1, 2]), min_size=1, max_size=12),
-       st.lists(st.sampled_from([EMPTY, BUSY, SHARED, ALONE]), max_size=EXTRA_MAX + 1), st.integers(0, EXTRA_MAX))
+@given(
+    st.lists(st.sampled_from([1, 2]), min_size=1, max_size=12),
+    st.lists(st.sampled_from([EMPTY, BUSY, SHARED, ALONE]), max_size=EXTRA_MAX + 1),
+    st.integers(0, EXTRA_MAX),
+)
 def test_job_waits_only_for_a_process_that_is_forked(waiting, extras, allowed):
     if extra_for(waiting[0], extras, allowed) is NoExtra.STARTING:
         assert extras_missing(waiting, extras, allowed) > 0

@@ -7,8 +7,24 @@ from callboard.core.records import OutcomeKind, Step, TakenJob, Token
 
 
 def job(name: str = "send", queue: str = "emails", due_ms: int = 10_000) -> TakenJob:
-    return TakenJob(1, "id", Token(1, 1), name, queue, b"", 1, 0, Step.HANDLE, None, None, None, None,
-                    has_failed_hook=False, pushed_ms=0, due_ms=due_ms)
+    return TakenJob(
+        1,
+        "id",
+        Token(1, 1),
+        name,
+        queue,
+        b"",
+        1,
+        0,
+        Step.HANDLE,
+        None,
+        None,
+        None,
+        None,
+        has_failed_hook=False,
+        pushed_ms=0,
+        due_ms=due_ms,
+    )
 
 
 def test_a_value_falls_into_the_first_bucket_that_holds_it():

@@ -43,7 +43,8 @@ def test_nothing_runs():
 
 @given(
     st.lists(st.tuples(st.floats(0, 100), st.floats(0.001, 50), st.none() | st.floats(0, 100)), max_size=8),
-    st.floats(0, 200), st.floats(0, 5),
+    st.floats(0, 200),
+    st.floats(0, 5),
 )
 def test_job_not_yet_due_always_gets_a_future_check(given_runs, now_s, grace_s):
     runs = [Run(index, start_s, timeout_s) for index, (start_s, timeout_s, _) in enumerate(given_runs)]

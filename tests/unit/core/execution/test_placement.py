@@ -95,12 +95,15 @@ def test_without_processes_everything_waits():
 loads = st.lists(
     st.builds(
         lambda slots, held, work_s: ProcessLoad(slots, held, work_s if held else 0.0),
-        st.integers(0, 4), st.integers(0, 6), st.sampled_from([0.0, 0.004, 0.02, UNKNOWN]),
+        st.integers(0, 4),
+        st.integers(0, 6),
+        st.sampled_from([0.0, 0.004, 0.02, UNKNOWN]),
     ),
     max_size=5,
 )
 lines = st.lists(
-    st.tuples(st.sampled_from([0.00001, 0.001, 0.02, 5.0, UNKNOWN]), st.sampled_from(Need)), max_size=60,
+    st.tuples(st.sampled_from([0.00001, 0.001, 0.02, 5.0, UNKNOWN]), st.sampled_from(Need)),
+    max_size=60,
 )
 
 

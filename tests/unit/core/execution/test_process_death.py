@@ -60,8 +60,12 @@ def test_job_with_an_unreceived_outcome_counts_as_started():
     assert death_outcomes({1: R}).ended == ((1, EndKind.CHILD_DIED),)
 
 
-@given(st.dictionaries(st.integers(1, 50), st.integers(0, 255), max_size=20), st.sets(st.integers(1, 50)),
-       st.sets(st.integers(1, 50)), st.booleans())
+@given(
+    st.dictionaries(st.integers(1, 50), st.integers(0, 255), max_size=20),
+    st.sets(st.integers(1, 50)),
+    st.sets(st.integers(1, 50)),
+    st.booleans(),
+)
 def test_each_job_has_exactly_one_outcome_whatever_the_memory_holds(states, overran, cancelled, interrupted):
     found = death_outcomes(states, overran=overran, cancelled=cancelled, interrupted=interrupted)
     indices = [*found.completed, *(index for index, _ in found.ended), *found.waiting]

@@ -13,10 +13,16 @@ from callboard.core.errors import CodecError, PayloadTooLarge, ResultLost, Unser
 from callboard.core.execution.result import RESULT_MAX_BYTES, decode_result, encode_result, is_lost, lost_result
 
 plain = st.recursive(
-    st.none() | st.booleans() | st.integers(-(2**63), 2**64 - 1) | st.floats(allow_nan=False)
-    | st.text(st.characters(exclude_categories=["Cs"]), max_size=20) | st.binary(max_size=20),
-    lambda parts: st.lists(parts, max_size=4) | st.dictionaries(
-        st.text(st.characters(exclude_categories=["Cs"]), max_size=5), parts, max_size=4),
+    st.none()
+    | st.booleans()
+    | st.integers(-(2**63), 2**64 - 1)
+    | st.floats(allow_nan=False)
+    | st.text(st.characters(exclude_categories=["Cs"]), max_size=20)
+    | st.binary(max_size=20),
+    lambda parts: (
+        st.lists(parts, max_size=4)
+        | st.dictionaries(st.text(st.characters(exclude_categories=["Cs"]), max_size=5), parts, max_size=4)
+    ),
     max_leaves=20,
 )
 

@@ -159,9 +159,17 @@ def test_changed_return_annotation_is_reported():
         as_returned(of(DAY.day, date, "typed.day"))
 
 
-@pytest.mark.parametrize(("annotation", "right"), [
-    (None, DAY), (Day, DAY), (Base, DAY), (Any | None, DAY), (int, DAY), (dict, {"rows": 5, "day": "2026-01-02"}),
-])
+@pytest.mark.parametrize(
+    ("annotation", "right"),
+    [
+        (None, DAY),
+        (Day, DAY),
+        (Base, DAY),
+        (Any | None, DAY),
+        (int, DAY),
+        (dict, {"rows": 5, "day": "2026-01-02"}),
+    ],
+)
 def test_consumers_annotation_goes_before_the_producers(annotation, right):
     assert as_taken(of(DAY, Day, "typed.day"), annotation) == right
 
@@ -180,10 +188,17 @@ def test_a_consumer_needs_no_definition_of_the_producer():
         as_taken(one, int)
 
 
-@pytest.mark.parametrize(("value", "annotation", "right"), [
-    ("2026-01-02", date, DAY.day), ("soon", date, "soon"), ("a", Path | str, "a"), ({"rows": 1}, Base, Base(1)),
-    ({"rows": 1, "more": 2}, Rows, {"rows": 1, "more": 2}), (1, str, 1),
-])
+@pytest.mark.parametrize(
+    ("value", "annotation", "right"),
+    [
+        ("2026-01-02", date, DAY.day),
+        ("soon", date, "soon"),
+        ("a", Path | str, "a"),
+        ({"rows": 1}, Base, Base(1)),
+        ({"rows": 1, "more": 2}, Rows, {"rows": 1, "more": 2}),
+        (1, str, 1),
+    ],
+)
 def test_plain_data_becomes_what_its_consumer_names_where_it_fits(value, annotation, right):
     assert as_taken(of(value, None, ""), annotation) == right
 

@@ -32,8 +32,23 @@ DEFAULTS = QueueDefaults()
 
 
 def job(attempt=1, max_attempts=None, backoff=None, step=Step.HANDLE, error=None):
-    return TakenJob(1, "job-1", TOKEN, "send", "emails", b"", attempt, 0, step, max_attempts, None, backoff, error,
-                    has_failed_hook=step is Step.FAILED_HOOK, pushed_ms=0)
+    return TakenJob(
+        1,
+        "job-1",
+        TOKEN,
+        "send",
+        "emails",
+        b"",
+        attempt,
+        0,
+        step,
+        max_attempts,
+        None,
+        backoff,
+        error,
+        has_failed_hook=step is Step.FAILED_HOOK,
+        pushed_ms=0,
+    )
 
 
 def verdict(kind, taken=None, draw=0.0, defaults=DEFAULTS, **fields: object):
@@ -204,7 +219,8 @@ def test_external_kill_of_an_at_most_once_job_is_a_loss_and_a_cancel_is_a_cancel
     stopped = verdict(EndKind.INTERRUPTED, once())
     assert stopped.kind is OutcomeKind.LOST
     assert decode_error(stopped.error).message == (
-        "the node stopped before the job was done, and it is at_most_once: it never starts twice")
+        "the node stopped before the job was done, and it is at_most_once: it never starts twice"
+    )
     assert verdict(EndKind.NEIGHBOUR_DIED, once()).kind is OutcomeKind.LOST
     assert verdict(EndKind.CANCELLED, once()) == Outcome(HELD, OutcomeKind.CANCELLED)
     assert verdict(EndKind.NOT_STARTED, once()) == Outcome(HELD, OutcomeKind.HANDED_BACK)
@@ -214,7 +230,8 @@ def test_external_kill_of_an_at_most_once_job_is_a_loss_and_a_cancel_is_a_cancel
 def test_arguments_that_do_not_fit_wait_for_a_node_that_takes_them(once):
     unfit, needs = job(3)._replace(at_most_once=once), mark("work", "language")
     assert verdict(EndKind.RAISED, unfit, error=BOOM, permanent=True, result=needs.encode()) == Outcome(
-        HELD, OutcomeKind.NOT_KNOWN, shelf=unroutable_list(unfit.queue, unfit.name, needs))
+        HELD, OutcomeKind.NOT_KNOWN, shelf=unroutable_list(unfit.queue, unfit.name, needs)
+    )
 
 
 @pytest.mark.parametrize("step", list(Step))
@@ -222,7 +239,8 @@ def test_arguments_that_do_not_fit_wait_for_a_node_that_takes_them(once):
 def test_undefined_job_becomes_unroutable_uncharged(step, once):
     unknown = job(3, step=step)._replace(at_most_once=once, losses=1)
     assert verdict(EndKind.UNKNOWN_JOB, unknown) == Outcome(
-        HELD, OutcomeKind.NOT_KNOWN, shelf=unroutable_list(unknown.queue, unknown.name))
+        HELD, OutcomeKind.NOT_KNOWN, shelf=unroutable_list(unknown.queue, unknown.name)
+    )
 
 
 def test_undefined_isolated_job_returns_after_a_delay():

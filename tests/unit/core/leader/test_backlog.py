@@ -39,8 +39,12 @@ def test_most_recently_due_jobs_come_first():
 
 def test_each_queue_behind_the_backlog_has_its_share_until_it_is_empty():
     size = 3 * KEPT_MAX
-    table = Table(heap=range(40_000), one=range(50_000, 50_000 + size), two=range(60_000, 60_000 + size),
-                  three=range(70_000, 70_010))
+    table = Table(
+        heap=range(40_000),
+        one=range(50_000, 50_000 + size),
+        two=range(60_000, 60_000 + size),
+        three=range(70_000, 70_010),
+    )
     backlog = Backlog(NOW_MS)
     moved = [table.promote(backlog, 1_000) for _ in range(40)]
     assert [moved[0].count("three"), moved[1].count("one"), moved[1].count("two")] == [10, 250, 250]

@@ -39,8 +39,14 @@ class Fleet:
         for word in runs.split():
             for end in word[1:]:
                 self.seq += 1
-                job = SimpleNamespace(id=job_id or str(self.seq), name=name, queue="a", step=Step.HANDLE,
-                                      token=Token(1, self.seq), first_run=first_run)
+                job = SimpleNamespace(
+                    id=job_id or str(self.seq),
+                    name=name,
+                    queue="a",
+                    step=Step.HANDLE,
+                    token=Token(1, self.seq),
+                    first_run=first_run,
+                )
                 kind, end_kind, error = ENDS[end]
                 outcome = Outcome(Held(0, job.id, job.token), kind, error=encode_error(ERROR))
                 attempts = as_attempts([outcome], [RunEnd(job.token, end_kind, error)])
@@ -49,11 +55,15 @@ class Fleet:
         return self.judge()
 
     def judge(self, inherited=()):
-        reports = dict(report_in(KvEntry("", 1, "", 0, log.report(key, self.now_s).writes[0].data), self.now_s)
-                       for key, log in self.logs.items())
+        reports = dict(
+            report_in(KvEntry("", 1, "", 0, log.report(key, self.now_s).writes[0].data), self.now_s)
+            for key, log in self.logs.items()
+        )
         self.suspects = outliers.judge(self.suspects, reports, self.sessions, self.now_s, inherited)
-        verdict = {key[0]: "ejected" if one.is_ejected else "probation"
-                   for key, (_, one) in outliers.held_pools(self.suspects).items()}
+        verdict = {
+            key[0]: "ejected" if one.is_ejected else "probation"
+            for key, (_, one) in outliers.held_pools(self.suspects).items()
+        }
         self.states.update(verdict.values())
         return verdict
 
@@ -61,20 +71,23 @@ class Fleet:
 BROKEN = "1xxxxx 2. 1x 2. 1x"
 
 
-@pytest.mark.parametrize(("runs", "verdict"), [
-    ("1xxxx", {}),
-    ("1xxxxx", {1: "probation"}),
-    ("1xxxxx 2. 1x", {1: "probation"}),
-    (BROKEN, {1: "ejected"}),
-    (BROKEN.replace("x", "s"), {1: "ejected"}),
-    (BROKEN.replace("x", "c"), {1: "ejected"}),
-    (BROKEN.replace(".", "z"), {1: "ejected"}),
-    (f"{BROKEN} 1z", {}),
-    (f"{BROKEN} 2x", {1: "ejected"}),
-    (f"{BROKEN} 1.", {}),
-    (f"{BROKEN} 2xxx 3xxx", {}),
-    ("1xxxxx 2xxxxx 3. 1x 2x 3. 1x 2x", {1: "ejected", 2: "ejected"}),
-])
+@pytest.mark.parametrize(
+    ("runs", "verdict"),
+    [
+        ("1xxxx", {}),
+        ("1xxxxx", {1: "probation"}),
+        ("1xxxxx 2. 1x", {1: "probation"}),
+        (BROKEN, {1: "ejected"}),
+        (BROKEN.replace("x", "s"), {1: "ejected"}),
+        (BROKEN.replace("x", "c"), {1: "ejected"}),
+        (BROKEN.replace(".", "z"), {1: "ejected"}),
+        (f"{BROKEN} 1z", {}),
+        (f"{BROKEN} 2x", {1: "ejected"}),
+        (f"{BROKEN} 1.", {}),
+        (f"{BROKEN} 2xxx 3xxx", {}),
+        ("1xxxxx 2xxxxx 3. 1x 2x 3. 1x 2x", {1: "ejected", 2: "ejected"}),
+    ],
+)
 def test_verdict(runs, verdict):
     assert Fleet().run(runs) == verdict
 
@@ -131,10 +144,19 @@ def test_a_probation_ends_without_new_evidence_and_returns_with_it():
     assert fleet.run("1x") == {1: "probation"}
 
 
-@pytest.mark.parametrize(("slots", "ejected"), [
-    ((32, 2), []), ((2, 32), [1]), ((8, 4), [1]), ((9, 4), []), ((16, 16, 2), [1]), ((2, 2, 2, 32), [1, 2, 3]),
-    ((2, 2, 2), [1, 2]), ((2,) * 6, [1, 2, 3]),
-])
+@pytest.mark.parametrize(
+    ("slots", "ejected"),
+    [
+        ((32, 2), []),
+        ((2, 32), [1]),
+        ((8, 4), [1]),
+        ((9, 4), []),
+        ((16, 16, 2), [1]),
+        ((2, 2, 2, 32), [1, 2, 3]),
+        ((2, 2, 2), [1, 2]),
+        ((2,) * 6, [1, 2, 3]),
+    ],
+)
 def test_ejections_are_capped_by_slots(slots, ejected):
     """Only the last node completes the job."""
     fleet, broken = Fleet(slots), range(1, len(slots))
@@ -183,8 +205,14 @@ def test_a_new_leader_keeps_an_ejection():
 
 
 def test_a_held_pool_keeps_the_queues_that_no_other_serves():
-    survey = Survey((session(1, ({"a": 1, "b": 1}, 2, 2, 0)), session(2, ({"a": 1}, 2, 2, 2)),
-                     session(3, ({"b": 1}, 2, 2, 0), draining=True)), {})
+    survey = Survey(
+        (
+            session(1, ({"a": 1, "b": 1}, 2, 2, 0)),
+            session(2, ({"a": 1}, 2, 2, 2)),
+            session(3, ({"b": 1}, 2, 2, 0), draining=True),
+        ),
+        {},
+    )
     assert outliers.queues_of(outliers.without(survey, {(1, "a")}).sessions[0].pools[0]) == ["b"]
 
 

@@ -14,16 +14,26 @@ from callboard.core.records import Assignment, Plan, Token
 def place(planned, failed_on, held, *, is_failing=False, now_s=0.0):
     """Return each job's node. All arguments have a digit for each job or node; a node has two slots."""
     pools = open_pools(session(n, ({"a": 1}, 2, 4, int(jobs))) for n, jobs in enumerate(held, 1))
-    head = [None if n == "-" else FailedRun((int(n), "a"), Retry(0, "a", Token(1, 1), 0.0), is_failing)
-            for n in failed_on]
+    head = [
+        None if n == "-" else FailedRun((int(n), "a"), Retry(0, "a", Token(1, 1), 0.0), is_failing) for n in failed_on
+    ]
     plan = steered(Plan(tuple(Assignment(int(n), "a", "a", 1) for n in planned)), "a", head, pools, now_s)
     return "".join(str(one.session) * one.jobs for one in plan.assignments)
 
 
-@pytest.mark.parametrize(("planned", "failed_on", "held", "placed"), [
-    ("1", "1", "010", "3"), ("1", "2", "000", "1"), ("12", "1-", "11", "21"), ("12", "12", "11", "21"),
-    ("12", "11", "00", "22"), ("12", "11", "01", "12"), ("1", "1", "02", "1"), ("1", "-1", "00", "1"),
-])
+@pytest.mark.parametrize(
+    ("planned", "failed_on", "held", "placed"),
+    [
+        ("1", "1", "010", "3"),
+        ("1", "2", "000", "1"),
+        ("12", "1-", "11", "21"),
+        ("12", "12", "11", "21"),
+        ("12", "11", "00", "22"),
+        ("12", "11", "01", "12"),
+        ("1", "1", "02", "1"),
+        ("1", "-1", "00", "1"),
+    ],
+)
 def test_a_retry_changes_places_or_takes_a_free_slot(planned, failed_on, held, placed):
     assert place(planned, failed_on, held) == placed
 

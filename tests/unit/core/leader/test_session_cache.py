@@ -10,8 +10,7 @@ from callboard.core.leader.session_cache import KEEP_FROM
 from callboard.core.records import LeaderPoll, NodeInfo, SessionId, SessionView, Survey
 
 SESSIONS = st.integers(1, 4)
-OPERATIONS = st.lists(st.tuples(st.sampled_from(["change", "change", "open", "end", "read"]), SESSIONS),
-                      max_size=30)
+OPERATIONS = st.lists(st.tuples(st.sampled_from(["change", "change", "open", "end", "read"]), SESSIONS), max_size=30)
 
 
 class Sessions:

@@ -40,8 +40,9 @@ def unroutable_group(name="new", jobs=3, queue="q", *, paused=False):
 
 
 def unroutable(*found, **known):
-    return UnroutableJobs(found,
-                          {SessionId(int(name[1:])): frozenset(map(digest, names)) for name, names in known.items()})
+    return UnroutableJobs(
+        found, {SessionId(int(name[1:])): frozenset(map(digest, names)) for name, names in known.items()}
+    )
 
 
 def give(found, *views, closed=frozenset(), max_batch=100):
@@ -79,17 +80,23 @@ def test_unroutable_jobs_without_room_wait_and_are_checked_again():
 def test_two_unroutable_lists_share_free_capacity():
     found = unroutable(unroutable_group("a", 3), unroutable_group("b", 3), s1=("a", "b"))
     plan, more = reroute(found, [view(1)], frozenset(), max_batch=100)
-    assert [(one.list_name, one.jobs) for one in plan.reroutes] == [(unroutable_list("q", "a"), 3),
-                                                                    (unroutable_list("q", "b"), 1)]
+    assert [(one.list_name, one.jobs) for one in plan.reroutes] == [
+        (unroutable_list("q", "a"), 3),
+        (unroutable_list("q", "b"), 1),
+    ]
     assert more
 
 
-@given(st.lists(st.tuples(st.integers(0, 2), st.integers(0, 20)), max_size=6),
-       st.lists(st.tuples(st.sets(st.integers(0, 2)), st.integers(0, 6), st.integers(0, 6)), max_size=4),
-       st.integers(1, 12))
+@given(
+    st.lists(st.tuples(st.integers(0, 2), st.integers(0, 20)), max_size=6),
+    st.lists(st.tuples(st.sets(st.integers(0, 2)), st.integers(0, 6), st.integers(0, 6)), max_size=4),
+    st.integers(1, 12),
+)
 def test_never_more_than_there_is(waiting, nodes, max_batch):
-    found = unroutable(*[unroutable_group(f"job{name}", jobs) for name, jobs in dict(waiting).items()],
-                       **{f"s{n}": [f"job{name}" for name in names] for n, (names, _, _) in enumerate(nodes)})
+    found = unroutable(
+        *[unroutable_group(f"job{name}", jobs) for name, jobs in dict(waiting).items()],
+        **{f"s{n}": [f"job{name}" for name in names] for n, (names, _, _) in enumerate(nodes)},
+    )
     views = [view(n, capacity=capacity, held=held) for n, (_, capacity, held) in enumerate(nodes)]
     plan, _ = reroute(found, views, frozenset(), max_batch=max_batch)
     assert sum(one.jobs for one in plan.reroutes) <= max_batch
@@ -111,9 +118,14 @@ def test_unroutable_list_that_no_node_serves_is_named():
 def test_encrypted_job_goes_to_a_node_with_its_name_and_key():
     """Unroutable jobs that only some nodes can decrypt; a session that knows the name alone gets none."""
     needs = mark(b"new!")
-    found = UnroutableJobs((UnroutableGroup("q", "new", unroutable_list("q", "new", needs), 3),), {
-        SessionId(1): frozenset({digest("new"), UNSEALED, mark(b"old!")}),
-        SessionId(2): frozenset({digest("new"), needs}), SessionId(3): frozenset({needs})})
+    found = UnroutableJobs(
+        (UnroutableGroup("q", "new", unroutable_list("q", "new", needs), 3),),
+        {
+            SessionId(1): frozenset({digest("new"), UNSEALED, mark(b"old!")}),
+            SessionId(2): frozenset({digest("new"), needs}),
+            SessionId(3): frozenset({needs}),
+        },
+    )
     assert give(found, view(1), view(3)) == ({}, False)
     assert [missing(found, views, found.groups[0]) for views in ([view(1)], [view(3)])] == ["no_key", "unknown_job"]
     assert len(unknown(found, [view(1), view(3)])) == 1

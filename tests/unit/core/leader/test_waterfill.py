@@ -7,9 +7,7 @@ from hypothesis import strategies as st
 
 from callboard.core.leader.waterfill import fill
 
-vessels = st.lists(
-    st.tuples(st.integers(1, 50), st.floats(0, 20), st.integers(0, 60)), min_size=1, max_size=12
-)
+vessels = st.lists(st.tuples(st.integers(1, 50), st.floats(0, 20), st.integers(0, 60)), min_size=1, max_size=12)
 
 
 @given(st.integers(0, 400), vessels)

@@ -77,8 +77,9 @@ class Place:
             wanted = self.admission.wants(self.now_ms, self.slots)
             steps = []
             for line, count in wanted:
-                rows = sorted((row for row in self.rows.values() if row.list_name == line),
-                              key=lambda row: row.position)
+                rows = sorted(
+                    (row for row in self.rows.values() if row.list_name == line), key=lambda row: row.position
+                )
                 if all(step.list_name != line for step in steps):
                     self.admission.waiting.seen(line, count, len(rows[:count]))
                 steps += self.admission.admit(rows[:count], self.now_ms)
@@ -236,8 +237,9 @@ def test_a_small_tenant_does_not_wait_behind_a_flood():
     assert len(place.began) == 10
     place.push("small1", "small2", tenant="small")
     for _ in range(12):
-        place.end(next(job_id for job_id in place.began
-                       if job_id in place.rows and place.rows[job_id].list_name == ADMITTED))
+        place.end(
+            next(job_id for job_id in place.began if job_id in place.rows and place.rows[job_id].list_name == ADMITTED)
+        )
     assert {"small1", "small2"} < set(place.began[:14])
 
 
@@ -247,8 +249,9 @@ def test_tenants_get_shares_by_their_weights():
         place.push(f"a{number}", tenant=Tenant("a", 3))
         place.push(f"b{number}", tenant="b")
     for _ in range(200):
-        place.end(next(job_id for job_id in place.began
-                       if job_id in place.rows and place.rows[job_id].list_name == ADMITTED))
+        place.end(
+            next(job_id for job_id in place.began if job_id in place.rows and place.rows[job_id].list_name == ADMITTED)
+        )
     shares = Counter(job_id[0] for job_id in place.began[10:])
     assert 2.7 < shares["a"] / shares["b"] < 3.3
 
@@ -276,15 +279,19 @@ def overtakers(seed, **limits):
     for turn in range(400):
         place.now_ms += 100
         some = [[key] for key in "xyz" if draw.random() < 0.3] + [draw.sample("xyz", draw.choice((2, 3)))] * (
-            draw.random() < 0.05)
+            draw.random() < 0.05
+        )
         for one in some if turn < 150 else ():
             keys[job_id := f"{len(keys):04}"] = set(one)
             place.push(job_id, keys=sorted(one), tenant=draw.choice((None, "a", "b")) if seed % 2 else None)
         place.start()
         place.end(*[job_id for job_id in place.running() if draw.random() < 0.4])
     assert sorted(place.began) == sorted(keys), "some wait for each other"
-    competitors = [[other > job_id for other in place.began[:at] if keys[other] & keys[job_id]]
-                   for at, job_id in enumerate(place.began) if len(keys[job_id]) > 1]
+    competitors = [
+        [other > job_id for other in place.began[:at] if keys[other] & keys[job_id]]
+        for at, job_id in enumerate(place.began)
+        if len(keys[job_id]) > 1
+    ]
     return max([*reversed(later), False].index(False) for later in competitors)
 
 
@@ -349,9 +356,11 @@ def test_a_new_leader_goes_on_from_what_the_store_has():
     place.push(*"abcde", keys=["k"])
     place.start()
     rows = tuple(place.rows.values())
-    view = AdmissionView(tuple(row for row in rows if row.list_name == ADMITTED),
-                         Counter(row.list_name for row in rows if row.list_name),
-                    (KeyRow("k", KeyLimit(2, 3, 10.0), place.admission.capacity.spent()["k"]),))
+    view = AdmissionView(
+        tuple(row for row in rows if row.list_name == ADMITTED),
+        Counter(row.list_name for row in rows if row.list_name),
+        (KeyRow("k", KeyLimit(2, 3, 10.0), place.admission.capacity.spent()["k"]),),
+    )
     place.admission = Admission(view)
     place.go_on()
     assert place.began == ["a", "b"]
@@ -387,13 +396,16 @@ def test_wait_reason_is_one_sentence():
     spent = place.admission.capacity.spent()
 
     def reported(job_id, *, throttled=False):
-        keys = [KeyRow("api", KeyLimit(rate=1, per_s=60.0), spent["api"]),
-                KeyRow("stripe", KeyLimit(running=1), spent["stripe"] if throttled else b"")]
+        keys = [
+            KeyRow("api", KeyLimit(rate=1, per_s=60.0), spent["api"]),
+            KeyRow("stripe", KeyLimit(running=1), spent["stripe"] if throttled else b""),
+        ]
         return describe_wait(WaitingJob(*place.rows[job_id][1:3], keys, 1), place.now_ms)
 
     assert reported("c")[0] == "key"
     assert reported("c")[1].startswith(
-        "key stripe lets 1 run at once, and is at that limit; `callboard limit --key stripe")
+        "key stripe lets 1 run at once, and is at that limit; `callboard limit --key stripe"
+    )
     assert "throttled by a job: nothing starts under it for 5.0 s" in reported("c", throttled=True)[1]
     assert "key api lets 1 begin in 60 s; the next one begins in" in reported("e")[1]
     assert reported("t15")[0] == "tenant"
@@ -420,6 +432,7 @@ def test_round_skips_keys_that_are_still_full(monkeypatch):
 
 
 # Costs
+
 
 @pytest.mark.parametrize("tenants", [(None, None), ("a", "a"), ("a", "b"), (None, "b")])
 @pytest.mark.parametrize("other_keys", [{}, {"calls": 1}])

@@ -15,9 +15,13 @@ def node(number, held=0, slots=10, queue="q", **more):
 def planned(where, nodes, jobs, holders=(), prefetched=(), older=0, ready=None):
     """The session of each ready job, in their order. Of `jobs`, capitals are prefetched."""
     admitted = [Admitted(name, "q", place, "k" if name.isupper() else None) for place, name in enumerate(jobs)]
-    plan = where.plan(Survey(tuple(nodes), {"q": older + len(jobs)}), admitted,
-                      {"k": where.lacking(holders, prefetched)},
-                      lambda survey: assignment.plan(survey, assignment.Credits(), max_batch=100)[0], ready or {})
+    plan = where.plan(
+        Survey(tuple(nodes), {"q": older + len(jobs)}),
+        admitted,
+        {"k": where.lacking(holders, prefetched)},
+        lambda survey: assignment.plan(survey, assignment.Credits(), max_batch=100)[0],
+        ready or {},
+    )
     return [one.session for one in plan.assignments for _ in range(one.jobs)]
 
 

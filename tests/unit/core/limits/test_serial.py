@@ -84,6 +84,7 @@ def test_a_bad_key_is_refused(queue, key):
 
 def test_class_keeps_an_attribute_of_that_name_with_a_warning(queue):
     with pytest.warns(UserWarning, match="job_serial"):
+
         class Printer(callboard.Job):
             job_name = "serialtest.printer"
             serial = "A-17"
@@ -134,9 +135,15 @@ def test_each_job_changes_the_state_once(queue):
     assert (queue.results(ids, timeout=0), queue.state("account:1")) == ([1, 2, 3, 4, 1], {"total": 1})
 
 
-@pytest.mark.parametrize(("how", "message"), [("own key", "its own serial key"), ("in a step", "step"),
-                                              ("too large", "the old state stays"),
-                                              ("not plain", "the old state stays")])
+@pytest.mark.parametrize(
+    ("how", "message"),
+    [
+        ("own key", "its own serial key"),
+        ("in a step", "step"),
+        ("too large", "the old state stays"),
+        ("not plain", "the old state stays"),
+    ],
+)
 def test_a_misuse_fails_the_job_at_once_and_leaves_the_state(queue, how, message):
     _, bad, last = queue.push_many([count.bind(), count.bind(how), count.bind()])
     testing.drain(queue)

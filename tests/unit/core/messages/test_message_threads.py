@@ -36,8 +36,9 @@ print("all read")
 
 
 def test_threads_that_read_the_first_message_of_a_kind_at_once():
-    done = subprocess.run([sys.executable, "-X", "faulthandler", "-c", PROGRAM], capture_output=True, text=True,
-                          timeout=60, check=False)
+    done = subprocess.run(
+        [sys.executable, "-X", "faulthandler", "-c", PROGRAM], capture_output=True, text=True, timeout=60, check=False
+    )
     assert (done.returncode, done.stdout, done.stderr) == (0, "all read\n", "")
 
 

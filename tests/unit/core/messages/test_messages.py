@@ -36,8 +36,23 @@ from callboard.core.records import (
     Token,
 )
 
-JOB = TakenJob(7, "id", Token(1, 2), "name", "queue", b"\x00", 1, 0, Step.HANDLE, 3, None, Backoff(1.0), None,
-               has_failed_hook=True, pushed_ms=5)
+JOB = TakenJob(
+    7,
+    "id",
+    Token(1, 2),
+    "name",
+    "queue",
+    b"\x00",
+    1,
+    0,
+    Step.HANDLE,
+    3,
+    None,
+    Backoff(1.0),
+    None,
+    has_failed_hook=True,
+    pushed_ms=5,
+)
 SAMPLES = [
     Begin(restarted=True),
     Taken(SessionId(3), (AssignedRange.of(JOB),)),
@@ -68,8 +83,19 @@ def test_an_unknown_field_of_a_newer_node_is_let_pass():
 
 @pytest.mark.parametrize(
     "value",
-    [None, [], [82], [82, {}, {}], ["82", {}], [9_999, {}], [82, {"queue": "q"}], [82, {"queue": 5, "slots": 1}],
-     [82, {"queue": "q", "slots": "os:system"}], {"tag": 82}, [True, {}]],
+    [
+        None,
+        [],
+        [82],
+        [82, {}, {}],
+        ["82", {}],
+        [9_999, {}],
+        [82, {"queue": "q"}],
+        [82, {"queue": 5, "slots": 1}],
+        [82, {"queue": "q", "slots": "os:system"}],
+        {"tag": 82},
+        [True, {}],
+    ],
 )
 def test_foreign_message_is_refused(value):
     with pytest.raises(CodecError):
@@ -83,5 +109,16 @@ def test_a_tag_is_taken_once():
 
 def test_tags_never_change():
     names = {tag: kind.__name__ for tag, kind in _by_tag.items()}
-    assert {1: "Begin", 4: "StopNode", 20: "Campaign", 27: "Lead", 40: "SessionOpened", 60: "Notified", 64: "Taken",
-            80: "PushJobs", 82: "Scale", 87: "AskStatus", 91: "FollowEvents"}.items() <= names.items()
+    assert {
+        1: "Begin",
+        4: "StopNode",
+        20: "Campaign",
+        27: "Lead",
+        40: "SessionOpened",
+        60: "Notified",
+        64: "Taken",
+        80: "PushJobs",
+        82: "Scale",
+        87: "AskStatus",
+        91: "FollowEvents",
+    }.items() <= names.items()

@@ -28,28 +28,51 @@ def found(at, before=None):
     return [(one.sort, one.first, one.last) for one in anomalies_in(hour(at, before))]
 
 
-@pytest.mark.parametrize(("at", "expected"), [
-    (lambda m: step(70, 30) if m >= 45 else step(), [(Sort.FAILS, 45, 59)]),
-    (lambda m: step(70, 30) if m > 45 else step(98, 2) if m == 45 else step(), [(Sort.FAILS, 45, 59)]),
-    (lambda m: step(70, 30) if m >= 45 else step(99, 1), [(Sort.FAILS, 45, 59)]),
-    (lambda m: step(0, 100) if m >= 45 else step(70, 30), [(Sort.FAILS, 45, 59)]),
-    (lambda m: step(0, 19) if m in {10, 11, 40} else step(), [(Sort.FAILS, 10, 11), (Sort.FAILS, 40, 40)]),
-    (lambda m: step(took_s=9.8) if m >= 45 else step(), [(Sort.SLOWS, 45, 59)]),
-    (lambda m: step(0, ready=3, running=0) if m >= 45 else step(), [(Sort.STANDS, 45, 59)]),
-    (lambda m: step(ready=max(5, (m - 44) * 330)), [(Sort.PILES, 45, 59)]),
-], ids=["fails", "in its last seconds", "beside a trickle", "all of them now", "twice", "slow", "stands", "piles"])
+@pytest.mark.parametrize(
+    ("at", "expected"),
+    [
+        (lambda m: step(70, 30) if m >= 45 else step(), [(Sort.FAILS, 45, 59)]),
+        (lambda m: step(70, 30) if m > 45 else step(98, 2) if m == 45 else step(), [(Sort.FAILS, 45, 59)]),
+        (lambda m: step(70, 30) if m >= 45 else step(99, 1), [(Sort.FAILS, 45, 59)]),
+        (lambda m: step(0, 100) if m >= 45 else step(70, 30), [(Sort.FAILS, 45, 59)]),
+        (lambda m: step(0, 19) if m in {10, 11, 40} else step(), [(Sort.FAILS, 10, 11), (Sort.FAILS, 40, 40)]),
+        (lambda m: step(took_s=9.8) if m >= 45 else step(), [(Sort.SLOWS, 45, 59)]),
+        (lambda m: step(0, ready=3, running=0) if m >= 45 else step(), [(Sort.STANDS, 45, 59)]),
+        (lambda m: step(ready=max(5, (m - 44) * 330)), [(Sort.PILES, 45, 59)]),
+    ],
+    ids=["fails", "in its last seconds", "beside a trickle", "all of them now", "twice", "slow", "stands", "piles"],
+)
 def test_anomaly_is_found_at_its_minute(at, expected):
     assert found(at) == expected
 
 
-@pytest.mark.parametrize("at", [
-    lambda _: step(), lambda _: Rollup(), lambda _: step(70, 30), lambda m: step(3, int(m == 30)),
-    lambda m: step(1000, m % 9), lambda m: step(took_s=9.8 if m == 30 else 0.4),
-    lambda m: step(took_s=0.1 if m > 30 else 0.01), lambda m: step(0, ready=3) if m > 30 else step(),
-    lambda m: step(ready=max(0, 9000 - (m - 30) * 500) if m >= 30 else 0),
-    lambda m: step(0, ready=3, running=0) if m > 30 else Rollup(),
-], ids=["calm", "unknown", "as ever", "one job", "a trickle", "one slow minute", "still quick", "long jobs", "a batch",
-        "not seen to begin"])
+@pytest.mark.parametrize(
+    "at",
+    [
+        lambda _: step(),
+        lambda _: Rollup(),
+        lambda _: step(70, 30),
+        lambda m: step(3, int(m == 30)),
+        lambda m: step(1000, m % 9),
+        lambda m: step(took_s=9.8 if m == 30 else 0.4),
+        lambda m: step(took_s=0.1 if m > 30 else 0.01),
+        lambda m: step(0, ready=3) if m > 30 else step(),
+        lambda m: step(ready=max(0, 9000 - (m - 30) * 500) if m >= 30 else 0),
+        lambda m: step(0, ready=3, running=0) if m > 30 else Rollup(),
+    ],
+    ids=[
+        "calm",
+        "unknown",
+        "as ever",
+        "one job",
+        "a trickle",
+        "one slow minute",
+        "still quick",
+        "long jobs",
+        "a batch",
+        "not seen to begin",
+    ],
+)
 def test_normal_history_is_no_anomaly(at):
     assert found(at) == []
 
@@ -83,10 +106,14 @@ ELSEWHERE = ago(1, "SetPaused", {"queue": "mail", "paused": True}, "mail")
 LED = ago(2, LEADER, {"leader": "n2"})
 
 
-@pytest.mark.parametrize(("sort", "expected"), [
-    (Sort.FAILS, [DEPLOYED, LIMITED, PAUSED, LED, ELSEWHERE]),
-    (Sort.STANDS, [PAUSED, LIMITED, DEPLOYED, LED, ELSEWHERE]),
-    (None, [ELSEWHERE, LED, LIMITED, DEPLOYED, PAUSED])])
+@pytest.mark.parametrize(
+    ("sort", "expected"),
+    [
+        (Sort.FAILS, [DEPLOYED, LIMITED, PAUSED, LED, ELSEWHERE]),
+        (Sort.STANDS, [PAUSED, LIMITED, DEPLOYED, LED, ELSEWHERE]),
+        (None, [ELSEWHERE, LED, LIMITED, DEPLOYED, PAUSED]),
+    ],
+)
 def test_the_likeliest_comes_first(sort, expected):
     beyond = ago(-1, DEPLOY, {}), ago(BACK_MS // 60_000 + 1, DEPLOY, {})
     assert [one.change for one in likeliest(sort, *expected, *beyond)] == expected
@@ -98,10 +125,15 @@ def test_change_reverted_earlier_is_not_named():
     assert likeliest(Sort.FAILS, LED)[0].weight < LIKELY
 
 
-@pytest.mark.parametrize(("new", "old", "first", "sign"), [
-    ((100, 30), (100, 0), DEPLOYED, "Only jobs that ran there fail."),
-    ((100, 30), (100, 3), DEPLOYED, "Jobs fail there 10 times as often as elsewhere."),
-    ((100, 30), (100, 30), LIMITED, "Jobs fail on the other nodes no less."), ((100, 30), (3, 0), DEPLOYED, "")])
+@pytest.mark.parametrize(
+    ("new", "old", "first", "sign"),
+    [
+        ((100, 30), (100, 0), DEPLOYED, "Only jobs that ran there fail."),
+        ((100, 30), (100, 3), DEPLOYED, "Jobs fail there 10 times as often as elsewhere."),
+        ((100, 30), (100, 30), LIMITED, "Jobs fail on the other nodes no less."),
+        ((100, 30), (3, 0), DEPLOYED, ""),
+    ],
+)
 def test_where_jobs_fail_speaks_for_or_against_a_deploy(new, old, first, sign):
     both = likeliest(Sort.FAILS, DEPLOYED, LIMITED, nodes={"new": NodeRuns(*new), "old": NodeRuns(*old)})
     assert (both[0].change, "".join(one.sign for one in both)) == (first, sign)

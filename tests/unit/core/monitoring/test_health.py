@@ -29,7 +29,9 @@ def test_backlog_raises_an_alert_but_keeps_the_status():
     busy = stats(pending=1_001, processing=101)
     assert judge(busy) == "healthy"
     assert [(alert.kind, alert.count, alert.threshold) for alert in alerts(busy)] == [
-        ("backlog", 1_001, 1_000), ("processing", 101, 100)]
+        ("backlog", 1_001, 1_000),
+        ("processing", 101, 100),
+    ]
     assert alerts(stats(100, 1_000, 100)) == ()
 
 

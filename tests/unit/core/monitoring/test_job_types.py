@@ -43,8 +43,9 @@ def recorded(tally: Tally, now_s: float = 60.0) -> Rollup:
 
 @given(st.lists(st.floats(0.006, 1e6), min_size=1, max_size=60), st.integers(0, 60))
 def test_a_percentile_of_parts_is_less_than_a_tenth_off(times_s: list[float], cut: int):
-    whole = all_runs(all_runs(Runs(buckets={bucket_of(one): 1}) for one in part)
-                     for part in (times_s[:cut], times_s[cut:]))
+    whole = all_runs(
+        all_runs(Runs(buckets={bucket_of(one): 1}) for one in part) for part in (times_s[:cut], times_s[cut:])
+    )
     assert whole.p95_s == pytest.approx(sorted(times_s)[-(len(times_s) // 20) - 1], rel=0.1)
 
 
@@ -70,8 +71,9 @@ def test_names_are_bounded_and_sums_stay(width: int):
     for number in range(KINDS_MAX + 60):
         tally.count("q", "broken", OutcomeKind.FAILED, 1, f"{number}".ljust(width * 9, "E"))
     for number in range(COUNTED_MAX + 50):
-        tally.count(f"{number % 300}".ljust(width, "q"), f"{number}".ljust(width, "\N{SNOWMAN}"),
-                    OutcomeKind.COMPLETED, 100)
+        tally.count(
+            f"{number % 300}".ljust(width, "q"), f"{number}".ljust(width, "\N{SNOWMAN}"), OutcomeKind.COMPLETED, 100
+        )
     one = recorded(tally)
     one.keys = {f"k{number}": KeyUse(1, 2) for number in range(500)}
     one.waiting = {f"q{number}": Waiting(number, 0, 0, 7) for number in range(500)}
@@ -90,20 +92,46 @@ def test_names_are_bounded_and_sums_stay(width: int):
 GOOD = ["q", "a", [1, 0, 0, 0, 5], [3, 1], {}, {}, [4, 1], 10]
 
 
-@pytest.mark.parametrize(("at", "value"), [
-    (0, 1), (2, [1, 0]), (2, [1, 0, 0, 0, -5]), (2, [1, 0, 0, 0, 1.5]), (3, [3]), (3, [10**9, 1]), (3, [[], 1]),
-    (4, []), (4, {b"E": 1}), (5, {"E": "1"}), (6, "x"), (6, [10**9, 1]), (7, -1), (7, 0.5)])
+@pytest.mark.parametrize(
+    ("at", "value"),
+    [
+        (0, 1),
+        (2, [1, 0]),
+        (2, [1, 0, 0, 0, -5]),
+        (2, [1, 0, 0, 0, 1.5]),
+        (3, [3]),
+        (3, [10**9, 1]),
+        (3, [[], 1]),
+        (4, []),
+        (4, {b"E": 1}),
+        (5, {"E": "1"}),
+        (6, "x"),
+        (6, [10**9, 1]),
+        (7, -1),
+        (7, 0.5),
+    ],
+)
 def test_invalid_job_type_row_is_refused(at: int, value: object):
     for row in ([*GOOD, "newer"], GOOD[:6]):
         assert all_runs(unpack(encode([1, 0, [row], {}, {}, {}, "newer"])).jobs.values()).completed == 1
     with pytest.raises(CodecError):
-        unpack(encode([1, 0, [[*GOOD[:at], value, *GOOD[at + 1:]]], {}, {}, {}]))
+        unpack(encode([1, 0, [[*GOOD[:at], value, *GOOD[at + 1 :]]], {}, {}, {}]))
 
 
 def test_numbers_that_another_program_wrote_can_not_break_a_fold():
     most = (1 << 64) - 1
-    one = unpack(encode([most, most, [["q", "a", [most] * 5, [3, most], {"E": most}, {}]], {"q": [most] * 4},
-                         {"k": [most] * 2}, {"n": [most] * 2}]))
+    one = unpack(
+        encode(
+            [
+                most,
+                most,
+                [["q", "a", [most] * 5, [3, most], {"E": most}, {}]],
+                {"q": [most] * 4},
+                {"k": [most] * 2},
+                {"n": [most] * 2},
+            ]
+        )
+    )
     assert decode(pack(joined([one, one])))
 
 
@@ -113,8 +141,23 @@ def test_period_is_read_at_its_stored_resolution():
 
 # Timing ---------------------------------------------------------------------------------------------------------------
 
-JOB = TakenJob(1, "000000000000f0000000000000000000", Token(1, 0), "work", "q", b"", 1, 0, Step.HANDLE, None, None,
-               None, None, has_failed_hook=False, pushed_ms=0)
+JOB = TakenJob(
+    1,
+    "000000000000f0000000000000000000",
+    Token(1, 0),
+    "work",
+    "q",
+    b"",
+    1,
+    0,
+    Step.HANDLE,
+    None,
+    None,
+    None,
+    None,
+    has_failed_hook=False,
+    pushed_ms=0,
+)
 DONE = Outcome(JOB.held, OutcomeKind.COMPLETED)
 
 
@@ -156,9 +199,14 @@ def test_runs_too_short_to_be_seen_share_the_busy_time_that_is_left_over(busy_s:
     assert (runs.took_s, runs.buckets, quicker_than(runs)) == (took_s, {0: 100, bucket_of(0.5): 1}, "< 5 ms")
 
 
-@pytest.mark.parametrize(("step", "kind", "took_s", "timed"), [
-    (Step.HANDLE, EndKind.RAISED, 3.0, 1), (Step.FAILED_HOOK, EndKind.COMPLETED, 3.0, 0),
-    (Step.HANDLE, EndKind.NOT_STARTED, 0.0, 0)])
+@pytest.mark.parametrize(
+    ("step", "kind", "took_s", "timed"),
+    [
+        (Step.HANDLE, EndKind.RAISED, 3.0, 1),
+        (Step.FAILED_HOOK, EndKind.COMPLETED, 3.0, 0),
+        (Step.HANDLE, EndKind.NOT_STARTED, 0.0, 0),
+    ],
+)
 def test_only_a_run_of_the_job_itself_counts_for_its_percentile(step: Step, kind: EndKind, took_s: float, timed: int):
     tally, stopwatch = watch(AssignedRange.of(JOB._replace(step=step)))
     stopwatch.ended([], [RunEnd(JOB.token, kind, duration_s=3.0)], 5.0)
@@ -191,9 +239,15 @@ def test_runs_too_short_to_be_seen_waited_until_their_end():
     assert waits_in(tally) == ({bucket_of(1): 1, bucket_of(7): 100}, 7.0)
 
 
-@pytest.mark.parametrize(("kind", "took_s", "due_ms", "waits"), [
-    (EndKind.RAISED, 3.0, 1_000, {bucket_of(1): 1}), (EndKind.RAISED, 3.0, 9_000, {0: 1}),
-    (EndKind.NOT_STARTED, 0.0, 1_000, {}), (EndKind.CANCELLED, 0.0, 1_000, {})])
+@pytest.mark.parametrize(
+    ("kind", "took_s", "due_ms", "waits"),
+    [
+        (EndKind.RAISED, 3.0, 1_000, {bucket_of(1): 1}),
+        (EndKind.RAISED, 3.0, 9_000, {0: 1}),
+        (EndKind.NOT_STARTED, 0.0, 1_000, {}),
+        (EndKind.CANCELLED, 0.0, 1_000, {}),
+    ],
+)
 def test_wait_excludes_the_run_and_needs_a_start(kind: EndKind, took_s: float, due_ms: int, waits: dict[int, int]):
     tally, stopwatch = watch(AssignedRange.of(JOB._replace(due_ms=due_ms)))
     stopwatch.ended([], [RunEnd(JOB.token, kind, duration_s=took_s)], 5.0)
@@ -214,6 +268,7 @@ def test_slow_reading_of_the_stores_clock_spoils_no_good_estimate():
 
 def hour(today, yesterday) -> Period:
     """Ten minutes of today, five of yesterday: what counts is a minute's."""
+
     def steps(last, minutes, jobs):
         entries = [pasts.pools_minute(last - ago, jobs) for ago in range(minutes if jobs else 0)]
         return in_steps(HOUR, last, by_minute(entries)[0].items())
@@ -221,22 +276,25 @@ def hour(today, yesterday) -> Period:
     return Period(HOUR, NOW, steps(NOW, 10, today), steps(NOW - 1_440, 5, yesterday))
 
 
-@pytest.mark.parametrize(("today", "yesterday", "text", "worse"), [
-    ((100, 0.4), (90, 0.45), "as yesterday", False),
-    ((100, 6.4), (100, 0.4), "16 times as long as yesterday", True),
-    ((100, 0.8), (100, 0.4), "twice as long as yesterday", True),
-    ((100, 0.4), (100, 1.6), "4 times as quick as yesterday", False),
-    ((100, 0.04), (100, 0.01), "as yesterday", False),
-    ((70, 0.4, 30, "E"), (100, 0.4), "none failed yesterday", True),
-    ((70, 0.4, 30, "E"), (98, 0.4, 2, "E"), "only 2 % failed yesterday", True),
-    ((970, 0.4, 30, "E"), (1_000, 0.4), "none failed yesterday", True),
-    ((970, 0.4, 30, "E"), (980, 0.4, 20, "E"), "as yesterday", False),
-    ((70, 0.4, 30, "E"), (70, 0.4, 30, "E"), "as yesterday", False),
-    ((200, 0.4), (100, 0.4), "twice as many as yesterday", False),
-    ((28, 0.4), (100, 0.4), "72 % fewer than yesterday", False),
-    ((100, 0.4), None, "none yesterday", False),
-    (None, (100, 0.4), "none, unlike yesterday", False),
-])
+@pytest.mark.parametrize(
+    ("today", "yesterday", "text", "worse"),
+    [
+        ((100, 0.4), (90, 0.45), "as yesterday", False),
+        ((100, 6.4), (100, 0.4), "16 times as long as yesterday", True),
+        ((100, 0.8), (100, 0.4), "twice as long as yesterday", True),
+        ((100, 0.4), (100, 1.6), "4 times as quick as yesterday", False),
+        ((100, 0.04), (100, 0.01), "as yesterday", False),
+        ((70, 0.4, 30, "E"), (100, 0.4), "none failed yesterday", True),
+        ((70, 0.4, 30, "E"), (98, 0.4, 2, "E"), "only 2 % failed yesterday", True),
+        ((970, 0.4, 30, "E"), (1_000, 0.4), "none failed yesterday", True),
+        ((970, 0.4, 30, "E"), (980, 0.4, 20, "E"), "as yesterday", False),
+        ((70, 0.4, 30, "E"), (70, 0.4, 30, "E"), "as yesterday", False),
+        ((200, 0.4), (100, 0.4), "twice as many as yesterday", False),
+        ((28, 0.4), (100, 0.4), "72 % fewer than yesterday", False),
+        ((100, 0.4), None, "none yesterday", False),
+        (None, (100, 0.4), "none, unlike yesterday", False),
+    ],
+)
 def test_the_comparison_with_yesterday(today, yesterday, text: str, *, worse: bool):
     both = ([("q", "steady", 1, 0.1), *([("q", "a", *one)] if one else [])] for one in (today, yesterday))
     assert {one.name: one.verdict for one in job_types_of(hour(*both))}["a"] == (text, worse)
@@ -248,10 +306,14 @@ def test_unknown_yesterday_is_not_compared(yesterday):
 
 
 def test_costliest_job_type_comes_first_and_others_last():
-    types = job_types_of(hour([("x", OTHERS, 1, 30.0), ("x", "mail", 100, 0.09), ("y", "charge", 2, 20.0),
-                               ("x", "charge", 1, 21.0)], []))
+    types = job_types_of(
+        hour([("x", OTHERS, 1, 30.0), ("x", "mail", 100, 0.09), ("y", "charge", 2, 20.0), ("x", "charge", 1, 21.0)], [])
+    )
     assert [(one.name, one.queues, percent(one.share), one.a_minute) for one in types] == [
-        ("charge", ("y", "x"), "61 %", 3), ("mail", ("x",), "9 %", 100), (OTHERS, ("x",), "30 %", 1)]
+        ("charge", ("y", "x"), "61 %", 3),
+        ("mail", ("x",), "9 %", 100),
+        (OTHERS, ("x",), "30 %", 1),
+    ]
     assert list(map(headline_of, (types, types[2:], []))) == ["charge takes 61 % of all job time", "", ""]
 
 

@@ -80,8 +80,17 @@ def test_entries_become_series():
     first.add("b", OutcomeKind.FAILED, 1)
     one, other = first.report("n1", "p", 3, 60.0), first.report("n2", "p", 3, 60.0)
     waiting = leaders_report([counts("a", 5)], {"a": 0}, 90_000)
-    history = History([MinuteEntry(11, "x:p", one), MinuteEntry(11, "y:p", other), MinuteEntry(10, "", waiting),
-                       MinuteEntry(12, "z", b"\xc1"), MinuteEntry(99, "", waiting)], 10, 12)
+    history = History(
+        [
+            MinuteEntry(11, "x:p", one),
+            MinuteEntry(11, "y:p", other),
+            MinuteEntry(10, "", waiting),
+            MinuteEntry(12, "z", b"\xc1"),
+            MinuteEntry(99, "", waiting),
+        ],
+        10,
+        12,
+    )
     a, b = history.queue("a"), history.queue("b")
     assert (a.completed, b.failed) == ([0, 14, 0], [0, 2, 0])
     assert (a.waiting, a.wait_s) == ([5, None, None], [90, None, None])
@@ -90,8 +99,17 @@ def test_entries_become_series():
     assert history.queue("unknown").completed == [0, 0, 0]
 
 
-@pytest.mark.parametrize("value", [None, [], ["n", "p", 1, 1.0, {"q": [1]}], ["n", "p", 1, 1.0, {"q": [1, 2, 3, -4]}],
-                                   ["n", "p", 1, 1.0, {1: [1, 2, 3, 4]}], ["n", "p", 1, 1.0, {"q": [1, 2, 3, True]}]])
+@pytest.mark.parametrize(
+    "value",
+    [
+        None,
+        [],
+        ["n", "p", 1, 1.0, {"q": [1]}],
+        ["n", "p", 1, 1.0, {"q": [1, 2, 3, -4]}],
+        ["n", "p", 1, 1.0, {1: [1, 2, 3, 4]}],
+        ["n", "p", 1, 1.0, {"q": [1, 2, 3, True]}],
+    ],
+)
 def test_invalid_entry_is_refused(value: object):
     with pytest.raises(CodecError):
         pool_minute(encode(value))

@@ -14,10 +14,17 @@ class Login:
     pin: str = field(repr=False)
 
 
-@pytest.mark.parametrize(("value", "shown"), [
-    ([{"X-Api-Key": "a", "tokens": 1}], [{"X-Api-Key": "***", "tokens": 1}]),
-    ('{"password": "a"}', '{"password": "***"}'), ("redis://:p@ss@db/0", "redis://:***@db/0"),
-    (Login("ada", "1"), {"user": "ada", "pin": "***"}), (KeyError("a"), "<KeyError>"), (b"abc", "<3 bytes>")])
+@pytest.mark.parametrize(
+    ("value", "shown"),
+    [
+        ([{"X-Api-Key": "a", "tokens": 1}], [{"X-Api-Key": "***", "tokens": 1}]),
+        ('{"password": "a"}', '{"password": "***"}'),
+        ("redis://:p@ss@db/0", "redis://:***@db/0"),
+        (Login("ada", "1"), {"user": "ada", "pin": "***"}),
+        (KeyError("a"), "<KeyError>"),
+        (b"abc", "<3 bytes>"),
+    ],
+)
 def test_secrets_are_masked(value, shown):
     assert preview(value, 100) == shown
 

@@ -30,8 +30,21 @@ from callboard.core.storage.payload_keys import UNSEALED, mark
 
 NOW = 1_700_000_000_000
 JOB = JobRecord(
-    id="j1", name="app.work", queue="q", state=JobState.READY, priority=0, attempts=0, losses=0, max_attempts=None,
-    pushed_ms=NOW - 60_000, due_ms=NOW - 60_000, finished_ms=None, token=None, node=None, body=b"", error=None,
+    id="j1",
+    name="app.work",
+    queue="q",
+    state=JobState.READY,
+    priority=0,
+    attempts=0,
+    losses=0,
+    max_attempts=None,
+    pushed_ms=NOW - 60_000,
+    due_ms=NOW - 60_000,
+    finished_ms=None,
+    token=None,
+    node=None,
+    body=b"",
+    error=None,
 )
 COUNTS = QueueCounts("q", 0, 1, 0, 0, 0, 0, 0, paused=False)
 FENCE = FenceView(3, "boot-n1", "c", "memory", 3)
@@ -80,15 +93,18 @@ def test_a_ready_job_says_what_is_in_its_way(code, job, where, words):
 UNROUTABLE = JOB._replace(state=JobState.DELAYED, due_ms=0, list_name=unroutable_list("q", "app.work"))
 
 
-@pytest.mark.parametrize(("code", "where", "words", "known"), [
-    ("no_node", around(), "no node is running", ()),
-    ("queue_not_served", around(session(queue="other")), "served: other", ("app.work",)),
-    ("unknown_job", around(session()), "no node that serves queue q knows job app.work (serving it: n1)", ()),
-    ("unknown_job", around(session(), counts=COUNTS._replace(paused=True)), "start one whose app defines it", ()),
-    ("paused", around(session(), counts=COUNTS._replace(paused=True)), "callboard resume q", ("app.work",)),
-    ("draining", around(session(draining=True)), "every node that knows job app.work is draining", ("app.work",)),
-    ("known_elsewhere", around(session()), "n1 does: the leader assigns it there", ("app.work",)),
-])
+@pytest.mark.parametrize(
+    ("code", "where", "words", "known"),
+    [
+        ("no_node", around(), "no node is running", ()),
+        ("queue_not_served", around(session(queue="other")), "served: other", ("app.work",)),
+        ("unknown_job", around(session()), "no node that serves queue q knows job app.work (serving it: n1)", ()),
+        ("unknown_job", around(session(), counts=COUNTS._replace(paused=True)), "start one whose app defines it", ()),
+        ("paused", around(session(), counts=COUNTS._replace(paused=True)), "callboard resume q", ("app.work",)),
+        ("draining", around(session(draining=True)), "every node that knows job app.work is draining", ("app.work",)),
+        ("known_elsewhere", around(session()), "n1 does: the leader assigns it there", ("app.work",)),
+    ],
+)
 def test_a_job_that_a_node_did_not_know_says_who_knows_it(code, where, words, known):
     unroutable = UnroutableJobs((), {SessionId(1): frozenset(map(digest, known))})
     reason = why(UNROUTABLE, replace(where, unroutable=unroutable))
@@ -99,12 +115,15 @@ def test_a_job_that_a_node_did_not_know_says_who_knows_it(code, where, words, kn
 NEW_KEY = mark(b"new!")
 
 
-@pytest.mark.parametrize(("code", "needs", "known", "words"), [
-    ("no_key", NEW_KEY, (digest("app.work"), UNSEALED, mark(b"old!")), "CALLBOARD_PAYLOAD_KEY"),
-    ("unknown_job", NEW_KEY, (NEW_KEY,), "knows job app.work"),
-    ("not_sealed", UNSEALED, (digest("app.work"), NEW_KEY), "end with ,plain"),
-    ("known_elsewhere", NEW_KEY, (digest("app.work"), NEW_KEY), "lacks the payload key for job app.work; n1 does"),
-])
+@pytest.mark.parametrize(
+    ("code", "needs", "known", "words"),
+    [
+        ("no_key", NEW_KEY, (digest("app.work"), UNSEALED, mark(b"old!")), "CALLBOARD_PAYLOAD_KEY"),
+        ("unknown_job", NEW_KEY, (NEW_KEY,), "knows job app.work"),
+        ("not_sealed", UNSEALED, (digest("app.work"), NEW_KEY), "end with ,plain"),
+        ("known_elsewhere", NEW_KEY, (digest("app.work"), NEW_KEY), "lacks the payload key for job app.work; n1 does"),
+    ],
+)
 def test_a_job_that_a_node_could_not_open_says_who_can(code, needs, known, words):
     job = UNROUTABLE._replace(due_ms=0, list_name=unroutable_list("q", "app.work", needs))
     reason = why(job, replace(around(session()), unroutable=UnroutableJobs((), {SessionId(1): frozenset(known)})))
@@ -127,15 +146,25 @@ def test_one_node_of_two_is_enough():
     assert why(JOB, around(session(queue="other"), session("n2", held=4))).code == "no_room"
 
 
-@pytest.mark.parametrize(("changes", "code", "words"), [
-    ({"due_ms": NOW + 90_000}, "delayed", "is due in 90 s"),
-    ({"due_ms": NOW + 7_200_000, "attempts": 2, "error": encode_error(ErrorRecord("ValueError", "no\nmore"))}, "retry",
-     "attempt 2 failed with ValueError: no; the next one is in 2 h"),
-    ({"due_ms": NOW + 1_500, "history": (RunRecord(Token(1, 1), "n1", 1, 1, 1, 1, "snooze"),)}, "snoozed", "in 1.5 s"),
-    ({"due_ms": NOW - 100}, "due", "just now"),
-    ({"due_ms": NOW - 60_000}, "due", "it has been due for 60 s"),
-    ({"due_ms": NOW + 5_000, "attempts": 1, "error": b"\xc1"}, "retry", "can't be read"),
-])
+@pytest.mark.parametrize(
+    ("changes", "code", "words"),
+    [
+        ({"due_ms": NOW + 90_000}, "delayed", "is due in 90 s"),
+        (
+            {"due_ms": NOW + 7_200_000, "attempts": 2, "error": encode_error(ErrorRecord("ValueError", "no\nmore"))},
+            "retry",
+            "attempt 2 failed with ValueError: no; the next one is in 2 h",
+        ),
+        (
+            {"due_ms": NOW + 1_500, "history": (RunRecord(Token(1, 1), "n1", 1, 1, 1, 1, "snooze"),)},
+            "snoozed",
+            "in 1.5 s",
+        ),
+        ({"due_ms": NOW - 100}, "due", "just now"),
+        ({"due_ms": NOW - 60_000}, "due", "it has been due for 60 s"),
+        ({"due_ms": NOW + 5_000, "attempts": 1, "error": b"\xc1"}, "retry", "can't be read"),
+    ],
+)
 def test_a_delayed_job_says_until_when_and_why(changes, code, words):
     reason = why(JOB._replace(state=JobState.DELAYED, **changes), around(session()))
     assert (reason.code, words in reason.sentence) == (code, True), reason.sentence
@@ -146,18 +175,36 @@ def test_a_job_overdue_without_a_leader_says_so():
     assert why(job, around(session("n2"))).code == "no_leader"
 
 
-@pytest.mark.parametrize(("changes", "code", "words"), [
-    ({"state": JobState.ASSIGNED, "node": "n1", "assigned_ms": NOW - 200}, "assigned", "given to node n1 0.2 s ago"),
-    ({"state": JobState.ASSIGNED, "node": "n9"}, "node_gone", "uncharged"),
-    ({"state": JobState.RUNNING, "node": "n1", "taken_ms": NOW}, "taken", "node n1 took it"),
-    ({"state": JobState.RUNNING, "node": "n9"}, "node_gone", "node n9 had it"),
-    ({"state": JobState.RUNNING, "node": "n1", "started_ms": NOW - 5_000,
-      "progress": ProgressView(0.25, "resizing", NOW)}, "running", "for 5.0 s (attempt 1); it says resizing (25%)"),
-    ({"state": JobState.COMPLETED, "finished_ms": NOW - 3_000, "attempts": 2}, "completed", "at attempt 2"),
-    ({"state": JobState.FAILED, "finished_ms": NOW, "error": encode_error(ErrorRecord("E", "m"))}, "failed",
-     "failed retry j1"),
-    ({"state": JobState.CANCELLED, "finished_ms": NOW}, "cancelled", "it was cancelled"),
-])
+@pytest.mark.parametrize(
+    ("changes", "code", "words"),
+    [
+        (
+            {"state": JobState.ASSIGNED, "node": "n1", "assigned_ms": NOW - 200},
+            "assigned",
+            "given to node n1 0.2 s ago",
+        ),
+        ({"state": JobState.ASSIGNED, "node": "n9"}, "node_gone", "uncharged"),
+        ({"state": JobState.RUNNING, "node": "n1", "taken_ms": NOW}, "taken", "node n1 took it"),
+        ({"state": JobState.RUNNING, "node": "n9"}, "node_gone", "node n9 had it"),
+        (
+            {
+                "state": JobState.RUNNING,
+                "node": "n1",
+                "started_ms": NOW - 5_000,
+                "progress": ProgressView(0.25, "resizing", NOW),
+            },
+            "running",
+            "for 5.0 s (attempt 1); it says resizing (25%)",
+        ),
+        ({"state": JobState.COMPLETED, "finished_ms": NOW - 3_000, "attempts": 2}, "completed", "at attempt 2"),
+        (
+            {"state": JobState.FAILED, "finished_ms": NOW, "error": encode_error(ErrorRecord("E", "m"))},
+            "failed",
+            "failed retry j1",
+        ),
+        ({"state": JobState.CANCELLED, "finished_ms": NOW}, "cancelled", "it was cancelled"),
+    ],
+)
 def test_a_job_that_does_not_wait_says_what_became_of_it(changes, code, words):
     reason = why(JOB._replace(**changes), around(session()))
     assert (reason.code, words in reason.sentence) == (code, True), reason.sentence

@@ -15,14 +15,59 @@ from callboard.backends.store.sql.sqlite.store import SqliteStore
 from callboard.core.ports import JobStore, StoreOperations
 
 OPERATIONS = {
-    "push", "store_now_ms", "read_entries", "apply_changes",
-    "begin_term", "adopt", "survey", "poll", "assign", "promote_due", "end_session", "prune",
-    "open_session", "beat", "report", "close_session", "take", "subscribe_dispatch", "mark_started", "finish",
-    "job", "jobs", "records", "job_states", "await_end", "counts", "sessions", "fence", "unroutable_jobs", "in_order",
-    "job_counts", "workflows", "waiting", "count_span", "read_wait_lists",
-    "retry_failed", "retry_these", "retry_all_failed", "forget_failed", "prune_finished", "cancel", "purge",
-    "set_queue", "set_draining", "erase", "tombstones", "drop_queue", "server_load",
-    "characteristics", "listen", "notifications_reliable", "notify", "close",
+    "push",
+    "store_now_ms",
+    "read_entries",
+    "apply_changes",
+    "begin_term",
+    "adopt",
+    "survey",
+    "poll",
+    "assign",
+    "promote_due",
+    "end_session",
+    "prune",
+    "open_session",
+    "beat",
+    "report",
+    "close_session",
+    "take",
+    "subscribe_dispatch",
+    "mark_started",
+    "finish",
+    "job",
+    "jobs",
+    "records",
+    "job_states",
+    "await_end",
+    "counts",
+    "sessions",
+    "fence",
+    "unroutable_jobs",
+    "in_order",
+    "job_counts",
+    "workflows",
+    "waiting",
+    "count_span",
+    "read_wait_lists",
+    "retry_failed",
+    "retry_these",
+    "retry_all_failed",
+    "forget_failed",
+    "prune_finished",
+    "cancel",
+    "purge",
+    "set_queue",
+    "set_draining",
+    "erase",
+    "tombstones",
+    "drop_queue",
+    "server_load",
+    "characteristics",
+    "listen",
+    "notifications_reliable",
+    "notify",
+    "close",
 }
 
 
@@ -36,16 +81,25 @@ def test_the_contract_does_not_grow():
 
 @pytest.mark.parametrize("store", [MemoryStore, SqliteStore, PostgresqlStore, MariadbStore, RedisStore])
 def test_store_implements_each_primitive_and_no_composed_operation(store):
-    homes = {name: next(kind for kind in store.__mro__ if name in vars(kind)).__module__
-             for name in operations(JobStore)}
-    assert {name for name, home in homes.items()
-            if home.startswith("callboard.backends.")} == operations(StoreOperations)
+    homes = {
+        name: next(kind for kind in store.__mro__ if name in vars(kind)).__module__ for name in operations(JobStore)
+    }
+    assert {name for name, home in homes.items() if home.startswith("callboard.backends.")} == operations(
+        StoreOperations
+    )
 
 
 def test_each_feature_file_is_on_the_kv_page():
     root = ROOT
     named = set(re.findall(r"`(?:core/)?([\w/]+\.py)`", (root / "docs/internals/kv.md").read_text()))
-    features = {file.relative_to(root / "core").as_posix() for file in (root / "core").rglob("*.py")
-                if "core.kv.values" in file.read_text("utf-8")}
-    assert features - named == {"kv/store.py", "leader/direct_dispatch.py", "leader/retry_now.py",
-                                "limits/wait_lists.py"}
+    features = {
+        file.relative_to(root / "core").as_posix()
+        for file in (root / "core").rglob("*.py")
+        if "core.kv.values" in file.read_text("utf-8")
+    }
+    assert features - named == {
+        "kv/store.py",
+        "leader/direct_dispatch.py",
+        "leader/retry_now.py",
+        "limits/wait_lists.py",
+    }

@@ -150,8 +150,13 @@ weekdays = st.sampled_from(("*", "MON", "FRI#2", "5L", "1-5", "0", "7"))
 
 @settings(deadline=None)
 @given(
-    st.sampled_from(MINUTES), st.sampled_from(HOURS), days, months, weekdays,
-    st.sampled_from(CHANGES), st.integers(0, 2_000_000_000_000),
+    st.sampled_from(MINUTES),
+    st.sampled_from(HOURS),
+    days,
+    months,
+    weekdays,
+    st.sampled_from(CHANGES),
+    st.integers(0, 2_000_000_000_000),
 )
 def test_the_next_tick_is_later_whole_and_the_first(minute, hour, day, month, weekday, change, after_ms):
     line = f"{minute} {hour} {day} {month} {weekday}"
@@ -194,19 +199,31 @@ def test_spaces_do_not_matter():
     assert parse("  0\t9  * * MON-FRI ", "UTC").line == "0 9 * * MON-FRI"
 
 
-@pytest.mark.parametrize(("line", "plain"), [
-    ("0 9 * * FRI-SUN", "0 9 * * 5,6,0"), ("0 9 * * sat-mon", "0 9 * * 6,0,1"), ("0 22-2 * * *", "0 22,23,0,1,2 * * *"),
-    ("0 0 1 NOV-FEB *", "0 0 1 11,12,1,2 *"), ("0 20-4/4 * * 1,5-0", "0 20,0,4 * * 1,5,6,0"),
-    ("0 9 * * FRI-7", "0 9 * * FRI-7"), ("0 0 * * 5L", "0 0 * * 5L"),
-])
+@pytest.mark.parametrize(
+    ("line", "plain"),
+    [
+        ("0 9 * * FRI-SUN", "0 9 * * 5,6,0"),
+        ("0 9 * * sat-mon", "0 9 * * 6,0,1"),
+        ("0 22-2 * * *", "0 22,23,0,1,2 * * *"),
+        ("0 0 1 NOV-FEB *", "0 0 1 11,12,1,2 *"),
+        ("0 20-4/4 * * 1,5-0", "0 20,0,4 * * 1,5,6,0"),
+        ("0 9 * * FRI-7", "0 9 * * FRI-7"),
+        ("0 0 * * 5L", "0 0 * * 5L"),
+    ],
+)
 def test_ranges_go_round(line, plain):
     assert parse(line, "UTC") == CronExpression(plain, "UTC")
 
 
-@pytest.mark.parametrize(("line", "says"), [
-    ("*/90 * * * *", "*/90 would fire once each hour"), ("5,*/61 * * * *", "a step is at most 60"),
-    ("0 */25 * * *", "once each day"), ("0 0 1 */13 *", "once each year"),
-])
+@pytest.mark.parametrize(
+    ("line", "says"),
+    [
+        ("*/90 * * * *", "*/90 would fire once each hour"),
+        ("5,*/61 * * * *", "a step is at most 60"),
+        ("0 */25 * * *", "once each day"),
+        ("0 0 1 */13 *", "once each year"),
+    ],
+)
 def test_a_step_beyond_its_field_is_refused_where_it_is_new(line, says):
     old = parse(line, "UTC")
     assert next_after(old, 0) is not None, "a leader goes on with what is stored"

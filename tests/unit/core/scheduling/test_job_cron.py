@@ -23,7 +23,8 @@ def entries(name: str, cron: Any, version: str | None = None) -> tuple[CronEntry
 
 def test_a_line_is_in_utc_and_fires_a_minute_late_at_most():
     assert entries("cron_plain", "0  9 * * MON") == (
-        CronEntry("cron_plain@0_9_any_any_MON", "0 9 * * MON", "UTC", "skip", 60.0),)
+        CronEntry("cron_plain@0_9_any_any_MON", "0 9 * * MON", "UTC", "skip", 60.0),
+    )
     assert entries("cron_tabs", "0\t9 * *\tMON")[0][:2] == ("cron_tabs@0_9_any_any_MON", "0 9 * * MON")
     assert entries("cron_versioned", "@daily", "2")[0].name == "cron_versioned@daily", "a newer version replaces it"
 
@@ -37,21 +38,29 @@ def test_a_wrapping_range_with_a_zero_step_is_invalid(line):
 def test_a_cron_says_more_and_several_may_stand_there():
     several = ["@hourly", Cron("0 9 * * *", timezone="Asia/Tokyo", missed="once", window=timedelta(hours=1))]
     assert [entry[1:] for entry in entries("cron_several", several)] == [
-        ("0 * * * *", "UTC", "skip", 60.0), ("0 9 * * *", "Asia/Tokyo", "once", 3_600.0)]
+        ("0 * * * *", "UTC", "skip", 60.0),
+        ("0 9 * * *", "Asia/Tokyo", "once", 3_600.0),
+    ]
 
 
-@pytest.mark.parametrize(("cron", "error", "says"), [
-    ("0 9 * *", InvalidSchedule, "needs five"), (["@daily", "@daily"], InvalidSchedule, "twice"),
-    (9, InvalidArgument, "a cron expression"), ([], InvalidSchedule, "no cron expression"),
-    ("*/90 * * * *", InvalidSchedule, "would fire once each hour"),
-])
+@pytest.mark.parametrize(
+    ("cron", "error", "says"),
+    [
+        ("0 9 * *", InvalidSchedule, "needs five"),
+        (["@daily", "@daily"], InvalidSchedule, "twice"),
+        (9, InvalidArgument, "a cron expression"),
+        ([], InvalidSchedule, "no cron expression"),
+        ("*/90 * * * *", InvalidSchedule, "would fire once each hour"),
+    ],
+)
 def test_invalid_expression_is_refused_at_definition(cron: Any, error: type, says: str):
     with pytest.raises(error, match=says):
         entries("cron_wrong", cron)
 
 
-@pytest.mark.parametrize("given", [
-    {"timezone": "Europe/Berlinn"}, {"missed": "twice"}, {"window": 0}, {"line": "0 0 30 2 *"}], ids=str)
+@pytest.mark.parametrize(
+    "given", [{"timezone": "Europe/Berlinn"}, {"missed": "twice"}, {"window": 0}, {"line": "0 0 30 2 *"}], ids=str
+)
 def test_a_cron_checks_its_values(given: dict[str, Any]):
     with pytest.raises(callboard.UsageError):
         Cron(**{"line": "@daily", **given})

@@ -41,13 +41,27 @@ FIRST = NewJob(f"{HEAD}0000", "app.work", "q", b"0")
 
 
 def named(place: int, batch: int = 7, assignment: int = 3) -> Held:
-    return Held(batches.ref_of(batch, place), f"{HEAD[:-1]}{batch:x}{place:04x}",
-                assignments.token_of(2, assignment, place))
+    return Held(
+        batches.ref_of(batch, place), f"{HEAD[:-1]}{batch:x}{place:04x}", assignments.token_of(2, assignment, place)
+    )
 
 
 def taken(place: int, **other: object) -> TakenJob:
-    job = TakenJob(*named(place), "app.work", "q", b"%d" % place, 1, 0, Step.HANDLE, None, None, None, None,
-                   has_failed_hook=False, pushed_ms=5)
+    job = TakenJob(
+        *named(place),
+        "app.work",
+        "q",
+        b"%d" % place,
+        1,
+        0,
+        Step.HANDLE,
+        None,
+        None,
+        None,
+        None,
+        has_failed_hook=False,
+        pushed_ms=5,
+    )
     return job._replace(**other)
 
 
@@ -66,8 +80,19 @@ def test_a_sequential_id_names_its_batch_and_position():
 
 
 def test_no_other_id_counts():
-    for job_id in ("", "a", f"{HEAD}*", f"{HEAD}1000", f"{HEAD}000", f"{HEAD}00000", f"{HEAD}0000\n", f"{HEAD}000A",
-                   f"{HEAD}00_1", f"{HEAD}000\N{ARABIC-INDIC DIGIT ONE}", f"{HEAD[:12]}4{HEAD[13:]}0000"):
+    for job_id in (
+        "",
+        "a",
+        f"{HEAD}*",
+        f"{HEAD}1000",
+        f"{HEAD}000",
+        f"{HEAD}00000",
+        f"{HEAD}0000\n",
+        f"{HEAD}000A",
+        f"{HEAD}00_1",
+        f"{HEAD}000\N{ARABIC-INDIC DIGIT ONE}",
+        f"{HEAD[:12]}4{HEAD[13:]}0000",
+    ):
         assert ids.split_id(job_id) is None, job_id
         assert (ids.id_after(job_id, 0), ids.ids_from(job_id, 1)) == (job_id, [job_id])
 
@@ -109,7 +134,11 @@ def test_batched_push_is_the_sequence_of_its_jobs():
     assert (jobs, len(jobs), hash(jobs), batch.each()) == (each, 5, hash(each), list(each[1:4]))
     assert [jobs[at] for at in range(-5, 5)] == [*each, *each]
     assert (jobs[1:4], jobs[::-2], jobs + each[:1], each[:1] + jobs) == (
-        each[1:4], each[::-2], (*each, alone), (alone, *each))
+        each[1:4],
+        each[::-2],
+        (*each, alone),
+        (alone, *each),
+    )
     for beyond in (5, -6):
         with pytest.raises(IndexError):
             jobs[beyond]
@@ -140,8 +169,19 @@ def test_pieces_are_stored_behind_their_ends():
 
 def test_damaged_pieces_are_reported():
     data = batches.join_pieces([b"ab", b"", b"c"])
-    for wrong in ((data[:-1], 3), (data + b"x", 3), (data[:3], 3), (data, 2), (data, 4), (b"\x03" + data[1:], 3),
-                  (b"\x09" + data[1:], 3, 0, 1), (data, 3, 2, 2), (data, 3, -1, 1), (data, 3, 0, 4), (data, 0)):
+    for wrong in (
+        (data[:-1], 3),
+        (data + b"x", 3),
+        (data[:3], 3),
+        (data, 2),
+        (data, 4),
+        (b"\x03" + data[1:], 3),
+        (b"\x09" + data[1:], 3, 0, 1),
+        (data, 3, 2, 2),
+        (data, 3, -1, 1),
+        (data, 3, 0, 4),
+        (data, 0),
+    ):
         assert batches.split_pieces(*wrong) is None, wrong
 
 
@@ -151,7 +191,8 @@ def test_pieces_that_are_taken_out_leave_no_byte():
         gone = [tuple(sorted(rng.sample(range(8), 2))) for _ in range(rng.randint(0, 2))]
         kept = [b"" if any(first <= at < till for first, till in gone) else one for at, one in enumerate(pieces)]
         assert batches.without_pieces(batches.join_pieces(pieces), len(pieces), gone) == (
-            batches.join_pieces(kept) if any(kept) else b"")
+            batches.join_pieces(kept) if any(kept) else b""
+        )
     assert batches.without_pieces(b"damaged", 3, []) == b""
 
 
@@ -164,7 +205,8 @@ def test_the_rest_of_a_run_is_what_no_other_one_has():
         run, gone = rng.choice(every), rng.sample(every, rng.randint(0, 3))
         rest = ranges.rest_of(run, gone)
         assert [at for part in rest for at in range(*part)] == [
-            at for at in range(*run) if not any(first <= at < till for first, till in gone)]
+            at for at in range(*run) if not any(first <= at < till for first, till in gone)
+        ]
         edges = [edge for part in rest for edge in part]
         assert edges == sorted(set(edges)), "none is empty, and none touches the next"
 
@@ -183,10 +225,23 @@ def test_the_tokens_of_a_run_are_found_among_few_and_among_many():
 
 
 def test_neighbours_that_completed_are_gathered():
-    ends = [done(5, b"5"), Completed(named(2), 3), done(7), done(1, b"1"), done(8, assignment=4),
-            done(9, batch=8, assignment=4)]
-    assert ranges.gather(ends) == ([(named(1), 5, [b"1", b"", b"", b"", b"5"]), (named(7), 1, ()),
-                                  (named(8, assignment=4), 1, ()), (named(9, 8, 4), 1, ())], [])
+    ends = [
+        done(5, b"5"),
+        Completed(named(2), 3),
+        done(7),
+        done(1, b"1"),
+        done(8, assignment=4),
+        done(9, batch=8, assignment=4),
+    ]
+    assert ranges.gather(ends) == (
+        [
+            (named(1), 5, [b"1", b"", b"", b"", b"5"]),
+            (named(7), 1, ()),
+            (named(8, assignment=4), 1, ()),
+            (named(9, 8, 4), 1, ()),
+        ],
+        [],
+    )
 
 
 def test_range_checks_each_jobs_own_id_and_assignment():
@@ -197,8 +252,13 @@ def test_range_checks_each_jobs_own_id_and_assignment():
 
 
 def test_only_plain_completions_are_merged():
-    others = [done(1)._replace(kind=OutcomeKind.FAILED), done(2)._replace(progress=(1.0, "")), done(3, b""),
-              done(4, bytes(batches.SHARES_MAX_BYTES + 1)), done(5)._replace(held=named(5)._replace(id="own"))][::-1]
+    others = [
+        done(1)._replace(kind=OutcomeKind.FAILED),
+        done(2)._replace(progress=(1.0, "")),
+        done(3, b""),
+        done(4, bytes(batches.SHARES_MAX_BYTES + 1)),
+        done(5)._replace(held=named(5)._replace(id="own")),
+    ][::-1]
     too_long = Completed(named(ids.BATCH_SPAN - 1), 2)
     assert ranges.gather([*others, done(0), too_long]) == ([(named(0), 1, ())], [*others, *too_long.each()])
 
@@ -211,9 +271,16 @@ def test_the_results_of_a_run_fit_into_a_row():
 def test_gathering_loses_no_outcome_and_keeps_the_order_of_a_job_that_is_named_twice():
     rng = random.Random(4)
     for _ in range(500):
-        ends = [rng.choice((Completed(named(place, assignment=assignment), rng.randint(1, 4)),
-                            done(place, b"r", assignment=assignment), done(place)._replace(kind=OutcomeKind.RETRY)))
-                for place, assignment in ((rng.randrange(16), rng.choice((3, 3, 4))) for _ in range(rng.randint(0, 5)))]
+        ends = [
+            rng.choice(
+                (
+                    Completed(named(place, assignment=assignment), rng.randint(1, 4)),
+                    done(place, b"r", assignment=assignment),
+                    done(place)._replace(kind=OutcomeKind.RETRY),
+                )
+            )
+            for place, assignment in ((rng.randrange(16), rng.choice((3, 3, 4))) for _ in range(rng.randint(0, 5)))
+        ]
         gathered, others = ranges.gather(ends)
         each = outcomes_in(ends)
         assert Counter([*(one for run in gathered for one in run.each()), *others]) == Counter(each)
@@ -236,16 +303,29 @@ def test_assignment_is_the_sequence_of_its_jobs():
 
 
 def test_differing_jobs_share_no_assignment():
-    for own in ({"ref": 5}, {"id": named(2).id}, {"id": "own"}, {"token": Token(3, named(1).token.seq)}, {"due_ms": 9},
-                {"body": SEALED}, {"name": "app.other"}):
+    for own in (
+        {"ref": 5},
+        {"id": named(2).id},
+        {"id": "own"},
+        {"token": Token(3, named(1).token.seq)},
+        {"due_ms": 9},
+        {"body": SEALED},
+        {"name": "app.other"},
+    ):
         jobs = [taken(0), taken(1, **own)]
         assert assignments.ranges_of(jobs) == list(map(AssignedRange.of, jobs)), own
     assert len(assignments.ranges_of([taken(place, token=Token(2, 4_095 + place)) for place in (0, 1)])) == 2
 
 
 def test_jobs_that_ran_before_share_no_assignment():
-    for own in ({"attempt": 2}, {"losses": 1}, {"doubts": 1}, {"at_most_once": True}, {"error": b"e"},
-                {"step": Step.FAILED_HOOK}):
+    for own in (
+        {"attempt": 2},
+        {"losses": 1},
+        {"doubts": 1},
+        {"at_most_once": True},
+        {"error": b"e"},
+        {"step": Step.FAILED_HOOK},
+    ):
         assert len(assignments.ranges_of([taken(0, **own), taken(1, **own)])) == 2, own
 
 
@@ -256,26 +336,31 @@ BUGS = [
     (ids, "ids_from", "first & ~0xFF", "first", test_ids_count_on_from_any_position),
     (assignments, "token_of", " + position", "", test_refs_and_tokens_are_of_one_job_and_in_order),
     (batches, "batchable", "job.unique is None", "True", test_a_job_that_needs_something_of_its_own_shares_no_batch),
-    (batches, "split_pieces", "if first else", "if False else", test_any_run_of_pieces_comes_back),
+    (batches, "split_pieces", "if first\n", "if False\n", test_any_run_of_pieces_comes_back),
     (batches, "split_pieces", " or head + ends[-1] > len(data)", "", test_damaged_pieces_are_reported),
     (batches, "without_pieces", " if any(kept) else", " if kept else", test_pieces_that_are_taken_out_leave_no_byte),
     (ranges, "rest_of", "max(at, end)", "end", test_the_rest_of_a_run_is_what_no_other_one_has),
-    (ranges, "_follows", "id_after(first.id, jobs)", "then.id",
-     test_range_checks_each_jobs_own_id_and_assignment),
+    (ranges, "_follows", "id_after(first.id, jobs)", "then.id", test_range_checks_each_jobs_own_id_and_assignment),
     (ranges, "_follows", "> 0", ">= 0", test_range_checks_each_jobs_own_id_and_assignment),
     (ranges, "_ended_runs", "results[jobs]", "results[len(results)]", test_neighbours_that_completed_are_gathered),
     (ranges, "_ended_runs", "size += len(result)", "pass", test_the_results_of_a_run_fit_into_a_row),
     (ranges, "_is_plain", "end.progress is not None", "False", test_only_plain_completions_are_merged),
-    (ranges, "gather", "[*plain, *others]", "[*plain]",
-     test_gathering_loses_no_outcome_and_keeps_the_order_of_a_job_that_is_named_twice),
+    (
+        ranges,
+        "gather",
+        "[*plain, *others]",
+        "[*plain]",
+        test_gathering_loses_no_outcome_and_keeps_the_order_of_a_job_that_is_named_twice,
+    ),
     (assignments, "_follows", "fresh and ", "", test_jobs_that_ran_before_share_no_assignment),
     (assignments, "_follows", "alike and ", "", test_differing_jobs_share_no_assignment),
 ]
 
 
 @pytest.mark.parametrize("bug", BUGS, ids=[f"{name}-{old}" for _, name, old, _, _ in BUGS])
-def test_a_planted_bug_fails_its_test(bug: tuple[ModuleType, str, str, str, Callable[[], None]],
-                                      monkeypatch: pytest.MonkeyPatch):
+def test_a_planted_bug_fails_its_test(
+    bug: tuple[ModuleType, str, str, str, Callable[[], None]], monkeypatch: pytest.MonkeyPatch
+):
     module, name, old, new, test = bug
     source = textwrap.dedent(inspect.getsource(getattr(module, name)))
     assert old in source, "the bug must follow the code"

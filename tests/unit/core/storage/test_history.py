@@ -20,9 +20,16 @@ from callboard.core.storage.history import (
 
 RUN = RunRecord(Token(2, 7), "n1", 1_000, 1_001, 1_002, 2_000, "retry", b"why")
 RUNS = st.builds(
-    RunRecord, st.builds(Token, st.integers(0, 2**60), st.integers(0, 2**60)), st.text(max_size=255),
-    st.integers(0, 2**45), st.integers(0, 2**45), st.none() | st.integers(1, 2**45), st.integers(0, 2**45),
-    st.text(max_size=30), st.none() | st.binary(min_size=1, max_size=2_000), st.integers(0, 2**45),
+    RunRecord,
+    st.builds(Token, st.integers(0, 2**60), st.integers(0, 2**60)),
+    st.text(max_size=255),
+    st.integers(0, 2**45),
+    st.integers(0, 2**45),
+    st.none() | st.integers(1, 2**45),
+    st.integers(0, 2**45),
+    st.text(max_size=30),
+    st.none() | st.binary(min_size=1, max_size=2_000),
+    st.integers(0, 2**45),
 )
 
 
@@ -33,7 +40,7 @@ def test_the_newest_runs_come_back_as_they_were(runs):
     for run in runs:
         history = add_run(history, run)
     kept = decode_history(history)
-    assert list(kept) == runs[len(runs) - len(kept):]
+    assert list(kept) == runs[len(runs) - len(kept) :]
     assert len(kept) == min(len(runs), HISTORY_MAX)
 
 

@@ -34,7 +34,7 @@ def prune(scan, rows, now_ms, limit):
         found = [row for at, row in rows.items() if at > lane.query.after and at[0] <= lane.query.until_ms]
         read += min(len(found), lane.query.limit)
         failed.choose([])
-        for one in lane.choose(found[:lane.query.limit]):
+        for one in lane.choose(found[: lane.query.limit]):
             rows[one.position] = one._replace(jobs=rows[one.position].jobs - one.jobs)
             if not rows[one.position].jobs:
                 del rows[one.position]
@@ -63,12 +63,20 @@ def test_scan_agrees_with_a_full_pass(seed, monkeypatch):
     draw, scan, rows, now_ms = random.Random(seed), PruneScan(), {}, 0
     for batch in range(400):
         if batch % 150 == 0:
-            scan.settings = RetentionSettings({queue: RetentionRule(draw.choice([3, 90]), draw.choice([0, 9, 99]))
-                                               for queue in "ab"})
+            scan.settings = RetentionSettings(
+                {queue: RetentionRule(draw.choice([3, 90]), draw.choice([0, 9, 99])) for queue in "ab"}
+            )
         now_ms += draw.choice([0, 0, 100, 2_000])
         at = now_ms, batch, 1
-        rows[at] = Ended(at, draw.randint(1, 3), draw.choice("abcd"), draw.choice([0, 0, 9_000, 50_000]), "",
-                         is_workflow=False, row=None)
+        rows[at] = Ended(
+            at,
+            draw.randint(1, 3),
+            draw.choice("abcd"),
+            draw.choice([0, 0, 9_000, 50_000]),
+            "",
+            is_workflow=False,
+            row=None,
+        )
         if draw.random() < 0.2:
             wanted = expected(scan.settings, rows, now_ms)
             prune(scan, rows, now_ms, draw.choice([1, 3, 50]))
@@ -94,16 +102,34 @@ def test_result_ttl_keeps_its_job_unless_it_is_a_default(ttl_s):
     assert pinned_ms(round(ttl_s * 1000)) == 0
 
 
-@pytest.mark.parametrize(("values", "queue", "key"), [
-    ({"completed_s": 0}, None, None), ({"failed_s": float("nan")}, None, None), ({"failed_max": -1}, None, None),
-    ({"ids_s": 5}, "q", None), ({"state_s": 5}, "q", None), ({"completed_s": 5}, None, "cart:*")])
+@pytest.mark.parametrize(
+    ("values", "queue", "key"),
+    [
+        ({"completed_s": 0}, None, None),
+        ({"failed_s": float("nan")}, None, None),
+        ({"failed_max": -1}, None, None),
+        ({"ids_s": 5}, "q", None),
+        ({"state_s": 5}, "q", None),
+        ({"completed_s": 5}, None, "cart:*"),
+    ],
+)
 def test_invalid_rule_is_refused(values, queue, key):
     with pytest.raises(InvalidArgument):
         check_rule(RetentionRule(**values), queue, key)
 
 
-@pytest.mark.parametrize(("key", "age_s"), [("cart:1", 1), ("cart:$vip:1", 2), ("cart:$vip:7", 3), ("cart:$x", 1),
-                                            ("card:1", None), ("cart:$vip:77", 2), ("cart:$vip:8", 4)])
+@pytest.mark.parametrize(
+    ("key", "age_s"),
+    [
+        ("cart:1", 1),
+        ("cart:$vip:1", 2),
+        ("cart:$vip:7", 3),
+        ("cart:$x", 1),
+        ("card:1", None),
+        ("cart:$vip:77", 2),
+        ("cart:$vip:8", 4),
+    ],
+)
 def test_state_is_kept_by_its_own_rule_or_its_longest_prefix(key, age_s):
     rules = {"cart:*": 1, "cart:$vip:*": 2, "cart:$vip:7": 3, "cart:$vip:8*": 5, "cart:$vip:8": 4}
     settings = RetentionSettings(keys={name: RetentionRule(state_s=one) for name, one in rules.items()})

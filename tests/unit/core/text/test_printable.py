@@ -23,8 +23,16 @@ def test_the_result_is_printable_and_printable_text_stays(text):
     assert shown == text or not text.isprintable()
 
 
-@pytest.mark.parametrize(("text", "shown"), [("\x1b[31mred", "\\x1b[31mred"), ("a\nb", "a\\nb"), ("\x9b2J", "\\x9b2J"),
-                                             ("grüße 猫", "grüße 猫"), ("\u202ereversed", "\\u202ereversed")])
+@pytest.mark.parametrize(
+    ("text", "shown"),
+    [
+        ("\x1b[31mred", "\\x1b[31mred"),
+        ("a\nb", "a\\nb"),
+        ("\x9b2J", "\\x9b2J"),
+        ("grüße 猫", "grüße 猫"),
+        ("\u202ereversed", "\\u202ereversed"),
+    ],
+)
 def test_control_characters_are_shown_escaped(text, shown):
     assert printable(text) == shown
 
@@ -96,9 +104,15 @@ def test_any_value_can_be_named_in_a_message():
 def test_keys_and_numbers_that_json_lacks_become_text():
     value = [{b"name": (float("nan"), {(1, 2): float("-inf")}), 7: 1.5, None: b"x"}]
     assert json.loads(json_text(value), parse_constant=pytest.fail) == [
-        {"b'name'": ["NaN", {"(1, 2)": "-Infinity"}], "7": 1.5, "null": "b'x'"}]
+        {"b'name'": ["NaN", {"(1, 2)": "-Infinity"}], "7": 1.5, "null": "b'x'"}
+    ]
 
 
 def test_elapsed_time_is_not_rounded_up_to_the_next_minute():
     assert [elapsed(ms) for ms in (1_500, 119_000, 150_400, 180_000, 10_000_000)] == [
-        "1.5 s", "119 s", "2 min", "3 min", "2 h"]
+        "1.5 s",
+        "119 s",
+        "2 min",
+        "3 min",
+        "2 h",
+    ]

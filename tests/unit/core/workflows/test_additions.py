@@ -48,8 +48,15 @@ def test_added_step_name_encodes_its_parent_and_order():
 
 
 def test_results_of_what_was_added_stand_behind_the_others():
-    plan = FlowPlan([step("find"), step("pages,00002b", jobs=2), step("pages,00001a", many=True), step("pages", jobs=2),
-                     step("pages-2", jobs=3)])
+    plan = FlowPlan(
+        [
+            step("find"),
+            step("pages,00002b", jobs=2),
+            step("pages,00001a", many=True),
+            step("pages", jobs=2),
+            step("pages-2", jobs=3),
+        ]
+    )
     kept = {"pages": {0: b"0"}, "pages,00001a": {0: b"2"}, "pages,00002b": {0: b"3"}, "pages-2": {0: b"x"}}
     assert all_results(plan, "pages", lambda name: kept.get(name, {})) == {0: b"0", 2: b"2", 3: b"3", 4: b""}
 
@@ -57,24 +64,34 @@ def test_results_of_what_was_added_stand_behind_the_others():
 WAITED = [step("find"), step("pages", many=True, at=At.DONE)]
 
 
-@pytest.mark.parametrize("steps", [
-    WAITED,
-    [*WAITED, step("sum", "pages", "find")],
-    [*WAITED, step("between", "find"), step("sum", "pages", "between")],
-    [step("find"), step("pages", "find", jobs=2), step("sum", "pages")],
-    [step("load", at=At.DONE), step("find", "load"), step("pages", "load", jobs=2), step("sum", "pages", "find")],
-], ids=["nobody waits", "both", "both, by another", "in its turn", "after the same"])
+@pytest.mark.parametrize(
+    "steps",
+    [
+        WAITED,
+        [*WAITED, step("sum", "pages", "find")],
+        [*WAITED, step("between", "find"), step("sum", "pages", "between")],
+        [step("find"), step("pages", "find", jobs=2), step("sum", "pages")],
+        [step("load", at=At.DONE), step("find", "load"), step("pages", "load", jobs=2), step("sum", "pages", "find")],
+    ],
+    ids=["nobody waits", "both", "both, by another", "in its turn", "after the same"],
+)
 def test_a_step_gets_more_while_all_that_wait_for_it_wait_for_who_adds(steps):
     plan = FlowPlan(steps)
     check_extension(plan, plan, "find", "pages")
 
 
-@pytest.mark.parametrize(("steps", "message"), [
-    ([*WAITED, step("sum", "pages")], "step 'sum' waits for 'pages' and not for 'find'.* give it after='find', too"),
-    ([step("find"), step("slow"), step("pages", "slow", jobs=2)], "step 'pages' waits for 'slow'"),
-    ([step("find"), step("slow", "find"), step("pages", "slow", jobs=2)], "add it in a job of 'slow'"),
-    ([step("find"), step("pages")], "no list of jobs in it"),
-])
+@pytest.mark.parametrize(
+    ("steps", "message"),
+    [
+        (
+            [*WAITED, step("sum", "pages")],
+            "step 'sum' waits for 'pages' and not for 'find'.* give it after='find', too",
+        ),
+        ([step("find"), step("slow"), step("pages", "slow", jobs=2)], "step 'pages' waits for 'slow'"),
+        ([step("find"), step("slow", "find"), step("pages", "slow", jobs=2)], "add it in a job of 'slow'"),
+        ([step("find"), step("pages")], "no list of jobs in it"),
+    ],
+)
 def test_where_it_would_be_forgotten_it_is_refused(steps, message):
     plan = FlowPlan(steps)
     with pytest.raises(InvalidArgument, match=message):

@@ -9,9 +9,12 @@ from callboard.core.workflows import progress
 from callboard.core.workflows.plan import At, StepPlan
 from callboard.core.workflows.progress import move_of, moves_of, pack_body
 
-BODY = pack_body([StepPlan(name, after, always=name == "tell", many=jobs > 1, delay_s=0.0,
-                           jobs=bytearray([At.WAITS]) * jobs)
-                  for name, after, jobs in (("a", (), 1), ("b", ("a",), 3), ("c", ("b",), 1), ("tell", ("c",), 1))])
+BODY = pack_body(
+    [
+        StepPlan(name, after, always=name == "tell", many=jobs > 1, delay_s=0.0, jobs=bytearray([At.WAITS]) * jobs)
+        for name, after, jobs in (("a", (), 1), ("b", ("a",), 3), ("c", ("b",), 1), ("tell", ("c",), 1))
+    ]
+)
 ENDS = [JobState.COMPLETED] * 12 + [JobState.FAILED, JobState.CANCELLED]
 
 
@@ -22,9 +25,11 @@ def test_each_workflow_gets_the_update_that_it_would_get_alone(seed, limit):
     rows = [FlowRow(f"flow-{n}", 0, b"", BODY) for n in range(30)]
     begun = {row.flow: [] for row in rows}
     for _ in range(8):
-        feed = {flow: [JobChange(next(numbers), job_id, draw.choice(ENDS), None) for job_id in ids]
-                + [JobChange(next(numbers), flow, JobState.CANCELLED, None)] * (draw.random() < 0.05)
-                for flow, ids in begun.items()}
+        feed = {
+            flow: [JobChange(next(numbers), job_id, draw.choice(ENDS), None) for job_id in ids]
+            + [JobChange(next(numbers), flow, JobState.CANCELLED, None)] * (draw.random() < 0.05)
+            for flow, ids in begun.items()
+        }
         more = draw.random() < 0.2
         changes = tuple(one for some in feed.values() for one in some)
         moves = moves_of(FlowChanges(changes, tuple(rows), more), {}, limit)

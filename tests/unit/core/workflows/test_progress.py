@@ -225,10 +225,17 @@ def test_a_plan_is_the_same_after_its_bytes():
     assert (again.steps, again.root) == (plan.steps, plan.root)
 
 
-@pytest.mark.parametrize("steps", [
-    [step("a", "b"), step("b", "a")], [step("a", "a")], [step("a"), step("a")], [step("")],
-    [step("a", jobs=10_001), step("b", jobs=10_000)],
-], ids=["circle", "itself", "twice", "no name", "too many"])
+@pytest.mark.parametrize(
+    "steps",
+    [
+        [step("a", "b"), step("b", "a")],
+        [step("a", "a")],
+        [step("a"), step("a")],
+        [step("")],
+        [step("a", jobs=10_001), step("b", jobs=10_000)],
+    ],
+    ids=["circle", "itself", "twice", "no name", "too many"],
+)
 def test_invalid_plan_is_refused(steps):
     with pytest.raises(CodecError):
         first_plan(pack_body(steps))

@@ -6,8 +6,9 @@ from importlib.resources import files
 from callboard.backends.store.redis import scripts
 
 FOLDER = files("callboard.backends.store.redis").joinpath("lua")
-OPERATIONS = [file.name.removesuffix(".lua") for file in FOLDER.iterdir()
-              if "\nreturn " in file.read_text(encoding="utf-8")]
+OPERATIONS = [
+    file.name.removesuffix(".lua") for file in FOLDER.iterdir() if "\nreturn " in file.read_text(encoding="utf-8")
+]
 
 
 def test_fields_become_indexes_and_comments_are_dropped():

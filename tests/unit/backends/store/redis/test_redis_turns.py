@@ -26,8 +26,10 @@ class Turns:
         return True
 
 
-@pytest.mark.parametrize(("after_s", "answered_s", "left_s"),
-                         [(0.5, 0, None), (7.0, 0, 3.0), (9.99, 0, 1.0), (9.99, 9.5, None), (9.0, 4.0, 5.0)])
+@pytest.mark.parametrize(
+    ("after_s", "answered_s", "left_s"),
+    [(0.5, 0, None), (7.0, 0, 3.0), (9.99, 0, 1.0), (9.99, 9.5, None), (9.0, 4.0, 5.0)],
+)
 def test_wait_for_a_connection_shortens_the_timeout(monkeypatch, after_s, answered_s, left_s):
     clock = SimpleNamespace(monotonic=lambda: clock.now, now=100.0)
     monkeypatch.setattr(module, "time", clock)

@@ -25,15 +25,31 @@ def pair() -> Iterator[Pair]:
         yield server, ours
 
 
-@pytest.mark.parametrize(("sent", "meant"), [
-    (b":0\r\n", 0), (b":-12\r\n", -12), (b"$0\r\n\r\n", b""), (b"$40\r\n" + b"\r\n" * 21, b"\r\n" * 20)], ids=range(4))
+@pytest.mark.parametrize(
+    ("sent", "meant"),
+    [(b":0\r\n", 0), (b":-12\r\n", -12), (b"$0\r\n\r\n", b""), (b"$40\r\n" + b"\r\n" * 21, b"\r\n" * 20)],
+    ids=range(4),
+)
 def test_a_number_or_a_string_is_read_and_nothing_behind_it(pair: Pair, sent: bytes, meant: object):
     pair[0].sendall(sent + b"next")
     assert (quick_answer(pair[1]), pair[1].recv(100)) == (meant, b"next")
 
 
-@pytest.mark.parametrize("sent", [b"-ERR no\r\n", b"+OK\r\n", b"$-1\r\n", b"*0\r\n", b":12", b":\r\n", b":--1\r\n",
-                                  b"$99999999\r\n", b"HTTP/1.1 400 Bad Request\r\n"], ids=range(9))
+@pytest.mark.parametrize(
+    "sent",
+    [
+        b"-ERR no\r\n",
+        b"+OK\r\n",
+        b"$-1\r\n",
+        b"*0\r\n",
+        b":12",
+        b":\r\n",
+        b":--1\r\n",
+        b"$99999999\r\n",
+        b"HTTP/1.1 400 Bad Request\r\n",
+    ],
+    ids=range(9),
+)
 def test_all_else_is_left_as_it_came(pair: Pair, sent: bytes):
     pair[0].sendall(sent)
     assert (quick_answer(pair[1]), pair[1].recv(100)) == (None, sent)
@@ -56,10 +72,19 @@ def test_published_message_is_read_and_nothing_beyond_it(pair: Pair, payload: by
     assert (quick_message(pair[1]), pair[1].recv(100)) == ((b"bell", payload), b"next")
 
 
-@pytest.mark.parametrize("sent", [
-    published(b"bell", b"job")[:-1], published(b"bell", b"job")[:20], published(b"bell", bytes(9_000)),
-    published(b"a\r\n$0\r\n\r\n", b""), pack(b"pong", b""), pack(b"subscribe", b"bell", b"1"), b"-ERR no\r\n",
-], ids=range(7))
+@pytest.mark.parametrize(
+    "sent",
+    [
+        published(b"bell", b"job")[:-1],
+        published(b"bell", b"job")[:20],
+        published(b"bell", bytes(9_000)),
+        published(b"a\r\n$0\r\n\r\n", b""),
+        pack(b"pong", b""),
+        pack(b"subscribe", b"bell", b"1"),
+        b"-ERR no\r\n",
+    ],
+    ids=range(7),
+)
 def test_partial_message_is_left_untouched(pair: Pair, sent: bytes):
     pair[0].sendall(sent)
     assert (quick_message(pair[1]), pair[1].recv(10_000)) == (None, sent)

@@ -25,14 +25,26 @@ def test_a_password_goes_to_the_driver_as_it_is_and_is_shown_nowhere():
     assert "ss" not in f"{address!r} {address.name} {address}".replace("Address", "")
 
 
-@pytest.mark.parametrize("url", [
-    f"mariadb://me:{SECRET}@h", f"mariadb://me:{SECRET}@h/", f"mariadb://me:{SECRET}@h/a/b", f"oracle://me:{SECRET}@h/a",
-    f"mariadb://me:{SECRET}@h:99999/a", f"mariadb://me:{SECRET}@h:x/a", f"mariadb://me:{SECRET}@[::1/a",
-    f"mariadb://me:{SECRET}@h/a#b", f"mariadb://me:{SECRET}@h/{'a' * 65}", f"mariadb://me:{SECRET}@h/a?ssl_ca=",
-    f"mariadb://me:{SECRET}@h/a?ssl", f"mariadb://me:{SECRET}@h/a?ssl_mode=on",
-    f"mariadb://me:{SECRET}@h/a?ssl_mode=verify_ca", f"mariadb://me:{SECRET}@h/a?ssl_key=k",
-    f"mariadb://me:{SECRET}@h/a?ssl_mode=disabled&ssl_ca=f",
-])
+@pytest.mark.parametrize(
+    "url",
+    [
+        f"mariadb://me:{SECRET}@h",
+        f"mariadb://me:{SECRET}@h/",
+        f"mariadb://me:{SECRET}@h/a/b",
+        f"oracle://me:{SECRET}@h/a",
+        f"mariadb://me:{SECRET}@h:99999/a",
+        f"mariadb://me:{SECRET}@h:x/a",
+        f"mariadb://me:{SECRET}@[::1/a",
+        f"mariadb://me:{SECRET}@h/a#b",
+        f"mariadb://me:{SECRET}@h/{'a' * 65}",
+        f"mariadb://me:{SECRET}@h/a?ssl_ca=",
+        f"mariadb://me:{SECRET}@h/a?ssl",
+        f"mariadb://me:{SECRET}@h/a?ssl_mode=on",
+        f"mariadb://me:{SECRET}@h/a?ssl_mode=verify_ca",
+        f"mariadb://me:{SECRET}@h/a?ssl_key=k",
+        f"mariadb://me:{SECRET}@h/a?ssl_mode=disabled&ssl_ca=f",
+    ],
+)
 def test_invalid_address_is_refused_without_showing_the_password(url):
     with pytest.raises(UsageError) as caught:
         parse_address(url)
@@ -58,8 +70,10 @@ def test_an_authority_makes_the_server_prove_its_name(tmp_path):
         address.arguments()
 
 
-@pytest.mark.parametrize(("mode", "key", "hostname", "verify"), [
-    ("required", "ssl", False, 0), ("disabled", "ssl_disabled", None, None), ("preferred", None, None, None)])
+@pytest.mark.parametrize(
+    ("mode", "key", "hostname", "verify"),
+    [("required", "ssl", False, 0), ("disabled", "ssl_disabled", None, None), ("preferred", None, None, None)],
+)
 def test_modes(mode, key, hostname, verify):
     arguments = parse_address(f"mariadb://h/jobs?ssl_mode={mode}").arguments()
     assert {one for one in arguments if one.startswith("ssl")} == ({key} if key else set())

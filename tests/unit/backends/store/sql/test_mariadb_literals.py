@@ -25,8 +25,9 @@ def test_no_text_can_end_its_literal(text):
         assert written == f"'{text}'"
 
 
-@pytest.mark.parametrize("text", ["'", "\\", "a';DROP TABLE x;-- ", 'a"b', "\0", "a\nb", "ä", "\U0001f680", "a%sb",
-                                  "x'41'", "`"])
+@pytest.mark.parametrize(
+    "text", ["'", "\\", "a';DROP TABLE x;-- ", 'a"b', "\0", "a\nb", "ä", "\U0001f680", "a%sb", "x'41'", "`"]
+)
 def test_non_plain_value_is_sent_as_digits(text):
     assert DIGITS.match(literal(text))
 
@@ -36,11 +37,24 @@ def test_bytes_go_as_digits(value):
     assert literal(value) == f"x'{value.hex()}'"
 
 
-@pytest.mark.parametrize(("value", "written"), [
-    (None, "NULL"), (0, "0"), (-5, "-5"), ((1 << 63) - 1, "9223372036854775807"), (-(1 << 63), "-9223372036854775808"),
-    (True, "1"), (False, "0"), (0.5, "0.5"), (1e300, "1e+300"), (Many([1, "a"]), "(1,'a')"), (Many(), "(NULL)"),
-    (Listed([1, 2]), "1,2"), (Listed([Many([1]), Many([2])]), "(1),(2)"),
-])
+@pytest.mark.parametrize(
+    ("value", "written"),
+    [
+        (None, "NULL"),
+        (0, "0"),
+        (-5, "-5"),
+        ((1 << 63) - 1, "9223372036854775807"),
+        (-(1 << 63), "-9223372036854775808"),
+        (True, "1"),
+        (False, "0"),
+        (0.5, "0.5"),
+        (1e300, "1e+300"),
+        (Many([1, "a"]), "(1,'a')"),
+        (Many(), "(NULL)"),
+        (Listed([1, 2]), "1,2"),
+        (Listed([Many([1]), Many([2])]), "(1),(2)"),
+    ],
+)
 def test_other_values(value, written):
     assert literal(value) == written
 
@@ -62,12 +76,15 @@ def test_values_go_to_their_places():
 def test_rows_of_an_insert_are_one_statement():
     insert = Statement("INSERT INTO t (a, b)\nVALUES (?1, ?2 < 0)\nON DUPLICATE KEY UPDATE b = b + VALUES(b)")
     assert insert.for_rows([("x", 1), ("y", -2)], 1_000) == [
-        "INSERT INTO t (a, b)\nVALUES ('x', 1 < 0),('y', -2 < 0)\nON DUPLICATE KEY UPDATE b = b + VALUES(b)"]
+        "INSERT INTO t (a, b)\nVALUES ('x', 1 < 0),('y', -2 < 0)\nON DUPLICATE KEY UPDATE b = b + VALUES(b)"
+    ]
 
 
 def test_other_statements_are_run_for_each_row():
     assert Statement("DELETE FROM t WHERE a = ?").for_rows([(1,), (2,)], 1_000) == [
-        "DELETE FROM t WHERE a = 1", "DELETE FROM t WHERE a = 2"]
+        "DELETE FROM t WHERE a = 1",
+        "DELETE FROM t WHERE a = 2",
+    ]
 
 
 @given(st.lists(st.integers(1, 10**9), unique=True, min_size=1, max_size=200), st.integers(1, 300))

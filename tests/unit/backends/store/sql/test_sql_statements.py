@@ -13,50 +13,131 @@ from callboard.backends.store.sql.statements import checked_prefix
 from callboard.core.errors import InvalidArgument
 
 PACKAGES = files("callboard.backends.store.sql"), files("callboard.backends.cluster")
-DIALECTS = {"sqlite": sqlite_dialect, "postgresql": postgresql_dialect, "mariadb": mariadb_dialect,
-            "mysql": mysql_dialect}
+DIALECTS = {
+    "sqlite": sqlite_dialect,
+    "postgresql": postgresql_dialect,
+    "mariadb": mariadb_dialect,
+    "mysql": mysql_dialect,
+}
 COMPLETED = {"changes.complete_held", "changes.complete_held_with_states", "node.mark_singles"}
 FOLDED = {"prune.caller_counts", "prune.drop_caller_counts", "prune.status"}
-POLLED = {"notifications.sent", "notifications.wait", "notifications.drop_old", "notifications.drop_all",
-          "notifications.woken", "notifications.drop"}
+POLLED = {
+    "notifications.sent",
+    "notifications.wait",
+    "notifications.drop_old",
+    "notifications.drop_all",
+    "notifications.woken",
+    "notifications.drop",
+}
 WATCHED = {f"notifications.watch_{part}" for part in ("leader", "node", "jobs", "cluster")}
 MANY = {"producer.insert_rows", "producer.inserted_since"}
 KEPT_UP = {"prune.fold_counts"}
-OVERRIDES = {"dispatch.heartbeat", "dispatch.clear", "dispatch.set_rules", "dispatch.lock", "dispatch.room",
-             "dispatch.assign"}
+OVERRIDES = {
+    "dispatch.heartbeat",
+    "dispatch.clear",
+    "dispatch.set_rules",
+    "dispatch.lock",
+    "dispatch.room",
+    "dispatch.assign",
+}
 PAYLOADS = {"dispatch.notify"}
 READ = {"dispatch.assigned", "dispatch.last_assignment"}
 TURNS = {"node.turns"}
-SINGLE = {"producer.push_single", "producer.push_single_ready", "producer.push_single_waiting", "producer.wake_single",
-          "producer.leader_waits", "producer.notify", "kv.write_steps", "kv.by_keys", "node.plain_beat",
-          "node.put_status", "producer.push_group", "kv.in_lists"}
+SINGLE = {
+    "producer.push_single",
+    "producer.push_single_ready",
+    "producer.push_single_waiting",
+    "producer.wake_single",
+    "producer.leader_waits",
+    "producer.notify",
+    "kv.write_steps",
+    "kv.by_keys",
+    "node.plain_beat",
+    "node.put_status",
+    "producer.push_group",
+    "kv.in_lists",
+}
 SETTINGS = {"store.own_session", "store.caller_session", "store.set_session", "store.transaction_id"}
-ROUNDS = {"feed.joiners", "notifications.send_to_successor", "notifications.send_for_ended",
-          "notifications.send_for_committed"}
+ROUNDS = {
+    "feed.joiners",
+    "notifications.send_to_successor",
+    "notifications.send_for_ended",
+    "notifications.send_for_committed",
+}
 LACKS = {
-    "sqlite": {"notifications.wake", "notifications.missed", "notifications.send", "store.add_caller_counts",
-               *POLLED, *WATCHED, *FOLDED, "prune.snapshot", "prune.connections", "prune.drop_counts",
-               *KEPT_UP, *COMPLETED, *OVERRIDES, *PAYLOADS, *READ, *TURNS, *SINGLE, "board.heads", *SETTINGS,
-               "store.session", *ROUNDS},
-    "postgresql": {"store.set_anchor", "store.claim", "leader.draw_numbers", *MANY, *POLLED, *FOLDED, *READ,
-                   "store.session"},
-    "mariadb": {"store.set_anchor", "store.claim", "leader.draw_numbers", *MANY, *WATCHED, *KEPT_UP,
-                *COMPLETED, *PAYLOADS, *TURNS, *SINGLE, "board.heads", *SETTINGS, *ROUNDS},
+    "sqlite": {
+        "notifications.wake",
+        "notifications.missed",
+        "notifications.send",
+        "store.add_caller_counts",
+        *POLLED,
+        *WATCHED,
+        *FOLDED,
+        "prune.snapshot",
+        "prune.connections",
+        "prune.drop_counts",
+        *KEPT_UP,
+        *COMPLETED,
+        *OVERRIDES,
+        *PAYLOADS,
+        *READ,
+        *TURNS,
+        *SINGLE,
+        "board.heads",
+        *SETTINGS,
+        "store.session",
+        *ROUNDS,
+    },
+    "postgresql": {
+        "store.set_anchor",
+        "store.claim",
+        "leader.draw_numbers",
+        *MANY,
+        *POLLED,
+        *FOLDED,
+        *READ,
+        "store.session",
+    },
+    "mariadb": {
+        "store.set_anchor",
+        "store.claim",
+        "leader.draw_numbers",
+        *MANY,
+        *WATCHED,
+        *KEPT_UP,
+        *COMPLETED,
+        *PAYLOADS,
+        *TURNS,
+        *SINGLE,
+        "board.heads",
+        *SETTINGS,
+        *ROUNDS,
+    },
 }
 """Statements that only others need."""
-LACKS = {name: lacks | {"notifications.callers", "producer.last_inserted", "producer.inserted_from"}
-         for name, lacks in LACKS.items()} | {"mysql": LACKS["mariadb"] | {"notifications.wait"}}
+LACKS = {
+    name: lacks | {"notifications.callers", "producer.last_inserted", "producer.inserted_from"}
+    for name, lacks in LACKS.items()
+} | {"mysql": LACKS["mariadb"] | {"notifications.wait"}}
 
 
 def texts():
     folders = [folder for package in PACKAGES for folder in (package, *package.iterdir()) if folder.is_dir()]
-    return {str(file): file.read_text(encoding="utf-8") for folder in folders for file in folder.iterdir()
-            if file.name.endswith(".py")}
+    return {
+        str(file): file.read_text(encoding="utf-8")
+        for folder in folders
+        for file in folder.iterdir()
+        if file.name.endswith(".py")
+    }
 
 
 NAMED = {name for text in texts().values() for name in re.findall(r'"([a-z]+\.[a-z_]+)"', text)} - {"callboard.stores"}
-NAMED |= {f"{start}{table.value}{end}" for text in texts().values() for table in Table
-          for start, end in re.findall(r'f"([a-z]+\.[a-z_]+)\{table\.value\}([a-z_]*)"', text)}
+NAMED |= {
+    f"{start}{table.value}{end}"
+    for text in texts().values()
+    for table in Table
+    for start, end in re.findall(r'f"([a-z]+\.[a-z_]+)\{table\.value\}([a-z_]*)"', text)
+}
 
 
 @pytest.mark.parametrize("dialect", DIALECTS)
