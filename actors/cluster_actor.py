@@ -47,7 +47,6 @@ class ForeignLeaderWatch(Component):
     """A check that reads the store until the leader is known to be ours, on its own thread so no campaign waits."""
 
     def __init__(self, actor: Actor) -> None:
-        """Start without observations, and without the thread."""
         super().__init__(actor)
         self._actor = actor
         self._io: IoThread | None = None

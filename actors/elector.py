@@ -35,7 +35,6 @@ class Elector(Actor):
     """The actor that feeds events to the election state machine and routes its actions."""
 
     def __init__(self, name: str, parts: Parts) -> None:
-        """Begin as a follower."""
         super().__init__(name, parts)
         self._state = election.start(parts.info.boot_id, parts.config.lease_ttl_s)
         self._backend_error = ""

@@ -48,7 +48,6 @@ class Heartbeat(Actor):
     """The actor that sends heartbeats from its own thread, retries failed ones, and replaces an ended session."""
 
     def __init__(self, name: str, parts: Parts) -> None:
-        """Start without a session."""
         super().__init__(name, parts)
         self._io: IoThread | None = None
         self._status: StatusWriter | None = None

@@ -34,7 +34,6 @@ class Scheduler(Leadership):
     """The actor that fires schedules. It rereads them at each check, because the store is the source of truth."""
 
     def __init__(self, name: str, parts: Parts) -> None:
-        """Start as a follower."""
         super().__init__(name, parts)
         self._invalid: set[tuple[str, int]] = set()
         self._full: set[str] = set()

@@ -33,7 +33,6 @@ class ThreadWaiter:
     """A thread's wait for `wake`."""
 
     def __init__(self) -> None:
-        """Start unwoken."""
         self._asleep = threading.Lock()
         self._asleep.acquire()
 
@@ -60,7 +59,6 @@ class TaskWaiter:
     """A task's wait for `wake`: it awaits `woken`."""
 
     def __init__(self, loop: AbstractEventLoop) -> None:
-        """Start unwoken."""
         self.woken = loop.create_future()
 
     def wake(self) -> None:
@@ -125,7 +123,6 @@ class PerStore(Generic[T]):
     """One object for each store, which it must not keep alive. A forked child gets new ones."""
 
     def __init__(self, create: Callable[[JobStore], T]) -> None:
-        """Create nothing yet."""
         self._create = create
         self._objects: WeakKeyDictionary[JobStore, T] = WeakKeyDictionary()
         at_fork(after_in_child=self._objects.clear)

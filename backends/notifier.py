@@ -50,7 +50,6 @@ class Listeners:
     """Listeners by topic. Their callbacks run in the thread that uses `call`."""
 
     def __init__(self) -> None:
-        """Start with no listeners."""
         self._next_key = 0  # not reset after a fork, so inherited handles close nothing
         self._begin()
         renew_in_children(self)
@@ -112,7 +111,6 @@ class Notifier(Listeners):
     """
 
     def __init__(self, name: str) -> None:
-        """Name the thread."""
         self._name = name
         self._closed = False
         super().__init__()

@@ -35,7 +35,6 @@ class QueueError(Exception):
     exit_code: ClassVar[int] = 1
 
     def __init__(self, message: str = "", job: object = None, cause: BaseException | None = None) -> None:
-        """Store the arguments as attributes."""
         super().__init__(message)
         self.message = message
         self.job = job
@@ -155,7 +154,6 @@ class PushOutcomeUnknown(StoreUnavailable):
     """
 
     def __init__(self, message: str, job_ids: tuple[str, ...], cause: BaseException | None = None) -> None:
-        """Store the ids of the affected jobs."""
         super().__init__(message, job=job_ids[0], cause=cause)
         self.job_ids = job_ids
         self.job_id = job_ids[0]
@@ -217,7 +215,6 @@ class JobFailed(QueueError):
     """
 
     def __init__(self, message: str = "", job: object = None, *, kind: str = "", traceback: str = "") -> None:
-        """Store the description of the failure."""
         super().__init__(message, job)
         self.kind = kind
         self.traceback = traceback
@@ -243,7 +240,6 @@ class StepFailed(PermanentError):
     """
 
     def __init__(self, message: str = "", job: object = None, *, kind: str = "", traceback: str = "") -> None:
-        """Store the description of the failure."""
         super().__init__(message, job)
         self.kind = kind
         self.traceback = traceback
@@ -258,7 +254,6 @@ class RetryLater(QueueError):
     """
 
     def __init__(self, after: object = None, message: str = "retry later") -> None:
-        """Store the delay for the executor."""
         super().__init__(message)
         self.after = after
 
@@ -272,7 +267,6 @@ class Snooze(QueueError):
     """
 
     def __init__(self, after: object, message: str = "snoozed") -> None:
-        """Store the delay for the executor."""
         super().__init__(message)
         self.after = after
 
@@ -285,7 +279,6 @@ class Asleep(BaseException):
     """
 
     def __init__(self, why: str) -> None:
-        """Store the description of the wait."""
         super().__init__(why)
 
 
@@ -300,7 +293,6 @@ class Throttled(Snooze):
     """
 
     def __init__(self, after: object, message: str = "told to come later") -> None:
-        """Store the delay for the executor."""
         super().__init__(after, message)
 
 

@@ -20,7 +20,6 @@ class GuardedDecoder:
     """msgpack's decoder, behind checks that bound what hostile input allocates and leaks."""
 
     def __init__(self) -> None:
-        """Start with nothing refused."""
         self._refused_bytes = 0
 
     def unpackb(self, data: bytes | memoryview, **options: Any) -> Any:

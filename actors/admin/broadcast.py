@@ -61,7 +61,6 @@ class Broadcasts(Component):
     """The broadcast handler. It has its own thread; only the first filtering runs on the backend's thread."""
 
     def __init__(self, actor: Actor, io: IoThread) -> None:
-        """Start unsubscribed."""
         super().__init__(actor)
         parts = actor.parts
         self._io = io

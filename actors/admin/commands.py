@@ -336,7 +336,6 @@ class Commands:
     """A node's command handler."""
 
     def __init__(self, parts: Parts) -> None:
-        """Store the node's components."""
         self._parts = parts
         self._bulk_io: IoThread | None = None
         self._closed = threading.Event()

@@ -37,7 +37,6 @@ class Mailbox:
     """
 
     def __init__(self, limit: int = MAILBOX_MAX) -> None:
-        """Begin empty, with a bound for work messages."""
         self._limit = limit
         self._ready = threading.Condition(threading.Lock())
         self._control: deque[Envelope[Any]] = deque()

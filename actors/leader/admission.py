@@ -168,7 +168,6 @@ class AdmissionControl:
         return _least_run_s(left) if left else None
 
     def plan(self, survey: Survey, decide: Callable[[Survey], Plan]) -> Plan:
-        """See `Admission.plan`."""
         return decide(survey) if self._admission is None else self._admission.plan(survey, decide)
 
     def advance(

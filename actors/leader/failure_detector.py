@@ -27,7 +27,6 @@ class FailureDetector:
     """
 
     def __init__(self, parts: Parts) -> None:
-        """Start with no suspects."""
         self._parts = parts
         self._watch = Watch()
         self._number = 0

@@ -125,7 +125,6 @@ class InboxSweep:
     """The search for inboxes whose job ended or was pruned under a leader of version 1.0."""
 
     def __init__(self, parts: Parts) -> None:
-        """Start at the first page."""
         self._parts = parts
         self._cursor: Cursor | None = None
 

@@ -31,7 +31,6 @@ class KeptTurns:
     """Admission's state from the checks of sagas. A new leader learns it from the next checks."""
 
     def __init__(self, store: JobStore, keys: KeyLoader) -> None:
-        """Start without sagas."""
         self._store, self._keys = store, keys
         self._over: set[str] = set()  # sagas that were found to need their turn no longer, since the last round
         self._replaced: set[str] = set()  # a new job with such an id may have the turn while it waits for the saga

@@ -38,7 +38,6 @@ class KeyLoader:
     """
 
     def __init__(self, store: KvStore) -> None:
-        """Start without reading."""
         self._store = store
         self._epoch: Epoch | None = None
         self.unchecked: list[str] = []

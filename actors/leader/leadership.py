@@ -24,7 +24,6 @@ class Leadership(Actor):
     """An actor that acts as leader only while `_trusted` holds."""
 
     def __init__(self, name: str, parts: Parts) -> None:
-        """Start as a follower."""
         super().__init__(name, parts)
         self._term: Term | None = None
         self._epoch: Epoch | None = None

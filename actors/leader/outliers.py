@@ -40,7 +40,6 @@ class OutlierDetector:
     """
 
     def __init__(self, parts: Parts) -> None:
-        """Start without reports."""
         self._parts = parts
         self._reports: dict[PoolId, RunReport] = {}
         self._versions: dict[str, int] = {}

@@ -60,7 +60,6 @@ class SweepPacer:
     """The pace of a sweep: a page in each interval, and further ones with short pauses while its budget allows."""
 
     def __init__(self, parts: Parts, interval_s: float) -> None:
-        """Schedule the first page."""
         self._clock, self._interval_s = parts.clock, interval_s
         self._at_s, self._goes_on = parts.clock.boot_s() + interval_s, False
         self.budget = SweepBudget()
@@ -86,12 +85,10 @@ class TagSweep:
     """The tag index cleaner. The pruner calls it only while a batch is due."""
 
     def __init__(self, parts: Parts) -> None:
-        """Start with a small page."""
         self._parts, self._batches = parts, _FIRST
         self.pacer = SweepPacer(parts, 0.0)
 
     def remove(self, epoch: Epoch, retention_s: float) -> float:
-        """See `SweepPacer.run`."""
         batches = self._batches
 
         def sweep_page() -> tuple[bool, bool]:
@@ -109,14 +106,12 @@ class LargeResults:
     """The cleaner of expired large results. Another thread handles the files, so no job waits for a slow bucket."""
 
     def __init__(self, parts: Parts) -> None:
-        """Schedule the first check."""
         self._parts = parts
         self.pacer = SweepPacer(parts, CHECK_S)
         self._removing: threading.Thread | None = None
         self._renew_at_s = -math.inf
 
     def remove(self, epoch: Epoch, retention_s: float = large_results.LATER_MS / 1000) -> float:
-        """See `SweepPacer.run`."""
         if self._removing is not None and self._removing.is_alive():
             return _FILES_BUSY_S
         return self.pacer.run(partial(self._sweep_page, epoch, retention_s))

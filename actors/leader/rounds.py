@@ -69,7 +69,6 @@ class KnownHours:
     """
 
     def __init__(self, parts: Parts) -> None:
-        """Start with an expired cache."""
         self._parts = parts
         self.queues: dict[str, Opening] = {}
         self.closed: frozenset[str] = frozenset()
@@ -142,7 +141,6 @@ class Delivery(Component):
     """The delivery of assigned jobs to the Workers of the leader's own node."""
 
     def __init__(self, actor: Actor) -> None:
-        """Start without a session."""
         super().__init__(actor)
         self._pool_of = {share.queue: pool.name for pool in self.parts.config.pools for share in pool.queues}
         self.session: SessionId | None = None

@@ -36,7 +36,6 @@ class WaiterCounter:
     """The counts of one leader term. Used only by the leader's own thread."""
 
     def __init__(self, store: JobStore) -> None:
-        """Start with empty counts."""
         self._store = store
         self._minute: int | None = None
         self._names = Names(())

@@ -158,7 +158,6 @@ class Tally:
     """Outcome counts by kind since the last summary event, and the latest retry."""
 
     def __init__(self) -> None:
-        """Start with empty counts."""
         self.counts = Counter[OutcomeKind]()
         self._retried: Outcome | None = None
 

@@ -140,7 +140,6 @@ class LimitedJobs(Component):
     """The starter of jobs with keys, which wait on the node for a permit, a key or a turn."""
 
     def __init__(self, actor: Actor, pool: WorkerPool, capacity: PoolCapacity, start_watch: StartWatch) -> None:
-        """Start with no check scheduled."""
         super().__init__(actor)
         self._pool = pool
         self._capacity = capacity
@@ -219,7 +218,6 @@ class Intake(Component):
         start_watch: StartWatch,
         limited: LimitedJobs,
     ) -> None:
-        """Start without jobs."""
         super().__init__(actor)
         self._pool = pool
         self._capacity = capacity

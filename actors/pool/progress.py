@@ -26,7 +26,6 @@ class StartWatch(Component):
     """The checks for jobs that have started, whose start marks are then written."""
 
     def __init__(self, actor: Actor, pool: WorkerPool) -> None:
-        """Start with no check scheduled."""
         super().__init__(actor)
         self._pool = pool
         self.marks = StartMarks(self.parts.store, self._pool.executor, self.tell_self, self.parts.draw)
@@ -82,7 +81,6 @@ class JobReports(Component):
     """The receiver of what running jobs report: their progress, output, events and ends."""
 
     def __init__(self, actor: Actor, pool: WorkerPool) -> None:
-        """Start with empty buffers."""
         super().__init__(actor)
         self._pool = pool
         self.ends = CompletionBuffer(

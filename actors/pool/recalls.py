@@ -22,7 +22,6 @@ class Recalls(Component):
     """The recalls and cancellations of one Worker. At most one read waits for the I/O thread."""
 
     def __init__(self, actor: Actor, pool: WorkerPool, ends: CompletionBuffer) -> None:
-        """Start without recalls."""
         super().__init__(actor)
         self._pool = pool
         self._ends = ends

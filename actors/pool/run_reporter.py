@@ -22,7 +22,6 @@ class RunReporter(Component):
     """The writer of one pool's reports. At most one waits for the I/O thread."""
 
     def __init__(self, actor: Actor, pool: WorkerPool) -> None:
-        """Start without runs."""
         super().__init__(actor)
         self._pool = pool
         self._log = RunLog(names_errors=sealing_of(self.parts.store) is None)  # reports are not encrypted
@@ -38,7 +37,6 @@ class RunReporter(Component):
 
     @property
     def keeps_failing(self) -> bool:
-        """See `RunLog`."""
         return self._log.keeps_failing
 
     def poll(self) -> None:

@@ -36,7 +36,6 @@ class WorkerPool:
     """The state that a Worker shares with its components: the jobs, the session and the routes to the store."""
 
     def __init__(self, actor: Actor, pool: PoolConfig) -> None:
-        """Start without jobs, session or threads."""
         name, parts = actor.name, actor.parts
         self.config = pool
         self.queues = tuple(share.queue for share in pool.queues)
@@ -75,7 +74,6 @@ class PoolCapacity(Component):
     """A pool's slots and default timeout, its load, and the capacity that it reports to the leader."""
 
     def __init__(self, actor: Actor, pool: WorkerPool) -> None:
-        """Start with the configured slots."""
         super().__init__(actor)
         self._pool = pool
         self.defaults = QueueDefaults(pool.config.max_attempts, pool.config.timeout_s, pool.config.backoff)

@@ -78,7 +78,6 @@ class Scheduler:
     """The scheduler of one run in one event loop."""
 
     def __init__(self, state: RunState, waits: JobWaits) -> None:
-        """Bind the scheduler to the running loop."""
         self._state, self._history, self._waits = state, state.history, waits
         self._loop = asyncio.get_running_loop()
         main = main_task.get()

@@ -96,7 +96,6 @@ class Child(Checkpoint):
         self.is_new = not self.has_outcome and self.history.pushed.get(self.name) is None
 
     def stage(self, now_ms: int) -> Sequence[NewJob]:
-        """See `Wait`."""
         self._choose_id(now_ms)
         try:
             last_step, jobs = providers.child_workflows().prepare(
@@ -184,7 +183,6 @@ class Child(Checkpoint):
         return self.history.discarded.has(self.name) and self.history.discarded.get(self.name) == self.begun.child
 
     def children(self) -> Sequence[str]:
-        """See `Wait`."""
         return () if self.is_new else (self.begun.child,)
 
     def review(self, seen: PolledOutcomes) -> None:
@@ -249,7 +247,6 @@ class Child(Checkpoint):
         return self.state.was_retried_since(self.history.seen_alive.get(self.name))
 
     def rank(self, seen: PolledOutcomes) -> Rank | None:
-        """See `Wait`."""
         if self.has_outcome:
             return self.done_rank()
         if self.begun.child not in seen.ended:
@@ -293,7 +290,6 @@ class Child(Checkpoint):
         return None, 0.0
 
     def awaited(self) -> list[Awaited]:
-        """See `Wait`."""
         return [Awaited(WaitKind.JOB, self.name, self.begun.since_ms, None, self.begun.child, self.is_gathered)]
 
     def returned(self, seen: PolledOutcomes) -> Any:
@@ -328,7 +324,6 @@ class Child(Checkpoint):
             self.history.write()
 
     def value(self) -> Any:
-        """See `Wait`."""
         return child_result(decode_result(self.data))
 
 
@@ -391,7 +386,6 @@ class Compensation(Wait):
         self.is_new = False
 
     def rank(self, seen: PolledOutcomes) -> Rank:
-        """See `Wait`."""
         del seen
         return 0, 0
 

@@ -60,7 +60,6 @@ class Receive(Wait):
         return Receiver(self.job_id, self.history.mailbox_ids, self.state.strict)
 
     def deadline_ms(self, now_ms: int) -> int | None:
-        """See `Wait`."""
         return timeout_at_ms(self._timeout, now_ms, f"event {self.name!r}")
 
     def event_ids(self) -> Sequence[str]:
@@ -95,7 +94,6 @@ class Receive(Wait):
         return self.state.strict and self._final(seen) is None and self.sent(seen) is not None
 
     def review(self, seen: PolledOutcomes) -> None:
-        """See `Wait`."""
         self.reopen(seen)
         while self.is_contested(seen):
             self.claim(seen)
@@ -127,7 +125,6 @@ class Receive(Wait):
             self._recheck_ms = seen.now_ms + max(_RECHECK_MIN_MS, age_ms)
 
     def rank(self, seen: PolledOutcomes) -> Rank | None:
-        """See `Wait`."""
         if self.is_contested(seen):
             return None
         if (entry := self._chosen(seen)) is None:
@@ -135,7 +132,6 @@ class Receive(Wait):
         return (super().rank(seen) if answer_in(entry).result is None else None) or (entry.position, entry.version)
 
     def awaited(self) -> list[Awaited]:
-        """See `Wait`."""
         since_ms, until_ms, _ = self.begun
         # The workflow's mailbox comes first: a leader of 0.2 wakes a job only for its first entry.
         mailbox_ids = sorted(self.history.mailbox_ids, key=lambda mailbox_id: mailbox_id != flow_of(self.job_id))
@@ -220,7 +216,6 @@ class Receive(Wait):
         )
 
     def value(self) -> Any:
-        """See `Wait`."""
         if self.answer.result is not None:
             self._received.add(self.name)
         return self.answer.value(self._default)

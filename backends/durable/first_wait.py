@@ -70,14 +70,12 @@ class First(Checkpoint):
         )
 
     def restore(self) -> None:
-        """See `Wait`."""
         super().restore()
         for child in self._children:
             child.restore()
         self.is_new = not self.has_outcome and (self.is_new or any(child.is_new for child in self._children))
 
     def deadline_ms(self, now_ms: int) -> int | None:
-        """See `Wait`."""
         return timeout_at_ms(self._timeout, now_ms, f"wait_first {self.name!r}")
 
     def begin(self, now_ms: int) -> None:
@@ -91,15 +89,12 @@ class First(Checkpoint):
         batch.flush()
 
     def event_ids(self) -> Sequence[str]:
-        """See `Wait`."""
         return [event_id for one in self._choices.values() for event_id in one.event_ids()]
 
     def children(self) -> Sequence[str]:
-        """See `Wait`."""
         return [child for one in self._children for child in one.children()]
 
     def review(self, seen: PolledOutcomes) -> None:
-        """See `Wait`."""
         if not self._is_reviewed:
             self._skip_received(seen)
         for one in self._choices.values():
@@ -141,7 +136,6 @@ class First(Checkpoint):
         return min(((rank, key) for key, rank in ranks.items() if rank), key=lambda one: one[0], default=None)
 
     def rank(self, seen: PolledOutcomes) -> Rank | None:
-        """See `Wait`."""
         if self.has_outcome:
             return self.done_rank()
         first = self._first(seen)
@@ -183,7 +177,6 @@ class First(Checkpoint):
         return [key, True, winner.answer.result]
 
     def value(self) -> tuple[str | None, Any]:
-        """See `Wait`."""
         key, value = winner_in(decode_result(self.data))
         if isinstance(winner := self._choices.get(key or ""), Receive):
             self._received.add(winner.name)

@@ -52,7 +52,6 @@ class RunInbox:
     """
 
     def __init__(self, state: RunState) -> None:
-        """Set up the view without reading the store."""
         self._history, self._job_id = state.history, state.context.job_id
         self.stored = Inbox(inbox_id_of(self._job_id, state.context.serial))
         self.messages: Sequence[KvEntry] = ()
@@ -149,7 +148,6 @@ class Take(Checkpoint):
         self._is_cancelled = self._ends_run = False
 
     def restore(self) -> None:
-        """See `Wait`."""
         super().restore()
         if self.has_outcome:
             return
@@ -175,7 +173,6 @@ class Take(Checkpoint):
         self.ends_at_once = self._is_complete
 
     def deadline_ms(self, now_ms: int) -> int | None:
-        """See `Wait`."""
         return timeout_at_ms(self._timeout, now_ms, f"take {self.name!r}")
 
     def review(self, seen: PolledOutcomes) -> None:
@@ -183,7 +180,6 @@ class Take(Checkpoint):
         seen.now_ms = self._inbox.read(self._count)
 
     def rank(self, seen: PolledOutcomes) -> Rank | None:
-        """See `Wait`."""
         if self.has_outcome:
             return 0, 0  # its messages have left the inbox, so it must not lose a race in a replay
         if self._ends_run and not self.is_beside_step:
@@ -212,12 +208,10 @@ class Take(Checkpoint):
             _listeners.release()
 
     def awaited(self) -> list[Awaited]:
-        """See `Wait`."""
         since_ms, until_ms, _ = self.begun
         return [Awaited(WaitKind.MESSAGE, self.name, since_ms, since_ms if self._ends_run else until_ms, self.job_id)]
 
     def register(self) -> None:
-        """See `Wait`."""
         self._inbox.await_posts(self.name, self._count)
 
     def take(self, seen: PolledOutcomes) -> None:
@@ -250,7 +244,6 @@ class Take(Checkpoint):
                 )
 
     def value(self) -> Any:
-        """See `Wait`."""
         self._taken = ()
         is_missed = self._default and self.history.missed.has(self.name)
         return self._default[0] if is_missed else decode_result(self.data)

@@ -61,7 +61,6 @@ class JobSteps(RunState):
     """
 
     def __init__(self, context: JobContext) -> None:
-        """Set up the run without reading the store."""
         from callboard.backends.durable.job_waits import JobWaits  # noqa: PLC0415 - see the class
 
         super().__init__(context)
@@ -101,7 +100,6 @@ class JobSteps(RunState):
                     self.changed.notify_all()
 
     def load(self) -> None:
-        """See `RunState`."""
         super().load()
         if self._unchecked:
             self._check_kinds()
@@ -115,7 +113,6 @@ class JobSteps(RunState):
     # Steps
 
     def call(self, name: str, function: Callable[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
-        """See `Steps`."""
         from callboard.backends.durable.step_calls import StepCall  # noqa: PLC0415 - see the class
 
         with self._calling("step", name, threads=1) as call:
@@ -196,7 +193,6 @@ class JobSteps(RunState):
         return None if self.entity is None else self.entity.snapshot()
 
     def check_policy(self, policy: object, function: str) -> None:
-        """See `Steps`."""
         step = self.running_step()
         if (step is None or step.policy is not policy) and self._process == os.getpid():
             if not in_loop() and not self.strict and has_store():
@@ -221,7 +217,6 @@ class JobSteps(RunState):
     # Waits
 
     def wait(self, verb: Verb, name: str, *args: Any) -> Any:
-        """See `Steps`."""
         with self._calling(PRIMITIVE_OF[verb], name) as call:
             stops.wait_for_stopped(self, call)
             return self._block(self._new_wait(verb, call, args))
@@ -233,7 +228,6 @@ class JobSteps(RunState):
         return wait.result()
 
     def wait_async(self, verb: Verb, name: str, *args: Any) -> Coroutine[Any, Any, Any]:
-        """See `Steps`."""
         from asyncio import CancelledError, to_thread  # noqa: PLC0415 - async jobs only
 
         async def awaited() -> Any:
@@ -279,7 +273,6 @@ class JobSteps(RunState):
             return self._inbox
 
     def continue_as_new(self) -> None:
-        """See `Steps`."""
         if not self._own_inbox().stored.is_of_key:
             self.refuse(
                 "continue_as_new is for the reader of a serial key's inbox, and this job was pushed: start it "
@@ -290,7 +283,6 @@ class JobSteps(RunState):
         self._own_inbox().continues = True
 
     def reply(self, name: str) -> Reply | None:
-        """See `Steps`."""
         return self._waits.reply(name)
 
     def _scheduler(self) -> Scheduler:
@@ -305,7 +297,6 @@ class JobSteps(RunState):
     # The stream, the published values and the state
 
     def emit(self, value: object) -> None:
-        """See `Steps`."""
         stream = self._stream()
         if stream.is_full:
             self.with_retries(stream.flush)
@@ -313,7 +304,6 @@ class JobSteps(RunState):
             self.with_retries(stream.flush)
 
     async def aemit(self, value: object) -> None:
-        """See `Steps`."""
         stream = self._stream()
         if stream.is_full:
             await self.with_retries_async(stream.flush)
@@ -336,7 +326,6 @@ class JobSteps(RunState):
         return run_parts(self.context).has_ended
 
     def publish(self, name: str, value: object) -> None:
-        """See `Steps`."""
         if self._process != os.getpid():
             raise QueueError("job.publish works in the job's own process, not in a fork: send the value to the job")
         if (step := self.running_step()) is not None:
@@ -394,7 +383,6 @@ class JobSteps(RunState):
         return await self.with_retries_async(self.saved_result) if self.entity is None else self.entity.saved_result
 
     def state(self) -> dict[str, Any]:
-        """See `Steps`."""
         if (step := self.running_step()) is not None:
             self.refuse(_STATE_IN_STEP.format(step.name))
         return (self.entity or self.with_retries(self.load_state)).value
@@ -402,14 +390,12 @@ class JobSteps(RunState):
     # The job's workflow
 
     def workflow(self, queue: str) -> FlowOfRun:
-        """See `Steps`."""
         del queue
         if self._flow is None:
             self._flow = providers.running_workflow(store_of_jobs(), self.context, self)
         return self._flow
 
     def added(self, name: str) -> bytes | None:
-        """See `Additions`."""
         self.load()
         self.commit(with_values=False)  # adding jobs acts on the outcomes seen so far, but a replay does it too
         self.with_retries(self.history.write)
@@ -417,7 +403,6 @@ class JobSteps(RunState):
         return None if found is None else found[1:]
 
     def record_added(self, name: str, data: bytes) -> None:
-        """See `Additions`."""
         self.history.added.put(name, b"+" + data)
         self.with_retries(self.history.write)
 

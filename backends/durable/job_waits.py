@@ -45,7 +45,6 @@ class JobWaits:
     """The waits of one run. Thread-safe; a method that raises StoreUnavailable can be called again."""
 
     def __init__(self, state: RunState) -> None:
-        """Set up the waits without reading the store."""
         self.seen = PolledOutcomes()
         self.questions = OpenQuestions(state)
         self._state = state
@@ -114,7 +113,6 @@ class JobWaits:
             self.questions.ask([wait for wait in open_waits if wait.questions and self.rank(wait) is None])
 
     def reply(self, name: str) -> events.Reply | None:
-        """See `JobContext.reply`."""
         if name not in self.seen.received:
             return None
         if (entry := self.seen.events.get(events.event_id(self._job_id, name))) is not None:

@@ -82,7 +82,6 @@ class Snapshot:
     """The state of an object. The classes of `packages` are the application's, even if they are installed."""
 
     def __init__(self, root: object, packages: Collection[str]) -> None:
-        """Examine the object."""
         self._packages = {*packages, *([_package(type(root))] if _is_record(type(root)) else [])}
         self._seen: dict[int, Node] = {}
         self.root = self._node(root, 0)

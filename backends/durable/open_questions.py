@@ -21,7 +21,6 @@ class OpenQuestions:
     """The questions of one run. Thread-safe; only `ask` blocks, and it can be called again after an error."""
 
     def __init__(self, state: RunState) -> None:
-        """Set up without reading the store."""
         self._job, self._history = state.context, state.history
         self._lock = threading.Lock()
         self._reached: set[str] = set()

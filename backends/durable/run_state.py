@@ -181,7 +181,6 @@ class RunState:
     """False in a dry run, where a step without an outcome is a wait that never ends."""
 
     def __init__(self, context: JobContext) -> None:
-        """Set up the state without reading the store."""
         self.context = context
         self.execution = run_parts(context).run
         self.strict = self.execution.is_strict

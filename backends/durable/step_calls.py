@@ -80,7 +80,6 @@ class StepCall(Checkpoint):
         kwargs: Mapping[str, Any],
         passed: Passed,
     ) -> None:
-        """Prepare the step without calling its function."""
         super().__init__(call)
         call.code = getattr(function, "__code__", None)
         self._function, self._args, self._kwargs = function, args, kwargs
@@ -123,7 +122,6 @@ class StepCall(Checkpoint):
         self._pause_s = 0.0 if sleeps else max(0, due_ms - now_ms) / 1000
 
     def rank(self, seen: PolledOutcomes) -> Rank | None:
-        """See `Wait`."""
         if self.call.in_transaction and self.has_outcome and not self.has_failed:
             return 0, 0  # its rows are committed, so it has won any race that is still open
         if self.has_outcome:
@@ -543,7 +541,6 @@ class StepCall(Checkpoint):
         super().take(seen)
 
     def value(self) -> Any:
-        """See `Wait`."""
         try:
             return decode_value(self.name, self._function, self.data)
         except PermanentError as error:  # no `except` may take a step that was done for one that failed

@@ -87,17 +87,11 @@ def _recent_time(store: JobStore | None = None) -> tuple[int, int] | None:
 class Stream(Protocol):
     """The part of `StreamWriter` by which a step's pieces are stored with its result at the latest."""
 
-    def flush(self, write_with_step: Callable[[Change], int | None] | None = None) -> bool:
-        """See `StreamWriter`."""
-        ...
+    def flush(self, write_with_step: Callable[[Change], int | None] | None = None) -> bool: ...
 
-    def begin_flush(self, locks: ExitStack) -> Change | None:
-        """See `StreamWriter`."""
-        ...
+    def begin_flush(self, locks: ExitStack) -> Change | None: ...
 
-    def written(self, version: int | None) -> None:
-        """See `StreamWriter`."""
-        ...
+    def written(self, version: int | None) -> None: ...
 
 
 class PageWrite(NamedTuple):
@@ -140,7 +134,6 @@ class StepHistory(History):
     """
 
     def __init__(self, job_id: str, token: Token) -> None:
-        """Set up the history without reading the store."""
         self._job_id = job_id
         self.run = job_id, token
         self._unwatched = Change(expects=[Expect(STEP, watched_id(job_id), ABSENT)])

@@ -28,7 +28,6 @@ class ValueBuffer:
     """
 
     def __init__(self, history: StepHistory, serial: str | None, has_reached: Callable[[str], bool]) -> None:
-        """Start empty, without reading the store."""
         self._history, self._has_reached = history, has_reached
         self._inbox_id = inbox_id_of(history.run[0], serial)
         self._is_past_replay = self.has_failed = False

@@ -95,7 +95,6 @@ class Wait:
     _timeout: object = None
 
     def __init__(self, call: DurableCall) -> None:
-        """Create the wait without reading the store."""
         self.call = call
         self.name = call.name
         self.state = call.state

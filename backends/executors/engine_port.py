@@ -1,5 +1,4 @@
 """The port between the executors and the durable engine: what each may ask of the other."""
-# ruff: noqa: D102 - `backends/durable` has the only implementation, and documents it
 
 from __future__ import annotations
 
@@ -153,7 +152,6 @@ class RunParts:
     has_ended = False
 
     def __init__(self, run: Execution, on_progress: Callable[[dict[str, Any]], None]) -> None:
-        """Start without the engine's parts."""
         self.run, self._on_progress = run, on_progress
 
     def __call__(self, progress: dict[str, Any]) -> None:

@@ -34,7 +34,6 @@ class OwnUsage:
     """The measurement within a worker process that runs one job at a time."""
 
     def __init__(self, memory: SharedState, channel: Channel) -> None:
-        """Start without a measurement."""
         self._words, self._channel = memory.words, channel
         self._restart_ns = 0
 
@@ -73,7 +72,6 @@ class UsageWatch:
     """
 
     def __init__(self, memory: SharedState) -> None:
-        """Start without readings."""
         self._words = memory.words
         self.due_s = 0.0
         self._fields: dict[Token, dict[str, Any]] = {}

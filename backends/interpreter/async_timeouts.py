@@ -108,7 +108,6 @@ class Timeouts:
     """The timeouts of one run, and each event loop's scheduler that listens for them."""
 
     def __init__(self) -> None:
-        """Start with no timeouts."""
         self.all: list[Timeout] = []
         self.listeners: dict[object, Callable[[], None]] = {}
         self.resumed: set[object] = set()

@@ -84,7 +84,6 @@ class Unawaited:
     """The coroutines of one run that have not started."""
 
     def __init__(self) -> None:
-        """Start with none."""
         self._calls: dict[object, tuple[str, Coroutine[Any, Any, Any], bool]] = {}
 
     def __bool__(self) -> bool:

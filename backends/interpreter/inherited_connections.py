@@ -31,7 +31,6 @@ class Inherited:
     """The connections that the app's import left open in this process."""
 
     def __init__(self) -> None:
-        """Start with no known connections."""
         self._to_reopen: list[Callable[[], None]] = []
         self._files: set[str] = set()
         self._cut: set[int] = set()

@@ -55,7 +55,6 @@ class ProcessState:
     """
 
     def __init__(self) -> None:
-        """Start without wrapping any function."""
         self.changes: dict[tuple[int, object], Undo] = {}
         self.on_irreversible: Callable[[str], None] = lambda _: None
         self._is_watching = False

@@ -84,7 +84,6 @@ class DriverHooks:
     """The hooks on Django's connection or a driver's."""
 
     def __init__(self, transaction: StepTransaction, connection: Any) -> None:
-        """Install nothing yet."""
         self._transaction, self._connection = transaction, connection
         self._mutex = threading.RLock()
         self._is_locking = False
@@ -141,13 +140,11 @@ class AsyncDriverHooks:
     """The hooks on an asyncio driver's connection. The methods are those of `DriverHooks`."""
 
     def __init__(self, transaction: StepTransaction, connection: Any) -> None:
-        """Install nothing yet."""
         self._transaction, self._connection = transaction, connection
         self._mutex = import_module("asyncio").Lock()
         self._driver = _driver_of(connection)
 
     async def install(self, undo: ExitStack) -> None:
-        """See `DriverHooks`."""
         connection = self._connection
         if self._driver == "psycopg" and loop_driver(connection):
             _hook_psycopg(undo, connection, self)
@@ -157,7 +154,6 @@ class AsyncDriverHooks:
             await self._lock()
 
     def before_call(self, method: Callable[..., Any], index: int) -> Callable[..., Any]:
-        """See `DriverHooks`."""
 
         async def call(*args: Any, **kwargs: Any) -> Any:
             is_ours = self._driver == "aiomysql" and self._mutex.locked()  # tasks can't share its connections
@@ -168,7 +164,6 @@ class AsyncDriverHooks:
         return call
 
     def before_block(self, method: Callable[..., Any]) -> Callable[..., Any]:
-        """See `DriverHooks`."""
 
         @asynccontextmanager
         async def block(*args: Any, **kwargs: Any) -> AsyncGenerator[Any]:
@@ -184,7 +179,6 @@ class AsyncDriverHooks:
                 await _on_loop(self._transaction.lock, self._connection)
 
     async def finish(self) -> None:
-        """See `DriverHooks`."""
         await self._lock()
         await _on_loop(self._transaction.add_result, self._connection)
 
@@ -193,7 +187,6 @@ class SqlalchemyHooks:
     """The hooks on a Connection, or on each connection of a Session. For asyncio, they run in SQLAlchemy's greenlet."""
 
     def __init__(self, transaction: StepTransaction, target: Any) -> None:
-        """Install nothing yet."""
         self._transaction, self._target = transaction, target
         self._is_session = hasattr(target, "get_bind")
         self._default = default_bind(target) if self._is_session else target

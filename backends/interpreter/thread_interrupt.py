@@ -33,7 +33,6 @@ class Target:
     """
 
     def __init__(self) -> None:
-        """Start disarmed."""
         self.armed = 0
         self.asked = False
         self._lock = threading.Lock()

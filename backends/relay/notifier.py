@@ -44,11 +44,9 @@ class RelayNotifier:
         self._unconfirmed: dict[int, SimpleQueue[None]] = {}
 
     def notify(self, topic: str) -> None:
-        """See `JobStore`."""
         self._send("notify", topic)
 
     def listen(self, topic: str, callback: Callable[[], None]) -> SubscriptionHandle:
-        """See `JobStore`."""
         number = next(self._numbers)
         handle = self._listeners.listen(str(number), callback)
 

@@ -61,7 +61,6 @@ class DirectStore:
     """The store opened by this process itself, on demand. It keeps no idle connection."""
 
     def __init__(self, open_store: Callable[[], JobStore]) -> None:
-        """Open nothing yet."""
         self._open = open_store
         self._store: Any = None
         self._is_closed = False
@@ -152,13 +151,11 @@ class RelayStore(Composed):
     def read_entries(
         self, asks: Sequence[Ask], epoch: Epoch | None = None, *, feed_max: int = 0, lengths_of: str = ""
     ) -> Found:
-        """See `JobStore`."""
         return cast("Found", self._call("read_entries", asks, epoch, feed_max=feed_max, lengths_of=lengths_of))
 
     def apply_changes(
         self, changes: Sequence[Change], epoch: Epoch | None = None, *, durable: bool = False
     ) -> WriteResult:
-        """See `JobStore`."""
         if (
             durable
             and epoch is None
@@ -174,23 +171,18 @@ class RelayStore(Composed):
         return cast("WriteResult", self._call("apply_changes", changes, epoch, durable=durable))
 
     def read_wait_lists(self, heads: Sequence[ListHead], *, lengths_of: str = "") -> WaitLists:
-        """See `JobStore`."""
         return cast("WaitLists", self._call("read_wait_lists", heads, lengths_of=lengths_of))
 
     def records(self, job_ids: Sequence[str]) -> tuple[JobRecord, ...]:
-        """See `JobStore`."""
         return cast("tuple[JobRecord, ...]", self._call("records", job_ids))
 
     def job_states(self, job_ids: Sequence[str]) -> Mapping[str, JobState]:
-        """See `JobStore`."""
         return cast("Mapping[str, JobState]", self._call("job_states", job_ids))
 
     def set_queue(self, queue: str, **settings: Any) -> None:
-        """See `JobStore`."""
         self._call("set_queue", queue, **settings)
 
     def push(self, jobs: Sequence[NewJob]) -> PushReceipt:
-        """See `JobStore`."""
         try:
             return cast("PushReceipt", self._call("push", jobs))
         except WriteOutcomeUnknown as error:
@@ -204,7 +196,6 @@ class RelayStore(Composed):
 
     @contextmanager
     def reading_within(self, connection: object) -> Generator[None]:
-        """See `SqlStore`."""
         store = self._direct.get()
         mark = _within.set(self if store.is_behind_pooler else None)
         try:

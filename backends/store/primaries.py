@@ -13,7 +13,6 @@ class ServerOrder(Generic[S]):
     """The servers of an address, the likeliest first. So one that is dead costs its timeout only once."""
 
     def __init__(self, servers: tuple[S, ...]) -> None:
-        """Start in the written order."""
         self.servers = servers
 
     def prefer(self, server: S) -> None:

@@ -35,7 +35,6 @@ class WakeSignal:
     """A wake-up signal over a socket pair. Its methods never block, and may raise OSError."""
 
     def __init__(self) -> None:
-        """Create it unsignalled."""
         self._receiver, self._sender = socket_pair()
         self._receiver.settimeout(0)
         self._sender.settimeout(0)

@@ -281,7 +281,6 @@ class WakeSignal:
     """A wake-up signal over an eventfd, which needs one descriptor. Its methods never block, and may raise OSError."""
 
     def __init__(self) -> None:
-        """Create it unsignalled."""
         self.fd = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
 
     def notify(self) -> None:

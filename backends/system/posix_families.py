@@ -26,7 +26,6 @@ class Families:
     """A node's process trees. A guard kills them if the node dies, which they can't do while a job has the GIL."""
 
     def __init__(self) -> None:
-        """Start with no processes."""
         self._guard: subprocess.Popen[bytes] | None = None
         self._living: dict[int, str] = {}
 

@@ -69,7 +69,6 @@ class Quotas:
     """
 
     def __init__(self, rate_per_s: int, streams_max: int, clock: Callable[[], float] = time.monotonic) -> None:
-        """Start with nothing counted."""
         self._rate_per_s, self._streams_max, self._clock = rate_per_s, streams_max, clock
         self._second = 0
         self._requests = Counter[object]()

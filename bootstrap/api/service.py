@@ -97,7 +97,6 @@ class SharedRead(Generic[T]):
     """A cached read. Callers that find it out of date share one refresh, and its error."""
 
     def __init__(self, read: Callable[[], Coroutine[Any, Any, T]], ttl_s: float) -> None:
-        """Store the reader without calling it."""
         self._read, self._ttl_s = read, ttl_s
         self._task: asyncio.Task[T] | None = None
         self._fresh_until_s = -math.inf
@@ -128,7 +127,6 @@ class Service:
     """
 
     def __init__(self, client: Callable[[], Client], offers: Offers, quotas: Quotas, scopes: KeyScopes) -> None:
-        """Open nothing until the first request."""
         self._make_client, self.offers, self.quotas, self.scopes = client, offers, quotas, scopes
         self.changes = ChangeCounter()
         self.streamed = Counter[str]()

@@ -61,7 +61,6 @@ class Signature(dict[str, Any]):
         app: Any = None,
         **more: Any,
     ) -> None:
-        """Store the call as a dict."""
         del type
         self._app = app
         self._task: Any = None

@@ -48,7 +48,6 @@ class Context:
     utc: bool | None = None
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
-        """Set fields from a dict or by keyword."""
         self.children: list[Any] = []
         self.asked: list[tuple[Any, dict[str, Any]]] = []  # retries that were not raised, and what is changed in each
         self.custom_state: tuple[str, Any] | None = None  # the run's latest custom state and its meta

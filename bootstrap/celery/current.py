@@ -29,7 +29,6 @@ class _Apps:
     """
 
     def __init__(self) -> None:
-        """Start without apps."""
         self.current: Any = None
         self.make: Callable[[], Any] | None = None
         self.shared: dict[str, Constructor] = {}

@@ -55,7 +55,6 @@ class SoftTimeLimitExceeded(_TimeLimit):
     """Raised in a task whose `soft_time_limit` has passed: it may clean up until its `time_limit`."""
 
     def __init__(self, *args: Any) -> None:
-        """Accept any arguments; usually there are none."""
         super().__init__()
         self.args = args
 
@@ -113,7 +112,6 @@ class Retry(TaskPredicate):
         is_eager: bool = False,
         sig: Any = None,
     ) -> None:
-        """Keep the retry's cause and time."""
         super().__init__(message, exc, when)
         self.message = message
         self.exc = exc if isinstance(exc, BaseException) else None
@@ -140,7 +138,6 @@ class Reject(TaskPredicate):
     """Raised by a task to fail permanently or, with `requeue`, to return to its queue."""
 
     def __init__(self, reason: object = None, requeue: bool = False) -> None:  # noqa: FBT001, FBT002 - Celery's signature
-        """Keep the reason, and whether to requeue."""
         super().__init__(reason, requeue)
         self.reason = reason
         self.requeue = requeue
@@ -184,7 +181,6 @@ class MaxRetriesExceededError(TaskError):
     """Raised when a task has no retries left, and `retry` was given no `exc` to raise instead."""
 
     def __init__(self, *args: Any, task_args: Any = (), task_kwargs: Any = None) -> None:
-        """Keep the task's arguments, too."""
         super().__init__(*args)
         self.task_args = task_args
         self.task_kwargs = task_kwargs or {}

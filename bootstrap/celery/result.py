@@ -66,7 +66,6 @@ class AsyncResult:
         app: Any = None,
         parent: Any = None,
     ) -> None:
-        """Create the handle without reading the store."""
         if id is None and type(self) is AsyncResult:
             raise ValueError(f"AsyncResult needs a task's id, not {id!r}")
         del backend
@@ -379,7 +378,6 @@ class EagerResult(AsyncResult):
         traceback: str | None = None,
         name: str | None = None,
     ) -> None:
-        """Keep the task's outcome."""
         super().__init__(id, task_name=name)
         self._meta = Meta(state, ret_value, traceback)
 
@@ -533,7 +531,6 @@ class GroupResult(ResultSet):
     """The results of a group."""
 
     def __init__(self, id: str | None = None, results: Iterable[Any] = (), parent: Any = None, **kwargs: Any) -> None:  # noqa: A002 - Celery's name
-        """Keep the group's id, its results and its parent."""
         super().__init__(results, **kwargs)
         self.id = id
         self.parent = parent

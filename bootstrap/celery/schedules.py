@@ -114,7 +114,6 @@ class crontab:  # noqa: N801 - Celery's name
         nowfun: Any = None,
         **_: Any,
     ) -> None:
-        """Parse the fields, and keep their original values."""
         if nowfun is not None:
             warnings.warn(
                 "crontab(nowfun=...) is ignored: all entries use the app's timezone; for another one "

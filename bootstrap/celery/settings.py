@@ -434,7 +434,6 @@ class Settings(MutableMapping[str, Any]):
     def __init__(
         self, load: Callable[[], Mapping[str, Any]] | None = None, first_asked: Callable[[], object] | None = None
     ) -> None:
-        """Create the mapping without loading settings."""
         vars(self).update(
             _load=load, _first_asked=first_asked, _own={}, _loaded={}, _others=None, _defaults={}, _loading=set()
         )

@@ -71,7 +71,6 @@ class Signal:
     """
 
     def __init__(self, name: str = "", unsent: str = "", *, passed_on: bool = False) -> None:
-        """Create a signal without receivers."""
         self.name = name
         self.unsent = unsent
         self.passed_on = passed_on

@@ -24,7 +24,6 @@ class TimeLimitExceeded(errors.TimeLimitExceeded):
     """The error of a task that exceeded its `time_limit`. Its argument is the limit. Its path is stored."""
 
     def __init__(self, limit_s: float) -> None:
-        """Keep the limit."""
         super().__init__()
         self.args = (limit_s,)
 

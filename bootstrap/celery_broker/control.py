@@ -117,7 +117,6 @@ class Commands:
     """The commands, with Celery's names and arguments. Each returns a function from a node to its reply."""
 
     def __init__(self, queue: Queue) -> None:
-        """Work on this queue's store."""
         self._queue, self._store = queue, queue.store
 
     @cached_property

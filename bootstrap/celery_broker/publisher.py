@@ -60,7 +60,6 @@ class Publisher:
     """The writer of messages to one store."""
 
     def __init__(self, store: JobStore) -> None:
-        """Start with no options cached."""
         self.store = store
         self._options: dict[str, tuple[float, TaskOptions]] = {}
 

@@ -23,7 +23,6 @@ class QueueLists:
     """A read-only view of the ready jobs. One list has all priorities, with the next task last."""
 
     def __init__(self, store: JobStore) -> None:
-        """Read from this store."""
         self._store = store
 
     def ping(self) -> bool:

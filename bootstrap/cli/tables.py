@@ -60,7 +60,6 @@ class _Layout:
     """The placement and widths of a table's columns."""
 
     def __init__(self, head: Sequence[str], rows: list[list[str]], columns: int) -> None:
-        """Start with all columns on one line, at full width."""
         self._columns = columns
         self._cells = {name: [name, *(row[at] for row in rows)] for at, name in enumerate(head)}
         self._widths = {name: max(map(width_of, cells)) for name, cells in self._cells.items()}

@@ -56,7 +56,6 @@ class AdminCommands:
     """
 
     def __init__(self, store: Callable[[], JobStore], broadcasts: Callable[[], BroadcastClient]) -> None:
-        """Keep the factories without calling them."""
         self._store = store
         self._broadcasts = broadcasts
 

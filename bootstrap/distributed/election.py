@@ -47,7 +47,6 @@ class LockTerms:
     """
 
     def __init__(self, backend: ClusterBackend, key: str) -> None:
-        """Keep the backend."""
         self._backend = backend
         self._key = key
 

@@ -109,7 +109,6 @@ class KvOverlay:
     """An overlay on a store's key-value entries. The store is only read."""
 
     def __init__(self, store: KvStore) -> None:
-        """Start with an empty overlay."""
         self._store = store
         self._held: dict[tuple[str, str], KvEntry | None] = {}  # None: dropped
 
@@ -157,7 +156,6 @@ class FileOverlay:
     """An overlay on the files of large results. The files of real runs are only read."""
 
     def __init__(self, files: ResultFiles) -> None:
-        """Start with an empty overlay."""
         self.owner = files.owner
         self._files = files
         self._held: dict[str, bytes] = {}

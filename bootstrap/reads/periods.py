@@ -37,7 +37,6 @@ class Periods:
     """A thread-safe reader that caches rollups, which change only when the leader rolls up again."""
 
     def __init__(self) -> None:
-        """Start with an empty cache."""
         self._lock = threading.Lock()
         self._cache: dict[tuple[int, tuple[InList, ...]], _Read] = {}
 

@@ -30,7 +30,6 @@ class BackgroundThread(Generic[T]):
     """
 
     def __init__(self, action: Callable[[T], None], name: str, items: str) -> None:
-        """Prepare the queue without starting the thread."""
         self._action = action
         self._name = name
         self._items = items

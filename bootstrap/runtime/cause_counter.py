@@ -27,7 +27,6 @@ class CauseCounter:
     """A background counter that runs only when the store's counts have changed. No decision depends on its output."""
 
     def __init__(self, store: JobStore, emit: Callable[..., None]) -> None:
-        """Keep the store without reading it."""
         self._store = store
         self._emit = emit
         self._seen: Sequence[QueueCounts] = ()

@@ -23,7 +23,6 @@ class ChangeRecorder:
     """A best-effort recorder. No decision depends on it: a failed write is logged, and the node goes on."""
 
     def __init__(self, store: JobStore, info: NodeInfo, emit: Callable[..., None]) -> None:
-        """Keep the store without writing to it."""
         self._store = store
         self._info = info
         self._emit = emit

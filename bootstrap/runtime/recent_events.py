@@ -18,7 +18,6 @@ class RecentEvents:
     """A ring buffer, compressed in blocks: as dicts, its events would take a tenth of a node's memory."""
 
     def __init__(self) -> None:
-        """Start empty."""
         self._blocks: deque[bytes] = deque(maxlen=RECENT_MAX // _BLOCK_EVENTS)
         self._newest: list[dict[str, Any]] = []
         self._count = 0

@@ -23,7 +23,6 @@ class StoreReading(Generic[T]):
     """A store read on its own thread. Concurrent scrapes share one read, so threads don't pile up."""
 
     def __init__(self, read: Callable[[], T]) -> None:
-        """Keep the read function without calling it."""
         self._read = read
         self._lock = threading.Lock()
         self._last: Future[T] | None = None

@@ -23,7 +23,6 @@ class UsageMonitor:
     """A background reader. It has its own thread, as a reading can take too long for an actor."""
 
     def __init__(self, clock: Clock) -> None:
-        """Start without a reading."""
         self._clock = clock
         self._thread: threading.Thread | None = None
         self._closed = threading.Event()

@@ -61,7 +61,6 @@ class CheckedSteps(JobSteps):
     """A run that falls asleep when it moves on from a new outcome, and fails where it leaves its trace."""
 
     def __init__(self, context: JobContext, trace: Trace) -> None:
-        """Become the steps of this run."""
         super().__init__(context)
         run_parts(context).steps = self
         self._trace = trace

@@ -153,7 +153,6 @@ class Files:
     """
 
     def __init__(self) -> None:
-        """Load the files from the package."""
         found = sorted((files("callboard.web") / "static").iterdir(), key=lambda one: one.name)
         self._bytes = {one.name: one.read_bytes() for one in found if PurePosixPath(one.name).suffix in _MEDIA_TYPES}
         self.version = hashlib.sha256(b"".join(self._bytes.values())).hexdigest()[:12]

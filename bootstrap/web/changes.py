@@ -339,7 +339,6 @@ class Focus:
     """The jobs that an anomaly affects, or all jobs if there is none."""
 
     def __init__(self, period: Period, anomaly: Anomaly | None) -> None:
-        """Focus on an anomaly within a period."""
         self._period = period
         self._anomaly = anomaly
         self._last = last_steps(period.scale)

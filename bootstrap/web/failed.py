@@ -102,7 +102,6 @@ class Failures:
     """An incremental counter of failed jobs. It reads the head of their list, and beyond that only what changed."""
 
     def __init__(self) -> None:
-        """Start empty."""
         self._lock = threading.Lock()
         self._counted = Counted()
         self._partial: Counted | None = None  # while a thread counts

@@ -76,7 +76,6 @@ class Times:
     """
 
     def __init__(self, name: str) -> None:
-        """Use the time zone that the browser reported."""
         self._zone: tzinfo
         try:  # not cron.zone, which scans all zones for a suggestion: this runs every two seconds
             self._zone, self.name, self.is_local = ZoneInfo(name), name, True

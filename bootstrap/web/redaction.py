@@ -42,7 +42,6 @@ class NodeNames:
     """A cache of the tasks' positional parameters, for a process that may not have their code."""
 
     def __init__(self) -> None:
-        """Start empty."""
         self._known: dict[str, tuple[float, Sequence[str]]] = {}
 
     def get(self, client: Client, task: str) -> Sequence[str]:

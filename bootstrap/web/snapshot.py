@@ -65,7 +65,6 @@ class Past:
     """A cache of the last hour's statistics. Settled minutes are read and summed once."""
 
     def __init__(self) -> None:
-        """Start empty."""
         self._lock = threading.Lock()
         self._entries: dict[int, list[MinuteEntry]] = {}
         self._runs: dict[int, MinuteRuns] = {}
@@ -98,7 +97,6 @@ class Kept:
     """
 
     def __init__(self) -> None:
-        """Start empty."""
         self.past = Past()
         self.periods = Periods()
         self.failures = Failures()

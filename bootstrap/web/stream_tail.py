@@ -43,7 +43,6 @@ class StreamTail:
     """The end of one job's stream."""
 
     def __init__(self, job_id: str) -> None:
-        """Start empty."""
         self._lock = threading.Lock()
         self._job_id = job_id
         self._reset()

@@ -59,7 +59,6 @@ class Workflow:
     """
 
     def __init__(self, name: str = "workflow") -> None:
-        """Create an empty workflow."""
         self.name = name_of(name, "a workflow's name")
         self._steps: dict[str, AddedStep] = {}
         self._taken: set[str] = set()  # steps whose results others use: stored even with result_ttl=0

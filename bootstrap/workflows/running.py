@@ -60,7 +60,6 @@ class RunningWorkflow:
     """
 
     def __init__(self, store: JobStore, context: JobContext, additions: Additions) -> None:
-        """Bind the handle to one run, without reading the store."""
         self.id = flow_of(context.job_id)
         self._store = store
         self._context = context

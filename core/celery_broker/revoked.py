@@ -46,7 +46,6 @@ class Revoked:
     """A copy of the revoked keys, which reads only what is new."""
 
     def __init__(self) -> None:
-        """Start empty."""
         self._revoked_ms: dict[str, int] = {}
         self._read_ms = 0
 

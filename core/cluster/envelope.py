@@ -286,7 +286,6 @@ class Replays:
     """
 
     def __init__(self, senders_max: int = SENDERS_MAX) -> None:
-        """Start with no known senders."""
         self._senders_max = senders_max
         self._seen: dict[str, _Received] = {}
         self._lowest: list[tuple[int, str]] = []  # a heap of the senders, by a number that each has reached
@@ -324,7 +323,6 @@ class BroadcastFilter:
     """One receiver's filter for broadcasts. Not thread-safe."""
 
     def __init__(self, cluster_id: str, keys: ClusterKeys, replays: Replays | None = None) -> None:
-        """Accept only this cluster's broadcasts."""
         self._cluster_id = cluster_id
         self._keys = keys
         self._replays = Replays() if replays is None else replays

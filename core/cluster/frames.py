@@ -40,7 +40,6 @@ class FrameBuffer:
     """A buffer that assembles frames from a stream. It allocates only for bytes that have arrived."""
 
     def __init__(self) -> None:
-        """Create an empty buffer."""
         self._data = bytearray()
 
     def __len__(self) -> int:

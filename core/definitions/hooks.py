@@ -34,7 +34,6 @@ class Hooks:
     """
 
     def __init__(self) -> None:
-        """Start without hooks."""
         self.node_start: list[NodeStartHook] = []
         self.child_start: list[Callable[[], Any]] = []
         self.child_stop: list[Callable[[], Any]] = []

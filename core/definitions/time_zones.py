@@ -31,7 +31,6 @@ class ZonedPacker:
     """
 
     def __init__(self, *, exact: bool = False, naive: bool = False) -> None:
-        """Begin without zones."""
         self.zones: list[str | int] = []
         self._naive = naive
         self._packer = msgpack.Packer(default=self._other, strict_types=exact, **SMALL)

@@ -40,7 +40,6 @@ class Entries(Generic[T]):
     """The entries of one kind in a history, by name. A kind with one entry for the whole job needs no name."""
 
     def __init__(self, history: History, prefix: str, codec: _Codec[T]) -> None:
-        """Select the entries with this prefix."""
         self._history, self._prefix, self._codec = history, prefix, codec
 
     def key(self, name: str = "") -> str:
@@ -124,7 +123,6 @@ class History:
     was_refused = _Field(history_format.WAS_REFUSED, _BYTES)
 
     def __init__(self, stored: Mapping[str, bytes]) -> None:
-        """Read from these entries."""
         self._kept = dict(stored)
 
     def waits(self, primitive: Primitive) -> Entries[Begun | None]:

@@ -138,7 +138,6 @@ class Inbox:
     """
 
     def __init__(self, inbox_id: str, entries: Sequence[KvEntry] = ()) -> None:
-        """Decode the entries."""
         self.inbox_id, self.waiter_id, self.is_of_key = inbox_id, f"{inbox_id} waiter", inbox_id.startswith(_OF_KEY)
         self.versions = {entry.id: entry.version for entry in entries if entry.id != self.waiter_id}
         self.head: Head | None = None

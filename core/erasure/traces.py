@@ -58,7 +58,6 @@ class Traces:
     """The traces of some of the jobs that a search has found."""
 
     def __init__(self, store: JobStore, found: JobSearch, job_ids: Collection[str]) -> None:
-        """Read nothing yet."""
         self._store, self._found, self._ids = store, found, set(job_ids)
         # Their workflows stay, and hold their results.
         self._guests = sorted(job_id for job_id in job_ids if flow_of(job_id) not in self._ids)

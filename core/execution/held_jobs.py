@@ -44,7 +44,6 @@ class HeldJobs(Mapping[Token, TakenJob]):
     """The held jobs by token. One thread modifies the mapping; others may look up jobs."""
 
     def __init__(self) -> None:
-        """Start empty."""
         self._single: dict[Token, TakenJob] = {}
         self._many: dict[tuple[int, int], list[_Open]] = {}
         self._in_many = 0

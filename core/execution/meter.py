@@ -36,7 +36,6 @@ class Histogram:
     __slots__ = ("counts", "total_s")
 
     def __init__(self) -> None:
-        """Start empty."""
         self.counts = [0] * (len(BUCKETS_S) + 1)
         self.total_s = 0.0
 
@@ -76,7 +75,6 @@ class Meter:
     """
 
     def __init__(self) -> None:
-        """Start at zero."""
         self._rows: dict[tuple[str, str, str], _Row] = {}
         self.ended: dict[tuple[str, str, str], int] = {}
         self.took: dict[tuple[str, str], Histogram] = {}

@@ -20,7 +20,6 @@ class OutputLimit(Generic[T]):
     __slots__ = ("_held", "_over", "_per_s", "_second", "_sent")
 
     def __init__(self, per_s: int) -> None:
-        """Start with nothing held."""
         self._per_s = per_s
         self._held: deque[T] = deque(maxlen=per_s)
         self._over = 0

@@ -67,7 +67,6 @@ class ByteBudget:
     __slots__ = ("left_bytes",)
 
     def __init__(self) -> None:
-        """Start with the full budget."""
         self.left_bytes = TAKE_MAX_BYTES
 
     def first(self, rows: Iterable[T], size: Callable[[T], int]) -> list[T]:
@@ -153,7 +152,6 @@ class Supply:
     """
 
     def __init__(self) -> None:
-        """Start at the minimum."""
         self.ahead_s = AHEAD_MAX_S
         self._idle_s = 0.0
         self._free = 0.0

@@ -65,7 +65,6 @@ class ReadySlots:
     """The count of a pool's ready slots, which ignores the quick replacement of a process."""
 
     def __init__(self) -> None:
-        """Start with none."""
         self.count = 0
         self._error = ""
         self._missing_since_s: float | None = None

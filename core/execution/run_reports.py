@@ -146,7 +146,6 @@ class RunLog:
     """A pool's recent runs, and the pace of its reports."""
 
     def __init__(self, *, names_errors: bool = True) -> None:
-        """Start without runs."""
         self._names_errors = names_errors
         self._types: dict[str, TypeRuns] = {}
         self._failed_s: dict[str, float] = {}

@@ -32,7 +32,6 @@ class Backlog:
     """
 
     def __init__(self, now_ms: int) -> None:
-        """Start at the current time, with nothing read."""
         self.newest: Position = (now_ms, 0)
         self.oldest: Position = self.newest
         self._found: dict[str, deque[int]] = {}

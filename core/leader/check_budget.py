@@ -38,7 +38,6 @@ class SweepBudget:
     """
 
     def __init__(self) -> None:
-        """Start without credit."""
         self._jobs = 0
 
     def pruned(self, jobs: int) -> None:

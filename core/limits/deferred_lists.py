@@ -26,7 +26,6 @@ class DeferredLists:
     """The deferred lists of each queue, by the rank of their first jobs. Tenants and keys are ranked apart."""
 
     def __init__(self) -> None:
-        """Start empty."""
         self.first_jobs: dict[str, FirstJob] = {}
         self._counts: dict[str, int] = {}
         # A removed list stays in its heap until it comes to the top, or the queue has no deferred list left.

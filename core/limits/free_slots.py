@@ -40,7 +40,6 @@ class FreeSlots:
     """One round's account of free slots. Between rounds it remembers whose turn is next in each queue."""
 
     def __init__(self) -> None:
-        """Start without a survey."""
         self.aging_s: Mapping[str, float] = {}
         """The aging of the queues that have one."""
         self._free: Mapping[str, int] = {}

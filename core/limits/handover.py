@@ -40,7 +40,6 @@ class KeyWaiters:
     """
 
     def __init__(self) -> None:
-        """Start at 0."""
         self._peak = 0
         self._until_s = 0.0
 
@@ -63,7 +62,6 @@ class PoolKeys:
     """A pool's holders of transferable keys, and the prefetched jobs that wait for them."""
 
     def __init__(self) -> None:
-        """Start without jobs."""
         self._holders: dict[Token, str] = {}
         self._prefetched: dict[Token, tuple[str, float]] = {}  # key and start of the wait; oldest first
 
@@ -125,7 +123,6 @@ class PoolTurns:
     """A pool's jobs with serial keys. A follower starts when the store has confirmed its predecessor's completion."""
 
     def __init__(self) -> None:
-        """Start without jobs."""
         self._runs: dict[Token, tuple[str, str]] = {}  # each one's key and job id
         self._followers: dict[Token, tuple[tuple[str, str], float]] = {}  # the same of its predecessor, and since when
 

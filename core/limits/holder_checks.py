@@ -32,7 +32,6 @@ class HolderChecks:
     """The times from which admitted jobs are checked."""
 
     def __init__(self) -> None:
-        """Start without jobs."""
         self._from_ms: dict[str, int] = {}  # in order of admission, or of the last check
         self._unroutable: dict[str, None] = {}
         self._rerouted_ms: dict[str, int] = {}

@@ -37,7 +37,6 @@ class Reservations:
     """One leader's reservations, in memory only: a job that loses its reservation makes it again."""
 
     def __init__(self) -> None:
-        """Start without reservations."""
         self._by_key: dict[str, _Reservation] = {}
         self._keys: dict[str, set[str]] = {}  # by job
         self.wait_lists: dict[str, str] = {}

@@ -30,7 +30,6 @@ class KeyTurns:
         reservations: Reservations,
         free_slots: FreeSlots,
     ) -> None:
-        """Keep the parts."""
         self._waiting = waiting
         self._capacity = capacity
         self._prefetch = prefetch

@@ -246,7 +246,6 @@ class PrefetchRouting:
     """One leader's in-memory record of the pool that each admitted job probably went to."""
 
     def __init__(self) -> None:
-        """Start without jobs."""
         self._pools: dict[str, Pool] = {}
 
     def left(self, job_id: str) -> None:

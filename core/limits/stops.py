@@ -23,7 +23,6 @@ class Stops:
     """
 
     def __init__(self, keys: Iterable[KeyRow]) -> None:
-        """Index the stops in these key rows."""
         self.all = [row.stop for row in keys if row.stop is not None]
         self._own = {stop.key: [stop] for stop in self.all if not stop.key.endswith("*")}
         self._prefixes = [stop for stop in self.all if stop.key.endswith("*")]

@@ -42,7 +42,6 @@ class FairShares:
     """A scheduler that gives the next turn to the wait list served least for its weight."""
 
     def __init__(self) -> None:
-        """Start with no turns taken."""
         self._usage: dict[str, float] = {}
         self._weights: dict[str, float] = {}
         self._now = 0.0  # virtual time: the usage of the list served last

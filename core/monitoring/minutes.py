@@ -77,7 +77,6 @@ class Tally:
     """
 
     def __init__(self) -> None:
-        """Start with zero counts."""
         self._ended: dict[str, dict[OutcomeKind, int]] = {}
         self._busy = 0
         self._busy_s = self._seen_s = self.begun_s = 0.0
@@ -189,7 +188,6 @@ class QueueLine:
     """
 
     def __init__(self, minutes: int) -> None:
-        """Create empty series."""
         self.completed = [0] * minutes
         self.failed = [0] * minutes
         self.retried = [0] * minutes

@@ -107,7 +107,6 @@ class Lane:
     query: EndedQuery
 
     def __init__(self, *states: JobState) -> None:
-        """Start before the oldest job."""
         self._states = states
         self._limits: Mapping[str, _Limits] = {}
         self._segments: list[_Segment] = []
@@ -209,7 +208,6 @@ class PruneScan:
     """
 
     def __init__(self) -> None:
-        """Start with the store's defaults."""
         self.settings = RetentionSettings()
         self.finished, self.failed = Lane(*FINISHED_STATES), Lane(JobState.FAILED)
         self.more = False

@@ -24,7 +24,6 @@ class Redraws:
     """The schedule on which the states of a progress bar become lines."""
 
     def __init__(self) -> None:
-        """Start without a bar."""
         self._due_s: float | None = None
 
     def split(self, data: bytes, now_s: float) -> list[bytes]:

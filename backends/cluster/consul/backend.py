@@ -301,7 +301,6 @@ class Members:
     """The registration and listing of nodes."""
 
     def __init__(self, client: ConsulClient) -> None:
-        """Start with no registrations."""
         self._client = client
         self.service = f"{client.address.name}-node"
         self._own: dict[str, _OwnMember] = {}

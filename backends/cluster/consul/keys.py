@@ -256,7 +256,6 @@ class Bus:
     """The sender and reader of broadcasts."""
 
     def __init__(self, keys: Keys) -> None:
-        """Use these keys."""
         self._keys = keys
         self._root = f"{keys.root}bus/"
         self._sending = threading.Lock()  # so that one process's threads don't race for a number

@@ -210,7 +210,6 @@ class StandbyLease:
     """One standby lease. Each campaign renews it, as long as campaigns come more often than its TTL."""
 
     def __init__(self, leases: Leases, clock: Clock) -> None:
-        """Start without a lease."""
         self._leases = leases
         self._clock = clock
         self._ready: deque[_Ready] = deque(maxlen=1)  # popped by one thread of several

@@ -29,7 +29,6 @@ class ConsulNotifier:
     """A notifier with a dedicated client. It watches nothing until `listen` is called."""
 
     def __init__(self, client: ConsulClient, notify: Callable[[], None]) -> None:
-        """Create the notifier without starting threads."""
         self._client = client
         self._notify = notify
         self._closed = threading.Event()

@@ -78,7 +78,6 @@ class Server:
     """A client's own connection to one etcd server."""
 
     def __init__(self, host: str, port: int, credentials: Any, timeout_s: float) -> None:
-        """Set up the channel, which connects on first use."""
         options: Any = (
             ("grpc.use_local_subchannel_pool", 1),  # else all clients of the process would share one connection
             ("grpc.max_receive_message_length", ANSWER_MAX_BYTES),

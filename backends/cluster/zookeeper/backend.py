@@ -264,7 +264,6 @@ class Messages:
     """One cluster's broadcasts."""
 
     def __init__(self, paths: Paths, session: Session) -> None:
-        """Use these paths and this session."""
         self._paths = paths
         self._session = session
         self._pruned_s = 0.0

@@ -47,7 +47,6 @@ class Paths:
     """The znode paths of one cluster."""
 
     def __init__(self, base: str, cluster_id: str) -> None:
-        """Build the paths from the base and the cluster's id."""
         self.root = f"{base}/{cluster_id}"
         self.term = f"{self.root}/term"
         self.now = f"{self.root}/term/now"

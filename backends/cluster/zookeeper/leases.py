@@ -60,7 +60,6 @@ class Alarms:
     """A timer thread that ends expired leases."""
 
     def __init__(self) -> None:
-        """Start with no leases."""
         self._wake = threading.Condition()
         self._heap: list[tuple[float, int, Lease]] = []
         self._count = 0

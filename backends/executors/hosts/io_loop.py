@@ -41,7 +41,6 @@ class IoLoop:
     """A thread with a selector. Only `call` and `stop` may be used from other threads."""
 
     def __init__(self, name: str, clock: Clock) -> None:
-        """Create the loop without starting its thread."""
         self._clock = clock
         self._selector = selectors.DefaultSelector()
         self._calls: deque[Callable[[], object]] = deque()

@@ -31,7 +31,6 @@ class HookFailed(Exception):
     """Raised when a hook raised at the start: the cause is what it raised."""
 
     def __init__(self, kind: str, function: Callable[..., Any], cause: BaseException) -> None:
-        """Name the hook, and what it raised."""
         self.hook = name_of_hook(function)
         super().__init__(f"the {kind} hook {self.hook} raised {in_a_line(cause)}")
 

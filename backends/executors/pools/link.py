@@ -40,7 +40,6 @@ class ProcessPolls:
     """
 
     def __init__(self, memory: SharedState, barrier: Barrier) -> None:
-        """Start with no poll scheduled."""
         self._memory = memory
         self._barrier = barrier
         self.poll_soon = False

@@ -35,7 +35,6 @@ class Kept(dict["Token", Waiting]):
     """
 
     def __init__(self) -> None:
-        """Start with no reservations."""
         super().__init__()
         self.running = 0
         self.suspect: Token | None = None
@@ -68,7 +67,6 @@ class PendingJobs:
     """The pending assignments. Suspect jobs are queued separately, as they start one at a time."""
 
     def __init__(self) -> None:
-        """Start empty."""
         self._plain: deque[AssignedRange] = deque()
         self._suspects: deque[AssignedRange] = deque()
 

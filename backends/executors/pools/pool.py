@@ -32,7 +32,6 @@ class ProcessPool:
     """
 
     def __init__(self, host: ForkingHost, name: str, slots: int) -> None:
-        """Create the pool without forking anything."""
         self.host = host
         self.name = name
         self._context = context = PoolContext(host, self._poll)

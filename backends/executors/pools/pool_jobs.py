@@ -158,7 +158,6 @@ class PoolJobs:
         return [(open_links[position], min(map(_LIMIT, batch))) for position, batch in batches.items()]
 
     def keep_slots(self, tokens: frozenset[Token]) -> None:
-        """See `Executor.keep_slots`."""
         self._key_holders, self._giver = tokens, None
 
     def _keeps_slot(self) -> bool:

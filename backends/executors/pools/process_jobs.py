@@ -86,7 +86,6 @@ class ProcessJobs:
     """
 
     def __init__(self, ring_buffer: memoryview) -> None:
-        """Mark all positions as free."""
         self.next = 1
         self._ring_buffer = ring_buffer
         self._pieces: list[Piece | None] = [None] * RING

@@ -21,7 +21,6 @@ class ProcessStarts:
     """The starts of a pool's worker processes. Use with the pool's lock, in the I/O thread."""
 
     def __init__(self, context: PoolContext, kill: Callable[[ProcessLink, str], None]) -> None:
-        """Start without a ready slot."""
         self._context = context
         self._kill = kill
         self._logged_s = 0.0

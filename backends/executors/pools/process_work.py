@@ -50,7 +50,6 @@ class ProcessWork:
     """
 
     def __init__(self, slots: int, socket: ProcessSocket, memory: SharedState, barrier: Barrier) -> None:
-        """Start without jobs."""
         self._socket = socket
         self._memory = memory
         self._barrier = barrier

@@ -71,7 +71,6 @@ class WorkerProcesses:
     """
 
     def __init__(self, context: PoolContext, slots: int) -> None:
-        """Start with no worker processes."""
         self._context = context
         self._single = context.host.kind != "process"
         self.links = context.links

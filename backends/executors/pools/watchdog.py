@@ -32,7 +32,6 @@ class Watchdog:
     """The monitor of a pool's processes. Call with the pool's lock held, except `poll`, which takes it itself."""
 
     def __init__(self, context: PoolContext, processes: WorkerProcesses) -> None:
-        """Monitor these worker processes."""
         self._context = context
         self._processes = processes
 

@@ -189,32 +189,26 @@ class Run(Execution):
 
     @property
     def is_failed_hook(self) -> bool:
-        """See `Execution`."""
         return self.job.step == Step.FAILED_HOOK
 
     @property
     def executor(self) -> str:
-        """See `Execution`."""
         return self.batch.runs.executor
 
     @property
     def spare_slots(self) -> int:
-        """See `Execution`."""
         is_limited = self.body.options.get("limit") or self.context.tenant
         return 0 if is_limited or not self.definition.is_async else self.batch.runs.async_slots // 2
 
     @property
     def is_strict(self) -> bool:
-        """See `Execution`."""
         return self.definition.strict
 
     @property
     def records_arguments(self) -> bool:
-        """See `Execution`."""
         return self.definition.record_arguments
 
     def describe_error(self, error: BaseException) -> ErrorRecord:
-        """See `Execution`."""
         return describe(error)
 
     @property
@@ -243,11 +237,9 @@ class Run(Execution):
             )
 
     def before_program(self) -> None:
-        """See `Execution`."""
         self.batch.runs.before_program(self.context)
 
     def record_steps(self, names: str) -> None:
-        """See `Execution`."""
         if (memory := self.batch.runs.memory) is not None:
             if self._slot is None:
                 self._slot = memory.slot_of(self.index)

@@ -22,7 +22,6 @@ class Programs:
     """A set of subprocesses. Takes no lock: signal handlers use it."""
 
     def __init__(self) -> None:
-        """Start empty."""
         self._started: dict[Popen[Any], bool] = {}  # True once its exit was awaited
         self._descendants: dict[Popen[Any], dict[int, int | None]] = {}  # their start times, by pid
         self._killed: set[Popen[Any]] = set()

@@ -88,7 +88,6 @@ class Account:
     """
 
     def __init__(self, channel: Channel, memory: SharedState) -> None:
-        """Start with no completions."""
         self._channel = channel
         self._words = memory.words
         self._lock = threading.Lock()
@@ -131,7 +130,6 @@ class WorkerProcess:
     """
 
     def __init__(self, sock: socket.socket, memory: SharedState, settings: ProcessSettings, output: Output) -> None:
-        """Connect the parts; nothing runs yet."""
         self.settings = settings
         self.memory = memory
         self.channel = Channel(sock)

@@ -62,7 +62,6 @@ class SingleJobProcess(WorkerProcess):
             slot.work()
 
     def finish(self, run: Run, ending: Ending | None) -> Ending | bytes | None:
-        """See `WorkerProcess`."""
         self._markers.end()
         return super().finish(run, ending)
 

@@ -36,7 +36,6 @@ class MemoryBase:
     """
 
     def __init__(self, max_jobs: int, clock: Clock, aging_s: float, retention: Retention) -> None:
-        """Create an empty store."""
         self._lock = threading.Lock()
         self._clock = clock
         self._anchor = Anchor("", clock.boot_s(), clock.wall_s())

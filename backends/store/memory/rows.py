@@ -63,7 +63,6 @@ class JobRow:
     )
 
     def __init__(self, ref: int, job: NewJob, now_ms: int) -> None:
-        """Create a row that is not indexed yet."""
         self.ref = ref
         self.job = job
         self.pushed_ms = now_ms
@@ -267,7 +266,6 @@ class QueueRow:
     """One queue: its ready rows by rank, those that must run alone, and counts by state."""
 
     def __init__(self) -> None:
-        """Create an empty queue."""
         self.ready = Heap([JobState.READY], attrgetter("position"))
         self.delayed = Heap([JobState.DELAYED], attrgetter("due_ms"))  # an unroutable job's 0 matches no entry
         self.isolated: dict[int, JobRow] = {}
@@ -300,7 +298,6 @@ class SessionRow:
     """One session of a node."""
 
     def __init__(self, session: SessionId, info: NodeInfo, ttl_s: float) -> None:
-        """Create a session without jobs or pools."""
         self.session = session
         self.info = info
         self.ttl_s = ttl_s

@@ -1,7 +1,5 @@
 """A Redis store as the source or target of a copy."""
 
-# ruff: noqa: D102 - `CopiedStore` documents the methods
-
 from __future__ import annotations
 
 import secrets

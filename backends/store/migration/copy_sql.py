@@ -1,6 +1,6 @@
 """A SQL store as the source or target of a copy."""
 
-# ruff: noqa: D102, S608 - `CopiedStore` documents the methods; statements are built from constants only
+# ruff: noqa: S608 - `CopiedStore` documents the methods; statements are built from constants only
 
 from __future__ import annotations
 
@@ -58,7 +58,6 @@ class CopiedSql:
     """A `copying.CopiedStore` in a SQL database that has the current tables."""
 
     def __init__(self, link: Link) -> None:
-        """Work through this connection."""
         self.name = link.name
         self._link = link
         self._new_id = secrets.token_hex(16)

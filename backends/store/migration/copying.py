@@ -129,7 +129,6 @@ class Summary:
     """
 
     def __init__(self) -> None:
-        """Start with nothing counted."""
         self.checksums = Counter[str]()
         self.jobs = Counter[JobState]()
         self.entries = Counter[str]()

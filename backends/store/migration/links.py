@@ -99,7 +99,6 @@ class SqliteLink:
     text = "CAST(? AS TEXT)"
 
     def __init__(self, path: str, prefix: str) -> None:
-        """Open the file."""
         self.name, self.prefix = path, prefix
         try:
             self._connection = sqlite3.connect(

@@ -31,7 +31,6 @@ class MariadbLink:
     text = "CONVERT(? USING utf8mb4) COLLATE utf8mb4_nopad_bin"
 
     def __init__(self, url: str, prefix: str) -> None:
-        """Connect."""
         self._address = parse_address(url)
         self.name, self.prefix = self._address.name, prefix
         try:

@@ -30,7 +30,6 @@ class PostgresqlLink:
     text = "convert_from(?, 'UTF8')"
 
     def __init__(self, url: str, prefix: str) -> None:
-        """Connect."""
         self._address = PostgresqlAddress(url, WAIT_S)
         self.name, self.prefix, self.schema = self._address.name, prefix, self._address.schema
         try:

@@ -65,7 +65,6 @@ class RedisJobs:
     """The parts that are moved, in order. Each adds a batch to the commands and returns the updated ledger."""
 
     def __init__(self, keys: Keys) -> None:
-        """Use this store's keys."""
         self._keys = keys
         self.parts: Mapping[str, Callable[[Ledger, Commands], Ledger]] = {
             JOBS: self._jobs,

@@ -54,7 +54,6 @@ class OldSql:
     """A `run.OldStore` in a SQL database."""
 
     def __init__(self, link: Link) -> None:
-        """Work through this connection."""
         self._link = link
         self._jobs = SqlJobs(link, self._write)
         self.name = link.name

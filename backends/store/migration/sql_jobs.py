@@ -90,7 +90,6 @@ class SqlJobs:
     """The migration's part for jobs. Each method runs in a batch's transaction."""
 
     def __init__(self, link: Link, write_entries: Callable[[Sequence[Put]], None]) -> None:
-        """Work through this connection."""
         self._link = link
         self._write_entries = write_entries
 

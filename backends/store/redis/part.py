@@ -44,7 +44,6 @@ class Refusal(Exception):
     """Raised when a Lua script refuses an operation for a reason that its caller handles."""
 
     def __init__(self, why: str, details: Sequence[Any]) -> None:
-        """Store the reason and its details."""
         super().__init__(why)
         self.why = why
         self.details = details

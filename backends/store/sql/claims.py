@@ -66,7 +66,6 @@ class Choice:
     """
 
     def __init__(self, tx: Tx, lock_sizing: LockSizing, request: ClaimRequest, alive_ms: int) -> None:
-        """Defer the choice until its first use."""
         self._tx = tx
         self._lock_sizing = lock_sizing
         self._request = request
@@ -168,7 +167,6 @@ class LockSizing:
     """The average range size that a leader last saw in each wait list."""
 
     def __init__(self) -> None:
-        """Start without estimates."""
         self._run_jobs: dict[str, int] = {}
 
     def rows_for(self, wait_list: str, jobs: int) -> int:

@@ -39,7 +39,6 @@ class Running:
     """The ranges locked by `finding.hands`. One that was split during the lock wait may be incomplete."""
 
     def __init__(self, rows: Iterable[AssignmentRow]) -> None:
-        """Index the rows."""
         self.single: dict[object, AssignmentRow] = {}  # single-job batches, by their `Held`
         self._of_batch: dict[int, list[AssignmentRow]] = {}
         for row in rows:
@@ -98,7 +97,6 @@ class Completing:
     """Bulk completion of jobs without reading their whole rows. Written by `flush`."""
 
     def __init__(self, tx: Tx, session: SessionId, running: Running, states: StateSaves) -> None:
-        """Start with no completed jobs."""
         self._tx = tx
         self._session = session
         self._running = running

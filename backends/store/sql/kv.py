@@ -169,7 +169,6 @@ class KvPart(Part):
         return WriteResult(done, version, tx.now_ms, jobs.move(tx, held, facts.jobs) if facts.jobs else 0)
 
     def claim_within(self, puts: Sequence[Put], connection: object, *, topic: str) -> bool:
-        """See `callboard.core.durable.events.Joining`."""
         try:
             return self._claim_within(puts, connection, topic)
         except StoreUnavailable as error:
@@ -192,7 +191,6 @@ class KvPart(Part):
         return True
 
     def state_within(self, job_id: str, connection: object) -> JobState | None:
-        """See `callboard.core.durable.events.Joining`."""
         with self._visit(connection) as tx:
             return next((one.state for one in states_of(tx, [job_id])), None)
 

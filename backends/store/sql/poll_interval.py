@@ -23,7 +23,6 @@ class PollInterval:
     """An interval that is short during activity and grows when idle."""
 
     def __init__(self) -> None:
-        """Start with the shortest interval."""
         self._pause_s = POLL_MIN_S
         self._lively_s = time.monotonic()
 

@@ -88,7 +88,6 @@ class Cuts:
     """The range splits of one transaction. Written by `flush`."""
 
     def __init__(self, tx: Tx) -> None:
-        """Start with no splits."""
         self._tx = tx
         self._gone: list[Locked] = []
         self._pieces: dict[Locked, tuple[list[Run], set[Run]]] = {}  # removed parts and split-off parts

@@ -28,7 +28,6 @@ class Control:
     """Admin commands for tasks and nodes."""
 
     def __init__(self, app: Any) -> None:
-        """Bind the commands to an app."""
         self._app = app
 
     def revoke(

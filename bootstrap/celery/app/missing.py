@@ -15,7 +15,6 @@ class Missing:
     """An attribute of the app that raises NotThere."""
 
     def __init__(self, instead: str) -> None:
-        """Keep the remedy for the error message."""
         self.instead = instead
         self._name = ""
 

@@ -28,7 +28,6 @@ class Modules:
     """
 
     def __init__(self, files: Files) -> None:
-        """Index the modules without parsing them."""
         self.sources = files.sources
         self.parsed: dict[str, Module] = {}
         self._unread = files.unread

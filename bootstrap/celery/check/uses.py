@@ -43,7 +43,6 @@ class Uses:
     """
 
     def __init__(self, modules: Sequence[Module], names: Names) -> None:
-        """Find the tasks, and the attributes that the project adds itself."""
         self._names = names
         self._own: set[tuple[str, str]] = set()
         for module in modules:

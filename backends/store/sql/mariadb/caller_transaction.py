@@ -87,7 +87,6 @@ class LoopCaller(CallerConnection):
     """A `CallerConnection` for asyncio drivers."""
 
     def __init__(self, connection: LoopConnection) -> None:
-        """Wrap an async connection."""
         self._connection, self._raw = connection, connection.raw
 
     def begins_by_itself(self) -> bool:

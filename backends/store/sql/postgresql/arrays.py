@@ -31,7 +31,6 @@ class Array:
     element: ClassVar[int]
 
     def __init__(self, values: Sequence[Any]) -> None:
-        """Keep the values."""
         self.values = values
 
     def __eq__(self, other: object) -> bool:

@@ -26,7 +26,6 @@ class LoopCaller(Caller):
     """A `Connection` on the caller's async connection."""
 
     def __init__(self, connection: LoopConnection) -> None:
-        """Wrap an async connection."""
         self._connection = connection
         self._run = _by_asyncpg if connection.driver == "asyncpg" else _by_psycopg
 

@@ -40,7 +40,6 @@ class NotifyConnection:
     """The shared connection. Its thread starts with the first subscriber and ends after the last."""
 
     def __init__(self, connect: Callable[[], PostgresqlConnection]) -> None:
-        """Set up without connecting."""
         self._connect = connect
         self._begin()
         renew_in_children(self)

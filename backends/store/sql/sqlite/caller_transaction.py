@@ -23,7 +23,6 @@ class LoopSqlite:
     row_factory: Any = None
 
     def __init__(self, connection: LoopConnection) -> None:
-        """Wrap an async connection."""
         self._connection = connection
         self.isolation_level: str | None = connection.raw.isolation_level
 
@@ -58,7 +57,6 @@ class CallerConnection(ImmediateConnection):
     """A `Connection` on the caller's connection, independent of its row factory."""
 
     def __init__(self, raw: sqlite3.Connection | LoopSqlite) -> None:
-        """Wrap a connection."""
         self._cursor = raw.cursor()
         self._cursor.row_factory = None
 

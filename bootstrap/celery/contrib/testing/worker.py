@@ -32,7 +32,6 @@ class TestWorker:
     __test__ = False  # for pytest it looks like a test
 
     def __init__(self, app: Any, queue: Queue) -> None:
-        """Create the thread without starting it."""
         self.app = app
         self._queue = queue
         self._ends = threading.Event()
