@@ -1,4 +1,12 @@
-"""Children that begin together: one write stores their ids in their parent's history, and pushes them."""
+"""Children that begin together: one write stores their ids in their parent's history, and pushes them.
+
+A parent that gathers a thousand children would otherwise wait for the store a thousand times. So each child is first
+*staged* (`Wait.stage`): it gets its id and builds its jobs, but writes nothing. A `ChildBatch` collects these, and
+writes them at once.
+
+The shared write is only a shortcut. A child that can't take part *begins alone*, by the usual push with its own write.
+So do all children of a write that the store has refused, since only that tells which of them was the cause.
+"""
 
 from __future__ import annotations
 
@@ -33,8 +41,9 @@ class ChildBatch:
     """
 
     def __init__(self, history: StepHistory, begin_alone: Callable[[Wait], None]) -> None:
-        """Start empty. `begin_alone` gets each wait that shares no write."""
-        self.history, self._begin_alone = history, begin_alone
+        """`begin_alone` pushes a child that shares no write."""
+        self.history = history
+        self._begin_alone = begin_alone
         self._children: list[Wait] = []
         self.jobs: list[NewJob] = []
         self.size_bytes = 0
@@ -45,7 +54,11 @@ class ChildBatch:
         return is_full(len(self.jobs), self.size_bytes)
 
     def add(self, wait: Wait, jobs: Sequence[NewJob]) -> None:
-        """Add a wait with the result of its `stage`. Without jobs it begins alone, after those before it."""
+        """Add a child to the shared write.
+
+        `jobs` is what `wait.stage` has returned. It is empty if the child can't share a write, as with a delay or a
+        push hook. The batch is then written first, so that children are pushed in the order of their calls.
+        """
         if not jobs or self.is_full:
             self.flush()
         if jobs:
@@ -62,15 +75,17 @@ class ChildBatch:
         try:
             is_written = self.history.write_with_jobs(self._entries(), self.jobs)
         except (StoreUnavailable, StaleToken, TimeLimitExceeded):
-            raise
-        except QueueError:  # each child is to get its own error, or none
+            raise  # these concern the parent's run, not one child
+        except QueueError:  # such as a full queue, which must fail only the children that go there
             is_written = False
         for child in self._children:
             if is_written:
                 child.is_new = False
             else:
                 self._begin_alone(child)
-        self._children, self.jobs, self.size_bytes = [], [], 0
+        self._children = []
+        self.jobs = []
+        self.size_bytes = 0
 
     def begin_write(self, locks: ExitStack) -> PageWrite | None:
         """Prepare their push for a store call that other runs share; see `StepHistory.begin_push`."""
@@ -79,4 +94,5 @@ class ChildBatch:
         return self.history.begin_push(locks, self._entries(), self.jobs)
 
     def _entries(self) -> dict[str, bytes]:
+        """Return the history's entries by which a replay finds these children, instead of pushing them again."""
         return {self.history.pushed.key(child.name): child.begun.pack() for child in self._children}

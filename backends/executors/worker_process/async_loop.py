@@ -243,7 +243,7 @@ class AsyncProcess(WorkerProcess):
         slot.run = slot.task = None
         if slot.number < self._slots:  # a job whose task was cancelled may go on in its thread, with its target
             self._free.append(slot if slot.is_async and not slot.limited else Slot(slot.number))
-        if not self._report_pending and (not self.waiting or self.account.due(batch.spent_ns, end_ns)):
+        if not self._report_pending and (not self.waiting or self.completions.due(batch.spent_ns, end_ns)):
             self._report_pending = True
             self._loop.call_soon(self._report_completed)  # before the next job, which may block the loop
         self._start()
@@ -251,7 +251,7 @@ class AsyncProcess(WorkerProcess):
     def _report_completed(self) -> None:
         """Report all jobs that completed in this iteration of the loop."""
         self._report_pending = False
-        self.account.report()
+        self.completions.report()
 
     async def _guarded(self, slot: Slot, index: int, run: Run, context: Context) -> Ending | None:
         try:

@@ -1,4 +1,20 @@
-"""The base of all kinds of worker process: their socket, shared memory and completion reports."""
+"""The base of all kinds of worker process: their socket, shared memory and completion reports.
+
+The node sends jobs in RUN frames over the socket (wire.py), and gives each an *index* that counts up. A frame back
+for each job would cost more than a short job does. So a job's state is one byte in a ring buffer in shared memory
+(shared_memory.py), at `index & MASK`. The node can read it even after this process has crashed.
+
+| byte | means | the node learns of it by |
+|---|---|---|
+| STARTED | the job runs | reading the ring, if the process dies or jobs are recalled |
+| COMPLETED | it has completed, with nothing to report | its next poll, or a WAKE frame |
+| RETURNED | it has completed, and its small result is in shared memory | the same |
+| REPORTED | it has any other outcome | an END frame |
+| PASSED | the node has recalled it, and this process has skipped it | a WAKE frame |
+
+The node writes two words of that memory which are read here. `CHECK` is 0 unless the node polls the ring, and
+`CELL_READS` if it also reads small results. `REVOKED` is the index below which unstarted jobs are recalled.
+"""
 
 from __future__ import annotations
 
@@ -59,7 +75,8 @@ REPORT_NS: Final = 50_000_000
 NOT_STARTED: Final = 71
 """Exit status of a process that could not begin: an on_child_start hook or the renewal of a connection failed."""
 
-_NOTHING: Final = (None, False, None, None, 0.0, None, None)
+_NO_OUTCOME: Final = (None, False, None, None, 0.0, None, None)
+"""The rest of the END frame of a job that never ran. `WorkerProcess.report` names the fields."""
 
 
 class ProcessSettings(NamedTuple):
@@ -81,7 +98,7 @@ class ProcessSettings(NamedTuple):
     is_standby: bool
 
 
-class Account:
+class CompletionReporter:
     """A worker process's unreported completions. Thread-safe.
 
     Each frame wakes the node, so while the node is polling, a process with more work leaves completions to the poll.
@@ -94,12 +111,17 @@ class Account:
         self._report_ns = 0
         self._spent_ns: dict[str, list[int]] = {}
 
-    def of(self, name: str) -> list[int]:
-        """Return the list to which jobs of this name append their durations, lock-free, after updating the ring."""
+    def durations_of(self, name: str) -> list[int]:
+        """Return the list to which jobs of this name append their durations, in nanoseconds.
+
+        A slot appends without a lock. It updates the ring first, so that the node finds each job that is reported.
+        """
         return self._spent_ns.setdefault(name, [])
 
     def due(self, spent_ns: list[int], now_ns: int) -> bool:
         """Return True if a report is due: no poll by the node will find the last completion, or many have gathered."""
+        # The write to the ring must be visible before CHECK is read. Otherwise the node could end its polling without
+        # having seen the completion, while this process still relies on it.
         if fence is not None:
             fence()
         return not self._words[CHECK] or len(spent_ns) >= WAKE_RUNS or now_ns > self._report_ns
@@ -111,7 +133,7 @@ class Account:
             for name, spent_ns in self._spent_ns.copy().items():
                 if spent_ns:
                     reported_ns = spent_ns.copy()
-                    del spent_ns[: len(reported_ns)]
+                    del spent_ns[: len(reported_ns)]  # not `clear`: a slot may have appended since the copy
                     stats.append((name, len(reported_ns), sum(reported_ns)))
         if stats:
             self._report_ns = boot_ns() + REPORT_NS
@@ -142,7 +164,7 @@ class WorkerProcess:
             executor=settings.kind,
             memory=memory,
         )
-        self.account = Account(self.channel, memory)
+        self.completions = CompletionReporter(self.channel, memory)
         self.waiting: deque[Queued] = deque()
         self.reader = FrameReader()
         self.forked = False
@@ -171,11 +193,11 @@ class WorkerProcess:
             self._report_failure(error)
             os._exit(NOT_STARTED)
         process_state.settle_loops()
-        before, behind = self.builtin_hooks()
-        if before or behind or hooks.around:
+        outer, inner = self.builtin_hooks()
+        if outer or inner or hooks.around:
             self.around = {
-                False: Around([*before, *hooks.around], self.leave_if_forked),
-                True: Around([*before, *hooks.around, *behind], self.leave_if_forked),
+                False: Around([*outer, *hooks.around], self.leave_if_forked),
+                True: Around([*outer, *hooks.around, *inner], self.leave_if_forked),
             }
 
     def _take_slot(self) -> float:
@@ -253,12 +275,13 @@ class WorkerProcess:
                 return frames
 
     def take(self, index: int, default_timeout_s: float, ranges: list[list[Any]]) -> None:
-        """Queue the jobs of a frame."""
+        """Queue the jobs of a RUN frame. Each range has its first job's fields, and the bodies of the others."""
         waiting = self.waiting
         for fields, bodies in ranges:
             job = TakenJob._make(fields)
             batch = Batch(self.runs, job, index, job.timeout_s or default_timeout_s)
-            batch.spent_ns = self.account.of(job.name if batch.known else "")  # so the app bounds their number
+            # Unknown names share one list, so that there are no more lists than the app has jobs.
+            batch.spent_ns = self.completions.durations_of(job.name if batch.known else "")
             waiting.append((batch, index, job.body))
             index += 1
             if bodies:
@@ -275,9 +298,9 @@ class WorkerProcess:
     def skip(self, index: int) -> None:
         """Skip a job that is already marked as started, because it was revoked or the lease has expired."""
         revoked = self.memory.words[REVOKED]
-        if index >= revoked:
+        if index >= revoked:  # not recalled, so the lease has expired
             self.memory.ring_buffer[index & MASK] = REPORTED
-            self.channel.send(frame(FromProcess.END, index, int(EndKind.NOT_STARTED), *_NOTHING))
+            self.channel.send(frame(FromProcess.END, index, int(EndKind.NOT_STARTED), *_NO_OUTCOME))
             return
         self.memory.ring_buffer[index & MASK] = PASSED
         if not 0 < self.next_index() < revoked:  # the last revoked job notifies for all

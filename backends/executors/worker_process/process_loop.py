@@ -51,7 +51,7 @@ class SingleJobProcess(WorkerProcess):
         while not self.is_tainted:  # else it exits with its subprocesses, and another worker process gets its jobs
             frames = self.receive(wait=False)
             if not frames:
-                self.account.report()
+                self.completions.report()
                 frames = self.receive(wait=True)
             for kind, *rest in frames:
                 if kind == ToProcess.END:

@@ -53,7 +53,7 @@ class Slot:
         """Run jobs until none waits or the slot pauses. Call `took` on the first; return False if it never was."""
         process = self._process
         words, marks = process.memory.words, process.memory.ring_buffer
-        take, due = process.waiting.popleft, process.account.due
+        take, due = process.waiting.popleft, process.completions.due
         start_at, index_at = self.at + START, self.at + INDEX
         now_ns = boot_ns()
         while not self.pauses:
@@ -85,7 +85,7 @@ class Slot:
                 end_ns = boot_ns()
             batch.spent_ns.append(spent_ns)
             if due(batch.spent_ns, end_ns):
-                process.account.report()
+                process.completions.report()
                 if self.usage is not None:  # a report is due after each long run
                     self.usage.ended(batch, index, now_ns, end_ns)
                 end_ns = boot_ns()

@@ -97,7 +97,7 @@ class ThreadProcess(WorkerProcess):
             while not self._leaves(slot):
                 if not slot.work(wakeup.acknowledge if was_woken else None) and was_woken:
                     wakeup.acknowledge()
-                self.account.report()
+                self.completions.report()
                 was_woken = wakeup.wait(wake_lock)
         except BaseException:  # noqa: BLE001 - jobs' own exceptions were handled before
             exit_on_bug()

@@ -1,6 +1,6 @@
 """A SQL store as the source or target of a copy."""
 
-# ruff: noqa: S608 - `CopiedStore` documents the methods; statements are built from constants only
+# ruff: noqa: S608 - statements are built from constants only
 
 from __future__ import annotations
 

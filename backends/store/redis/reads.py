@@ -1,4 +1,11 @@
-"""Reads of the Redis store, for operators and the dashboard."""
+"""Reads of the Redis store, for operators and the dashboard.
+
+Redis serves nobody else while a script runs, so a long read is a series of bounded scripts. It is no snapshot: jobs
+may change their state between two of them.
+
+A job's *ref* is a number that grows in the order of pushes. The sets of each state hold *ranges* of jobs (see
+rows.py), whose names sort like their refs.
+"""
 
 from __future__ import annotations
 
@@ -49,7 +56,10 @@ _ANY_STATE: Final = (
     (JobState.CANCELLED,),
     (JobState.FAILED,),
 )
-"""Live jobs are scanned together: after the state that retried ones come from, and before those that they end in."""
+"""The order of scans that finds a job although it moves meanwhile: each state is read before those that it leads to.
+
+Live states lead to each other, so they are read together. FAILED is read twice, since a retry also leads out of it.
+"""
 
 
 def _counts(row: Sequence[Any]) -> QueueCounts:
@@ -127,28 +137,40 @@ class ReadPart(Part):
         cursor: str | int = before_id or ""
         while True:  # jobs that move on between the two reads must not make this look like the last page
             newest = self._newest(_ANY_STATE if state is None else ((state,),), queue, limit, cursor)
-            (found,) = self._call("page", *newest)
-            page += [one for one in readable(found, self._client.address.shown) if state in (None, one.state)]
+            (records,) = self._call("page", *newest)
+            page += [job for job in readable(records, self._client.address.shown) if state in (None, job.state)]
             if len(page) >= limit or len(newest) < limit or not (cursor := ref_in(newest[-1])):
                 return tuple(page[:limit])
 
     def _newest(
         self, scans: Sequence[Sequence[JobState]], queue: str | None, limit: int, cursor: str | int
     ) -> list[bytes]:
-        """Return the names of the newest jobs before an id or a ref. The states of one scan are read together."""
+        """Return the newest jobs that were pushed before `cursor`, each as the name of a range of one.
+
+        The sets are not ordered by ref, so all of them are scanned, and the best `limit` jobs so far are kept.
+
+        Args:
+            scans: The states to scan. Those of one item are read together.
+            queue: The only queue to read, or None for all.
+            limit: The most jobs to return.
+            cursor: The id or ref of the previous page's last job; empty for the first page.
+        """
         newest: list[bytes] = []
         for states in scans:
-            position, more = 0, True
-            while more:
-                floor = ref_in(newest[-1]) if len(newest) == limit else 0
-                before, runs, scanned, more = self._call(
-                    "index", list(map(int, states)), queue or "", cursor, position, _SCAN_MAX, floor
+            scan_offset = 0
+            has_more = True
+            while has_more:
+                # Once the page is full, the script need not send what is older than its last job.
+                lowest_ref = ref_in(newest[-1]) if len(newest) == limit else 0
+                cursor_ref, range_names, scanned, has_more = self._call(
+                    "index", list(map(int, states)), queue or "", cursor, scan_offset, _SCAN_MAX, lowest_ref
                 )
-                if before < 0:
+                if cursor_ref < 0:  # no job has this id
                     raise refusals.no_page_mark(str(cursor))
-                singles = chain.from_iterable([singles_of(run, before) for run in sorted(runs, reverse=True)[:limit]])
+                newest_ranges = sorted(range_names, reverse=True)[:limit]
+                singles = chain.from_iterable([singles_of(name, cursor_ref) for name in newest_ranges])
                 newest = sorted({*newest, *islice(singles, limit)}, reverse=True)[:limit]
-                position += scanned
+                scan_offset += scanned
         return newest
 
     def _job(self, script_name: str, job_id: str) -> JobRecord | None:
@@ -156,11 +178,11 @@ class ReadPart(Part):
         return None if found is False else job_record(found)
 
 
-def readable(found: Sequence[Any], store: str) -> Iterator[JobRecord]:
+def readable(records: Sequence[Any], store: str) -> Iterator[JobRecord]:
     """Yield the readable records and log the others, so that one damaged batch does not hide the rest."""
-    for one in found:
+    for record in records:
         try:
-            yield job_record(one)
+            yield job_record(record)
         except StoreError as error:
             _LOG.warning("job store %s: left out: %s", store, error.message)
 

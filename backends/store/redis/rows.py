@@ -1,4 +1,17 @@
-"""Validation and decoding of the jobs in script replies."""
+"""Validation and decoding of the jobs in script replies.
+
+Scripts reply with plain lists, which cost the server least. These are their parts:
+
+- A *batch* is the msgpack row of one job, or of many that were pushed together. `Batch` in the scripts names its
+  fields. A small body is in the row; of any other, the row has the size.
+- A *range* is one or more consecutive jobs of a batch. Its name consists of the batch's number (14 digits), the
+  first position and the one after the last (4 hex digits each), and the id. A multi-job batch's id ends with `*`,
+  and a job's id has its position in place of that.
+- A *life* is a job's row in `lives`, with what has changed since the push, such as its attempts. A new job has none.
+- The *extras* of a delivered range are False, or its life, its last error, and the bodies that are not in the batch.
+
+Another program may have overwritten any of it. A job that can't be decoded fails alone, and the others run.
+"""
 
 from __future__ import annotations
 
@@ -42,13 +55,17 @@ if TYPE_CHECKING:
     from callboard.core.records import SessionId
 
 _TEXT_MAX: Final = 255
-_BATCH_PARTS: Final = 14
+_BATCH_FIELDS: Final = 14
+_FIRST_POSITION: Final = slice(14, 18)
+"""The part of a range's name with the position of its first job."""
+_BODY: Final = 2
+"""The index in the extras of a body, of a large body's number, or of a multi-job batch's slices."""
 _HAS_RUN: Final = 2 | 4
 """The flags in `lives` for a history and for key-value entries."""
 _NO_EXPIRY: Final = 32
 """The flag in `lives` for a job that an operator has retried."""
-_NO_BATCH: Final[Any] = (None,) * _BATCH_PARTS
-_BODIES: Final = (bytes, int)
+_NO_BATCH: Final[Any] = (None,) * _BATCH_FIELDS
+_BODY_TYPES: Final = (bytes, int)
 _HANDLE: Final = Step.HANDLE
 _make: Final = tuple.__new__
 """A NamedTuple constructor that takes a third of the usual time."""
@@ -56,46 +73,58 @@ _LOG: Final = logging.getLogger(__name__)
 
 
 def taken_job(
-    run: bytes, epoch: int, assignment: int, batch: bytes, more: Any, position: int | None = None
+    range_name: bytes, epoch: int, assignment: int, batch: bytes, extras: Any, position: int | None = None
 ) -> TakenJob:
     """Decode a job from delivery.lua (the hot path). Given its `position` in a multi-job batch, it gets no body.
 
     Raises:
         CodecError: The data is malformed.
     """
-    found = _unpack(batch)
-    found = found[:_BATCH_PARTS] if type(found) is list and len(found) >= _BATCH_PARTS else _NO_BATCH
-    number, _, _, queue, name, _, due_ms, pushed_ms, expires_ms, _, key_spec, packed, _, body = found
+    # Rows are read and built by position, since this runs for every job. A later version may append fields.
+    fields = _unpack(batch)
+    fields = fields[:_BATCH_FIELDS] if type(fields) is list and len(fields) >= _BATCH_FIELDS else _NO_BATCH
+    number, _, _, queue, name, _, due_ms, pushed_ms, expires_ms, _, key_spec, packed_options, _, body = fields
     if not (
         type(number) is type(due_ms) is type(pushed_ms) is type(expires_ms) is int
-        and type(body) in _BODIES
-        and type(name) is type(queue) is type(packed) is bytes
+        and type(body) in _BODY_TYPES
+        and type(name) is type(queue) is type(packed_options) is bytes
     ):  # a `match` takes three times as long
         raise CodecError("its job batch can't be read")
     try:
-        named, queue_name, options = _shared(name, queue, packed)
-        job_id = (run[ID_AT:] if position is None else run[ID_AT:-1] + run[14:18]).decode()
+        job_name, queue_name, options = _shared(name, queue, packed_options)
+        if position is None:
+            job_id = range_name[ID_AT:].decode()
+        else:
+            job_id = (range_name[ID_AT:-1] + range_name[_FIRST_POSITION]).decode()
     except UnicodeDecodeError as problem:
         raise CodecError("its id, name or queue is not UTF-8", cause=problem) from problem
-    life, error, apart = more or (False, b"", b"")
+
+    life, error, separate_body = extras or (False, b"", b"")
     if position is not None:
         body = b""
-    elif isinstance(body, int):
-        if not isinstance(apart, bytes) or len(apart) != body:
+    elif isinstance(body, int):  # the batch has only its size
+        if not isinstance(separate_body, bytes) or len(separate_body) != body:
             raise CodecError("its arguments are missing, or cut")
-        body = apart
-    attempt, losses, doubts, step, first_run, position = 1, 0, 0, _HANDLE, True, position or 0
+        body = separate_body
+
     if isinstance(life, bytes):
         attempt, losses, doubts, step, due_ms, first_run, can_expire = _life(life)
         expires_ms = expires_ms if can_expire else 0
-    attempts_max, timeout_s, backoff, has_hook, once, result_ttl_ms, _, sealed_name = options
+    else:
+        attempt = 1
+        losses = doubts = 0
+        step = _HANDLE
+        first_run = True
+
+    position = position or 0
+    attempts_max, timeout_s, backoff, has_hook, at_most_once, result_ttl_ms, _, sealed_name = options
     return _make(
         TakenJob,
         (
-            number * ASSIGNMENT_SPAN + position,
+            number * ASSIGNMENT_SPAN + position,  # ref
             job_id,
             _make(Token, (epoch, assignment * ASSIGNMENT_SPAN + position)),
-            named,
+            job_name,
             queue_name,
             body,
             attempt,
@@ -108,20 +137,20 @@ def taken_job(
             has_hook,
             pushed_ms,
             doubts,
-            once,
-            result_ttl_ms > 0,
+            at_most_once,
+            result_ttl_ms > 0,  # keeps_result
             due_ms,
-            sealed_name or named,
-            type(key_spec) is bytes,
+            sealed_name or job_name,  # stored_name
+            type(key_spec) is bytes,  # limited
             first_run,
-            b"",
+            b"",  # state
             expires_ms,
-            None,
+            None,  # start_by_s
         ),
     )
 
 
-def taken_parts(run: bytes, first: int, slices: Any) -> list[tuple[bytes, tuple[bytes, ...] | None]]:
+def taken_parts(range_name: bytes, first: int, slices: Any) -> list[tuple[bytes, tuple[bytes, ...] | None]]:
     """Split a multi-job batch's range at unreadable bodies. Return each part's name, and its bodies or None."""
     parts: list[tuple[int, int, tuple[bytes, ...] | None]] = []
     for data, pieces, start, stop in slices:
@@ -132,18 +161,18 @@ def taken_parts(run: bytes, first: int, slices: Any) -> list[tuple[bytes, tuple[
         else:
             parts.append((first, till, bodies))
         first = till
-    return [(part_of(run, start, stop), bodies) for start, stop, bodies in parts]
+    return [(part_of(range_name, start, stop), bodies) for start, stop, bodies in parts]
 
 
 def taken_range(
-    run: bytes, epoch: int, assignment: int, batch: bytes, more: Any, bodies: tuple[bytes, ...] | None
+    range_name: bytes, epoch: int, assignment: int, batch: bytes, extras: Any, bodies: tuple[bytes, ...] | None
 ) -> AssignedRange:
-    """Decode one part from `taken_parts`.
+    """Decode single part from `taken_parts`.
 
     Raises:
         CodecError: The data is malformed.
     """
-    job = taken_job(run, epoch, assignment, batch, more, int(run[14:18], 16))
+    job = taken_job(range_name, epoch, assignment, batch, extras, int(range_name[_FIRST_POSITION], 16))
     if bodies is None:
         raise CodecError("its arguments are missing, or cut")
     if split_id(job.id) is None:
@@ -174,13 +203,13 @@ def dispatched_job(payload: bytes) -> TakenJob | None:
     try:
         match _unpack(payload) if payload else None:
             case [
-                bytes() as run,
+                bytes() as range_name,
                 int() as epoch,
                 int() as assignment,
                 bytes() as batch,
-                False | [False, b"", bytes()] as more,
+                False | [False, b"", bytes()] as extras,
             ]:
-                return taken_job(run, epoch, assignment, batch, more)
+                return taken_job(range_name, epoch, assignment, batch, extras)
             case _:
                 return None
     except CodecError:
@@ -188,29 +217,31 @@ def dispatched_job(payload: bytes) -> TakenJob | None:
 
 
 @transient_cache
-def _shared(name: bytes, queue: bytes, packed: bytes) -> tuple[str, str, BatchOptions]:
+def _shared(name: bytes, queue: bytes, packed_options: bytes) -> tuple[str, str, BatchOptions]:
     """Decode the fields that many batches share. Few distinct values occur."""
-    options = unpack_options(packed)
+    options = unpack_options(packed_options)
     if options is None:
         raise CodecError("its job batch or its options can't be read")
     return name.decode(), queue.decode(), options
 
 
-def id_in(run: bytes) -> str:
+def id_in(range_name: bytes) -> str:
     """Return the displayed id of a range's first job."""
-    return shown_text(run[ID_AT:-1] + run[14:18] if span_of(run) else run[ID_AT:])
+    return shown_text(range_name[ID_AT:-1] + range_name[_FIRST_POSITION] if span_of(range_name) else range_name[ID_AT:])
 
 
-def job_record(found: Sequence[Any]) -> JobRecord:
+def job_record(record: Sequence[Any]) -> JobRecord:
     """Decode a record from records.lua, keeping the readable parts if another program overwrote some.
 
     Raises:
         StoreError: The job's batch is malformed.
     """
-    job_id = shown_text(found[0])
+    job_id = shown_text(record[0])
     try:
-        _, batch, apart, numbers, wait_list, node, error, result, history, progress = found
-        number, _, _, queue, name, priority, _, pushed_ms, _, unique, key_spec, packed, _, body, *_ = _unpack(batch)
+        _, batch, separate_body, numbers, wait_list, node, error, result, history, progress = record
+        number, _, _, queue, name, priority, _, pushed_ms, _, unique, key_spec, packed_options, _, body, *_ = _unpack(
+            batch
+        )
         (
             state,
             attempts,
@@ -229,12 +260,13 @@ def job_record(found: Sequence[Any]) -> JobRecord:
             position,
             position_in_batch,
         ) = map(int, numbers)
-        options, named = unpack_options(packed) or BatchOptions(), shown_text(name)
+        options = unpack_options(packed_options) or BatchOptions()
+        job_name = shown_text(name)
         token = token_of(epoch, assignment, offset) if epoch else None
         runs = read_history(history)
         return JobRecord(
             id=job_id,
-            name=named,
+            name=job_name,
             queue=shown_text(queue),
             state=JobState(state),
             priority=int(priority),
@@ -246,7 +278,7 @@ def job_record(found: Sequence[Any]) -> JobRecord:
             finished_ms=finished_ms or None,
             token=token,
             node=shown_text(node) or None,
-            body=body if isinstance(body, bytes) else apart,
+            body=body if isinstance(body, bytes) else separate_body,
             error=error or None,
             unique=shown_text(unique) or None,
             doubts=doubts,
@@ -260,7 +292,7 @@ def job_record(found: Sequence[Any]) -> JobRecord:
             progress=progress_in(progress[0], int(progress[1]), token, runs) if progress else None,
             history=runs,
             ref=ref_of(int(number), position_in_batch),
-            stored_name=options.sealed_name or named,
+            stored_name=options.sealed_name or job_name,
             list_name=shown_text(wait_list),
             position=position,
             key_spec=key_spec if isinstance(key_spec, bytes) else None,
@@ -275,7 +307,7 @@ def job_record(found: Sequence[Any]) -> JobRecord:
 
 
 def read_history(data: bytes) -> tuple[RunRecord, ...]:
-    """Decode a history. A malformed one is empty, so that the rest of the job stays visible."""
+    """Decode a history. A malformed single is empty, so that the rest of the job stays visible."""
     if not data or len(data) > HISTORY_MAX_BYTES:
         return ()
     try:
@@ -284,9 +316,9 @@ def read_history(data: bytes) -> tuple[RunRecord, ...]:
         return ()
 
 
-def _run(found: Any) -> RunRecord:
-    epoch, seq, node, assigned_ms, taken_ms, started_ms, ended_ms, end, error, *more = found
-    offset, due_ms = [*more, 0, 0][:2]
+def _run(fields: Any) -> RunRecord:
+    epoch, seq, node, assigned_ms, taken_ms, started_ms, ended_ms, end, error, *added = fields
+    offset, due_ms = [*added, 0, 0][:2]  # earlier versions wrote fewer fields
     return RunRecord(
         Token(int(epoch), int(seq) + int(offset)),
         node.decode()[:_TEXT_MAX],
@@ -311,44 +343,48 @@ def _unpack(data: bytes) -> Any:
 class FetchPart(Part):
     """The decoder for the replies of `take` and `assign`."""
 
-    def _read_taken(self, session: SessionId, found: Sequence[Any], beside: Sequence[object]) -> TakenJobs:
+    def _read_taken(self, session: SessionId, reply: Sequence[Any], large_bodies: Sequence[object]) -> TakenJobs:
+        """Decode a flat list with five items for each range, and fail the jobs that are damaged.
+
+        Large bodies follow the reply's msgpack, which has their numbers, counted from 1.
+        """
         ranges: list[AssignedRange] = []
         damaged: list[tuple[bytes, int, int, str]] = []
-        parts = iter(found)
-        for run, epoch, assignment, batch, more in zip(parts, parts, parts, parts, parts, strict=True):
-            span = span_of(run) if more and isinstance(more[2], list) else None
-            if span is None:
-                if beside and more and type(more[2]) is int and 0 < more[2] <= len(beside):
-                    more[2] = beside[more[2] - 1]
+        parts = iter(reply)
+        for range_name, epoch, assignment, batch, extras in zip(parts, parts, parts, parts, parts, strict=True):
+            span = span_of(range_name) if extras and isinstance(extras[_BODY], list) else None
+            if span is None:  # a batch of one job
+                if large_bodies and extras and type(extras[_BODY]) is int and 0 < extras[_BODY] <= len(large_bodies):
+                    extras[_BODY] = large_bodies[extras[_BODY] - 1]
                 try:
-                    job = taken_job(run, epoch, assignment, batch, more)
+                    job = taken_job(range_name, epoch, assignment, batch, extras)
                     ranges.append(tuple.__new__(AssignedRange, (job, (job.body,))))
                 except CodecError as error:
-                    damaged.append((run, epoch, assignment, error.message))
+                    damaged.append((range_name, epoch, assignment, error.message))
                 continue
-            for part, bodies in taken_parts(run, span[0], more[2]):
+            for part, bodies in taken_parts(range_name, span[0], extras[_BODY]):
                 try:
-                    ranges.append(taken_range(part, epoch, assignment, batch, more, bodies))
+                    ranges.append(taken_range(part, epoch, assignment, batch, extras, bodies))
                 except CodecError as error:
-                    damaged += [(one, epoch, assignment, error.message) for one in singles_of(part)]
+                    damaged += [(single, epoch, assignment, error.message) for single in singles_of(part)]
         if damaged:
             self._fail(session, damaged)
         ranges.sort(key=attrgetter("job.token"))
         return TakenJobs(ranges)
 
     def _fail(self, session: SessionId, damaged: Sequence[tuple[bytes, int, int, str]]) -> None:
-        """Fail damaged jobs, each given as a range of one, its epoch, its assignment and the reason."""
-        runs, epochs, assignments, reasons = zip(*damaged, strict=True)
+        """Fail damaged jobs, each given as a range of single, its epoch, its assignment and the reason."""
+        range_names, epochs, assignments, reasons = zip(*damaged, strict=True)
         _LOG.warning(
             "%d jobs of session %d in job store %s can't be read, and have failed permanently: %r",
-            len(runs),
+            len(range_names),
             session,
             self._client.address.shown,
-            [id_in(run)[:100] for run in runs[:10]],
+            [id_in(range_name)[:100] for range_name in range_names[:10]],
         )
-        more = {
+        errors = {
             position: [0, encode_error(ErrorRecord("DamagedRow", f"it is damaged in the store: {why}")), "", "", ""]
             for position, why in enumerate(reasons, 1)
         }
-        kinds = [int(OutcomeKind.FAILED)] * len(runs)
-        self._call("finish", session, runs, epochs, list(map(str, assignments)), kinds, more, ())
+        kinds = [int(OutcomeKind.FAILED)] * len(range_names)
+        self._call("finish", session, range_names, epochs, list(map(str, assignments)), kinds, errors, ())

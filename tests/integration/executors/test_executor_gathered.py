@@ -13,7 +13,7 @@ from callboard.backends.executors.pools.processes import WorkerProcesses
 from callboard.backends.executors.shared_memory import CHECK
 from callboard.backends.executors.wire import FromProcess, frame
 from callboard.backends.executors.worker_process import base
-from callboard.backends.executors.worker_process.base import REPORT_NS, WAKE_RUNS, Account
+from callboard.backends.executors.worker_process.base import REPORT_NS, WAKE_RUNS, CompletionReporter
 from callboard.core.execution.runs import EndKind
 
 hosts = lasting_hosts()
@@ -77,26 +77,26 @@ def sent():
 
 
 @pytest.fixture
-def account(sent, monkeypatch):
+def reporter(sent, monkeypatch):
     monkeypatch.setattr(base, "boot_ns", lambda: 0)
     memory = SimpleNamespace(words=[0] * 8)
-    made = Account(SimpleNamespace(send=sent.append), memory)
+    made = CompletionReporter(SimpleNamespace(send=sent.append), memory)
     completes(made)
     sent.clear()
     memory.words[CHECK] = 1
     return made, memory.words
 
 
-def completes(account, now_ns=1):
+def completes(reporter, now_ns=1):
     """As a slot does it."""
-    spent_ns = account.of("a")
+    spent_ns = reporter.durations_of("a")
     spent_ns.append(3)
-    if account.due(spent_ns, now_ns):
-        account.report()
+    if reporter.due(spent_ns, now_ns):
+        reporter.report()
 
 
-def test_process_leaves_completions_to_an_upcoming_poll(account, sent):
-    made, words = account
+def test_process_leaves_completions_to_an_upcoming_poll(reporter, sent):
+    made, words = reporter
     completes(made)
     assert sent == []
     words[CHECK] = 0
@@ -105,15 +105,15 @@ def test_process_leaves_completions_to_an_upcoming_poll(account, sent):
     assert sent == [frame(FromProcess.WAKE, [("a", 2, 6)])]
 
 
-def test_process_always_reports_many_completions(account, sent):
-    made, _ = account
+def test_process_always_reports_many_completions(reporter, sent):
+    made, _ = reporter
     for _ in range(WAKE_RUNS):
         completes(made)
     assert len(sent) == 1
 
 
 @pytest.mark.slow
-def test_process_reports_job_durations_periodically(account, sent):
-    made, _ = account
+def test_process_reports_job_durations_periodically(reporter, sent):
+    made, _ = reporter
     completes(made, REPORT_NS + 1)
     assert len(sent) == 1
