@@ -10,7 +10,8 @@ import threading
 from collections import Counter
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from callboard.backends.executors.runs.job_runner import in_a_line
+from callboard.backends.executors.runs.job_runner import in_a_line, traceback_notes
+from callboard.backends.interpreter.helper_threads import is_helper_thread
 from callboard.core.definitions.hooks import hooks, name_of_hook
 from callboard.core.text.printable import first_names
 
@@ -23,8 +24,6 @@ if TYPE_CHECKING:
 TAIL_LINES: Final = 15
 SLOT_VARIABLE: Final = "CALLBOARD_SLOT"
 _THREADS_SHOWN: Final = 3
-_HELPER_THREADS: Final = ("callboard", "asyncio", "waitpid-")
-"""The name prefixes of our threads, and of asyncio's: its executor, and its watchers of subprocesses."""
 
 
 class HookFailed(Exception):
@@ -58,7 +57,13 @@ def start_node(wait: Wait, *, is_first: bool = True, skipped: Container[str] = (
     warnings: list[str] = []
     started: dict[str, set[threading.Thread]] = {}
     for name, (function, once) in _named_node_hooks():
-        if (once and not is_first) or (once is None and name in skipped):
+        if once and not is_first:
+            continue
+        if once is None and name in skipped:
+            traceback_notes.append(
+                f"The on_node_start hook {name} did not run in this process, because it leaves a thread running. "
+                "If this job needs what it loads, write @callboard.on_node_start(once=False).\n"
+            )
             continue
         before = set(threading.enumerate())
         try:
@@ -91,10 +96,8 @@ def _named_node_hooks() -> Iterator[tuple[str, NodeStartHook]]:
 
 
 def _does_app_work(thread: threading.Thread) -> bool:
-    """Return False for a thread that has ended, and for those that merely loading data leaves behind."""
-    return (
-        thread.is_alive() and not thread.name.startswith(_HELPER_THREADS) and type(thread).__module__ != "tqdm._monitor"
-    )
+    """Return False for a thread that has ended, and for those that loading and connecting leave behind."""
+    return thread.is_alive() and not is_helper_thread(thread)
 
 
 def warning_for_unmarked(hook: str, threads: Sequence[str]) -> str:

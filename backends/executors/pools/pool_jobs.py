@@ -242,8 +242,8 @@ class PoolJobs:
                 case _:
                     raise CodecError("statistics are of name, count and ns")
 
-    def ended(self, link: ProcessLink, message: list[Any]) -> EndKind | None:
-        """Record an outcome that a worker process reported, and return its effective kind. Raises CodecError."""
+    def ended(self, link: ProcessLink, message: list[Any]) -> RunEnd | None:
+        """Record an outcome that a worker process reported, and return it if it has an effect. Raises CodecError."""
         match message:
             case [
                 int(index),
@@ -279,7 +279,7 @@ class PoolJobs:
                         _state(state),
                     )
                 self.others.append(end)
-                return None if end.kind is EndKind.CANCELLED and not cancelled else end.kind  # a Discard left nothing
+                return None if end.kind is EndKind.CANCELLED and not cancelled else end  # a Discard left nothing
             case _:
                 raise CodecError("not a job outcome")
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 from callboard.backends.executors.options import MIB
 from callboard.backends.executors.pools.link import extras_among
 from callboard.backends.executors.pools.pool_jobs import how_it_ended
-from callboard.backends.executors.pools.process_memory import MemoryWatch
+from callboard.backends.executors.pools.process_memory import PoolMemory
 from callboard.backends.executors.pools.process_starts import ProcessStarts
 from callboard.backends.executors.shared_memory import BLOCKER, RECEIVED
 from callboard.backends.executors.wire import FromProcess, ToProcess, frame
@@ -17,7 +17,7 @@ from callboard.backends.system import SOFT_SIGNAL, used_bytes
 from callboard.core.definitions.retry import backoff
 from callboard.core.errors import CodecError
 from callboard.core.execution.lost_jobs import extras_allowed, extras_missing
-from callboard.core.execution.runs import ChildEvent, EndKind
+from callboard.core.execution.runs import ChildEvent, EndKind, RunEnd
 from callboard.core.records import Backoff, Token
 
 if TYPE_CHECKING:
@@ -77,7 +77,7 @@ class WorkerProcesses:
         self.slots = slots
         self.stopping = False
         self.starts = ProcessStarts(context, self.kill)
-        self._memory: dict[ProcessLink, MemoryWatch] = {}
+        self._memory = PoolMemory(context, self.kill)
         self._crashes = 0
         self._fork_after_s = 0.0
         self._retry: Timer | None = None
@@ -98,8 +98,7 @@ class WorkerProcesses:
         """Check what changes with time alone."""
         with self._context.lock:
             now_s = self._context.host.clock.boot_s()
-            for watch in self._memory.values():
-                watch.tick(now_s)
+            self._memory.tick(now_s)
             self.starts.check()
             self.starts.count(self.slots)
             if self._single and (self._context.jobs.losses() or extras_among(self.links)):
@@ -285,7 +284,7 @@ class WorkerProcesses:
             self._settle_later()
             link.dead = True
             self.links.remove(link)
-            self._memory.pop(link, None)
+            self._memory.remove(link)
             link.close()
             self._record_exit(link, status, refusal)
             for other in self.links:
@@ -395,8 +394,8 @@ class WorkerProcesses:
         elif kind == FromProcess.END and link.last_ends == [] and rest[1:2] != [EndKind.COMPLETED]:
             link.last_ends = [rest]  # else the job's retry could meet its old programs
         elif kind == FromProcess.END:
-            if jobs.ended(link, rest) is EndKind.CANCELLED and not self._single:
-                self.kill(link, "cancel")  # with the programs that the job left
+            if (end := jobs.ended(link, rest)) is not None:
+                self._ended(link, end)
         elif kind == FromProcess.LOG:
             self._logged(link, _event_of(link, rest))
         elif kind == FromProcess.AWAITS_SLOT:
@@ -406,6 +405,12 @@ class WorkerProcesses:
             self._ready(link)
         else:
             raise CodecError(f"a worker process sent a frame of kind {kind!r}"[:100])
+
+    def _ended(self, link: ProcessLink, end: RunEnd) -> None:
+        if end.kind is EndKind.CANCELLED and not self._single:
+            self.kill(link, "cancel")  # with the programs that the job left
+        elif end.error is not None:
+            self._memory.on_job_error(link, end.error)
 
     def _retiring(self, link: ProcessLink) -> None:
         link.draining = link.recycle = True
@@ -428,7 +433,7 @@ class WorkerProcesses:
     def _ready(self, link: ProcessLink) -> None:
         link.ready = True
         link.rss.initial_bytes = used_bytes(link.pid)
-        self._memory[link] = MemoryWatch(self._context, link, self.kill)
+        self._memory.add(link)
         self._context.log_event("child.started", link)
         if len(self.links) >= self.wanted and all(other.ready for other in self.links):
             self._refusal = ""
@@ -544,7 +549,7 @@ class WorkerProcesses:
     def _has_grown(self, link: ProcessLink) -> bool:
         """Return True if a process has grown too much. Warn if its first jobs did that, as they will in the next."""
         now_s = self._context.host.clock.boot_s()
-        is_full = link in self._memory and self._memory[link].is_full
+        is_full = self._memory.is_full(link)
         if now_s - link.rss.read_at_s < _RSS_EVERY_S and not is_full:
             return False
         link.rss.read_at_s = now_s

@@ -75,6 +75,8 @@ _REFUSE_AGAIN_S: Final = 5.0
 _STDERR_MAX: Final = 1_200
 """The characters that an error keeps of a program's captured stderr."""
 _OUT_OF_MEMORY: Final = ErrorRecord("MemoryError", "the job reached its worker process's memory limit")
+traceback_notes: Final[list[str]] = []
+"""Lines about this process that may explain any job's error. They are added to each traceback."""
 
 
 class Ending(NamedTuple):
@@ -724,7 +726,7 @@ def describe(error: BaseException) -> ErrorRecord:
             trace += "\n".join(["The end of the program's stderr:", *lines, ""])
         elif is_debugger_exit(error):
             message = "breakpoint() needs a terminal, and a node's jobs have none: debug with `callboard run --pdb`"
-        return error_record(type(error).__name__, message, trace)
+        return error_record(type(error).__name__, message, trace + "".join(traceback_notes))
     except MemoryError:
         return _OUT_OF_MEMORY
 

@@ -31,6 +31,18 @@ def falls_back(size_mb):
         return
     raise AssertionError("it was granted")
 @callboard.job
+def sparse(by_mmap):
+    table = mmap.mmap(-1, 1 << 30, flags=mmap.MAP_PRIVATE) if by_mmap else bytes(1 << 30)
+    assert table[12345] == 0
+@callboard.job
+def fills_or_falls_back():
+    try:
+        reserved = mmap.mmap(-1, 330 << 20, flags=mmap.MAP_PRIVATE)
+    except OSError:
+        return
+    while reserved.tell() < len(reserved):
+        reserved.write(bytes(1 << 20)), time.sleep(0.01)
+@callboard.job
 def fills():
     reserved = mmap.mmap(-1, 2 << 30, flags=mmap.MAP_PRIVATE)
     while True:
@@ -135,6 +147,31 @@ def test_a_job_catches_the_memory_error_of_one_large_allocation(tmp_path, kind, 
 
 
 @pytest.mark.linux
+@pytest.mark.parametrize(("kind", "by_mmap"), [("process", False), ("thread", True)])
+def test_the_retry_of_a_job_gets_the_reservation_that_it_failed_for(tmp_path, kind, by_mmap):
+    with running(kind, 2, app=app_with(tmp_path, MEMORY), child_memory_max_mb=100) as rig:
+        assert rig.run("sparse", by_mmap=by_mmap).kind == EndKind.RAISED
+        retries = [rig.start("sparse", by_mmap=by_mmap) for _ in range(4)]
+        assert [rig.end(token).error for token in retries] == [None] * 4
+        (warning,) = rig.recorder.of("child.memory_reserve")
+        assert "--child-memory-reserve-mb" in warning.fields["text"]
+
+
+@pytest.mark.linux
+def test_the_retry_of_a_killed_job_is_refused_its_allocation(tmp_path):
+    with running("process", 1, app=app_with(tmp_path, MEMORY), child_memory_max_mb=100) as rig:
+        assert "it took more memory than 100 MiB" in rig.run("fills_or_falls_back").error.message
+        assert rig.run("fills_or_falls_back").error is None
+
+
+@pytest.mark.linux
+def test_a_reserve_that_was_set_stays(tmp_path):
+    app = app_with(tmp_path, MEMORY)
+    with running("process", 1, app=app, child_memory_max_mb=100, child_memory_reserve_mb=256) as rig:
+        assert [rig.run("sparse", by_mmap=False).error.kind for _ in range(2)] == ["MemoryError"] * 2
+
+
+@pytest.mark.linux
 def test_a_thread_pool_may_grow_by_more_stacks_than_it_may_allocate(tmp_path):
     with running(
         "thread", 1, app=app_with(tmp_path, MEMORY), child_memory_max_mb=100, disabled_patches=("threads",)
@@ -156,6 +193,7 @@ def test_a_process_that_stays_over_its_limit_is_replaced(tmp_path):
     with running("process", 1, app=app_with(tmp_path, MEMORY), child_memory_max_mb=100) as rig:
         assert rig.run("leaks").error.kind == "MemoryError"
         assert rig.recorder.of("child.memory_limit")[0].fields["child_memory_max_mb"] == 100
+        assert not rig.recorder.of("child.memory_reserve")
         rig.recorder.wait(lambda recorder: recorder.of("child.recycled"), "its replacement")
 
 

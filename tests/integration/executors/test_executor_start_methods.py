@@ -88,6 +88,42 @@ def test_a_hook_that_leaves_a_thread_is_repeated_only_if_it_says_so(tmp_path, op
     assert [f"follow_feed {warning}" in text and "once=True" in text for text in of_feed] == [True] * bool(warning)
 
 
+LOADER = """
+PRICES = {{}}
+@callboard.on_node_start
+def load():
+    global client
+    PRICES["basic"] = 5
+    {start}
+    assert threading.active_count() > 1
+@callboard.job
+def price(): PRICES["basic"]
+"""
+HELPERS = {
+    "logging": "import logging.handlers, queue; logging.handlers.QueueListener(queue.Queue()).start()",
+    "psycopg": "import psycopg_pool; client = psycopg_pool.ConnectionPool(min_size=0, max_size=1, open=True)",
+    "prometheus": "import prometheus_client; prometheus_client.start_http_server(0, '127.0.0.1')",
+    "opentelemetry": "from opentelemetry.sdk.trace import export; export.BatchSpanProcessor(export.SpanExporter())",
+}
+
+
+@pytest.mark.slow
+@pytest.mark.templates
+@pytest.mark.parametrize("library", HELPERS)
+def test_jobs_find_the_data_of_a_hook_that_leaves_only_a_librarys_helper_thread(tmp_path, library):
+    with running("process", 1, app=app_with(tmp_path, LOADER.format(start=HELPERS[library]))) as rig:
+        completes(rig, "price")
+
+
+@pytest.mark.slow
+@pytest.mark.templates
+def test_the_error_of_a_job_names_the_hook_that_its_process_has_skipped(tmp_path):
+    with running("process", 1, app=app_with(tmp_path, LOADER.format(start=THREAD))) as rig:
+        note = rig.run("price").error.traceback.splitlines()[-1]
+    assert "load did not run in this process" in note
+    assert "once=False" in note
+
+
 @pytest.mark.slow
 def test_a_hook_that_starts_a_server_keeps_it_and_is_warned_of(tmp_path):
     port = tmp_path / "port"
