@@ -74,7 +74,10 @@ def with_app_settings(flags: Mapping[str, Any], app_settings: AppSettings, warn:
         }
     )
     config = Config(flags)
-    return Config({**flags, **{name: value for name, value in app_settings.app.items() if config.get(name) is None}})
+    missing: dict[str, Any] = {name: value for name, value in app_settings.app.items() if config.get(name) is None}
+    if "executor" in missing:  # the app gives only the default, and flags may name the executors of single pools
+        missing["executor"] = (missing["executor"], *(flags.get("executor") or ()))
+    return Config({**flags, **missing})
 
 
 def disagreement(config: Config, django_url: str | None) -> str:

@@ -55,16 +55,20 @@ def load(config: Config, app: tuple[str, ...]) -> None:
 
 
 @contextmanager
-def as_on_a_node(definition: JobDefinition | None, *, trace: bool, as_json: bool) -> Generator[None]:
-    """Run the start and stop hooks of a node and a worker process. `as_json` reserves standard output for JSON."""
+def as_on_a_node(definition: JobDefinition | None, queue: str | None, *, trace: bool, as_json: bool) -> Generator[None]:
+    """Run the start and stop hooks of a node and a worker process that serves the queue, or else all queues.
+
+    `as_json` reserves standard output for JSON.
+    """
+    queues = [queue] if queue else None
     with ExitStack() as stack:
         if as_json:
             stack.enter_context(redirect_stdout(sys.stderr))
         put_up(NodeStopSignal())  # never signals a shutdown: a job that waits for one keeps waiting
         start_node(wait_for)
         os.environ.setdefault(SLOT_VARIABLE, "0")
-        start_child(wait_for, limit_s=None)
-        stack.callback(stop_child, wait_for, lambda error: hint(str(error)))
+        start_child(wait_for, queues, limit_s=None)
+        stack.callback(stop_child, wait_for, queues, lambda error: hint(str(error)))
         if trace and definition is not None:
             stack.enter_context(_stopping_in(definition))
         yield

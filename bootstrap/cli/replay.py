@@ -119,7 +119,7 @@ def _replay_one(config: Config, app: tuple[str, ...], job_id: str, *, debug: boo
         load(config, app)
         definition = registry.get(row.name)
         _warn_if_active(row)
-        with as_on_a_node(definition, trace=trace, as_json=as_json):
+        with as_on_a_node(definition, row.queue, trace=trace, as_json=as_json):
             result, error, waits = _run(row, definition)
     if as_json:
         described = None if error is None else describe(error)

@@ -63,7 +63,7 @@ def check(
             load(config, app)
         ids = jobs_to_check(store, wanted)
         checker = DeployCheck(store, left, queue=wanted.queue, is_strict=is_strict, accepted=accepted)
-        with as_on_a_node(None, trace=False, as_json=True), progress("check", len(ids)) as advance:
+        with as_on_a_node(None, wanted.queue, trace=False, as_json=True), progress("check", len(ids)) as advance:
             checker.run(ids, advance)
     report = checker.report
     causes = sorted(report.causes.values(), key=lambda one: (list(_WORDS).index(one.finding.verdict), -len(one.ids)))

@@ -33,11 +33,20 @@ if TYPE_CHECKING:
     help="An argument, read as the job's annotation says. May be repeated.",
 )
 @click.option("--arg-json", "jsons", multiple=True, metavar="NAME=JSON", help="An argument, as JSON. May be repeated.")
+@click.option("--queue", "queue_name", metavar="NAME", help="The queue whose hooks run. Default: the job's own.")
 @debug_options
 @setting_options("app")
 @common_options
 def run(
-    name: str, *, texts: tuple[str, ...], jsons: tuple[str, ...], debug: bool, trace: bool, as_json: bool, **flags: Any
+    name: str,
+    *,
+    texts: tuple[str, ...],
+    jsons: tuple[str, ...],
+    queue_name: str | None,
+    debug: bool,
+    trace: bool,
+    as_json: bool,
+    **flags: Any,
 ) -> int:
     """Run a job once in this process and print its result.
 
@@ -51,9 +60,12 @@ def run(
     config = Config(flags)
     load(config, app_of(config, f"callboard run {name}"))
     definition, given = registry.get(name), pairs(texts, "--arg")
-    job = job_of_spec(definition.spec(), json_arguments(jsons, given), {"max_attempts": 1}, given, definition)
+    options: dict[str, Any] = {"max_attempts": 1}
+    if queue_name is not None:
+        options["queue"] = queue_name
+    job = job_of_spec(definition.spec(), json_arguments(jsons, given), options, given, definition)
     queue = testing.memory_queue()
-    with as_on_a_node(definition, trace=trace, as_json=as_json), real_pushes(), jobs_come_from(queue.store):
+    with as_on_a_node(definition, job.queue, trace=trace, as_json=as_json), real_pushes(), jobs_come_from(queue.store):
         queue.store.push((job,))
         (ran,) = testing.drain(queue, max_jobs=1).runs
     return _report(ran, queue.job(job.id), debug=debug, as_json=as_json)

@@ -7,10 +7,11 @@ from dataclasses import dataclass
 from inspect import isasyncgenfunction, iscoroutinefunction, isgeneratorfunction
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar, overload
 
+from callboard.core.checks import name_of
 from callboard.core.errors import Asleep, InvalidArgument, RetryLater, Snooze
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Sequence
     from contextlib import AbstractContextManager
 
     Hook = TypeVar("Hook", bound=Callable[..., Any])
@@ -21,6 +22,13 @@ class NodeStartHook(NamedTuple):
 
     function: Callable[[], Any]
     once: bool | None
+
+
+class ChildHook(NamedTuple):
+    """An on_child_start or on_child_stop hook, and the queues whose pools run it. Without any, all pools do."""
+
+    function: Callable[[], Any]
+    queues: tuple[str, ...]
 
 
 class Hooks:
@@ -35,8 +43,8 @@ class Hooks:
 
     def __init__(self) -> None:
         self.node_start: list[NodeStartHook] = []
-        self.child_start: list[Callable[[], Any]] = []
-        self.child_stop: list[Callable[[], Any]] = []
+        self.child_start: list[ChildHook] = []
+        self.child_stop: list[ChildHook] = []
         self.around: list[Callable[..., Any]] = []
         self.approval: dict[str, Callable[..., None]] = {}
         self.around_push: list[Callable[[Push], AbstractContextManager[Any]]] = []
@@ -102,7 +110,13 @@ def on_node_start(function: Hook | None = None, *, once: bool | None = None) -> 
     return register if function is None else register(function)
 
 
-def on_child_start(function: Hook) -> Hook:
+@overload
+def on_child_start(function: Hook, *, queue: str | Sequence[str] | None = None) -> Hook: ...
+@overload
+def on_child_start(*, queue: str | Sequence[str] | None = None) -> Callable[[Hook], Hook]: ...
+def on_child_start(
+    function: Hook | None = None, *, queue: str | Sequence[str] | None = None
+) -> Hook | Callable[[Hook], Hook]:
     """Register a function to call in each worker process before its first job. Open connections and pools here.
 
     An async function runs in the event loop of the process's async jobs. A process with several threads has a loop for
@@ -111,12 +125,13 @@ def on_child_start(function: Hook) -> Hook:
 
     Args:
         function: A function without parameters, sync or async.
+        queue: A queue's name, or several. Only pools that serve one of them run the hook. By default all do.
 
     Returns:
-        The function, unchanged.
+        The function, unchanged. Without a function, a decorator.
 
     Raises:
-        InvalidArgument: `function` is not callable.
+        InvalidArgument: `function` is not callable, or a queue's name is invalid.
 
     Example:
         >>> import sqlite3
@@ -125,11 +140,16 @@ def on_child_start(function: Hook) -> Hook:
         ... def open_database() -> None:
         ...     connections["shop"] = sqlite3.connect("shop.db")
     """
-    hooks.child_start.append(_checked(function, "on_child_start"))
-    return function
+    return _register_child_hook(hooks.child_start, "on_child_start", function, queue)
 
 
-def on_child_stop(function: Hook) -> Hook:
+@overload
+def on_child_stop(function: Hook, *, queue: str | Sequence[str] | None = None) -> Hook: ...
+@overload
+def on_child_stop(*, queue: str | Sequence[str] | None = None) -> Callable[[Hook], Hook]: ...
+def on_child_stop(
+    function: Hook | None = None, *, queue: str | Sequence[str] | None = None
+) -> Hook | Callable[[Hook], Hook]:
     """Register a function to call in each worker process after its last job. Flush and close resources here.
 
     It does not run in a process that is killed. If it raises, the event `child.hook_failed` reports that, and the
@@ -137,12 +157,13 @@ def on_child_stop(function: Hook) -> Hook:
 
     Args:
         function: A function without parameters.
+        queue: A queue's name, or several. Only pools that serve one of them run the hook. By default all do.
 
     Returns:
-        The function, unchanged.
+        The function, unchanged. Without a function, a decorator.
 
     Raises:
-        InvalidArgument: `function` is not callable.
+        InvalidArgument: `function` is not callable, or a queue's name is invalid.
 
     Example:
         >>> import logging
@@ -150,8 +171,30 @@ def on_child_stop(function: Hook) -> Hook:
         ... def flush_logs() -> None:
         ...     logging.shutdown()
     """
-    hooks.child_stop.append(_checked(function, "on_child_stop"))
-    return function
+    return _register_child_hook(hooks.child_stop, "on_child_stop", function, queue)
+
+
+def _register_child_hook(
+    registered: list[ChildHook], decorator: str, function: Hook | None, queue: Any
+) -> Hook | Callable[[Hook], Hook]:
+    queues: tuple[str, ...] = ()
+    if queue and issubclass(queue.__class__, list | tuple | set | frozenset):
+        queues = tuple(name_of(name, "queue") for name in queue)
+    elif queue is not None:
+        queues = (name_of(queue, "queue"),)
+    if isinstance(function, str):
+        raise InvalidArgument(f"@{decorator} takes a function, and a queue only by name: write queue={function!r}")
+
+    def register(hook: Hook) -> Hook:
+        registered.append(ChildHook(_checked(hook, decorator), queues))
+        return hook
+
+    return register if function is None else register(function)
+
+
+def hooks_for(registered: Sequence[ChildHook], queues: Sequence[str] | None) -> list[Callable[[], Any]]:
+    """Return the hooks that a pool with these queues runs. None stands for every queue."""
+    return [hook.function for hook in registered if queues is None or not hook.queues or set(hook.queues) & set(queues)]
 
 
 def around_job(function: Hook) -> Hook:

@@ -267,7 +267,7 @@ class ForkHost(HostBase):
     def _handle(self, message: list[Any]) -> None:
         match message:
             case [FromForkServer.READY, specs, str(method), threads, bool(may_unload)]:
-                self._may_unload = may_unload and self.kind != "process" and self.options.recycle_jobs is None
+                self._may_unload = may_unload and self.options.recycle_jobs is None
                 self._ready(specs, method, threads)
             case [FromForkServer.FAILED, [str(kind), str(text), str(traceback)]]:
                 self._failed(why_not_imported(kind, text, traceback), kind)
@@ -421,6 +421,8 @@ class ForkHost(HostBase):
         ((_, link),) = self._links.values()
         if sum(pool.processes.wanted for pool in self._pools) != 1 or link.pidfd < 0:
             return None
+        if any(pool.kind == "process" and pool.processes.wanted for pool in self._pools):
+            return None  # such a process is replaced too often to import the app each time
         return link if link.ready and not (link.draining or link.killed_for or link.recycle or link.dead) else None
 
     def wake(self) -> None:

@@ -9,7 +9,7 @@ from collections import deque
 from typing import TYPE_CHECKING, Final
 
 from callboard.backends.executors.hosts.io_loop import IoLoop
-from callboard.backends.executors.options import KINDS
+from callboard.backends.executors.options import KINDS, PoolOptions
 from callboard.backends.executors.pools.pool import ProcessPool
 from callboard.backends.executors.pools.process_memory import TICK_S
 from callboard.backends.executors.shared_memory import Barrier
@@ -39,7 +39,7 @@ class HostBase:
 
     Args:
         app: Modules ("package.module") or scripts ("path/file.py") that define the jobs.
-        kind: "process", "thread" or "asyncio": what each pool's worker processes are.
+        kind: "process", "thread" or "asyncio": the executor of a pool that `options.pools` does not name.
         options: The executors' limits and settings.
         clock: Its boot_s must be that of `callboard.backends.system`, which worker processes read directly.
     """
@@ -98,6 +98,7 @@ class HostBase:
             [folder for folder in sys.path if folder],
             dict(self.options.secrets),
             list(self.options.disabled_patches),
+            [queue for pool in self.options.pools.values() for queue in pool.queues],
         ]
 
     def _launch(self) -> None:
@@ -110,7 +111,8 @@ class HostBase:
 
     def executor(self, pool: str, slots: int) -> ProcessPool:
         """See ExecutorHost."""
-        made = ProcessPool(self, pool, slots)  # type: ignore[arg-type]  # the rest of a ForkingHost is the subclass's
+        options = self.options.pools.get(pool, PoolOptions(self.kind, (pool,)))
+        made = ProcessPool(self, pool, slots, options)  # type: ignore[arg-type]  # subclasses are ForkingHosts
         self._pools.append(made)
         return made
 

@@ -12,7 +12,8 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.backends.executors.runs.job_runner import in_a_line, traceback_notes
 from callboard.backends.interpreter.helper_threads import is_helper_thread
-from callboard.core.definitions.hooks import hooks, name_of_hook
+from callboard.core.checks import did_you_mean
+from callboard.core.definitions.hooks import hooks, hooks_for, name_of_hook
 from callboard.core.text.printable import first_names
 
 if TYPE_CHECKING:
@@ -114,22 +115,39 @@ def warning_for_unmarked(hook: str, threads: Sequence[str]) -> str:
     )
 
 
-def start_child(wait: Wait, limit_s: float | None) -> None:
-    """Call the on_child_start hooks. Raises HookFailed. If they outlast the limit, print their stack."""
-    if not hooks.child_start:
+def misspelt_queues(served: Sequence[str], declared: Container[object]) -> list[str]:
+    """Return a warning for each hook whose queue resembles a served one, and is not a queue that a job declares.
+
+    Other unserved queues are normal, since nodes with different queues share an app.
+    """
+    warnings: list[str] = []
+    for hook in (*hooks.child_start, *hooks.child_stop):
+        if any(queue in served for queue in hook.queues):
+            continue
+        for queue in hook.queues:
+            if queue not in declared and (suggestion := did_you_mean(queue, served)):
+                name = name_of_hook(hook.function)
+                warnings.append(f"the hook {name} does not run, as this node has no queue {queue!r}{suggestion}")
+    return warnings
+
+
+def start_child(wait: Wait, queues: Sequence[str] | None, limit_s: float | None) -> None:
+    """Call these queues' on_child_start hooks. Raises HookFailed. If they outlast the limit, print their stack."""
+    functions = hooks_for(hooks.child_start, queues)
+    if not functions:
         return
     if limit_s is not None:
         faulthandler.dump_traceback_later(max(limit_s, 0.001))
     try:
-        for function in hooks.child_start:
+        for function in functions:
             _call("on_child_start", function, wait)
     finally:
         faulthandler.cancel_dump_traceback_later()
 
 
-def stop_child(wait: Wait, failed: Callable[[HookFailed], None]) -> None:
+def stop_child(wait: Wait, queues: Sequence[str] | None, failed: Callable[[HookFailed], None]) -> None:
     """Run the stop hooks, jobs' exit handlers and the logging shutdown, even if a hook raises."""
-    for function in hooks.child_stop:
+    for function in hooks_for(hooks.child_stop, queues):
         try:
             _call("on_child_stop", function, wait)
         except HookFailed as error:

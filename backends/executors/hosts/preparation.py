@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from callboard.backends import job_secrets
 from callboard.backends.executors.app import import_app, import_django_urls
-from callboard.backends.executors.hosts.lifecycle_hooks import start_node
+from callboard.backends.executors.hosts.lifecycle_hooks import misspelt_queues, start_node
 from callboard.backends.executors.runs.aio import AsyncRunner, load_asyncio
 from callboard.backends.executors.runs.job_runner import in_a_line
 from callboard.backends.interpreter import patches
@@ -31,6 +31,8 @@ class AppSource(NamedTuple):
     path: list[str]
     secrets: dict[str, list[str]]
     disabled_patches: list[str]
+    queues: Sequence[str] = ()
+    """The queues that the node serves."""
     skipped_hooks: Sequence[str] = ()
     """The on_node_start hooks without `once=` that this process does not repeat."""
 
@@ -65,6 +67,8 @@ def prepare_app(source: AppSource, output: Output, *, is_first: bool) -> Prepare
     load_asyncio(registry)
     surroundings.watch_loaded()
     specs = registry.specs()
+    if is_first:
+        warnings += misspelt_queues(source.queues, {spec.options.queue for spec in specs})
     event_job()  # after the specs, as it is not one of the app's jobs
     if any(has_own_type(kind) for spec in specs for kind in spec.types.values()):
         import_module("callboard.core.definitions.typed_values")  # else each process does, in its first job's time

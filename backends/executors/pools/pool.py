@@ -15,6 +15,7 @@ from callboard.core.execution.runs import SLOTS_MAX, RunningJob
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
+    from callboard.backends.executors.options import PoolOptions
     from callboard.backends.executors.pools.link import ProcessLink
     from callboard.backends.executors.pools.pool_context import ForkingHost
     from callboard.core.execution.readiness import Readiness
@@ -31,10 +32,11 @@ class ProcessPool:
     NOT_STARTED. `stop` and `abandon` wait, so they must not be called from the events' callbacks.
     """
 
-    def __init__(self, host: ForkingHost, name: str, slots: int) -> None:
+    def __init__(self, host: ForkingHost, name: str, slots: int, options: PoolOptions) -> None:
         self.host = host
         self.name = name
-        self._context = context = PoolContext(host, self._poll)
+        self.kind = options.kind
+        self._context = context = PoolContext(host, options, self._poll)
         self.lock, self.jobs = context.lock, context.jobs
         self.processes = WorkerProcesses(context, whole(slots, "slots", 0, SLOTS_MAX))
         self.watch = Watchdog(context, self.processes)

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from callboard.backends.executors.hosts.io_loop import IoLoop
-    from callboard.backends.executors.options import ExecutorOptions, Kind
+    from callboard.backends.executors.options import ExecutorOptions, PoolOptions
     from callboard.backends.executors.pools.link import ProcessLink
     from callboard.backends.executors.worker_process.base import ProcessSettings
     from callboard.core.ports import Clock, ExecutorEvents
@@ -43,7 +43,6 @@ class ProcessOwner(Protocol):
 class ForkingHost(Protocol):
     """The host interface that a pool uses."""
 
-    kind: Kind
     options: ExecutorOptions
     clock: Clock
     io_loop: IoLoop
@@ -97,9 +96,11 @@ class PoolContext:
         lease_ns: No job starts after this instant of CLOCK_BOOTTIME.
     """
 
-    def __init__(self, host: ForkingHost, poll: Callable[[Sequence[ProcessLink]], None]) -> None:
+    def __init__(self, host: ForkingHost, options: PoolOptions, poll: Callable[[Sequence[ProcessLink]], None]) -> None:
         """Create the state. `poll` polls worker processes that were sent jobs, and is called in the I/O thread."""
         self.host = host
+        self.kind = options.kind
+        self.queues = options.queues
         self.lock = threading.Condition()
         self.jobs = PoolJobs(host.options.timeout_s)
         self.links: list[ProcessLink] = []

@@ -48,13 +48,13 @@ class ProcessStarts:
         """Count the ready slots, and notify the pool's owner of a change."""
         context, host = self._context, self._context.host
         working = [link for link in context.links if link.ready and not (link.ending or link.killed_for)]
-        if host.kind != "process" and any(not (link.draining or link.is_extra) for link in working):
+        if context.kind != "process" and any(not (link.draining or link.is_extra) for link in working):
             ready = slots  # even if an unloaded fork server fails to come back
         elif not host.up:
             ready = 0
             self.ready.failed(host.start_error or "the fork server has died")
         else:
-            ready = len({link.start.slot for link in working}) if host.kind == "process" else 0
+            ready = len({link.start.slot for link in working}) if context.kind == "process" else 0
         if self.ready.see(ready, slots, host.clock.boot_s()) and context.events is not None:
             host.io_loop.call(context.events.on_readiness)
 

@@ -72,7 +72,7 @@ class WorkerProcesses:
 
     def __init__(self, context: PoolContext, slots: int) -> None:
         self._context = context
-        self._single = context.host.kind != "process"
+        self._single = context.kind != "process"
         self.links = context.links
         self.slots = slots
         self.stopping = False
@@ -244,13 +244,14 @@ class WorkerProcesses:
         for output in link.outputs:
             output.marker = marker
         settings = ProcessSettings(
-            context.host.kind,
+            context.kind,
             link.work.slots,
             options.output_lines_per_s,
             options.output_line_max,
             self.starts.deadline_s(link),
             link.start.slot,
             link.standby_for is not None and not self._single,
+            context.queues,
         )
         context.host.fork(link, settings)
 
@@ -498,7 +499,7 @@ class WorkerProcesses:
         with self._context.lock:
             if link.dead or link.memory.words[RECEIVED]:
                 return
-            if host.kind == "asyncio" and not interrupted:
+            if self._context.kind == "asyncio" and not interrupted:
                 host.signal(link, SOFT_SIGNAL)
                 host.io_loop.later(
                     host.clock.boot_s() + _INTERRUPTED_S, lambda: self._kill_unresponsive(link, interrupted=True)

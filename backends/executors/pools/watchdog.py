@@ -46,7 +46,7 @@ class Watchdog:
 
     def _measure(self) -> None:
         context = self._context
-        now_s, is_shared = context.host.clock.boot_s(), context.host.kind != "process"
+        now_s, is_shared = context.host.clock.boot_s(), context.kind != "process"
         with context.lock:
             due = [
                 (link, link.work.runs())
@@ -135,7 +135,7 @@ class Watchdog:
 
     def _warn(self, link: ProcessLink, index: int, now_s: float) -> None:
         link.work.warned[index] = now_s
-        if self._context.host.kind == "process":
+        if self._context.kind == "process":
             link.memory.words[FIRST_SLOT + OVERRUN] = index
             self._context.host.signal(link, SOFT_SIGNAL)
         else:
@@ -185,7 +185,7 @@ class Watchdog:
         if not any(run.number == entry.number for run, _ in link.work.runs()):
             return
         context = self._context
-        if context.host.options.kill_grace_s <= 0 and context.host.kind == "process":
+        if context.host.options.kill_grace_s <= 0 and context.kind == "process":
             self._processes.kill(link, "cancel")
         elif entry.number not in link.work.warned:
             now_s = context.host.clock.boot_s()

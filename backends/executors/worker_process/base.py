@@ -43,7 +43,7 @@ from callboard.backends.executors.worker_process.output import Channel, Output, 
 from callboard.backends.interpreter import process_state
 from callboard.backends.interpreter.process_state import surroundings
 from callboard.backends.system import DONT_WAIT, NS, at_fork, boot_ns, fence, readable
-from callboard.core.definitions.hooks import hooks
+from callboard.core.definitions.hooks import hooks, hooks_for
 from callboard.core.errors import CodecError
 from callboard.core.execution.process_death import SlotState
 from callboard.core.execution.runs import EndKind
@@ -52,7 +52,7 @@ from callboard.core.records import TakenJob
 
 if TYPE_CHECKING:
     import socket
-    from collections.abc import Awaitable, Callable
+    from collections.abc import Awaitable, Callable, Sequence
     from contextvars import Context
 
     from callboard.backends.executors.runs.job_runner import Run
@@ -87,6 +87,7 @@ class ProcessSettings(NamedTuple):
         start_deadline_s: The time of the boot clock by which it must be ready.
         slot: The number of its slot, with the process executor.
         is_standby: Another process still has that slot.
+        queues: The queues of its pool, which select its hooks.
     """
 
     kind: str
@@ -96,6 +97,7 @@ class ProcessSettings(NamedTuple):
     start_deadline_s: float
     slot: int | None
     is_standby: bool
+    queues: Sequence[str] = ()
 
 
 class CompletionReporter:
@@ -188,7 +190,7 @@ class WorkerProcess:
         deadline_s = self._take_slot()
         try:
             inherited.reopen()
-            start_child(self.wait, deadline_s - boot_ns() / NS)
+            start_child(self.wait, self.settings.queues, deadline_s - boot_ns() / NS)
         except Exception as error:  # noqa: BLE001 - drivers raise what they like
             self._report_failure(error)
             os._exit(NOT_STARTED)
@@ -206,7 +208,7 @@ class WorkerProcess:
             os.environ.pop(SLOT_VARIABLE, None)
         else:
             os.environ[SLOT_VARIABLE] = str(self.settings.slot)
-        if not (self.settings.is_standby and hooks.child_start):
+        if not (self.settings.is_standby and hooks_for(hooks.child_start, self.settings.queues)):
             return self.settings.start_deadline_s
         self.channel.send(frame(FromProcess.AWAITS_SLOT))
         match self.receive(wait=True):
@@ -228,7 +230,7 @@ class WorkerProcess:
 
     def stop(self) -> None:
         """Run the shutdown hooks after the last job."""
-        stop_child(self.wait, self._report_failure)
+        stop_child(self.wait, self.settings.queues, self._report_failure)
 
     def wait(self, awaitable: Awaitable[Any], context: Context | None = None) -> Any:
         """Run an awaitable in the main thread's event loop, blocking the thread, and return its result."""

@@ -86,7 +86,7 @@ def test_one_line_reports_the_errors_of_jobs(events):
     drain()
     (event,) = events
     assert event["contexts"]["callboard"] == {"id": job_id, "queue": "default", "attempt": 2}
-    assert (event["tags"], hooks.child_stop) == ({"job": "traced.job"}, [sentry.flush])
+    assert (event["tags"], hooks.child_stop) == ({"job": "traced.job"}, [(sentry.flush, ())])
 
 
 def test_the_signals_of_celery_itself_are_sent_where_it_is_loaded(app, monkeypatch):

@@ -33,6 +33,8 @@ def broken(name, old, new):
         new = [new[0], *re.findall(r"\w+", EVENTS[name.removeprefix("event ")].meaning)]
     if name.startswith("$ ") and not new[3]:  # what had to be given may be left out by now
         new = [*new[:3], old[3], *new[4:]]
+    if name == "$ callboard node --executor":  # it may be repeated now, and the last plain value still counts
+        new = [new[0], old[1], *new[2:]]
     if name.startswith(("event ", "setting ", "$ ")) or name.endswith(" is"):
         fixed = 4 if name.startswith("$ ") else 3 if name.startswith("setting ") else 1
         if not name.endswith(" is") and new[:fixed] != old[:fixed]:
