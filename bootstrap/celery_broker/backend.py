@@ -18,16 +18,17 @@ from kombu.utils.encoding import bytes_to_str, str_to_bytes
 
 from callboard.celery_broker.apps import URL
 from callboard.celery_broker.internals import cache_result, result_meta
-from callboard.celery_broker.publisher import sending_as
+from callboard.celery_broker.publisher import sending_as, wait_in_task
 from callboard.celery_broker.transport import check_url
 from callboard.connections import default_queue
 from callboard.core.celery_broker import results
 from callboard.core.celery_broker.names import job_id_of
+from callboard.core.error_record import read_error
 from callboard.core.errors import Conflict, PayloadTooLarge, StoreUnavailable
 from callboard.core.lifecycle import FINISHED
 from callboard.core.records import JobState
 from callboard.core.storage import tags
-from callboard.reads.results import POLL_S, with_retries
+from callboard.reads.results import OUTAGE_MAX_S, POLL_S, with_retries
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -56,11 +57,11 @@ class Backend(KeyValueStoreBackend):
         return default_queue().store
 
     def _write(self, write: Callable[[JobStore], T]) -> T:
-        """Repeat an idempotent write through a short outage, and for as long as other writers win."""
+        """Repeat an idempotent write through an outage, and for as long as other writers win."""
         while True:
             try:
                 with suppress(Conflict):
-                    return with_retries(lambda: write(self.store), math.inf)
+                    return wait_in_task(lambda: write(self.store), OUTAGE_MAX_S)
             except PayloadTooLarge as error:
                 raise EncodeError(error.message) from error  # Celery then fails the task
 
@@ -78,7 +79,7 @@ class Backend(KeyValueStoreBackend):
 
     def get(self, key: bytes) -> bytes | None:
         """Return a value, or None."""
-        return self.mget([key])[0]
+        return wait_in_task(lambda: self.mget([key]))[0]
 
     def mget(self, keys: Iterable[object]) -> list[bytes | None]:
         """Return a value or None for each key."""
@@ -97,28 +98,52 @@ class Backend(KeyValueStoreBackend):
     def _store_result(
         self, task_id: object, result: Any, state: str, traceback: Any = None, request: Any = None, **_: Any
     ) -> Any:
-        meta = {**result_meta(self, result, state, traceback, request), "task_id": bytes_to_str(task_id)}
-        self.set(task_id, self.encode(meta), is_final=state == states.SUCCESS)
+        self.set(task_id, self._record(task_id, result, state, traceback, request), is_final=state == states.SUCCESS)
         return result
 
-    def _get_task_meta_for(self, task_id: str) -> dict[str, Any]:
-        return self._read([task_id])[task_id]
+    def _record(self, task_id: object, result: Any, state: str, traceback: Any = None, request: Any = None) -> bytes:
+        meta = {**result_meta(self, result, state, traceback, request), "task_id": bytes_to_str(task_id)}
+        return bytes(str_to_bytes(self.encode(meta)))
 
-    def _read(self, task_ids: list[str]) -> dict[str, dict[str, Any]]:
-        """Return the tasks' records. One whose job an operator has cancelled is revoked."""
-        metas = {
+    def mark_all_as_revoked(self, task_ids: list[str]) -> None:
+        """Store the state REVOKED for those of these tasks that have not ended."""
+        error = self.encode_result(exceptions.TaskRevokedError("revoked"), states.REVOKED)
+        records = {_id_of(task_id): self._record(task_id, error, states.REVOKED) for task_id in task_ids}
+        taken = self._write(lambda store: results.write_new_results(store, records, self.expires))
+        for task_id, meta in self._stored([one for one in task_ids if _id_of(one) in taken]).items():
+            if meta["status"] not in states.READY_STATES:
+                self.set(task_id, records[_id_of(task_id)])
+
+    def _get_task_meta_for(self, task_id: str) -> dict[str, Any]:
+        return wait_in_task(lambda: self._read([task_id]))[task_id]
+
+    def _stored(self, task_ids: list[str]) -> dict[str, dict[str, Any]]:
+        return {
             task_id: self.decode_result(data) if data else {"status": states.PENDING, "result": None}
             for task_id, data in zip(task_ids, self.mget(task_ids), strict=True)
         }
+
+    def _read(self, task_ids: list[str]) -> dict[str, dict[str, Any]]:
+        """Return the tasks' records, with the ends that only their jobs show."""
+        metas = self._stored(task_ids)
         unready = {_id_of(one): one for one, meta in metas.items() if meta["status"] not in states.READY_STATES}
         for job_id, state in self.store.job_states(list(unready)[:_STATES_MAX]).items() if unready else ():
-            if state in FINISHED and self._last_state(job_id, state) is JobState.CANCELLED:
-                metas[unready[job_id]] = {"status": states.REVOKED, "result": exceptions.TaskRevokedError("revoked")}
+            if state in FINISHED and (end := self._unreported_end(job_id, state)) is not None:
+                task_id = unready[job_id]
+                stored = self._stored([task_id])[task_id]  # it may have been reported since the first read
+                metas[task_id] = stored if stored["status"] in states.READY_STATES else end
         return metas
 
-    def _last_state(self, job_id: str, first_state: JobState) -> JobState | None:
-        later, _ = tags.read(self.store, job_id, tags.Mark(), 1)
-        return self.store.job_states(later).get(later[0]) if later else first_state
+    def _unreported_end(self, job_id: str, state: JobState | None) -> dict[str, Any] | None:
+        """Return the record of a task whose last job an operator has cancelled, or which has lost too many nodes."""
+        if later := tags.read(self.store, job_id, tags.Mark(), 1)[0]:
+            job_id = later[0]
+            state = self.store.job_states(later).get(job_id)
+        if state is JobState.CANCELLED:
+            return {"status": states.REVOKED, "result": exceptions.TaskRevokedError("revoked")}
+        if state is JobState.FAILED and (job := self.store.job(job_id)) is not None and job.losses:
+            return {"status": states.FAILURE, "result": exceptions.WorkerLostError(read_error(job.error).message)}
+        return None
 
     def get_many(
         self,
@@ -189,7 +214,7 @@ class Backend(KeyValueStoreBackend):
         group = _id_of(request.group)
         data = str_to_bytes(self.encode([request.group_index, request.id, state, self.encode_result(result, state)]))
         chord = self._write(lambda store: results.add_part(store, group, _id_of(request.id), data))
-        if not chord.is_complete or (parts := self._write(lambda s: results.read_parts(s, group, chord))) is None:
+        if chord is None or (parts := self._write(lambda s: results.read_parts(s, group, chord))) is None:
             return
         body = maybe_signature(request.chord, app=self.app)
         with sending_as(f"chord {group} {chord.begun_ms}"):

@@ -22,6 +22,12 @@ def find_task(app: Any, name: str) -> Any:
     return app._tasks.get(name)
 
 
+def is_task_running() -> bool:
+    """Return True within a task that a worker runs, and not its caller."""
+    task = _state.get_current_worker_task()
+    return task is not None and not task.request.is_eager
+
+
 def reset_after_fork(app: Any) -> None:
     """Drop inherited connections, and forbid waiting for results in a task, as Celery's pool does."""
     app._after_fork()

@@ -21,21 +21,22 @@ from celery.utils.log import get_logger
 from kombu.serialization import prepare_accept_content
 
 from callboard.backends.executors.engine_port import run_parts
+from callboard.backends.executors.runs.job_runner import in_a_line
 from callboard.backends.executors.runs.time_limit import raising
 from callboard.backends.system import NS, boot_ns
 from callboard.celery_broker import internals
 from callboard.celery_broker.backend import Backend
-from callboard.celery_broker.publisher import Publisher, new_delivery_tag, sending_as
+from callboard.celery_broker.publisher import Publisher, new_delivery_tag, sending_as, wait_in_task
 from callboard.celery_broker.transport import to_kombu
 from callboard.connections import default_queue
+from callboard.core.celery_broker.large_messages import with_body
 from callboard.core.celery_broker.messages import decode_message
 from callboard.core.celery_broker.names import escape, unescape
 from callboard.core.celery_broker.revoked import Revoked
 from callboard.core.checks import DELAY_MAX_S
-from callboard.core.errors import StoreUnavailable
+from callboard.core.errors import StoreUnavailable, TimeLimitExceeded
 from callboard.core.execution.runs import Discard
 from callboard.core.job import Job
-from callboard.reads.results import with_retries
 
 if TYPE_CHECKING:
     from callboard.core.celery_broker.catalog import TaskOptions
@@ -51,6 +52,10 @@ _LOST: Final = ("ChildDied", "NodeLost", "Interrupted", "SystemExit", "KeyboardI
 
 class TaskStopped(BaseException):
     """Raised where Celery would kill a task's process, so that neither `except Exception` nor a retry applies."""
+
+
+class Interrupted(Exception):
+    """Raised from any error that Celery has not recorded. Nodes of all versions report this name as a lost task."""
 
 
 class Process:
@@ -83,6 +88,7 @@ class TaskJob(Job, abstract=True):
     kwargs: Any = field(default_factory=dict[str, Any])
     preview: Any = None
     celery: Any = None
+    large_body: Any = None
 
     max_attempts = 1  # Celery sends a retry as a new message
     job_stop_error = TaskStopped
@@ -96,18 +102,46 @@ class TaskJob(Job, abstract=True):
         context = self.context
         message = self._message(context)
         with sending_as(f"{context.job_id} {message.delivery_tag}"):
-            if not message.revoked and (options := self._other_options(message, context)) is not None:
-                job_id = self.send_again(message._replace(is_forwarded=True), options)
-                return f"sent again as job {job_id}, with the task's acks_late, time limit and rate limit"
-            return Delivery(self, message).run(context)
+            try:
+                outcome = self._deliver(message, context)
+            except (Discard, TaskStopped, TimeLimitExceeded, SystemExit, KeyboardInterrupt, MemoryError):
+                raise  # these have a meaning to the executor
+            except BaseException as error:
+                raise Interrupted(in_a_line(error)) from error
+        if not isinstance(outcome, BaseException):
+            return outcome
+        if type(outcome).__name__ in (*_TIMED_OUT, *_LOST):  # such as requests.Timeout, which `failed` would mistake
+            raise type(qualname(outcome), (Exception,), {})(str(outcome)) from outcome
+        raise outcome
+
+    def _deliver(self, message: Message, context: JobContext) -> BaseException | str | None:
+        """Run the task, and return as `Delivery.run`."""
+        if not message.revoked and (options := self._other_options(message, context)) is not None:
+            job_id = self.send_again(message._replace(is_forwarded=True), options)
+            return f"sent again as job {job_id}, with the task's acks_late, time limit and rate limit"
+        delivery = self._decode(message)
+        return delivery.run(context) if isinstance(delivery, Delivery) else delivery
+
+    def _decode(self, message: Message) -> Delivery | Exception:
+        """Have Celery decode the message. If it can't, fail the task and return why."""
+        try:
+            return Delivery(self, self._with_body(message))
+        except Exception as error:  # noqa: BLE001 - the app's serializer may raise anything
+            self.task.backend.mark_as_failure(message.task_id, error)
+            return error
+
+    def _with_body(self, message: Message) -> Message:
+        return wait_in_task(lambda: with_body(self.process.publisher.store, message)) if message.large_body else message
 
     def failed(self, error: Exception) -> None:
         """Notify Celery of an end that the task's own process could not report."""
         kind = getattr(error, "kind", "")
         if kind not in (*_TIMED_OUT, *_LOST):
             return
-        delivery = Delivery(self, message := self._message(self.context))
+        message = self._message(self.context)
         with sending_as(f"{self.context.job_id} {message.delivery_tag} failed"):
+            if not isinstance(delivery := self._decode(message), Delivery):
+                return
             if kind in _TIMED_OUT:
                 delivery.request.on_timeout(soft=False, timeout=self.task_options.timeout_s(message))
             else:
@@ -115,16 +149,18 @@ class TaskJob(Job, abstract=True):
 
     def send_again(self, message: Message, options: TaskOptions | None = None) -> str:
         """Enqueue a message as a new job, and return its id."""
-        again = message.with_properties(delivery_tag=new_delivery_tag(message.task_id))
+        again = self._with_body(message).with_properties(delivery_tag=new_delivery_tag(message.task_id))
         queue = unescape(self.context.queue)
-        return with_retries(lambda: self.process.publisher.publish(queue, again, options), float("inf"))
+        return self.process.publisher.publish(queue, again, options)
 
     def _message(self, context: JobContext) -> Message:
         rest = self.celery or {  # from `callboard push`
             "headers": {"task": self.task.name, "id": context.job_id, "argsrepr": None, "kwargsrepr": None},
             "properties": {"delivery_info": {"exchange": "", "routing_key": unescape(context.queue)}},
         }
-        message = decode_message({"args": self.args, "kwargs": self.kwargs, "celery": rest})
+        message = decode_message(
+            {"args": self.args, "kwargs": self.kwargs, "celery": rest, "large_body": self.large_body}
+        )
         message.headers["task"] = self.task.name  # the tracer goes by this name
         return message.redelivered() if context.losses else message
 
@@ -148,24 +184,20 @@ class Delivery:
     """One message, run by Celery's request, which uses this object as its pool."""
 
     def __init__(self, job: TaskJob, message: Message) -> None:
-        """Have Celery decode the message. If it refuses, the task fails."""
+        """Create the request. Raises what decoding the message does."""
         self._job, self._message, self._worker = job, message, job.process.worker
         self._error: BaseException | None = None
         self._requeued_id = ""
-        try:
-            self.request = job.request_class(
-                to_kombu(message, job.process.accept),
-                app=self._worker.app,
-                task=job.task,
-                hostname=self._worker.hostname,
-                on_reject=self._reject,
-            )
-        except Exception as error:
-            job.task.backend.mark_as_failure(message.task_id, error)
-            raise
+        self.request = job.request_class(
+            to_kombu(message, job.process.accept),
+            app=self._worker.app,
+            task=job.task,
+            hostname=self._worker.hostname,
+            on_reject=self._reject,
+        )
 
-    def run(self, context: JobContext) -> str | None:
-        """Run the task, and raise what belongs on the failed list. Raises Discard if it is revoked or has expired."""
+    def run(self, context: JobContext) -> BaseException | str | None:
+        """Run the task. Return a remark, or the recorded error for the failed list. Raises Discard if it is revoked."""
         request, message, process = self.request, self._message, self._job.process
         if message.revoked or process.is_revoked(message):
             internals.announce_revoked(request, signal.SIGTERM if message.revoked == "terminated" else None)
@@ -193,7 +225,8 @@ class Delivery:
                     internals.announce_revoked(request, signal.SIGTERM)
                 raise Discard from None
             request.on_timeout(soft=False, timeout=context.timeout_s)
-            raise exceptions.TimeLimitExceeded(context.timeout_s).with_traceback(stop.__traceback__) from None
+            error: Exception = exceptions.TimeLimitExceeded(context.timeout_s)
+            return error.with_traceback(stop.__traceback__)
         run_parts(context).run.sent_retry = self._sent_retry()
         return self._outcome()
 
@@ -256,7 +289,7 @@ class Delivery:
             return error, 0.0
         return None
 
-    def _outcome(self) -> str | None:
+    def _outcome(self) -> BaseException | str | None:
         error = self._error
         if error is None:
             return None
@@ -264,9 +297,7 @@ class Delivery:
             return f"rejected, and sent again as job {self._requeued_id}"
         if isinstance(error, (exceptions.Retry, exceptions.Ignore, *self._job.task.throws)):
             return f"{type(error).__name__}: {error}"[:1_000]
-        if type(error).__name__ in (*_TIMED_OUT, *_LOST):  # such as requests.Timeout, which `failed` would mistake
-            raise type(qualname(error), (Exception,), {})(str(error)) from error
-        raise error
+        return error
 
 
 def _delay_s(when: datetime | float | None) -> float:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 import time
 from collections import Counter
@@ -9,18 +10,21 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import replace
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, TypeVar
 
 from callboard.backends.clock import tag_time_us
 from callboard.celery_broker.apps import local_app, options_of
-from callboard.celery_broker.internals import find_task
+from callboard.celery_broker.internals import find_task, is_task_running
 from callboard.config.sources import Config
 from callboard.core.celery_broker.catalog import TaskOptions, job_of, read_options, write_options
+from callboard.core.celery_broker.large_messages import LargeBody
 from callboard.core.celery_broker.messages import message_of
-from callboard.core.celery_broker.names import digest
+from callboard.core.celery_broker.names import digest, later_job_id
 from callboard.core.definitions.options import due_in
+from callboard.core.errors import PayloadTooLarge, QueueFull
 from callboard.core.leader.due import DUE_TOPIC, due_soon
 from callboard.core.storage import tags
+from callboard.reads.results import with_retries
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator
@@ -29,6 +33,9 @@ if TYPE_CHECKING:
     from callboard.core.ports import JobStore
     from callboard.core.records import NewJob
 
+T = TypeVar("T")
+TASK_OUTAGE_MAX_S: Final = 900.0
+"""The time for which a running task waits for the store."""
 CATALOG_TTL_S: Final = 5.0
 _CACHE_MAX: Final = 10_000
 
@@ -45,6 +52,12 @@ def sending_as(sender: str) -> Generator[None]:
         yield
     finally:
         _sender.reset(mark)
+
+
+def wait_in_task(call: Callable[[], T], otherwise_s: float = 0.0) -> T:
+    """Repeat an idempotent call while the store is unavailable. Outside a task, do so only for `otherwise_s`."""
+    is_in_task = _sender.get() is not None or is_task_running()
+    return with_retries(call, math.inf, TASK_OUTAGE_MAX_S if is_in_task else otherwise_s, "the store")
 
 
 def new_delivery_tag(task_id: str) -> str:
@@ -89,17 +102,42 @@ class Publisher:
         Raises:
             InvalidArgument: The message is too large, or its ETA is more than ten years ahead.
             QueueFull: The queue is at its maximum depth.
-            StoreUnavailable: It may have been enqueued. It is safe to publish it again.
+            StoreUnavailable: It may have been enqueued. It is safe to publish it again, which a running task does.
         """
-        job = job_of(queue, message._replace(sent_s=time.time()), options or self.options(message.task))
+        return wait_in_task(lambda: self._publish(queue, message._replace(sent_s=time.time()), options))
+
+    def _publish(self, queue: str, message: Message, options: TaskOptions | None) -> str:
+        options = options or self.options(message.task)
+        try:
+            job = self._job(queue, message, options)
+        except PayloadTooLarge:
+            return self._publish_large(queue, LargeBody(queue, message), options)
+        return self._enqueue(queue, message, job)
+
+    def _publish_large(self, queue: str, body: LargeBody, options: TaskOptions) -> str:
+        job = self._job(queue, body.message, options)
+        body.stage(self.store, job.delay_s)
+        try:
+            job_id = self._enqueue(queue, body.message, job)
+        except QueueFull:
+            body.discard(self.store)
+            raise
+        body.attach(self.store, job_id)
+        return job_id
+
+    def _job(self, queue: str, message: Message, options: TaskOptions) -> NewJob:
+        job = job_of(queue, message, options)
         if (eta := message.headers.get("eta")) and not message.revoked:
             at = datetime.fromisoformat(eta)  # Celery's worker also takes a time without a zone for UTC
             if delay := due_in({"eta": at if at.tzinfo else at.replace(tzinfo=UTC)}, self.store.store_now_ms)["delay"]:
                 job = replace(job, delay_s=delay.delay_s, eta_ms=delay.eta_ms)
+        return job
+
+    def _enqueue(self, queue: str, message: Message, job: NewJob) -> str:
         if not self._write(job) and not self._is_stored(job, message):
             # The first job enters the tag index only now: most tasks have no second, and it costs a round trip.
             first = [] if tags.read(self.store, job.id, tags.Mark(), 1)[0] else [job]
-            job = replace(job, id=f"{job.id}+{digest(f'{queue} {message.delivery_tag}')}")
+            job = replace(job, id=later_job_id(job.id, queue, message.delivery_tag))
             tags.index(self.store, [*first, job], tag_time_us())
             self._write(job)
         if due_soon((job.delay_s,)):

@@ -7,6 +7,7 @@ import json
 from itertools import islice
 from typing import TYPE_CHECKING, Final, NoReturn
 
+from callboard.core.celery_broker.large_messages import with_body
 from callboard.core.celery_broker.messages import message_of
 from callboard.core.celery_broker.names import escape
 from callboard.core.records import JobState
@@ -50,7 +51,7 @@ class QueueLists:
                 if message is not None and not message.revoked:
                     yield json.dumps(
                         {
-                            "body": base64.b64encode(message.body).decode(),
+                            "body": base64.b64encode(with_body(self._store, message).body).decode(),
                             "content-type": message.content_type,
                             "content-encoding": message.content_encoding,
                             "headers": message.headers,

@@ -14,6 +14,7 @@ from callboard.celery_broker.publisher import Publisher
 from callboard.celery_broker.transport import from_kombu, to_kombu
 from callboard.control.discovery import living
 from callboard.core.celery_broker import catalog, revoked
+from callboard.core.celery_broker.large_messages import with_body
 from callboard.core.celery_broker.messages import message_of
 from callboard.core.celery_broker.names import escape, job_id_of, unescape
 from callboard.core.codec import SEALED
@@ -238,7 +239,7 @@ class Export(Transfer):
         elif job.state is JobState.RUNNING or job.error or message.revoked or message in self._revoked:
             self.left["interrupted or revoked; run a node until it has reported that, and then this again"] += 1
         else:
-            queue, sent = unescape(job.queue), to_kombu(message, None)
+            queue, sent = unescape(job.queue), to_kombu(with_body(self._store, message), None)
             self._producer.publish(
                 sent.body,
                 routing_key=queue,

@@ -70,9 +70,9 @@ class AwaitedStep(Protocol):
 class Outage:
     """The retries of one read while the store is unavailable."""
 
-    def __init__(self, deadline_s: float, what: str = "a result") -> None:
-        """Allow retries until this instant of time.monotonic, for OUTAGE_MAX_S at most."""
-        self._end_s = min(deadline_s, time.monotonic() + OUTAGE_MAX_S)
+    def __init__(self, deadline_s: float, what: str = "a result", max_s: float | None = None) -> None:
+        """Allow retries until this instant of time.monotonic, for `max_s` or else OUTAGE_MAX_S at most."""
+        self._end_s = min(deadline_s, time.monotonic() + (OUTAGE_MAX_S if max_s is None else max_s))
         self._what = what
         self._logged = False
 
@@ -93,9 +93,9 @@ class Outage:
         return min(RETRY_S, left_s)
 
 
-def with_retries(read: Callable[[], T], deadline_s: float) -> T:
+def with_retries(read: Callable[[], T], deadline_s: float, max_s: float | None = None, what: str = "a result") -> T:
     """Return what `read` returns, repeating it during a short outage of the store."""
-    outage = Outage(deadline_s)
+    outage = Outage(deadline_s, what, max_s)
     while True:
         try:
             return read()

@@ -1,7 +1,7 @@
 """A task's message as a job's arguments: `args`, `kwargs`, and the rest under `celery`.
 
 A JSON body is stored as plain data, so that people can read, mask and edit it. Any other stays bytes, which only
-Celery decodes.
+Celery decodes. A body that does not fit is replaced by the argument `large_body`; see `large_messages.py`.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 
 BODY_MAX_BYTES: Final = 64 << 20
 """The limit of a message's body before compression."""
+_PARTS_MAX: Final = 256
 _JSON: Final = "application/json"
 _REPR_MAX: Final = 2_000
 _NOT_SHOWN: Final = ("task", "argsrepr", "kwargsrepr", "origin", "ignore_result")
@@ -40,6 +41,13 @@ _HEADERS: Final[dict[str, Any]] = {
 """Usual values, which are not stored."""
 
 
+class BodyReference(NamedTuple):
+    """The name of a large body's entries, and their number."""
+
+    name: str
+    parts: int
+
+
 class Message(NamedTuple):
     """A message of Celery's protocol 2.
 
@@ -50,6 +58,7 @@ class Message(NamedTuple):
         sent_s: The sender's time, in seconds since 1970.
         is_forwarded: A node has sent it again, with the job options that its sender did not know.
         revoked: "revoked" or "terminated" if a node is only to report that to Celery.
+        large_body: Set while the body is not loaded, and `body` is empty.
     """
 
     body: bytes
@@ -61,6 +70,7 @@ class Message(NamedTuple):
     sent_s: float = 0.0
     is_forwarded: bool = False
     revoked: str = ""
+    large_body: BodyReference | None = None
 
     @property
     def task(self) -> str:
@@ -87,6 +97,16 @@ class Message(NamedTuple):
 
 
 _DEFAULTS: Final[dict[str, Any]] = {"content_type": _JSON, "content_encoding": "utf-8", **Message._field_defaults}
+del _DEFAULTS["large_body"]  # as an argument of its own, it keeps nodes that don't know it from running the job
+
+
+def check_size(message: Message) -> None:
+    """Raise PayloadTooLarge if a message can't be sent."""
+    if len(message.body) > BODY_MAX_BYTES:
+        raise PayloadTooLarge(
+            f"the message of task {message.task!r} has {len(message.body):,} bytes, the limit is "
+            f"{BODY_MAX_BYTES:,}; store the data elsewhere and pass a reference"
+        )
 
 
 def encode_message(message: Message, more: Mapping[str, Any]) -> bytes:
@@ -96,11 +116,7 @@ def encode_message(message: Message, more: Mapping[str, Any]) -> bytes:
     rest["properties"] = message.properties
     more = {**more, "t": [job_id_of(message.task_id)]}
     what = f"the message of task {message.task!r}"
-    if len(message.body) > BODY_MAX_BYTES:
-        raise PayloadTooLarge(
-            f"{what} has {len(message.body):,} bytes, the limit is {BODY_MAX_BYTES:,}; store the "
-            "data elsewhere and pass a reference"
-        )
+    check_size(message)
     match _parse(message.body):
         case [list(args), dict(kwargs), canvas]:
             celery = rest if canvas == _NO_CANVAS else {**rest, "canvas": canvas}
@@ -108,12 +124,33 @@ def encode_message(message: Message, more: Mapping[str, Any]) -> bytes:
                 return encode({"a": {"args": args, "kwargs": kwargs, "celery": celery}, **more}, what=what)
         case _:
             pass
-    if len(message.body) > FRAME_MAX_BYTES // 2:
-        rest["compressed_body"] = zlib.compress(message.body)
+    preview = {name: _literal(message.headers.get(f"{name}repr")) for name in ("args", "kwargs")}
+    arguments: dict[str, Any] = {"preview": preview, "celery": rest}
+    if message.large_body is not None:
+        arguments["large_body"] = list(message.large_body)
+    elif len(message.body) > FRAME_MAX_BYTES // 2:
+        rest["compressed_body"] = _compress_to_fit(message.body, what)
     else:
         rest["body"] = message.body
-    preview = {name: _literal(message.headers.get(f"{name}repr")) for name in ("args", "kwargs")}
-    return encode({"a": {"preview": preview, "celery": rest}, **more}, what=what)
+    return encode({"a": arguments, **more}, what=what)
+
+
+def _compress_to_fit(body: bytes, what: str) -> bytes:
+    """Compress a body. Raises PayloadTooLarge as soon as it is too large for a job."""
+    compressor, data = zlib.compressobj(), b""
+    for start in range(0, len(body), FRAME_MAX_BYTES):
+        data += compressor.compress(body[start : start + FRAME_MAX_BYTES])
+        if len(data) > FRAME_MAX_BYTES:
+            raise PayloadTooLarge(f"{what} does not fit into a job")
+    return data + compressor.flush()
+
+
+def decompress(data: bytes) -> bytes:
+    """Return a compressed body, cut at the limit. Raises CodecError."""
+    try:
+        return zlib.decompressobj().decompress(data, BODY_MAX_BYTES)
+    except zlib.error as error:
+        raise CodecError(f"the body of the task's message is invalid: {error!r}", cause=error) from error
 
 
 def _parse(body: bytes) -> object:
@@ -139,9 +176,21 @@ def decode_message(arguments: Mapping[str, Any]) -> Message:
     match arguments:
         case {"celery": {"headers": {"task": str(), "id": _} as headers, "properties": dict(properties)} as rest}:
             fields = {name: rest.get(name, default) for name, default in _DEFAULTS.items()}
-            return Message(_body(arguments, rest), headers={**_HEADERS, **headers}, properties=properties, **fields)
+            reference = _reference(arguments.get("large_body"))
+            body = b"" if reference else _body(arguments, rest)
+            return Message(body, headers={**_HEADERS, **headers}, properties=properties, large_body=reference, **fields)
         case _:
             raise CodecError("the job has no message of Celery")
+
+
+def _reference(stored: object) -> BodyReference | None:
+    match stored:
+        case None:
+            return None
+        case [str(name), int(parts)] if 0 < parts <= _PARTS_MAX:
+            return BodyReference(name, parts)
+        case _:
+            raise CodecError("the reference to the body of the task's message is invalid")
 
 
 def _body(arguments: Mapping[str, Any], rest: Mapping[str, Any]) -> bytes:
@@ -149,9 +198,9 @@ def _body(arguments: Mapping[str, Any], rest: Mapping[str, Any]) -> bytes:
         if isinstance(body := rest.get("body"), bytes):
             return body
         if "compressed_body" in rest:
-            return zlib.decompressobj().decompress(rest["compressed_body"], BODY_MAX_BYTES)
+            return decompress(rest["compressed_body"])
         return json.dumps([arguments["args"], arguments["kwargs"], rest.get("canvas", _NO_CANVAS)]).encode()
-    except (KeyError, TypeError, ValueError, zlib.error) as error:
+    except (KeyError, TypeError, ValueError) as error:
         raise CodecError(f"the body of the task's message is invalid: {error!r}", cause=error) from error
 
 

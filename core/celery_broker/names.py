@@ -37,6 +37,11 @@ def job_id_of(task_id: object) -> str:
     return escape(str(task_id), TAG_MAX)
 
 
+def later_job_id(first_id: str, queue: str, delivery_tag: str) -> str:
+    """Return the id of a further job of a task, such as a retry."""
+    return f"{first_id}+{digest(f'{queue} {delivery_tag}')}"
+
+
 def rate_key(task: str) -> str:
     """Return the limit key of a task's `rate_limit`."""
     return escape(f"rate:{task}", KEY_MAX)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.codec import SEALED, decode, encode
@@ -11,7 +12,7 @@ from callboard.core.kv.kinds import CELERY_CHORD, CELERY_RESULT
 from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect, InList, Put, Sweep
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Mapping, Sequence
 
     from callboard.core.kv.store import KvStore
     from callboard.core.kv.values import Found, KvEntry
@@ -25,6 +26,8 @@ _FINAL: Final = b"F"
 _OPEN: Final = b"O"
 _SWEEP_MS: Final = 5_000
 _PAGE: Final = 200
+_UNCOUNTED_MAX: Final = 64
+"""The number of waiting tasks at which any task counts them."""
 
 
 def topic_of(key: str) -> str:
@@ -58,16 +61,7 @@ def _checked(data: bytes) -> bytes:
 
 def write_result(store: KvStore, key: str, data: bytes, ttl_s: float | None, *, is_final: bool = False) -> None:
     """Write a result, unless a final one is there. Raises PayloadTooLarge."""
-    put = Put(
-        CELERY_RESULT,
-        key,
-        (_FINAL if is_final else _OPEN) + _checked(data),
-        position=round(ttl_s * 1000) if ttl_s else _FOREVER_MS,
-        from_now=True,
-    )
-
-    def change(version: int) -> Change:
-        return Change([put], [Expect(CELERY_RESULT, key, version)], notify=[topic_of(key)])
+    change = partial(_result_change, key, (_FINAL if is_final else _OPEN) + _checked(data), ttl_s)
 
     def decide(found: Found) -> tuple[Change | None, None]:
         for entry in found.entries[0]:
@@ -77,6 +71,18 @@ def write_result(store: KvStore, key: str, data: bytes, ttl_s: float | None, *, 
 
     if not store.apply_changes([change(ABSENT)], durable=True).done[0]:
         decide_and_write(store, [ByIds(CELERY_RESULT, [key])], decide, f"the result {key!r}", durable=True)
+
+
+def write_new_results(store: KvStore, values: Mapping[str, bytes], ttl_s: float | None) -> set[str]:
+    """Write small results where there is none, in one transaction. Return the keys that had one."""
+    changes = [_result_change(key, _OPEN + data, ttl_s, ABSENT) for key, data in values.items()]
+    done = store.apply_changes(changes, durable=True).done
+    return {key for key, is_written in zip(values, done, strict=True) if not is_written}
+
+
+def _result_change(key: str, data: bytes, ttl_s: float | None, version: int) -> Change:
+    put = Put(CELERY_RESULT, key, data, position=round(ttl_s * 1000) if ttl_s else _FOREVER_MS, from_now=True)
+    return Change([put], [Expect(CELERY_RESULT, key, version)], notify=[topic_of(key)])
 
 
 def delete_result(store: KvStore, key: str) -> None:
@@ -127,18 +133,54 @@ def update_chord(store: KvStore, group: str, update: Callable[[Chord], Chord]) -
     return decide_and_write(store, [ByIds(CELERY_CHORD, [group])], decide, f"the chord {group!r}", durable=True)
 
 
-def add_part(store: KvStore, group: str, task: str, data: bytes) -> Chord:
-    """Store and count the outcome of a header's task in one transaction. Return the counter. Raises Conflict."""
+def add_part(store: KvStore, group: str, task: str, data: bytes) -> Chord | None:
+    """Store the outcome of a header's task, and have it counted once. Repeat the call if it was interrupted.
+
+    Return the counter if the chord is complete, and this task is to finish it.
+    """
     part = Put(CELERY_CHORD, f"{group} {task}", _checked(data), group, CHORD_TTL_MS, from_now=True)
+    marker = Put(CELERY_CHORD, f"{_uncounted(group)} {task}", b"", _uncounted(group), CHORD_TTL_MS, from_now=True)
+    if store.apply_changes([Change([part, marker], [Expect(CELERY_CHORD, part.id, ABSENT)])], durable=True).done[0]:
+        return _count(store, group, marker.id)
+    store.apply_changes([Change([part])], durable=True)
+    chord = _count(store, group, None) or read_chord(store, group)
+    return chord if chord.is_complete else None
 
-    def decide(found: Found) -> tuple[Change, Chord]:
+
+def _count(store: KvStore, group: str, own_marker: str | None) -> Chord | None:
+    """Add the marked tasks to the counter, unless a later one will. Without a marker, leave none to others.
+
+    Of the tasks that end together, only the last writes. Whoever has counted reads again, since a task that it had not
+    seen may rely on one that it has counted. Return the counter if this has completed it.
+    """
+    counted: tuple[int, str] | None = None  # the latest marker that this call has counted
+    asks = (ByIds(CELERY_CHORD, [group]), InList(CELERY_CHORD, _uncounted(group), _UNCOUNTED_MAX))
+    while True:
+        found = store.read_entries(asks)
         chord, unchanged = _chord_in(found, group)
-        if not found.entries[1]:
-            chord = chord._replace(ended=chord.ended + 1)
-        return Change([_put_chord(group, chord), part], [unchanged]), chord
+        markers = found.entries[1]
+        if not markers:
+            return None
+        latest = max((marker.position, marker.id) for marker in markers)
+        is_responsible = own_marker in (None, latest[1]) or (counted is not None and latest <= counted)
+        if not is_responsible and len(markers) < _UNCOUNTED_MAX:
+            return None
+        chord = chord._replace(ended=chord.ended + len(markers))
+        drops = [Drop(CELERY_CHORD, marker.id) for marker in markers]
+        if store.apply_changes([Change([_put_chord(group, chord), *drops], [unchanged])], durable=True).done[0]:
+            if chord.is_complete:
+                return chord
+            counted = max(latest, counted or latest)
 
-    asks = [ByIds(CELERY_CHORD, [group]), ByIds(CELERY_CHORD, [part.id])]
-    return decide_and_write(store, asks, decide, f"the chord {group!r}", durable=True)
+
+def read_chord(store: KvStore, group: str) -> Chord:
+    """Return a chord's counter."""
+    return _chord_in(store.read_entries([ByIds(CELERY_CHORD, [group])]), group)[0]
+
+
+def _uncounted(group: str) -> str:
+    """Return the list of the markers of tasks that have ended, and are not in the counter yet."""
+    return f"{group}~uncounted"
 
 
 def read_parts(store: KvStore, group: str, chord: Chord) -> list[bytes] | None:

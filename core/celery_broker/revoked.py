@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from callboard.core.celery_broker.names import digest, job_id_of
 from callboard.core.kv.kinds import CELERY_REVOKED_TTL_MS
-from callboard.core.kv.values import Change, InList, Put
+from callboard.core.kv.values import Change, Drop, InList, Put
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -15,6 +15,9 @@ if TYPE_CHECKING:
     from callboard.core.kv.store import KvStore
 
 REVOKED: Final = "celery_revoked"
+TAKES_SIGNALS: Final = "takes_signals"
+"""The fact of a node that carries out `request_signal`."""
+SIGNALS_TOPIC: Final = "celery-signals"
 _PAGE: Final = 5_000
 _WRITE_MAX: Final = 500
 _COMMIT_MAX_MS: Final = 5_000
@@ -40,6 +43,20 @@ def revoke(store: KvStore, keys: Iterable[str]) -> None:
     puts = [Put(REVOKED, key, b"", from_now=True) for key in keys]
     for start in range(0, len(puts), _WRITE_MAX):
         store.apply_changes([Change(puts[start : start + _WRITE_MAX])], durable=True)
+
+
+def request_signal(store: KvStore, node: str, job_id: str) -> None:
+    """Ask a node to send SIGUSR1 to the process that runs a job."""
+    put = Put(REVOKED, f"signal {job_id}", b"", node, from_now=True)
+    store.apply_changes([Change([put], notify=[SIGNALS_TOPIC])], durable=True)
+
+
+def take_signals(store: KvStore, node: str) -> set[str]:
+    """Delete the requests to a node, and return their jobs' ids."""
+    (entries,) = store.read_entries([InList(REVOKED, node, _WRITE_MAX)]).entries
+    if entries:
+        store.apply_changes([Change([Drop(REVOKED, entry.id) for entry in entries])])
+    return {entry.id.removeprefix("signal ") for entry in entries}
 
 
 class Revoked:

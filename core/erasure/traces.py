@@ -13,7 +13,7 @@ from callboard.core.erasure.entries import PAGE, all_entries, rewrite_entries
 from callboard.core.execution import large_results
 from callboard.core.execution.large_results import LARGE, files_of, kept_in
 from callboard.core.kv.compare_and_set import move_guard
-from callboard.core.kv.kinds import AWAITS, CAUSES, CELERY_CHORD, CELERY_RESULT, EVENT, REPLACING, WAKES
+from callboard.core.kv.kinds import AWAITS, CAUSES, CELERY_CHORD, CELERY_MESSAGE, CELERY_RESULT, EVENT, REPLACING, WAKES
 from callboard.core.kv.values import ByIds, Change, Drop, Sweep
 from callboard.core.limits.serial import KEPT
 from callboard.core.limits.stored_admission import ADMISSION_GUARD, HOLDS, RELOAD, TURN, holds_of
@@ -115,7 +115,8 @@ class Traces:
             )
         for part in in_parts(ids, PAGE):
             store.apply_changes([Change([Drop(kind, job_id) for job_id in part for kind in (CELERY_RESULT, REVOKED)])])
-        rewrite_entries(store, CELERY_CHORD, lambda one: None if one.id.partition(" ")[2] in self._ids else one.data)
+        for kind in (CELERY_CHORD, CELERY_MESSAGE):
+            rewrite_entries(store, kind, lambda one: None if one.id.partition(" ")[2] in self._ids else one.data)
         rewrite_entries(store, REQUEST, lambda one: None if _text(one) in self._ids else one.data)
 
     def _erase_large_results(self) -> None:

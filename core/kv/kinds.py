@@ -64,13 +64,14 @@ MAIL: Final = "mail"
 """See `core/durable/inbox.py`. Those of a serial key have no job as their list, and the leader deletes them."""
 CELERY_RESULT: Final = "celery_result"
 CELERY_CHORD: Final = "celery_chord"
+CELERY_MESSAGE: Final = "celery_message"
 CELERY_NODE: Final = "celery_node"
 """See `core/celery_broker/`."""
 STATUS: Final = "status"
 """See `core/cluster/node_status.py`."""
 REQUEST: Final = "request"
 """See `core/cluster/node_requests.py`."""
-OF_USERS: Final = (STEP, EVENT, DATA, CAUSES, UNDO, STATE, MAIL, CELERY_RESULT, CELERY_CHORD)
+OF_USERS: Final = (STEP, EVENT, DATA, CAUSES, UNDO, STATE, MAIL, CELERY_RESULT, CELERY_CHORD, CELERY_MESSAGE)
 """Kinds whose data `JobStore.apply_changes` encrypts if there is a payload key."""
 CHANGE_TTL_MS: Final = 7 * 86_400_000
 _HOUR_MS: Final = 3_600_000
@@ -131,6 +132,7 @@ KINDS: Final = {
     "revoked": Kind(Owner.CLUSTER, End.OPERATOR),
     CELERY_RESULT: Kind(Owner.JOB, End.AGE, _HOUR_MS),  # the pruner deletes most sooner, a few at a time
     CELERY_CHORD: Kind(Owner.JOB, End.AGE, 0),
+    CELERY_MESSAGE: Kind(Owner.JOB, End.AGE, 0),
     "celery_revoked": Kind(Owner.JOB, End.AGE, CELERY_REVOKED_TTL_MS),
     CELERY_NODE: Kind(Owner.NODE, End.REPLACED),
     "celery_catalog": Kind(Owner.CLUSTER, End.REPLACED),

@@ -211,6 +211,12 @@ def read(store: JobStore, tag: str, mark: Mark, most: int) -> tuple[list[str], M
     return ids, Mark(last, sum(position == last for position, _ in every[:stop]))
 
 
+def newest_ids(store: JobStore, tags: Sequence[str]) -> list[str]:
+    """Return the ids of the newest jobs that may have each of these tags, in any order. One round trip."""
+    asks = [InList(TAG, list_name, _READ) for tag in tags for list_name in lists_of(store, tag)]
+    return [job_id for entries in store.read_entries(asks).entries for entry in entries for job_id in _ids_in(entry)]
+
+
 def all_ids(store: JobStore, tag: str) -> tuple[set[str], set[str]]:
     """Return the ids of all jobs that may have the tag, and of those whose workflow may have it."""
     found = set[str](), set[str]()

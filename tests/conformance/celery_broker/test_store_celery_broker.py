@@ -2,6 +2,11 @@
 
 from __future__ import annotations
 
+import queue
+import random
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
@@ -9,12 +14,13 @@ from customerkit import before_write, entries
 
 from callboard.actors.leader.pruner import Pruner
 from callboard.core.celery_broker import beat, catalog, results, revoked
-from callboard.core.celery_broker.messages import Message
+from callboard.core.celery_broker.large_messages import LargeBody, with_body
+from callboard.core.celery_broker.messages import Message, message_of
 from callboard.core.config import NodeConfig
 from callboard.core.erasure.customer import Customer
 from callboard.core.erasure.run import Erasure
-from callboard.core.errors import Conflict
-from callboard.core.kv.kinds import CELERY_CHORD, CELERY_RESULT
+from callboard.core.errors import CodecError, Conflict
+from callboard.core.kv.kinds import CELERY_CHORD, CELERY_MESSAGE, CELERY_RESULT
 from callboard.core.kv.values import Change, Put
 
 
@@ -51,17 +57,17 @@ def test_the_leader_deletes_only_what_has_expired(rig):
 
 def test_a_chord_counts_each_task_once(rig):
     store = rig.store
-    assert not results.add_part(store, "g", "a", b"failed").is_complete, "its size is not known yet"
+    assert not results.add_part(store, "g", "a", b"failed"), "its size is not known yet"
     results.update_chord(store, "g", lambda chord: chord._replace(size=2))
-    other = results.add_part(store, "g2", "b", b"other")
-    assert not results.add_part(store, "g", "a", b"a").is_complete
+    results.add_part(store, "g2", "b", b"other")
+    assert not results.add_part(store, "g", "a", b"a")
     chord = results.add_part(store, "g", "b", b"b")
     assert chord.is_complete
     assert sorted(results.read_parts(store, "g", chord)) == [b"a", b"b"]
     results.delete_chord(store, "g")
     assert results.read_parts(store, "g", chord) is None
-    assert not results.add_part(store, "g", "b", b"b").is_complete
-    assert results.read_parts(store, "g2", other) == [b"other"]
+    assert not results.add_part(store, "g", "b", b"b")
+    assert results.read_parts(store, "g2", results.read_chord(store, "g2")) == [b"other"]
 
 
 def test_revocations_go_by_id_or_stamp_for_three_hours(rig):
@@ -96,10 +102,10 @@ def test_an_erasure_of_a_task_takes_its_result_and_leaves_others(rig):
     for task_id in ("gone", "stays"):
         store.push([job(task_id)])
         results.write_result(store, task_id, b"x", None)
-        chord = results.add_part(store, "g", task_id, task_id.encode())
+        results.add_part(store, "g", task_id, task_id.encode())
     Erasure(store, Customer(tag="gone")).run(lambda _: None, 1)
     assert results.read_results(store, ["gone", "stays"]) == {"stays": b"x"}
-    assert results.read_parts(store, "g", chord) == [b"stays"]
+    assert results.read_parts(store, "g", results.read_chord(store, "g")) == [b"stays"]
 
 
 def test_deleting_a_result_or_a_chord_leaves_only_the_others(rig):
@@ -117,7 +123,7 @@ def test_deleting_a_result_or_a_chord_leaves_only_the_others(rig):
 
 def test_a_chord_waits_for_the_tasks_that_were_added(rig):
     results.update_chord(rig.store, "g", lambda chord: chord._replace(size=1, added=1))
-    assert [results.add_part(rig.store, "g", task, b"").is_complete for task in "ab"] == [False, True]
+    assert [results.add_part(rig.store, "g", task, b"") is not None for task in "ab"] == [False, True]
 
 
 def test_a_beat_s_lease_lasts_for_its_ttl(rig):
@@ -145,16 +151,88 @@ def test_a_revocation_that_commits_after_a_later_read_is_found(rig):
     assert message("a") in known
 
 
+@pytest.mark.parametrize("is_attached", [True, False])
+def test_a_large_body_is_there_from_the_push_until_its_task_is_erased(rig, is_attached):
+    store, data = rig.store, random.randbytes(600_000)
+    for task_id in ("gone", "stays"):
+        body = LargeBody("q", message(task_id)._replace(body=data))
+        body.stage(store, 0)
+        store.push([catalog.job_of("q", body.message, catalog.TaskOptions())])
+        if is_attached:
+            body.attach(store, task_id)
+    assert bool(entries(store).get(CELERY_MESSAGE)) != is_attached
+    gone = message_of(store.job("gone"))
+    Erasure(store, Customer(tag="gone")).run(lambda _: None, 1)
+    assert with_body(store, message_of(store.job("stays"))).body == data
+    with pytest.raises(CodecError, match="was deleted"):
+        with_body(store, gone)
+
+
 # Each of these puts a rival's write between a read and the write that it decides.
 
 
-@pytest.mark.parametrize("earlier", [[], ["first"]])
-def test_two_tasks_of_a_chord_that_end_together_both_count(rig, monkeypatch, earlier):
-    store = rig.store
-    for task in earlier:
-        results.add_part(store, "g", task, b"")
-    before_write(monkeypatch, store, lambda: results.add_part(store, "g", "rival", b""))
-    assert results.add_part(store, "g", "own", b"").ended == len(earlier) + 2
+class Turns:
+    """A store whose callers, each in a thread, make their calls one at a time in a seeded order."""
+
+    def __init__(self, store, seed):
+        self._store, self._random = store, random.Random(seed)
+        self._arrived = queue.SimpleQueue()
+        self.conflicts = 0
+
+    def __getattr__(self, name):
+        def call(*args, **options):
+            self._arrived.put(turn := threading.Event())
+            turn.wait()
+            answer = getattr(self._store, name)(*args, **options)
+            self.conflicts += name == "apply_changes" and not answer.done[0]
+            return answer
+
+        return call
+
+    def run(self, calls):
+        futures, waiting = [], []
+        with ThreadPoolExecutor(len(calls)) as pool:
+            for call in calls:
+                futures.append(pool.submit(call))
+                futures[-1].add_done_callback(lambda _: self._arrived.put(None))
+                waiting.append(self._arrived.get())
+            while waiting := [turn for turn in waiting if turn is not None]:
+                waiting.pop(self._random.randrange(len(waiting))).set()
+                waiting.append(self._arrived.get())
+        return [future.result() for future in futures]
+
+
+def add_part_as_1_2(store, group, task, data):
+    """Count as nodes of 1.2.0 do: without a marker, and without a look at those of others."""
+    store.apply_changes([Change([Put(CELERY_CHORD, f"{group} {task}", data, group)])])
+    chord = results.update_chord(store, group, lambda chord: chord._replace(ended=chord.ended + 1))
+    return chord if chord.is_complete else None
+
+
+@pytest.mark.parametrize(("old_tasks", "uncounted_max"), [(1, 64), (0, 64), (0, 2)])
+def test_of_tasks_that_end_together_exactly_one_finishes_the_chord(rig, monkeypatch, old_tasks, uncounted_max):
+    monkeypatch.setattr(results, "_UNCOUNTED_MAX", uncounted_max)
+    adders = [add_part_as_1_2] * old_tasks + [results.add_part] * (4 - old_tasks)
+    for seed in range(20):
+        group, turns = f"g{seed}", Turns(rig.store, seed)
+        results.update_chord(rig.store, group, lambda chord: chord._replace(size=4))
+        chords = turns.run([partial(add, turns, group, str(number), b"") for number, add in enumerate(adders)])
+        assert [chord.ended for chord in chords if chord is not None] == [4], seed
+
+
+def test_tasks_that_end_together_do_not_contend_for_the_counter(rig):
+    turns = Turns(rig.store, 1)
+    turns.run([partial(results.add_part, turns, "g", str(number), b"") for number in range(24)])
+    assert results.read_chord(rig.store, "g").ended == 24
+    assert turns.conflicts < 12
+
+
+def test_a_task_that_died_before_it_was_counted_finishes_its_chord_when_it_is_reported(rig, monkeypatch):
+    results.update_chord(rig.store, "g", lambda chord: chord._replace(size=1))
+    monkeypatch.setattr(results, "_count", lambda *_: None)
+    results.add_part(rig.store, "g", "a", b"")
+    monkeypatch.undo()
+    assert results.add_part(rig.store, "g", "a", b"").ended == 1
 
 
 def test_a_task_that_ends_while_its_chord_gets_its_size_counts(rig, monkeypatch):

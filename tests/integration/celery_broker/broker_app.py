@@ -1,5 +1,6 @@
 """An app of the package celery. It knows nothing of callboard."""
 
+import asyncio
 import json
 import os
 import signal
@@ -111,6 +112,11 @@ def soft():
 def deaf():
     signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
     hold("deaf")
+
+
+@app.task(name="cancelled")
+def cancelled():
+    raise asyncio.CancelledError
 
 
 @app.task(name="crash")

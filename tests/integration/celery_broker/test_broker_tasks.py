@@ -130,7 +130,22 @@ def test_canvas(shop):
 def test_too_much_data_is_an_error(shop):
     assert shop("outcome(large.delay(8 << 20))") == "EncodeError"
     with pytest.raises(Raised, match="PayloadTooLarge: the message of task 'note'"):
-        shop("note.delay(os.urandom(2 << 20).hex())")
+        shop("note.delay('x' * (64 << 20))")
+
+
+@pytest.mark.slow
+def test_large_messages_arrive_pass_through_a_chord_and_can_be_revoked(shop):
+    shop("len(text := os.urandom(2 << 20).hex())")
+    assert shop("outcome(chord([add.si(text, 'a'), add.si('b', '')], add.s([]))()) == [text + 'a', 'b']")
+    task_id = shop("add.apply_async([text, ''], countdown=900)")
+    shop(f"app.control.revoke({task_id!r})")
+    shop.wait_line(f"revoked {task_id} False False")
+
+
+def test_an_error_that_celerys_tracer_lets_through_fails_the_task_and_its_chord(shop):
+    body = shop("chord([cancelled.si().set(task_id='cancelled'), now.si()], note.s())()")
+    assert [shop.outcome("cancelled"), shop.outcome(body)] == ["WorkerLostError", "ChordError"]
+    assert "CancelledError" in shop.wait_state("cancelled", "failed").traceback
 
 
 @pytest.mark.slow

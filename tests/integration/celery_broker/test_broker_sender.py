@@ -1,0 +1,40 @@
+"""A program's first send."""
+
+from __future__ import annotations
+
+import pytest
+from brokerkit import Project
+
+pytestmark = [pytest.mark.slow, pytest.mark.linux]
+INTERRUPTED = """
+import celery, signal, sys
+
+class Alarm:
+    def find_spec(self, name, *_):
+        if name == "sqlite3.dbapi2":
+            signal.raise_signal(signal.SIGALRM)
+
+sys.meta_path.insert(0, Alarm())
+signal.signal(signal.SIGALRM, signal.default_int_handler)
+app = celery.Celery()
+for task_id in ("first", "second"):
+    try:
+        print(app.send_task("add", task_id=task_id))
+    except KeyboardInterrupt:
+        print("interrupted")
+"""
+
+
+@pytest.mark.parametrize("first_import", ["celery", "kombu.serialization"])
+def test_a_finalized_app_has_its_stores_driver(tmp_path, first_import):
+    program = f"import sys, {first_import}, broker_app; broker_app.app.finalize(); print('psycopg' in sys.modules)"
+    with Project(tmp_path, f"postgresql:///jobs?host={tmp_path}") as shop:
+        assert shop.python("-c", program).stdout == "True\n"
+        shop.env["CELERY_BROKER_URL"] = "memory://"
+        assert shop.python("-c", program).stdout == "False\n"
+
+
+def test_an_alarm_waits_for_the_end_of_the_drivers_import(tmp_path):
+    with Project(tmp_path) as shop:
+        assert shop.python("-c", INTERRUPTED).stdout.split() == ["interrupted", "second"]
+        assert [job.id for job in shop.queue.jobs()] == ["second"]
