@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final, Self
 from callboard.actors.admin.commands import execute
 from callboard.client.commands import ClientCommands
 from callboard.client.monitoring import ClientMonitoring
+from callboard.client.push_messages import can_travel, send_jobs
 from callboard.client.pushes import ClientPushes
 from callboard.config.addresses import mask_url
 from callboard.config.environment_keys import CLUSTER_KEY, secret_of_environment
@@ -137,6 +138,9 @@ class DispatcherHandle:
         Args:
             message: A message from `callboard.messages`.
         """
+        if isinstance(message, PushJobs) and not can_travel(message):
+            send_jobs(self._client.queue, message.jobs, self.tell)
+            return
         self._check(message)
         for view in self._client.reachable():
             try:
@@ -160,9 +164,12 @@ class DispatcherHandle:
         Raises:
             InvalidArgument: A dispatcher does not accept this message, or a value is out of range.
             Unavailable: No node can be reached, or none replied in time.
-            PushOutcomeUnknown: The jobs of a `PushJobs` may have been written. It is safe to send it again.
+            PushOutcomeUnknown: The jobs of a `PushJobs` may have been written. Records keep their ids, so it is safe
+                to send those again. Push other jobs again with the ids in `error.job_ids`.
             QueueError: The message was refused. The subclass gives the reason.
         """
+        if isinstance(message, PushJobs) and not can_travel(message):
+            return send_jobs(self._client.queue, message.jobs, lambda records: self.ask(records, timeout))
         self._check(message)
         if isinstance(message, PushJobs) and not self._client.reachable() and sealing_of(self._client.store):
             return execute(self._client.store, message)  # the cluster backend would see the payload unencrypted

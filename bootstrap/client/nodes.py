@@ -7,11 +7,13 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from callboard.client.base import ClientBase
+from callboard.client.push_messages import can_travel, send_jobs
 from callboard.control import store_requests
 from callboard.control.discovery import Discovery, live_nodes, nearby
 from callboard.control.socket_client import ASK_S, ask
 from callboard.core.cluster.node_status import read_statuses
 from callboard.core.errors import CodecError, QueueError, Unavailable
+from callboard.core.messages import PushJobs
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -100,6 +102,8 @@ class ClientNodes(ClientBase):
             Unavailable: The node can't be reached or did not reply in time.
             QueueError: The node refused the request. The subclass gives the reason.
         """
+        if isinstance(message, PushJobs) and not can_travel(message):
+            return send_jobs(self.queue, message.jobs, lambda records: self.ask_node(view, records, timeout_s))
         if self.known([view]).reaches(view):
             return ask(view.info.socket, message, timeout_s)
         return self._broadcasts.ask(view.info.boot_id, message, timeout_s)

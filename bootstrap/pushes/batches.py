@@ -85,17 +85,17 @@ def as_pushes(jobs: Iterable[object], ids: Iterable[str] | None) -> Iterator[tup
 
 
 @contextmanager
-def reporting_written(written: Sequence[str]) -> Generator[None]:
-    """Enclose a push_many, so that its error accounts for the jobs that it has written by then."""
+def reporting_written(
+    written: Sequence[str],
+    note: str = "push_many had written at least its first {:,} jobs, which stay; with ids=[...] it is safe to repeat",
+) -> Generator[None]:
+    """Enclose a push of many jobs, so that its error accounts for those written by then. `note` gets their number."""
     try:
         yield
     except BaseException as error:
         if not written:
             raise
-        note = (
-            f"push_many had written at least its first {len(written):,} jobs, which stay; with ids=[...] it is "
-            "safe to repeat"
-        )
+        note = note.format(len(written))
         if not isinstance(error, StoreUnavailable):
             error.add_note(note)
             raise

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import msgspec
 
@@ -15,9 +15,18 @@ from callboard.core.records import NewJob, PoolReport
 
 @message(80)
 class PushJobs(Message, frozen=True):
-    """Push these jobs; answered with Pushed."""
+    """Push these jobs; answered with Pushed, which has an id for each.
+
+    Attributes:
+        jobs: Up to 1,000 of what `Queue.push` takes: `Job` instances, `function.bind(...)` and workflows. For a job
+            with options, give the record that `queue.prepare(job, options)` returns.
+    """
 
     jobs: tuple[NewJob, ...]
+
+    if TYPE_CHECKING:  # The field's type is what a node decodes. A client converts other jobs before it sends them.
+
+        def __init__(self, jobs: object) -> None: ...
 
 
 @message(81)
@@ -50,6 +59,7 @@ class NodeStatus(Message, frozen=True):
         scraped: A monitoring system reads its metrics.
         unready: The pools whose worker processes fail to start, or are slow to, by name.
         usage: Its recent CPU and memory. None on macOS and Windows, and until its first reading.
+        mailboxes: The number of messages that wait for each actor, by name. None from nodes up to 1.2.0.
     """
 
     node: str
@@ -65,6 +75,7 @@ class NodeStatus(Message, frozen=True):
     scraped: bool = False
     unready: dict[str, Readiness] = msgspec.field(default_factory=dict[str, Readiness])
     usage: NodeUsage | None = None
+    mailboxes: dict[str, int] | None = None
 
 
 @message(89)
