@@ -75,6 +75,8 @@ class NodeView:
         busy: The number of slots that run a job, without the jobs that wait on the node. None if it did not answer.
         usage: Its `cpu_percent` (100 is one core), `cores` and `memory_bytes`, with its worker processes. None if it
             did not answer, has just started, runs on macOS or Windows, or has version 1.2.0 or earlier.
+        mailboxes: The number of messages that wait for each of its actors. None if it did not answer, or has version
+            1.2.0 or earlier.
     """
 
     node: str
@@ -93,6 +95,7 @@ class NodeView:
     scraped: bool = False
     busy: int | None = None
     usage: NodeUsage | None = None
+    mailboxes: dict[str, int] | None = None
 
     @property
     def slots(self) -> int:
@@ -407,6 +410,7 @@ def _node(view: SessionView, fence: FenceView, replies: NodeStatus | None) -> No
         scraped=replies is not None and replies.scraped,
         busy=None if replies is None else _busy(view, replies),
         usage=None if replies is None else replies.usage,
+        mailboxes=None if replies is None else replies.mailboxes,
     )
 
 

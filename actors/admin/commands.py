@@ -401,6 +401,7 @@ class Commands:
             epoch=parts.epoch[0] if leading else 0,
             session=session or 0,
             actors=dict(parts.restarts),
+            mailboxes=parts.directory.mailbox_sizes(),
             pools=tuple(parts.pools[name].report for name in parts.directory.names(WORKER) if name in parts.pools),
             running=tuple(running[:RUNNING_MAX]),
             version=parts.info.version,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 from concurrent.futures import Future
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 import pykka
 from pykka._envelope import Envelope  # pykka's ask() builds the same, but does not export the class
@@ -13,7 +13,7 @@ from callboard.core.errors import QueueError
 from callboard.core.messages import Message, Refused, decode_message, encode_message
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Sized
 
 
 class Directory:
@@ -47,6 +47,10 @@ class Directory:
     def names(self, prefix: str = "") -> tuple[str, ...]:
         """Return the registered names with this prefix."""
         return tuple(name for name in self._refs if name.startswith(prefix))
+
+    def mailbox_sizes(self) -> dict[str, int]:
+        """Return the number of messages that wait for each actor, without those that are scheduled for later."""
+        return {name: len(cast("Sized", ref.actor_inbox)) for name, ref in self._refs.items()}
 
     def tell(self, name: str, message: Message) -> bool:
         """Send a message, and return whether a live actor accepted it.

@@ -33,6 +33,7 @@ from callboard.web import (
     failures,
     job_detail,
     jobs,
+    node,
     nodes,
     queues,
     restarts,
@@ -95,6 +96,7 @@ PAGES: Final[dict[str, tuple[str, str, Callable[[PageContext], dict[str, Any]]]]
     "schedule": ("Schedule", "schedule.html", schedule.page),
     "workflows": ("Workflows", "workflows.html", workflows.page),
     "job": ("", "job.html", job_detail.page),
+    "node": ("", "node.html", node.page),
     "entity": ("", "entity.html", entity.page),
     "workflow": ("", "workflow.html", workflow.page),
 }
@@ -369,7 +371,7 @@ class Site:
 
     def _draw(self, path: str, context: PageContext) -> bytes:
         title, template, page = PAGES[path]
-        tab = {"job": "jobs", "entity": "jobs", "workflow": "workflows"}.get(path, path)
+        tab = {"job": "jobs", "entity": "jobs", "node": "nodes", "workflow": "workflows"}.get(path, path)
         return self._render(template, context, **{"title": title, "tab": tab, "snapshot": context.now, **page(context)})
 
     def _render(self, template: str, context: PageContext, **more: Any) -> bytes:

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import threading
+from types import SimpleNamespace
 
 import pytest
 from pykka._envelope import Envelope
 
+from callboard.actors.framework.directory import Directory
 from callboard.actors.framework.mailbox import Mailbox
 from callboard.core.errors import QueueFull
 from callboard.core.messages import DesiredChanged, Freed, Hello, Notified, PushJobs
@@ -21,6 +23,16 @@ def take_all(mailbox):
     while not mailbox.empty():
         found.append(mailbox.get().message)
     return found
+
+
+def test_the_directory_counts_waiting_messages_but_no_timers():
+    mailbox = Mailbox()
+    for message in (PushJobs(()), Hello("a"), Notified()):
+        put(mailbox, message)
+    mailbox.put_later(60, Envelope(Freed()))
+    directory = Directory()
+    directory.add("dispatcher", SimpleNamespace(actor_inbox=mailbox))
+    assert directory.mailbox_sizes() == {"dispatcher": 3}
 
 
 def test_control_overtakes_work():

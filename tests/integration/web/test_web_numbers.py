@@ -150,6 +150,33 @@ def test_jobs_that_wait_on_a_node_keep_no_slot_busy(board, node, monkeypatch):
     assert "CPU and memory come from nodes on Linux" in page
 
 
+@pytest.mark.parametrize(("mailboxes", "shown"), [({"dispatcher": 1200}, "1,200"), (None, "-")], ids=["new", "1.2.0"])
+def test_a_node_s_page_has_the_mailboxes_and_restarts_of_its_actors(board, node, monkeypatch, mailboxes, shown):
+    info = node.store.sessions()[0].info
+    status = NodeStatus(
+        info.node,
+        info.boot_id,
+        1,
+        leading=True,
+        epoch=1,
+        session=1,
+        actors={"dispatcher": 2, "novel": 3},
+        pools=(),
+        running=(),
+        mailboxes=mailboxes,
+    )
+    monkeypatch.setattr(type(board.client), "_ask_each", lambda *_: {info.boot_id: status})
+    assert f'/node?name={info.node}"' in board.page("nodes")
+    assert f"assigns all jobs {shown} 2 novel - 3" in read(board.page("node", name=info.node))
+
+
+def test_a_node_s_page_says_if_it_is_silent_or_gone(board, node):
+    assert "does not answer." in board.page("node", name=node.store.sessions()[0].info.node)
+    page = board.page("node", name="<gone>")
+    assert "No node of this name runs." in page
+    assert "<gone>" not in page
+
+
 def test_no_more_run_than_there_are_slots(board, node):
     node.push("emails", 9)
     node.start(node.take("emails", 9))
