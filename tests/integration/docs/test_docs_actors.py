@@ -1,0 +1,60 @@
+"""The guide to the actors in one shell, the README's script, and `examples/actors` on each backend."""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+import sys
+from pathlib import Path
+
+import pytest
+from examplekit import run_example, running
+from manualkit import MANUAL, read
+from servers import shared
+
+pytestmark = pytest.mark.slow
+
+CONSOLE = re.compile(r"```console\n(.*?)```\n\n([^\n]*)", re.DOTALL)
+PROMISED_OUTPUT = re.compile(r"(?:says|shows|prints|lines is) `([^`]+)`")
+
+
+def shell_script(page: str) -> str:
+    """The page's commands. A block's last one is repeated until it prints what the next sentence promises."""
+    lines = ["set -ex", "trap 'kill $(jobs -p) 2>/dev/null || true' EXIT"]
+    for block, sentence in CONSOLE.findall(page):
+        lines += [line.removeprefix("$ ") for line in block.splitlines()]
+        if promised := PROMISED_OUTPUT.search(sentence):
+            lines[-1] = (
+                f"until {lines[-1]} | grep -F {shlex.quote(promised[1])}; do test $SECONDS -lt 90; sleep 1; done"
+            )
+    return "\n".join(lines)
+
+
+def test_the_guide_word_for_word(tmp_path):
+    for name, text in read("actors.md").files.items():
+        (tmp_path / name).write_text(text)
+    script = shell_script((MANUAL / "actors.md").read_text())
+    assert script.count("until ") == 7
+    path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
+    become_bash = "import os, sys; os.execlp('bash', 'bash', '-c', sys.argv[1])"
+    with running("-c", become_bash, script, folder=tmp_path, env={**os.environ, "PATH": path}) as shell:
+        assert "failed_jobs=0, completed_jobs=200" in shell.wait()
+
+
+def test_the_readme_s_script_shows_the_workers_scale(tmp_path):
+    files = read("../README.md").files
+    (tmp_path / "myjobs.py").write_text(files["myjobs.py"])
+    in_place_of_ctrl_c = "        if event['event'] == 'worker.scaled': break\n"
+    (tmp_path / "tour.py").write_text(files["tour.py"] + in_place_of_ctrl_c)
+    with running("tour.py", folder=tmp_path) as tour:
+        assert "worker:default worker.scaled" in tour.wait()
+
+
+@pytest.mark.parametrize("service", ["the store", "redis", "etcd", "consul", "zookeeper"])
+def test_the_example_loses_no_job(service):
+    arguments = () if service == "the store" else ("--cluster", shared.url(service))
+    output = run_example("actors", *arguments)
+    assert f"the election in {service}" in output
+    assert output.count("worker.scaled from 2 to 4 slots") == 3
+    assert output.count("all 36 jobs have completed") == 2
