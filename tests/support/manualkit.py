@@ -22,11 +22,18 @@ class Page(NamedTuple):
     commands: list[str]
 
 
+def text_of(name: str) -> str:
+    """Return a page or, for `page.md#Its heading`, one section."""
+    file, _, heading = name.partition("#")
+    text = (MANUAL / file).read_text(encoding="utf-8")
+    return text.split(f"\n## {heading}\n")[1].partition("\n## ")[0] if heading else text
+
+
 def read(name: str, *continued: str) -> Page:
     """Return the code of a page, and of those that go on from it."""
     page = Page({}, "", [], [])
     script = ""
-    for block in BLOCK.finditer("".join((MANUAL / one).read_text(encoding="utf-8") for one in (name, *continued))):
+    for block in BLOCK.finditer("".join(map(text_of, (name, *continued)))):
         mark, kind, text = block["mark"] or "", block["kind"], block["text"]
         commands = [line[2:] for line in text.splitlines() if line.startswith("$ ")]
         nodes = [command for command in commands if command.startswith("callboard node --app")]

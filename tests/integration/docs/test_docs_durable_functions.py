@@ -19,7 +19,7 @@ from callboard.stores import migrate_store
 
 pytestmark = pytest.mark.slow
 
-PAGE = read("durable.md", "sagas.md", "durable-reference.md")
+PAGE = read("durable.md", "sagas.md", "workflows.md#Wait for an event", "durable-reference.md")
 WEEKS = """
 from dunning import collect
 from orders import fulfil
