@@ -266,7 +266,8 @@ class JobContext(NamedTuple):
             The child's result.
 
         Raises:
-            JobFailed: The child failed permanently, was cancelled, or no longer exists. Uncaught, it is permanent.
+            JobFailed: The child failed permanently, was cancelled, or no longer exists. If it is not caught, a strict
+                job fails permanently, and another job uses its remaining attempts.
 
         Example:
             >>> @callboard.job
@@ -302,6 +303,7 @@ class JobContext(NamedTuple):
         """Register a saga compensation: a job to run if this one fails permanently, expires, or is cancelled or purged.
 
         A job can have up to 100, which run one at a time in reverse order. Call this before the step that it undoes.
+        If callboard itself refuses the job, as after a faulty deploy, they run only once you cancel it.
 
         Args:
             name: A name for this call, unique within the job.
@@ -455,8 +457,8 @@ class JobContext(NamedTuple):
     def publish(self, name: str, value: object) -> None:
         """Set a value that `queue.query` reads while the job runs or sleeps, and after its end. It does not block.
 
-        The value is stored before the job's next new step or wait, or when it returns. If the run raises or is stopped
-        before that, readers keep the earlier value.
+        The value is stored before the job's next new step or wait, or when its run ends, also by an error or a stop.
+        It is dropped if the run ends in the middle of its replay, or if callboard refuses the job.
 
         Args:
             name: 1 to 200 printable characters. A job can have 1,000 names, and set each any number of times.

@@ -53,7 +53,9 @@ def warnings_page() -> str:
     """Return the page with the current tables of warnings."""
     text, rules = (HERE / "warnings.md").read_text(), [(f"`{code}`", rule) for code, rule in WARNINGS.items()]
     text = with_rows(text, "| warning | the job |", [(code, rule.refuses) for code, rule in rules if rule.refuses])
-    text = with_rows(text, "| warning | cause |", [(code, rule.warns) for code, rule in rules if rule.warns])
+    text = with_rows(
+        text, "| warning | cause | remedy |", [(code, rule.warns, rule.remedy) for code, rule in rules if rule.warns]
+    )
     return with_rows(
         text,
         "| a strict job | other jobs get the warning |",

@@ -60,12 +60,16 @@ _PREFIX: Final = "warned "
 
 
 class Rule(NamedTuple):
-    """When a warning `refuses` a strict job, when it only `warns`, and what a `strict` job does instead."""
+    """When a warning `refuses` a strict job, when it only `warns`, and what a `strict` job does instead.
+
+    Where it only warns, `remedy` says what the user can do.
+    """
 
     refuses: str = ""
     warns: str = ""
     strict: str = ""
     remark: str = ""
+    remedy: str = ""
 
 
 WARNINGS: Final[dict[WarningCode, Rule]] = {
@@ -80,6 +84,7 @@ WARNINGS: Final[dict[WarningCode, Rule]] = {
     "step_still_running": Rule(
         refuses="has a stopped step whose thread still runs after 30 seconds",
         warns="a step still runs 1.5 seconds after its job's cancel or timeout",
+        remedy="give its blocking calls a timeout",
     ),
     "step_abandoned": Rule(refuses="returns while one of its tasks is in a step"),
     "state_changed_in_step": Rule(refuses="changes `job.state` in an async step"),
@@ -87,6 +92,7 @@ WARNINGS: Final[dict[WarningCode, Rule]] = {
         refuses="has a transactional step whose `on_commit` or `after_commit` callback raises; the rows stay, and it "
         "is not retried",
         warns="a transaction committed, although its end raised",
+        remedy="look into the error; the rows are stored",
     ),
     "write_outside_transaction": Rule(
         refuses="is about to write through a second of a transactional session's `binds`"
@@ -107,43 +113,70 @@ WARNINGS: Final[dict[WarningCode, Rule]] = {
     "push_dropped": Rule(
         refuses="pushes [under an id or unique key that it holds itself](unique.md#a-job-that-pushes-its-successor)",
         warns="the job returned after it caught one failed push of concurrent children, and another one has failed",
+        remedy="use `gather(..., return_exceptions=True)` to see each error",
     ),
     "step_skipped": Rule(
-        warns="a stop, or a cancel during a sleep or backoff, has skipped a step in `except` or `finally`"
+        warns="a stop, or a cancel during a sleep or backoff, has skipped a step in `except` or `finally`",
+        remedy="use `job.compensate` for cleanup that must happen",
     ),
-    "left_running": Rule(warns="a stop [leaves a task or program running](retries.md#programs-after-a-timeout)"),
-    "step_overran": Rule(warns="the event loop was blocked beyond a step's timeout; the result counts"),
-    "child_not_resumed": Rule(warns="a retry needs a cancelled job of a child workflow, which is gone"),
-    "child_outlives_parent": Rule(warns="the job completed before a [bound child](sagas.md#child-jobs), which goes on"),
+    "left_running": Rule(
+        warns="a stop [leaves a task or program running](retries.md#programs-after-a-timeout)",
+        remedy="end it in a `finally` block",
+    ),
+    "step_overran": Rule(
+        warns="the event loop was blocked beyond a step's timeout; the result counts",
+        remedy="move blocking calls to a thread",
+    ),
+    "child_not_resumed": Rule(
+        warns="a retry needs a cancelled job of a child workflow, which is gone",
+        remedy="push a new job for the work that is left",
+    ),
+    "child_outlives_parent": Rule(
+        warns="the job completed before a [bound child](sagas.md#child-jobs), which goes on",
+        remedy="await the child, or use the policy `cancel_always`",
+    ),
     "kind_changed": Rule(
         warns="new code uses a stored name for [another kind of call](durable-reference.md#changed-kinds-of-call), "
-        "which begins as a new one"
+        "which begins as a new one",
+        remedy="give the new call its own name",
     ),
     "stream_not_replayed": Rule(
         warns="a replay has not repeated pieces that were [emitted](streams.md) outside a step while it ran, so "
-        "readers have lost them"
+        "readers have lost them",
+        remedy="emit them within the step",
     ),
-    "result_lost": Rule(warns="the job completed, but its [result](results.md) could not be stored"),
+    "result_lost": Rule(
+        warns="the job completed, but its [result](results.md) could not be stored",
+        remedy="return less, or plain data; set `result_ttl=0` if nobody reads it",
+    ),
     "messages_reordered": Rule(
-        warns="after a fork or rerun, a cancelled take waits again, and may get a newer [message](inbox.md) first"
+        warns="a fork or rerun may get its [messages](inbox.md) out of order. The original had cancelled a wait for a "
+        "message. That wait begins again and may get a new message, while later waits keep their older ones",
+        remedy="if the order matters, push a new job and post the messages again",
     ),
     "child_order_unknown": Rule(
-        warns="a [fork or rerun](repair.md) starts at a gathered child that was pruned before the job stored its "
-        "result; other such children keep their results, even if they ended later"
+        warns="a [fork or rerun](repair.md) from one child of a `gather` may repeat fewer children than you expect. It "
+        "should repeat those that ended later, but they were pruned, so their order is unknown and their results stay",
+        remedy="restart from an earlier step, or push a new job",
     ),
     "compensation_not_copied": Rule(
-        warns="a [fork](repair.md) lacks a compensation that a kept step registered within itself"
+        warns="a [fork](repair.md) lacks a compensation that a kept step registered within itself",
+        remedy="if the fork fails, undo that work yourself",
     ),
     "chat_turn_dropped": Rule(
         warns="a turn is not in the [chat's history](agents.md#chat-history), since it exceeds `max_bytes` even when "
-        "shortened"
+        "shortened",
+        remedy="raise `max_bytes`",
     ),
     "usage_refused": Rule(
         warns="an agent's provider refuses `include_usage`, so each request is repeated without it, and its tokens "
-        "may not be counted"
+        "may not be counted",
+        remedy="set `ModelSettings(include_usage=False)`",
     ),
-    "too_many_warnings": Rule(warns="the job has more than 20, and further ones are left out"),
-    "unreadable": Rule(warns="its stored warnings can't be decoded"),
+    "too_many_warnings": Rule(
+        warns="the job has more than 20, and further ones are left out", remedy="fix those that are shown"
+    ),
+    "unreadable": Rule(warns="its stored warnings can't be decoded", remedy="look for `job.warning` in the log"),
     "child_not_undone": Rule(
         strict="[undoes its completed bound children](durable-reference.md#undo-a-completed-child) if it does not "
         "complete, and the losers of a race",

@@ -32,3 +32,7 @@ def test_the_source_gives_each_warning_as_its_row_says():
         "arguments_changed",
         *(code for code, rule in WARNINGS.items() if rule.warns or rule.strict),
     }
+
+
+def test_each_warning_that_fails_no_job_has_a_remedy():
+    assert [code for code, rule in WARNINGS.items() if rule.warns and not rule.remedy] == []
