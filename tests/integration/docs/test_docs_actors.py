@@ -35,7 +35,7 @@ def test_the_guide_word_for_word(tmp_path):
     for name, text in read("actors.md").files.items():
         (tmp_path / name).write_text(text)
     script = shell_script((MANUAL / "actors.md").read_text())
-    assert script.count("until ") == 7
+    assert script.count("until ") == 8
     path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
     become_bash = "import os, sys; os.execlp('bash', 'bash', '-c', sys.argv[1])"
     with running("-c", become_bash, script, folder=tmp_path, env={**os.environ, "PATH": path}) as shell:
