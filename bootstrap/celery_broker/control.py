@@ -1,4 +1,8 @@
-"""`app.control` and `inspect()`. The calling process carries out each command on the store, so none is ever missed."""
+"""`app.control` and `inspect()`.
+
+The calling process carries out a command on the store, and answers for `--celery` nodes. Celery's own workers get the
+commands that concern their process, and answer themselves.
+"""
 
 from __future__ import annotations
 
@@ -58,37 +62,68 @@ _COMMANDS: Final = (
     "rate_limit",
 )
 _FACTS: Final = ("registered", "active_queues")
+_ON_STORE: Final = ("reserved", "scheduled", "query_task", "revoked", "rate_limit")
+"""Commands about waiting tasks, which Celery's own worker never has."""
+_REVOKES: Final = ("revoke", "terminate", "revoke_by_stamped_headers")
+_OF_MONITORS: Final = ("heartbeat", "enable_events", "disable_events")
+"""Commands that monitors send unasked. A `--celery` node goes by its app's settings."""
 _INSTEAD: Final = {
     "add_consumer": "start a node with --queue, or use `callboard resume`",
     "cancel_consumer": "use `callboard pause`",
     "shutdown": "stop the nodes, or use `callboard drain`",
     "time_limit": "set it on the task, or with apply_async",
-    "hello": "run `callboard node --celery APP` in place of `celery worker`",
     **dict.fromkeys(("conf", "report"), "nodes store no settings, which may hold secrets; use `celery report`"),
     **dict.fromkeys(("pool_grow", "pool_shrink", "autoscale"), "use `callboard scale`"),
 }
 
 
-def answer(queue: Queue, command: dict[str, Any]) -> list[dict[str, object]]:
-    """Carry out a command, and return each addressed node's reply if it asks for one. Raises InvalidArgument."""
+def answer(queue: Queue, command: dict[str, Any], exchange: str) -> tuple[list[dict[str, object]], int]:
+    """Carry out a command. Return the replies, and the number of workers that must get it. Raises InvalidArgument."""
     method, commands = command["method"], Commands(queue)
+    addressed = [(name, view, facts) for name, view, facts in commands.named(exchange) if _is_addressed(name, command)]
+    terminates = method == "terminate" or command["arguments"].get("terminate")
+    if method not in _ON_STORE and (method not in _REVOKES or terminates):
+        commands.workers = {view.info.node for _, view, facts in addressed if facts.get("has_remote_control")}
+    workers = len(commands.workers)
+    others = [(name, view, facts) for name, view, facts in addressed if view.info.node not in commands.workers]
+
     if method not in (*_COMMANDS, *_FACTS):
-        if not command.get("reply_to") and any(method in facts.get("commands", ()) for _, facts in commands.nodes):
-            # Its sender goes on whether or not a worker listens, and must not fail here.
-            _LOG.warning("the app's remote control command %s is not supported on callboard: no node runs it", method)
-            return []
-        instead = _INSTEAD.get(method, f"there are {', '.join((*_COMMANDS, *_FACTS))}")
-        raise InvalidArgument(f"the remote control command {method} is not supported on callboard: {instead}")
+        if others and not workers:
+            _refuse(command, [facts for *_, facts in others])
+        return [], workers
     if method == "rate_limit" and command.get("destination"):
         raise InvalidArgument("a rate limit holds for all nodes together: leave out the destination")
+    if not others and method not in (*_REVOKES, "rate_limit"):
+        return [], workers
     reply = getattr(commands, method)(**command["arguments"]) if method in _COMMANDS else partial(_fact, method)
     if not command.get("reply_to"):
-        return []
-    return [
-        {name: reply(view, facts)}
-        for view, facts in commands.nodes
-        if _is_addressed(name := hostname_of(view.info.node), command)
-    ]
+        return [], workers
+    return [{name: reply(view, facts)} for name, view, facts in others], workers
+
+
+def _refuse(command: dict[str, Any], nodes: list[dict[str, Any]]) -> None:
+    """Raise InvalidArgument for a command that none of these nodes runs, unless its sender must not fail."""
+    method = command["method"]
+    if not command.get("reply_to"):
+        if method in _OF_MONITORS:
+            return
+        if any(method in facts.get("commands", ()) for facts in nodes):
+            _LOG.warning("the app's remote control command %s is not supported on callboard: no node runs it", method)
+            return
+    instead = _INSTEAD.get(method, f"there are {', '.join((*_COMMANDS, *_FACTS))}")
+    raise InvalidArgument(
+        f"the remote control command {method} is not supported on callboard: {instead}. Only `celery worker` has all"
+    )
+
+
+def broadcast_queues(queue: Queue, exchange: str) -> set[str]:
+    """Return the Broadcast queues that live workers have bound to an exchange."""
+    return {
+        name
+        for _, facts in Commands(queue).nodes
+        for name, bound in facts.get("broadcast_queues", {}).items()
+        if bound == exchange
+    }
 
 
 def purge(queue: Queue, name: str) -> int:
@@ -118,12 +153,22 @@ class Commands:
 
     def __init__(self, queue: Queue) -> None:
         self._queue, self._store = queue, queue.store
+        self.workers: set[str] = set()
+        """The nodes of Celery's own workers that get this command themselves."""
 
     @cached_property
     def nodes(self) -> list[tuple[SessionView, dict[str, Any]]]:
         """The live nodes that run a Celery app."""
         views = {view.info.node: view for view in living(self._store)}
         return [(views[node], facts) for node, facts in sorted(catalog.read_nodes(self._store, list(views)).items())]
+
+    def named(self, exchange: str) -> list[tuple[str, SessionView, dict[str, Any]]]:
+        """Return the nodes that listen to a control exchange, each with its name in Celery."""
+        return [
+            (str(facts.get("hostname") or hostname_of(view.info.node)), view, facts)
+            for view, facts in self.nodes
+            if facts.get("control_exchange", exchange) == exchange
+        ]
 
     def ping(self, **_: Any) -> Reply:
         """Confirm that a node's session is live."""
@@ -224,7 +269,7 @@ class Commands:
         """Cancel a job, and have a node report that: only there are the task's backend, chord and signals."""
         if self._store.apply_changes([Change(moves=[Move(job.id, Event.CANCEL, needed=True)])], durable=True).done[0]:
             how = "revoked"
-        elif terminate and self._queue.cancel(job.id) is not CancelResult.TOO_LATE:
+        elif terminate and job.node not in self.workers and self._queue.cancel(job.id) is not CancelResult.TOO_LATE:
             how = "terminated"
         else:
             return

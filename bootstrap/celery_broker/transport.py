@@ -1,33 +1,64 @@
-"""kombu's transport for `callboard://`. It only sends: nodes get their jobs from the leader."""
+"""kombu's transport for `callboard://`. Tasks become jobs, which the leader assigns; see `consumer.py`."""
 
 from __future__ import annotations
 
 import json
+import logging
+import math
+import os
+import re
+import threading
 import time
-from collections import deque
 from contextlib import suppress
-from typing import Any, ClassVar, Final
+from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 import kombu
 import msgpack
+from celery import signals
+from celery.utils.imports import symbol_by_name
 from kombu.serialization import dumps, registry
 from kombu.transport import virtual
 from kombu.utils import json as kombu_json
 from kombu.utils.encoding import str_to_bytes
 
+from callboard.celery_broker import broadcasts, subscriptions
 from callboard.celery_broker.apps import URL, bindings_of, local_app
+from callboard.celery_broker.internals import known_apps
 from callboard.celery_broker.publisher import CATALOG_TTL_S, Publisher, new_delivery_tag
 from callboard.celery_broker.queue_lists import QueueLists
 from callboard.connections import default_queue
+from callboard.core.celery_broker.broadcasts import Broadcast, sweep, topic_of
 from callboard.core.celery_broker.catalog import Binding, read_bindings
 from callboard.core.celery_broker.messages import Message
 from callboard.core.codec import SMALL
 from callboard.core.errors import InvalidArgument, StoreUnavailable
 from callboard.version import VERSION
 
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+_LOG: Final = logging.getLogger("callboard.celery_broker")
 _CONTROL: Final = ".pidbox"
-_replies: Final[dict[str, deque[dict[str, Any]]]] = {}
-"""Replies to this process's commands, by queue. Celery sends on one connection and receives on another."""
+_BROADCAST_QUEUE: Final = re.compile(r".*\.[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
+"""The name that kombu gives a Broadcast queue, which differs in each process."""
+
+
+def _prepare_worker(sender: Any, **_: Any) -> None:
+    """Make a worker of Celery consume from callboard, if that is its broker."""
+    if isinstance(sender.app.connection_for_read().transport, Transport):
+        symbol_by_name("callboard.celery_broker.consumer:install")(sender)  # senders never load the worker
+
+
+def _flush_events(**_: Any) -> None:
+    subscriptions.events.flush()
+
+
+signals.worker_init.connect(_prepare_worker)  # a worker loads its transport just before it sends this
+signals.worker_process_shutdown.connect(_flush_events)
+
+
+def _is_event_exchange(name: str) -> bool:
+    return name == "celeryev" or any(name == app.conf.event_exchange for app in known_apps())
 
 
 def from_kombu(
@@ -72,9 +103,11 @@ def check_url(url: str | None) -> None:
 
 
 class Channel(virtual.Channel):
-    """A channel that turns tasks into jobs, and answers remote control commands from the store."""
+    """A channel that turns tasks into jobs, and carries events and remote control."""
 
     do_restore = False
+    has_sidecar = False
+    """It is a worker's channel for tasks, which come from its sidecar."""
 
     def __init__(self, connection: Any, **options: Any) -> None:
         """Open the default store."""
@@ -84,10 +117,10 @@ class Channel(virtual.Channel):
         self._publisher = Publisher(self.queue.store)
         self._bindings: list[Binding] = []
         self._bindings_until_s = 0.0
-        self._reply_consumers: dict[str, tuple[str, Any]] = {}
+        self.subscriptions: dict[str, subscriptions.Subscription] = {}
 
     def basic_publish(self, message: dict[str, Any], exchange: str, routing_key: str, **_: Any) -> None:
-        """Send a task or a command. Raises InvalidArgument for other messages, and as `Publisher.publish`."""
+        """Send a task, event, command or reply. Raises InvalidArgument for others, and as `Publisher.publish`."""
         headers, properties = message["headers"], message["properties"]
         if "task" in headers and "id" in headers:
             if "delivery_tag" not in properties:  # kombu retries with the same dict
@@ -98,9 +131,13 @@ class Channel(virtual.Channel):
             )
             for queue in self._route(exchange, routing_key) if exchange else (routing_key,):
                 self._publisher.publish(queue, task)
+        elif exchange.endswith(_CONTROL) and "ticket" in headers:
+            subscriptions.send_reply(headers["ticket"], subscriptions.broadcast_of(message, routing_key))
         elif exchange.endswith(_CONTROL):
-            self._command(message)
-        elif routing_key != "task.sent":  # nodes warn of task_send_sent_event
+            self._command(message, exchange)
+        elif _is_event_exchange(exchange):
+            subscriptions.send_event(exchange, subscriptions.broadcast_of(message, routing_key))
+        else:
             raise InvalidArgument(
                 f"{URL} carries only Celery's tasks of task_protocol 2, and the message to "
                 f"{exchange or routing_key!r} is none: give other messages a broker of their own"
@@ -117,6 +154,14 @@ class Channel(virtual.Channel):
             if one.exchange == exchange and (kind := self.exchange_types.get(one.exchange_type)):
                 table = [kind.prepare_bind(one.queue, exchange, one.routing_key, None)]
                 queues |= kind.lookup(table, exchange, routing_key, None)
+        own = {queue for queue in queues if _BROADCAST_QUEUE.fullmatch(queue)}
+        if not queues or (own and self.typeof(exchange).type == "fanout"):
+            from callboard.celery_broker.control import broadcast_queues  # noqa: PLC0415 - keeps the import fast
+
+            queues = (queues - own) | broadcast_queues(self.queue, exchange)
+            if own and not queues:
+                _LOG.warning("No worker consumes the Broadcast queue %r, so its task is dropped", exchange)
+                return []
         if not queues:
             raise InvalidArgument(
                 f"no queue is bound to the exchange {exchange!r} with the routing key "
@@ -124,53 +169,69 @@ class Channel(virtual.Channel):
             )
         return sorted(queues)
 
-    def _command(self, message: dict[str, Any]) -> None:
+    def _command(self, message: dict[str, Any], exchange: str) -> None:
         from callboard.celery_broker.control import answer  # noqa: PLC0415 - keeps a producer's import fast
 
         kind = message["content-type"]  # this process has just encoded it
         command = kombu.Message(message["body"], None, kind, message["content-encoding"], accept=[kind]).decode()
-        for reply in answer(self.queue, command):
-            content_type, encoding, body = dumps(reply, registry.type_to_name[kind])
-            _replies.setdefault("{routing_key}.{exchange}".format(**command["reply_to"]), deque()).append(
-                self.prepare_message(
-                    body, 0, content_type, encoding, {"ticket": command["ticket"]}, {"delivery_tag": command["ticket"]}
-                )
-            )
+        answers, workers = answer(self.queue, command, exchange)
+        store, sent_ms = self.queue.store, 0
+        if workers:
+            sent_ms = store.store_now_ms()
+            sweep(store, sent_ms)
+            # Its exchange ignores the routing key, so that is the id by which a worker runs it once.
+            command_id = message["properties"].setdefault("delivery_tag", os.urandom(8).hex())
+            broadcasts.send(store, topic_of(exchange), [subscriptions.broadcast_of(message, command_id)])
+        if reply_to := command.get("reply_to"):
+            encoded = (dumps(one, registry.type_to_name[kind]) for one in answers)
+            replies = [Broadcast("", str_to_bytes(body), kind, encoding) for _, encoding, body in encoded]
+            sent = subscriptions.SentCommand(command["ticket"], replies, workers, sent_ms)
+            subscriptions.sent_commands["{routing_key}.{exchange}".format(**reply_to)] = sent
 
     def basic_consume(self, queue: str, no_ack: object, callback: Any, consumer_tag: str, **_: Any) -> None:
-        """Receive the replies to a command. Raises InvalidArgument for any other queue."""
+        """Receive events, commands or replies. Raises InvalidArgument for other queues, except in a worker."""
         del no_ack
-        if not (".reply." in queue and queue.endswith(_CONTROL)):
+        wake = self.connection.notified.set
+        if queue.endswith(_CONTROL) and ".reply." in queue:
+            self.subscriptions[consumer_tag] = subscriptions.Replies(self, queue, callback, wake)
+        elif queue.endswith(_CONTROL):
+            mailbox = subscriptions.Subscription(self, queue, callback)
+            self.subscriptions[consumer_tag] = subscriptions.mailboxes[queue] = mailbox
+        elif not self._has_tasks(queue):
+            self.subscriptions[consumer_tag] = subscriptions.Events(self, queue, callback, wake)
+        elif not self.has_sidecar:
             self._get(queue)
-        self._reply_consumers[consumer_tag] = queue, callback
 
     def basic_cancel(self, consumer_tag: str) -> None:
-        """Stop receiving replies, and drop the rest."""
-        if (consumer := self._reply_consumers.pop(consumer_tag, None)) is not None:
-            _replies.pop(consumer[0], None)
+        """Stop receiving, and drop what is left."""
+        if (subscription := self.subscriptions.pop(consumer_tag, None)) is not None:
+            subscription.close()
 
-    def deliver_reply(self) -> bool:
-        """Deliver one reply. Return False if there is none."""
-        for queue, callback in self._reply_consumers.values():
-            if replies := _replies.get(queue):
-                callback(self.Message(replies.popleft(), channel=self))
-                return True
-        return False
+    def close(self) -> None:
+        """Also end the subscriptions."""
+        for consumer_tag in list(self.subscriptions):
+            self.basic_cancel(consumer_tag)
+        super().close()
+
+    def _has_tasks(self, queue: str) -> bool:
+        if queue.endswith(_CONTROL):
+            return False
+        return not any(_is_event_exchange(binding.exchange) for binding in self.state.queue_bindings(queue))
 
     def _get(self, queue: str, timeout: object = None) -> None:
         del timeout
         raise InvalidArgument(
-            f"{queue!r} can't be consumed from {URL}: run `callboard node --celery APP` in place of "
-            "`celery worker`, and the dashboard in place of Flower"
+            f"{queue!r} can't be consumed from {URL}, which gives tasks only to `celery worker` and "
+            "`callboard node --celery APP`: give other consumers, such as a ConsumerStep, a broker of their own"
         )
 
     def _size(self, queue: str) -> int:
-        return 0 if queue.endswith(_CONTROL) else self.client.llen(queue)
+        return self.client.llen(queue) if self._has_tasks(queue) else 0
 
     def _purge(self, queue: str) -> int:
         from callboard.celery_broker.control import purge  # noqa: PLC0415 - as above
 
-        return 0 if queue.endswith(_CONTROL) else purge(self.queue, queue)
+        return purge(self.queue, queue) if self._has_tasks(queue) else 0
 
 
 class Transport(virtual.Transport):
@@ -180,7 +241,15 @@ class Transport(virtual.Transport):
     driver_type = driver_name = "callboard"
     can_parse_url = True
     connection_errors: ClassVar[tuple[type[Exception], ...]] = (*virtual.Transport.connection_errors, StoreUnavailable)
-    implements = virtual.Transport.implements.extend(exchange_type=frozenset(("direct", "topic", "fanout")))
+    implements = virtual.Transport.implements.extend(
+        asynchronous=True, exchange_type=frozenset(("direct", "topic", "fanout"))
+    )
+
+    def __init__(self, *args: Any, **options: Any) -> None:
+        """Connect to nothing yet."""
+        super().__init__(*args, **options)
+        self.notified = threading.Event()
+        self.wait_for_sidecar: Callable[[float | None], None] | None = None
 
     def establish_connection(self) -> Any:
         """Check that the store answers, since health checks do no more than connect."""
@@ -188,11 +257,23 @@ class Transport(virtual.Transport):
         default_queue().store.store_now_ms()
         return super().establish_connection()
 
-    def drain_events(self, connection: object, timeout: object = None) -> None:
-        """Deliver a reply. All are there once a command is sent, so this never waits."""
-        del connection, timeout
-        if not any(channel.deliver_reply() for channel in self.channels):
-            raise TimeoutError
+    def drain_events(self, connection: object, timeout: float | None = None) -> None:
+        """Deliver a message. Raises TimeoutError, at once if all replies to a command are delivered."""
+        del connection
+        deadline_s = math.inf if timeout is None else time.monotonic() + timeout
+        while True:
+            self.notified.clear()
+            active = [one for channel in self.channels for one in channel.subscriptions.values()]
+            if any(one.deliver_next() for one in active):
+                return
+            has_replies = any(isinstance(one, subscriptions.Replies) for one in active)
+            if self.wait_for_sidecar is not None and not has_replies:
+                self.wait_for_sidecar(timeout)
+                return
+            due_s, now_s = min((one.due_s for one in active), default=math.inf), time.monotonic()
+            if now_s >= deadline_s or (has_replies and due_s == math.inf):
+                raise TimeoutError
+            self.notified.wait(max(0.0, min(due_s, deadline_s, now_s + 1) - now_s))
 
     def driver_version(self) -> str:
         """Return callboard's version."""

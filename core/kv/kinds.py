@@ -62,6 +62,7 @@ STATE: Final = "state"
 INBOX: Final = "inbox"
 MAIL: Final = "mail"
 """See `core/durable/inbox.py`. Those of a serial key have no job as their list, and the leader deletes them."""
+CELERY_BROADCAST: Final = "celery_broadcast"
 CELERY_RESULT: Final = "celery_result"
 CELERY_CHORD: Final = "celery_chord"
 CELERY_MESSAGE: Final = "celery_message"
@@ -71,11 +72,24 @@ STATUS: Final = "status"
 """See `core/cluster/node_status.py`."""
 REQUEST: Final = "request"
 """See `core/cluster/node_requests.py`."""
-OF_USERS: Final = (STEP, EVENT, DATA, CAUSES, UNDO, STATE, MAIL, CELERY_RESULT, CELERY_CHORD, CELERY_MESSAGE)
+OF_USERS: Final = (
+    STEP,
+    EVENT,
+    DATA,
+    CAUSES,
+    UNDO,
+    STATE,
+    MAIL,
+    CELERY_RESULT,
+    CELERY_CHORD,
+    CELERY_MESSAGE,
+    CELERY_BROADCAST,
+)
 """Kinds whose data `JobStore.apply_changes` encrypts if there is a payload key."""
 CHANGE_TTL_MS: Final = 7 * 86_400_000
 _HOUR_MS: Final = 3_600_000
 CELERY_REVOKED_TTL_MS: Final = 3 * _HOUR_MS  # as on Celery's workers
+CELERY_BROADCAST_TTL_MS: Final = 60_000
 
 KINDS: Final = {
     PROGRESS: Kind(Owner.JOB, End.WITH_JOB),
@@ -136,6 +150,7 @@ KINDS: Final = {
     "celery_revoked": Kind(Owner.JOB, End.AGE, CELERY_REVOKED_TTL_MS),
     CELERY_NODE: Kind(Owner.NODE, End.REPLACED),
     "celery_catalog": Kind(Owner.CLUSTER, End.REPLACED),
+    CELERY_BROADCAST: Kind(Owner.CLUSTER, End.AGE, CELERY_BROADCAST_TTL_MS),
     "celery_beat": Kind(Owner.CLUSTER, End.REPLACED),
     "file_owners": Kind(Owner.CLUSTER, End.REPLACED),
     "migration": Kind(Owner.CLUSTER, End.AFTER_USE),

@@ -207,6 +207,3 @@ def test_commands_of_both_programs(shop):
     assert shop.outcome(shop.ok("push", "add", "--arg-json", "args=[2, 3]").strip()) == 5
     shop.wait_state(shop.ok("push", "send_email", "--arg", "to=ada", "--queue", "celery").strip(), "completed")
     assert "celery@n1: OK" in shop.python("-m", "celery", "-A", "broker_app", "status").stdout
-    worker = shop.python("-m", "celery", "-A", "broker_app", "worker", "-P", "solo")
-    assert worker.returncode != 0
-    assert "callboard node --celery" in worker.stderr

@@ -1,0 +1,303 @@
+"""A job's way through Celery's own worker: from its task's strategy into the pool, and to its end."""
+
+from __future__ import annotations
+
+import logging
+import signal
+import traceback
+from contextlib import suppress
+from datetime import UTC, datetime, timedelta
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+from billiard.einfo import ExceptionInfo, ExceptionWithTraceback
+from celery import exceptions, signals, states
+from celery.backends.base import DisabledBackend
+from celery.utils.imports import qualname, symbol_by_name
+from celery.worker import state
+from kombu.utils.encoding import safe_str
+
+from callboard.celery_broker import internals
+from callboard.celery_broker.backend import Backend
+from callboard.celery_broker.pool import _LOST, _TIMED_OUT, _delay_s  # pyright: ignore[reportPrivateUsage]
+from callboard.celery_broker.publisher import new_delivery_tag, sending_as
+from callboard.celery_broker.sidecar_protocol import End
+from callboard.celery_broker.transport import to_kombu
+from callboard.core.body import read_body
+from callboard.core.celery_broker.catalog import TaskOptions
+from callboard.core.celery_broker.large_messages import load_message
+from callboard.core.celery_broker.names import unescape
+from callboard.core.error_record import error_record
+from callboard.core.errors import StoreUnavailable
+from callboard.core.execution.result import encode_result
+from callboard.core.execution.runs import EndKind
+from callboard.core.text.printable import storable
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from callboard.celery_broker.pool import Process
+    from callboard.celery_broker.sidecar import Sidecar
+    from callboard.celery_broker.sidecar_protocol import Run
+    from callboard.core.celery_broker.messages import Message
+    from callboard.core.records import ErrorRecord
+
+_LOG: Final = logging.getLogger("callboard.celery_broker")
+_CLOCK_SKEW: Final = timedelta(seconds=1)
+_REMARK_MAX: Final = 1_000
+
+
+def trace_as(sender: str, trace: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
+    """Run a task in the pool. Pools of threads would report no error from outside the task's body."""
+    with sending_as(sender):
+        try:
+            return trace(*args, **kwargs)
+        except Exception:  # noqa: BLE001 - it becomes the task's failure
+            return 1, ExceptionInfo(), 0.0
+
+
+class Delivery:
+    """One run of a job. It ends with its task or, if the pool never sees its request, with its acknowledgement.
+
+    Attributes:
+        request: Celery's request, once the pool has it.
+        is_accepted: The task has started.
+        is_abandoned: Its node no longer holds the job.
+    """
+
+    _message: Message
+
+    def __init__(self, run: Run, sidecar: Sidecar, process: Process, on_end: Callable[[Delivery], None]) -> None:
+        """Decode nothing yet."""
+        self.run, self.sidecar = run, sidecar
+        self.request: Any = None
+        self.is_accepted = self.is_abandoned = False
+        self.is_buffered = run.name in sidecar.spec.buffered
+        self._process, self._consumer, self._on_end = process, process.worker.consumer, on_end
+        name, options = sidecar.spec.tasks[run.name]
+        self._task, self._options = self._consumer.app.tasks[name], TaskOptions(*options)
+        self._has_ended = self._is_cancelled = False
+        self._requeued_id = ""
+
+    def start(self) -> None:
+        """Give the job to Celery."""
+        if self.run.failure and self.run.failure[0] not in (*_LOST, *_TIMED_OUT):  # Celery has recorded it
+            self.end(End(EndKind.COMPLETED))
+            return
+        try:
+            self._start()
+        except StoreUnavailable as error:
+            _LOG.warning("Job %s is released, since the store can't be reached: %s", self.run.job_id, error)
+            self.release()
+        except Exception as error:  # noqa: BLE001 - a bad message fails its job, and the worker goes on
+            _LOG.exception("Job %s can't be given to Celery", self.run.job_id)
+            self.end(End(EndKind.RAISED, _record(error, traceback.format_exc())))
+
+    def _start(self) -> None:
+        run = self.run
+        body = read_body(run.body)
+        pushed = {  # for a job of `callboard push`
+            "headers": {"task": self._task.name, "id": run.job_id, "argsrepr": None, "kwargsrepr": None},
+            "properties": {"delivery_info": {"exchange": "", "routing_key": unescape(run.queue)}},
+        }
+        message = load_message(
+            self._process.publisher.store, {"args": [], "kwargs": {}, "celery": pushed, **body.arguments}
+        )
+        message.headers["task"] = self._task.name
+        self._message = message = message.redelivered() if run.is_redelivered else message
+
+        if run.failure:
+            with sending_as(f"{self._sender} failed"):
+                self._report_failure(*run.failure)
+            self.end(End(EndKind.COMPLETED))
+        elif message.revoked or self._process.is_revoked(message):
+            internals.announce_revoked(self._new_request(), signal.SIGTERM if message.revoked == "terminated" else None)
+            self.end(End(EndKind.CANCELLED))
+        elif (options := self._other_options(body.options.get("headers", {}))) is not None:
+            job_id = self._send_again(message._replace(is_forwarded=True), options)
+            self.end(_completed(f"sent again as job {job_id}, with the task's acks_late and rate limit"))
+        else:
+            self._deliver()
+
+    @property
+    def _sender(self) -> str:
+        return f"{self.run.job_id} {self._message.delivery_tag}"
+
+    def _deliver(self) -> None:
+        consumer = self._consumer
+        message = to_kombu(self._message, self._process.accept)
+        message.callboard_delivery = self
+        if eta := message.headers.get("eta"):
+            at = datetime.fromisoformat(eta)
+            if (at if at.tzinfo else at.replace(tzinfo=UTC)) > datetime.now(UTC) + _CLOCK_SKEW:
+                message.headers["eta"] = None  # the store says that it is due, as after an operator's "run now"
+        try:
+            consumer.strategies[self._task.name](message, None, self._ack, self._reject, consumer.on_task_message)
+        except StoreUnavailable:
+            raise
+        except Exception as error:
+            signals.task_rejected.send(sender=consumer, message=message, exc=error)
+            self._task.backend.mark_as_failure(self._message.task_id, error)
+            raise
+
+    def _new_request(self) -> Any:
+        consumer = self._consumer
+        return symbol_by_name(self._task.Request)(
+            to_kombu(self._message, self._process.accept),
+            app=consumer.app,
+            task=self._task,
+            hostname=consumer.hostname,
+            eventer=consumer.event_dispatcher,
+            on_reject=lambda _logger, _errors, requeue: requeue and self._send_again(self._message.redelivered()),
+        )
+
+    def _report_failure(self, kind: str, text: str) -> None:
+        request, backend = self._new_request(), self._task.backend
+        if kind in _TIMED_OUT:
+            request.on_timeout(soft=False, timeout=self._options.timeout_s(self._message))
+            return
+        meta = {} if isinstance(backend, DisabledBackend) else backend.get_task_meta(request.id)
+        if meta.get("status") == states.SUCCESS:
+            if request.chord and isinstance(backend, Backend):
+                backend.on_chord_part_return(internals.context_of(request), states.SUCCESS, meta["result"])
+            return
+        try:
+            raise exceptions.WorkerLostError(text)  # noqa: TRY301 - ExceptionInfo reads the current exception
+        except exceptions.WorkerLostError:
+            request.on_failure(ExceptionInfo())
+
+    def _other_options(self, headers: dict[str, str]) -> TaskOptions | None:
+        """Return the task's options if its job has others, because the sender did not know them."""
+        if self._message.is_forwarded:
+            return None
+        rate = self._options.rate
+        with suppress(StoreUnavailable):  # only `app.control.rate_limit` makes the two differ
+            rate = self._process.publisher.options(self._message.task).rate
+        if self.run.at_most_once == self._options.at_most_once and (not rate or "rate_limit" in headers):
+            return None
+        return self._options._replace(rate=rate)
+
+    def _send_again(self, message: Message, options: TaskOptions | None = None) -> str:
+        with sending_as(f"{self._sender} again"):
+            again = message.with_properties(delivery_tag=new_delivery_tag(message.task_id))
+            return self._process.publisher.publish(unescape(self.run.queue), again, options)
+
+    def _ack(self, *_: object) -> None:
+        if self.request is None:  # Celery's own strategy does that only if the task is revoked or has expired
+            self.end(End(EndKind.COMPLETED if self.is_buffered else EndKind.CANCELLED))
+
+    def _reject(self, _logger: object, _errors: object, requeue: object = False) -> None:  # noqa: FBT002 - Celery's
+        if requeue and not (self._has_ended or self.is_abandoned):
+            self._requeued_id = self._send_again(self._message.redelivered())
+        if self.request is None:
+            self.end(self._end_of(exceptions.Reject("by the task's strategy"), ""))
+
+    def apply(self, apply_async: Callable[..., Any], request: Any, trace: Any, options: dict[str, Any]) -> Any:
+        """Give the request to the pool, with callbacks that also end the job."""
+        if self._has_ended:  # it was released while it waited in the worker
+            state.task_ready(request)
+            raise exceptions.TaskRevokedError(request.id)
+        self.request = request
+        for name, callback in (
+            ("accept_callback", self._accepted),
+            ("callback", self._returned),
+            ("error_callback", self._failed),
+            ("timeout_callback", self._timed_out),
+        ):
+            options[name] = partial(callback, options[name])
+        return apply_async(partial(trace_as, self._sender, trace), **options)
+
+    def _accepted(self, callback: Callable[..., None], *args: Any) -> None:
+        self.is_accepted = True
+        callback(*args)
+
+    def _returned(self, callback: Callable[..., None], outcome: Any, **options: Any) -> None:
+        if isinstance(outcome, ExceptionInfo):  # a pool of threads reports SystemExit so
+            self._failed(self.request.on_failure, outcome)
+            return
+        has_failed, value, _ = outcome
+        try:
+            callback(outcome, **options)
+        finally:
+            self.end(self._end_of(value.exception, value.traceback) if has_failed else self._end_of(None, ""))
+
+    def _failed(self, callback: Callable[..., None], info: Any, **options: Any) -> None:
+        try:
+            callback(info, **options)
+        finally:
+            self.end(self._end_of(info.exception, info.traceback))
+
+    def _timed_out(self, callback: Callable[..., None], soft: object, timeout: float) -> None:
+        try:
+            callback(soft, timeout)
+        finally:
+            if not soft:
+                self.end(self._end_of(exceptions.TimeLimitExceeded(timeout), ""))
+
+    def _end_of(self, raised: Any, text: str) -> End:
+        error: Any = raised.exc if isinstance(raised, ExceptionWithTraceback) else raised
+        if self._requeued_id:
+            return _completed(f"rejected, and sent again as job {self._requeued_id}", error, 0.0)
+        if self.request is not None and (kind := self._stopped_as()) is not None:
+            return End(kind)
+        if error is None:
+            return End(EndKind.COMPLETED)
+        if isinstance(error, exceptions.Retry):
+            return _completed(f"Retry: {error}", error.exc or error, _delay_s(error.when))
+        if isinstance(error, (exceptions.Ignore, *self._task.throws)):
+            return _completed(f"{type(error).__name__}: {error}")
+        return End(EndKind.RAISED, _record(error, text))
+
+    def _stopped_as(self) -> EndKind | None:
+        if self.request._already_revoked:  # noqa: SLF001 - no public name
+            return EndKind.CANCELLED
+        return EndKind.INTERRUPTED if self.request._already_cancelled else None  # noqa: SLF001 - no public name
+
+    def cancel(self) -> None:
+        """Terminate the task, at an operator's request."""
+        if self._is_cancelled or (request := self.request) is None:  # the node asks again with each heartbeat
+            return
+        self._is_cancelled = True
+        try:
+            request.terminate(self._consumer.pool)
+        except NotImplementedError:
+            _LOG.warning("Task %s was cancelled, but this pool can't stop it", request.id)
+
+    def abandon(self) -> None:
+        """Stop a task that will start again elsewhere. Any other may as well finish."""
+        if self.is_abandoned:
+            return
+        self.is_abandoned = True
+        if (request := self.request) is None:
+            self.release()
+        elif not self.run.at_most_once:
+            try:
+                request.cancel(self._consumer.pool)
+            except NotImplementedError:
+                _LOG.warning("Task %s will start again on another node, but this pool can't stop it", request.id)
+            except StoreUnavailable as error:
+                _LOG.warning("Task %s was stopped, but its state was not stored: %s", request.id, error)
+
+    def release(self) -> None:
+        """Give the job back, since Celery will report no end."""
+        self.end(End(EndKind.INTERRUPTED if self.is_accepted else EndKind.NOT_STARTED))
+
+    def end(self, end: End) -> None:
+        """Report the first end to the node."""
+        if not self._has_ended:
+            self._has_ended = True
+            self.request = None  # which refers to this object
+            self.sidecar.send("end", self.run.number, end)
+            self._on_end(self)
+
+
+def _completed(remark: str, error: BaseException | None = None, delay_s: float | None = None) -> End:
+    record = None if error is None else _record(error, "")
+    return End(EndKind.COMPLETED, record, encode_result(storable(remark[:_REMARK_MAX])), delay_s)
+
+
+def _record(error: BaseException, text: str) -> ErrorRecord:
+    kind = type(error).__name__
+    if kind in (*_LOST, *_TIMED_OUT):  # such as requests.Timeout, which would be reported to Celery again
+        kind = qualname(error)
+    return error_record(kind, safe_str(error), text or "")

@@ -1,0 +1,278 @@
+"""The program of a sidecar: the node beside Celery's own worker. It imports neither Celery nor the app.
+
+Its standard input is a socket to the worker, and it ends when that closes.
+"""
+
+from __future__ import annotations
+
+import itertools
+import logging
+import os
+import signal
+import socket
+import sys
+import threading
+import time
+from contextlib import closing, contextmanager, suppress
+from dataclasses import replace
+from functools import partial
+from queue import SimpleQueue
+from typing import TYPE_CHECKING, Any, Final
+
+from callboard.actors.framework.base import WORKER
+from callboard.backends.clock import SystemClock
+from callboard.backends.threads import join_thread, started
+from callboard.celery_broker import broadcasts
+from callboard.celery_broker.executor import CeleryExecutor
+from callboard.celery_broker.sidecar_protocol import End, Receiver, WorkerSpec, pack
+from callboard.config.sources import Config
+from callboard.core.celery_broker import catalog
+from callboard.core.celery_broker.broadcasts import Broadcast, topic_of
+from callboard.core.celery_broker.names import escape
+from callboard.core.checks import DELAY_MAX_S
+from callboard.core.config import PoolConfig
+from callboard.core.definitions.job_spec import JobSpec
+from callboard.core.definitions.options import JobOptions
+from callboard.core.errors import QueueError, Unavailable
+from callboard.core.events import LEVELS, level_number, level_of
+from callboard.core.messages import Adjust
+from callboard.core.records import QueueShare
+from callboard.core.storage.ids import EVENT_NAME
+from callboard.core.text.printable import json_text
+from callboard.runtime.logs import EventLog
+from callboard.runtime.node import Node
+from callboard.runtime.serve import serve
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Generator, Iterator
+
+    from callboard.config.settings import NodeSettings
+
+_LOG: Final = logging.getLogger("callboard.celery_broker")
+_HOSTNAME_MAX: Final = 100
+_GRACE_S: Final = 365 * 86_400.0
+"""The worker decides how long its tasks may take at a shutdown."""
+
+
+class WorkerSocket:
+    """The socket to the worker. A send never blocks, though the worker may not read for as long as a task runs."""
+
+    def __init__(self, sock: socket.socket) -> None:
+        """Start the thread that sends what the socket has no room for."""
+        sock.settimeout(None)
+        self._socket, self._lock = sock, threading.Lock()
+        self._backlog = SimpleQueue[bytes]()
+        self._unsent = 0
+        self.messages = self._receive()
+        started(self._send_backlog, "callboard-celery-send")
+
+    def send(self, *message: object) -> None:
+        """Send a message, unless the worker has died."""
+        data = pack(*message)
+        with self._lock, suppress(ConnectionError):
+            if not self._unsent:
+                with suppress(BlockingIOError):
+                    data = data[self._socket.send(data, socket.MSG_DONTWAIT) :]
+            if data:
+                self._unsent += 1
+                self._backlog.put(data)
+
+    def _send_backlog(self) -> None:
+        with suppress(ConnectionError):
+            while True:
+                self._socket.sendall(self._backlog.get())
+                with self._lock:
+                    self._unsent -= 1
+
+    def _receive(self) -> Iterator[list[Any]]:
+        receiver = Receiver(self._socket)
+        while receiver.receive():
+            yield from receiver.messages
+
+
+class WorkerLog(EventLog):
+    """A node's events as lines of the worker's log."""
+
+    def __init__(self, settings: NodeSettings, worker: WorkerSocket) -> None:
+        """Pass on the events of the settings' level."""
+        super().__init__(settings.node, SystemClock(), level=settings.log_level, style="off")
+        self.writes = True
+        self._worker, self._level_min = worker, level_number(settings.log_level)
+
+    def emit(self, actor: str, event: str, **fields: Any) -> None:
+        """Log an event. Celery logs a task's failure itself."""
+        super().emit(actor, event, **fields)
+        if (level := LEVELS[level_of(event)]) >= self._level_min and event != "job.failed":
+            self._worker.send("log", level, f"callboard: {event} {json_text(fields)}")
+        if event == "heartbeat.session_opened":
+            self._worker.send("ready", self._node)
+
+
+class WorkerHost:
+    """An `ExecutorHost` for the worker's one pool."""
+
+    def __init__(self, spec: WorkerSpec, worker: WorkerSocket) -> None:
+        """Create the executor, which a node without queues never starts."""
+        self._spec = spec
+        self._create = partial(CeleryExecutor, spec, worker.send, itertools.count(1), SystemClock())
+        self.current = self._create()
+
+    def start(self, on_progress: Callable[[float, str], None] | None = None) -> tuple[JobSpec, ...]:
+        """Describe the worker's tasks as jobs."""
+        del on_progress
+        tasks = self._spec.tasks
+        return tuple(self._job_spec(name, catalog.TaskOptions(*options)) for name, (_, options) in tasks.items())
+
+    def _job_spec(self, name: str, task: catalog.TaskOptions) -> JobSpec:
+        options = JobOptions(
+            queue=escape(self._spec.facts["default_queue"]),
+            max_attempts=1,
+            timeout_s=min(task.time_limit_s or DELAY_MAX_S, DELAY_MAX_S),
+            at_most_once=task.at_most_once,
+        )
+        fields = ("args", "kwargs", "preview", "celery", "large_body")
+        return JobSpec(name, fields, options=options, has_failed_hook=True, positional=tuple(task.positional))
+
+    def executor(self, pool: str, slots: int) -> CeleryExecutor:
+        """Return a new executor, which has no slots until the worker says how many are free."""
+        del pool
+        self.current = self._create()
+        self.current.set_available(0)
+        self.current.resize(slots)
+        return self.current
+
+    def stop(self) -> None:
+        """Do nothing: the worker ends its own processes."""
+
+
+class SidecarNode(Node):
+    """A node whose jobs run in Celery's worker. It also carries that worker's events and remote control."""
+
+    def __init__(self, spec: WorkerSpec, worker: WorkerSocket, settings: NodeSettings) -> None:
+        """Open nothing yet."""
+        super().__init__(settings, log=WorkerLog(settings, worker))
+        self._spec, self._worker = spec, worker
+        self._host = WorkerHost(spec, worker)
+        self._events = broadcasts.EventWriter(lambda: self.parts.store)
+        self._replies = SimpleQueue[tuple[str, Broadcast]]()
+        self._wake, self._worker_closed = threading.Event(), threading.Event()
+        self._commands_since_ms = 0
+
+    def _make_host(self) -> WorkerHost:
+        return self._host
+
+    def start(self) -> None:
+        """Start, and publish the worker's tasks before any runs."""
+        self.before_actors = self._publish  # in place of `serve`'s, since a sidecar ignores signals
+        super().start()
+
+    def _publish(self) -> None:
+        spec, store = self._spec, self.parts.store
+        self.parts.known_jobs.remove(EVENT_NAME)  # only callboard's own executors run a workflow's wait
+        self._commands_since_ms = store.store_now_ms()
+        tasks = {name: catalog.TaskOptions(*options) for name, options in spec.tasks.values()}
+        catalog.write_options(
+            store, {name: one._replace(positional=tuple(one.positional)) for name, one in tasks.items()}
+        )
+        catalog.write_bindings(store, [catalog.Binding(*one) for one in spec.bindings])
+        catalog.register_node(store, self.config.node, self.parts.info.started_ms, spec.facts)
+
+    @contextmanager
+    def serving(self) -> Generator[None]:
+        """Serve the worker. The store stays open for its last events, which come after its last task."""
+        started(self._read_worker, "callboard-celery-read")
+        control = started(self._relay_control, "callboard-celery-control")
+
+        def finish() -> None:
+            self._worker.send("stopped", self.reason)
+            self._worker_closed.wait()
+            join_thread(control)
+            self._events.flush()
+
+        self.before_close = finish
+        yield
+
+    def _read_worker(self) -> None:
+        try:
+            for message in self._worker.messages:
+                self._handle(message)
+        finally:
+            self._host.current.worker_died()
+            self._worker_closed.set()
+            self._wake.set()
+            self.stop(0.0, "the worker has ended")
+
+    def _handle(self, message: list[Any]) -> None:
+        match message:
+            case ["end", number, end]:
+                self._host.current.ended(number, End(*end))
+            case ["event", topic, event]:
+                self._events.add(topic, Broadcast(*event))
+            case ["reply", topic, reply]:
+                self._replies.put((topic, Broadcast(*reply)))
+                self._wake.set()
+            case ["available", slots]:
+                self._host.current.set_available(slots)
+            case ["concurrency", slots]:
+                self.parts.directory.tell_all(WORKER, Adjust(slots))
+            case ["hold", last_number]:
+                self._host.current.release_after(last_number)
+                self.stop(_GRACE_S, "the worker asked")
+            case _:
+                raise QueueError("the worker runs another version of callboard: restart it")
+
+    def _relay_control(self) -> None:
+        """Pass commands to the worker, and store its replies."""
+        store, topic = self.parts.store, topic_of(self._spec.facts["control_exchange"])
+        with closing(broadcasts.Reader(store, topic, self._commands_since_ms, self._wake.set)) as reader:
+            while not (self._worker_closed.is_set() and self._replies.empty()):
+                self._wake.wait(max(0.0, reader.due_s - time.monotonic()))
+                self._wake.clear()
+                while not self._replies.empty():
+                    reply_topic, reply = self._replies.get()
+                    try:
+                        broadcasts.send(store, reply_topic, [reply])
+                    except QueueError as error:
+                        _LOG.warning("dropped the reply to a remote control command: %s", error)
+                with suppress(QueueError):  # the node reports an outage, and the next read catches up
+                    for command in reader.read():
+                        self._worker.send("command", command)
+
+
+def _settings(spec: WorkerSpec, store: str) -> NodeSettings:
+    """Return the settings of the variables and the settings file, with the worker's name, queues and slots."""
+    config = Config({"app": (__name__,)})
+    settings = config.node_settings()
+    shares = tuple(QueueShare(escape(queue)) for queue in spec.queues)
+    return replace(
+        settings,
+        app=(),
+        store=store,
+        node=f"{escape(spec.facts['hostname'], _HOSTNAME_MAX)}-{os.getpid()}",
+        pools=(PoolConfig(shares, spec.concurrency),) if shares else (),
+        role=settings.role if shares else "leader",
+        log_level=config.get("log_level") or "warning",
+    )
+
+
+def main() -> int:
+    """Run the node until the worker ends, and return the exit code."""
+    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGQUIT, signal.SIGHUP):
+        signal.signal(number, signal.SIG_IGN)  # systemd signals all processes, but the node must outlast the tasks
+    worker = WorkerSocket(socket.socket(fileno=os.dup(0)))
+    if (first := next(worker.messages, None)) is None:
+        return 0
+    _, fields, store, delay_s = first
+    spec = WorkerSpec(*fields)
+    time.sleep(delay_s)
+    try:
+        settings = _settings(spec, store)
+        node = SidecarNode(spec, worker, settings)
+        return serve(settings, make_node=lambda *_, **__: node, beside=lambda _: node.serving())
+    except QueueError as error:
+        worker.send("failed", error.message, isinstance(error, Unavailable))
+        return error.exit_code
+
+
+if __name__ == "__main__":
+    sys.exit(main())
