@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import inspect
+import operator
 import types
 import typing
 from collections import abc
@@ -35,6 +36,8 @@ AS_ANNOTATED: Final = "*"
 LISTS: Final = (list, abc.Sequence, abc.MutableSequence, abc.Collection, abc.Iterable)
 MAPS: Final = (dict, abc.Mapping, abc.MutableMapping)
 """The annotations that count as a list, and as a dict."""
+BATCHED_MARK: Final = "__callboard_batched__"
+"""The attribute of a function that returns one element of the list that its annotation names."""
 _ANYTHING: Final = (Any, object, inspect.Parameter.empty)
 _SCALARS: Final = (None, *(kinds[0] for kinds in PLAIN.values()), *_ANYTHING)
 
@@ -197,6 +200,15 @@ def _read(annotation: Any, names: dict[str, Any]) -> Any:
     return typing.get_type_hints(holder, names, include_extras=True)["it"]
 
 
+def _batch_result(annotation: Any) -> Any:
+    """Return the type of one result in a batched function's list. Its exceptions are raised, and never returned."""
+    if (typing.get_origin(annotation) or annotation) not in (*LISTS, tuple):
+        return annotation  # the rows of an array are arrays
+    element = next(iter(typing.get_args(annotation)), Any)
+    kinds = [kind for kind in members(element) if not (isinstance(kind, type) and issubclass(kind, BaseException))]
+    return functools.reduce(operator.or_, kinds) if kinds else None
+
+
 def returned_by(function: Any) -> Any:
     """Return a function's return annotation, or a class itself. Return None if it is unreadable or only plain data."""
     while isinstance(function, functools.partial):
@@ -211,6 +223,8 @@ def returned_by(function: Any) -> Any:
         if isinstance(written, str) and written in KNOWN:  # each step asks, and evaluating is slow
             return None
         found = _read(written, plain.__globals__)
+        if hasattr(function, BATCHED_MARK):
+            found = _batch_result(found)
         return found if is_non_plain(found) else None
     except Exception:  # noqa: BLE001 - such as a name imported only for type checkers
         return None

@@ -20,6 +20,7 @@ if TYPE_CHECKING:
 
 WarningCode = Literal[
     "arguments_changed",
+    "batch_not_shared",
     "chat_turn_dropped",
     "child_not_resumed",
     "child_not_retried",
@@ -148,6 +149,11 @@ WARNINGS: Final[dict[WarningCode, Rule]] = {
     "result_lost": Rule(
         warns="the job completed, but its [result](results.md) could not be stored",
         remedy="return less, or plain data; set `result_ttl=0` if nobody reads it",
+    ),
+    "batch_not_shared": Rule(
+        warns="no other job can share its call of a [batched function](models-reference.md#where-the-function-runs); "
+        "only in the log, once for each worker process",
+        remedy="use `--executor QUEUE=thread`; in an async job, await `acall`",
     ),
     "messages_reordered": Rule(
         warns="a fork or rerun may get its [messages](inbox.md) out of order. The original had cancelled a wait for a "

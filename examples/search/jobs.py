@@ -4,6 +4,7 @@ import codecs
 import functools
 import hashlib
 import io
+import os
 import sqlite3
 import textwrap
 from contextlib import closing
@@ -20,7 +21,8 @@ import callboard
 MODEL = "Xenova/all-MiniLM-L6-v2"
 PASSAGE_CHARS = 500
 TOKENS_MAX = 512  # the model's limit, which a passage of that length stays within
-BATCH = 16
+PASSAGES_PER_STEP = 16
+THREADS = int(os.environ.get("SEARCH_THREADS", "0"))  # 0 uses all cores, as one batch runs at a time
 
 callboard.register_type(
     np.ndarray,
@@ -39,7 +41,7 @@ def model_file(name: str) -> str:
 def model() -> tuple[CompiledTokenizer, onnxruntime.InferenceSession]:
     """Return this process's tokenizer and model."""
     options = onnxruntime.SessionOptions()
-    options.intra_op_num_threads = 1  # there is a slot for each core
+    options.intra_op_num_threads = THREADS
     return (
         Tokenizer.from_file(model_file("tokenizer.json")).compile(),
         onnxruntime.InferenceSession(model_file("onnx/model.onnx"), options),
@@ -52,15 +54,29 @@ def load_model() -> None:
     model()
 
 
-def embed(texts: list[str]) -> np.ndarray:
-    """Return a unit vector for each text: the mean of its tokens' vectors."""
+def embed_all(texts: list[str]) -> np.ndarray:
+    """Return a unit vector for each text, the mean of its tokens' vectors, with one call of the model."""
     tokenizer, session = model()
-    vectors = []
-    for text in texts:  # one at a time, so that the CPU computes no padding
-        ids = np.array([tokenizer.encode(text, padding=None, truncation=Truncation(TOKENS_MAX)).ids], np.int64)
-        inputs = {"input_ids": ids, "attention_mask": np.ones_like(ids), "token_type_ids": np.zeros_like(ids)}
-        vectors.append(session.run(None, inputs)[0][0].mean(axis=0))
+    tokens = [tokenizer.encode(text, padding=None, truncation=Truncation(TOKENS_MAX)).ids for text in texts]
+    ids = np.zeros((len(texts), max(map(len, tokens))), np.int64)
+    mask = np.zeros_like(ids)  # shorter texts are padded, and the padding must not count
+    for row, text_ids in enumerate(tokens):
+        ids[row, : len(text_ids)] = text_ids
+        mask[row, : len(text_ids)] = 1
+    output = session.run(None, {"input_ids": ids, "attention_mask": mask, "token_type_ids": np.zeros_like(ids)})[0]
+    vectors = output.sum(axis=1, where=mask[:, :, None] == 1)
     return vectors / np.linalg.norm(vectors, axis=1, keepdims=True)
+
+
+@callboard.batched(size=32, wait=0.002)
+def embed(texts: list[str]) -> np.ndarray:
+    """Embed the texts of concurrent jobs together. Each calls this with one text, and gets one vector."""
+    return embed_all(texts)
+
+
+def embed_passages(passages: list[str]) -> np.ndarray:
+    """Return a vector for each passage of one document."""
+    return np.stack([embed(passage) for passage in passages])
 
 
 def read_passages(path: Path, digest: str) -> list[str]:
@@ -92,9 +108,9 @@ def index_document(path: Path, digest: str, index_path: Path) -> int:
     job = callboard.current_job()
     passages = job.step("read", read_passages, path, digest)
     vectors: list[np.ndarray] = []
-    for start in range(0, len(passages), BATCH):
+    for start in range(0, len(passages), PASSAGES_PER_STEP):
         job.progress(start / len(passages))
-        vectors.extend(job.step(f"embed {start}", embed, passages[start : start + BATCH]))
+        vectors.extend(job.step(f"embed {start}", embed_passages, passages[start : start + PASSAGES_PER_STEP]))
     with closing(open_index(index_path)) as index, index:  # it may be repeated, so it need not be a step
         index.executemany(
             "INSERT OR REPLACE INTO passages VALUES (?, ?, ?, ?)",

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import hashlib
-import os
 import textwrap
 from contextlib import closing
 from pathlib import Path
@@ -34,7 +33,7 @@ REPORT_S = 5
     default=HERE / "work",
     help="Folder for the index and the jobs' store.",
 )
-@click.option("--slots", type=click.IntRange(1, 64), default=min(os.cpu_count() or 1, 4), show_default=True)
+@click.option("--slots", type=click.IntRange(1, 64), default=4, show_default=True)
 def main(folder: Path, ask: str, work: Path, slots: int) -> None:
     """Bring the index up to date, and search it."""
     documents, failed = find_documents(folder)
@@ -42,7 +41,7 @@ def main(folder: Path, ask: str, work: Path, slots: int) -> None:
         raise click.ClickException(f"{folder} has no readable file that ends with {', '.join(SUFFIXES)}")
     click.echo(f"Loading {jobs.MODEL}")
     try:
-        question = jobs.embed([ask])[0]
+        question = jobs.embed(ask)
     except OSError as error:
         raise click.ClickException(f"the model can't be downloaded from Hugging Face: {error}") from error
     work.mkdir(parents=True, exist_ok=True)
@@ -84,7 +83,8 @@ def index_all(documents: dict[str, Path], work: Path, slots: int) -> int:
         queue.push(jobs.index_document.bind(path, digest, work / "index.db")): path
         for digest, path in documents.items()
     }
-    with callboard.Worker(queue, callboard.WorkerConfig(concurrency=slots, log_level="error", stop_grace=1)):
+    config = callboard.WorkerConfig(concurrency=slots, executor="thread", log_level="error", stop_grace=1)
+    with callboard.Worker(queue, config):
         return sum(
             not follow(queue, job_id, f"[{number}/{len(ids)}] {click.format_filename(path.name)}")
             for number, (job_id, path) in enumerate(ids.items(), 1)

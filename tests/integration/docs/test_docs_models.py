@@ -12,19 +12,18 @@ PROGRAM = """
 import pathlib, batching, callboard, pandas, uploads, vectors
 
 queue = callboard.connect()
-ids = [queue.push(batching.score.bind("x" * size)) for size in range(10)]
-queue.post(batching.score_batch.bind(), {"job": "gone", "text": "x"})
+ids = [queue.push(batching.score.bind("x" * size), queue="model") for size in range(10)]
 pathlib.Path("upload").write_text("words")
 upload = queue.push(uploads.review.bind("upload"))
 app = "embedding", "vectors", "uploads", "batching"
-with callboard.Worker(queue, callboard.WorkerConfig(concurrency=1, app=app)):
+config = callboard.WorkerConfig(concurrency=1, app=app, pools={"model": 32}, executors={"model": "thread"})
+with callboard.Worker(queue, config):
     means = queue.result(vectors.column_means.push(pandas.DataFrame({"a": [1, 3], "b": [2, 6]})), timeout=400)
     assert means.tolist() == [2, 4]
     bad, *good = queue.results(ids, timeout=100, return_exceptions=True)
     assert "division by zero" in str(bad) and good == [1 / size for size in range(1, 10)], (bad, good)
     queue.send(upload, "approved")  # it sleeps, since the only slot has run later jobs
     assert queue.result(upload, timeout=100) == (5, "words")
-assert 0 < len(list(queue.jobs(name="score_batch"))) < 5
 """
 
 

@@ -90,3 +90,29 @@ async def serve(queue: callboard.Queue) -> None:
     result: bytes = await queue.aresult("1", timeout=5)
     print(result)
     callboard.current_job().publish("cart", await queue.aquery("1", "cart"))
+
+
+@callboard.batched(size=32, wait=0.01)
+def score(texts: list[str]) -> list[float]:
+    return [1 / len(text) for text in texts]
+
+
+@callboard.batched
+def length(texts: list[str]) -> list[int | Exception]:
+    return [len(text) or ValueError("empty") for text in texts]
+
+
+@callboard.batched(split_on_error=False)
+async def store(rows: list[bytes]) -> list[int | Exception]:
+    return [len(row) for row in rows]
+
+
+@callboard.on_child_start(queue="model")
+async def batches() -> None:
+    assert_type(score("text"), float)
+    assert_type(length("text"), int)
+    assert_type(await score.acall("text"), float)
+    assert_type(await store(b"row"), int)
+    assert_type(callboard.current_job().step("score", score, "text"), float)
+    score(["text"])  # type: ignore[arg-type]  # pyright: ignore[reportArgumentType]
+    await store("row")  # type: ignore[arg-type]  # pyright: ignore[reportArgumentType]

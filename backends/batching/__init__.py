@@ -1,0 +1,1 @@
+"""The threads and tasks that run the functions of `@callboard.batched`."""

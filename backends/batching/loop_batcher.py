@@ -1,0 +1,83 @@
+"""Batches of an async function in its callers' event loop, to which clients and connections are often bound."""
+
+from __future__ import annotations
+
+import asyncio
+from contextvars import Context
+from typing import TYPE_CHECKING, Any
+
+from callboard.core.errors import QueueError
+from callboard.core.execution.batching import BatchQueue, Request, result_of
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from callboard.backends.batching.function import BatchFunction
+
+
+def wake(answered: asyncio.Future[None]) -> None:
+    """Wake an async caller, unless it has been cancelled."""
+    if not answered.done():
+        answered.set_result(None)
+
+
+class LoopBatcher:
+    """The batches of one function in the running loop. Each has its own task, so a caller's cancel spares it."""
+
+    def __init__(self, function: BatchFunction, on_idle: Callable[[], object]) -> None:
+        self._function = function
+        self._on_idle = on_idle
+        self._queue = BatchQueue(function.options)
+        self._loop = asyncio.get_running_loop()
+        self._task: asyncio.Task[Any] | None = None
+        self._timer: asyncio.Handle | None = None
+
+    async def acall(self, item: Any) -> Any:
+        """Return an item's result, or raise its exception."""
+        answered = self._loop.create_future()
+        request = Request(item, self._loop.time(), lambda: wake(answered))
+        if self._queue.add(request):
+            self._schedule()
+        try:
+            await answered
+        except asyncio.CancelledError:
+            await self._withdraw(request)
+            raise
+        return result_of(request.outcome)
+
+    async def _withdraw(self, request: Request) -> None:
+        """Stop waiting. The last caller of a batch cancels it and awaits its end, as if it were its own call."""
+        if self._queue.is_idle:  # the answer has crossed the cancel
+            return
+        if self._queue.withdraw(request) and self._task is not None:
+            self._task.cancel()
+            await asyncio.wait([self._task])
+        else:
+            self._schedule()
+
+    def _schedule(self) -> None:
+        """Set the timer of the next batch. Even without a delay, the tasks that are ready add their items first."""
+        if self._timer is not None:
+            self._timer.cancel()
+        if self._task is not None:
+            return
+        delay_s = self._queue.delay_s(self._loop.time())
+        if delay_s is None:
+            self._on_idle()
+        else:
+            self._timer = self._loop.call_later(delay_s, self._start_batch, context=Context())
+
+    def _start_batch(self) -> None:
+        if batch := self._queue.take(self._loop.time()):
+            call = self._function.acall([request.item for request in batch])
+            self._task = self._loop.create_task(call, name="callboard-batch", context=Context())
+            self._task.add_done_callback(self._finish_batch)
+        self._schedule()
+
+    def _finish_batch(self, task: asyncio.Task[Any]) -> None:
+        self._task = None
+        if task.cancelled():  # a CancelledError would tell the remaining callers that they were cancelled
+            self._queue.finish(QueueError(f"the call of {self._function.options.name} was cancelled"))
+        else:
+            self._queue.finish(task.exception() or task.result())
+        self._start_batch()
