@@ -6,11 +6,13 @@ from typing import TYPE_CHECKING, Any, Final
 
 import celery
 from celery import bootsteps, signals
+from celery.app.defaults import DEFAULTS
 from celery.app.utils import find_app
 from celery.utils.imports import load_extension_class_names, qualname, symbol_by_name
 from celery.utils.time import rate
 from kombu.common import Broadcast
 
+from callboard.backends.system import LINUX
 from callboard.celery_broker.internals import find_task, known_apps
 from callboard.core.celery_broker.catalog import Binding, TaskOptions
 from callboard.core.definitions.calls import positional_names
@@ -22,13 +24,34 @@ if TYPE_CHECKING:
 URL: Final = "callboard://"
 _VERSION_MIN: Final = (5, 5)
 _UNSENT_SIGNALS: Final = (
-    "worker_shutting_down",
-    "worker_shutdown",
+    *(() if LINUX else ("worker_shutting_down", "worker_shutdown")),  # only the fork server outlasts the tasks
     "worker_before_create_process",
     "heartbeat_sent",
     "task_unknown",
     "task_rejected",
 )
+_HANDLED_SETTINGS: Final = frozenset(
+    {
+        "worker_concurrency",
+        "worker_deduplicate_successful_tasks",
+        "worker_disable_rate_limits",
+        "worker_hijack_root_logger",
+        "worker_log_color",
+        "worker_log_datefmt",
+        "worker_log_format",
+        "worker_max_memory_per_child",
+        "worker_max_tasks_per_child",
+        "worker_pool",
+        "worker_pool_start_method",
+        "worker_redirect_stdouts",
+        "worker_redirect_stdouts_level",
+        "worker_send_task_events",
+        "worker_soft_shutdown_timeout",
+        "worker_task_log_datefmt",
+        "worker_task_log_format",
+    }
+)
+"""A node names any other `worker_*` setting that an app has changed, also those of later versions of Celery."""
 
 
 def load_app(name: str) -> Any:
@@ -78,7 +101,9 @@ def bindings_of(app: Any) -> list[Binding]:
 def check_supported(app: Any) -> None:
     """Raise InvalidArgument if tasks or results would be lost with an app's settings."""
     if refusals := [*_refused_settings(app), *_refused_parts(app)]:
-        raise InvalidArgument("callboard can't run this Celery app:\n- " + "\n- ".join(refusals))
+        raise InvalidArgument(
+            "callboard can't run this Celery app: " + "; ".join(refusals)
+        )  # a hook's error shows one line
 
 
 def _refused_settings(app: Any) -> Iterator[str]:
@@ -122,6 +147,12 @@ def own_commands() -> list[str]:
     return [name for name, command in panel.data.items() if command.__module__ != panel.__module__]
 
 
+def _ignored_settings(conf: Any) -> Iterator[str]:
+    for name, default in DEFAULTS.items():
+        if name.startswith("worker_") and name not in _HANDLED_SETTINGS and conf.get(name, default) != default:
+            yield f"the setting {name} has no effect on a node"
+
+
 def without_effect(app: Any, *, high_first: bool) -> Iterator[str]:
     """Yield a warning for each part of an app that does nothing on a node, though its tasks run."""
     conf = app.conf
@@ -131,6 +162,7 @@ def without_effect(app: Any, *, high_first: bool) -> Iterator[str]:
     for step in map(symbol_by_name, (*app.steps["worker"], *app.steps["consumer"])):
         if hasattr(step, "start"):
             yield f"the bootstep {qualname(step)} is created but not started: for health checks use --monitor"
+    yield from _ignored_settings(app.conf)
     for name in _UNSENT_SIGNALS:
         if getattr(signals, name).receivers:
             yield f"the signal {name} has receivers, but is never sent"

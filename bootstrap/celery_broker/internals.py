@@ -37,6 +37,12 @@ def reset_after_fork(app: Any) -> None:
     worker_request.__optimize__()
 
 
+def redirect_stdouts(worker: Any) -> None:
+    """Send what is printed to Celery's log, if a worker would."""
+    if worker.redirect_stdouts and not worker._custom_logging:
+        worker.app.log.redirect_stdouts(worker.redirect_stdouts_level)
+
+
 def install_tracer(task: Any, hostname: str) -> None:
     """Build a task's tracer, through the name that Sentry and others patch."""
     task.__trace__ = trace.build_tracer(task.name, task, task.app.loader, hostname, app=task.app)

@@ -18,6 +18,8 @@ class NodeOptions(NamedTuple):
     Attributes:
         app: The Celery app, as for `celery -A`.
         modules: Those of `--app`.
+        passes_output: The node passes the app's output through, so Celery's redirection of it applies.
+        takes_signals: Each task has a process to itself, to which the node can send SIGUSR1.
     """
 
     app: str
@@ -31,6 +33,8 @@ class NodeOptions(NamedTuple):
     log_level: str
     beat: bool
     scheduler: str | None
+    passes_output: bool = False
+    takes_signals: bool = False
 
     def export(self) -> None:
         """Put the settings into the environment, which subprocesses inherit."""

@@ -27,9 +27,12 @@ def read_settings(name: str) -> tuple[dict[str, str], dict[str, str]]:
         settings["recycle_jobs"] = str(conf.worker_max_tasks_per_child)
     if conf.worker_max_memory_per_child:
         settings["recycle_rss_mb"] = str(max(1, int(conf.worker_max_memory_per_child) // _KIB_PER_MIB))
+    if (method := conf.get("worker_pool_start_method")) and method != "fork":
+        settings["start_method"] = "spawn"
     module = name.partition(":")[0]
     return settings, {
         "name": app.main or "celery",
+        "soft_shutdown_s": str(float(conf.worker_soft_shutdown_timeout or 0)),
         "pool": str(conf.worker_pool),
         "module": module if module in sys.modules else module.rpartition(".")[0],
     }

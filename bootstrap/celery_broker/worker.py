@@ -4,21 +4,27 @@ from __future__ import annotations
 
 import json
 import logging
+import multiprocessing
 import os
+import signal
 import sys
+from functools import partial
 from typing import Final
 
-from celery import signals
+import billiard
+from celery import exceptions, signals
 from celery.utils.collections import AttributeDict
 from celery.worker import control
 
+from callboard.backends.executors.hosts.lifecycle_hooks import SLOT_VARIABLE
 from callboard.celery_broker import apps, internals
 from callboard.celery_broker.options import NodeOptions, hostname_of
 from callboard.celery_broker.pool import Process, TaskJob, define_job
 from callboard.connections import default_queue
 from callboard.core.celery_broker import catalog
 from callboard.core.celery_broker.names import escape
-from callboard.core.definitions.hooks import on_child_start, on_child_stop, on_node_start
+from callboard.core.celery_broker.revoked import TAKES_SIGNALS
+from callboard.core.definitions.hooks import hooks, on_child_start, on_child_stop, on_node_start
 
 _options: Final = NodeOptions.inherited()
 _app: Final = apps.load_app(_options.app)
@@ -59,6 +65,7 @@ def start_worker() -> None:
         facts = {
             "registered": control.registered(state),
             "active_queues": control.active_queues(state),
+            TAKES_SIGNALS: _options.takes_signals,
             "commands": apps.own_commands(),
             "warnings": [*apps.without_effect(_app, high_first=_options.high_first)],
         }
@@ -69,6 +76,26 @@ def start_worker() -> None:
             signals.worker_ready.send(sender=consumer)
 
 
+@on_node_start(once=True)
+def watch_shutdown() -> None:
+    """Have this process, which stands for Celery's main one, send the signals of a shutdown."""
+    shutting_down = partial(signals.worker_shutting_down.send, sig="SIGTERM", how="Warm", exitcode=0)
+    hooks.node_stopping.append(partial(shutting_down, sender=_worker.hostname))
+    hooks.node_stop.append(partial(signals.worker_shutdown.send, sender=_worker))
+
+
+def _on_soft_signal(*_: object) -> None:
+    if internals.is_task_running():
+        raise exceptions.SoftTimeLimitExceeded
+
+
+def _name_process(slot: int) -> None:
+    """Give this process the index and the name that apps and log formats know from Celery's pool."""
+    process = billiard.current_process()
+    process.index = slot
+    process.name = multiprocessing.current_process().name = f"ForkPoolWorker-{slot + 1}"
+
+
 @on_child_start
 def start_process() -> None:
     """Prepare a worker process as Celery's pool does."""
@@ -77,6 +104,12 @@ def start_process() -> None:
     for handler in (*logging.root.handlers, *logging.getLogger("celery.task").handlers):
         if isinstance(handler, logging.StreamHandler) and handler.stream is sys.__stderr__:
             handler.setStream(sys.stderr)  # which knows the job that a line belongs to
+    if _options.passes_output and not _options.modules:
+        internals.redirect_stdouts(_worker)
+    if slot := os.environ.get(SLOT_VARIABLE):
+        _name_process(int(slot))
+    if _options.takes_signals:
+        signal.signal(signal.Signals["SIGUSR1"], _on_soft_signal)
     _app.loader.init_worker_process()
     signals.worker_process_init.send(sender=_worker.hostname)
     for task in _app.tasks.values():

@@ -39,10 +39,14 @@ class Hooks:
         approval: Functions that take a job's context and an `Asked`, by the name of the job that they push.
         around_push: Functions that take a Push and return a context manager.
         around_step: Internal, for tracing: the same for a step's name, attempt, and a function that gives its details.
+        node_stopping: Internal, for Celery's signals: called in the fork server when its node begins to stop.
+        node_stop: Likewise, after the last job.
     """
 
     def __init__(self) -> None:
         self.node_start: list[NodeStartHook] = []
+        self.node_stopping: list[Callable[[], Any]] = []
+        self.node_stop: list[Callable[[], Any]] = []
         self.child_start: list[ChildHook] = []
         self.child_stop: list[ChildHook] = []
         self.around: list[Callable[..., Any]] = []

@@ -15,6 +15,8 @@ from callboard.core.durable.sagas import undone_by
 from callboard.core.erasure.customer import KeyUsers, keys_in
 from callboard.core.erasure.entries import PAGE, all_entries
 from callboard.core.errors import CodecError
+from callboard.core.kv.kinds import CELERY_RESULT
+from callboard.core.kv.store import entries_by_id
 from callboard.core.kv.values import ByIds
 from callboard.core.lifecycle import LIVE
 from callboard.core.records import JobState
@@ -98,6 +100,8 @@ class JobSearch:
         """Find the jobs that are marked as the customer's, and return those that are debounced."""
         store, customer = self._store, self._customer
         indexed, of_workflows = tags.all_ids(store, customer.tag) if customer.tag else (set[str](), set[str]())
+        if customer.tag:  # a Celery task's first job has its own id as a tag, which is not in the index
+            indexed |= entries_by_id(store, CELERY_RESULT, [customer.tag]).keys()
         unseen, debounced = indexed | customer.jobs, set[str]()
         trimmed: list[JobRecord] = []  # their arguments and tags were pruned
         for job in _all_jobs(store):

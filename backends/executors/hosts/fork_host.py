@@ -66,7 +66,7 @@ _ORPHANS_POLL_S: Final = 10.0
 
 
 def start_fork_server(
-    variables: Mapping[str, str], secrets: Secrets
+    variables: Mapping[str, str], secrets: Secrets, *, limits_threads: bool = True
 ) -> tuple[subprocess.Popen[bytes], socket.socket, int]:
     """Start the fork server. It is signalled to exit when the calling thread ends.
 
@@ -74,7 +74,7 @@ def start_fork_server(
     open then.
     """
     threads = os.environ.get("OMP_NUM_THREADS", "").partition(",")[0] or "1"  # the other variables would override it
-    environment = {**dict.fromkeys(THREAD_VARIABLES, threads), **os.environ, **variables}
+    environment = {**dict.fromkeys(THREAD_VARIABLES if limits_threads else (), threads), **os.environ, **variables}
     hide(environment, secrets)
     with ExitStack() as ours, ExitStack() as its:
         sock, its_sock = socket.socketpair()
@@ -168,6 +168,7 @@ class ForkHost(HostBase):
     def signal_stopping(self) -> None:
         """Let all jobs see that the node is stopping."""
         self._stop_signal.show()
+        self.io_loop.call(lambda: self._send(ToForkServer.STOPPING))
 
     def fork(self, link: ProcessLink, settings: ProcessSettings) -> None:
         """Ask the fork server to fork a worker process. Runs in the I/O thread."""
@@ -217,7 +218,9 @@ class ForkHost(HostBase):
             return
         self._why = ""
         try:
-            self._process, ours, output_fd = start_fork_server(self.options.variables, self.options.secrets)
+            self._process, ours, output_fd = start_fork_server(
+                self.options.variables, self.options.secrets, limits_threads=self.options.limits_threads
+            )
         except OSError as error:
             self._failed(f"its process could not be started: {in_words(error)}", crowded=is_crowded(error))
             self._launch_again()
@@ -234,6 +237,7 @@ class ForkHost(HostBase):
             self.options.output_line_max,
             self._log_output,
         )
+        output.pass_through = self.options.passing("stderr")
         self._outputs.append(output)
         output.start()
         self.io_loop.watch(ours.fileno(), self._on_readable)

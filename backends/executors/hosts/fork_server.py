@@ -16,7 +16,7 @@ import socket
 import sys
 import threading
 import warnings
-from typing import Any, Final, NoReturn
+from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 from callboard.backends.executors.hosts import guard, linux
 from callboard.backends.executors.hosts.fd_channel import FdChannel
@@ -38,6 +38,9 @@ from callboard.core.definitions.hooks import hooks
 from callboard.core.errors import in_words
 from callboard.core.registry import registry
 from callboard.core.storage.ids import EVENT_NAME
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
 
 WORKER_FDS: Final = 5
 _FEW_PROCESSES: Final = 10
@@ -173,7 +176,13 @@ class ForkServer:
                     os.kill(pid, number)
             case [ToForkServer.GUARD] if self._processes:
                 self._become_guard()
-            case _:  # STOP, or GUARD when its worker process has just died, which was reported
+            case [ToForkServer.STOPPING]:
+                _call_once(hooks.node_stopping)
+            case [ToForkServer.STOP]:
+                self._stopping = True
+                _call_once(hooks.node_stopping)
+                _call_once(hooks.node_stop)
+            case _:  # GUARD when its worker process has just died, which was reported
                 self._stopping = True
 
     def _preload(self, processes: int) -> None:
@@ -302,6 +311,11 @@ class ForkServer:
         for pid in self._processes:
             linux.kill_group(pid)
         linux.end_all_descendants()
+
+
+def _call_once(functions: list[Callable[[], Any]]) -> None:
+    while functions:
+        functions.pop(0)()
 
 
 def _hooks_may_serve() -> bool:

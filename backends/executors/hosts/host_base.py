@@ -22,6 +22,7 @@ if TYPE_CHECKING:
 
     from callboard.backends.executors.options import ExecutorOptions, Kind
     from callboard.core.definitions.job_spec import JobSpec
+    from callboard.core.execution.runs import RunningJob
     from callboard.core.ports import Clock
 
 WHY_MAX: Final = 4_000
@@ -108,6 +109,10 @@ class HostBase:
     def stop(self) -> None:
         """See ExecutorHost."""
         raise NotImplementedError
+
+    def running(self) -> list[RunningJob]:
+        """Return the running jobs of all pools."""
+        return [job for pool in list(self._pools) for job in pool.running()]
 
     def executor(self, pool: str, slots: int) -> ProcessPool:
         """See ExecutorHost."""

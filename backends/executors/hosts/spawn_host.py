@@ -316,6 +316,7 @@ class SpawnedProcess:
                     )
                 )
                 pipe.close()
+                self.outputs[-1].pass_through = host.options.passing(name)
                 self.outputs[-1].start()
 
     def _on_output(self, stream: str, lines: list[str], dropped: int) -> None:

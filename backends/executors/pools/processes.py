@@ -241,8 +241,9 @@ class WorkerProcesses:
 
         link.read_output(context.host.clock, options.output_lines_per_s, options.output_line_max, on_output)
         marker = new_marker(link.memory)
-        for output in link.outputs:
+        for stream, output in zip(("stdout", "stderr"), link.outputs, strict=False):
             output.marker = marker
+            output.pass_through = options.passing(stream)
         settings = ProcessSettings(
             context.kind,
             link.work.slots,
@@ -252,6 +253,7 @@ class WorkerProcesses:
             link.start.slot,
             link.standby_for is not None and not self._single,
             context.queues,
+            options.pass_through is not None,
         )
         context.host.fork(link, settings)
 
@@ -399,6 +401,8 @@ class WorkerProcesses:
                 self._ended(link, end)
         elif kind == FromProcess.LOG:
             self._logged(link, _event_of(link, rest))
+        elif kind == FromProcess.LINE:
+            self._pass_through(rest)
         elif kind == FromProcess.AWAITS_SLOT:
             link.start.awaits_slot = True
             self._take_over(link)
@@ -412,6 +416,14 @@ class WorkerProcesses:
             self.kill(link, "cancel")  # with the programs that the job left
         elif end.error is not None:
             self._memory.on_job_error(link, end.error)
+
+    def _pass_through(self, parts: list[Any]) -> None:
+        pass_through = self._context.host.options.pass_through
+        match parts:
+            case ["stdout" | "stderr" as stream, bytes(line)] if pass_through is not None:
+                pass_through(stream, line)
+            case _:
+                raise CodecError("a worker process sent an invalid line of output")
 
     def _retiring(self, link: ProcessLink) -> None:
         link.draining = link.recycle = True

@@ -88,6 +88,7 @@ class ProcessSettings(NamedTuple):
         slot: The number of its slot, with the process executor.
         is_standby: Another process still has that slot.
         queues: The queues of its pool, which select its hooks.
+        passes_through: The node wants every line of output as it is.
     """
 
     kind: str
@@ -98,6 +99,7 @@ class ProcessSettings(NamedTuple):
     slot: int | None
     is_standby: bool
     queues: Sequence[str] = ()
+    passes_through: bool = False
 
 
 class CompletionReporter:
@@ -173,7 +175,7 @@ class WorkerProcess:
         self.is_tainted = False
         self.around: dict[bool, Around] | None = None
         self.aio = AsyncRunner()
-        output.connect(self.channel, settings.lines_per_s, settings.line_max)
+        output.connect(self.channel, settings.lines_per_s, settings.line_max, passes_through=settings.passes_through)
         at_fork(after_in_child=self._after_fork)
 
     def _after_fork(self) -> None:

@@ -13,7 +13,7 @@ import traceback
 from collections import deque
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
-from callboard.backends.executors.wire import FromProcess, frame
+from callboard.backends.executors.wire import PASSED_LINE_MAX_BYTES, FromProcess, frame
 from callboard.backends.system import LINUX
 from callboard.core.execution.output_limit import OutputLimit
 from callboard.core.job import end_job, job_here, log_fields
@@ -121,6 +121,7 @@ class Output:
         self._lines: dict[Token | None, _Lines] = {}
         self._lines_per_s = 0
         self._line_max = 0
+        self._passes_through = False
         self._reporting = threading.RLock()  # keeps an older report or line from going out behind a newer one
         self._timer: threading.Timer | None = None
 
@@ -134,8 +135,9 @@ class Output:
             setattr(sys, name, text)
         faulthandler.enable(2)  # before the app, so that a library's own handlers, such as a JVM's, come first
 
-    def connect(self, channel: Channel, lines_per_s: int, line_max: int) -> None:
-        """Send lines to this channel from now on."""
+    def connect(self, channel: Channel, lines_per_s: int, line_max: int, *, passes_through: bool = False) -> None:
+        """Send lines to this channel from now on. With `passes_through`, also send each as it is."""
+        self._passes_through = passes_through
         self._channel = channel
         self._lines_per_s = lines_per_s
         self._line_max = line_max
@@ -155,9 +157,10 @@ class Output:
         if context is not None and not lines.whose:
             lines.whose = {"of_job": context.job_id, "of_attempt": context.attempt}
         *whole, rest = lines.redraws.split(lines.partial.pop(stream, b"") + data, time.monotonic())
-        while len(rest) > self._line_max:
-            whole.append(rest[: self._line_max])
-            rest = rest[self._line_max :]
+        rest_max = PASSED_LINE_MAX_BYTES if self._passes_through else self._line_max
+        while len(rest) > rest_max:
+            whole.append(rest[:rest_max])
+            rest = rest[rest_max:]
         if rest:
             lines.partial[stream] = rest
         for line in whole:
@@ -228,6 +231,9 @@ class Output:
             self._log_event("job.progress", token, fields)
 
     def _emit(self, token: Token | None, lines: _Lines, stream: str, line: bytes) -> None:
+        if self._passes_through and self._channel is not None:
+            for start in range(0, max(len(line), 1), PASSED_LINE_MAX_BYTES):
+                self._channel.post(frame(FromProcess.LINE, stream, line[start : start + PASSED_LINE_MAX_BYTES]))
         for start in range(0, max(len(line), 1), self._line_max):
             text = plain_line(line[start : start + self._line_max])
             fields = {**log_fields(), **lines.whose, "stream": stream, "line": text}

@@ -7,6 +7,7 @@ import threading
 import time
 from typing import TYPE_CHECKING, Final
 
+from callboard.backends.executors.wire import PASSED_LINE_MAX_BYTES
 from callboard.backends.executors.worker_process.program_output import owner_in
 from callboard.backends.system import never_block
 from callboard.backends.system.common import chunks
@@ -37,6 +38,7 @@ class RawOutput:
         marker: The start of the lines that change `owner`.
         owner: The job of the lines that are being delivered.
         crash_report: The output since the start of faulthandler's last report.
+        pass_through: Gets every line as it is.
     """
 
     def __init__(
@@ -59,6 +61,7 @@ class RawOutput:
         self._on_output = on_output
         self._rest = self.marker = self.crash_report = b""
         self.owner = owner_in(b"")
+        self.pass_through: Callable[[bytes], None] | None = None
         self._redraws = Redraws()
         self._timer: Timer | None = None
         self._prepare()
@@ -114,11 +117,14 @@ class RawOutput:
     def _split(self, data: bytes) -> None:
         lines = self._redraws.split(data, self._clock.boot_s())
         self._rest = lines.pop()
-        if len(self._rest) > self._line_max:
+        if len(self._rest) > (self._line_max if self.pass_through is None else PASSED_LINE_MAX_BYTES):
             start = self._rest.rfind(b"\0", -_MARKER_MAX_BYTES)  # a read may end within a marker
             start = start if start > 0 else len(self._rest)
             lines.append(self._rest[:start])
             self._rest = self._rest[start:]
+        if self.pass_through is not None:
+            for line in lines:
+                self.pass_through(line)
         self._pass(lines)
 
     def _keep_crash_report(self, data: bytes) -> None:

@@ -108,6 +108,13 @@ def test_an_erasure_of_a_task_takes_its_result_and_leaves_others(rig):
     assert results.read_parts(store, "g", results.read_chord(store, "g")) == [b"stays"]
 
 
+def test_an_erasure_takes_the_result_of_a_task_whose_job_is_gone(rig):
+    for task_id in ("gone", "stays"):
+        results.write_result(rig.store, task_id, b"x", None)
+    assert not Erasure(rig.store, Customer(tag="gone")).run(lambda _: None, 1).pending
+    assert results.read_results(rig.store, ["gone", "stays"]) == {"stays": b"x"}
+
+
 def test_deleting_a_result_or_a_chord_leaves_only_the_others(rig):
     store = rig.store
     for name in ("gone", "stays"):
