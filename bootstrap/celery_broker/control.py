@@ -12,37 +12,32 @@ from contextlib import suppress
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Final
 
-from celery import states
-from celery.backends.base import DisabledBackend
 from celery.utils.functional import maybe_list
 from celery.utils.time import rate
 from kombu.matcher import match
 
-from callboard.celery_broker.apps import local_app
 from callboard.celery_broker.options import hostname_of
-from callboard.celery_broker.publisher import Publisher
+from callboard.celery_broker.revocation import Revocation, find_tasks, live_tasks
 from callboard.control.commands import carry_out
 from callboard.control.discovery import living
 from callboard.core.body import read_body
 from callboard.core.celery_broker import catalog, revoked
-from callboard.core.celery_broker.messages import message_of
-from callboard.core.celery_broker.names import escape, job_id_of, unescape
+from callboard.core.celery_broker.names import escape, unescape
 from callboard.core.errors import InvalidArgument, NotFound
-from callboard.core.kv.values import Change, Move
-from callboard.core.lifecycle import HELD, LIVE, Event
+from callboard.core.lifecycle import HELD
 from callboard.core.messages import PurgeQueue
-from callboard.core.records import CancelResult, JobState
-from callboard.core.storage import tags
+from callboard.core.records import JobState
 from callboard.reads.jobs import scan_newest
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
+    from collections.abc import Callable, Iterable
 
     from callboard.core.celery_broker.messages import Message
     from callboard.core.records import JobRecord, SessionView
     from callboard.queue import Queue
 
     Task = tuple[JobRecord, Message]
+    NamedNode = tuple[str, SessionView, dict[str, Any]]
     Reply = Callable[[SessionView, dict[str, Any]], object]
 
 _LOG: Final = logging.getLogger("callboard.celery_broker")
@@ -80,7 +75,7 @@ _INSTEAD: Final = {
 def answer(queue: Queue, command: dict[str, Any], exchange: str) -> tuple[list[dict[str, object]], int]:
     """Carry out a command. Return the replies, and the number of workers that must get it. Raises InvalidArgument."""
     method, commands = command["method"], Commands(queue)
-    addressed = [(name, view, facts) for name, view, facts in commands.named(exchange) if _is_addressed(name, command)]
+    addressed = _addressed(commands.named(exchange), command)
     terminates = method == "terminate" or command["arguments"].get("terminate")
     if method not in _ON_STORE and (method not in _REVOKES or terminates):
         commands.workers = {view.info.node for _, view, facts in addressed if facts.get("has_remote_control")}
@@ -134,6 +129,17 @@ def purge(queue: Queue, name: str) -> int:
         return 0
 
 
+def _addressed(nodes: list[NamedNode], command: dict[str, Any]) -> list[NamedNode]:
+    """Return the nodes that a command is for. A `--celery` node also answers to celery@HOST, if nobody is so named."""
+    found = [(name, view, facts) for name, view, facts in nodes if _is_addressed(name, command)]
+    missing = set(command.get("destination") or ()) - {name for name, *_ in found}
+    for _, view, facts in nodes:
+        if "hostname" not in facts and (alias := hostname_of(view.info.host)) in missing:
+            missing.remove(alias)
+            found.append((alias, view, facts))
+    return found
+
+
 def _is_addressed(name: str, command: dict[str, Any]) -> bool:
     if command.get("destination"):
         return name in command["destination"]
@@ -162,7 +168,7 @@ class Commands:
         views = {view.info.node: view for view in living(self._store)}
         return [(views[node], facts) for node, facts in sorted(catalog.read_nodes(self._store, list(views)).items())]
 
-    def named(self, exchange: str) -> list[tuple[str, SessionView, dict[str, Any]]]:
+    def named(self, exchange: str) -> list[NamedNode]:
         """Return the nodes that listen to a control exchange, each with its name in Celery."""
         return [
             (str(facts.get("hostname") or hostname_of(view.info.node)), view, facts)
@@ -217,7 +223,7 @@ class Commands:
 
     def query_task(self, ids: Any, **_: Any) -> Reply:
         """Describe the tasks with these ids that have not ended."""
-        tasks = [task for task_id in maybe_list(ids) for task in self._with_id(task_id)]
+        tasks = find_tasks(self._store, maybe_list(ids))
         return lambda view, _: {
             message.task_id: [_state_of(job), _info(view, job, message, safe=False)]
             for job, message in self._of_node(view, tasks)
@@ -228,30 +234,26 @@ class Commands:
         (known := revoked.Revoked()).refresh(self._store)
         return _same([unescape(one) for one in known.job_ids()])
 
-    def revoke(self, task_id: Any, *, terminate: bool = False, **_: Any) -> Reply:
+    def revoke(self, task_id: Any, *, terminate: bool = False, signal: object = None, **_: Any) -> Reply:
         """Keep tasks from starting and, with `terminate`, stop those that run."""
         ids = [str(one) for one in maybe_list(task_id) or ()]
-        revoked.revoke(self._store, map(job_id_of, ids))
-        for one in ids:
-            tasks = self._with_id(one)
-            for task in tasks:
-                self._cancel(*task, terminate=terminate)
-            if terminate or all(_state_of(job) != "active" for job, _ in tasks):
-                _mark_revoked(one, tasks[0][1].task if tasks else "")
+        Revocation(self._queue, terminate=terminate, signal_name=signal, workers=self.workers).revoke(ids)
         return _same({"ok": f"tasks {', '.join(ids)} flagged as revoked"})
 
-    def terminate(self, task_id: Any, **_: Any) -> Reply:
+    def terminate(self, task_id: Any, signal: object = None, **_: Any) -> Reply:
         """Revoke tasks, including those that run."""
-        return self.revoke(task_id, terminate=True)
+        return self.revoke(task_id, terminate=True, signal=signal)
 
-    def revoke_by_stamped_headers(self, headers: Any, *, terminate: bool = False, **_: Any) -> Reply:
+    def revoke_by_stamped_headers(
+        self, headers: Any, *, terminate: bool = False, signal: object = None, **_: Any
+    ) -> Reply:
         """Revoke the tasks that have one of these stamps."""
         stamps = dict(one.split("=", 1) for one in headers) if isinstance(headers, list) else headers
         revoked.revoke(self._store, keys := set(revoked.stamp_keys(stamps)))
         # A delayed task may outlast the revocation.
-        for job, message in self._in_states(JobState.DELAYED, JobState.WAITING, JobState.RUNNING):
-            if not keys.isdisjoint(revoked.keys_of(message)):
-                self._cancel(job, message, terminate=terminate)
+        tasks = self._in_states(JobState.DELAYED, JobState.WAITING, JobState.RUNNING)
+        stamped = [(job, message) for job, message in tasks if not keys.isdisjoint(revoked.keys_of(message))]
+        Revocation(self._queue, terminate=terminate, signal_name=signal, workers=self.workers).cancel(stamped)
         how = "revoked" if terminate else "flagged as revoked, but not terminated"
         return _same({"ok": f"headers {stamps} {how}"})
 
@@ -265,27 +267,12 @@ class Commands:
                 return _same({"ok": "new rate limit set successfully"})
         raise InvalidArgument(f"{rate_limit!r} is not a rate limit: write it as in '10/s', '100/m' or '5/h'")
 
-    def _cancel(self, job: JobRecord, message: Message, *, terminate: bool) -> None:
-        """Cancel a job, and have a node report that: only there are the task's backend, chord and signals."""
-        if self._store.apply_changes([Change(moves=[Move(job.id, Event.CANCEL, needed=True)])], durable=True).done[0]:
-            how = "revoked"
-        elif terminate and job.node not in self.workers and self._queue.cancel(job.id) is not CancelResult.TOO_LATE:
-            how = "terminated"
-        else:
-            return
-        notice = message.with_properties(delivery_tag=f"revoked {message.delivery_tag}")._replace(revoked=how)
-        Publisher(self._store).publish(unescape(job.queue), notice, catalog.TaskOptions(at_most_once=False))
-
-    def _with_id(self, task_id: str) -> list[Task]:
-        later, _ = tags.read(self._store, first := job_id_of(task_id), tags.Mark(), _PAGE)
-        return list(_live_tasks(self._store.records(list({first, *later}))))
-
     def _in_states(self, *wanted: JobState) -> list[Task]:
         return [
             task
             for state in wanted
             for page, _ in scan_newest(self._store, state, None, _PAGE, None)
-            for task in _live_tasks(page)
+            for task in live_tasks(page)
         ]
 
     def _of_node(self, view: SessionView, tasks: Iterable[Task]) -> list[Task]:
@@ -301,23 +288,6 @@ class Commands:
             for job, message in tasks
             if view.info.node == (job.node if job.state in HELD else first.get(job.queue))
         ]
-
-
-def _live_tasks(jobs: Iterable[JobRecord]) -> Iterator[Task]:
-    for job in jobs:
-        if job.state in LIVE and (message := message_of(job)) is not None and not message.revoked:
-            yield job, message
-
-
-def _mark_revoked(task_id: str, task: str) -> None:
-    """Store the state REVOKED now, since it may be long until a node has a free slot."""
-    app = local_app(task)
-    if (
-        app is not None
-        and not isinstance(app.backend, DisabledBackend)
-        and (app.backend.get_state(task_id) in (states.PENDING, states.RETRY))
-    ):
-        app.backend.mark_as_revoked(task_id, "revoked")
 
 
 def _state_of(job: JobRecord) -> str:

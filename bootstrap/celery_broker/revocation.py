@@ -22,7 +22,7 @@ from callboard.core.storage import tags
 from callboard.core.storage.job_states import in_parts
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Sequence
+    from collections.abc import Container, Iterable, Iterator, Sequence
 
     from callboard.core.celery_broker.messages import Message
     from callboard.core.ports import JobStore
@@ -53,8 +53,12 @@ def find_tasks(store: JobStore, task_ids: Iterable[object]) -> list[Task]:
 class Revocation:
     """One `revoke` command."""
 
-    def __init__(self, queue: Queue, *, terminate: bool, signal_name: object = None) -> None:
-        """With `terminate`, running tasks are stopped too. `signal_name` is as Celery takes it, or a number."""
+    def __init__(self, queue: Queue, *, terminate: bool, signal_name: object, workers: Container[object]) -> None:
+        """With `terminate`, running tasks are stopped too. `signal_name` is as Celery takes it, or a number.
+
+        `workers` are the nodes of Celery's own workers, which terminate their tasks themselves.
+        """
+        self._workers = workers
         self._queue, self._store = queue, queue.store
         self._terminate = terminate
         soft_names = ("USR1", str(int(getattr(signal, "SIGUSR1", -1))))
@@ -81,7 +85,7 @@ class Revocation:
             for (job, message), was_waiting in zip(page, were_waiting, strict=True):
                 if was_waiting:
                     notices.append(_notice(job, message, "revoked"))
-                elif self._terminate and self._stop(job):
+                elif self._terminate and job.node not in self._workers and self._stop(job):
                     notices.append(_notice(job, message, "terminated"))
             self._push(notices)
 

@@ -24,7 +24,7 @@ from kombu.utils.encoding import str_to_bytes
 from callboard.celery_broker import broadcasts, subscriptions
 from callboard.celery_broker.apps import URL, bindings_of, local_app
 from callboard.celery_broker.internals import known_apps
-from callboard.celery_broker.publisher import CATALOG_TTL_S, Publisher, new_delivery_tag
+from callboard.celery_broker.publisher import CATALOG_TTL_S, Publisher, new_delivery_tag, wait_in_task
 from callboard.celery_broker.queue_lists import QueueLists
 from callboard.connections import default_queue
 from callboard.core.celery_broker.broadcasts import Broadcast, sweep, topic_of
@@ -112,7 +112,7 @@ class Channel(virtual.Channel):
     def __init__(self, connection: Any, **options: Any) -> None:
         """Open the default store."""
         super().__init__(connection, **options)
-        self.queue = default_queue()
+        self.queue = wait_in_task(default_queue)
         self.client = QueueLists(self.queue.store)
         self._publisher = Publisher(self.queue.store)
         self._bindings: list[Binding] = []
@@ -147,7 +147,8 @@ class Channel(virtual.Channel):
         """Return the queues that this connection, the app or a node has bound."""
         if self._bindings_until_s <= time.monotonic():
             app = local_app()
-            self._bindings = read_bindings(self.queue.store) + ([] if app is None else bindings_of(app))
+            stored = wait_in_task(lambda: read_bindings(self.queue.store))
+            self._bindings = stored + ([] if app is None else bindings_of(app))
             self._bindings_until_s = time.monotonic() + CATALOG_TTL_S
         queues = set(self._lookup(exchange, routing_key))
         for one in self._bindings:
@@ -254,7 +255,8 @@ class Transport(virtual.Transport):
     def establish_connection(self) -> Any:
         """Check that the store answers, since health checks do no more than connect."""
         check_url(self.client.hostname)
-        default_queue().store.store_now_ms()
+        store = wait_in_task(default_queue).store
+        wait_in_task(store.store_now_ms)
         return super().establish_connection()
 
     def drain_events(self, connection: object, timeout: float | None = None) -> None:

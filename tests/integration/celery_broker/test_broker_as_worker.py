@@ -12,7 +12,7 @@ from kit import eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.linux]
 TASKS = """
-import logging, socket, subprocess, sys, threading
+import logging, threading
 from celery.utils.log import current_process_index
 
 @app.task
@@ -105,6 +105,18 @@ def test_the_apps_log_is_passed_on_whole_and_also_stored(shop):
     assert sum(line.startswith("program") for line in node.other) == 2000
     assert f"ForkPoolWorker-1 {'x' * 20_000}\n" in node.other
     assert not [event for event in node.events if event["event"].startswith("job.output")]
+
+
+def test_sigusr1_lets_a_revoked_task_clean_up(shop):
+    with started(shop):
+        task_id = shop("clean_up.delay()")
+        shop.wait_line("working")
+        shop(f"app.control.revoke({task_id!r}, terminate=True, signal='SIGUSR1')")
+        shop.wait_line("cleaning")
+        assert shop(f"app.AsyncResult({task_id!r}).state") == "REVOKED"
+        shop.release("cleaning")
+        shop.wait_line("cleaned")
+        shop.wait_line(f"revoked {task_id} True False")
 
 
 def test_a_refused_task_is_named(shop):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 import time
 
 import pytest
@@ -169,6 +170,21 @@ def test_revoke_reaches_waiting_tasks_retries_and_tasks_not_yet_sent(shop):
         shop.wait_line(f"revoked {task_id} False False")
     assert not shop.queue.jobs(tag=retrying, state="delayed")
     assert "never" not in shop.ledger
+
+
+def test_revoking_a_group_reports_each_waiting_task_and_keeps_ended_ones(shop):
+    shop.outcome(ended := shop("read.delay('missing')"))
+    waiting = shop("[now.apply_async(countdown=900) for _ in range(3)]")
+    shop(f"app.control.revoke({[ended, *waiting]})")
+    assert list(map(shop.outcome, [ended, *waiting])) == ["FileNotFoundError", *["TaskRevokedError"] * 3]
+    for task_id in waiting:
+        shop.wait_line(f"revoked {task_id} False False")
+        assert len(tags.read(shop.queue.store, task_id, tags.Mark(), 9)[0]) == 2
+
+
+def test_a_node_answers_to_the_name_of_its_host(shop):
+    name = f"celery@{socket.gethostname()}"
+    assert shop(f"app.control.ping([{name!r}])") == [{name: {"ok": "pong"}}]
 
 
 def test_inspect_and_terminate(shop):
