@@ -23,7 +23,6 @@ if TYPE_CHECKING:
 
 NO_SERIALIZER: Final = (None, None, "application/x-callboard-none")
 """The entry point's value. Without an encoder and a decoder, nothing can use it."""
-_CLASSES: Final = {"Transport": "callboard.celery_broker.transport", "Backend": "callboard.celery_broker.backend"}
 _BUILTIN_TASKS: Final = "celery.app.builtins"
 _INTERRUPTS: Final = ("SIGALRM", "SIGINT", "SIGTERM", "SIGUSR1")
 
@@ -44,11 +43,12 @@ def _signals_deferred() -> Generator[None]:
 
 
 @cache
-def _import_sender() -> None:
+def _import_sender() -> Any:
+    """Import all that a send needs, and return the transport's class."""
     with _signals_deferred():
-        for module in _CLASSES.values():
-            import_module(module)
+        import_module("callboard.celery_broker.backend")
         import_module("callboard.connections").import_default_store()
+        return import_module("callboard.celery_broker.transport").Transport
 
 
 def _on_finalize(app: Any) -> None:
@@ -71,11 +71,10 @@ class _CeleryImportHook:
 
 
 def __getattr__(name: str) -> Any:
-    """Return the class of the transport or of the result backend."""
-    if name not in _CLASSES:
+    """Give kombu the transport."""
+    if name != "Transport":
         raise AttributeError(name)
-    _import_sender()
-    return getattr(import_module(_CLASSES[name]), name)
+    return _import_sender()
 
 
 TRANSPORT_ALIASES.setdefault("callboard", f"{__name__}:Transport")
