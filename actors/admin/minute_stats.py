@@ -86,6 +86,13 @@ class PoolMinutes(WorkTally):
         if self._meter is not None:
             self._meter.add_waits(queue, wait_s, jobs)
 
+    def waited_each(self, queue: str, name: str, waits_s: Sequence[float]) -> None:
+        """Record the waits of single jobs, for the metrics too."""
+        super().waited_each(queue, name, waits_s)
+        if self._meter is not None:
+            for wait_s in waits_s:
+                self._meter.add_waits(queue, wait_s, 1)
+
     def read_clock(self, io: IoThread | None) -> None:
         """Compare the store's clock with this machine's, on `io`."""
         parts = self._parts

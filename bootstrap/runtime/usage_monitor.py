@@ -41,15 +41,12 @@ class UsageMonitor:
 
     def read(self) -> float:
         """Take a reading on the calling thread, and return the seconds until the next one is due."""
-        began_s, own = time.thread_time(), os.getpid()
-        # Parents come first as a rule, so a child that ends meanwhile is not counted twice.
-        pids = [own, *sorted(programs_of(own, own))]
-        at_s, cpu_ms = self._clock.boot_s(), sum(process_usage(pid)[0] or 0 for pid in pids)
-        now = Reading(at_s, cpu_ms, usable_cores(), sum(map(proportional_bytes, pids)))
+        began_s = time.thread_time()
+        now = self._reading(with_memory=True)
         usage, wait_s = usage_between(self._before, now), interval_s(time.thread_time() - began_s)
         has_missed_one = self._before is not None and now.cpu_ms < self._before.cpu_ms
         self._before = None if has_missed_one else now
-        self._latest = usage, at_s + wait_s + 2 * INTERVAL_MIN_S
+        self._latest = usage, now.at_s + wait_s + 2 * INTERVAL_MIN_S
         return _FIRST_S if usage.cpu_percent is None else wait_s
 
     def close(self) -> None:
@@ -57,7 +54,16 @@ class UsageMonitor:
         self._closed.set()
         join_thread(self._thread)
 
+    def _reading(self, *, with_memory: bool) -> Reading:
+        own = os.getpid()
+        # Parents come first as a rule, so a child that ends meanwhile is not counted twice.
+        pids = [own, *sorted(programs_of(own, own))]
+        at_s, cpu_ms = self._clock.boot_s(), sum(process_usage(pid)[0] or 0 for pid in pids)
+        return Reading(at_s, cpu_ms, usable_cores(), sum(map(proportional_bytes, pids)) if with_memory else 0)
+
     def _run(self) -> None:
+        # Memory is nearly all of a reading's cost, and only the CPU needs an earlier reading.
+        self._before = self._reading(with_memory=False)
         wait_s = _FIRST_S
         while not self._closed.wait(wait_s):
             wait_s = self.read()

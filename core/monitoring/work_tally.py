@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from bisect import bisect_right
+from collections import defaultdict
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.execution.runs import EndKind
@@ -11,7 +13,7 @@ from callboard.core.monitoring.runs import SHORTEST_S, JobKey, Runs, bucket_of
 from callboard.core.records import Completed, OutcomeKind, Step
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Iterable, Mapping, Sequence
 
     from callboard.core.execution.runs import RunEnd
     from callboard.core.records import Outcome, TakenJob, Token
@@ -65,7 +67,13 @@ class Stopwatch:
 
     def ended(self, completed: Iterable[Outcome | Completed], others: Iterable[RunEnd], now_s: float) -> None:
         """Record executions that have ended. They must still be in `held`."""
+        self._count_completed(completed, now_s)
+        self._count_others(others, now_s)
+
+    def _count_completed(self, completed: Iterable[Outcome | Completed], now_s: float) -> None:
         began_s, held = self._began_s, self._held
+        # Nearly all jobs of a backlog are single and unsampled, so those are counted together.
+        unseen_waits_s: dict[JobKey, list[float]] = defaultdict(list)
         for end in completed:
             token = end.held.token
             job = held.get(token)
@@ -77,9 +85,18 @@ class Stopwatch:
                 jobs, seen = 1, [token] if token in began_s else []
             for one in seen:
                 self._count_run(job, one, 0.0, now_s)
-            if jobs > len(seen) and job.step is Step.HANDLE:
-                self._tally.unseen(job.queue, job.name, jobs - len(seen))
-                self._count_wait(job, now_s, jobs - len(seen))
+            unseen = jobs - len(seen) if job.step is Step.HANDLE else 0
+            if unseen == 1:
+                unseen_waits_s[job.queue, job.name].append(self._wait_s(job, now_s))
+            elif unseen:
+                self._tally.unseen(job.queue, job.name, unseen)
+                self._count_wait(job, now_s, unseen)
+        for (queue, name), waits_s in unseen_waits_s.items():
+            self._tally.unseen(queue, name, len(waits_s))
+            self._tally.waited_each(queue, name, waits_s)
+
+    def _count_others(self, others: Iterable[RunEnd], now_s: float) -> None:
+        began_s, held = self._began_s, self._held
         for other in others:
             if other.kind not in _NO_RUNS and (job := held.get(other.token)) is not None:
                 never_started = other.kind is EndKind.CANCELLED and not other.duration_s and other.token not in began_s
@@ -88,8 +105,10 @@ class Stopwatch:
 
     def _count_wait(self, job: TakenJob, started_s: float, jobs: int = 1) -> None:
         if job.step is Step.HANDLE:
-            wait_s = started_s + (self.ahead_ms - (job.due_ms or job.pushed_ms)) / 1000
-            self._tally.waited(job.queue, job.name, max(0.0, wait_s), jobs)
+            self._tally.waited(job.queue, job.name, self._wait_s(job, started_s), jobs)
+
+    def _wait_s(self, job: TakenJob, started_s: float) -> float:
+        return max(0.0, started_s + (self.ahead_ms - (job.due_ms or job.pushed_ms)) / 1000)
 
     def _count_run(self, job: TakenJob, token: Token, measured_s: float, now_s: float) -> None:
         """Count one execution's duration. `measured_s` is the reported duration, or 0 if there is none."""
@@ -163,6 +182,17 @@ class WorkTally(Tally):
 
     def waited(self, queue: str, name: str, wait_s: float, jobs: int = 1) -> None:
         """Record executions that started `wait_s` after they were due."""
+        self._add_waits(queue, name, wait_s, jobs)
+
+    def waited_each(self, queue: str, name: str, waits_s: Sequence[float]) -> None:
+        """Record one execution for each wait, with one update for each bucket."""
+        ordered_s, start = sorted(waits_s), 0
+        while start < len(ordered_s):
+            end = bisect_right(ordered_s, bucket_of(ordered_s[start]), start + 1, key=bucket_of)
+            self._add_waits(queue, name, ordered_s[end - 1], end - start)
+            start = end
+
+    def _add_waits(self, queue: str, name: str, wait_s: float, jobs: int) -> None:
         runs, bucket = self._jobs[self._key(queue, name)], bucket_of(wait_s)
         runs.waits[bucket] = runs.waits.get(bucket, 0) + jobs
         runs.longest_wait_s = max(runs.longest_wait_s, wait_s)

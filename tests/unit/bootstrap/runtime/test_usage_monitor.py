@@ -57,3 +57,14 @@ def test_costly_readings_are_rarer():
 def test_figures_are_brief_and_unknown_ones_a_dash():
     usages = [NodeUsage(135.2, 2, 3 << 29), NodeUsage(None, 2, 210 << 20), None]
     assert [(cpu_text(one), memory_text(one)) for one in usages] == [("135%", "1.5 GiB"), ("-", "210 MiB"), ("-", "-")]
+
+
+def test_the_first_reading_of_memory_already_has_the_cpu(monkeypatch):
+    monitor, read = UsageMonitor(clock := FakeClock()), []
+    monkeypatch.setattr(usage_monitor, "programs_of", lambda *_: set())
+    monkeypatch.setattr(usage_monitor, "proportional_bytes", lambda pid: read.append(pid) or 1)
+    monitor.close()
+    monitor._run()
+    clock.advance(1)
+    assert monitor.read() >= 5
+    assert (len(read), monitor.current().cpu_percent is not None) == (1, True)

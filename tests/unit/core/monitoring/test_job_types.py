@@ -319,3 +319,12 @@ def test_costliest_job_type_comes_first_and_others_last():
 
 def test_a_part_is_never_rounded_to_all_or_nothing():
     assert list(map(percent, (0, 0.00001, 0.003, 0.9999, 1))) == ["0 %", "< 0.1 %", "0.3 %", "99 %", "100 %"]
+
+
+def test_waits_that_are_counted_together_give_the_same_report():
+    waits_s = [number * 7 % 100 / 50 for number in range(150)]
+    singly, together = WorkTally(), WorkTally()
+    for wait_s in waits_s:
+        singly.waited("default", "mail", wait_s)
+    together.waited_each("default", "mail", waits_s)
+    assert together._jobs == singly._jobs
