@@ -49,7 +49,7 @@ def restarted_models(seed):
 
 def differences_in_memory(model):
     with executed(model) as world:
-        return world.differences(model)
+        return world.differences(model) or world.differences_after_retry_of_all(model)
 
 
 def differences_at_writes(model):

@@ -106,6 +106,7 @@ class Model:
         restarts: The forks and reruns that can be a program's last disturbance, each with its point.
         may_be_refused: The refused jobs without a parent or compensations. Whether they wait for a cancel is open.
         restarted: The step that one started from, and the names that it kept.
+        stay_failed: The failed jobs whose work a fork has taken over, by their labels before it.
     """
 
     def __init__(self, program):
@@ -113,6 +114,7 @@ class Model:
         self.effects, self.order, self.rows, self.state = defaultdict(list), [], [], {}
         self.points, self.cues, self.operations = {}, {}, []
         self.restarts, self.restarted, self.may_be_refused = [], None, set()
+        self.stay_failed = []
         self.reused = self.races_on_retry = self.has_race = self.ended_before_child = False
         self.main = self.push("main", program.main)
         follower = self.push("follower", FOLLOWER) if program.serial else None
@@ -266,6 +268,8 @@ class Model:
             self.operations.append(f"{action} refused")
             return
         self.operations.append(action)
+        if action == "fork":
+            self.stay_failed = self.taken_over(job, kept)
         self.rewind(job, kept)
         if action == "fork":  # F2
             job.inbox = []
@@ -276,6 +280,15 @@ class Model:
         if was_live:
             raise Abort("rerun")
         self.retry(job)
+
+    def taken_over(self, job, kept):  # F5
+        outcomes = kept & {*job.results, *job.errors}  # F1: a child without one starts again. A race has one for both.
+        again = [child for name, child in job.children.items() if re.sub(r" (slow|fast)$", "", name) not in outcomes]
+        return [
+            one.label
+            for one in self.jobs.values()
+            if one.state == "failed" and (one is job or any(child in one.family for child in again))
+        ]
 
     def rewind(self, job, kept):  # F1
         job.published = None  # P3

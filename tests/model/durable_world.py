@@ -39,6 +39,7 @@ class World:
         self.ties = {part.name for part in parts_of(self.program) if isinstance(part, Race) and part.both_complete}
         self.effects, self.log, self.operations, self.errors = defaultdict(list), [], [], []
         self.ids, self.questions, self.reached, self.sent = {}, {}, set(), set()
+        self.ids_before_restart = {}
 
     def wait_until(self, condition, what):
         """Let the other jobs and the leader work until the condition holds."""
@@ -200,6 +201,7 @@ class World:
             self.operations.append("retry refused")
 
     def restart(self, action, step, kept):
+        self.ids_before_restart = dict(self.ids)
         new_id, own = self.name + "-fork" * (action == "fork"), {one for one in self.sent if one[0] == self.name}
         self.sent = (self.sent - own) | {
             (new_id, point) for _, point in own if "pause " * (point.phase == "asleep before") + point.name in kept
@@ -283,6 +285,18 @@ class World:
             if expected != found
         ] or list(self.out_of_order(model))
         return lines and lines + self.errors
+
+    def differences_after_retry_of_all(self, model):
+        """Retry all failed jobs after a fork, and compare which stay failed. Nothing runs after this."""
+        if "fork" not in model.operations:
+            return []
+        labels = {job_id: f"{label} of the fork" for label, job_id in self.ids.items()}
+        labels |= {job_id: label for label, job_id in self.ids_before_restart.items()}
+        self.queue.failed.retry_all()
+        states = self.queue.store.job_states(list(labels))
+        found = sorted(labels[job_id] for job_id, state in states.items() if state.name == "FAILED")
+        expected = sorted(model.stay_failed)
+        return [f"failed after a retry of all:\n    model:  {expected}\n    engine: {found}"] * (expected != found)
 
     def out_of_order(self, model):
         at = {entry: index for index, entry in enumerate(list(self.log))}

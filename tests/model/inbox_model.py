@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 
-@dataclass
+@dataclass(eq=False)
 class Reader:
     count: int
     state: str = "live"
@@ -19,16 +19,22 @@ class Reader:
 
 class InboxModel:
     def __init__(self):
-        self.messages, self.ids, self.readers, self.effects = [], set(), [], []
+        self.messages, self.ids, self.readers, self.effects = [], {}, [], []
         self.reader, self.count, self.oldest = None, 0, None
 
     def post(self, value, count, post_id):
-        if post_id not in self.ids:  # I3
-            self.ids |= {post_id} - {None}
-            self.messages.append(value)
-            self.count = count  # I5
-            if self.reader is None:  # I4
-                self.start()
+        """Return the index of the reader whose id the sender gets, or None if that one is no longer stored."""
+        if post_id in self.ids:  # I3
+            first = self.ids[post_id]
+            return None if self.readers[first].state == "gone" else first
+        self.messages.append(value)
+        self.count = count  # I5
+        if self.reader is None:  # I4
+            self.start()
+        index = self.readers.index(self.reader)
+        if post_id is not None:
+            self.ids[post_id] = index
+        return index
 
     def start(self, *, is_delayed=False):
         self.reader, self.oldest = Reader(self.count, is_delayed=is_delayed), self.messages[:1]

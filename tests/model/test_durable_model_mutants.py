@@ -66,6 +66,8 @@ MUTANTS = {
     "restart: a rerun keeps its answers": (restarts, "PRIMITIVES", events_without("rerun")),
     "restart: a fork loses its answers": (restarts, "PRIMITIVES", events_without("fork")),
     "restart: the stream is not rolled back": (restarts, "_roll_back_stream", lambda _: restarts.Change()),
+    "restart: a retry of all runs a forked job": (restarts, "forked_among", lambda *_: set()),
+    "restart: a retry of all runs a replaced child": (restarts, "_failed_below", lambda *_: []),
     "restart: undone steps are kept": (restarts, "_refusal_by_entries", lambda _: ""),
 }
 

@@ -10,6 +10,7 @@ from inbox_model import InboxModel
 
 import callboard
 from callboard.core.durable import inbox
+from callboard.pushes import posts
 
 ACTIONS = ["post"] * 8 + ["wait", "wait", "cancel", "retry", "retry", "forget", "purge"]
 
@@ -39,8 +40,10 @@ def check(seed, lab):
     for number in range(30):
         if (action := rng.choice(ACTIONS)) == "post":
             value = f"{number} {rng.choice(['', '', 'fail', 'continue', 'fail continue'])}"
-            model.post(value, count := rng.randint(1, 3), post_id := rng.choice([None, None, None, "a", "b"]))
-            queue.post(reader.bind(count), value, id=post_id)
+            count, post_id = rng.randint(1, 3), rng.choice([None, None, None, "a", "b"])
+            index = model.post(value, count, post_id)
+            reader_id = queue.post(reader.bind(count), value, id=post_id)
+            assert index is None or reader_id == queue.store.pushed[index].id, f"another reader: {seed=}, {number=}"
             if rng.random() < 0.3:
                 continue
         else:
@@ -60,8 +63,19 @@ def check(seed, lab):
         assert (queue.inbox(ids[-1]).messages if model.reader else []) == model.messages
 
 
-@pytest.mark.parametrize("seeds", [range(4), pytest.param(range(4, 80), marks=pytest.mark.slow)], ids=["few", "many"])
-def test_readers_of_a_key_agree_with_the_model(seeds):
+def check_all(seeds):
     for seed in seeds:
         with open_lab() as lab:
             check(seed, lab)
+
+
+@pytest.mark.parametrize("seeds", [range(4), pytest.param(range(4, 80), marks=pytest.mark.slow)], ids=["few", "many"])
+def test_readers_of_a_key_agree_with_the_model(seeds):
+    check_all(seeds)
+
+
+@pytest.mark.slow
+def test_an_engine_that_gives_a_repeated_post_the_current_reader_differs(monkeypatch):
+    monkeypatch.setattr(posts._Post, "_first_reader", lambda _, head, origin: head.reader or origin)
+    with pytest.raises(AssertionError, match="another reader"):
+        check_all(range(80))
