@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 import calls
 import loads
 import realwork
+import steady
 from works import HTTP, WORKS
 
 if TYPE_CHECKING:
@@ -23,7 +24,7 @@ ONCE = ALL - {"push", "noop", "idle", "bytes", "sleep 10 ms"}
 NODE, RUBY = "node", "ruby"
 """The environments of those that are written for Node.js (nodejs.py) and Ruby (ruby.py)."""
 SHORT = frozenset({"push", "noop", "idle"})
-MAIN, LOADS, MYSQL, CALLS, APP = "main", "loads", "mysql", "calls", "app"
+MAIN, LOADS, MYSQL, CALLS, APP, STEADY = "main", "loads", "mysql", "calls", "app", "steady"
 RESTATE = "restate"
 """The place of the one contender that has a server of its own (restateserver.py)."""
 _NONE: Mapping[str, str] = MappingProxyType({})
@@ -66,7 +67,12 @@ class Contender:
     @property
     def group(self) -> str:
         """Contenders of one group share tables, so they must be measured on one machine."""
-        for group, measures in ((LOADS, loads.MEASURES), (CALLS, calls.MEASURES), (APP, {APP})):
+        for group, measures in (
+            (LOADS, loads.MEASURES),
+            (CALLS, calls.MEASURES),
+            (APP, {APP}),
+            (STEADY, steady.MEASURES),
+        ):
             if self.measures & measures:
                 return group
         return MYSQL if self.place == "mysql" else MAIN
@@ -74,7 +80,7 @@ class Contender:
     @property
     def repeated(self) -> frozenset[str]:
         """The measures that every repetition takes."""
-        return self.measures - ONCE - (set() if self.environment == "callboard" else {"bytes"})
+        return self.measures - ONCE - {steady.SNAPSHOT.name} - (set() if self.environment == "callboard" else {"bytes"})
 
 
 def _peer(name: str, title: str, package: str, place: str, pool: str = "", kind: str = "") -> Contender:
@@ -300,6 +306,50 @@ _APPS = tuple(
     for suffix, setting, late in (("", "", ""), ("-late", ", `acks_late`", "1"))
     for name, title, package in (("node", "callboard", "callboard"), ("worker", "Celery's worker", "celery"))
 )
+
+
+def _steady(name: str, title: str, package: str, pool: str = "", **fields: object) -> Contender:
+    """Return a contender for steady.py: on PostgreSQL at 100 jobs a second, unless `fields` say otherwise."""
+    contender = Contender(
+        f"steady-{name}",
+        title,
+        f"{package}_steady",
+        package,
+        "postgresql",
+        {"awa": "awa-pg"}.get(package, package),
+        MappingProxyType({"BENCH_POOL": pool, "BENCH_SLOTS": str(steady.SLOTS)}),
+        frozenset({steady.LIGHT.name}),
+        nodes=steady.NODES,
+    )
+    return replace(contender, **fields)
+
+
+_WITH_TENANTS = frozenset({steady.LIGHT.name, steady.TENANTS.name})
+_CELERY_APP = {
+    "module": "celery_steady",
+    "place": "redis",
+    "measures": frozenset({steady.LIGHT.name, steady.BUSY.name}),
+}
+_COROUTINES = (
+    _steady("asyncio", "callboard, asyncio", "callboard", "asyncio", measures=_WITH_TENANTS),
+    _steady("oban", "oban-py", "oban"),
+    _steady("pgqueuer", "PgQueuer", "pgqueuer"),
+    _steady("awa", "awa", "awa"),
+)
+ORDINARY_DAY = (
+    *_COROUTINES,
+    _steady("process", "callboard, process", "callboard", "process"),
+    _steady("far-asyncio", "callboard, asyncio", "callboard", "asyncio", rtt_ms=loads.RTT_MS),
+    _steady("far-oban", "oban-py", "oban", rtt_ms=loads.RTT_MS),
+    _steady("redis", "callboard, process", "callboard", "process", place="redis"),
+    _steady("celery-node", "callboard node --celery", "callboard", "node", **_CELERY_APP),
+    _steady("celery-worker", "Celery's worker on callboard", "callboard", "worker", **_CELERY_APP),
+    _steady("celery-redis", "Celery's worker", "celery", "redis", **_CELERY_APP),
+)
+_SNAPSHOTS = tuple(
+    replace(one, name=one.name.replace("steady", "snapshot"), measures=frozenset({steady.SNAPSHOT.name}))
+    for one in _COROUTINES
+)
 _SLOW = {"arq", "saq", "celery-threads", "rq", "rq-simple"}
 """Never the best at anything on Redis: how it syncs makes no difference to the goals."""
 CONTENDERS = (
@@ -316,20 +366,22 @@ CONTENDERS = (
     *_LOADS,
     *_CALLS,
     *_APPS,
+    *ORDINARY_DAY,
+    *_SNAPSHOTS,
     *(_everysec(one) for one in (*_OURS[:2], *_REDIS_PEERS) if one.name not in _SLOW),
 )
 BY_NAME = {one.name: one for one in CONTENDERS}
-SCRIPTS = ("growth", "leader", "startup", "streams", "backlogs", "keys", "sleepers", "api")
+SCRIPTS = ("growth", "leader", "failover", "startup", "streams", "backlogs", "keys", "sleepers", "api")
 """The scripts that a run includes beside the contenders."""
 
 
 def groups_of(names: Iterable[str]) -> set[str]:
-    """Return the groups of these contenders and scripts."""
-    return {BY_NAME[name].group if name in BY_NAME else MAIN for name in names}
+    """Return the groups of these contenders and scripts. A script has its own table, so it is its own group."""
+    return {BY_NAME[name].group if name in BY_NAME else name for name in names}
 
 
 def chosen(only: str) -> list[str]:
-    """The contenders and scripts that `--only` names; all when it is empty.
+    """The contenders and scripts that `--only` names; if it is empty, all but the open snapshots.
 
     A whole name, `@PLACE` for all contenders on that, or else a part of contenders' names.
 
@@ -338,10 +390,14 @@ def chosen(only: str) -> list[str]:
     """
     every, found = [*SCRIPTS, *BY_NAME], set[str]()
     for part in filter(None, map(str.strip, only.split(","))):
-        named = (
-            [part] if part in every else [one.name for one in CONTENDERS if part in one.name or part == f"@{one.place}"]
-        )
+        named = [part] if part in every else [one.name for one in CONTENDERS if _matches(one, part)]
         if not named:
             raise SystemExit(f"--only {part}: no such contender; there are {', '.join(every)}")
         found.update(named)
-    return [name for name in every if not found or name in found]
+    return [name for name in every if name in found or not (found or BY_NAME.get(name) in _SNAPSHOTS)]
+
+
+def _matches(one: Contender, part: str) -> bool:
+    if one in _SNAPSHOTS:  # each takes over five minutes
+        return part.startswith("snapshot") and part in one.name
+    return part in one.name or part == f"@{one.place}"

@@ -68,6 +68,14 @@ class _Against:
         return {self.ours, self.theirs}
 
 
+class _Above(_Against):
+    """Ours minus another's."""
+
+    def __call__(self, results: Results) -> Reached:
+        ours, theirs = results.median(self.ours, self.measure), results.median(self.theirs, self.measure)
+        return (ours - theirs, self.theirs) if ours and theirs else None
+
+
 @dataclass(frozen=True)
 class _AgainstBest:
     """Ours as a multiple of the best Python peer's on the same place, in the same measure unless ours is named."""
@@ -148,7 +156,34 @@ _LOAD, _REMOTE, _CALLS = "load-postgresql", "remote-postgresql", "calls-postgres
 _KEYS = ("key", "tenant", "serial key")
 _POSTGRESQL = "callboard-postgresql-thread"
 _REAL = "real-thread-postgresql"
+_DAY = "steady-asyncio"
+_NODE, _WORKER, _CELERY = "steady-celery-node", "steady-celery-worker", "steady-celery-redis"
 GOALS = (
+    *_count("a job of an ordinary day", "light", _DAY, statements=8, commits=3),
+    *_count("a tenant's job of an ordinary day", "tenants", _DAY, statements=16),
+    Goal("a job of an ordinary day on Redis", 40, _Own("steady-redis", "light statements"), less=True, unit="commands"),
+    *(
+        Goal(f"an ordinary day: {what}", goal, _Against(ours, theirs, name), less=True)
+        for what, goal, ours, theirs, name in (
+            ("the server's CPU", 0.8, _DAY, "steady-oban", "light server cpu"),
+            ("wait p50", 0.7, _DAY, "steady-oban", "light p50"),
+            ("wait p99", 1, _DAY, "steady-oban", "light p99"),
+            ("wait p50, 2 ms away", 0.7, "steady-far-asyncio", "steady-far-oban", "light p50"),
+            ("wait p50 of Celery tasks on a node, 100/s", 1, _NODE, _CELERY, "light p50"),
+            ("wait p50 of Celery tasks on a node, 400/s", 1, _NODE, _CELERY, "busy p50"),
+            ("CPU of Celery's worker on callboard, 100/s", 1.5, _WORKER, _CELERY, "light worker cpu"),
+            ("CPU of Celery's worker on callboard, 400/s", 1.5, _WORKER, _CELERY, "busy worker cpu"),
+        )
+    ),
+    Goal(
+        "added memory of Celery's worker on callboard", 60, _Above(_WORKER, _CELERY, "light pss"), less=True, unit="MiB"
+    ),
+    Goal(
+        "the server's CPU at the end of an open snapshot, against before",
+        1.3,
+        _Against("snapshot-asyncio", "snapshot-asyncio", "snapshot server cpu", "before snapshot server cpu"),
+        less=True,
+    ),
     _redis("drain on Redis, thread, against the fastest peer", 30, "drain noop"),
     Goal(
         "drain on SQLite, thread, against the fastest peer",

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from contenders import APP, BY_NAME, CONTENDERS, SHORT
+from contenders import APP, BY_NAME, CONTENDERS, ORDINARY_DAY, SHORT
 
-LIMIT_S = 840.0
+LIMIT_S = 1_320.0
 """No trial begins that is likely to end later."""
+SCRIPTS = ("leader", "failover")
 ENGINES = ("calls-postgresql", "calls-restate", "calls-dbos")
 QUEUES = {
     "redis": (
@@ -26,6 +27,7 @@ QUEUES = {
 APPS = tuple(one.name for one in CONTENDERS if one.group == APP)
 ONCE = frozenset(
     {"callboard-redis-thread", "saq", "celery-prefork", "rq-simple", "bullmq", "procrastinate", "graphile"}
+    | {"steady-awa", "steady-redis"}
 )
 """Measured in the first turn only: they are seldom or never part of a ratio of rates or times."""
 _LOADS = {
@@ -33,6 +35,7 @@ _LOADS = {
     "remote": frozenset({"backlog steps"}),
 }
 PLAN = (
+    *ORDINARY_DAY,
     *(BY_NAME[name] for name in ENGINES),
     *(
         replace(BY_NAME[f"{prefix}-{who}"], only_loads=names)

@@ -7,9 +7,12 @@ from typing import TYPE_CHECKING
 import calls
 import measure
 import report
+import steady
+import steadyreport
 import summary
-from contenders import APP, BY_NAME
+from contenders import APP, BY_NAME, groups_of
 from headline import ENGINES, QUEUES
+from summary import Figure
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -19,21 +22,22 @@ if TYPE_CHECKING:
 PLOTS = tuple(plot for plot in report.PLOTS if plot[1] in {"drain", "latency", "memory"})
 _STORES = {"redis": "Redis", "postgresql": "PostgreSQL", "sqlite": "SQLite"}
 _QUEUE_COLUMNS = (
-    ("empty jobs/s", "drain noop", 0),
-    ("jobs/s of 10 ms", "drain sleep 10 ms", 0),
+    ("backlog: empty jobs/s", "drain noop", 0),
+    ("backlog: jobs/s of 10 ms", "drain sleep 10 ms", 0),
     ("bulk pushes/s", "bulk push", 0),
     ("single pushes/s", "single push", 0),
     ("push to start, p50, ms", "idle p50", 1),
     ("PSS, MiB", "pss", 0),
 )
 _LOAD_COLUMNS = (
-    ("steps/s", "backlog steps rate", 0),
+    ("backlog: steps/s", "backlog steps rate", 0),
     ("commits a step", "backlog steps commits", 2),
     ("CPU a step, ms", "backlog steps cpu", 1),
-    ("empty jobs/s", "backlog plain rate", 0),
-    ("with 100 keys", "backlog keys rate", 0),
+    ("backlog: empty jobs/s", "backlog plain rate", 0),
+    ("jobs/s with 100 keys", "backlog keys rate", 0),
     ("reply, p50, ms", "reply asleep ms", 1),
 )
+_CALL_COLUMNS = {"rate": "calls/s", "ms": "p50, ms", "cpu": "CPU, ms", "statements": "statements", "commits": "commits"}
 _PAGE = """\
 # Results
 
@@ -44,9 +48,17 @@ fair](README.md). Engines promise different things, which no figure shows: see t
 
 callboard beside the best other for Python in the tables below, on PostgreSQL unless a row names a store. Medians,
 rounded; \\* marks a single measurement, and *level* is within a tenth. The longer your jobs, the less these matter.
-Calls/s are those of 64 callers. For jobs pushed singly, the others count with their drain after a bulk push.
+[An ordinary day](#an-ordinary-day) comes first. A backlog's rate says how fast workers get through jobs that already
+wait, not how fast you can push. For the backlog from single pushes, the others count with theirs from a bulk push.
+Calls/s are those of 64 callers.
 
 {summary}
+
+These are all other losses in the tables below, also to queues of other languages:
+
+{other_losses}
+
+{ordinary_day}
 
 ## Call and wait
 
@@ -67,8 +79,8 @@ callboard stores jobs that are [pushed together](../docs/jobs.md#bulk-enqueue) i
 
 ## Single jobs and steps
 
-Ten slots. Jobs are pushed one by one to stopped workers, and timed until the store has every end. A job with steps has
-ten, and a key lets one job run at a time. A reply is to a message for a job that has waited 1.5 s: callboard's has
+Ten slots. A backlog is pushed job by job to stopped workers, and timed until the store has every end. A job has ten
+steps, and a key lets one job run at a time. A reply is to a message for a job that has waited 1.5 s: callboard's has
 given up its slot by then, while DBOS's keeps its thread. DBOS polls its queue every 10 ms instead of every second.
 With *+2 ms*, a proxy delays each round trip.
 
@@ -80,21 +92,21 @@ With *+2 ms*, a proxy delays each round trip.
 
 {app}
 
+{failover}
+
+{one_leader}
+
 ## Method
 
 Contenders take turns (at most {repetitions}), beside their servers. Tables show the median and, in brackets,
-the range. Every server syncs a write before it answers, except under the Celery app. Counts repeat from run to run; on
-a shared host, rates can differ by a factor of two.
+the range. Every server syncs a write before it answers, except under the Celery app's backlog. Counts repeat from run
+to run; on a shared host, rates can differ by a factor of two.
 
 {parts}
 
 Versions: {versions}.
 
-For callboard alone, see [one leader's limit](../docs/sizing.md#one-leader),
-[failover](../docs/clusters-reference.md#failover-times),
-[executors](../docs/jobs-reference.md#speed-of-the-executors),
-[keys and tenants](../docs/limits-reference.md#the-cost-of-keys-and-tenants) and
-[MariaDB](../docs/stores-reference.md#speed-on-mariadb). `make bench ARGS=--all` measures more queues, stores and loads.
+`make bench ARGS=--all` measures more queues, stores and loads.
 """
 
 
@@ -109,6 +121,10 @@ def page(results: Results) -> str:
     versions = results.about["servers"] | results.about["versions"]
     text = _PAGE.format(
         summary=summary.table(results),
+        other_losses=summary.other_losses(results, _day_figures() | _call_figures(results) | _backlog_figures()),
+        ordinary_day=steadyreport.section(results),
+        failover=report.failover(results),
+        one_leader=report.one_leader(results),
         calls_text=report.CALLS_TEXT,
         calls=_calls(results),
         queues="\n\n".join(_table(results, _STORES[place], names, _QUEUE_COLUMNS) for place, names in QUEUES.items()),
@@ -120,12 +136,65 @@ def page(results: Results) -> str:
         app=report.table(results, "", report.APP_HEAD, report.APP_COLUMNS, group=APP),
         repetitions=results.about["repetitions"],
         parts=measure.table(
-            ["begun, UTC", "commit", "load at the start", "machine"],
-            [[part["started"], part["commit"], f"{part['load']:.1f}", part["machine"]] for part in results.parts],
+            ["parts", "begun, UTC", "commit", "load at the start", "machine"],
+            [
+                [
+                    ", ".join(sorted(groups_of(part["names"]))),
+                    part["started"],
+                    part["commit"],
+                    f"{part['load']:.1f}",
+                    part["machine"],
+                ]
+                for part in results.parts
+            ],
         ),
         versions=", ".join(f"{name} {versions[name]}" for name in sorted(versions.keys() - {"redis-everysec"})),
     )
     return "\n".join([text, *report.missing(results)])
+
+
+def _day_figures() -> dict[str, list[Figure]]:
+    """Return a figure for each of callboard's cells in the tables of an ordinary day, by row."""
+    return {
+        f"{table.title}: {BY_NAME[ours].title}": [
+            Figure(title, ours, table.peers, f"{table.load.name} {unit}", less=True)
+            for unit, title in steady.COLUMNS.items()
+        ]
+        for table in steadyreport.TABLES
+        for ours in table.ours
+    }
+
+
+def _call_figures(results: Results) -> dict[str, list[Figure]]:
+    """Return the same for the tables of calls."""
+    rows = [(f"`{load.name}`, {calls.MANY} callers", load, calls.MANY) for load in calls.LOADS]
+    rows += [(f"`{load.name}`, one caller", load, 1) for load in calls.LOADS]
+    rows.append((calls.GATHER.title, calls.GATHER, results.about["size"]["single"]))
+    return {
+        row: [
+            Figure(title, ENGINES[0], ENGINES[1:], calls.metric(load.name, count, unit), less=unit != "rate")
+            for unit, title in _CALL_COLUMNS.items()
+        ]
+        for row, load, count in rows
+    }
+
+
+def _backlog_figures() -> dict[str, list[Figure]]:
+    """Return the same for the tables of backlogs."""
+    app_columns = [(title, *column) for title, column in zip(report.APP_HEAD[1:], report.APP_COLUMNS, strict=True)]
+    rows = [
+        ("single jobs and steps", "load-postgresql", ("load-dbos",), _LOAD_COLUMNS),
+        ("single jobs and steps, +2 ms", "remote-postgresql", ("remote-dbos",), _LOAD_COLUMNS),
+        ("backlog of a Celery app", "app-node", ("app-worker",), app_columns),
+        ("backlog of a Celery app, `acks_late`", "app-node-late", ("app-worker-late",), app_columns),
+    ]
+    for names in QUEUES.values():
+        peers = tuple(name for name in names if BY_NAME[name].environment != "callboard")
+        rows += [(BY_NAME[ours].title, ours, peers, _QUEUE_COLUMNS) for ours in names if ours not in peers]
+    return {
+        row: [Figure(title, ours, peers, name, less="/s" not in title) for title, name, _ in columns]
+        for row, ours, peers, columns in rows
+    }
 
 
 def _table(results: Results, store: str, names: tuple[str, ...], columns: tuple[tuple[str, str, int], ...]) -> str:

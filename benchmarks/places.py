@@ -90,13 +90,14 @@ class Places:
         ways = {"postgresql": _commits_postgresql, "mysql": _commits_mysql, "mariadb": _commits_mariadb}
         return ways.get(kind, _commits_redis)(self._server(kind))
 
-    def start_counters(self, kind: str) -> None:
-        """Prepare a fresh place for `counters`, before anybody connects."""
+    def start_counters(self, kind: str, *, nested: bool = False) -> None:
+        """Prepare a fresh place for `counters`, before anybody connects. `nested` also counts within functions."""
         if kind == "postgresql":
+            track = "all" if nested else "top"
             with _postgresql(self._server(kind)) as connection:
                 connection.execute("CREATE EXTENSION IF NOT EXISTS pg_stat_statements")
                 connection.execute("SELECT pg_stat_statements_reset()")
-                for setting in ("compute_query_id = on", "pg_stat_statements.track = top"):
+                for setting in ("compute_query_id = on", f"pg_stat_statements.track = '{track}'"):
                     connection.execute(f"ALTER DATABASE {DATABASE} SET {setting}")
         elif kind == "mariadb":
             with _mariadb(self._server(kind)) as connection:

@@ -41,6 +41,8 @@ _PREFIXES = (
     "DBOS_",
     "RESTATE_",
     "GRANIAN_",
+    "PGQUEUER_",
+    "AWA_",
 )
 """Variables of this process that would change a contender's settings."""
 

@@ -8,6 +8,7 @@ import calls
 import loadreport
 import measure
 import plot
+import steadyreport
 import summary
 from contenders import APP, BY_NAME, CALLS, CONTENDERS, LOADS, MAIN, MYSQL, Contender
 from realwork import SHAPES, WAITS
@@ -227,6 +228,10 @@ _LEADER_HEAD = [
 _LEADER_TEXT = """\
 How many single jobs can one leader assign? Medians on one Redis, with simulated nodes of 10 slots each, for 10 of 100
 queues. [Why there is one leader](../docs/internals/decisions/assigning.md#one-leader)."""
+_FAILOVER_TEXT = """\
+The time until the store has accepted another leader, among three idle nodes with a lease of 2 s. The default lease is
+5 s. A lost leader is frozen, so the others wait for its lease to end. One that stops gets SIGTERM, which is measured
+once. Beside etcd, Consul and ZooKeeper, the store is PostgreSQL."""
 
 
 def write(results: Results, folder: Path) -> None:
@@ -254,6 +259,8 @@ def page(results: Results) -> str:
         "## Method",
         "",
         *_about(results),
+        "",
+        steadyreport.section(results),
         "",
         "## No-op jobs",
         "",
@@ -509,7 +516,22 @@ def _own(results: Results) -> list[str]:
         ]
     if results.leader:
         parts += ["## One leader", "", *_LEADER_TEXT.splitlines(), "", measure.table(_LEADER_HEAD, results.leader), ""]
+    if results.failover:
+        parts += [failover(results), ""]
     return parts
+
+
+def one_leader(results: Results) -> str:
+    """Return the section on one leader's limit, with only the columns that users plan by."""
+    head = ["nodes", "assigned, jobs/s", "idle nodes: calls/s"]
+    rows = [[row[_LEADER_HEAD.index(title)] for title in head] for row in results.leader]
+    return "\n\n".join(["## One leader", _LEADER_TEXT, measure.table(head, rows) if rows else NOT_MEASURED])
+
+
+def failover(results: Results) -> str:
+    """Return the section on failover."""
+    head, rows = ["cluster backend", "the leader is lost, s", "the leader stops, s"], results.failover
+    return "\n\n".join(["## Failover", _FAILOVER_TEXT, measure.table(head, rows) if rows else NOT_MEASURED])
 
 
 def missing(results: Results) -> list[str]:

@@ -26,6 +26,7 @@ class Results:
         startup: of callboard's own start and size.
         growth: the rows of growth.py.
         leader: the rows of leader.py.
+        failover: the rows of failover.py.
         streams: the rows of streams.py.
         backlogs: the rows of backlogs.py.
         keys: the rows of keys.py.
@@ -42,6 +43,7 @@ class Results:
     startup: Values = field(default_factory=dict)
     growth: list[list[str]] = field(default_factory=list)
     leader: list[list[str]] = field(default_factory=list)
+    failover: list[list[str]] = field(default_factory=list)
     streams: list[list[str]] = field(default_factory=list)
     backlogs: list[list[str]] = field(default_factory=list)
     keys: list[list[str]] = field(default_factory=list)

@@ -1,6 +1,6 @@
 """callboard and its peers on the same work, in turns. Starts its servers itself, and installs the peers at first use.
 
-Without options, it measures the published figures within 15 minutes, and writes RESULTS.md, plots/, results.json and
+Without options, it measures the published figures within 25 minutes, and writes RESULTS.md, plots/, results.json and
 the README's figures. With options that change what is measured, it writes into build/bench, or --output.
 """
 
@@ -33,6 +33,7 @@ import realwork
 import report
 import restateserver
 import startup
+import steady
 import summary
 import venvs
 import versions
@@ -42,6 +43,7 @@ from loadtrial import LoadTrial
 from places import DISK, Places
 from processes import Failed, program_of, version_of
 from results import Results, check_idle, load
+from steadytrial import SteadyTrial
 from trial import Size, Trial
 from works import HTTP
 
@@ -52,8 +54,15 @@ FULL = Size(drain_s=1.0, single=1_000, pings=100, later=100_000, limit_s=1.0, en
 QUICK = Size(drain_s=0.7, single=100, pings=40, later=3_000, limit_s=1.0)
 GROWTH = ("--finished", "200000", "--through", "100000")
 QUICK_GROWTH = ("--finished", "5000", "--waiting", "50000", "--through", "2000", "--rounds", "40")
-_MEASURES = contenders.ALL | loads.MEASURES | calls.MEASURES | {HTTP.name, realwork.MEASURE, contenders.APP}
-_TRIALS = {contenders.LOADS: LoadTrial, contenders.CALLS: CallTrial, contenders.APP: AppTrial}
+_MEASURES = (
+    contenders.ALL | loads.MEASURES | calls.MEASURES | steady.MEASURES | {HTTP.name, realwork.MEASURE, contenders.APP}
+)
+_TRIALS = {
+    contenders.LOADS: LoadTrial,
+    contenders.CALLS: CallTrial,
+    contenders.APP: AppTrial,
+    contenders.STEADY: SteadyTrial,
+}
 _GENERATED = ("../README.md", "RESULTS.md", "results.json", "plots")
 
 
@@ -67,7 +76,7 @@ def main(arguments: list[str]) -> None:
     check_idle(options.output, os.getloadavg()[0], os.cpu_count() or 1)
     options.output.mkdir(parents=True, exist_ok=True)
     scripts, chosen = _plan(options)
-    results = load(path) if options.resume or (options.add and path.exists()) else Results()
+    results = load(path) if options.resume or ((options.add or options.renew) and path.exists()) else Results()
     begin = results.resume if options.resume else results.begin
     begin(_about(options, arguments), [*scripts, *(one.name for one in chosen)])
     chosen = [one for one in chosen if _install(one, results)]
@@ -88,7 +97,10 @@ def main(arguments: list[str]) -> None:
 
 def _plan(options: argparse.Namespace) -> tuple[list[str], list[contenders.Contender]]:
     """Return the scripts and the contenders to run."""
-    scripts, chosen = [], list(headline.PLAN)
+    scripts, chosen = list(headline.SCRIPTS), list(headline.PLAN)
+    if options.renew:
+        scripts = [name for name in scripts if name in options.renew]
+        chosen = [one for one in chosen if one.group in options.renew]
     if options.matrix:
         names = [name for name in contenders.chosen(options.only) if not (name == "growth" and options.no_growth)]
         scripts = [name for name in names if name in contenders.SCRIPTS]
@@ -128,6 +140,7 @@ def _script_arguments(options: argparse.Namespace) -> dict[str, tuple[str, ...]]
     return {
         "growth": QUICK_GROWTH if quick else GROWTH,
         "leader": (),
+        "failover": ("--freezes", "1") if quick else (),
         "streams": ("--repetitions", repetitions),
         "backlogs": stores,
         "keys": ("--turns", repetitions, *stores),
@@ -148,6 +161,12 @@ def parse(arguments: list[str]) -> argparse.Namespace:
         default=[],
         metavar="CHECKOUT",
         help="another installed checkout of callboard takes turns with this one",
+    )
+    parser.add_argument(
+        "--renew",
+        nargs="+",
+        choices=[*dict.fromkeys(one.group for one in headline.PLAN), *headline.SCRIPTS],
+        help="measure only these parts of the published figures, and keep the others",
     )
     parser.add_argument("--resume", action="store_true", help="take only the turns that --output lacks")
     parser.add_argument(
@@ -171,6 +190,8 @@ def parse(arguments: list[str]) -> argparse.Namespace:
     parser.add_argument("--report", action="store_true", help="measure nothing: write the pages from results.json")
     options = parser.parse_args(arguments)
     options.matrix = options.all or bool(options.only)
+    if options.renew and options.matrix:
+        parser.error("--renew chooses among the published figures: leave out --all and --only")
     changed = (
         options.matrix
         or options.quick
@@ -227,7 +248,7 @@ def _trials(options: argparse.Namespace, chosen: list[contenders.Contender], pla
 
 def _table_of(one: contenders.Contender) -> tuple[str, str]:
     """Return what contenders share that are compared, and therefore run one after the other."""
-    return one.group, one.place if one.group == contenders.MAIN else ""
+    return one.group, f"{one.place} {one.rtt_ms}" if one.group in {contenders.MAIN, contenders.STEADY} else ""
 
 
 def _trial(one: contenders.Contender, places: Places, size: Size, results: Results) -> str:
@@ -265,6 +286,12 @@ def _summary(one: contenders.Contender, trial: Trial, results: Results) -> str:
     parts += [f"{name} {values[name]:.3f} ms" for name in ("cpu sleep 10 ms",) if name in values]
     parts += [f"{values['bytes']:,.1f} bytes"] if "bytes" in values else []
     parts += [f"{name} {value:.2f}" for name, value in values.items() if name.endswith(" busy")]
+    parts += [
+        f"{name} {values[name]:.1f}"
+        for load in sorted(steady.MEASURES)
+        for unit in ("p50", "statements", "commits")
+        if (name := f"{load} {unit}") in values
+    ]
     failure = results.failures.get(one.name)
     return ", ".join([*parts, failure] if failure else parts) or "done"
 

@@ -6,10 +6,13 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import calls
 import measure
-from contenders import BY_NAME, NODE
+import steadyreport
+from contenders import BY_NAME, NODE, STEADY
 from headline import ENGINES, QUEUES
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping
+
     from results import Results
 
 LEVEL = 1.1
@@ -71,15 +74,27 @@ def _dbos(title: str, name: str, prefix: str = "load", **options: bool) -> Figur
     return Figure(title, f"{prefix}-postgresql", (f"{prefix}-dbos",), name, **options)
 
 
+def _day(title: str, table: steadyreport.Table, unit: str, **options: bool) -> Figure:
+    return Figure(title, table.ours[0], table.peers, f"{table.load.name} {unit}", less=True, **options)
+
+
 FIGURES = (
-    _queues("jobs/s of 10 ms", "Redis", "drain sleep 10 ms", readme=True),
+    _day("100 jobs/s on three nodes: median wait, ms", steadyreport.POSTGRESQL, "p50", readme=True),
+    _day("100 jobs/s: wait at p99, ms", steadyreport.POSTGRESQL, "p99"),
+    _day("100 jobs/s: the database's CPU for a job, ms", steadyreport.POSTGRESQL, "server cpu", readme=True),
+    _day("100 jobs/s: statements for a job", steadyreport.POSTGRESQL, "statements"),
+    _day("100 jobs/s: commits for a job", steadyreport.POSTGRESQL, "commits"),
+    _day("100 jobs/s, 2 ms away: median wait, ms", steadyreport.FAR, "p50"),
+    _day("100 Celery tasks/s on nodes, Redis: median wait, ms", steadyreport.CELERY, "p50"),
+    _day("400 Celery tasks/s on nodes, Redis: median wait, ms", steadyreport.BUSY_CELERY, "p50"),
+    _queues("backlog of 10 ms jobs: jobs/s", "Redis", "drain sleep 10 ms", readme=True),
     *(
-        _queues("empty jobs/s, pushed in bulk", store, "drain noop", readme=store == "Redis")
+        _queues("backlog of empty jobs from a bulk push: jobs/s", store, "drain noop", readme=store == "Redis")
         for store in ("Redis", "PostgreSQL", "SQLite")
     ),
     # The peers store a row for each job, however it was pushed.
     Figure(
-        "empty jobs/s, pushed singly",
+        "backlog of empty jobs from single pushes: jobs/s",
         "load-postgresql",
         _python_queues("postgresql"),
         "backlog plain rate",
@@ -88,9 +103,9 @@ FIGURES = (
     ),
     *(_queues("single pushes/s", store, "single push") for store in ("Redis", "PostgreSQL", "SQLite")),
     *(_queues("ms from push to start", store, "idle p50", less=True) for store in ("Redis", "PostgreSQL")),
-    _dbos("durable steps/s", "backlog steps rate", readme=True),
-    _dbos("durable steps/s, 2 ms away", "backlog steps rate", "remote"),
-    _dbos("empty jobs/s, 100 limit keys", "backlog keys rate"),
+    _dbos("backlog of durable jobs: steps/s", "backlog steps rate", readme=True),
+    _dbos("backlog of durable jobs: steps/s, 2 ms away", "backlog steps rate", "remote"),
+    _dbos("backlog of empty jobs with 100 limit keys: jobs/s", "backlog keys rate"),
     _dbos("ms until a sleeping job replies", "reply asleep ms", less=True),
     _calls("awaited calls/s, 64 callers", "plain", readme=True),
     _calls("awaited calls/s with three steps", "steps"),
@@ -99,17 +114,22 @@ FIGURES = (
     _calls("awaited calls/s with a child", "child"),
     _calls("awaited calls/s with 20 children", "fanout"),
     _calls("ms for a lone call", "plain", 1, "ms"),
+    _calls("ms for a lone call with three steps", "steps", 1, "ms"),
+    _calls("ms for a lone call with state", "entity", 1, "ms"),
+    _calls("ms for a lone call on one key", "hot", 1, "ms"),
+    _calls("ms for a lone call with 20 children", "fanout", 1, "ms"),
     _calls("ms for a lone call with a child", "child", 1, "ms"),
     _calls("ms for 1,000 gathered children", calls.GATHER.name, calls.GATHER.children, "ms"),
-    Figure("a Celery app's tasks/s, Redis", "app-node", ("app-worker",), "app rate"),
+    Figure("a Celery app's pushes/s, Redis", "app-node", ("app-worker",), "app push"),
+    Figure("backlog of a Celery app: tasks/s, Redis", "app-node", ("app-worker",), "app rate"),
     _queues("workers' MiB", "Redis", "pss", less=True, readme=True),
 )
 
 
-def compare(results: Results) -> list[Comparison]:
+def compare(results: Results, figures: Iterable[Figure] = FIGURES) -> list[Comparison]:
     """Return the figures for which callboard and a peer were measured on one machine."""
     found = []
-    for figure in FIGURES:
+    for figure in figures:
         ours, machine = results.median(figure.ours, figure.measure), _machine(results, figure.ours)
         peers = [
             (value, peer, name)
@@ -131,14 +151,29 @@ def compare(results: Results) -> list[Comparison]:
 
 
 def table(results: Results) -> str:
-    """Return all comparisons as a Markdown table, from the largest win to the largest loss."""
+    """Return the comparisons as a Markdown table: an ordinary day, then the others from win to loss."""
+    every = compare(results)
+    day = [one for one in every if BY_NAME[one.figure.ours].group == STEADY]
+    others = sorted((one for one in every if one not in day), key=lambda one: -one.advantage)
     return measure.table(
         ["", "callboard", "best other", "callboard is"],
-        [
-            [one.figure.title, one.ours, one.theirs, _verdict(one)]
-            for one in sorted(compare(results), key=lambda one: -one.advantage)
-        ],
+        [[one.figure.title, one.ours, one.theirs, _verdict(one)] for one in (*day, *others)],
     )
+
+
+def other_losses(results: Results, rows: Mapping[str, Iterable[Figure]]) -> str:
+    """Return a table of the losses in these rows of figures that `table` does not show."""
+    shown = {(one.figure.ours, one.figure.measure) for one in compare(results) if one.loses}
+    found = []
+    for title, figures in rows.items():
+        losses = [
+            f"{one.figure.title}: {one.ours} against {one.theirs}"
+            for one in compare(results, figures)
+            if one.loses and (one.figure.ours, one.figure.measure) not in shown
+        ]
+        if losses:
+            found.append([title, "; ".join(losses)])
+    return measure.table(["", "callboard is also behind in"], found) if found else "There are none."
 
 
 def update_readme(text: str, results: Results) -> str:
@@ -154,7 +189,7 @@ def update_readme(text: str, results: Results) -> str:
         for one in [*(one for one in every if one.figure.readme), *losses[:1]]
     ]
     figures = measure.table(["PostgreSQL, unless named", "callboard", "best other for Python"], rows)
-    commits = ", ".join(dict.fromkeys(part["commit"] for part in results.parts))
+    commits = " and ".join(dict.fromkeys(part["commit"] for part in results.parts))
     single = "; \\* measured once" if "\\*" in figures else ""
     start = text.index("## Figures\n")
     return (

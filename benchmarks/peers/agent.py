@@ -3,6 +3,7 @@
 A contender's module has `WORKER` (its command line), `push(job, arguments)`, `push_many(job, arguments of each)` and
 `later(numbers, delay_s)`, and may have `setup()`, `enter()` and `leave()`; each may be a coroutine function.
 For real work it has those functions of ../realwork.py, ../loads.py and ../calls.py that it can offer.
+For ../steady.py it needs only `WORKER` and the coroutine function `push_steady(n, job_s)`.
 """
 
 from __future__ import annotations
@@ -145,6 +146,16 @@ class Agent:
             times_ms.append((MARKS[n + 1] - MARKS[n]) / 1e6)
             await asyncio.sleep(ARRIVAL_PAUSE_S)
         return times_ms
+
+    async def steady(self, first: int, arrivals_s: list[float], job_s: float, tenants: int) -> dict[str, float]:
+        """Push each job at its time, from a task of its own, so that a slow push delays no later one."""
+        begun_ns, cpu_s, pushes = time.monotonic_ns(), time.process_time(), []
+        for n, due_s in enumerate(arrivals_s, first):
+            await asyncio.sleep(due_s - (time.monotonic_ns() - begun_ns) / 1e9)
+            options = {"tenant": f"tenant:{n % tenants}"} if tenants else {}
+            pushes.append(asyncio.create_task(self._peer.push_steady(n, job_s, **options)))
+        await asyncio.gather(*pushes)
+        return {"begun_ns": begun_ns, "cpu_s": time.process_time() - cpu_s}
 
     async def messages(self, name: str, first: int, senders: int, each: int) -> float:
         """Post from several processes to one job. Return the messages a second, until it has taken the last."""

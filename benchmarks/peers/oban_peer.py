@@ -29,7 +29,7 @@ WORKER = [
     "--log-level",
     "WARNING",
 ]
-_open: list[Any] = []
+opened: list[Any] = []
 
 
 @worker()
@@ -74,35 +74,35 @@ WORKERS = {"noop": noop, "cpu": cpu, "sleep": sleep, "payload": payload}
 async def setup() -> None:
     """Its tables."""
     await enter()
-    await install(_open[0])
+    await install(opened[0])
 
 
 async def enter() -> None:
     """Connect, once; without queues it only pushes."""
-    if not _open:
+    if not opened:
         pool = AsyncConnectionPool(URL, min_size=1, max_size=10, open=False)
         await pool.open()
-        _open.extend([pool, Oban(pool=pool)])
+        opened.extend([pool, Oban(pool=pool)])
 
 
 async def leave() -> None:
     """Disconnect."""
-    for pool in _open[:1]:
+    for pool in opened[:1]:
         await pool.close()
 
 
 async def push(name: str, arguments: work.Arguments) -> None:
     """One job."""
-    await _open[1].enqueue(WORKERS[name].new(arguments))
+    await opened[1].enqueue(WORKERS[name].new(arguments))
 
 
 async def push_many(name: str, every: Iterable[work.Arguments]) -> None:
     """500 in a statement."""
     waiting = iter(every)
     while part := list(islice(waiting, TOGETHER)):
-        await _open[1].enqueue_many([WORKERS[name].new(arguments) for arguments in part])
+        await opened[1].enqueue_many([WORKERS[name].new(arguments) for arguments in part])
 
 
 async def later(numbers: Iterable[int], delay_s: float) -> None:
     """500 in a statement, scheduled."""
-    await _open[1].enqueue_many([noop.new({"n": n}, scheduled_in=delay_s) for n in numbers])
+    await opened[1].enqueue_many([noop.new({"n": n}, scheduled_in=delay_s) for n in numbers])

@@ -90,3 +90,15 @@ PLAIN = {"noop": noop, "cpu": cpu, "sleep": sleep, "payload": payload}
 """For queues that call functions."""
 ASYNC = {"noop": noop, "cpu": cpu, "sleep": asleep, "payload": payload, "http": http}
 """For those that are made for asyncio."""
+
+
+def steady(n: int, job_s: float) -> None:
+    """Record the job's start, and sleep."""
+    mark(n)
+    time.sleep(job_s)
+
+
+async def asteady(n: int, job_s: float) -> None:
+    """Record the job's start, and sleep in a coroutine."""
+    mark(n)
+    await asyncio.sleep(job_s)

@@ -39,6 +39,8 @@ import plot
 import processes
 import realwork
 import report
+import steady
+import steadytrial
 import summary
 import trial
 import venvs
@@ -60,6 +62,11 @@ CALLS = {
     for load in calls.MEASURES
     for count in (*calls.CALLERS, 1_000)
     for unit in calls.UNITS
+}
+STEADY = {
+    f"{load.name} {unit}"
+    for load in (*steady.LOADS, steady.BEFORE_SNAPSHOT, steady.SNAPSHOT)
+    for unit in steady.COLUMNS
 }
 README = (ROOT / "README.md").read_text()
 
@@ -137,7 +144,7 @@ def test_summary_compares_with_the_best_python_queue_and_computes_the_losses():
     for name, value in (("saq", 20), ("dramatiq", 10), ("bullmq", 99)):
         results.add(name, dict.fromkeys(("drain noop", "pss", "idle p50", "single push"), value))
     assert summary.table(results).splitlines()[2:] == [
-        r"| empty jobs/s, pushed in bulk, Redis | 1,200 | 20\* (SAQ) | ahead, 62 x |",
+        r"| backlog of empty jobs from a bulk push: jobs/s, Redis | 1,200 | 20\* (SAQ) | ahead, 62 x |",
         r"| single pushes/s, Redis | 21 | 20\* (SAQ) | level |",
         r"| ms from push to start, Redis | 30 | 10\* (Dramatiq) | **behind, 3 x** |",
         r"| workers' MiB, Redis | 1,200 | 10\* (Dramatiq) | **behind, 120 x** |",
@@ -166,7 +173,7 @@ def bench(monkeypatch):
             if self._contender.name in state.broken:
                 raise processes.Failed("its worker ended")
 
-    for name, value in {"Trial": Instant, "_TRIALS": {}, "_install": lambda *_: True}.items():
+    for name, value in {"Trial": Instant, "_TRIALS": {}, "_install": lambda *_: True, "_rows": lambda *_: []}.items():
         monkeypatch.setitem(main.__globals__, name, value)
     return state
 
@@ -185,6 +192,58 @@ def test_run_keeps_its_results_after_a_failure_and_resumes_the_missing_turns(ben
     assert len(summary.compare(load(tmp_path / "results.json"))) == len(summary.FIGURES)
     with pytest.raises(SystemExit, match="the results have size"):
         bench.main("--output", tmp_path, "--quick", "--resume")
+
+
+@pytest.mark.linux
+def test_renewing_a_part_keeps_the_other_figures(bench, tmp_path):
+    before = load(Path(shutil.copy(PEERS.parent / "results.json", tmp_path)))
+    bench.main("--output", tmp_path, "--renew", "steady", "failover", "--repetitions", 1)
+    after = load(tmp_path / "results.json")
+    assert set(bench.ran) == {one.name for one in contenders.ORDINARY_DAY}
+    assert after.values["calls-restate"] == before.values["calls-restate"]
+    assert after.of("steady-asyncio", "light p50") == [5.0]
+    for text in (summary.table(after), summary.update_readme(README, after)):
+        assert text.index("median wait") < text.index("backlog of")
+
+
+@pytest.mark.parametrize(
+    ("ours", "peer", "name", "theirs"),
+    [
+        ("steady-process", "steady-awa", "light push cpu", 1),
+        ("calls-postgresql", "calls-dbos", "call steps 64 commits", 1),
+        ("callboard-postgresql-process", "graphile", "drain noop", 9e6),
+        ("app-node-late", "app-worker-late", "app pss", 1),
+    ],
+)
+def test_a_loss_in_any_table_is_in_the_summary(ours, peer, name, theirs):
+    results = load(PEERS.parent / "results.json")
+    results.values.setdefault(ours, {})[name] = [770_000.0] * 2
+    results.values.setdefault(peer, {})[name] = [theirs]
+    assert "770,000 against" in headlinereport.page(results).partition("\n## An ordinary day")[0]
+
+
+def test_an_open_snapshot_is_measured_only_by_its_name():
+    for only in ("", "@postgresql", "asyncio"):
+        assert "snapshot-asyncio" not in contenders.chosen(only)
+    assert "snapshot-asyncio" in contenders.chosen("snapshot-")
+
+
+@pytest.mark.slow
+@pytest.mark.linux
+def test_all_loads_of_an_ordinary_day_are_measured():
+    contender = replace(contenders.BY_NAME["steady-far-asyncio"], measures=steady.MEASURES)
+    with places.Places() as empty:
+        once = steadytrial.SteadyTrial(contender, empty, trial.Size(0.01, 1, 1, 1, 1.0), 0.0)
+        once.run()
+    assert {name for name, value in once.values.items() if value > 0} == STEADY
+
+
+@pytest.mark.slow
+@pytest.mark.linux
+def test_failover_is_measured():
+    with places.Places() as empty:
+        backend, *times_s = runpy.run_path(str(PEERS.parent / "failover.py"))["row"](empty, "redis", 1)
+    assert (backend, [float(time_s) >= 0 for time_s in times_s]) == ("Redis", [True, True])
 
 
 @pytest.mark.linux
@@ -250,13 +309,13 @@ def test_each_goal_speaks_of_contenders_that_exist():
         "rss": 1.0,
         "bytes": 1.0,
         "cpu sleep 10 ms": 1.0,
-        **dict.fromkeys(REAL | LOADS | CALLS, 1.0),
+        **dict.fromkeys(REAL | LOADS | CALLS | STEADY, 1.0),
     }
     results = Results()
     for one in contenders.CONTENDERS:
         results.add(one.name, every)
     for row in goals.rows(results):
-        assert row[2].startswith("1.00 "), row
+        assert row[2].startswith(("1.00 ", "0.00 MiB")), row
         assert "-" not in row[4:], row
 
 
@@ -352,7 +411,7 @@ def test_the_places_and_the_scripts_are_all_of_a_run():
         "@sqlite",
         "@postgresql",
         "@mariadb,@mysql",
-        "growth,leader,startup",
+        "growth,leader,failover,startup",
         "streams,backlogs,keys,sleepers,api",
         "@restate",
     ]
