@@ -45,7 +45,7 @@ _REAL_MINUTES: Final = 5
 _BAD_MINUTES: Final = 10
 _DEPLOYED_MINUTES_AGO: Final = 12
 _PICTURES: Final = {
-    "first": ("", 925),
+    "first": ("", 988),
     "failures": ("failures", 380),
     "work": ("work", 575),
     "changes": ("changes?at={bad_ms}", 850),
