@@ -56,6 +56,9 @@ _OURS: Final = tuple(
     for path in (
         "backends/executors/",
         "backends/durable/",
+        "backends/batching/",
+        "core/execution/batching.py",
+        "batching.py",
         "backends/interpreter/",
         "core/definitions/definition.py",
         "testing/",

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 import pytest
 
 import callboard
+from callboard.backends.executors.runs.job_runner import describe
 from callboard.core.execution.batching import BatchOptions, BatchQueue, Request
 
 NEVER_S = 3_600
@@ -61,6 +62,8 @@ def test_a_bad_item_fails_alone(together):
     assert good == [1 / number for number in range(1, 8)]
     assert (type(bad), bad.__context__) == (ZeroDivisionError, None)
     assert sorted(model.sizes) == [1, 1, 2, 2, 4, 4, 8]
+    assert "numbers.pop" in describe(bad).traceback
+    assert "result_of" not in describe(bad).traceback
 
 
 def test_a_returned_exception_is_raised_for_its_item(together):
