@@ -1,5 +1,6 @@
-"""Runs Celery's test_tasks.py and test_canvas.py with the package celery on a node: `tools/celery-broker-suite`.
+"""Runs Celery's test_tasks.py and test_canvas.py on `callboard://`: `tools/celery-broker-suite`.
 
+Their tasks run on Celery's own test worker or, with `--node`, on `callboard node --celery`.
 The tests get one edit: those that skip themselves unless the result backend is Redis run on ours too. They write to a
 Redis of their own; the store is SQLite, or with `--on-redis` that Redis. No test is run twice. The exit code is 1 if a
 test does not pass, and broker-exceptions.txt does not list it.
@@ -13,6 +14,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Final
 
@@ -27,6 +29,7 @@ def main(arguments: list[str]) -> int:
     """Return the exit code."""
     given = bool(arguments) and (Path(arguments[0]) / "t" / "integration").is_dir()
     source, port = Path(arguments.pop(0)) if given else fetched(), free_port()
+    on_node = "--node" in arguments
     log = HERE.parents[1] / "build" / "celery-broker-suite-node.log"
     with tempfile.TemporaryDirectory(prefix="celery-suite-") as name:
         folder = Path(name)
@@ -50,7 +53,10 @@ def main(arguments: list[str]) -> int:
         programs = packages.find(redisserver.RECIPE)
         redis = [programs["redis-server"], "--bind", "127.0.0.1", "--port", str(port), "--save", ""]
         node = [sys.executable, "-m", "callboard", "node", "--celery", "broker_suite_app"]
-        with running(redis, folder, programs.environment(), folder / "redis.log"), running(node, folder, env, log):
+        with (
+            running(redis, folder, programs.environment(), folder / "redis.log"),
+            running(node, folder, env, log) if on_node else nullcontext(),
+        ):
             code = subprocess.run(  # noqa: S603 - the caller's own arguments
                 [
                     sys.executable,
@@ -66,14 +72,16 @@ def main(arguments: list[str]) -> int:
                     "celery.contrib.pytest",
                     "-p",
                     "broker_plugin",
+                    *(("-p", "broker_node_plugin") if on_node else ()),
                     *files,
-                    *(one for one in arguments if one != "--on-redis"),
+                    *(one for one in arguments if one not in ("--on-redis", "--node")),
                 ],
                 cwd=folder,
                 env=env,
                 check=False,
             ).returncode
-    sys.stdout.write(f"The node's log is {log}\n")
+    if on_node:
+        sys.stdout.write(f"The node's log is {log}\n")
     return code
 
 

@@ -15,7 +15,6 @@ import shutil
 import socket
 import subprocess
 import sys
-import tarfile
 import tempfile
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -51,8 +50,8 @@ def fetched() -> Path:
             ],
             check=True,
         )
-        with tarfile.open(build / f"celery-{VERSION}.tar.gz") as archive:
-            archive.extractall(build, filter="data")
+        # Before Python 3.11.4, tarfile can't keep an archive within its folder.
+        subprocess.run(["tar", "--no-same-owner", "-xzf", f"celery-{VERSION}.tar.gz"], cwd=build, check=True)  # noqa: S603, S607
     return source
 
 
