@@ -133,6 +133,8 @@ def send_parts(sock: socket.socket, parts: Sequence[bytes | memoryview]) -> int:
 
 def readable(within_s: float | None, *descriptors: int) -> set[int]:
     """Wait until one of these sockets can be read, or has ended, and return those that can."""
+    if not hasattr(select, "poll"):  # eventlet removes it
+        return set(select.select(descriptors, (), (), within_s and max(0.0, within_s))[0])
     poll = select.poll()  # `select.select` refuses numbers from 1,024 on
     for descriptor in descriptors:
         poll.register(descriptor, select.POLLIN)

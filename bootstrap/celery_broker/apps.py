@@ -130,7 +130,7 @@ def _refused_parts(app: Any) -> Iterator[str]:
             yield f"the bootstep {qualname(step)} is not supported: it consumes messages that are not tasks"
     for name, task in app.tasks.items() if app.finalized else ():
         if task.Strategy != celery.Task.Strategy:
-            yield f"the Strategy of task {name!r} is not supported (celery-batches has one)"
+            yield f"the Strategy of task {name!r} is not supported (celery-batches has one): use `celery worker`"
 
 
 def check_scheduler(name: object) -> None:
@@ -155,10 +155,6 @@ def _ignored_settings(conf: Any) -> Iterator[str]:
 
 def without_effect(app: Any, *, high_first: bool) -> Iterator[str]:
     """Yield a warning for each part of an app that does nothing on a node, though its tasks run."""
-    conf = app.conf
-    for name in ("worker_send_task_events", "task_send_sent_event"):
-        if conf[name]:
-            yield f"{name} is not supported, so Flower sees nothing: use the dashboard (--web) and --monitor"
     for step in map(symbol_by_name, (*app.steps["worker"], *app.steps["consumer"])):
         if hasattr(step, "start"):
             yield f"the bootstep {qualname(step)} is created but not started: for health checks use --monitor"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import logging
 import selectors
 import time
@@ -15,11 +16,12 @@ from celery.utils.imports import symbol_by_name
 from celery.worker import state
 from celery.worker.consumer import Consumer
 
+from callboard.backends.system import at_fork
 from callboard.celery_broker import subscriptions
 from callboard.celery_broker.deliveries import Delivery
-from callboard.celery_broker.pool import Process
 from callboard.celery_broker.sidecar import Sidecar
 from callboard.celery_broker.sidecar_protocol import Run
+from callboard.celery_broker.task_runs import Process
 from callboard.celery_broker.worker_spec import check_supported, concurrency_of, spec_of
 from callboard.connections import default_queue
 from callboard.core.celery_broker.broadcasts import Broadcast
@@ -36,13 +38,13 @@ _RESTART_S: Final = 2.0
 _ACCEPT_S: Final = 10.0
 _COMMANDS_KEPT: Final = 1_000
 
+at_fork(after_in_child=gc.freeze)  # else a collection copies every inherited object into each of the pool's processes
+
 
 def install(worker: Any) -> None:
     """Extend a new worker's consumer class. It differs only once it is started."""
     own = symbol_by_name(worker.consumer_cls)
     worker.consumer_cls = type(own.__name__, (SidecarConsumer, own), {})
-    with suppress(QueueError), default_queue():  # the consumer reports an error when it connects
-        pass  # the pool's processes now share the store's modules
 
 
 class SidecarConsumer(Consumer):  # type: ignore[misc]  # Celery has no types

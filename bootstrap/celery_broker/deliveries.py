@@ -5,27 +5,25 @@ from __future__ import annotations
 import logging
 import signal
 import traceback
-from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from billiard.einfo import ExceptionInfo, ExceptionWithTraceback
-from celery import exceptions, signals, states
-from celery.backends.base import DisabledBackend
+from celery import exceptions, signals
 from celery.utils.imports import qualname, symbol_by_name
 from celery.worker import state
+from kombu.exceptions import ContentDisallowed
 from kombu.utils.encoding import safe_str
 
 from callboard.celery_broker import internals
-from callboard.celery_broker.backend import Backend
-from callboard.celery_broker.pool import _LOST, _TIMED_OUT, _delay_s  # pyright: ignore[reportPrivateUsage]
 from callboard.celery_broker.publisher import new_delivery_tag, sending_as
 from callboard.celery_broker.sidecar_protocol import End
+from callboard.celery_broker.task_runs import TIMED_OUT, UNRECORDED, message_for, report_lost, retry_delay_s
 from callboard.celery_broker.transport import to_kombu
 from callboard.core.body import read_body
 from callboard.core.celery_broker.catalog import TaskOptions
-from callboard.core.celery_broker.large_messages import load_message
+from callboard.core.celery_broker.large_messages import with_body
 from callboard.core.celery_broker.names import unescape
 from callboard.core.error_record import error_record
 from callboard.core.errors import StoreUnavailable
@@ -36,9 +34,9 @@ from callboard.core.text.printable import storable
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from callboard.celery_broker.pool import Process
     from callboard.celery_broker.sidecar import Sidecar
     from callboard.celery_broker.sidecar_protocol import Run
+    from callboard.celery_broker.task_runs import Process
     from callboard.core.celery_broker.messages import Message
     from callboard.core.records import ErrorRecord
 
@@ -53,7 +51,7 @@ def trace_as(sender: str, trace: Callable[..., Any], *args: Any, **kwargs: Any) 
         try:
             return trace(*args, **kwargs)
         except Exception:  # noqa: BLE001 - it becomes the task's failure
-            return 1, ExceptionInfo(), 0.0
+            return ExceptionInfo()
 
 
 class Delivery:
@@ -81,7 +79,7 @@ class Delivery:
 
     def start(self) -> None:
         """Give the job to Celery."""
-        if self.run.failure and self.run.failure[0] not in (*_LOST, *_TIMED_OUT):  # Celery has recorded it
+        if self.run.failure and self.run.failure[0] not in UNRECORDED:  # Celery has recorded it
             self.end(End(EndKind.COMPLETED))
             return
         try:
@@ -96,16 +94,19 @@ class Delivery:
     def _start(self) -> None:
         run = self.run
         body = read_body(run.body)
-        pushed = {  # for a job of `callboard push`
-            "headers": {"task": self._task.name, "id": run.job_id, "argsrepr": None, "kwargsrepr": None},
-            "properties": {"delivery_info": {"exchange": "", "routing_key": unescape(run.queue)}},
-        }
-        message = load_message(
-            self._process.publisher.store, {"args": [], "kwargs": {}, "celery": pushed, **body.arguments}
-        )
-        message.headers["task"] = self._task.name
-        self._message = message = message.redelivered() if run.is_redelivered else message
+        message = message_for(self._task, run.job_id, run.queue, body.arguments)
+        try:
+            message = with_body(self._process.publisher.store, message)
+            self._message = message.redelivered() if run.is_redelivered else message
+            self._dispatch(body.options.get("headers", {}))
+        except StoreUnavailable:
+            raise
+        except Exception as error:
+            self._task.backend.mark_as_failure(message.task_id, error)
+            raise
 
+    def _dispatch(self, headers: dict[str, str]) -> None:
+        run, message = self.run, self._message
         if run.failure:
             with sending_as(f"{self._sender} failed"):
                 self._report_failure(*run.failure)
@@ -113,7 +114,7 @@ class Delivery:
         elif message.revoked or self._process.is_revoked(message):
             internals.announce_revoked(self._new_request(), signal.SIGTERM if message.revoked == "terminated" else None)
             self.end(End(EndKind.CANCELLED))
-        elif (options := self._other_options(body.options.get("headers", {}))) is not None:
+        elif (options := self._other_options(headers)) is not None:
             job_id = self._send_again(message._replace(is_forwarded=True), options)
             self.end(_completed(f"sent again as job {job_id}, with the task's acks_late and rate limit"))
         else:
@@ -133,11 +134,8 @@ class Delivery:
                 message.headers["eta"] = None  # the store says that it is due, as after an operator's "run now"
         try:
             consumer.strategies[self._task.name](message, None, self._ack, self._reject, consumer.on_task_message)
-        except StoreUnavailable:
-            raise
-        except Exception as error:
+        except (exceptions.InvalidTaskError, ContentDisallowed) as error:
             signals.task_rejected.send(sender=consumer, message=message, exc=error)
-            self._task.backend.mark_as_failure(self._message.task_id, error)
             raise
 
     def _new_request(self) -> Any:
@@ -152,30 +150,19 @@ class Delivery:
         )
 
     def _report_failure(self, kind: str, text: str) -> None:
-        request, backend = self._new_request(), self._task.backend
-        if kind in _TIMED_OUT:
-            request.on_timeout(soft=False, timeout=self._options.timeout_s(self._message))
-            return
-        meta = {} if isinstance(backend, DisabledBackend) else backend.get_task_meta(request.id)
-        if meta.get("status") == states.SUCCESS:
-            if request.chord and isinstance(backend, Backend):
-                backend.on_chord_part_return(internals.context_of(request), states.SUCCESS, meta["result"])
-            return
-        try:
-            raise exceptions.WorkerLostError(text)  # noqa: TRY301 - ExceptionInfo reads the current exception
-        except exceptions.WorkerLostError:
-            request.on_failure(ExceptionInfo())
+        if kind in TIMED_OUT:
+            self._new_request().on_timeout(soft=False, timeout=self._options.timeout_s(self._message))
+        else:
+            report_lost(self._new_request(), text)
 
     def _other_options(self, headers: dict[str, str]) -> TaskOptions | None:
         """Return the task's options if its job has others, because the sender did not know them."""
         if self._message.is_forwarded:
             return None
-        rate = self._options.rate
-        with suppress(StoreUnavailable):  # only `app.control.rate_limit` makes the two differ
-            rate = self._process.publisher.options(self._message.task).rate
-        if self.run.at_most_once == self._options.at_most_once and (not rate or "rate_limit" in headers):
+        own = self._process.current_options(self._message.task, self._options)
+        if self.run.at_most_once == own.at_most_once and (not own.rate or "rate_limit" in headers):
             return None
-        return self._options._replace(rate=rate)
+        return own
 
     def _send_again(self, message: Message, options: TaskOptions | None = None) -> str:
         with sending_as(f"{self._sender} again"):
@@ -212,14 +199,23 @@ class Delivery:
         callback(*args)
 
     def _returned(self, callback: Callable[..., None], outcome: Any, **options: Any) -> None:
-        if isinstance(outcome, ExceptionInfo):  # a pool of threads reports SystemExit so
-            self._failed(self.request.on_failure, outcome)
+        if isinstance(outcome, ExceptionInfo):  # from `trace_as`, or SystemExit in a pool of threads
+            if self.request is not None:
+                self._failed(self.request.on_failure, outcome)
             return
-        has_failed, value, _ = outcome
+        has_failed, value, runtime_s = outcome
         try:
             callback(outcome, **options)
         finally:
-            self.end(self._end_of(value.exception, value.traceback) if has_failed else self._end_of(None, ""))
+            if has_failed:
+                self.end(self._end_of(value.exception, value.traceback))
+            elif (
+                runtime_s is None and self._consumer.pool.is_green
+            ):  # a killed greenlet, which can end before its request knows why
+                is_revoked = self._is_cancelled or self._process.is_revoked(self._message, is_exact=True)
+                self.end(End(EndKind.CANCELLED if is_revoked else EndKind.INTERRUPTED))
+            else:
+                self.end(self._end_of(None, ""))
 
     def _failed(self, callback: Callable[..., None], info: Any, **options: Any) -> None:
         try:
@@ -238,20 +234,18 @@ class Delivery:
         error: Any = raised.exc if isinstance(raised, ExceptionWithTraceback) else raised
         if self._requeued_id:
             return _completed(f"rejected, and sent again as job {self._requeued_id}", error, 0.0)
-        if self.request is not None and (kind := self._stopped_as()) is not None:
-            return End(kind)
-        if error is None:
-            return End(EndKind.COMPLETED)
+        if self.request is not None and internals.was_revoked(self.request):
+            return End(EndKind.CANCELLED)
+        if self.request is not None and internals.was_cancelled(self.request) and error is not None:
+            return End(EndKind.INTERRUPTED)
+        return End(EndKind.COMPLETED) if error is None else self._end_of_error(error, text)
+
+    def _end_of_error(self, error: Any, text: str) -> End:
         if isinstance(error, exceptions.Retry):
-            return _completed(f"Retry: {error}", error.exc or error, _delay_s(error.when))
+            return _completed(f"Retry: {error}", error.exc or error, retry_delay_s(error.when))
         if isinstance(error, (exceptions.Ignore, *self._task.throws)):
             return _completed(f"{type(error).__name__}: {error}")
         return End(EndKind.RAISED, _record(error, text))
-
-    def _stopped_as(self) -> EndKind | None:
-        if self.request._already_revoked:  # noqa: SLF001 - no public name
-            return EndKind.CANCELLED
-        return EndKind.INTERRUPTED if self.request._already_cancelled else None  # noqa: SLF001 - no public name
 
     def cancel(self) -> None:
         """Terminate the task, at an operator's request."""
@@ -298,6 +292,6 @@ def _completed(remark: str, error: BaseException | None = None, delay_s: float |
 
 def _record(error: BaseException, text: str) -> ErrorRecord:
     kind = type(error).__name__
-    if kind in (*_LOST, *_TIMED_OUT):  # such as requests.Timeout, which would be reported to Celery again
+    if kind in UNRECORDED:  # such as requests.Timeout, which would be reported to Celery again
         kind = qualname(error)
     return error_record(kind, safe_str(error), text or "")

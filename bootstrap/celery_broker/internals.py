@@ -67,3 +67,18 @@ def result_meta(backend: Any, result: Any, state: str, traceback: Any, request: 
 def cache_result(result: Any, meta: dict[str, Any]) -> None:
     """Give an `AsyncResult` its final record."""
     result._maybe_set_cache(meta)
+
+
+def was_revoked(request: Any) -> bool:
+    """Return True if a request has announced that it was revoked or terminated."""
+    return bool(request._already_revoked)
+
+
+def was_cancelled(request: Any) -> bool:
+    """Return True if the worker has stopped a request's task, as at a cold shutdown."""
+    return bool(request._already_cancelled)
+
+
+def green_pool_size(pool: Any) -> int:
+    """Return the size of a pool of gevent or eventlet, whose `num_processes` is something else."""
+    return int(pool._pool.size)

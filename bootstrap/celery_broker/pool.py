@@ -5,36 +5,28 @@ from __future__ import annotations
 import logging
 import os
 import signal
-import threading
 import time
-from contextlib import suppress
 from dataclasses import field
-from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 from billiard.einfo import ExceptionInfo, ExceptionWithTraceback
-from celery import exceptions, signals, states
+from celery import exceptions, signals
 from celery.app.trace import LOG_RECEIVED
-from celery.backends.base import DisabledBackend
 from celery.utils.imports import qualname, symbol_by_name
 from celery.utils.log import get_logger
-from kombu.serialization import prepare_accept_content
 
 from callboard.backends.executors.engine_port import run_parts
 from callboard.backends.executors.runs.job_runner import in_a_line
 from callboard.backends.executors.runs.time_limit import raising
 from callboard.backends.system import NS, boot_ns
 from callboard.celery_broker import internals
-from callboard.celery_broker.backend import Backend
-from callboard.celery_broker.publisher import Publisher, new_delivery_tag, sending_as, wait_in_task
+from callboard.celery_broker.publisher import new_delivery_tag, sending_as, wait_in_task
+from callboard.celery_broker.task_runs import TIMED_OUT, UNRECORDED, Process, message_for, report_lost, retry_delay_s
 from callboard.celery_broker.transport import to_kombu
-from callboard.connections import default_queue
 from callboard.core.celery_broker.large_messages import with_body
-from callboard.core.celery_broker.messages import decode_message
 from callboard.core.celery_broker.names import escape, unescape
-from callboard.core.celery_broker.revoked import Revoked
 from callboard.core.checks import DELAY_MAX_S
-from callboard.core.errors import StoreUnavailable, TimeLimitExceeded
+from callboard.core.errors import TimeLimitExceeded
 from callboard.core.execution.runs import Discard
 from callboard.core.job import Job
 
@@ -44,10 +36,6 @@ if TYPE_CHECKING:
     from callboard.core.context import JobContext
 
 _LOG: Final = get_logger("celery.worker.strategy")
-_REVOKED_TTL_S: Final = 0.1
-_TIMED_OUT: Final = ("Timeout", "TaskStopped")
-_LOST: Final = ("ChildDied", "NodeLost", "Interrupted", "SystemExit", "KeyboardInterrupt", "MemoryError")
-"""With `_TIMED_OUT`, the errors of a job that Celery has not recorded."""
 
 
 class TaskStopped(BaseException):
@@ -56,29 +44,6 @@ class TaskStopped(BaseException):
 
 class Interrupted(Exception):
     """Raised from any error that Celery has not recorded. Nodes of all versions report this name as a lost task."""
-
-
-class Process:
-    """The state that the tasks of one worker process share."""
-
-    def __init__(self, worker: Any) -> None:
-        """Open the store. `worker` is Celery's, which is never started."""
-        self.worker = worker
-        self.accept = prepare_accept_content(worker.app.conf.accept_content)
-        self.publisher = Publisher(default_queue().store)
-        self._revoked, self._read_s, self._lock = Revoked(), 0.0, threading.Lock()
-
-    def is_revoked(self, message: Message, *, is_exact: bool = False) -> bool:
-        """Return True if a task was revoked before it was sent, or over 0.1 s ago. A backlog shares one read."""
-        with self._lock:
-            now_s = time.time()
-            if is_exact or not message.sent_s < self._read_s <= now_s < self._read_s + _REVOKED_TTL_S:
-                try:
-                    self._revoked.refresh(self.publisher.store)
-                except StoreUnavailable as error:  # it runs, as on a worker that has lost its broker
-                    _LOG.warning("Task %s may have been revoked, which can't be read now: %s", message.task_id, error)
-                self._read_s = now_s
-            return message in self._revoked
 
 
 class TaskJob(Job, abstract=True):
@@ -110,7 +75,7 @@ class TaskJob(Job, abstract=True):
                 raise Interrupted(in_a_line(error)) from error
         if not isinstance(outcome, BaseException):
             return outcome
-        if type(outcome).__name__ in (*_TIMED_OUT, *_LOST):  # such as requests.Timeout, which `failed` would mistake
+        if type(outcome).__name__ in UNRECORDED:  # such as requests.Timeout, which `failed` would mistake
             raise type(qualname(outcome), (Exception,), {})(str(outcome)) from outcome
         raise outcome
 
@@ -136,16 +101,16 @@ class TaskJob(Job, abstract=True):
     def failed(self, error: Exception) -> None:
         """Notify Celery of an end that the task's own process could not report."""
         kind = getattr(error, "kind", "")
-        if kind not in (*_TIMED_OUT, *_LOST):
+        if kind not in UNRECORDED:
             return
         message = self._message(self.context)
         with sending_as(f"{self.context.job_id} {message.delivery_tag} failed"):
             if not isinstance(delivery := self._decode(message), Delivery):
                 return
-            if kind in _TIMED_OUT:
+            if kind in TIMED_OUT:
                 delivery.request.on_timeout(soft=False, timeout=self.task_options.timeout_s(message))
             else:
-                delivery.report_lost(error)
+                report_lost(delivery.request, str(error))
 
     def send_again(self, message: Message, options: TaskOptions | None = None) -> str:
         """Enqueue a message as a new job, and return its id."""
@@ -154,30 +119,22 @@ class TaskJob(Job, abstract=True):
         return self.process.publisher.publish(queue, again, options)
 
     def _message(self, context: JobContext) -> Message:
-        rest = self.celery or {  # from `callboard push`
-            "headers": {"task": self.task.name, "id": context.job_id, "argsrepr": None, "kwargsrepr": None},
-            "properties": {"delivery_info": {"exchange": "", "routing_key": unescape(context.queue)}},
-        }
-        message = decode_message(
-            {"args": self.args, "kwargs": self.kwargs, "celery": rest, "large_body": self.large_body}
-        )
-        message.headers["task"] = self.task.name  # the tracer goes by this name
+        arguments = {"args": self.args, "kwargs": self.kwargs, "celery": self.celery, "large_body": self.large_body}
+        message = message_for(self.task, context.job_id, context.queue, arguments)
         return message.redelivered() if context.losses else message
 
     def _other_options(self, message: Message, context: JobContext) -> TaskOptions | None:
         """Return the task's options if its job has others, because the sender did not know them."""
         if message.is_forwarded:  # nodes of two versions must not pass it back and forth
             return None
-        own, rate = self.task_options, self.task_options.rate
-        with suppress(StoreUnavailable):  # only `app.control.rate_limit` makes the two differ
-            rate = self.process.publisher.options(message.task).rate
+        own = self.process.current_options(message.task, self.task_options)
         if (
             context.at_most_once == own.at_most_once
             and context.timeout_s == own.timeout_s(message)
-            and (not rate or "rate_limit" in context.headers)
+            and (not own.rate or "rate_limit" in context.headers)
         ):
             return None
-        return own._replace(rate=rate)
+        return own
 
 
 class Delivery:
@@ -193,6 +150,7 @@ class Delivery:
             app=self._worker.app,
             task=job.task,
             hostname=self._worker.hostname,
+            eventer=self._worker.consumer.event_dispatcher,
             on_reject=self._reject,
         )
 
@@ -215,6 +173,8 @@ class Delivery:
             _LOG.info(LOG_RECEIVED, data, extra={"data": data})
         if signals.task_received.receivers:
             signals.task_received.send(sender=self._worker.consumer, request=request)
+        if request.eventer is not None:
+            _send_received(request)
         try:
             request.execute_using_pool(self)
         except exceptions.TaskRevokedError:
@@ -263,19 +223,6 @@ class Delivery:
             self._error = raised.exc if isinstance(raised, ExceptionWithTraceback) else raised
         callback(outcome)
 
-    def report_lost(self, cause: Exception) -> None:
-        """Report that the task's process died. If that was after its success, only its chord may not know."""
-        request, backend = self.request, self._job.task.backend
-        meta = {} if isinstance(backend, DisabledBackend) else backend.get_task_meta(request.id)
-        if meta.get("status") == states.SUCCESS:
-            if request.chord and isinstance(backend, Backend):  # others may count it twice
-                backend.on_chord_part_return(internals.context_of(request), states.SUCCESS, meta["result"])
-            return
-        try:
-            raise exceptions.WorkerLostError(str(cause))  # noqa: TRY301 - ExceptionInfo reads the current exception
-        except exceptions.WorkerLostError:
-            request.on_failure(ExceptionInfo())
-
     def _reject(self, _logger: object, _errors: object, requeue: object) -> None:
         if requeue:
             self._requeued_id = self._job.send_again(self._message.redelivered())
@@ -284,7 +231,7 @@ class Delivery:
         """Return the error and the delay, if the task has failed and was sent again. Its job completes then."""
         error: Any = self._error  # Celery's classes have no types
         if isinstance(self._error, exceptions.Retry):
-            return error.exc or error, _delay_s(error.when)
+            return error.exc or error, retry_delay_s(error.when)
         if error is not None and self._requeued_id:
             return error, 0.0
         return None
@@ -300,11 +247,19 @@ class Delivery:
         return error
 
 
-def _delay_s(when: datetime | float | None) -> float:
-    """Return the seconds until a retry's `eta` or the end of its `countdown`."""
-    if isinstance(when, datetime):
-        return max(0.0, (when if when.tzinfo else when.replace(tzinfo=UTC)).timestamp() - time.time())
-    return max(0.0, float(when or 0))
+def _send_received(request: Any) -> None:
+    """Send the one event that comes from Celery's strategy, and not from its request."""
+    request.send_event(
+        "task-received",
+        name=request.name,
+        args=request.argsrepr,
+        kwargs=request.kwargsrepr,
+        root_id=request.root_id,
+        parent_id=request.parent_id,
+        retries=request.request_dict.get("retries", 0),
+        eta=request.eta and request.eta.isoformat(),
+        expires=request.expires and request.expires.isoformat(),
+    )
 
 
 def define_job(name: str, task: Any, options: TaskOptions) -> None:

@@ -155,8 +155,9 @@ class Channel(virtual.Channel):
             if one.exchange == exchange and (kind := self.exchange_types.get(one.exchange_type)):
                 table = [kind.prepare_bind(one.queue, exchange, one.routing_key, None)]
                 queues |= kind.lookup(table, exchange, routing_key, None)
-        own = {queue for queue in queues if _BROADCAST_QUEUE.fullmatch(queue)}
-        if not queues or (own and self.typeof(exchange).type == "fanout"):
+        is_fanout = any(one.exchange == exchange and one.exchange_type == "fanout" for one in self._bindings)
+        own = {queue for queue in queues if is_fanout and _BROADCAST_QUEUE.fullmatch(queue)}
+        if own or not queues:
             from callboard.celery_broker.control import broadcast_queues  # noqa: PLC0415 - keeps the import fast
 
             queues = (queues - own) | broadcast_queues(self.queue, exchange)

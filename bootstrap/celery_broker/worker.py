@@ -19,7 +19,8 @@ from celery.worker import control
 from callboard.backends.executors.hosts.lifecycle_hooks import SLOT_VARIABLE
 from callboard.celery_broker import apps, internals
 from callboard.celery_broker.options import NodeOptions, hostname_of
-from callboard.celery_broker.pool import Process, TaskJob, define_job
+from callboard.celery_broker.pool import TaskJob, define_job
+from callboard.celery_broker.task_runs import Process
 from callboard.connections import default_queue
 from callboard.core.celery_broker import catalog
 from callboard.core.celery_broker.names import escape
@@ -114,6 +115,8 @@ def start_process() -> None:
     signals.worker_process_init.send(sender=_worker.hostname)
     for task in _app.tasks.values():
         internals.install_tracer(task, _worker.hostname)
+    if _worker.task_events:
+        _worker.consumer.event_dispatcher = _app.events.Dispatcher(_app.connection_for_write(), _worker.hostname)
     TaskJob.process = Process(_worker)
 
 

@@ -11,7 +11,7 @@ from celery.utils.collections import AttributeDict
 from celery.worker import control
 from kombu.common import Broadcast
 
-from callboard.celery_broker import apps
+from callboard.celery_broker import apps, internals
 from callboard.celery_broker.sidecar_protocol import WorkerSpec
 from callboard.config.addresses import service_of
 from callboard.config.sources import Config
@@ -39,9 +39,7 @@ def concurrency_of(consumer: Any) -> int:
     pool = consumer.pool
     if autoscaler := getattr(consumer.controller, "autoscaler", None):
         return int(autoscaler.max_concurrency)
-    if pool.is_green:  # their `num_processes` counts only busy greenlets
-        return int(pool._pool.size)  # noqa: SLF001 - no public name follows `grow`
-    return int(pool.num_processes)
+    return internals.green_pool_size(pool) if pool.is_green else int(pool.num_processes)
 
 
 def spec_of(consumer: Any) -> WorkerSpec:

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 from callboard.backends.extras import not_installed
 from callboard.backends.system import LINUX, WINDOWS, known
 from callboard.celery_broker.beat_lease import beat_election
+from callboard.celery_broker.node_events import worker_events
 from callboard.celery_broker.options import NodeOptions, hostname_of
 from callboard.celery_broker.task_signals import delivering_signals
 from callboard.cli.celery_apps import ask_app, with_app_settings
@@ -111,6 +112,7 @@ class CeleryNode:
         )
         self.config, self.settings = config, replace(settings, node=settings.config().node)
         self._name = found.celery["name"]
+        self._event_exchange = found.celery["event_exchange"]
         self._options = NodeOptions(
             app=config.get("celery"),
             modules=modules,
@@ -147,6 +149,8 @@ class CeleryNode:
         with ExitStack() as stack:
             if options.takes_signals:
                 stack.enter_context(delivering_signals(node))
+            if self._event_exchange:
+                stack.enter_context(worker_events(node, hostname_of(options.node), self._event_exchange))
             if options.beat:
                 stack.enter_context(beat_election(node, self._name))
             yield

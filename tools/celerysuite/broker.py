@@ -45,6 +45,7 @@ def main(arguments: list[str]) -> int:
             "CALLBOARD_STORE": store,
             "REDIS_HOST": "127.0.0.1",
             "REDIS_PORT": str(port),
+            "WORKER_LOGLEVEL": "INFO",  # two tests read the log
             "TEST_BROKER": "callboard://",
             "TEST_BACKEND": "callboard://",
             "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",

@@ -19,8 +19,15 @@ def _reason(node_id: str) -> str | None:
     return _EXCEPTIONS.get(name) or _EXCEPTIONS.get(name.partition("[")[0])
 
 
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Skip what is listed."""
+def pytest_addoption(parser: pytest.Parser) -> None:
+    """Add `--shard`. The tests mostly wait, so several runs fit side by side."""
+    parser.addoption("--shard", default="1/1", help="run one of several parts, such as 2/6")
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Take this shard's tests, and skip what is listed."""
+    number, shards = map(int, config.getoption("shard").split("/"))
+    items[:] = items[number - 1 :: shards]
     for item in items:
         if reason := _reason(item.nodeid):
             item.add_marker(pytest.mark.skip(reason=reason))

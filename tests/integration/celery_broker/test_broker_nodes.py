@@ -181,7 +181,7 @@ def test_what_would_lose_work_is_refused_by_name(shop):
 
 
 def test_what_has_no_effect_is_named_at_the_start(shop):
-    shop.configure(task_send_sent_event=True, worker_lost_wait=1)
+    shop.configure(worker_lost_wait=1)
     shop.append(
         "from celery import bootsteps\nclass Probe(bootsteps.StartStopStep): pass\n"
         "app.steps['worker'].add(Probe); signals.task_unknown.connect(on_ready)"
@@ -189,7 +189,7 @@ def test_what_has_no_effect_is_named_at_the_start(shop):
     with shop.worker() as node:
         assert shop("outcome(add.delay(1, 2))") == 3
     warnings = json.dumps([one for one in node.events if one["event"] == "node.celery_unsupported"])
-    assert all(name in warnings for name in ("task_send_sent_event", "Probe", "task_unknown", "worker_lost_wait"))
+    assert all(name in warnings for name in ("Probe", "task_unknown", "worker_lost_wait"))
 
 
 def test_a_program_without_kombu_loads_nothing(shop):

@@ -86,7 +86,23 @@ def test_a_prometheus_exporter_counts_tasks_and_without_it_no_event_is_stored(sh
         wait_page(port, "/metrics", r'celery_tasks_total{.*"succeeded".*} 50\.0')
 
 
-@pytest.mark.parametrize(("pool", "store"), [("gevent", "postgresql"), ("gevent", "redis"), ("eventlet", "redis")])
+def test_flower_shows_a_node_and_its_tasks(shop):
+    shop.configure(worker_send_task_events=True, task_send_sent_event=True)
+    shop.env["FLOWER_UNAUTHENTICATED_API"] = "true"
+    port = free_port()
+    with Program(shop, *CELERY, "flower", "--address=127.0.0.1", f"--port={port}"):
+        wait_subscribed(shop)
+        done, failed = shop("[add.delay(1, 2), read.delay('nothing')]")
+        wait_page(port, f"/api/task/info/{done}", '"PENDING"')
+        with shop.worker("--node-id", "n1"):
+            wait_page(port, f"/api/task/info/{done}", r'"SUCCESS", "received": \d')
+            wait_page(port, f"/api/task/info/{failed}", '"FAILURE".*FileNotFoundError')
+            wait_page(port, "/metrics", 'flower_worker_online{worker="celery@n1"} 1')
+        wait_page(port, "/metrics", 'flower_worker_online{worker="celery@n1"} 0')
+
+
+@pytest.mark.parametrize("store", ["postgresql", "redis"])
+@pytest.mark.parametrize("pool", ["gevent", "eventlet"])
 def test_a_pool_of_greenlets_runs_many_tasks_at_once(shop, pool, store):
     database = shared.redis_database() if store == "redis" else shared.database(store, migrate_store)
     shop.env["CALLBOARD_STORE"] = shop.enter_context(database)
@@ -127,7 +143,10 @@ import pytest
 
 @pytest.mark.parametrize("factor", [2, 3])
 def test_a_new_task(celery_app, celery_worker, factor):
-    task = celery_app.task(name=f"times{{factor}}")(lambda x: x * factor)
+    @celery_app.task(name=f"times{{factor}}")
+    def task(x):
+        return x * factor
+
     celery_worker.reload()
     assert task.delay(4).get({WAIT_S}) == 4 * factor
 """)

@@ -107,6 +107,14 @@ def test_a_running_task_is_stopped(shop, way):
 
 
 @pytest.mark.slow
+def test_large_messages_reach_the_worker(shop):
+    assert shop("[len(outcome(add.delay(os.urandom(n).hex(), ''))) for n in (400_000, 2_000_000)]") == [
+        800_000,
+        4_000_000,
+    ]
+
+
+@pytest.mark.slow
 def test_time_limits_and_a_crash(shop):
     ids = shop("[soft.delay(), deaf.delay(), crash.delay()]")
     assert list(map(shop.outcome, ids)) == ["cleaned up", "TimeLimitExceeded", "WorkerLostError"]

@@ -1,0 +1,106 @@
+"""What a run of a task has in common on Celery's own worker and on a `--celery` node."""
+
+from __future__ import annotations
+
+import threading
+import time
+from contextlib import suppress
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, Any, Final
+
+from billiard.einfo import ExceptionInfo
+from celery import exceptions, states
+from celery.backends.base import DisabledBackend
+from celery.utils.log import get_logger
+from kombu.serialization import prepare_accept_content
+
+from callboard.celery_broker import internals
+from callboard.celery_broker.backend import Backend
+from callboard.celery_broker.publisher import Publisher
+from callboard.connections import default_queue
+from callboard.core.celery_broker.messages import decode_message
+from callboard.core.celery_broker.names import unescape
+from callboard.core.celery_broker.revoked import Revoked
+from callboard.core.errors import StoreUnavailable
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from callboard.core.celery_broker.catalog import TaskOptions
+    from callboard.core.celery_broker.messages import Message
+
+_LOG: Final = get_logger("celery.worker.strategy")
+_REVOKED_TTL_S: Final = 0.1
+TIMED_OUT: Final = ("Timeout", "TaskStopped")
+UNRECORDED: Final = (
+    *TIMED_OUT,
+    "ChildDied",
+    "NodeLost",
+    "Interrupted",
+    "SystemExit",
+    "KeyboardInterrupt",
+    "MemoryError",
+)
+"""The errors of a job that Celery has not recorded."""
+
+
+class Process:
+    """The state that the tasks of one worker process share."""
+
+    def __init__(self, worker: Any) -> None:
+        """Open the store. `worker` is Celery's."""
+        self.worker = worker
+        self.accept = prepare_accept_content(worker.app.conf.accept_content)
+        self.publisher = Publisher(default_queue().store)
+        self._revoked, self._read_s, self._lock = Revoked(), 0.0, threading.Lock()
+
+    def is_revoked(self, message: Message, *, is_exact: bool = False) -> bool:
+        """Return True if a task was revoked before it was sent, or over 0.1 s ago. A backlog shares one read."""
+        with self._lock:
+            now_s = time.time()
+            if is_exact or not message.sent_s < self._read_s <= now_s < self._read_s + _REVOKED_TTL_S:
+                try:
+                    self._revoked.refresh(self.publisher.store)
+                except StoreUnavailable as error:  # it runs, as on a worker that has lost its broker
+                    _LOG.warning("Task %s may have been revoked, which can't be read now: %s", message.task_id, error)
+                self._read_s = now_s
+            return message in self._revoked
+
+    def current_options(self, task: str, own: TaskOptions) -> TaskOptions:
+        """Return a task's options with the rate that `app.control.rate_limit` may have set."""
+        with suppress(StoreUnavailable):
+            if (rate := self.publisher.options(task).rate) != own.rate:
+                return own._replace(rate=rate)
+        return own
+
+
+def message_for(task: Any, job_id: str, queue: str, arguments: Mapping[str, Any]) -> Message:
+    """Return the message in a job's arguments, or make one for a job of `callboard push`. Raises CodecError."""
+    rest = arguments.get("celery") or {
+        "headers": {"task": task.name, "id": job_id, "argsrepr": None, "kwargsrepr": None},
+        "properties": {"delivery_info": {"exchange": "", "routing_key": unescape(queue)}},
+    }
+    message = decode_message({"args": [], "kwargs": {}, **arguments, "celery": rest})
+    message.headers["task"] = task.name  # the tracer goes by this name
+    return message
+
+
+def report_lost(request: Any, cause: str) -> None:
+    """Report that the task's process died. If that was after its success, only its chord may not know."""
+    backend = request.task.backend
+    meta = {} if isinstance(backend, DisabledBackend) else backend.get_task_meta(request.id)
+    if meta.get("status") == states.SUCCESS:
+        if request.chord and isinstance(backend, Backend):  # others may count it twice
+            backend.on_chord_part_return(internals.context_of(request), states.SUCCESS, meta["result"])
+        return
+    try:
+        raise exceptions.WorkerLostError(cause)  # noqa: TRY301 - ExceptionInfo reads the current exception
+    except exceptions.WorkerLostError:
+        request.on_failure(ExceptionInfo())
+
+
+def retry_delay_s(when: datetime | float | None) -> float:
+    """Return the seconds until a retry's `eta` or the end of its `countdown`."""
+    if isinstance(when, datetime):
+        return max(0.0, (when if when.tzinfo else when.replace(tzinfo=UTC)).timestamp() - time.time())
+    return max(0.0, float(when or 0))
