@@ -52,6 +52,8 @@ def _import_sender() -> Any:
 
 
 def _on_finalize(app: Any) -> None:
+    if app.main == "default" and not app.set_as_current:
+        return  # Celery's fallback app, which gevent finalizes before it has patched what drivers import
     if str(app.conf.broker_write_url).startswith("callboard:"):
         _import_sender()
 

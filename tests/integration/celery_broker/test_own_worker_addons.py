@@ -109,6 +109,7 @@ def test_a_pool_of_greenlets_runs_many_tasks_at_once(shop, pool, store):
     with own_worker(shop, "-P", pool, "-c", "50", "-E") as worker:
         assert shop("outcome(flaky.delay(1))") == 1
         if pool == "gevent":
+            assert "NOT patched" not in worker.log, "the store's driver is imported after the patch"
             assert shop.wait_state(shop("limited.delay('hard')"), "failed").error_kind == "TimeLimitExceeded"
         ids = shop("[early.delay('green') for _ in range(50)]")
         shop.wait_line("green", 50)
