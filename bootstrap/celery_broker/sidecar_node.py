@@ -149,7 +149,6 @@ class SidecarNode(Node):
     """A node whose jobs run in Celery's worker. It also carries that worker's events and remote control."""
 
     def __init__(self, spec: WorkerSpec, worker: WorkerSocket, settings: NodeSettings) -> None:
-        """Open nothing yet."""
         super().__init__(settings, log=WorkerLog(settings, worker))
         self._spec, self._worker = spec, worker
         self._host = WorkerHost(spec, worker)
