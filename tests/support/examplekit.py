@@ -39,9 +39,9 @@ class Program:
             start_new_session=True,
         )
 
-    def wait(self, code: int = 0) -> str:
+    def wait(self, code: int = 0, timeout_s: float = RUN_S) -> str:
         """Its output, once it ended with this code and nothing that it started runs."""
-        output, _ = self.process.communicate(timeout=RUN_S)
+        output, _ = self.process.communicate(timeout=timeout_s)
         assert self.process.returncode == code, output
         eventually(lambda: not self.left(), 10.0, "the example's processes have ended")
         return output

@@ -15,6 +15,7 @@ from servers import shared
 
 pytestmark = pytest.mark.slow
 
+GUIDE_S = 300  # it takes 40 s, and several times that beside other tests
 CONSOLE = re.compile(r"```console\n(.*?)```\n\n([^\n]*)", re.DOTALL)
 PROMISED_OUTPUT = re.compile(r"(?:says|shows|prints|lines is) `([^`]+)`")
 
@@ -26,11 +27,12 @@ def shell_script(page: str) -> str:
         lines += [line.removeprefix("$ ") for line in block.splitlines()]
         if promised := PROMISED_OUTPUT.search(sentence):
             lines[-1] = (
-                f"until {lines[-1]} | grep -F {shlex.quote(promised[1])}; do test $SECONDS -lt 90; sleep 1; done"
+                f"until {lines[-1]} | grep -F {shlex.quote(promised[1])}; do test $SECONDS -lt {GUIDE_S}; sleep 1; done"
             )
     return "\n".join(lines)
 
 
+@pytest.mark.timeout(GUIDE_S + 60)
 def test_the_guide_word_for_word(tmp_path):
     for name, text in read("actors.md").files.items():
         (tmp_path / name).write_text(text)
@@ -39,7 +41,7 @@ def test_the_guide_word_for_word(tmp_path):
     path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
     become_bash = "import os, sys; os.execlp('bash', 'bash', '-c', sys.argv[1])"
     with running("-c", become_bash, script, folder=tmp_path, env={**os.environ, "PATH": path}) as shell:
-        assert "failed_jobs=0, completed_jobs=200" in shell.wait()
+        assert "failed_jobs=0, completed_jobs=200" in shell.wait(timeout_s=GUIDE_S + 30)
 
 
 def test_the_readme_s_script_shows_the_workers_scale(tmp_path):
