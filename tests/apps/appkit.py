@@ -8,12 +8,13 @@ import socketserver
 import subprocess
 import threading
 import time
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from wsgiref import simple_server
 
 import psutil
 import psycopg
+import pytest
 
 import callboard
 
@@ -52,11 +53,24 @@ def command(*arguments: str) -> None:
     subprocess.run(["callboard", *arguments], check=True)
 
 
-class Node:
-    """A node, started by a user's command line."""
+def kill_with_children(parent: psutil.Popen) -> None:
+    """Kill a process and all that it has started, as when its container is killed."""
+    if parent.poll() is None:
+        for process in (parent, *parent.children(recursive=True)):
+            with suppress(psutil.NoSuchProcess):
+                process.kill()
+        parent.wait()
 
-    def __init__(self, line: str) -> None:
-        self._command = [*line.split(), "--log-format", "json"]
+
+def _boot_ids() -> set[str]:
+    return {view.info.boot_id for view in callboard.connect().store.sessions()}
+
+
+class Node:
+    """A node, started by a user's command line: callboard's, or the application's own for its Celery worker."""
+
+    def __init__(self, node_line: str, worker_line: str = "") -> None:
+        self._command = (worker_line if os.environ["APP_COMMAND"] == "worker" else node_line).split()
 
     def __enter__(self):
         self.start()
@@ -64,6 +78,9 @@ class Node:
 
     def __exit__(self, *_: object) -> None:
         self._process.terminate()
+        self._wait_stopped()
+
+    def _wait_stopped(self) -> None:
         try:
             assert self._process.wait(_DEADLINE_S) == 0, self._log.read_text()
             assert "Signal handler" not in self._log.read_text(), "a receiver of a signal has raised"
@@ -73,22 +90,39 @@ class Node:
     def start(self) -> None:
         """Start it, and wait until it is ready."""
         self._log = Path(f"node-{next(_starts)}.log")
+        before = _boot_ids()
         with self._log.open("w") as log:
             self._process = psutil.Popen(self._command, stdout=log, stderr=log)
         try:
-            eventually(lambda: "session_opened" in self._log.read_text() or self._process.poll() is not None, "a node")
+            eventually(lambda: _boot_ids() - before or self._process.poll() is not None, "a node")
             assert self._process.poll() is None, self._log.read_text()
         except BaseException:
             self.kill()
             raise
 
     def kill(self) -> None:
-        """Kill all its processes, as when its container is killed."""
-        if self._process.poll() is None:
-            for process in (self._process, *self._process.children(recursive=True)):
-                with suppress(psutil.NoSuchProcess):
-                    process.kill()
-            self._process.wait()
+        """Kill all its processes."""
+        kill_with_children(self._process)
+
+    @contextmanager
+    def deploying(self, held_s: float = 3):
+        """Send SIGTERM while a task is held, and see that it waits. The block frees the task; then start it again."""
+        self._process.terminate()
+        with pytest.raises(psutil.TimeoutExpired):
+            self._process.wait(held_s)
+        yield
+        self._wait_stopped()
+        self.start()
+
+    @contextmanager
+    def terminated_at_write_to(self, table: str, held_s: float = 3):
+        """Deploy when a task that the block has sent writes to this table."""
+        with ExitStack() as lock:
+            waiting = lock.enter_context(locked(table))
+            yield
+            eventually(waiting, f"a task writes to {table}")
+            with self.deploying(held_s):
+                lock.close()
 
     @contextmanager
     def killed_at_write_to(self, table: str):
@@ -149,6 +183,8 @@ class _SmtpHandler(socketserver.StreamRequestHandler):
                     self.server.stalled.append(recipient)
                     self.rfile.read()  # until the sender dies
                     return
+                self.server.begun.append(recipient)
+                self.server.is_open.wait()
             elif verb == b"DATA":
                 self.wfile.write(b"354 go on\r\n")
                 if b".\r\n" in self.rfile:
@@ -166,6 +202,18 @@ class MailServer(socketserver.ThreadingTCPServer):
         self.recipients: list[str] = []
         self.stalled: list[str] = []
         self.capacity: int | None = None
+        self.begun: list[str] = []
+        self.is_open = threading.Event()
+        self.is_open.set()
+
+    @contextmanager
+    def deploying(self, node: Node):
+        """Deploy while each slot sends one of the block's mails."""
+        self.is_open.clear()
+        yield
+        eventually(lambda: len(self.begun) >= SLOTS, "each slot sends a mail")
+        with node.deploying():
+            self.is_open.set()
 
     @contextmanager
     def killing(self, node: Node, *, after: int):

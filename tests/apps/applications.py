@@ -25,6 +25,11 @@ class Application:
     setup: tuple[str, ...]
     switch: Mapping[str, str]
 
+    @property
+    def commands(self) -> tuple[str, ...]:
+        """What runs its tasks: its own Celery worker, and `callboard node`."""
+        return ("worker", "node") if "CELERY_BROKER_URL" in self.switch else ("node",)
+
 
 _BROKER = {"CALLBOARD_STORE": "{APP_DATABASE}", "CELERY_BROKER_URL": "callboard://"}
 _BROKER_AND_BACKEND = {**_BROKER, "CELERY_RESULT_BACKEND": "callboard://"}
@@ -103,6 +108,25 @@ APPLICATIONS = {
         },
         ("nautobot-server init --disable-installation-metrics", "python -m create_tables nautobot_celery"),
         _BROKER,
+    ),
+    "airflow": Application(
+        "3.12",
+        {
+            "AIRFLOW_HOME": "{APP_FOLDER}",
+            "AIRFLOW__DATABASE__SQL_ALCHEMY_CONN": (
+                "postgresql+psycopg2://{PGUSER}:{PGPASSWORD}@{PGHOST}:{PGPORT}/{PGDATABASE}"
+            ),
+            "AIRFLOW__CORE__EXECUTOR": "CeleryExecutor",
+            "AIRFLOW__CORE__LOAD_EXAMPLES": "False",
+            "AIRFLOW__CORE__DAGS_ARE_PAUSED_AT_CREATION": "False",
+            "AIRFLOW__CORE__HOSTNAME_CALLABLE": "socket.gethostname",
+            "AIRFLOW__CORE__EXECUTION_API_SERVER_URL": "http://127.0.0.1:{WEB_PORT}/execution/",
+            "AIRFLOW__API__HOST": "127.0.0.1",
+            "AIRFLOW__API__PORT": "{WEB_PORT}",
+            "AIRFLOW__CELERY__BROKER_URL": "{APP_REDIS}/1",
+        },
+        ("airflow db migrate", "rm airflow.cfg"),  # it has the paths of the first run
+        _BROKER_AND_BACKEND,
     ),
     "wagtail": Application(
         "3.12",

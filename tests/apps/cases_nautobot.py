@@ -29,7 +29,10 @@ register_jobs(Greet)
 
 @pytest.fixture(scope="module", autouse=True)
 def node():
-    with Node(f"callboard node --celery nautobot_celery --beat --queue default:{SLOTS}") as started:
+    with Node(
+        f"callboard node --celery nautobot_celery --beat --queue default:{SLOTS}",
+        f"nautobot-server celery worker --loglevel INFO --beat --concurrency {SLOTS}",
+    ) as started:
         yield started
 
 
@@ -82,6 +85,12 @@ def test_a_scheduled_job_runs_once_though_beat_is_killed_before(api, node):
     node.start()
     assert succeeded(scheduled_job=entry["scheduled_job"]["id"]).date_done >= due
     assert failed_when_idle() == []
+
+
+def test_a_deploy_waits_for_a_job(api, node):
+    with node.terminated_at_write_to("extras_fileproxy"):
+        result_id = export(api)["job_result"]["id"]
+    assert b"Acme" in succeeded(pk=result_id).files.get().file.read()
 
 
 def test_a_killed_job_fails_and_one_command_repeats_it(api, node):

@@ -29,7 +29,10 @@ def node():
     with (
         scopes_disabled(),
         serving(WebServer(application)),
-        Node(f"callboard node --celery pretalx.celery_app --queue celery:{SLOTS}") as started,
+        Node(
+            f"callboard node --celery pretalx.celery_app --queue celery:{SLOTS}",
+            f"celery -A pretalx.celery_app worker -l info -c {SLOTS}",
+        ) as started,
     ):
         yield started
 
@@ -77,6 +80,14 @@ def test_the_outbox_is_sent(browser, event):
 def test_its_system_check_and_admin_page_can_read_the_queue(browser):
     subprocess.run(["python", "-m", "pretalx", "check"], check=True)
     assert browser.get(f"{SITE}/orga/admin/", allow_redirects=False).status_code == 200
+
+
+def test_across_a_deploy_each_mail_is_sent_once(browser, event, node):
+    with serving(MailServer()) as mail:
+        with mail.deploying(node):
+            send_outbox(browser, event)
+        assert failed_when_idle() == []
+    assert sorted(mail.recipients) == SPEAKERS
 
 
 def test_after_a_kill_one_command_sends_the_interrupted_mails(browser, event, node):

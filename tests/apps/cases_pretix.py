@@ -32,7 +32,10 @@ def node():
     with (
         scopes_disabled(),
         serving(WebServer(application)),
-        Node(f"callboard node --celery pretix.celery_app --queue {QUEUES}:{SLOTS}") as started,
+        Node(
+            f"callboard node --celery pretix.celery_app --queue {QUEUES}:{SLOTS}",
+            f"celery -A pretix.celery_app worker -l info -c {SLOTS}",
+        ) as started,
     ):
         yield started
 
@@ -127,6 +130,16 @@ def test_a_ticket_is_rendered_and_the_orders_are_exported(api, event):
     eventually(lambda: api.get(f"{API}/orders/{code}/download/pdf/").content.startswith(b"%PDF"), "the ticket")
     export = api.post(f"{API}/exporters/orderlist/run/", json={"_format": "orders:default"}).json()["download"]
     eventually(lambda: "buyer@club.test" in api.get(export).text, "the export")
+
+
+def test_across_a_deploy_each_mail_is_sent_once(api, event, node):
+    guests = [f"early{number}@club.test" for number in range(6)]
+    with serving(MailServer()) as mail:
+        with mail.deploying(node):
+            for guest in guests:
+                order(api, event, guest, send_email=True)
+        assert failed_when_idle() == []
+    assert sorted(mail.recipients) == guests
 
 
 def test_after_a_kill_each_mail_is_sent_once(api, event, node):

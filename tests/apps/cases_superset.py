@@ -16,7 +16,10 @@ LOGIN = {"username": "admin", "password": "only for tests"}
 @pytest.fixture(scope="module", autouse=True)
 def node():
     sql("CREATE TABLE ledger (n int); CREATE TABLE gate (n int)")
-    with Node(f"callboard node --celery superset.tasks.celery_app:app --beat --queue celery:{SLOTS}") as started:
+    with Node(
+        f"callboard node --celery superset.tasks.celery_app:app --beat --queue celery:{SLOTS}",
+        f"celery --app=superset.tasks.celery_app:app worker --pool=prefork -O fair -B -c {SLOTS}",
+    ) as started:
         yield started
 
 
@@ -66,6 +69,12 @@ def test_queries_give_their_rows_or_their_error(api):
     queries = [start_query(api, f"SELECT {number} * 2 AS n") for number in range(8)]
     assert [rows_or_error(api, one) for one in queries] == [[{"n": number * 2}] for number in range(8)]
     assert '"nowhere" does not exist' in rows_or_error(api, start_query(api, "SELECT * FROM nowhere"))
+
+
+def test_a_deploy_waits_for_a_query(api, node):
+    with node.terminated_at_write_to("gate"):
+        query = start_query(api, "INSERT INTO gate VALUES (7); SELECT n FROM gate")
+    assert rows_or_error(api, query) == [{"n": 7}]
 
 
 def test_after_a_kill_a_users_insert_is_not_repeated(api, node):

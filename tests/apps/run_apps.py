@@ -120,10 +120,10 @@ def prepare(name: str, folder: Path, env: dict[str, str]) -> None:
         install_once(kept, set_up)
 
 
-def passes(name: str, wheel: Path, folder: Path, pytest_arguments: list[str]) -> bool:
-    """Run one application's cases on servers of its own."""
+def passes(name: str, started_by: str, wheel: Path, folder: Path, pytest_arguments: list[str]) -> bool:
+    """Run one application's cases on servers of its own, with one of its `commands`."""
     folder.mkdir()
-    print(f"{name}: installing in {CACHE / name}", flush=True)
+    print(f"{name}, on a {started_by}: installing in {CACHE / name}", flush=True)
     with locked(CACHE / f"{name}.lock"), servers.postgresql() as postgresql, servers.redis() as redis:
         env = shared_variables(name, folder, postgresql, redis)
         env |= {key: value.format_map(env) for key, value in APPLICATIONS[name].variables.items()}
@@ -134,6 +134,7 @@ def passes(name: str, wheel: Path, folder: Path, pytest_arguments: list[str]) ->
             print(f"{name}: {error}", file=sys.stderr)
             return False
         env |= {key: value.format_map(env) for key, value in APPLICATIONS[name].switch.items()}
+        env["APP_COMMAND"] = started_by
         command = ["python", "-m", "pytest", "-c", str(HERE / "pytest.ini"), str(HERE / f"cases_{name}.py")]
         return subprocess.run([*command, *pytest_arguments], cwd=folder, env=env, check=False).returncode == 0
 
@@ -165,6 +166,7 @@ def lock(uv_arguments: list[str]) -> None:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, epilog="Other arguments go to pytest, or with --lock to uv.")
     parser.add_argument("--only", nargs="+", choices=APPLICATIONS, default=list(APPLICATIONS))
+    parser.add_argument("--command", choices=("worker", "node"), help="only Celery's worker, or only callboard's node")
     parser.add_argument("--lock", action="store_true", help="write requirements/apps/*.txt, and run nothing")
     options, others = parser.parse_known_args()
     if options.lock:
@@ -173,12 +175,20 @@ def main() -> int:
     CACHE.mkdir(parents=True, exist_ok=True)
     folder = Path(tempfile.mkdtemp(prefix="callboard-apps-"))
     wheel = build_wheel(folder)
-    failed = [name for name in options.only if not passes(name, wheel, folder / name, others)]
+    runs = {
+        f"{name}-{command}": (name, command)
+        for name in options.only
+        for command in APPLICATIONS[name].commands
+        if options.command in (None, command)
+    }
+    failed = [
+        label for label, (name, command) in runs.items() if not passes(name, command, wheel, folder / label, others)
+    ]
     if failed:
         print(f"Failed: {', '.join(failed)}. The nodes' logs are in {folder}.", file=sys.stderr)
         return 1
     shutil.rmtree(folder)
-    print(f"Passed: {', '.join(options.only)}.")
+    print(f"Passed: {', '.join(runs)}.")
     return 0
 
 
