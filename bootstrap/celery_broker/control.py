@@ -17,7 +17,7 @@ from celery.utils.time import rate
 from kombu.matcher import match
 
 from callboard.celery_broker.options import hostname_of
-from callboard.celery_broker.revocation import Revocation, find_tasks, live_tasks
+from callboard.celery_broker.revocation import Revocation, find_tasks, live_tasks, record_revoked
 from callboard.control.commands import carry_out
 from callboard.control.discovery import living
 from callboard.core.body import read_body
@@ -249,7 +249,7 @@ class Commands:
     ) -> Reply:
         """Revoke the tasks that have one of these stamps."""
         stamps = dict(one.split("=", 1) for one in headers) if isinstance(headers, list) else headers
-        revoked.revoke(self._store, keys := set(revoked.stamp_keys(stamps)))
+        record_revoked(self._store, keys := set(revoked.stamp_keys(stamps)))
         # A delayed task may outlast the revocation.
         tasks = self._in_states(JobState.DELAYED, JobState.WAITING, JobState.RUNNING)
         stamped = [(job, message) for job, message in tasks if not keys.isdisjoint(revoked.keys_of(message))]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import signal
+import time
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
@@ -50,6 +51,14 @@ def find_tasks(store: JobStore, task_ids: Iterable[object]) -> list[Task]:
     return [task for page in in_parts(job_ids, _PAGE) for task in live_tasks(store.records(page))]
 
 
+def record_revoked(store: JobStore, keys: Iterable[str]) -> None:
+    """Store revoked ids or stamps. No task that is sent after this returns will start."""
+    is_seen_at_once = revoked.are_workers_reading(store)
+    revoked.revoke(store, keys)
+    if not is_seen_at_once:
+        time.sleep(revoked.CACHE_TTL_S)  # until each worker's copy has expired
+
+
 class Revocation:
     """One `revoke` command."""
 
@@ -66,7 +75,7 @@ class Revocation:
 
     def revoke(self, task_ids: Sequence[str]) -> None:
         """Keep these tasks from starting, also those that are not sent yet."""
-        revoked.revoke(self._store, map(job_id_of, task_ids))
+        record_revoked(self._store, map(job_id_of, task_ids))
         for page in in_parts(task_ids, _PAGE):
             tasks = find_tasks(self._store, page)
             self.cancel(tasks)

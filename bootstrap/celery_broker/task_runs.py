@@ -20,7 +20,7 @@ from callboard.celery_broker.publisher import Publisher
 from callboard.connections import default_queue
 from callboard.core.celery_broker.messages import decode_message
 from callboard.core.celery_broker.names import unescape
-from callboard.core.celery_broker.revoked import Revoked
+from callboard.core.celery_broker.revoked import CACHE_TTL_S, Revoked
 from callboard.core.errors import StoreUnavailable
 
 if TYPE_CHECKING:
@@ -30,7 +30,6 @@ if TYPE_CHECKING:
     from callboard.core.celery_broker.messages import Message
 
 _LOG: Final = get_logger("celery.worker.strategy")
-_REVOKED_TTL_S: Final = 0.1
 TIMED_OUT: Final = ("Timeout", "TaskStopped")
 UNRECORDED: Final = (
     *TIMED_OUT,
@@ -55,10 +54,12 @@ class Process:
         self._revoked, self._read_s, self._lock = Revoked(), 0.0, threading.Lock()
 
     def is_revoked(self, message: Message, *, is_exact: bool = False) -> bool:
-        """Return True if a task was revoked before it was sent, or over 0.1 s ago. A backlog shares one read."""
+        """Return True if a task was revoked before it was sent, or over 0.1 s ago. Tasks share one read."""
         with self._lock:
             now_s = time.time()
-            if is_exact or not message.sent_s < self._read_s <= now_s < self._read_s + _REVOKED_TTL_S:
+            is_fresh = self._read_s <= now_s < self._read_s + CACHE_TTL_S
+            may_have_missed = self._revoked.has_recent and message.sent_s >= self._read_s  # else revokers wait for us
+            if is_exact or may_have_missed or not is_fresh:
                 try:
                     self._revoked.refresh(self.publisher.store)
                 except StoreUnavailable as error:  # it runs, as on a worker that has lost its broker

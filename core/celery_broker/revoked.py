@@ -18,6 +18,10 @@ REVOKED: Final = "celery_revoked"
 TAKES_SIGNALS: Final = "takes_signals"
 """The fact of a node that carries out `request_signal`."""
 SIGNALS_TOPIC: Final = "celery-signals"
+CACHE_TTL_S: Final = 0.1
+"""The time for which a worker's tasks may share one read."""
+_RECENT_MS: Final = 60_000
+"""For this long after a revocation, workers read again for each task that was sent since their last read."""
 _PAGE: Final = 5_000
 _WRITE_MAX: Final = 500
 _COMMIT_MAX_MS: Final = 5_000
@@ -45,6 +49,13 @@ def revoke(store: KvStore, keys: Iterable[str]) -> None:
         store.apply_changes([Change(puts[start : start + _WRITE_MAX])], durable=True)
 
 
+def are_workers_reading(store: KvStore) -> bool:
+    """Return True if a recent revocation makes workers see the next at once. Otherwise that takes CACHE_TTL_S."""
+    now_ms = store.read_entries(()).now_ms
+    recent = InList(REVOKED, limit=1, first=now_ms - _RECENT_MS // 2, last=now_ms - round(CACHE_TTL_S * 1000))
+    return bool(store.read_entries([recent]).entries[0])
+
+
 def request_signal(store: KvStore, node: str, job_id: str) -> None:
     """Ask a node to send SIGUSR1 to the process that runs a job."""
     put = Put(REVOKED, f"signal {job_id}", b"", node, from_now=True)
@@ -68,6 +79,12 @@ class Revoked:
 
     def __contains__(self, message: Message) -> bool:
         return bool(self._revoked_ms) and any(key in self._revoked_ms for key in keys_of(message))
+
+    @property
+    def has_recent(self) -> bool:
+        """True if something was revoked shortly before the last read."""
+        newest_ms = next(reversed(self._revoked_ms.values()), None)
+        return newest_ms is not None and newest_ms > self._read_ms - _RECENT_MS
 
     def job_ids(self) -> list[str]:
         """Return the keys that are ids."""

@@ -82,6 +82,19 @@ def test_revocations_go_by_id_or_stamp_for_three_hours(rig):
     assert not any(one in known for one in messages)
 
 
+def test_a_revoker_relies_on_workers_reads_only_while_they_make_them(rig):
+    known = revoked.Revoked()
+
+    def after(seconds):
+        rig.clock.advance(seconds)
+        known.refresh(rig.store)
+        return revoked.are_workers_reading(rig.store), known.has_recent
+
+    assert after(0) == (False, False)
+    revoked.revoke(rig.store, ["a"])
+    assert [after(1), after(35), after(35)] == [(True, True), (False, True), (False, False)]
+
+
 def test_a_beat_that_has_lost_its_lease_sends_nothing(rig):
     store = rig.store
     old = beat.acquire(store, "shop", "n1", 600)
