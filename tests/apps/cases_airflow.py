@@ -13,6 +13,8 @@ from pathlib import Path
 
 import psutil
 import pytest
+import requests
+from airflow.sdk.api.datamodels._generated import API_VERSION
 from appkit import SLOTS, Node, eventually, kill_with_children, sql
 
 APP = "airflow.providers.celery.executors.celery_executor.app"
@@ -30,12 +32,19 @@ def node():
             log = stack.enter_context(Path(f"{name}.log").open("w"))
             stack.callback(kill_with_children, psutil.Popen(["airflow", name, flag], stdout=log, stderr=log))
         eventually(lambda: "Uvicorn running" in Path("api-server.log").read_text(), "the API server")
+        warm_up_api()
         yield stack.enter_context(
             Node(
                 f"callboard node --celery {APP} --queue default:{SLOTS}",
                 f"airflow celery worker --concurrency {SLOTS} --skip-serve-logs",
             )
         )
+
+
+def warm_up_api() -> None:
+    """Have the API server build its routes. At a task's first request, that can take longer than the task waits."""
+    url = os.environ["AIRFLOW__CORE__EXECUTION_API_SERVER_URL"]
+    requests.get(f"{url}no-such-route", headers={"airflow-api-version": API_VERSION}, timeout=180)
 
 
 def airflow(line: str) -> None:
