@@ -54,6 +54,12 @@ _HANDLED_SETTINGS: Final = frozenset(
 """A node names any other `worker_*` setting that an app has changed, also those of later versions of Celery."""
 
 
+def check_url(url: str | None) -> None:
+    """Raise InvalidArgument if an address has more than the scheme, since that would be ignored."""
+    if url and url.rstrip("/") not in ("callboard:", "localhost"):
+        raise InvalidArgument(f"write {URL} with nothing after it: the store's address goes into CALLBOARD_STORE")
+
+
 def load_app(name: str) -> Any:
     """Import an app as `celery -A` does, and make it the default. Raises InvalidArgument, and what the import does."""
     if celery.VERSION[:2] < _VERSION_MIN:

@@ -16,10 +16,9 @@ from celery.utils.log import get_logger
 from kombu.exceptions import EncodeError
 from kombu.utils.encoding import bytes_to_str, str_to_bytes
 
-from callboard.celery_broker.apps import URL
+from callboard.celery_broker.apps import URL, check_url
 from callboard.celery_broker.internals import cache_result, result_meta
 from callboard.celery_broker.publisher import sending_as, wait_in_task
-from callboard.celery_broker.transport import check_url
 from callboard.connections import default_queue
 from callboard.core.celery_broker import results
 from callboard.core.celery_broker.names import job_id_of

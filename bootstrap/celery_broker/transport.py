@@ -22,7 +22,7 @@ from kombu.utils import json as kombu_json
 from kombu.utils.encoding import str_to_bytes
 
 from callboard.celery_broker import broadcasts, subscriptions
-from callboard.celery_broker.apps import URL, bindings_of, local_app
+from callboard.celery_broker.apps import URL, bindings_of, check_url, local_app
 from callboard.celery_broker.internals import known_apps
 from callboard.celery_broker.publisher import CATALOG_TTL_S, Publisher, new_delivery_tag, wait_in_task
 from callboard.celery_broker.queue_lists import QueueLists
@@ -94,12 +94,6 @@ def to_kombu(message: Message, accept: set[str] | None) -> Any:
         headers,
         accept=accept,
     )
-
-
-def check_url(url: str | None) -> None:
-    """Raise InvalidArgument if an address has more than the scheme, since that would be ignored."""
-    if url and url.rstrip("/") not in ("callboard:", "localhost"):
-        raise InvalidArgument(f"write {URL} with nothing after it: the store's address goes into CALLBOARD_STORE")
 
 
 class Channel(virtual.Channel):
