@@ -189,6 +189,8 @@ class QueueView:
     @property
     def slots_verdict(self) -> str:
         """A clause that says whether more slots would shorten the waits. Empty if it has none."""
+        if self.ready and 0 < 2 * self.idle_slots < self.slots:  # in a backlog, some are always between two jobs
+            return "most slots are busy"
         if self.idle_slots:
             return f"{self.idle_slots:,} {'slot is' if self.idle_slots == 1 else 'slots are'} idle, so more won't help"
         return "no slot is idle" if self.slots else ""

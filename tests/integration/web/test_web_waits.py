@@ -13,6 +13,7 @@ from callboard.cli.status import _show
 from callboard.core.limits.key_spec import KeySpec, Tenant, pack_key_spec
 from callboard.core.records import Assignment, NewJob, Plan
 from callboard.runtime.metrics import of_cluster
+from callboard.status import QueueView
 from callboard.why import reason_of
 
 
@@ -112,3 +113,9 @@ def test_page_of_a_job_has_the_wait_of_each_run(board, node):
     page = read(board.page("job", id="j000000"))
     assert re.search(r"1 on n1 failed permanently: Boom [\d.]+ m?s brief .*2 on n1 completed [\d.]+ m?s brief", page)
     assert re.search(r"Waited [\d.]+ m?s, then [\d.]+ m?s", page)
+
+
+def test_slots_between_two_jobs_of_a_backlog_are_no_advice_against_more():
+    counts = dict.fromkeys(("delayed", "assigned", "running", "failed", "completed", "cancelled"), 0)
+    queue = QueueView(queue="q", ready=500, paused=False, slots=16, idle_slots=3, **counts)
+    assert queue.slots_verdict == "most slots are busy"
