@@ -38,31 +38,31 @@ async def async_model(items):
     return [item.upper() for item in items]
 
 
-@callboard.job(name="plain")
+@callboard.job(name="batched.plain")
 def plain(item: str):
     return model(item)
 
 
-@callboard.job(name="awaited")
+@callboard.job(name="batched.awaited")
 async def awaited(item: str):
     return await async_model(item)
 
 
-@callboard.job(name="acall")
+@callboard.job(name="batched.acall")
 async def acall(item: str):
     return await model.acall(item)
 
 
-@callboard.job(name="blocking")
+@callboard.job(name="batched.blocking")
 async def blocking(item: str):
     return model(item)
 
 
-@callboard.job(name="step", strict=True)
+@callboard.job(name="batched.step", strict=True)
 def step(item: str):
     return callboard.current_job().step("model", model, item)
 
 
-@callboard.job(name="astep", strict=True)
+@callboard.job(name="batched.astep", strict=True)
 async def astep(item: str):
     return await callboard.current_job().astep("model", async_model, item)

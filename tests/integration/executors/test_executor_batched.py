@@ -20,7 +20,7 @@ class Service(Place):
         return self.node(f"--executor=default={executor}", "--queue=default:3", BATCH_WAIT_S=str(wait_s))
 
     def ask(self, job, *items, **options):
-        return [self.client.push_named(job, {"item": item}, max_attempts=1, **options) for item in items]
+        return [self.client.push_named(f"batched.{job}", {"item": item}, max_attempts=1, **options) for item in items]
 
     def results(self, ids):
         return [str(result) for result in self.client.queue.results(ids, timeout=WAIT_S, return_exceptions=True)]

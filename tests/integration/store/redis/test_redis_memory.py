@@ -125,7 +125,8 @@ def test_warm_cache_costs_no_arguments_and_no_warning(server: RedisServer):
         push(store, "done")
         finish(store, epoch)
         admin.config_set("maxmemory-policy", "volatile-lru")
-        admin.set("page", BIG * 100, ex=3_600)
+        admin.setrange("page", len(BIG) * 100, "x")  # a SET leaves a large buffer, which the server frees at any time
+        admin.expire("page", 3_600)
         bound(server, 1 << 20)
         store.prune(epoch, 100)
         assert (kept(store), list(read_health(store).warnings())) == (["done"], [])
