@@ -107,6 +107,7 @@ class AdmissionControl:
     def begin(self) -> None:
         """Discard all state for a new term. The store rejects operations still in flight."""
         self._admission = self._unanswered = None
+        self.has_backlog = False
         self._checked_ms = -math.inf
         self._counter = WaiterCounter(self._store)
         self._keys = KeyLoader(self._store)

@@ -7,12 +7,11 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.core.execution.prefetch import TAKE_MAX_BYTES
 from callboard.core.leader import batch_size
-from callboard.core.leader.direct_dispatch import ASSIGNMENTS_MAX
 from callboard.core.storage.assignments import body_bytes
 
 if TYPE_CHECKING:
     from callboard.actors.framework.base import Parts
-    from callboard.core.records import AssignReceipt, DirectDispatch, Epoch, Plan, SessionId
+    from callboard.core.records import AssignReceipt, Epoch, Plan, SessionId
 
 HEAVY_S: Final = 1.0
 """Time for which arguments count as large after a fetch reaches its byte limit."""
@@ -23,29 +22,21 @@ class Assigner:
 
     Attributes:
         most: The maximum number of jobs in the next plan.
-        dispatch_rules: The direct dispatch rules. Any plan that assigns nothing stores them again, as even a spurious
-            notification clears them. More than `ASSIGNMENTS_MAX` are sent only with an empty plan; another plan that
-            assigns nothing then clears them until the leader's next poll.
     """
 
     def __init__(self, parts: Parts) -> None:
         """Start with a small batch: a large one may have cost the previous leader its term."""
         self._parts = parts
         self.most = min(batch_size.FIRST, parts.config.assign_batch_max)
-        self.dispatch_rules: tuple[DirectDispatch, ...] = ()
         self._heavy_until_s = -math.inf
 
     def assign(self, epoch: Epoch, plan: Plan, take_for: SessionId | None = None) -> AssignReceipt:
         """Call `LeaderStore.assign`. While arguments are large, local Workers fetch jobs when they have capacity."""
         config, started_s = self._parts.config, self._parts.clock.boot_s()
-        if plan.empty or len(self.dispatch_rules) <= ASSIGNMENTS_MAX:
-            plan = plan._replace(dispatch_rules=self.dispatch_rules)
         try:
             receipt = self._parts.store.assign(epoch, plan, None if started_s < self._heavy_until_s else take_for)
             if body_bytes(receipt.taken.ranges) >= TAKE_MAX_BYTES:
                 self._heavy_until_s = started_s + HEAVY_S
-            if not receipt.assigned and not plan.changes:
-                self.dispatch_rules = plan.dispatch_rules
             return receipt
         finally:
             took_s = self._parts.clock.boot_s() - started_s

@@ -12,11 +12,10 @@ from callboard.actors.leader.outliers import OutlierDetector
 from callboard.actors.leader.unroutable import Rerouter
 from callboard.core.errors import QueueFull
 from callboard.core.leader import assignment, outliers
-from callboard.core.leader.direct_dispatch import direct_dispatches
 from callboard.core.leader.dispatch import Dispatch, NextAction
+from callboard.core.leader.dispatch_rules import JOBS_MAX, SEARCHED_QUEUES_MAX, by_queue, dispatch_rules
 from callboard.core.leader.session_cache import KEEP_FROM, CachedSessions, keep, merge
 from callboard.core.messages import (
-    CheckSessionsDue,
     FlowsDue,
     Hold,
     ReportDue,
@@ -26,6 +25,7 @@ from callboard.core.messages import (
     Taken,
 )
 from callboard.core.records import (
+    Arrival,
     AssignedRange,
     AssignReceipt,
     DirectDispatch,
@@ -221,6 +221,7 @@ class Rounds(Component):
         self._sessions: tuple[SessionView, ...] = ()
         self.due_at_s = self._polled_s = 0.0
         self._writes = 0
+        self._rules: dict[str, list[DirectDispatch]] = {}  # by queue, as of the last wait
         self._has_direct_dispatch = parts.store.characteristics.direct_dispatch
 
     def begin(self) -> None:
@@ -230,7 +231,11 @@ class Rounds(Component):
         self._rerouter = Rerouter(self.parts, self._reroute_s, self.assigner)
         self._outliers = OutlierDetector(self.parts)
         self.due_at_s, self.hours.until_s = 0.0, -math.inf
-        self.state, self.assigner.dispatch_rules = self.state.begun(), ()
+        self._drop_rules()
+
+    def _drop_rules(self) -> None:
+        self.state = self.state.woken()
+        self._rules = {}
 
     def rests(self) -> bool:
         """Return whether the leader waits for a notification, with no job ready or due."""
@@ -240,18 +245,42 @@ class Rounds(Component):
         """Bring the next check for due jobs forward, as far as its rate allows."""
         self.due_at_s = min(self.due_at_s, max(self.now(), self._polled_s + POLL_GAP_S))
 
-    def eager_round(self, epoch: Epoch) -> None:
-        """Apply the eager plan, then run a full round unless no jobs remain."""
-        self.state, plan = self.state.take_ahead()
-        if not plan.empty and self._trusted() and self.now() < self.hours.until_s and not self._outliers.steers():
-            given = self._deliver(self.assigner.assign(epoch, plan, self.delivery.session))
-            if self.state.after_ahead(planned=plan.jobs, given=given) is NextAction.WAIT:
-                self.state = self.state.with_ahead(plan)
-                self._wait(epoch, 0)
-                self._health.back()
-                self._health.report_progress()
-                return
-        self.full_round(epoch)
+    def assign_new_jobs(self, epoch: Epoch) -> None:
+        """Answer a notification: assign by the dispatch rules, and run a full round only if they leave jobs."""
+        arrivals = self.parts.store.arrivals()
+        before = self.state
+        self.state = before.woken()  # it stays so after an error, and the next poll runs a round
+        if arrivals is None:
+            # Unless the leader was idle, this may announce room for older jobs, which share it by their weights.
+            is_done = before.rests and self._assign_by_rules(epoch, self._rules)
+        else:
+            queues = [arrival.queue for arrival in arrivals]
+            is_done = before.waits and (not arrivals or self._assign_by_rules(epoch, queues, arrivals))
+        if is_done:
+            self.state = before
+        else:
+            self.full_round(epoch)
+
+    def _assign_by_rules(self, epoch: Epoch, queues: Collection[str], arrivals: tuple[Arrival, ...] = ()) -> bool:
+        """Return True if the rules have assigned all new jobs of these queues, and the leader waits again."""
+        plan = self._plan_by_rules(queues)
+        if plan.empty or self.now() >= self.hours.until_s or self._outliers.steers():
+            return False
+        receipt = self.assigner.assign(epoch, plan._replace(arrivals=arrivals), self.delivery.session)
+        given = self.delivery.deliver(receipt)
+        self._health.back()
+        self._health.report_progress()
+        # A notification that neither named nor brought a job was about something else, such as an isolated job.
+        return receipt.idle and bool(given or arrivals)
+
+    def _plan_by_rules(self, queues: Collection[str]) -> Plan:
+        """Return the plan that fills free slots from these queues. It is empty if they need a survey."""
+        if not 0 < len(queues) <= SEARCHED_QUEUES_MAX or any(queue not in self._rules for queue in queues):
+            return Plan()
+        return Plan(dispatch_rules=self._rules_of(queues), by_rules=min(JOBS_MAX, self.assigner.most))
+
+    def _rules_of(self, queues: Collection[str]) -> tuple[DirectDispatch, ...]:
+        return tuple(rule for queue in queues for rule in self._rules[queue])
 
     def full_round(self, epoch: Epoch) -> None:
         """Make due jobs ready, survey the store, and assign."""
@@ -263,7 +292,6 @@ class Rounds(Component):
                 self.later(POLL_GAP_S, Round())
             elif not self._admit_and_assign(epoch, survey):
                 self._assign(epoch, survey)
-            self.state = self.state.prepared(self.delivery.session, self._unprepared_queues())
         self._health.back()
         self._health.report_progress()
 
@@ -280,9 +308,7 @@ class Rounds(Component):
 
     def survey_nodes(self, epoch: Epoch) -> Survey:
         """Return a survey with only the sessions that may receive jobs."""
-        seen = self._record_survey(self._survey(epoch))
-        self.state = self.state.prepared(self.delivery.session, self._unprepared_queues())
-        return seen
+        return self._record_survey(self._survey(epoch))
 
     def write_and_assign(self, epoch: Epoch, write: RoundWrite, *, may_assign: bool) -> WriteResult:
         """Store changes and assign the jobs that they make ready, in one operation. Another round gets any others."""
@@ -295,20 +321,25 @@ class Rounds(Component):
             receipt = self.assigner.assign(epoch, plan._replace(changes=write.changes), self.delivery.session)
             is_applied = all(receipt.written.done)  # if not, an unanswered request may have left jobs ready
             given = self.delivery.deliver(receipt, write.permits if is_applied else ())
-            if is_applied and (not write.readies_others or self.state.single_node):  # else the eager plan is stale
+            if is_applied:
                 then = self.state.after_changes(given=given, ready=others + receipt.written.ready)
             return receipt.written
         finally:
             if then is NextAction.ROUND:
-                self.state = self.state.begun()
+                self.state = self.state.woken()
                 self.tell(DISPATCHER, Round())
 
     def _plan_for(self, epoch: Epoch, write: RoundWrite) -> tuple[Plan, int]:
         """Return the plan for the time after these changes, and the number of jobs that were ready before."""
-        is_eager = write.readies_others and self.state.rests and not write.needs_survey and write.survey is None
-        if is_eager or not write.admitted:
-            return self.state.ahead if is_eager else Plan(), 0
-        seen = write.survey or (None if write.needs_survey else self.state.presumed()) or self.survey_nodes(epoch)
+        if self.state.rests and not write.needs_survey and write.survey is None:
+            plan = self._plan_by_rules(self._rules if write.readies_others else write.admitted or ())
+            if not plan.empty:
+                if write.route is not None:  # it has no job to route, but must learn that these are planned
+                    write.route(self.state.seen._replace(ready={}), lambda _survey: Plan())
+                return plan, 0
+        if not write.admitted:
+            return Plan(), 0
+        seen = write.survey or self.survey_nodes(epoch)
         expected = without_closed(seen._replace(ready=Counter(seen.ready) + Counter(write.admitted)), self.hours.closed)
         plan = self._plan(expected) if write.route is None else write.route(expected, self._plan)
         return plan, sum(seen.ready.values())
@@ -338,19 +369,12 @@ class Rounds(Component):
     def _record_survey(self, survey: Survey) -> Survey:
         """Record a survey, and return it with only the sessions that may receive jobs."""
         seen = self._eligible(survey)
-        single_node = all(view.session == self.delivery.session for view in survey.sessions)
-        if self.state.single_node and not single_node:
-            self.later(0.0, CheckSessionsDue())  # there is now another node to watch
-        self.state = self.state.surveyed(seen, single_node=single_node)
+        self.state = self.state.surveyed(seen)
         return seen
 
     def _eligible(self, survey: Survey) -> Survey:
         self._sessions = survey.sessions
         return outliers.without(self._detector.trusted(survey), self._outliers.held)
-
-    def _unprepared_queues(self) -> Collection[str]:
-        """Return the queues that get no eager plan and no direct dispatch."""
-        return self._outliers.queues.union(self.hours.queues)
 
     def _steered_plan(self, survey: Survey) -> Plan:
         """Plan a round, with its trials and retries. A plan that routes prefetched jobs keeps its order."""
@@ -372,13 +396,16 @@ class Rounds(Component):
         plan = self._steered_plan(survey)
         ready = sum(survey.ready.values())
         if plan.empty:
-            if self.state.after_no_plan(ready) is NextAction.WAIT:
-                self._wait(epoch, ready)
+            if not self.state.waits or self._current_rules() != self._rules:
+                self._wait(epoch, survey.ready)
             return
-        given = self._deliver(self.assigner.assign(epoch, plan, self.delivery.session))
-        then = self.state.after_plan(planned=plan.jobs, given=given, ready=ready, most=most)
+        own = self.delivery.session
+        plan = plan._replace(keeps_wait=plan.jobs == ready < most and not survey.isolated)
+        self._rules = {}  # a plan that assigns nothing begins a wait without rules
+        given = self._deliver(self.assigner.assign(epoch, plan, own))
+        then = self.state.after_plan(planned=plan.jobs, given=given, ready=ready, most=most, own=own)
         if then is NextAction.WAIT:
-            self._wait(epoch, 0)
+            self._wait(epoch)
         elif then is NextAction.ROUND:
             self.tell(DISPATCHER, Round())
 
@@ -392,22 +419,21 @@ class Rounds(Component):
         )
         return plan
 
-    def _wait(self, epoch: Epoch, ready: int) -> None:
-        """Ask the store for a notification. Run another round if it has ready jobs that the survey missed."""
-        self.assigner.dispatch_rules = self._dispatch_rules()
-        receipt = self.assigner.assign(epoch, Plan(), self.delivery.session)
+    def _wait(self, epoch: Epoch, ready: Collection[str] = ()) -> None:
+        """Ask the store for a notification. Run another round if it has jobs although no queue was `ready`."""
+        self._rules = self._current_rules()
+        plan = Plan(dispatch_rules=self._rules_of(self._rules), backlogged=self.hours.closed.union(ready))
+        receipt = self.assigner.assign(epoch, plan, self.delivery.session)
         if self.hours.closed and not receipt.idle and not ready:  # the store counts the jobs of closed queues, too
             receipt = receipt._replace(idle=not self._survey(epoch).ready)
         self.state = self.state.assigned(receipt)
         if not self.state.idle and not ready:
             self.tell(DISPATCHER, Round())
 
-    def _dispatch_rules(self) -> tuple[DirectDispatch, ...]:
-        return (
-            direct_dispatches(self.state.seen, self.delivery.session, self._unprepared_queues())
-            if self._has_direct_dispatch
-            else ()
-        )
+    def _current_rules(self) -> dict[str, list[DirectDispatch]]:
+        """Return the rules for the last survey. Queues with opening hours or an outlier need a round for each job."""
+        excluded = self._outliers.queues.union(self.hours.queues)
+        return by_queue(dispatch_rules(self.state.seen, self.delivery.session, excluded))
 
     def _reroute(self, epoch: Epoch, survey: Survey) -> None:
         """Periodically assign unroutable jobs to nodes that can now run them."""
@@ -429,7 +455,7 @@ class Rounds(Component):
         return self.delivery.deliver(receipt)
 
     def polled(self, epoch: Epoch, seen: LeaderPoll, polled_s: float) -> None:
-        """Request a round if a poll found jobs, or else bring the prepared plans up to date."""
+        """Request a round if a poll found jobs, or else bring the dispatch rules up to date."""
         self._polled_s, self.due_at_s = polled_s, polled_s + seen.due_s
         self._sessions, ready = seen.sessions, seen.ready
         if ready and self.hours.closed and self.state.idle:  # they may all be of closed queues
@@ -441,27 +467,26 @@ class Rounds(Component):
             self.tell(DISPATCHER, Round())
         elif self.rests():
             trusted = self._eligible(Survey(seen.sessions, {}))
-            state = self.state.surveyed(trusted, single_node=self.state.single_node)
-            self.state = state.prepared(self.delivery.session, self._unprepared_queues())
-            if self._dispatch_rules() != self.assigner.dispatch_rules:
-                self._wait(epoch, 0)
+            self.state = self.state.surveyed(trusted)
+            if self._current_rules() != self._rules:
+                self._wait(epoch)
 
     def check_outliers(self, epoch: Epoch) -> float:
-        """Judge the pools, drop prepared plans if the verdict changed, and return the seconds until the next check."""
+        """Judge the pools, drop the rules if the verdict changed, and return the seconds until the next check."""
         before = set(self._outliers.held)
         try:
             return self._outliers.check(epoch, self._sessions)
         finally:
             if set(self._outliers.held) != before:
-                self.state, self.assigner.dispatch_rules = self.state.begun(), ()
+                self._drop_rules()
                 self.tell(DISPATCHER, Round())
 
     def read_hours(self, epoch: Epoch) -> float:
-        """Read the opening hours, drop prepared plans if they changed, and return the seconds until the next read."""
+        """Read the opening hours, drop the rules if they changed, and return the seconds until the next read."""
         self.hours.read(epoch)
         self._health.report_progress()
         if self.hours.changed:
-            self.state, self.assigner.dispatch_rules = self.state.begun(), ()
+            self._drop_rules()
             self.tell(DISPATCHER, Round())
             if self._has_direct_dispatch:
                 self.assigner.assign(epoch, Plan())  # withdraws the direct dispatch rules

@@ -11,7 +11,7 @@ from callboard.core.durable.state import after_conflict
 from callboard.core.errors import QueueError
 from callboard.core.execution.run_entries import recounted
 from callboard.core.leader.due import DUE_TOPIC, due_soon
-from callboard.core.messages import Finished
+from callboard.core.messages import Finished, Marked
 from callboard.core.records import Completed, OutcomeKind, jobs_in, outcomes_in
 from callboard.core.storage.ids import is_member, split_id
 
@@ -42,7 +42,7 @@ class Outbox:
     def __init__(
         self,
         store: JobStore,
-        answer: Callable[[Finished], None],
+        answer: Callable[[Finished | Marked], None],
         draw: Callable[[], float] = random.random,
         first: Callable[[], None] | None = None,
         held: Callable[[Token], TakenJob | None] = lambda _: None,
@@ -65,6 +65,10 @@ class Outbox:
         self._is_session_over = False
         self._recounts: dict[Token, tuple[TakenJob, Callable[[TakenJob], Outcome]]] = {}
         self.retry_s = 0.0
+        self.has_timer = False
+        """The Worker has scheduled a flush of the waiting outcomes."""
+        self.awaits_marks = False
+        """They go with the next start marks. Not so in a backlog, where each write of outcomes starts a round."""
 
     def __len__(self) -> int:
         """Return the number of jobs whose outcomes are unconfirmed."""
@@ -97,7 +101,7 @@ class Outbox:
         """Mark a failed attempt for re-evaluation before sending: only the store knows which earlier ones count."""
         self._recounts[job.token] = job, judge
 
-    def finish(self, session: SessionId, batch: list[Any]) -> FinishReceipt:
+    def finish(self, session: SessionId, batch: list[Any], started: Sequence[Held] = ()) -> FinishReceipt:
         """Send outcomes on the calling thread. Re-evaluated ones are replaced in `batch`."""
         if self._recounts:
             found = {
@@ -109,10 +113,11 @@ class Outbox:
                 batch[at] = found[at][1](job)._replace(progress=batch[at].progress)
                 self._recounts.pop(job.token, None)
         record_returns(self._store, self._completed_reruns(batch))
-        receipt = self._store.finish(session, batch)
+        receipt = self._store.finish(session, batch, started)
         while receipt.stale and self._resolve_conflicts(batch, set(receipt.stale)):
+            again = self._store.finish(session, batch)
             # The batch's states now have the versions of two calls.
-            receipt = self._store.finish(session, batch)._replace(quarantined=receipt.quarantined, state_version=0)
+            receipt = receipt._replace(applied=again.applied, stale=again.stale, state_version=0)
         return receipt
 
     def _resolve_conflicts(self, batch: list[Outcome | Completed], stale: set[Held]) -> bool:
@@ -142,20 +147,33 @@ class Outbox:
         """True if outcomes are queued and none is urgent."""
         return self._may_wait and bool(self._waiting)
 
-    def flush(self, session: SessionId | None, io: IoThread | None) -> None:
+    def flush(self, session: SessionId | None, io: IoThread | None, started: Sequence[Held] = ()) -> None:
         """Send the next batch, unless one is in flight."""
+        self.has_timer = self.awaits_marks = False
         if not self._sending and self._waiting and session is not None and io is not None:
             size = batch_size(self._waiting)
             self._sending, self._waiting = self._waiting[:size], self._waiting[size:]
             self._may_wait = not self._waiting
-            self._send(session, io)
+            self._send(session, io, started)
+
+    def send_with_marks(self, session: SessionId | None, io: IoThread | None, started: Sequence[Held]) -> bool:
+        """Send the waiting outcomes and these start marks in one write, if it can begin at once. Return whether it has.
+
+        The Worker then gets a `Marked` too. Jobs of batches gain nothing, since stores mark them separately.
+        """
+        if not self.awaits_marks or self._sending or not self._waiting or session is None or io is None:
+            return False
+        if any(split_id(held.id) for held in started) or not {end.held for end in self._waiting}.isdisjoint(started):
+            return False
+        self.flush(session, io, started)
+        return True
 
     def resend(self, session: SessionId | None, io: IoThread | None) -> None:
         """Resend the batch that failed."""
         if self._sending and not self._in_flight and session is not None and io is not None:
             self._send(session, io)
 
-    def _send(self, session: SessionId, io: IoThread) -> None:
+    def _send(self, session: SessionId, io: IoThread, started: Sequence[Held] = ()) -> None:
         batch = self._sending
         self._in_flight = True
 
@@ -163,11 +181,13 @@ class Outbox:
             try:
                 if self._first is not None:
                     self._first()
-                answer = Finished(self.finish(session, batch))
+                answer = Finished(self.finish(session, batch, started))
                 if due_soon(outcome.delay_s for outcome in batch if not isinstance(outcome, Completed)):
                     self._store.notify(DUE_TOPIC)
             except QueueError as error:
                 answer = Finished(None, str(error))
+            if started:
+                self._answer(_marked(started, answer))
             self._answer(answer)
 
         io.run(call)
@@ -208,6 +228,13 @@ class Outbox:
     def rest(self) -> list[Outcome]:
         """Return all unconfirmed outcomes, one per job."""
         return outcomes_in(self._sending + self._waiting)
+
+
+def _marked(started: Sequence[Held], answer: Finished) -> Marked:
+    if answer.receipt is None:
+        return Marked(error=answer.error)
+    refused = tuple(held.token for held in answer.receipt.unmarked)
+    return Marked(tuple(held.token for held in started if held.token not in refused), refused)
 
 
 def frees_nothing(end: Outcome | Completed) -> bool:

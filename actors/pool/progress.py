@@ -28,7 +28,9 @@ class StartWatch(Component):
     def __init__(self, actor: Actor, pool: WorkerPool) -> None:
         super().__init__(actor)
         self._pool = pool
-        self.marks = StartMarks(self.parts.store, self._pool.executor, self.tell_self, self.parts.draw)
+        self.marks = StartMarks(
+            self.parts.store, self._pool.executor, self.tell_self, self.parts.draw, pool.send_with_ends
+        )
         self._check_at_s = math.inf
         self._mark_error = ""
 

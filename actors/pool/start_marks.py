@@ -47,8 +47,13 @@ class StartMarks:
         executor: Executor,
         answer: Callable[[Marked], None],
         draw: Callable[[], float] = random.random,
+        send_with_ends: Callable[[Sequence[Held]], bool] = lambda _started: False,
     ) -> None:
-        """Start empty. `answer` replies to the Worker from the I/O thread; `draw` provides jitter."""
+        """Start empty. `answer` replies to the Worker from the I/O thread; `draw` provides jitter.
+
+        `send_with_ends` offers marks to a write of outcomes, and returns whether that has taken them.
+        """
+        self._send_with_ends = send_with_ends
         self._draw = draw
         self._store = store
         self._executor = executor
@@ -105,7 +110,8 @@ class StartMarks:
             careful = tuple(self._asking.values())
             # These may start once their marks are sent: if a power cut loses the marks, one start goes uncounted.
             early = [one.token for one in careful if one.token in held and not held[one.token].at_most_once]
-            io.run(lambda: self._call(session, careful, due, early))
+            if careful or not self._send_with_ends(due):
+                io.run(lambda: self._call(session, careful, due, early))
         if young:
             self.pause_s = POLL_S
         elif len(self._marked) + len(due) < len(held):

@@ -25,9 +25,11 @@ from callboard.core.messages import (
     ReadinessChanged,
     StartsDue,
 )
-from callboard.core.records import AssignedRange, PoolReport, SessionId, TakenJob, Token
+from callboard.core.records import AssignedRange, Held, PoolReport, SessionId, TakenJob, Token
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from callboard.actors.framework.io_thread import IoThread
     from callboard.core.config import PoolConfig
 
@@ -68,6 +70,10 @@ class WorkerPool:
     def flush(self) -> None:
         """Send the next batch of outcomes, unless one is in flight."""
         self.outbox.flush(self.session, self.io)
+
+    def send_with_ends(self, started: Sequence[Held]) -> bool:
+        """Let start marks share the write of the waiting outcomes. Return False if they need one of their own."""
+        return self.outbox.send_with_marks(self.session, self.io, started)
 
 
 class PoolCapacity(Component):

@@ -46,6 +46,7 @@ if TYPE_CHECKING:
         AssignReceipt,
         Epoch,
         FinishReceipt,
+        Held,
         JobRecord,
         JobsInOrder,
         JobState,
@@ -104,6 +105,7 @@ _FORWARDED: Final = frozenset(
         "mark_started",
         "minutes",
         "notifications_reliable",
+        "arrivals",
         "notify",
         "open_session",
         "poll",
@@ -436,8 +438,10 @@ class _Encrypted:
             self._inner.finish(session, refused)
         return TakenJobs(ranges_of(opened))
 
-    def finish(self, session: SessionId, outcomes: Sequence[Outcome | Completed]) -> FinishReceipt:
-        return self._inner.finish(session, [self._outcome(one) for one in outcomes])
+    def finish(
+        self, session: SessionId, outcomes: Sequence[Outcome | Completed], started: Sequence[Held] = ()
+    ) -> FinishReceipt:
+        return self._inner.finish(session, [self._outcome(one) for one in outcomes], started)
 
     def _outcome(self, outcome: Outcome | Completed) -> Outcome | Completed:
         if isinstance(outcome, Completed) or (outcome.error is None and outcome.result is None and not outcome.state):

@@ -64,6 +64,7 @@ READS: Final = frozenset(
         "listen",
         "minutes",
         "notifications_reliable",
+        "arrivals",
         "opens",
         "read_wait_lists",
         "records",

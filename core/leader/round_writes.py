@@ -23,7 +23,7 @@ class RoundWrite(NamedTuple):
         admitted: The number of admitted jobs by queue.
         readies_others: Woken jobs or those of workflows become ready. The leader does not know their queues.
         route: Makes the plan, given a survey that includes the admitted jobs, and the usual planner.
-        needs_survey: The pools' current capacities matter, even on an idle, single node.
+        needs_survey: The pools' current capacities matter, even if the leader is idle.
         survey: The survey by which the jobs were admitted, if any. The plan then needs no other.
         permits: The ids and key specs of admitted jobs that may start at once.
     """

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
 
     from callboard.core.ports.clock import Subscription
     from callboard.core.records import (
+        Arrival,
         AssignReceipt,
         BeatReply,
         Characteristics,
@@ -135,9 +136,13 @@ class LeaderStore(Protocol):
         After a plan that assigned nothing, including an empty one, the leader is waiting. It is notified once, when a
         job becomes ready in a queue that had none or a node gains capacity for ready jobs, and then not until it waits
         again. A backlog in one queue does not suppress notifications for another. Jobs that arrived since it last
-        waited notify it at once.
+        waited notify it at once. A push that announces itself (see `arrivals`) does not end the wait.
 
-        Such a plan may set direct-dispatch rules (`dispatch_rules`), which replace the previous ones. They end when the
+        With `by_rules`, the ready jobs of each queue in `dispatch_rules` go to the least loaded of its pools
+        (`core.leader.dispatch_rules.spread`). Then the leader waits, as after an empty plan. With `arrivals` too, the
+        store looks only for those jobs, may refuse any of them, and leaves the wait as it is.
+
+        A store with direct dispatch keeps a waiting plan's `dispatch_rules`, not earlier ones. They end when the
         wait does: on a notification, an assignment or a new epoch. None is set while a job waits to run alone. A pushed
         job that `core.leader.direct_dispatch.may_dispatch` follows its queue's rule, with a new token of this epoch,
         only if `assign` would give the job to that pool, the pool holds fewer than `most` jobs, the queue has no ready
@@ -146,6 +151,13 @@ class LeaderStore(Protocol):
 
         A plan's `changes` are applied first, as by `apply_changes`. Such a plan neither begins nor ends a wait, keeps
         the direct-dispatch rules, and does not notify the leader of the jobs that it leaves ready.
+        """
+        ...
+
+    def arrivals(self) -> tuple[Arrival, ...] | None:
+        """Return what the notifications on "leader" have announced since the last call. This asks no server.
+
+        Return None if one of them did not say, as on a store whose notifications never do.
         """
         ...
 
@@ -224,14 +236,16 @@ class NodeStore(Protocol):
         ...
 
     def subscribe_dispatch(self, session: SessionId, pool: str, callback: Callable[[TakenJob], None]) -> Subscription:
-        """Call `callback` from a store thread with each job that a push dispatched directly to this pool.
+        """Call `callback` from a store thread with each job that its assignment delivers to this pool.
 
         The job is already marked running. Like any notification this may be late or lost, in which case `take` with
         `holding` finds the job.
         """
         ...
 
-    def finish(self, session: SessionId, outcomes: Sequence[Outcome | Completed]) -> FinishReceipt:
+    def finish(
+        self, session: SessionId, outcomes: Sequence[Outcome | Completed], started: Sequence[Held] = ()
+    ) -> FinishReceipt:
         """Apply outcomes whose token matches, each at most once, all in one transaction; the others are stale.
 
         A job must be running or, to be released, assigned. This works after the session has ended, as long as the token
@@ -239,6 +253,8 @@ class NodeStore(Protocol):
         the execution, a job that would run again is cancelled instead. A completed range is equivalent to its jobs'
         outcomes: the receipt counts and names single jobs. An outcome's state is stored durably with it; over another
         version of that state, the outcome is stale.
+
+        `started` has other jobs, which are first marked as by `mark_started`. Single jobs share the write.
         """
         ...
 

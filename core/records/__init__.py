@@ -56,6 +56,7 @@ if TYPE_CHECKING:
         Ticket,
     )
     from callboard.core.records.nodes import (
+        Arrival,
         Assignment,
         AssignReceipt,
         BeatReply,

@@ -247,9 +247,9 @@ class RerouteAssignment(NamedTuple):
 
 
 class DirectDispatch(NamedTuple):
-    """A direct-dispatch rule: a job pushed alone to the queue goes straight to a session's pool.
+    """A dispatch rule: the next jobs of a queue may go to a session's pool without a survey.
 
-    See `core/leader/direct_dispatch.py`.
+    See `core/leader/dispatch_rules.py`.
 
     Attributes:
         most: The maximum number of jobs that the pool may then hold, including the new one.
@@ -261,13 +261,26 @@ class DirectDispatch(NamedTuple):
     most: int
 
 
+class Arrival(NamedTuple):
+    """New ready jobs, as their pushes announced them: their queue, and the ranks between which they lie."""
+
+    queue: str
+    first_rank: int
+    last_rank: int
+
+
 @former_fields({"shelved": "reroutes", "standing": "dispatch_rules"}, keywords=True)
 class Plan(NamedTuple):
     """The leader's assignments for one round.
 
     Attributes:
-        dispatch_rules: Direct-dispatch rules that apply while the leader waits, at most one per queue.
+        dispatch_rules: The pools for new jobs, in this operation with `by_rules`, and while the leader waits.
         changes: Changes to apply first, so that the jobs which they make ready can be assigned. They push no jobs.
+        by_rules: The most jobs to assign by the dispatch rules. Such a plan has no other assignments.
+        arrivals: With `by_rules`, the only jobs to look for; see `LeaderStore.arrivals`.
+        keeps_wait: The leader expects to assign all ready jobs, so a wait need not end only to begin again.
+        backlogged: For a wait, the queues whose ready jobs the leader knows of and can't assign. A store may then
+            announce the jobs of other queues as arrivals, and let the wait begin.
     """
 
     assignments: tuple[Assignment, ...] = ()
@@ -275,17 +288,21 @@ class Plan(NamedTuple):
     reroutes: tuple[RerouteAssignment, ...] = ()
     dispatch_rules: tuple[DirectDispatch, ...] = ()
     changes: tuple[Change, ...] = ()
+    by_rules: int = 0
+    arrivals: tuple[Arrival, ...] = ()
+    keeps_wait: bool = False
+    backlogged: frozenset[str] | None = None
 
     @property
     def empty(self) -> bool:
         """True if the plan assigns nothing."""
-        return not self.assignments and not self.isolated and not self.reroutes
+        return not (self.assignments or self.isolated or self.reroutes or self.by_rules)
 
     @property
     def jobs(self) -> int:
         """The maximum number of jobs that the plan assigns."""
         given = sum(part.jobs for part in self.assignments) + sum(part.jobs for part in self.reroutes)
-        return given + len(self.isolated)
+        return given + len(self.isolated) + self.by_rules
 
 
 class AssignReceipt(NamedTuple):
@@ -294,7 +311,7 @@ class AssignReceipt(NamedTuple):
     Attributes:
         assigned: The total number of jobs assigned to each session.
         taken: With `take_for`, that session's jobs, already marked running; otherwise empty.
-        idle: The plan assigned nothing, and no unpaused queue has a ready job.
+        idle: The leader now waits, and no unpaused queue has a ready job. With `arrivals`: none of them is left.
         written: The result of the plan's changes.
     """
 

@@ -212,3 +212,20 @@ def test_last_progress_of_a_job_in_a_range_is_stored_with_its_outcome():
         Outcome(ASSIGNMENT.held(1), OutcomeKind.COMPLETED, progress=(0.5, "half")),
         other,
     ]
+
+
+def test_a_completion_in_a_stream_goes_with_the_next_start_mark(bench, monkeypatch):
+    monkeypatch.setattr(worker, "DELAY_MAX_S", 3_600.0)
+    monkeypatch.setattr(worker.EndBatching, "allows", lambda *_: True)
+    waiting, go = threading.Event(), threading.Event()
+    gather_s = worker.Worker._gather_s
+    monkeypatch.setattr(worker.Worker, "_gather_s", lambda self: waiting.set() or gather_s(self))
+    bench.handler = lambda _job: not waiting.is_set() or go.wait(30)
+    bench.node(slots=4, **SLOW_BEATS)
+    bench.push(1)
+    assert waiting.wait(10)
+    assert bench.store.counts()[0].completed == 0
+    bench.push(1, prefix="next")
+    bench.wait_completed(1)
+    assert bench.store.job("next0").started_ms
+    go.set()

@@ -27,7 +27,7 @@ class Store:
         self.away = False
         self.came = []
 
-    def finish(self, session, outcomes):
+    def finish(self, session, outcomes, _started=()):
         if self.away:
             raise StoreUnavailable("away")
         self.came.append((session, [outcome.held.id for outcome in outcomes]))
@@ -96,7 +96,7 @@ def test_a_node_whose_session_ends_while_its_outcomes_wait_works_on_in_the_next(
     real, open_session = bench.store.finish, bench.store.open_session
     away, ended, go = threading.Event(), threading.Event(), threading.Event()
 
-    def finish(session, outcomes):
+    def finish(session, outcomes, _started=()):
         if away.is_set():
             raise StoreUnavailable("away")
         return real(session, outcomes)
@@ -126,7 +126,7 @@ def test_a_node_whose_session_ends_while_its_outcomes_wait_works_on_in_the_next(
 
 
 def test_unstored_outcomes_count_against_the_capacity_which_bounds_what_a_kill_repeats(bench, monkeypatch):
-    def finish(session, outcomes):
+    def finish(session, outcomes, _started=()):
         if any(outcome.held.id.startswith("held") for outcome in outcomes):
             raise StoreUnavailable("away")
         return real(session, outcomes)

@@ -84,7 +84,7 @@ def test_a_worker_that_dies_gives_its_running_jobs_back(bench):
 def test_a_worker_that_dies_while_the_store_is_away_leaves_its_outcomes_to_the_next_one(bench):
     real, tried = bench.store.finish, threading.Event()
 
-    def away(_session, _outcomes):
+    def away(*_arguments):
         tried.set()
         raise StoreUnavailable("away")
 

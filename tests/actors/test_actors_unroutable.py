@@ -26,9 +26,9 @@ class Finishes:
         self.plans: list[Plan] = []
         store.finish, store.assign = self.on_finish, self.on_assign
 
-    def on_finish(self, session, outcomes):
+    def on_finish(self, session, outcomes, started=()):
         self.outcomes += outcomes
-        return self.finish(session, outcomes)
+        return self.finish(session, outcomes, started)
 
     def on_assign(self, epoch, plan, take_for=None):
         if plan.reroutes:

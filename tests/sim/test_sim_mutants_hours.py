@@ -7,7 +7,6 @@ import math
 from simmutants import each, expect_caught
 
 from callboard.actors.leader import rounds
-from callboard.core.leader import dispatch
 
 
 def the_leader_sees_jobs_of_closed_queues(patch):
@@ -19,20 +18,14 @@ def a_closing_is_noticed_only_by_the_next_read(patch):
 
 
 def a_queue_with_hours_has_a_dispatch_rule(patch):
-    direct_dispatch = rounds.direct_dispatches
-    patch(rounds, "direct_dispatches", lambda survey, own, _but: direct_dispatch(survey, own))
-
-
-def a_queue_with_hours_has_an_eager_plan(patch):
-    eager_plan = dispatch.eager_plan
-    patch(dispatch, "eager_plan", lambda survey, own, **_: eager_plan(survey, own))
+    direct_dispatch = rounds.dispatch_rules
+    patch(rounds, "dispatch_rules", lambda survey, own, _but: direct_dispatch(survey, own))
 
 
 MUTANTS = (
     the_leader_sees_jobs_of_closed_queues,
     a_closing_is_noticed_only_by_the_next_read,
     a_queue_with_hours_has_a_dispatch_rule,
-    a_queue_with_hours_has_an_eager_plan,
 )
 
 

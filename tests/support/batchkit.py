@@ -84,7 +84,7 @@ def done(one: TakenJob, result: bytes | None = None) -> Outcome:
 
 def complete(rig: Rig, session: SessionId, jobs: Sequence[TakenJob]) -> None:
     """Finish by runs, which must be applied."""
-    assert rig.store.finish(session, runs(jobs)) == FinishReceipt(len(jobs), ())
+    assert rig.store.finish(session, runs(jobs))._replace(awaited=False) == FinishReceipt(len(jobs), ())
 
 
 def drain(rig: Rig, queue: str = "q", step: int = 1_000) -> list[TakenJob]:

@@ -35,6 +35,7 @@ def dispatches(rig: Rig, session, pool="q"):
 
 def leave(rig: Rig, session, most=1, name="q", pool=None) -> AssignReceipt:
     """The leader waits, and leaves a dispatch rule."""
+    getattr(rig.store, "_undispatched", set()).clear()  # else PostgreSQL learns of the rule only by the next push
     rig.store.assign(rig.epoch, Plan())
     return rig.store.assign(rig.epoch, Plan(dispatch_rules=(DirectDispatch(session, pool or name, name, most),)))
 

@@ -242,7 +242,7 @@ class Rig:
     ) -> None:
         """One outcome that must be applied."""
         receipt = self.finish(session, job, kind, delay_s=delay_s, error=error, result=result)
-        assert receipt == FinishReceipt(1, ())
+        assert receipt._replace(awaited=False) == FinishReceipt(1, ())
 
     # Jobs ---------------------------------------------------------------------------------------------------------
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, NamedTuple
 
 from callboard.core.leader.direct_dispatch import beats, dispatch_topic
+from callboard.core.leader.dispatch_rules import PoolLoad, by_queue, spread
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Sequence
@@ -26,7 +27,16 @@ class DispatchTarget(NamedTuple):
 def set_dispatch_rules(table: Table, epoch: Epoch, rules: Sequence[DirectDispatch]) -> None:
     """Replace the dispatch rules. None are kept while an isolated job waits for an idle node."""
     alone = any(queue.isolated and not queue.paused for queue in table.queues.values())
-    table.dispatch_rules = epoch, {rule.queue: rule for rule in rules if not alone}
+    table.dispatch_rules = epoch, {} if alone else by_queue(rules)
+
+
+def load_of(table: Table, rule: DirectDispatch) -> PoolLoad:
+    """Return the load of a rule's pool. It has no room if it may get no job of the queue."""
+    session = table.open_to(rule.session, rule.queue)
+    if session is None or rule.pool not in session.pools:
+        return PoolLoad(held=0, free=0)
+    free = session.free(rule.pool, rule.queue)
+    return PoolLoad(session.pools[rule.pool].capacity - free, free)
 
 
 def dispatch_target(table: Table, queue: str, now_ms: int, listened: Collection[str]) -> DispatchTarget | None:
@@ -38,17 +48,16 @@ def dispatch_target(table: Table, queue: str, now_ms: int, listened: Collection[
         now_ms: The store's time.
         listened: The topics that have listeners.
     """
-    epoch, rule = table.dispatch_rules[0], table.dispatch_rules[1].get(queue)
-    if rule is None or epoch is None or not _in_force(table, epoch) or _overtakes(table, queue):
+    epoch, rules_of = table.dispatch_rules
+    rules = rules_of.get(queue)
+    if rules is None or epoch is None or not _in_force(table, epoch) or _overtakes(table, queue):
         return None
-    session = table.open_to(rule.session, queue)
-    if session is None or not beats(now_ms - session.heartbeat_ms, session.ttl_s * 1000):
-        return None
-    room = session.free(rule.pool, queue)
-    held = session.pools[rule.pool].capacity - room if rule.pool in session.pools else 0
-    if min(room, rule.most - held) < 1 or dispatch_topic(rule.session, rule.pool) not in listened:
-        return None
-    return DispatchTarget(session, rule.pool, epoch)
+    for target in spread(1, rules, [load_of(table, rule) for rule in rules]):
+        session = table.sessions[target.session]
+        is_alive = beats(now_ms - session.heartbeat_ms, session.ttl_s * 1000)
+        if is_alive and dispatch_topic(target.session, target.pool) in listened:
+            return DispatchTarget(session, target.pool, epoch)
+    return None
 
 
 def _in_force(table: Table, epoch: Epoch) -> bool:

@@ -131,27 +131,34 @@ class NodeOperations(MemoryBase):
 
         return self._notifier.listen(dispatch_topic(session, pool), deliver)
 
-    def finish(self, session: SessionId, outcomes: Sequence[Outcome | Completed]) -> FinishReceipt:
+    def finish(
+        self, session: SessionId, outcomes: Sequence[Outcome | Completed], started: Sequence[Held] = ()
+    ) -> FinishReceipt:
         """Apply outcomes whose token matches, each at most once; the others are stale."""
-        del session  # the token suffices: it was issued to one session
+        unmarked = self.mark_started(session, started) if started else ()
         with self._lock:
             table = self._open()
             now_ms = self._now_ms()
             stale: list[Held] = []
             quarantined: list[str] = []
             version = ABSENT
+            awaited = False
             for outcome in outcomes_in(outcomes):
                 row = table.rows.get(outcome.held.ref)
                 if row is not None and _may_end(row, outcome) and _may_save(table, outcome.state):
                     if outcome.state is not None:
                         version = version or table.entries.next_version()
                         _save(table, outcome.state, version)
+                    was_awaited = row.awaited
                     if _apply(table, row, outcome, now_ms) is Event.QUARANTINE:
                         quarantined.append(row.job.id)
+                    awaited |= was_awaited and not row.awaited
                 elif row is None or not _has_ended(row, outcome):
                     stale.append(outcome.held)
             self._wake_leader(table, room=True)
-            return FinishReceipt(jobs_in(outcomes) - len(stale), tuple(stale), tuple(quarantined), version)
+            return FinishReceipt(
+                jobs_in(outcomes) - len(stale), tuple(stale), tuple(quarantined), version, unmarked, awaited
+            )
 
     def mark_started(
         self, session: SessionId, jobs: Sequence[Held], meanwhile: Callable[[], None] | None = None

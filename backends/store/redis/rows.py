@@ -387,4 +387,4 @@ class FetchPart(Part):
             for position, why in enumerate(reasons, 1)
         }
         kinds = [int(OutcomeKind.FAILED)] * len(range_names)
-        self._call("finish", session, range_names, epochs, list(map(str, assignments)), kinds, errors, ())
+        self._call("finish", session, range_names, epochs, list(map(str, assignments)), kinds, errors, (), ())

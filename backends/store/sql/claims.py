@@ -89,6 +89,10 @@ class Choice:
         else:
             self._rows, self._alive_ms = None, self._tx.now_ms
 
+    def jobs(self) -> int:
+        """Return the number of chosen jobs that no assignment has taken yet."""
+        return sum(till - first for _, first, till, *_ in self._chosen())
+
     def take(self, count: int, budget: ByteBudget | None = None) -> list[Chosen]:
         """Remove up to `count` jobs from the wait list, within the byte budget of `budget`."""
         rows, whole = self._chosen(), 0

@@ -54,6 +54,7 @@ due_ms, error, batch size, whether it has limits, whether this is its first run,
 run, epoch, hand, first, till.
 """
 OPTIONS: Final = 5
+UNIQUE_KEY: Final = 7
 JOBS: Final = 14
 ASSIGNMENT: Final = 19
 """Indexes into `TakenColumns`."""

@@ -35,7 +35,7 @@ from .tx import DELAYED, READY, Part, Tx, again
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
-    from callboard.core.records import TermClaim
+    from callboard.core.records import Arrival, TermClaim
 
     from .claims import LockSizing
     from .tx import Call, StoreRow
@@ -85,10 +85,11 @@ class LeaderPart(Part):
         next_list: Call = "board.next_list", *span_of(UNROUTABLE)
         next_times: tuple[Call, ...] = ("leader.next_due",), ("leader.next_expiry",)
         with self._read_tx(
-            ("leader.ready",), ("leader.isolated",), *next_times, next_list, ("leader.entries",), *VIEWS
+            ("leader.idle_queues",), ("leader.isolated",), *next_times, next_list, ("leader.entries",), *VIEWS
         ) as tx:
             tx.fenced(epoch)
-            ready = bool(tx.run("leader.ready").fetchall() or tx.run("leader.isolated").fetchall())
+            ready = any(has_ready for _, _, has_ready in tx.run("leader.idle_queues").fetchall())
+            ready = ready or bool(tx.run("leader.isolated").fetchall())
             found = [tx.run(*call).fetchone()[0] for call in next_times]
             instants_ms = [at_ms for at_ms in found if at_ms is not None]
             return LeaderPoll(
@@ -98,6 +99,10 @@ class LeaderPart(Part):
                 unroutable=tx.run(*next_list).fetchone()[0] is not None,
                 entries="".join(str(version) for (version,) in tx.run("leader.entries")),
             )
+
+    def arrivals(self) -> tuple[Arrival, ...] | None:
+        """Return None: notifications do not say which jobs have arrived."""
+        return None
 
     _backlog: Backlog | None = None
     """Set while more jobs are due than one transaction promotes."""
@@ -209,7 +214,6 @@ def _promote(tx: Tx, due: Sequence[tuple[Due, int]]) -> None:
             expiring += [] if expires_ms is None else [(batch, first + jobs, expires_ms)]
         tx.count(queue, DELAYED, -jobs)
         tx.count(queue, READY, jobs)
-        tx.became_ready(queue)
     tx.many("changes.move", moves)
     cuts.flush()
     tx.many("changes.wait", heads)

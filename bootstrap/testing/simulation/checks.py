@@ -493,11 +493,12 @@ def _cut_off(checks: Checks, old: RowSnapshot, job_id: str) -> None:
 
 
 def _finished(
-    checks: Checks, old: RowSnapshot | None, new: RowSnapshot, details: Any, _newest: Token, job_id: str
+    checks: Checks, old: RowSnapshot | None, new: RowSnapshot, details: Any, newest: Token, job_id: str
 ) -> bool:
-    kinds = [outcome.kind for outcome in details if old is not None and outcome.held[1:] == (job_id, old.token)]
+    outcomes, marks = details
+    kinds = [outcome.kind for outcome in outcomes if old is not None and outcome.held[1:] == (job_id, old.token)]
     if old is None or not kinds:
-        return False
+        return _marked(checks, old, new, marks, newest, job_id)
     kind, cancelled = kinds[0], new.state is S.CANCELLED
     if kind is OutcomeKind.HANDED_BACK:
         _cut_off(checks, old, job_id)

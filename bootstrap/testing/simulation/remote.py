@@ -75,7 +75,10 @@ class RemoteStore:
             return args[0]
         if name == "mark_started":
             return tuple(args[:2])
-        return outcomes_in(args[1]) if name == "finish" else None
+        if name == "finish":
+            session, outcomes, *started = args
+            return outcomes_in(outcomes), (session, started[0] if started else ())
+        return None
 
     # Notifications: none of these waits for the store
 
@@ -89,6 +92,9 @@ class RemoteStore:
 
     def notify(self, topic: str) -> None:
         self._store.notify(topic)
+
+    def arrivals(self) -> None:
+        return None
 
     def notifications_reliable(self) -> bool:
         return self._is_reliable

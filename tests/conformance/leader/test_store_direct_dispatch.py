@@ -16,9 +16,11 @@ from callboard.core.errors import Conflict
 from callboard.core.execution.run_entries import put_steps
 from callboard.core.kv.values import Change
 from callboard.core.leader.direct_dispatch import BODY_MAX_BYTES
+from callboard.core.leader.dispatch_rules import JOBS_MAX
 from callboard.core.records import (
     Assignment,
     Backoff,
+    DirectDispatch,
     FinishReceipt,
     JobState,
     OutcomeKind,
@@ -145,6 +147,18 @@ def test_up_to_as_many_as_the_order_says(rig: Rig):
         waits(rig, "c")
 
 
+def test_a_push_goes_to_the_least_loaded_pool(rig: Rig):
+    busy, idle = rig.node("n1"), rig.node("n2")
+    rig.push("long")
+    rig.run_one(busy)
+    rules = tuple(DirectDispatch(session, "q", "q", 4) for session in (busy, idle))
+    with dispatches(rig, busy), dispatches(rig, idle) as dispatched:
+        rig.store.assign(rig.epoch, Plan(dispatch_rules=rules))
+        rig.another().push([job("a")])
+        assert rig.record("a").node == "n2"
+        assert dispatched.get(timeout=WAIT_S).id == "a"
+
+
 def test_never_beyond_the_pools_capacity(rig: Rig):
     session = rig.node(capacity=1)
     with dispatches(rig, session):
@@ -167,8 +181,8 @@ def depose_and_wait(rig: Rig, _session) -> None:
 
 
 def ring(rig: Rig, _session) -> None:
-    """Another queue's job, for which the same slots may be."""
-    assert rig.push("other", queue="r").notified
+    """Another queue's backlog, for which the same slots may be."""
+    assert rig.push(*(f"other{number}" for number in range(JOBS_MAX + 1)), queue="r").notified
 
 
 def wait_without(rig: Rig, _session) -> None:
@@ -244,8 +258,8 @@ def check_no_job_overtakes_one_that_is_ready(rig: Rig):
         leave(rig, session)
         rig.clock.advance(1.0)
         assert rig.store.promote_due(rig.epoch, 10).moved == 1
-        waits(rig, "second", priority=5)
-        waits(rig, "third")
+        waits(rig, "second")
+        waits(rig, "third", priority=-5)
 
 
 def test_no_job_overtakes_one_that_is_ready(rig: Rig):

@@ -55,8 +55,8 @@ MUTANTS = {
         in_lua("direct_dispatch", "draining', s[Session.node]) == 1", "draining', s[Session.node]) == 2"),
         ends("drain"),
     ),
-    "other pools": (in_lua("direct_dispatch", "    return false\n", "    return true\n"), ends("other_pools")),
-    "no room": (in_lua("direct_dispatch", "math.min(most, found[Pool.capacity])", "most"), ends("no_room")),
+    "other pools": (in_lua("direct_dispatch", "    return false\n", "    return 0\n"), ends("other_pools")),
+    "no room": (in_lua("direct_dispatch", "held < found[Pool.capacity]", "true"), ends("no_room")),
     "a silent node": (in_lua("direct_dispatch", "silent >= SUSPECT *", "silent >= 100 *"), ends("silence")),
     "one that is ready is overtaken": (
         in_lua("direct_dispatch", ".. name) > 0 then", ".. name) > 2 then"),

@@ -13,7 +13,7 @@ from sqlmutants import edit
 from storeplaces import PLACES, rigs
 from suites import suite
 
-from callboard.backends.store.sql import direct_dispatch as commands
+from callboard.backends.store.sql.mariadb import dispatch as commands
 from callboard.backends.store.sql.mariadb.dialect import mariadb_dialect, mysql_dialect
 from callboard.backends.store.sql.postgresql.dialect import postgresql_dialect
 
@@ -36,7 +36,7 @@ def check_a_new_leaders_wait_revives_no_order(rig: Rig) -> None:
     with dispatchkit.dispatches(rig, session), pytest.MonkeyPatch.context() as patch:
         dispatchkit.leave(rig, session)
         rig.depose()
-        patch.setattr(commands.DirectDispatchStore, "_store_dispatches", lambda *_: None)
+        patch.setattr(type(rig.store), "_store_dispatches", lambda *_: None)
         rig.poll()
         dispatchkit.waits(rig)
 
@@ -52,7 +52,7 @@ def in_sql(name: str, old: str, new: str) -> Callable[[str, Patch], None]:
 
 def ready_jobs_are_passed_by(kind: str, patch: Patch) -> None:
     """No job of the queue is looked for."""
-    line = {"postgresql": "line = $3::text", "mariadb": "line = ?3", "mysql": "line = ?3"}[kind]
+    line = "line = ?3"
     edit(DIALECTS[kind](), "dispatch.room", line, f"1 = 0 AND {line}", patch)
 
 
@@ -87,6 +87,28 @@ MUTANTS = {
         direct.test_none_while_one_waits_to_run_alone,
     ),
 }
+ON_POSTGRESQL = {
+    "an epoch that is over": (
+        in_sql("lock_for_push", "= t.epoch::text", "<> ''"),
+        check_a_new_leaders_wait_revives_no_order,
+    ),
+    "a paused queue": (in_sql("lock_for_push", "q.paused = 0", "true"), ends("pause")),
+    "a node that drains": (in_sql("push", "'draining'", "'other'"), ends("drain")),
+    "no room": (in_sql("push", "least(r.most, o.capacity)", "r.most"), ends("no_room")),
+    "a silent node": (in_sql("push", "s.ttl_s * 500", "s.ttl_s * 5000"), ends("silence")),
+    "one that is ready is overtaken": (
+        in_sql("push", "AND place BETWEEN", "AND false AND place BETWEEN"),
+        direct.check_no_job_overtakes_one_that_is_ready,
+    ),
+    "while one waits to run alone": (
+        in_sql("lock_for_push", "'/alone!'", "'/alone'"),
+        direct.test_none_while_one_waits_to_run_alone,
+    ),
+}
+
+
+def mutant(kind: str, name: str):
+    return (MUTANTS | ON_POSTGRESQL if kind == "postgresql" else MUTANTS)[name]
 
 
 @pytest.mark.parametrize("kind", DIALECTS)
@@ -98,13 +120,14 @@ def test_a_new_leaders_wait_revives_no_order(kind: str, tmp_path: Path):
 @pytest.mark.parametrize("name", MUTANTS)
 @pytest.mark.parametrize("kind", DIALECTS)
 def test_a_planted_bug_fails_its_test(kind: str, name: str, tmp_path: Path, monkeypatch: Patch):
-    plant, check = MUTANTS[name]
+    plant, check = mutant(kind, name)
     plant(kind, monkeypatch)
     with ExitStack() as cleanup, pytest.raises((AssertionError, pytest.fail.Exception)):
         check(rigs(PLACES[kind], tmp_path, cleanup))
 
 
 def test_every_mutant_applies():
-    for kind, (plant, _) in product(DIALECTS, MUTANTS.values()):
+    for kind, name in product(DIALECTS, MUTANTS):
+        plant, _ = mutant(kind, name)
         with pytest.MonkeyPatch.context() as patch:
             plant(kind, patch)

@@ -243,7 +243,7 @@ def test_a_large_batch_does_to_each_job_what_a_small_one_does(rig: Rig, *, twice
     outcomes[4] = Outcome(held(taken["e"]), OutcomeKind.COMPLETED, result=b"5", progress=(0.5, "half"))
     late = [outcomes[0], Outcome(held(taken["a"]), OutcomeKind.FAILED, error=BOOM)] if twice else []
     receipt = rig.store.finish(session, outcomes + late)
-    assert receipt == FinishReceipt(8 + twice, (held(taken["c"]), held(taken["a"]))[: 1 + twice])
+    assert receipt == FinishReceipt(8 + twice, (held(taken["c"]), held(taken["a"]))[: 1 + twice], awaited=True)
     ended = {one: rig.record(one) for one in [*"abefgh", "keyed"]}
     assert {(one.state, one.attempts, one.node) for one in ended.values()} == {(JobState.COMPLETED, 1, "n1")}
     assert [ended[one].result for one in "ae"] == [None, b"5"]

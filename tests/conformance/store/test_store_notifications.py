@@ -142,13 +142,18 @@ def test_forked_child_sends_and_receives_notifications(rig: Rig):
 # The leader waits -----------------------------------------------------------------------------------------------------
 
 
+def announces(rig: Rig) -> bool:
+    """Each push announces its job, and the leader's wait goes on."""
+    return rig.store.characteristics.name == "postgresql"
+
+
 def test_push_notifies_only_after_an_empty_assign(rig: Rig):
     ear = Ear(rig.store, "leader")
     assert rig.poll().idle is True
     assert rig.another().push([]).notified is False
     assert rig.push("a").notified is True
     assert ear.wait_notified()
-    assert rig.push("b").notified is False, "it is awake"
+    assert rig.push("b").notified is announces(rig), "else it is awake"
     assert rig.poll().idle is False, "there are jobs"
 
 
@@ -291,5 +296,5 @@ def test_push_notifies_a_leader_that_began_to_wait_after_silent_pushes(rig: Rig)
     rig.get(session, 3)
     rig.store.assign(rig.epoch, Plan())
     assert rig.store.assign(rig.epoch, Plan()).idle
-    assert [rig.push(one).notified for one in "de"] == [True, False]
+    assert [rig.push(one).notified for one in "de"] == [True, announces(rig)]
     assert ear.wait_notified()

@@ -27,7 +27,7 @@ def test_keys_are_freed_and_waiters_and_the_leader_are_notified(rig, monkeypatch
     jobs = sorted(rig.run(session, 6), key=lambda job: job.id, reverse=True)
     subscriptions = await_end(rig, "awaited")[0], Ear(rig.another(), "flows")
     monkeypatch.delattr(NodePart, "finish")
-    assert rig.store.finish(session, completed(jobs)) == FinishReceipt(6, ())
+    assert rig.store.finish(session, completed(jobs)) == FinishReceipt(6, (), awaited=True)
     assert all(one.wait_notified() for one in subscriptions)
     assert [one.job_id for one in rig.store.read_feed(rig.epoch, 10).feed] == ["~keyed", "flow~a"]
     assert {(job.state, job.attempts) for job in rig.store.records([job.id for job in jobs])} == {

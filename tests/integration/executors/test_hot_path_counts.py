@@ -49,7 +49,7 @@ class Counted:
 
     def __getattr__(self, name):
         found = getattr(self.inner, name)
-        if not callable(found) or name == "notifications_reliable":  # which asks no server
+        if not callable(found) or name in {"notifications_reliable", "arrivals"}:  # which ask no server
             return found
 
         def call(*args, **kwargs):
@@ -173,7 +173,7 @@ def test_single_job_stays_within_its_call_budget(place):
     # The one that no timer came in between: of the clock's poll, or of marks, which poll again where a start is slow.
     calls, messages = min(seen, key=lambda counts: [sum(count.values()) for count in counts])
     direct_dispatch = place.store.inner.characteristics.direct_dispatch  # the push itself assigns the job
-    assert calls == ({"finish": 1} if direct_dispatch else {"assign": 2, "finish": 1}), seen
+    assert calls == ({"finish": 1} if direct_dispatch else {"assign": 1, "finish": 1}), seen
     assert sum(messages.values()) <= SINGLE_MESSAGES_MAX, messages
 
 

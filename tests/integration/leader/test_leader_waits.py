@@ -15,7 +15,7 @@ from servers import shared
 from callboard.backends.clock import SystemClock
 from callboard.config.settings import NodeSettings
 from callboard.core.messages import PollDue
-from callboard.core.records import Held, NewJob, NodeInfo, Outcome, OutcomeKind, PoolReport, QueueShare
+from callboard.core.records import AssignReceipt, Held, NewJob, NodeInfo, Outcome, OutcomeKind, PoolReport, QueueShare
 from callboard.runtime.node import Node
 from callboard.stores import open_cluster, open_store
 
@@ -36,6 +36,8 @@ class Between:
         return getattr(self.inner, name)
 
     def assign(self, epoch, plan, take_for=None):
+        if plan.by_rules:  # rules begin their wait atomically, so force a full round
+            return AssignReceipt({})
         if plan.empty and self.gave and self.operation is not None:
             operation, self.operation = self.operation, None
             operation()

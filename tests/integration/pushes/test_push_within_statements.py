@@ -103,6 +103,7 @@ def written(caller, job_id):
 def test_postgresql_takes_one_statement_and_writes_the_same(store, caller, sent, options):
     assert store.push([job("within", **options)], connection=caller).new == 1
     assert sent == ["SAVEPOINT", "WITH", "RELEASE"]
+    store._undispatched.add("q")  # as after any push that found no waiting leader
     assert store.push([job("own", **options)]).new == 1
     assert sent[3:6] == ["BEGIN", "WITH", "COMMIT"]
     store.push([job("long", **options), job("first")], connection=caller)
@@ -150,6 +151,7 @@ def test_postgresql_pushes_once_more_where_the_answer_is_lost(url, store, monkey
             pusher._database.pool.close()
 
     with closing(open_postgresql(url)) as pusher:
+        pusher._undispatched.add("q")  # so its first commit is the one that writes
         monkeypatch.setattr(PostgresqlConnection, "commit", unanswered)
         with pytest.raises(PushOutcomeUnknown) if then == "is away" else nullcontext():
             assert pusher.push([job("a")]).ids == ("a",)

@@ -1,7 +1,7 @@
 -- needs: placing, queues, delivery
 -- Arg = {epoch, owner, isolated, assignments, take_for (the session that fetches its jobs at once, or 0), expiry_error,
--- unroutable, rules, in_round (see round.lua)}. The rows of its lists are the arguments of the `assign_` functions, or
--- for direct dispatch Rule = {session, pool, queue, most}.
+-- unroutable, rules, in_round (see round.lua), by_rules, keeps_wait}. The rows of its lists are the arguments of the
+-- `assign_` functions. `rules` has a list for each queue, of Rule = {session, pool, queue, most}.
 if not leads(A[Arg.epoch], A[Arg.owner]) then return stale() end
 local EPOCH, TAKE_FOR, LAST_ASSIGNMENT = A[Arg.epoch], A[Arg.take_for], tonumber(STORE[Store.last_assignment]) or 0
 local rooms, counts = {}, {}
@@ -40,13 +40,14 @@ local function room_of(session)
   return room
 end
 
+-- Return how many more jobs of the queue the pool may take, and how many jobs it holds.
 local function free(session, pool, queue)
   local room = room_of(session)
   local found = room and room.pools[pool]
-  if not found or not found.queues[queue] or queue_of(queue).paused then return 0 end
+  if not found or not found.queues[queue] or queue_of(queue).paused then return 0, 0 end
   local n = found.capacity
   for name in pairs(found.queues) do n = n - (room.held[name] or 0) end
-  return n
+  return n, found.capacity - n
 end
 
 local function count_assigned(session, queue, n)
@@ -145,7 +146,7 @@ end
 
 local function assign_ready(session, pool, queue, n)
   local key = P .. 'waits:' .. queue
-  n = math.min(n, free(session, pool, queue))
+  n = math.min(n, (free(session, pool, queue)))
   while n > 0 and (session ~= TAKE_FOR or LEFT > 0) do  -- only TAKE_FOR receives arguments here
     local from = POPPED[key] or 0
     local ranges = first_ranges(key, from, n)
@@ -156,6 +157,25 @@ local function assign_ready(session, pool, queue, n)
   end
 end
 
+-- Assign up to n of a queue's ready jobs as by `spread` in core/leader/dispatch_rules.py. Return how many were tried.
+local function assign_by_rules(rules, n)
+  local queue, shares, total = rules[1][Rule.queue], {}, 0
+  for _ = 1, math.min(n, size_of(P .. 'waits:' .. queue)) do
+    local best, lowest
+    for i, rule in ipairs(rules) do
+      local share, room, held = shares[i] or 0, free(rule[Rule.session], rule[Rule.pool], queue)
+      local load = (held + share) / rule[Rule.most]
+      if share < room and load < (lowest or 1) then best, lowest = i, load end
+    end
+    if not best then break end
+    shares[best], total = (shares[best] or 0) + 1, total + 1
+  end
+  for i, rule in ipairs(rules) do
+    if shares[i] then assign_ready(rule[Rule.session], rule[Rule.pool], queue, shares[i]) end
+  end
+  return total
+end
+
 local function assign_isolated(session, pool, range, queue)
   local room = room_of(session)
   if not room or room.alone or free(session, pool, queue) < 1 then return end
@@ -164,7 +184,7 @@ end
 
 -- Assign unroutable jobs in push order. The node fetches them later.
 local function assign_unroutable(session, pool, queue, wait_list, n)
-  n = begins(wait_list, LIST_UNROUTABLE .. queue .. ' ') and math.min(n, free(session, pool, queue)) or 0
+  n = begins(wait_list, LIST_UNROUTABLE .. queue .. ' ') and math.min(n, (free(session, pool, queue))) or 0
   local from = 0
   while n > 0 do
     local ranges = CALL('ZRANGE', P .. 'waits:' .. wait_list, from, from + n - 1)
@@ -187,8 +207,12 @@ local function dispatch_rules()
   for _, name in ipairs(CALL('SMEMBERS', P .. 'queues')) do
     if not queue_of(name).paused and CALL('ZCARD', P .. 'waits:' .. LIST_ISOLATED .. name) > 0 then return rules end
   end
-  for _, row in ipairs(A[Arg.rules]) do
-    rules[row[Rule.queue]] = cmsgpack.pack({A[Arg.epoch], row[Rule.session], row[Rule.pool], row[Rule.most]})
+  for _, of_queue in ipairs(A[Arg.rules]) do
+    local stored = {A[Arg.epoch]}  -- then each pool's session, name and most jobs; 1.2.0 reads only the first pool
+    for i, row in ipairs(of_queue) do
+      stored[3 * i - 1], stored[3 * i], stored[3 * i + 1] = row[Rule.session], row[Rule.pool], row[Rule.most]
+    end
+    rules[of_queue[1][Rule.queue]] = cmsgpack.pack(stored)
   end
   return rules
 end
@@ -220,6 +244,10 @@ end
 for _, row in ipairs(A[Arg.isolated]) do assign_isolated(unpack(row)) end
 for _, row in ipairs(A[Arg.assignments]) do assign_ready(unpack(row)) end
 for _, row in ipairs(A[Arg.unroutable]) do assign_unroutable(unpack(row)) end
+if A[Arg.by_rules] > 0 then
+  local left = A[Arg.by_rules]
+  for _, rules in ipairs(A[Arg.rules]) do left = left - assign_by_rules(rules, left) end
+end
 
 local assigned, idle = {}, false
 for session, n in pairs(counts) do
@@ -227,10 +255,10 @@ for session, n in pairs(counts) do
   if session ~= TAKE_FOR then TOPICS['session-' .. session] = true end
 end
 if #assigned > 0 then SET.hand, SET.waiting = exactly(LAST_ASSIGNMENT), '0' end
-if A[Arg.in_round] then SET.waiting = nil end
+if A[Arg.in_round] or A[Arg.keeps_wait] or A[Arg.by_rules] > 0 then SET.waiting = nil end
 if next(POPPED) or #TOUCHED > 0 then
   flush()
   for topic in pairs(TOPICS) do notify(topic) end
 end
-if #assigned == 0 and not A[Arg.in_round] then idle = wait() end
+if (#assigned == 0 or A[Arg.by_rules] > 0) and not A[Arg.in_round] then idle = wait() end
 return with_bodies(reply(assigned, OUT, idle))

@@ -27,19 +27,17 @@ SELECT w.pack, w.first, p.id, p.jobs, p.queue FROM (
 {beside callboard_packs p pack = w.pack}
 WHERE w.turn <= 4 AND (SELECT paused FROM callboard_queues q WHERE q.queue = p.queue) = 0
 
--- name: session_for
-SELECT EXISTS (SELECT 1 FROM callboard_notes d WHERE d.kind = 'draining' AND d.id = s.node),
-    EXISTS (SELECT 1 FROM callboard_hands h {by callboard_hands_alone} WHERE h.session = s.session AND h.alone = 1)
-FROM callboard_sessions s WHERE s.session = ? AND s.ended_ms IS NULL
-
+-- The pools of those sessions that may receive jobs, each with whether its session has an isolated job.
 -- name: pools_of
-SELECT pool, queues, capacity FROM callboard_pools WHERE session = ?
+SELECT s.session,
+    (SELECT 1 FROM callboard_hands h {by callboard_hands_alone} WHERE h.session = s.session AND h.alone = 1 LIMIT 1),
+    o.pool, o.queues, o.capacity
+FROM callboard_sessions s {beside callboard_pools o session = s.session}
+WHERE s.session {ints ?} AND s.ended_ms IS NULL AND o.pool IS NOT NULL
+    AND (SELECT 1 FROM callboard_notes d WHERE d.kind = 'draining' AND d.id = s.node) IS NULL
 
 -- name: held_of
-SELECT queue, held FROM callboard_held WHERE session = ?
-
--- name: paused
-SELECT paused FROM callboard_queues WHERE queue = ?
+SELECT session, queue, held FROM callboard_held WHERE session {ints ?}
 
 -- name: next_expiry
 SELECT min(place) FROM callboard_notes {by callboard_notes_line} WHERE kind = 'expires' AND line = ''
@@ -48,7 +46,7 @@ SELECT min(place) FROM callboard_notes {by callboard_notes_line} WHERE kind = 'e
 SELECT session FROM callboard_sessions WHERE session {ints ?} ORDER BY session {lock own}
 
 -- name: lock_queues
-SELECT queue FROM callboard_queues WHERE queue {texts ?} ORDER BY queue {lock key}
+SELECT queue, paused FROM callboard_queues WHERE queue {texts ?} ORDER BY queue {lock key}
 
 -- name: idle_queues
 SELECT q.queue, q.idle, {part has_ready} FROM callboard_queues q WHERE q.paused = 0

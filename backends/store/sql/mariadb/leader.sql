@@ -4,14 +4,14 @@ FROM callboard_sessions s JOIN callboard_held h ON h.session = s.session
 WHERE s.ended_ms IS NULL GROUP BY h.session, h.queue HAVING sum(h.held) > 0
 
 -- name: held_of
-SELECT queue, sum(held) FROM callboard_held WHERE session = ? GROUP BY queue
+SELECT session, queue, sum(held) FROM callboard_held WHERE session {ints ?} GROUP BY session, queue
 
 -- name: lock_sessions
 SELECT session FROM callboard_sessions {by PRIMARY} WHERE session {ints ?} ORDER BY session FOR UPDATE
 
 -- An exclusive lock, because a leader that finds nothing to assign updates these rows.
 -- name: lock_queues
-SELECT queue FROM callboard_queues {by PRIMARY} WHERE queue {texts ?} ORDER BY queue FOR UPDATE
+SELECT queue, paused FROM callboard_queues {by PRIMARY} WHERE queue {texts ?} ORDER BY queue FOR UPDATE
 
 -- The locking read sees the newest rows, but packs is read from a snapshot, so a newer batch is skipped.
 -- name: choose

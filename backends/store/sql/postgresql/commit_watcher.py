@@ -33,7 +33,7 @@ _CLOSE_S: Final = 1.0
 class _Pushed(NamedTuple):
     """What one transaction has written so far."""
 
-    topics: frozenset[str] = frozenset()
+    payloads: frozenset[str] = frozenset()
     jobs: int = 0
 
 
@@ -41,7 +41,7 @@ class CommitWatcher:
     """The callers' open transactions that have pushed. Its thread runs only while there are any."""
 
     def __init__(self, notify_committed: Callable[[Sequence[tuple[int, str]]], Collection[int]]) -> None:
-        """Take the check: for pairs of a transaction id and a topic, it notifies, and returns the ids that ended."""
+        """Take the check: for pairs of a transaction id and a payload, it notifies, and returns the ids that ended."""
         self._notify_committed = notify_committed
         self._has_failed = False
         self._begin()
@@ -60,11 +60,11 @@ class CommitWatcher:
         self._changed = threading.Event()
         self._closed = threading.Event()
 
-    def watch(self, transaction_id: int, topics: Collection[str], jobs: int) -> None:
-        """Notify these topics once the transaction has committed. Never blocks or raises."""
+    def watch(self, transaction_id: int, payloads: Collection[str], jobs: int) -> None:
+        """Send these payloads once the transaction has committed. Never blocks or raises."""
         with self._lock:
             before = self._open.get(transaction_id, _Pushed())
-            self._open[transaction_id] = _Pushed(before.topics.union(topics), before.jobs + jobs)
+            self._open[transaction_id] = _Pushed(before.payloads.union(payloads), before.jobs + jobs)
             self._pushed_s = time.monotonic()
             self._changed.set()
             if self._thread is None or not self._thread.is_alive():
@@ -108,7 +108,9 @@ class CommitWatcher:
     def _check(self, asked: dict[int, _Pushed]) -> set[int]:
         """Return the transactions that need no more checks. After an error that is all of them."""
         try:
-            ended = self._notify_committed([(one, topic) for one, pushed in asked.items() for topic in pushed.topics])
+            ended = self._notify_committed(
+                [(one, payload) for one, pushed in asked.items() for payload in pushed.payloads]
+            )
         except QueueError as error:
             self._report(error)
             return set(asked)

@@ -43,6 +43,11 @@ def is_taken(error: psycopg.Error) -> bool:
     return error.sqlstate == "23505"
 
 
+def is_lock_timeout(error: BaseException | None) -> bool:
+    """Return True if a statement gave up waiting for a lock."""
+    return getattr(error, "sqlstate", None) == "55P03"
+
+
 def is_read_only(error: psycopg.Error) -> bool:
     """Return True if the connection can't write. A new one may, after a role change or a failover."""
     return error.sqlstate == "25006"

@@ -8,7 +8,8 @@ FROM unnest(?1::bigint[]) AS t (turn)
 
 -- The usual heartbeat. It returns no row, and writes nothing, if the pools have changed or a job is to be stopped.
 -- name: plain_beat
-WITH beaten AS (
+WITH held AS MATERIALIZED (SELECT pack, first, till, plain, taken_ms FROM callboard_hands WHERE session = ?1::bigint),
+beaten AS (
     UPDATE callboard_sessions SET counter = counter + 1,
         heard_ms = CASE WHEN ?3::bigint = 1 THEN {part now_ms ?4} ELSE heard_ms END
     WHERE session = ?1::bigint AND ended_ms IS NULL AND {part same_store ?5 ?6}
@@ -16,14 +17,14 @@ WITH beaten AS (
             SELECT concat_ws(' ', pool, queues, slots, capacity) FROM callboard_pools
             WHERE session = ?1::bigint ORDER BY position)
         AND NOT EXISTS (
-            SELECT 1 FROM callboard_hands h {beside callboard_lives l pack = h.pack AND l.place = h.first}
-            WHERE h.session = ?1::bigint AND h.plain = 0 AND (l.flags & 1) <> 0)
+            SELECT 1 FROM held h {beside callboard_lives l pack = h.pack AND l.place = h.first}
+            WHERE h.plain = 0 AND (l.flags & 1) <> 0)
     RETURNING node)
 SELECT d.id, d.data, EXISTS (SELECT 1 FROM callboard_notes WHERE kind = 'draining' AND id = b.node), h.waiting, h.running
 FROM beaten b {beside callboard_notes d kind = 'desired' AND d.id IN ('*', b.node)}, (
     SELECT coalesce(sum(till - first) FILTER (WHERE taken_ms IS NULL), 0)::bigint AS waiting,
         coalesce(sum(till - first) FILTER (WHERE taken_ms IS NOT NULL), 0)::bigint AS running
-    FROM callboard_hands WHERE session = ?1::bigint) AS h
+    FROM held) AS h
 
 -- A node's status and, unless ?3 is null, its membership.
 -- name: put_status

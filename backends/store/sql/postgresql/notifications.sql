@@ -5,14 +5,31 @@ WITH woken AS (
     WHERE one = 1 AND waiting = 1 AND (
         EXISTS (
             SELECT 1 FROM callboard_queues q WHERE q.queue = ANY (?1::text[]) AND q.idle = 1 AND q.paused = 0)
-        OR (?2::bigint = 1 AND EXISTS (
-            SELECT 1 FROM callboard_counts c JOIN callboard_queues q ON q.queue = c.queue
-            WHERE q.paused = 0 GROUP BY c.queue HAVING sum(c.ready) > 0)))
+        OR (?2::bigint = 1 AND (
+            EXISTS (SELECT 1 FROM callboard_queues q WHERE CASE WHEN q.idle = 0 AND q.paused = 0 THEN {part ready_count} > 0 END)
+            OR {part any_isolated})))
     RETURNING 1),
 busy AS (
     UPDATE callboard_queues SET idle = 0
     WHERE queue = ANY (?1::text[]) AND idle = 1 AND EXISTS (SELECT 1 FROM woken))
 SELECT pg_notify({part leader_channel ?3}, ?4::text) FROM woken
+
+-- As `wake` for the single jobs with the ids ?1, but it writes nothing: the leader goes on waiting. Returns `Arrival`s.
+-- The payload is the sender ?3, and what `encode_arrival` in notifier.py returns.
+-- name: announce
+SELECT line, first_rank, last_rank, pg_notify({part leader_channel ?2},
+    concat(?3::text, ' ', replace(line, ':', '|'), ' ', first_rank, ' ', last_rank, ':leader')) IS NULL
+FROM (
+    SELECT w.line, min(w.place) AS first_rank, max(w.place) AS last_rank
+    FROM {each texts ?1} {beside callboard_packs p id = t.value} {beside callboard_waits w pack = p.pack}
+    WHERE {part leader_waits} AND (SELECT idle = 1 AND paused = 0 FROM callboard_queues WHERE queue = w.line)
+    GROUP BY w.line) AS arrived
+
+-- The `Arrival`s whose pushes may have come too early to see that the leader waits.
+-- name: missed_arrivals
+SELECT q.queue, w.place, (SELECT max(place) FROM callboard_waits WHERE line = q.queue) FROM callboard_queues q
+CROSS JOIN LATERAL (SELECT place FROM callboard_waits WHERE line = q.queue ORDER BY place LIMIT 1) AS w
+WHERE q.idle = 1 AND q.paused = 0
 
 -- name: missed
 UPDATE callboard_queues q SET idle = 0
@@ -20,10 +37,10 @@ WHERE q.idle = 1 AND q.paused = 0 AND (SELECT min(w.place) FROM callboard_waits 
 RETURNING q.queue
 
 -- For clients that can't LISTEN: a value per topic that changes whenever the topic would be notified. See channels.py.
--- A caller's own commit does not end the leader's wait, so the queues that it saw empty are read too.
+-- A single job's push does not end the leader's wait, so the queues that it saw empty are read too.
 -- name: watch_leader
 SELECT 'leader', concat_ws(' ', CASE WHEN b.waiting = 0 THEN b.xmin::text END, (
-    SELECT sum((SELECT min(w.place) FROM callboard_waits w WHERE w.line = q.queue))
+    SELECT sum((SELECT w.place + w.pack FROM callboard_waits w WHERE w.line = q.queue ORDER BY w.place, w.pack LIMIT 1))
     FROM callboard_queues q WHERE q.idle = 1 AND q.paused = 0))
 FROM callboard_bell b WHERE b.one = 1
 UNION ALL SELECT 'due', concat_ws(' ', (SELECT min(place) FROM callboard_waits WHERE line = '/later'),

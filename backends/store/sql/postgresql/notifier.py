@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import json
+import re
 import secrets
 import threading
-from base64 import b64decode, b64encode
+from base64 import b64decode
 from collections import deque
 from typing import TYPE_CHECKING, Final
 
@@ -13,6 +14,8 @@ from callboard.backends.forks import renew_in_children
 from callboard.backends.notifier import Notifier, SubscriptionHandle
 from callboard.backends.store.sql.columns import taken
 from callboard.core.leader.direct_dispatch import GIVEN
+from callboard.core.records import Arrival
+from callboard.core.storage.batches import unpack_options
 
 from . import channels
 from .arrays import Ints, Texts
@@ -20,15 +23,15 @@ from .arrays import Ints, Texts
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
 
-    from callboard.backends.store.sql.new_jobs import BatchGroup
     from callboard.core.records import TakenJob
 
     from .connection import PostgresqlConnection
 
 SEPARATOR: Final = "\n"
 """The separator between a dispatched job's topic and its payload."""
-TEXT_MAX: Final = 7_500
-"""Maximum size of an encoded job in bytes. PostgreSQL limits the whole payload to under 8,000."""
+_ARRIVAL: Final = re.compile(r"(\S+) (-?[0-9]{1,18}) (-?[0-9]{1,18})")
+_ARRIVALS_MAX: Final = 100
+"""The most queues whose arrivals are kept. Beyond them, the leader looks at all queues."""
 
 
 class PostgresqlNotifier:
@@ -70,7 +73,7 @@ class PostgresqlNotifier:
         self._begin()
 
     def _begin(self) -> None:
-        self._sender = secrets.token_hex(4)
+        self.sender = secrets.token_hex(4)
         self._lock = threading.Lock()
         self._unsent: set[str] = set()
         self._listens = threading.Event()
@@ -80,6 +83,7 @@ class PostgresqlNotifier:
         self._may_have_missed = self._is_listening = self._polls = False
         self._seen: Mapping[str, str] = {}
         self._payloads: dict[str, deque[str]] = {}
+        self._arrivals: dict[str, Arrival] | None = {}  # None after a notification that did not name its jobs
 
     def listen(self, topic: str, callback: Callable[[], None]) -> SubscriptionHandle:
         """Call `callback` at each notification on `topic`, until the subscription is closed."""
@@ -95,6 +99,8 @@ class PostgresqlNotifier:
         self._listens.wait(self._wait_s)
         if self._is_listening:
             confirmed.wait(self._wait_s)
+        if topic == "leader":
+            self._record(None)  # nobody knows what has arrived so far
         return handle
 
     def notify(self, topic: str) -> None:
@@ -109,7 +115,31 @@ class PostgresqlNotifier:
 
     def notify_local(self, topic: str) -> None:
         """Notify listeners in this process."""
+        if topic == "leader":
+            self._record(None)
         self._local.notify(topic)
+
+    def announce_local(self, arrival: Arrival) -> None:
+        """Tell a leader in this process of new jobs."""
+        if self._local.has("leader"):
+            self._record(arrival)
+            self._local.notify("leader")
+
+    def take_arrivals(self) -> tuple[Arrival, ...] | None:
+        """See `LeaderStore.arrivals`."""
+        with self._lock:
+            arrivals, self._arrivals = self._arrivals, {}
+        return None if arrivals is None else tuple(arrivals.values())
+
+    def _record(self, arrival: Arrival | None) -> None:
+        with self._lock:
+            if arrival is None or self._arrivals is None or len(self._arrivals) >= _ARRIVALS_MAX:
+                self._arrivals = None
+                return
+            earlier = self._arrivals.get(arrival.queue, arrival)
+            self._arrivals[arrival.queue] = Arrival(
+                arrival.queue, min(earlier.first_rank, arrival.first_rank), max(earlier.last_rank, arrival.last_rank)
+            )
 
     def has_listener(self, topic: str) -> bool:
         """Return whether this process listens to the topic. A forked child has none of its parent's listeners."""
@@ -120,20 +150,18 @@ class PostgresqlNotifier:
         payloads = self._payloads.setdefault(topic, deque())
 
         def deliver() -> None:
-            while payloads:
-                callback(payloads.popleft())
+            while True:
+                try:
+                    text = payloads.popleft()
+                except IndexError:  # no check beforehand: after a reconnect, a second thread calls this
+                    return
+                callback(text)
 
         return self.listen(topic, deliver)
 
-    def deliver_local(self, topic: str, text: str) -> None:
-        """Notify listeners in this process, with a payload."""
-        if (payloads := self._payloads.get(topic)) is not None:
-            payloads.append(text)
-            self.notify_local(topic)
-
     def payload(self, topic: str) -> str:
         """Return the NOTIFY payload for a topic. The sender id in it prevents a second local delivery."""
-        return f"{self._sender}:{topic}"
+        return f"{self.sender}:{topic}"
 
     def sending(self, topics: Iterable[str]) -> tuple[str, tuple[object, ...]]:
         """Return the statement that notifies other processes, and its parameters."""
@@ -143,8 +171,8 @@ class PostgresqlNotifier:
         return self._statements["notifications.send"], (self.channel, Texts(payloads), Ints(recipients))
 
     def sending_for_committed(self, pending: Sequence[tuple[int, str]]) -> tuple[str, tuple[object, ...]]:
-        """Like `sending`, for pairs of a transaction id and a leader's topic. This process is notified too."""
-        ids, payloads = Ints([one for one, _ in pending]), Texts([f":{topic}" for _, topic in pending])
+        """Like `sending`, for pairs of a transaction id and a payload without sender. This process is notified too."""
+        ids, payloads = Ints([one for one, _ in pending]), Texts([payload for _, payload in pending])
         return self._statements["notifications.send_for_committed"], (self.channel, ids, payloads)
 
     def is_listening(self) -> bool:
@@ -200,13 +228,19 @@ class PostgresqlNotifier:
         return channels.is_follower(self._local.topics())
 
     def on_notification(self, payload: str) -> None:
-        """Handle a received notification."""
-        sender, _, topic = payload.partition(":")
-        if sender == self._sender:
+        """Handle a received notification. Those on a job's path are handled on this thread, which saves a switch."""
+        header, _, topic = payload.partition(":")
+        sender, _, arrival = header.partition(" ")
+        if sender == self.sender:
             return
-        if topic.startswith(GIVEN):
+        if topic == "leader":
+            self._record(decode_arrival(arrival))
+            self._local.call(topic)
+        elif topic.startswith(GIVEN):
             topic, _, text = topic.rpartition(SEPARATOR)
-            self.deliver_local(topic, text)
+            if (payloads := self._payloads.get(topic)) is not None:
+                payloads.append(text)
+                self._local.call(topic)
         else:
             self.notify_local(topic)
 
@@ -242,30 +276,32 @@ class PostgresqlNotifier:
             self._left.set()
 
 
-# The notification payload of a directly dispatched job, which saves its node a read.
+def encode_arrival(arrival: Arrival) -> str:
+    """Return the payload that announces new jobs, without a sender.
+
+    The arrival stands before the first colon, where a leader of 1.2.0 takes it for a part of the sender.
+    """
+    return f" {arrival.queue.replace(':', '|')} {arrival.first_rank} {arrival.last_rank}:leader"
 
 
-def encode_dispatch(row: BatchGroup) -> str:
-    """Encode, as ASCII, the fields that are known before the row is written."""
-    common, ((job_id, _, body, _),) = row.common, row.own
-    encoded = (
-        job_id,
-        common.name,
-        common.queue,
-        b64encode(body).decode(),
-        b64encode(common.options).decode(),
-        common.pushed_ms,
-        common.due_ms,
-        common.expires_ms,
-    )
-    return json.dumps(encoded, separators=(",", ":"))
+def decode_arrival(text: str) -> Arrival | None:
+    """Return the arrival in a payload's header, if it has one."""
+    if (found := _ARRIVAL.fullmatch(text)) is None:
+        return None
+    queue, first_rank, last_rank = found.groups()
+    return Arrival(queue.replace("|", ":"), int(first_rank), int(last_rank))
 
 
-def decode_dispatch(text: str) -> TakenJob:
-    """Decode a job from its batch, epoch, assignment number and encoded fields. Later versions may add fields."""
+def decode_dispatch(text: str) -> TakenJob | None:
+    """Decode a job that `dispatch.assign_arrivals` has delivered. Later versions may add fields.
+
+    Return None if its options are damaged. The node's next reconciliation then fails it with that reason.
+    """
     batch, epoch, assignment, encoded = text.split(" ", 3)
     job_id, name, queue, body, options, pushed_ms, due_ms, *later = json.loads(encoded)
     expires_ms = later[0] if later else None  # older producers omit it
+    if unpack_options(b64decode(options)) is None:
+        return None
     return taken(
         (
             int(batch),

@@ -9,13 +9,98 @@ substr(p.id, 1, 28) || lpad(to_hex(j.place), 4, '0')
 coalesce((SELECT sum(c.ready)::bigint FROM callboard_counts c WHERE c.queue = q.queue), 0)
 
 -- name: queue
-queue, aging_ms, max_depth,
-    CASE WHEN standing IS NOT NULL THEN (SELECT q.standing FROM callboard_bell b WHERE b.one = 1 AND b.waiting = 1) END
-FROM callboard_queues q
+queue, aging_ms, max_depth, CASE WHEN starts_with(standing, '0 ') AND idle = 1 AND {part leader_waits} THEN standing END
+FROM callboard_queues
 
--- The row of counters that one of our connections writes to; see store.add_counts.
+-- name: leader_waits
+(SELECT b.waiting FROM callboard_bell b WHERE b.one = 1) = 1
+
+-- A number that grows every four seconds. While a snapshot stays open, each update of a row must pass all its earlier
+-- versions. So counters go on under a new key in each period.
+-- name: period
+(date_part('epoch', now())::bigint >> 2)
+
+-- The row of counters that one of our connections writes to; see store.add_counts. The numbers lie below those of
+-- callers, and pruning merges their rows likewise. They repeat after 128 periods, which bounds the rows without a leader.
 -- name: own_shard
-pg_backend_pid() % 32
+(-(511 << 22) - {part period} % 128 * 32 - pg_backend_pid() % 32)
+
+-- A session's count of a queue's jobs has one row for assignments and one for ends, so that the leader and the node do
+-- not block each other. They begin with the `side` 0 and 1, and move outwards with the period. So the current rows are
+-- the first and the last in the index, with the dead versions between them. Versions up to 1.2.0 write to 0 and 1.
+-- $1 is the session, and $2 the queue.
+-- name: assigned_side
+coalesce((SELECT min(x.side) FROM callboard_held x WHERE x.session = $1 AND x.queue = $2 AND x.side < 0), 0)
+
+-- name: ended_side
+coalesce((SELECT max(x.side) FROM callboard_held x WHERE x.session = $1 AND x.queue = $2 AND x.side > 1), 1)
+
+-- name: add_to_held
+ON CONFLICT (session, queue, side) DO UPDATE SET held = c.held + excluded.held,
+    side = CASE WHEN c.side > 0 THEN greatest(c.side, {part period}) ELSE least(c.side, -{part period}) END
+
+-- That count, without passing dead rows. Of two ends that race with a move, one stays behind in a row of its own. The
+-- count is then too high until prune.fold_held, and full rounds fill that slot.
+-- name: held_count
+(SELECT sum(held) FROM (
+    (SELECT held FROM callboard_held x WHERE x.session = $1 AND x.queue = $2 AND x.side < 0 ORDER BY x.side LIMIT 1)
+    UNION ALL
+    (SELECT held FROM callboard_held x WHERE x.session = $1 AND x.queue = $2 AND x.side BETWEEN 0 AND 1)
+    UNION ALL
+    (SELECT held FROM callboard_held x WHERE x.session = $1 AND x.queue = $2 AND x.side > 1 ORDER BY x.side DESC LIMIT 1)
+    ) AS sides)
+
+-- The key of the advisory lock that every assignment holds, so that its counts of held jobs stay true.
+-- name: assignment_lock
+'callboard_hands'::regclass::oid::integer, -1
+
+-- True if the node of session s listens for jobs, and its heartbeat is recent; see `beats` in direct_dispatch.py.
+-- name: listens
+(now_ms - s.heard_ms >= 0 AND now_ms - s.heard_ms < s.ttl_s * 500)
+
+-- name: is_draining
+(SELECT 1 FROM callboard_notes WHERE id = s.node AND kind || '' = 'draining') IS NOT NULL
+
+-- name: any_isolated
+EXISTS (
+    SELECT 1 FROM callboard_waits w WHERE w.line >= '/alone ' AND w.line < '/alone!'
+        AND (SELECT paused FROM callboard_queues WHERE queue = substr(w.line, length('/alone ') + 1)) = 0)
+
+-- `target`: the least loaded pool of the rules that dispatch.lock_for_push has found, if it has a free slot, its node
+-- is alive, and the job overtakes none that is ready.
+--   ?1, ?2  the queue, and the job's rank relative to now
+--   ?3, ?4  the distances from that rank between which dead rows may lie, which the search for ready jobs skips
+--   ?5 to ?7  a test's time, the store's id, the schema version
+-- name: dispatch_target
+rules AS MATERIALIZED (
+    SELECT {part now_ms ?5} AS now_ms, string_to_array(current_setting('callboard.rules', true), '|') AS fields,
+        aging_ms, max_depth
+    FROM callboard_queues WHERE queue = ?1::text AND {part same_store ?6 ?7}),
+best AS (
+    SELECT r.session, r.pool, fields[2]::bigint AS epoch, now_ms, aging_ms, max_depth
+    FROM rules
+    CROSS JOIN unnest(fields[3]::bigint[], fields[4]::bigint[], fields[5:]) WITH ORDINALITY AS r (session, most, pool, n)
+    {beside callboard_pools o session = r.session AND o.pool = r.pool}
+    CROSS JOIN LATERAL (
+        SELECT coalesce(sum({part held_count r.session served}), 0) AS jobs
+        FROM unnest(string_to_array(o.queues, '"')) WITH ORDINALITY AS piece (served, n) WHERE piece.n % 2 = 0) AS held
+    WHERE held.jobs < least(r.most, o.capacity) AND strpos(o.queues, '"' || ?1::text || '"') > 0
+        AND (SELECT 1 FROM callboard_waits WHERE line = ?1::text
+            AND place BETWEEN now_ms + ?2::bigint - ?3::bigint AND now_ms + ?2::bigint + ?3::bigint LIMIT 1) IS NULL
+        AND (SELECT 1 FROM callboard_waits WHERE line = ?1::text
+            AND place < now_ms + ?2::bigint - least(?4::bigint, aging_ms / 4) LIMIT 1) IS NULL
+    ORDER BY held.jobs::float / r.most, r.n LIMIT 1),
+target AS MATERIALIZED (
+    SELECT best.* FROM best CROSS JOIN LATERAL (
+        SELECT 1 FROM callboard_sessions s
+        WHERE s.session = best.session AND (s.ended_ms IS NULL AND {part listens} AND NOT {part is_draining}
+            AND (SELECT 1 FROM callboard_hands WHERE session = s.session AND alone = 1 LIMIT 1) IS NULL) IS TRUE
+        FOR KEY SHARE SKIP LOCKED) AS live)
+
+-- The payload that delivers the job p of an assignment h; see `decode_dispatch` in notifier.py. $1: its due time.
+-- name: delivery
+concat(':given-', h.session, '-', h.pool, chr(10), h.pack, ' ', h.epoch, ' ', h.hand, ' ', json_build_array(
+    p.id, p.name, h.queue, encode(p.bodies, 'base64'), encode(p.options, 'base64'), p.pushed_ms, $1, p.expires_ms))
 
 -- The row of counters that a caller's own transaction writes to; see store.add_caller_counts.
 -- name: caller_shard
@@ -24,23 +109,22 @@ pg_backend_pid() % 32
 
 -- Pushes a single job; see single_write.py. Writes and returns nothing if the general path is needed.
 -- ?4, ?13: its due time and position, relative to now. ?14: the queue's limit, or NULL while far below it.
--- ?15: its keys and tenant. ?16: the time, in tests. ?17: 1 if it qualifies for direct dispatch.
--- ?18: NULL, but in a caller's transaction. There 0 forbids counting the queue's jobs at SERIALIZABLE, where reading what
+-- ?15: its keys and tenant. ?16: the time, in tests.
+-- ?17: NULL, but in a caller's transaction. There 0 forbids counting the queue's jobs at SERIALIZABLE, where reading what
 -- other pushes write gets transactions aborted. A conflict of an insert is no read.
--- Returns the queue's jobs, the caller's transaction id, and whether that is SERIALIZABLE. If only the count was
--- forbidden, it writes nothing and returns a row without the id.
--- $1: false if ?14 and ?18 are NULL. $2: false if ?17 is 0. $3: `joined`, or `nothing` if ?15 is NULL.
+-- Returns the queue's jobs, the caller's transaction id, whether that is SERIALIZABLE, the job's position, and whether
+-- its queue has a dispatch rule. If only the count was forbidden, it writes nothing and returns a row without the id.
+-- $1: false if ?14 and ?17 are NULL. $2: `joined`, or `nothing` if ?15 is NULL.
 -- name: push_single
 WITH free AS MATERIALIZED (
     SELECT coalesce(?16::bigint, (date_part('epoch', clock_timestamp()) * 1000)::bigint) AS now_ms,
+        starts_with(q.standing, '0 ') IS TRUE AS has_rule,
         CASE WHEN $1 AND ?14::bigint IS NOT NULL THEN (
             SELECT coalesce(sum(c.delayed + c.ready + c.assigned + c.running), 0)::bigint
             FROM callboard_counts c WHERE c.queue = ?1::text) END AS live
     FROM callboard_store s, callboard_queues q
     WHERE s.one = 1 AND s.store_id = ?10::text AND s.schema_version <= ?11::bigint
         AND q.queue = ?1::text AND q.max_depth IS NULL AND (q.aging_ms IS NULL OR ?3::bigint = 0)
-        AND (NOT $2 OR ?17::bigint = 0 OR q.standing IS NULL
-            OR (SELECT b.waiting FROM callboard_bell b WHERE b.one = 1) = 0)
         AND NOT ($1 AND {part may_not_count})),
 pushed AS (
     INSERT INTO callboard_packs (pack, at, jobs, queue, name, priority, due_ms, pushed_ms, gate, options, id, bodies)
@@ -52,23 +136,24 @@ pushed AS (
     RETURNING pack, pushed_ms + ?13::bigint AS place),
 waiting AS (
     INSERT INTO callboard_waits (line, place, pack, first, till) SELECT ?12::text, place, pack, 0, 1 FROM pushed),
-{part $3}
+{part $2}
 counted AS (
     INSERT INTO callboard_counts (queue, shard, delayed, ready, assigned, running, failed, finished, completed, cancelled)
-    SELECT ?1::text, CASE WHEN $1 AND ?18::bigint IS NOT NULL THEN {part caller_shard} ELSE {part own_shard} END,
+    SELECT ?1::text, CASE WHEN $1 AND ?17::bigint IS NOT NULL THEN {part caller_shard} ELSE {part own_shard} END,
         ?8::bigint, ?9::bigint, 0, 0, 0, 0, 0, 0
     FROM pushed
     ON CONFLICT (queue, shard) DO UPDATE SET
         delayed = callboard_counts.delayed + excluded.delayed, ready = callboard_counts.ready + excluded.ready)
-SELECT free.live, CASE WHEN $1 AND ?18::bigint IS NOT NULL THEN txid_current() END, $1 AND {part is_serializable}
+SELECT free.live, CASE WHEN $1 AND ?17::bigint IS NOT NULL THEN txid_current() END, $1 AND {part is_serializable},
+    place, has_rule
 FROM free, pushed
-UNION ALL SELECT NULL, NULL, true WHERE $1 AND {part may_not_count}
+UNION ALL SELECT NULL, NULL, true, NULL, false WHERE $1 AND {part may_not_count}
 
 -- name: is_serializable
 current_setting('transaction_isolation') = 'serializable'
 
 -- name: may_not_count
-(?14::bigint IS NOT NULL AND ?18::bigint = 0 AND {part is_serializable}) IS TRUE
+(?14::bigint IS NOT NULL AND ?17::bigint = 0 AND {part is_serializable}) IS TRUE
 
 -- The change feed row of `push_single`, in the format of `Joined.pack`.
 -- name: joined
@@ -150,8 +235,9 @@ counted AS (
     RETURNING 1),
 released AS (
     INSERT INTO callboard_held AS c (session, queue, side, held)
-    SELECT ?9::bigint, queue, 1, -jobs FROM queues WHERE (SELECT count(*) FROM counted) >= 0
-    ON CONFLICT (session, queue, side) DO UPDATE SET held = c.held + excluded.held)
+    SELECT ?9::bigint, queue, {part ended_side ?9::bigint queues.queue}, -jobs
+    FROM queues WHERE (SELECT count(*) FROM counted) >= 0
+    {part add_to_held})
 
 -- name: completed_singles
 SELECT count(*), bool_or(member OR gated), array_agg(id) FILTER (WHERE (flags & 2) <> 0),

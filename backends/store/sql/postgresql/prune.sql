@@ -12,12 +12,21 @@ GROUP BY session, queue HAVING sum(jobs) <> 0
 -- name: drop_zeros
 DELETE FROM callboard_held h USING callboard_sessions s WHERE s.session = h.session AND s.ended_ms IS NOT NULL
 
--- Merges the counter rows of callers' own transactions into one row per queue.
+-- Deletes and returns the rows that a race has left behind; see the part `held_count`.
+-- name: fold_held
+DELETE FROM callboard_held WHERE ctid {among
+    SELECT ctid FROM callboard_held h WHERE side NOT IN (0, 1)
+        AND side <> {part assigned_side h.session h.queue} AND side <> {part ended_side h.session h.queue} {lock skip}}
+RETURNING session, queue, held
+
+-- Merges the counter rows of callers and of past periods into one row per queue. The periods around the current one
+-- are left alone, or pushes would wait for the end of the pruning.
 -- name: fold_counts
 WITH gone AS (
-    DELETE FROM callboard_counts WHERE (queue, shard) IN (
-        SELECT queue, shard FROM callboard_counts WHERE shard < 0 ORDER BY queue, shard LIMIT 1000
-        FOR UPDATE SKIP LOCKED)
+    DELETE FROM callboard_counts WHERE ctid {among
+        SELECT ctid FROM callboard_counts
+        WHERE shard < 0 AND (shard > -(511 << 22) OR ({part period} + 1 + (shard + (511 << 22)) / 32) % 128 > 2)
+        LIMIT 20000 {lock skip}}
     RETURNING *)
 INSERT INTO callboard_counts (queue, shard, delayed, ready, assigned, running, failed, finished, completed, cancelled)
 SELECT queue, 32, sum(delayed), sum(ready), sum(assigned), sum(running), sum(failed), sum(finished), sum(completed),
@@ -79,7 +88,7 @@ UPDATE callboard_ends SET results_until_ms = NULL, results = NULL WHERE ctid {am
 
 -- name: lock_counts
 SELECT shard, delayed, ready, assigned, running, failed, finished FROM callboard_counts
-WHERE queue = ? AND shard >= 0 ORDER BY shard {lock}
+WHERE queue = ? AND (shard >= 0 OR shard <= -(511 << 22)) ORDER BY shard {lock}
 
 -- name: drop_counts
 DELETE FROM callboard_counts WHERE queue = ? AND shard {ints ?}

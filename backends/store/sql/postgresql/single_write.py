@@ -12,7 +12,6 @@ from callboard.backends.store.sql.new_jobs import single_row
 from callboard.backends.store.sql.versions import SCHEMA_VERSION
 from callboard.core.kv.kinds import STATE, STEP
 from callboard.core.kv.values import ABSENT, Change, Put
-from callboard.core.leader.direct_dispatch import may_dispatch
 from callboard.core.leader.due import DUE_TOPIC
 from callboard.core.records import JobState, Outcome
 from callboard.core.storage.assignments import ASSIGNMENT_SPAN
@@ -99,6 +98,7 @@ class Completions(NamedTuple):
     jobs: list[Array]
     keys: list[str]
     writes: list[Array]
+    batches: list[int]
 
 
 def completions(outcomes: Sequence[Outcome | Completed]) -> Completions | None:
@@ -120,12 +120,27 @@ def completions(outcomes: Sequence[Outcome | Completed]) -> Completions | None:
         Blobs([one.result for one in singles]),
         Ints([int(one.state is not None) for one in singles]),
     ]
-    return Completions(jobs, keys, transposed((Texts, Texts, Blobs, Texts, Ints, Ints), writes) if writes else [])
+    return Completions(
+        jobs,
+        keys,
+        transposed((Texts, Texts, Blobs, Texts, Ints, Ints), writes) if writes else [],
+        [batch for batch, *_ in runs],
+    )
 
 
 # The push of a single job as one statement, in a transaction of its own or in a caller's. In any unusual case the
-# statement writes nothing and the general path takes over: an existing id; a new, limited or full queue; direct
-# dispatch; another database.
+# statement writes nothing and the general path takes over: an existing id; a new, limited or full queue; another
+# database.
+
+
+class PushedRow(NamedTuple):
+    """The row that `producer.push_single` returns; see its comment in parts.sql."""
+
+    live_jobs: int | None
+    transaction_id: int | None
+    is_serializable: bool
+    position: int
+    has_rule: bool
 
 
 def is_plain(job: NewJob) -> bool:
@@ -139,13 +154,9 @@ def is_plain(job: NewJob) -> bool:
     )
 
 
-def is_refused(job: NewJob, aging_ms: int | None, max_depth: int | None, rule: str | None) -> bool:
+def is_refused(job: NewJob, aging_ms: int | None, max_depth: int | None) -> bool:
     """Return whether the statement would write nothing to a queue with these settings."""
-    return (
-        max_depth is not None
-        or (aging_ms is not None and job.priority != 0)
-        or (rule is not None and may_dispatch((job,)))
-    )
+    return max_depth is not None or (aging_ms is not None and job.priority != 0)
 
 
 def topic_of(job: NewJob) -> str:
@@ -178,9 +189,13 @@ def call_for(
     """
     row = cast("SingleRow", single_row(shared_of(job), aging_s))
     ready = row.state is JobState.READY
-    is_direct = not is_callers and may_dispatch((job,))
-    usual = "producer.push_single_ready" if is_direct else "producer.push_single_waiting"
-    return usual if most is None and not is_callers else "producer.push_single", (
+    if most is not None or is_callers:
+        name = "producer.push_single"
+    elif not ready:
+        name = "producer.push_single_waiting"
+    else:
+        name = "producer.push_single_ready"
+    return name, (
         job.queue,
         job.name,
         job.priority,
@@ -197,7 +212,6 @@ def call_for(
         most,
         job.key_spec,
         now_ms,
-        int(is_direct),
         int(must_count) if is_callers else None,
     )
 

@@ -79,12 +79,13 @@ ON CONFLICT (queue, shard) DO UPDATE SET
     completed = callboard_counts.completed + excluded.completed,
     cancelled = callboard_counts.cancelled + excluded.cancelled
 
--- Increments and decrements use separate rows, so that the leader and the session do not block each other.
+-- See the part `assigned_side`.
 -- name: add_held
-INSERT INTO callboard_held (session, queue, side, held)
-SELECT t.session, t.queue, (t.held < 0)::integer, t.held
+INSERT INTO callboard_held AS c (session, queue, side, held)
+SELECT t.session, t.queue,
+    CASE WHEN t.held < 0 THEN {part ended_side t.session t.queue} ELSE {part assigned_side t.session t.queue} END, t.held
 FROM unnest(?1::bigint[], ?2::text[], ?3::bigint[]) AS t (session, queue, held)
-ON CONFLICT (session, queue, side) DO UPDATE SET held = callboard_held.held + excluded.held
+{part add_to_held}
 
 -- name: any_ready
 SELECT 1 FROM callboard_counts c JOIN callboard_queues q ON q.queue = c.queue

@@ -113,7 +113,7 @@ CREATE TABLE callboard_lives (
 CREATE TABLE callboard_keys (unique_key text COLLATE "C" PRIMARY KEY, id text COLLATE "C" NOT NULL, until_ms bigint);
 CREATE INDEX callboard_keys_until ON callboard_keys (until_ms) WHERE until_ms IS NOT NULL;
 
--- A queue's settings. standing: the idle leader's rule for direct dispatch.
+-- A queue's settings. standing: the waiting leader's rules for direct dispatch.
 CREATE TABLE callboard_queues (
     queue text COLLATE "C" PRIMARY KEY,
     paused integer NOT NULL DEFAULT 0,

@@ -44,12 +44,12 @@ def test_statements_before_and_behind_an_error_work_after_the_rollback(connectio
 
 def test_a_value_that_can_not_be_sent_leaves_no_doubt_about_the_commit(connection):
     with pytest.raises(psycopg.DataError):
-        connection.commit_one("BEGIN", "SELECT $1::text", ("\0",), ())
+        connection.commit_all([("SELECT $1::text", ("\0",))], ())
     assert connection.sound
 
 
 def test_an_error_behind_the_commit_does_not_undo_it(connection):
-    assert connection.commit_one("BEGIN", DIVIDE, (3,), [(DIVIDE, (0,))]) == ([(2,)], [])
+    assert connection.commit_all([(DIVIDE, (3,))], [(DIVIDE, (0,))]) == [[(2,)], []]
     assert connection.sound
 
 

@@ -99,7 +99,7 @@ def test_no_statement_reads_a_whole_table(connection):
         ("finding.lock_hands_of", "hands_session"),
         ("operator.assigned_of_queue", "hands_session"),
         ("leader.sessions", "hands_alone"),
-        ("leader.session_for", "hands_alone"),
+        ("leader.pools_of", "hands_alone"),
         ("prune.older", "ends_over"),
         ("prune.carrying", "ends_over"),
         ("prune.sample", "ends_pkey"),

@@ -66,6 +66,7 @@ OPERATIONS = {
     "characteristics",
     "listen",
     "notifications_reliable",
+    "arrivals",
     "notify",
     "close",
 }

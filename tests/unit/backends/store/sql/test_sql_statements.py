@@ -31,24 +31,28 @@ POLLED = {
 }
 WATCHED = {f"notifications.watch_{part}" for part in ("leader", "node", "jobs", "cluster")}
 MANY = {"producer.insert_rows", "producer.inserted_since"}
-KEPT_UP = {"prune.fold_counts"}
+KEPT_UP = {"prune.fold_counts", "prune.fold_held"}
 OVERRIDES = {
     "dispatch.heartbeat",
     "dispatch.clear",
     "dispatch.set_rules",
-    "dispatch.lock",
-    "dispatch.room",
     "dispatch.assign",
 }
-PAYLOADS = {"dispatch.notify"}
-READ = {"dispatch.assigned", "dispatch.last_assignment"}
+PAYLOADS = {
+    "dispatch.lock_for_push",
+    "dispatch.push",
+    "dispatch.target",
+    "dispatch.lock_for_arrivals",
+    "dispatch.assign_arrivals",
+}
+READ = {"dispatch.lock", "dispatch.room", "dispatch.assigned", "dispatch.last_assignment"}
 TURNS = {"node.turns"}
 SINGLE = {
     "producer.push_single",
     "producer.push_single_ready",
     "producer.push_single_waiting",
-    "producer.wake_single",
-    "producer.leader_waits",
+    "notifications.announce",
+    "notifications.missed_arrivals",
     "producer.notify",
     "kv.write_steps",
     "kv.by_keys",

@@ -1,0 +1,28 @@
+"""A completion waits for another write only in a stream of jobs that nobody waits for."""
+
+from callboard.core.execution.end_batching import AWAITED_S, STREAM_ENDS, STREAM_S, EndBatching
+
+
+def after_ends(count, now_s=100.0):
+    batching = EndBatching()
+    for _ in range(count):
+        batching.ended(now_s)
+    return batching
+
+
+def test_only_a_stream_of_ends_is_batched():
+    assert after_ends(STREAM_ENDS).allows(1, 8, 100.0)
+    assert not after_ends(STREAM_ENDS - 1).allows(1, 8, 100.0)
+    assert not after_ends(STREAM_ENDS).allows(1, 8, 100.1 + STREAM_S)
+
+
+def test_no_end_waits_while_slots_are_scarce():
+    assert [after_ends(STREAM_ENDS).allows(held, 8, 100.0) for held in (4, 5)] == [True, False]
+
+
+def test_an_awaited_job_ends_the_batching_for_a_while():
+    batching = after_ends(STREAM_ENDS)
+    batching.awaited(99.0 - AWAITED_S)
+    assert batching.allows(1, 8, 100.0)
+    batching.awaited(99.0)
+    assert not batching.allows(1, 8, 100.0)
