@@ -132,7 +132,7 @@ def purge(queue: Queue, name: str) -> int:
 def _addressed(nodes: list[NamedNode], command: dict[str, Any]) -> list[NamedNode]:
     """Return the nodes that a command is for. A `--celery` node also answers to celery@HOST, if nobody is so named."""
     found = [(name, view, facts) for name, view, facts in nodes if _is_addressed(name, command)]
-    missing = set(command.get("destination") or ()) - {name for name, *_ in found}
+    missing = set[str](command.get("destination") or ()) - {name for name, *_ in found}
     for _, view, facts in nodes:
         if "hostname" not in facts and (alias := hostname_of(view.info.host)) in missing:
             missing.remove(alias)
