@@ -29,6 +29,8 @@ NOT_WRITTEN_HERE = {
     "celery_result",
     "celery_chord",
     "celery_revoked",
+    "celery_message",
+    "celery_broadcast",
     "migration",
     "expires",
     "state_age",
