@@ -105,12 +105,12 @@ class Backend(KeyValueStoreBackend):
         return bytes(str_to_bytes(self.encode(meta)))
 
     def mark_all_as_revoked(self, task_ids: list[str]) -> None:
-        """Store the state REVOKED for those of these tasks that have not ended."""
+        """Store the state REVOKED for those of these tasks that neither run nor have ended."""
         error = self.encode_result(exceptions.TaskRevokedError("revoked"), states.REVOKED)
         records = {_id_of(task_id): self._record(task_id, error, states.REVOKED) for task_id in task_ids}
         taken = self._write(lambda store: results.write_new_results(store, records, self.expires))
         for task_id, meta in self._stored([one for one in task_ids if _id_of(one) in taken]).items():
-            if meta["status"] not in states.READY_STATES:
+            if meta["status"] in (states.PENDING, states.RETRY):
                 self.set(task_id, records[_id_of(task_id)])
 
     def _get_task_meta_for(self, task_id: str) -> dict[str, Any]:

@@ -84,6 +84,11 @@ def test_eta_expiry_and_revocation(shop):
     assert "never" not in shop.ledger
 
 
+def test_revoke_keeps_the_state_of_a_task_that_has_started(shop):
+    shop("[app.backend.store_result('begun', {}, 'PROGRESS'), app.control.revoke(['begun', 'not begun'])]")
+    assert shop("[app.AsyncResult(one).state for one in ('begun', 'not begun')]") == ["PROGRESS", "REVOKED"]
+
+
 def test_the_worker_answers_commands_itself(shop):
     assert shop(f"app.control.ping(['w1@shop'], timeout={WAIT_S})") == [{"w1@shop": {"ok": "pong"}}]
     assert shop("app.control.ping(['w2@shop'])") == []
