@@ -11,12 +11,12 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
+from celery.apps.worker import Worker
 from celery.exceptions import WorkerShutdown
 from celery.utils.imports import symbol_by_name
 from celery.worker import state
 from celery.worker.consumer import Consumer
 
-from callboard.backends.system import at_fork
 from callboard.celery_broker import subscriptions
 from callboard.celery_broker.deliveries import Delivery
 from callboard.celery_broker.sidecar import Sidecar
@@ -38,13 +38,13 @@ _RESTART_S: Final = 2.0
 _ACCEPT_S: Final = 10.0
 _COMMANDS_KEPT: Final = 1_000
 
-at_fork(after_in_child=gc.freeze)  # else a collection copies every inherited object into each of the pool's processes
-
 
 def install(worker: Any) -> None:
     """Extend a new worker's consumer class. It differs only once it is started."""
     own = symbol_by_name(worker.consumer_cls)
     worker.consumer_cls = type(own.__name__, (SidecarConsumer, own), {})
+    if worker.use_eventloop and isinstance(worker, Worker):  # not a test's worker, or that of a `--celery` node
+        gc.freeze()  # the pool collects before each fork, which would give each process its own copy of all modules
 
 
 class SidecarConsumer(Consumer):  # type: ignore[misc]  # Celery has no types
