@@ -24,7 +24,6 @@ CAUGHT_BY = {
     "a_late_dispatch_restarts_a_job": 76,
     "a_leader_never_checks_its_trust": 1,
     "a_queue_with_hours_has_a_dispatch_rule": 2,
-    "a_queue_with_hours_has_an_eager_plan": 2,
     "a_range_begins_with_its_assignment": 12,
     "a_range_is_dropped_at_its_first_outcome": 12,
     "a_rate_counts_nothing": 33,
