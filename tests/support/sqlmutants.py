@@ -53,12 +53,13 @@ def match_by_id_only(patch: Patch) -> None:
     """A finish counts for whichever run of the job is under way."""
     finish = SqlStore.finish
 
-    def mutant(self: SqlStore, session: Any, outcomes: Any) -> Any:
+    def mutant(self: SqlStore, session: Any, outcomes: Any, started: Any = ()) -> Any:
         now = {outcome.held.id: self.job(outcome.held.id) for outcome in outcomes}
         return finish(
             self,
             session,
             [outcome._replace(held=outcome.held._replace(token=now[outcome.held.id].token)) for outcome in outcomes],
+            started,
         )
 
     patch.setattr(SqlStore, "finish", mutant)

@@ -288,6 +288,8 @@ def _set_paused(tx: Tx, queue: str, *, paused: bool) -> None:
     if assigned := [ref_of(batch, at) for batch, first, till in runs for at in range(first, till)]:
         rows = by_ref(tx.array(assigned), Table.ASSIGNMENTS).rows(tx)
         _change(tx, [row for row in rows if row.state is JobState.ASSIGNED], Event.WITHDRAW)
+    if tx.announces and not paused:
+        tx.became_ready(queue)  # a push that still sees the pause announces nothing
     tx.freed()
     tx.topics.add("nodes")
 

@@ -77,12 +77,13 @@ def assigned_without_skip_locked(patch: Patch) -> None:
 def assigned_without_a_lock(patch: Patch) -> None:
     """A job that two transactions see as ready is assigned twice."""
     edited("leader.choose", "FOR UPDATE SKIP LOCKED", "", patch)
-    edited("leader.lock_sessions", "FOR NO KEY UPDATE", "", patch)
+    sessions_not_locked(patch)
 
 
 def sessions_not_locked(patch: Patch) -> None:
     """An assign does not keep its sessions."""
     edited("leader.lock_sessions", "FOR NO KEY UPDATE", "", patch)
+    edited("leader.lock_sessions", "pg_advisory_xact_lock", "pg_advisory_xact_lock_shared", patch)
 
 
 def queues_not_locked(patch: Patch) -> None:

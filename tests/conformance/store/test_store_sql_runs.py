@@ -226,7 +226,7 @@ def check_a_finish_that_waited_completes_all_pieces(rig: Rig) -> None:
     session, other, all_ids = rig.node(), rig.another(), pushed(rig, 6)
     jobs, ear = give(rig, session, 6), Ear(rig.store, f"job-{all_ids[3]}")
     receipt = behind(other, partial(other.await_end, all_ids[3]), partial(rig.store.finish, session, runs(jobs)))
-    assert (receipt, was_notified(rig, ear)) == (FinishReceipt(6, ()), True)
+    assert (receipt, was_notified(rig, ear)) == (FinishReceipt(6, (), awaited=True), True)
     check_counts(rig, all_ids, "CCCCCC")
 
 

@@ -18,3 +18,9 @@ WHERE q.queue = ? GROUP BY q.queue
 SELECT coalesce(sum(delayed), 0)::bigint, coalesce(sum(ready), 0)::bigint, coalesce(sum(assigned), 0)::bigint,
     coalesce(sum(running), 0)::bigint, coalesce(sum(finished), 0)::bigint, coalesce(sum(failed), 0)::bigint
 FROM callboard_counts
+
+-- Jobs that came during a pause were not announced, so their queue must not count as empty.
+-- name: set_paused
+UPDATE callboard_queues q SET paused = ?1::integer,
+    idle = CASE WHEN q.paused = 1 AND ?1::integer = 0 AND {part has_ready} THEN 0 ELSE idle END
+WHERE queue = ?2::text
