@@ -4,12 +4,14 @@
 # The checks inspect the memory store's rows.
 from __future__ import annotations
 
+import math
 from collections import Counter, defaultdict, deque
 from typing import TYPE_CHECKING
 
 from callboard.core.limits.key_spec import unpack_key_spec
 from callboard.core.limits.permits import USED
 from callboard.core.limits.stored_admission import HOLDS
+from callboard.core.limits.wait_lists import unpack_joined
 from callboard.core.records import JobState
 from callboard.core.storage.ids import is_member
 
@@ -71,14 +73,26 @@ class LimitChecks:
         self._check_permits()
         if not self._turn:
             return
-        waiting = {
-            tenant.name
-            for job_id, spec in self.specs.items()
-            if not spec.keys and (tenant := spec.tenant) and self._rows[job_id].state is S.WAITING
-        }
+        waiting = self._tenants_due_a_turn()
         began, self._turn = self._turn, Counter()
         self._turns = {one: self._turns.get(one, 0) + began.total() for one in waiting - began.keys()}
         self._need(max(self._turns.values(), default=0) <= TURNS, "{} begin, and others wait: {}", began, self._turns)
+
+    def _tenants_due_a_turn(self) -> set[str]:
+        """Return the waiting tenants, less those behind an older plain job, or that the leader has yet to read of."""
+        table = self._store._table
+        plain = [row for row in table.rows.values() if row.job.queue == "b" and row.job.key_spec is None]
+        oldest_ms = min((row.due_ms for row in plain if row.state is S.READY), default=math.inf)
+        unread = {new.wait_list for item in table.feed.values() if (new := unpack_joined(item.data))}
+        return {
+            spec.tenant.name
+            for job_id, spec in self.specs.items()
+            if not spec.keys
+            and spec.tenant is not None
+            and self._rows[job_id].state is S.WAITING
+            and table.by_id[job_id].pushed_ms < oldest_ms
+            and table.by_id[job_id].list_name not in unread
+        }
 
     def started(self, job_id: str) -> None:
         """Check the limits at a job's start. Every start counts towards a rate, despite faults and with no slack."""
