@@ -221,6 +221,7 @@ class Rounds(Component):
         self._sessions: tuple[SessionView, ...] = ()
         self.due_at_s = self._polled_s = 0.0
         self._writes = 0
+        self._assigned_s = -math.inf
         self._rules: dict[str, list[DirectDispatch]] = {}  # by queue, as of the last wait
         self._has_direct_dispatch = parts.store.characteristics.direct_dispatch
 
@@ -395,11 +396,15 @@ class Rounds(Component):
         most = self.assigner.most
         plan = self._steered_plan(survey)
         ready = sum(survey.ready.values())
+        own = self.delivery.session
         if plan.empty:
+            is_draining_backlog = ready and self.now() < self._assigned_s + self.parts.config.due_poll_s
+            if is_draining_backlog and self.state.hears_of_room(own):
+                return  # a wait would cost two writes, and end at once. A later poll begins it, if no job ends
             if not self.state.waits or self._current_rules() != self._rules:
                 self._wait(epoch, survey.ready)
             return
-        own = self.delivery.session
+        self._assigned_s = self.now()
         plan = plan._replace(keeps_wait=plan.jobs == ready < most and not survey.isolated)
         self._rules = {}  # a plan that assigns nothing begins a wait without rules
         given = self._deliver(self.assigner.assign(epoch, plan, own))

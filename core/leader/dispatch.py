@@ -67,6 +67,10 @@ class Dispatch(NamedTuple):
         """True if no round is needed until a notification. An isolated job needs rounds, as a node may empty."""
         return self.phase is Phase.IDLE and not self.seen.isolated
 
+    def hears_of_room(self, own: SessionId | None) -> bool:
+        """Return whether all pools are on the leader's node, whose Workers tell it when they have room again."""
+        return all(view.session == own for view in self.seen.sessions)
+
     # Transitions
 
     def woken(self) -> Dispatch:
@@ -92,8 +96,8 @@ class Dispatch(NamedTuple):
         if not given:
             return NextAction.NOTHING
         pools_are_full = planned <= given < most and not self.seen.isolated
-        if pools_are_full and all(view.session == own for view in self.seen.sessions):
-            return NextAction.NOTHING  # the Workers of the leader's node tell it when they have room again
+        if pools_are_full and self.hears_of_room(own):
+            return NextAction.NOTHING
         return NextAction.ROUND
 
     def after_changes(self, *, given: int, ready: int) -> NextAction:
