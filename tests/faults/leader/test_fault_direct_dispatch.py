@@ -27,6 +27,7 @@ def test_single_job_never_waits_for_a_killed_leader(fleet):
     nodes = fleet(kind="redis", slots=2, lease_ttl_s=1.5, session_ttl_s=60.0)
     nodes.start_all("n1", "n2")
     bit(within(lambda: single_jobs(nodes)[0], 20.0), "no push gave its job away")
+    hold(nodes.settle(20), "G2", "not everything ended")  # an unstored end would wait for the session
     dead = nodes.kill(nodes.leader())
     given, longest_s = single_jobs(nodes)
     bit(not nodes.file.ended(dead.session), "its session was over")
