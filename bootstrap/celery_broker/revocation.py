@@ -70,8 +70,9 @@ class Revocation:
         self._workers = workers
         self._queue, self._store = queue, queue.store
         self._terminate = terminate
-        soft_names = ("USR1", str(int(getattr(signal, "SIGUSR1", -1))))
-        self._is_soft = str(signal_name).upper().removeprefix("SIG") in soft_names
+        names_by_number = {str(member.value): member.name for member in signal.Signals}
+        name = names_by_number.get(str(signal_name), str(signal_name))
+        self._is_soft = name.upper().removeprefix("SIG") == "USR1"
 
     def revoke(self, task_ids: Sequence[str]) -> None:
         """Keep these tasks from starting, also those that are not sent yet."""
