@@ -122,10 +122,10 @@ def test_one_statement_with_asyncio(url, queue, driver, level, monkeypatch):
         engine = create_async_engine(url.partition("?")[0].replace("://", f"+{driver}://"), isolation_level=level)
         event.listen(engine.sync_engine, "before_cursor_execute", lambda *given: sent.append(given[2]))
         async with AsyncSession(engine) as session:
-            for end in (session.commit, session.rollback, session.commit):
+            for order, end in enumerate((session.commit, session.rollback, session.commit)):
                 await session.execute(text("SELECT 2"))
                 sent.clear()
-                await queue.apush(receipt.bind(), connection=session)
+                await queue.apush(receipt.bind(), connection=session, unique=f"order:{order}", expires=60)
                 await end()
         await engine.dispose()
 
@@ -191,7 +191,7 @@ def test_only_a_commit_is_notified(url, queue):
         store.push([job("slow", delay_s=1.0)], connection=slow)
         store.push([job("undone", delay_s=1.0)], connection=quick)
         quick.rollback()
-        store.push([job("quick", unique="k")], connection=quick)
+        store.push([job("quick"), job("quick too")], connection=quick)
         quick.commit()
         for topic in (":leader", ":due"):
             assert [one.payload for one in listener.notifies(timeout=WAIT_S, stop_after=1)] == [topic]

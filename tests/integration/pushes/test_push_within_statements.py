@@ -23,10 +23,11 @@ from callboard.backends.store.sql.postgresql.connection import Pipeline, Postgre
 from callboard.core.errors import InvalidArgument, PushOutcomeUnknown, QueueFull, SchemaTooNew, StoreUnavailable
 from callboard.core.leader.due import DUE_TOPIC
 from callboard.core.limits.key_spec import KeySpec, Tenant, pack_key_spec
-from callboard.core.records import JobState, NewJob, Plan, QueueLimits, TermClaim
+from callboard.core.records import JobState, NewJob, Plan, QueueLimits, TermClaim, UniqueUntil
 
 WAIT_S = 20.0
 BOUND = 6
+NOW_MS = 1_800_000_000_000
 KEYED = pack_key_spec(KeySpec("q", keys=("k",)))
 
 
@@ -113,10 +114,47 @@ def test_postgresql_takes_one_statement_and_writes_the_same(store, caller, sent,
     assert (counts.ready, counts.delayed) == ((1, 3) if {"delay_s", "gate"} & set(options) else (4, 0))
 
 
-def test_postgresql_keeps_the_expiry_of_a_single_job(store, caller):
-    store.push([job("within", expires_s=5.0)], connection=caller)
-    store.push([job("own", expires_s=5.0)])
-    assert [written(caller, job_id)[0][2] for job_id in ("within", "own")] == [5_000, 5_000]
+def entries(caller, job_id):
+    """Return a job's unique key and its entry of expiry, with times counted from its push."""
+    return caller.execute(
+        "SELECT k.unique_key = p.unique_key, k.until_ms - pushed_ms, n.line, n.place - pushed_ms, n.data "
+        "FROM callboard_packs p LEFT JOIN callboard_keys k ON k.id = p.id "
+        "LEFT JOIN callboard_notes n ON n.kind = 'expires' AND n.id = (p.pack * 4096)::text WHERE p.id = %s",
+        [job_id],
+    ).fetchall()
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"expires_s": 5.0},
+        {"expires_s": 5.0, "gate": KEYED},
+        {"eta_ms": NOW_MS + 70_000, "delay_s": 60.0},
+        {"eta_ms": NOW_MS + 70_000, "delay_s": 60.0, "gate": KEYED},
+        {"eta_ms": NOW_MS - 70_000, "priority": 3},
+        {"unique": "key"},
+        {"unique": "key", "unique_until": UniqueUntil.PERIOD, "unique_period_s": 90.0, "expires_s": 5.0},
+    ],
+    ids="-".join,
+)
+def test_postgresql_takes_one_statement_with_expiry_eta_or_unique_key(url, caller, sent, options):
+    caller.execute("SAVEPOINT before")
+    with closing(open_postgresql(url, time_ms=lambda _: NOW_MS)) as store:
+        store.push([job("a", **options), job("first")], connection=caller)  # by the general path
+    expected = written(caller, "a"), entries(caller, "a")
+    caller.execute("ROLLBACK TO before")
+    with closing(open_postgresql(url, time_ms=lambda _: NOW_MS)) as store:
+        sent.clear()
+        assert store.push([job("a", **options)], connection=caller).new == 1
+        assert sent[:3] == ["SAVEPOINT", "WITH", "RELEASE"]
+    assert (written(caller, "a"), entries(caller, "a")) == expected
+    assert expected[0] != []
+
+
+def test_postgresql_takes_no_unique_key_for_a_taken_id(store, caller):
+    assert store.push([job("first", unique="key")], connection=caller)[:2] == (("first",), 0)
+    assert store.push([job("a", unique="key")], connection=caller)[:2] == (("a",), 1)
+    assert store.push([job("b", unique="key")], connection=caller)[:2] == (("a",), 0)
 
 
 def test_postgresql_notifies_a_leader_that_begins_to_wait_within_the_statement(url, store):

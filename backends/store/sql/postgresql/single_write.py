@@ -7,24 +7,25 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, NamedTuple, cast
 
+from callboard.backends.store.sql.columns import new_version
 from callboard.backends.store.sql.completion import is_completion
-from callboard.backends.store.sql.new_jobs import single_row
+from callboard.backends.store.sql.new_jobs import SingleRow, single_row
 from callboard.backends.store.sql.versions import SCHEMA_VERSION
 from callboard.core.kv.kinds import STATE, STEP
 from callboard.core.kv.values import ABSENT, Change, Put
 from callboard.core.leader.due import DUE_TOPIC
-from callboard.core.records import JobState, Outcome
+from callboard.core.records import JobState, Outcome, UniqueUntil
 from callboard.core.storage.assignments import ASSIGNMENT_SPAN
-from callboard.core.storage.batches import shared_of
+from callboard.core.storage.batches import options_of, pack_options, shared_of
 from callboard.core.storage.ids import BATCH_SPAN, split_id
-from callboard.core.storage.placement import waits_for_others
+from callboard.core.storage.placement import has_eta, pushed_due_ms, pushed_expiry_ms, pushed_spot, waits_for_others
+from callboard.core.storage.wait_lists import state_in
 
 from .arrays import Blobs, Ints, Texts, transposed
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
-    from callboard.backends.store.sql.new_jobs import SingleRow
     from callboard.core.records import Completed, Held, NewJob
 
     from .arrays import Array
@@ -129,29 +130,50 @@ def completions(outcomes: Sequence[Outcome | Completed]) -> Completions | None:
 
 
 # The push of a single job as one statement, in a transaction of its own or in a caller's. In any unusual case the
-# statement writes nothing and the general path takes over: an existing id; a new, limited or full queue; another
-# database.
+# statement writes nothing and the general path takes over: an existing id or key; a new, limited or full queue;
+# another database.
 
 
 class PushedRow(NamedTuple):
-    """The row that `producer.push_single` returns; see its comment in parts.sql."""
+    """The row of the SQL part `push_single`."""
+
+    live_jobs: int | None
+    has_rule: bool
+
+
+class PushedWithinRow(NamedTuple):
+    """The row of the SQL part `push_within`. Without a `transaction_id`, nothing was written."""
 
     live_jobs: int | None
     transaction_id: int | None
     is_serializable: bool
     position: int
-    has_rule: bool
+
+
+class PushTarget(NamedTuple):
+    """What a single job's push must know of its store.
+
+    Attributes:
+        store_id: The id of the opened store.
+        aging_s: The store's default aging.
+        jobs_max: The queue's job limit, or None while the queue is far below it.
+        now_ms: The time, or None for the server's.
+    """
+
+    store_id: str
+    aging_s: float
+    jobs_max: int | None
+    now_ms: int | None
+
+
+def is_standalone(job: NewJob) -> bool:
+    """Return whether a job belongs to no batch and waits for no other job, as `push_within` requires."""
+    return not waits_for_others(job) and split_id(job.id) is None
 
 
 def is_plain(job: NewJob) -> bool:
-    """Return whether the statement writes all that the job needs: it knows no unique keys, expiry, eta or batches."""
-    return (
-        job.unique is None
-        and job.expires_s is None
-        and job.eta_ms is None
-        and not waits_for_others(job)
-        and split_id(job.id) is None
-    )
+    """Return whether `push_single` writes all that the job needs: it knows no unique keys, expiry or eta."""
+    return job.unique is None and job.expires_s is None and job.eta_ms is None and is_standalone(job)
 
 
 def is_refused(job: NewJob, aging_ms: int | None, max_depth: int | None) -> bool:
@@ -166,36 +188,38 @@ def topic_of(job: NewJob) -> str:
     return DUE_TOPIC if job.delay_s > 0 else "leader"
 
 
-def call_for(
-    job: NewJob,
-    store_id: str,
-    aging_s: float,
-    most: int | None,
-    now_ms: int | None,
-    *,
-    is_callers: bool = False,
-    must_count: bool = False,
-) -> tuple[str, tuple[object, ...]]:
-    """Return the name of the cheapest statement that can push the job, and its parameters.
-
-    Args:
-        job: A job for which `is_plain` is true.
-        store_id: The id of the opened store.
-        aging_s: The store's default aging.
-        most: The queue's job limit, or None while the queue is far below it.
-        now_ms: The time, or None for the server's.
-        is_callers: The transaction is a caller's.
-        must_count: Count the queue's jobs for `most` even if that transaction is SERIALIZABLE.
-    """
-    row = cast("SingleRow", single_row(shared_of(job), aging_s))
-    ready = row.state is JobState.READY
-    if most is not None or is_callers:
+def push_call(job: NewJob, target: PushTarget) -> tuple[str, tuple[object, ...]]:
+    """Return the name and the parameters of the cheapest statement for a job for which `is_plain` is true."""
+    row = cast("SingleRow", single_row(shared_of(job), target.aging_s))
+    if target.jobs_max is not None:
         name = "producer.push_single"
-    elif not ready:
-        name = "producer.push_single_waiting"
-    else:
+    elif row.state is JobState.READY:
         name = "producer.push_single_ready"
-    return name, (
+    else:
+        name = "producer.push_single_waiting"
+    return name, _push_values(job, row, target)
+
+
+def push_within_call(job: NewJob, target: PushTarget, *, must_count: bool) -> tuple[str, tuple[object, ...]]:
+    """Return the same for a caller's transaction. `must_count` counts the queue's jobs even at SERIALIZABLE."""
+    wait_list, position = pushed_spot(job, 0, target.aging_s)
+    row = SingleRow(wait_list, position, pushed_due_ms(job, 0), state_in(wait_list), pack_options(options_of(job)))
+    has_period = job.unique_until is UniqueUntil.PERIOD
+    return "producer.push_within" if job.unique is None else "producer.push_unique_within", (
+        *_push_values(job, row, target),
+        int(must_count),
+        int(bool(job.eta_ms) and has_eta(job)),
+        pushed_expiry_ms(job, 0),
+        None if job.expires_s is None else new_version(),
+        job.unique,
+        round((job.unique_period_s or 0.0) * 1000) if has_period else None,
+    )
+
+
+def _push_values(job: NewJob, row: SingleRow, target: PushTarget) -> tuple[object, ...]:
+    """Return the parameters of the SQL part `queue_for_single`."""
+    is_ready = row.state is JobState.READY
+    return (
         job.queue,
         job.name,
         job.priority,
@@ -203,16 +227,15 @@ def call_for(
         row.options,
         job.id,
         job.body,
-        int(not ready),
-        int(ready),
-        store_id,
+        int(not is_ready),
+        int(is_ready),
+        target.store_id,
         SCHEMA_VERSION,
         row.list_name,
         row.position,
-        most,
+        target.jobs_max,
         job.key_spec,
-        now_ms,
-        int(must_count) if is_callers else None,
+        target.now_ms,
     )
 
 

@@ -51,6 +51,8 @@ SINGLE = {
     "producer.push_single",
     "producer.push_single_ready",
     "producer.push_single_waiting",
+    "producer.push_within",
+    "producer.push_unique_within",
     "notifications.announce",
     "notifications.missed_arrivals",
     "producer.notify",
