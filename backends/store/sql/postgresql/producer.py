@@ -1,0 +1,287 @@
+"""Pushes to PostgreSQL, on the store's own connections or in a caller's transaction.
+
+A single job takes one round trip. It goes straight to a pool if the leader's rules allow (dispatch.py), or else is
+stored and announced to the leader (arrivals.py). A statement that meets anything unusual writes nothing, and the
+general push of `ProducerPart` takes over.
+"""
+
+from __future__ import annotations
+
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Any
+
+from callboard.backends.store.lock_waits import waits_briefly
+from callboard.backends.store.sql.dialect import CommitUncertain
+from callboard.backends.store.sql.direct_dispatch import DirectDispatchStore
+from callboard.backends.store.sql.statements import texts_of
+from callboard.backends.store.sql.tx import again
+from callboard.backends.store.sql.versions import SCHEMA_VERSION
+from callboard.core.errors import QueueError
+from callboard.core.leader.due import DUE_TOPIC
+from callboard.core.records import Arrival, PushReceipt
+from callboard.core.storage.batches import firsts_in
+
+from .arrays import Texts, columns
+from .arrivals import MARGIN_MS
+from .caller_transaction import CallerConnection, run_within, visit
+from .dispatch import GeneralDispatcher, dispatch_calls, fits_notification
+from .notifier import PostgresqlNotifier, encode_arrival
+from .single_write import (
+    PushedRow,
+    PushedWithinRow,
+    PushTarget,
+    group_row,
+    is_plain,
+    is_refused,
+    is_standalone,
+    push_call,
+    push_within_call,
+    topic_of,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Generator, Sequence
+    from contextlib import AbstractContextManager
+
+    from callboard.backends.store.sql.dialect import Connection
+    from callboard.backends.store.sql.new_jobs import BatchGroup
+    from callboard.backends.store.sql.tx import Tx
+    from callboard.core.records import (
+        NewJob,
+    )
+
+    from .address import PostgresqlAddress
+    from .async_caller import LoopCaller
+    from .commit_watcher import CommitWatcher
+    from .database import Database
+
+
+class PostgresqlProducer(DirectDispatchStore):
+    """The part of `PostgresqlStore` that pushes jobs."""
+
+    _notifier: PostgresqlNotifier
+    _database: Database
+    _address: PostgresqlAddress
+    _commits: CommitWatcher
+    _schema: str
+    _role: str
+    _queues: dict[str, tuple[Any, ...]]
+    """The last seen queue settings, which save a push the round trip of a fast path that would be refused."""
+    _undispatched: set[str]
+    """The queues whose last push found no rules in force. The next one saves itself the try."""
+    _last_assignment = 0
+    """The highest assignment number that this store object has issued."""
+    _caller_was_serializable = False
+    """So was the transaction of the last single push. The next one then counts the queue's jobs beforehand."""
+    _inserts_first = True
+
+    # On the store's own connections
+
+    def _saw_queues(self, rows: Sequence[tuple[Any, ...]]) -> None:
+        self._queues.update((queue, (aging_ms, max_depth)) for queue, aging_ms, max_depth, _ in rows)
+
+    def _push_singles(self, jobs: Sequence[NewJob]) -> PushReceipt:
+        if not self._fit_one_statement(jobs):
+            return self._push(jobs)
+        try:
+            receipt = self._push_single(jobs[0]) if len(jobs) == 1 else self._push_group(jobs)
+        except CommitUncertain as unanswered:
+            # The connection may have died unnoticed while it was idle. The id keeps a second push from adding a job.
+            try:
+                return self._push(jobs)
+            except QueueError as error:
+                raise CommitUncertain(f"{unanswered.message}; then {error.message}", cause=error) from error
+        return self._push(jobs) if receipt is None else receipt
+
+    def _fit_one_statement(self, jobs: Sequence[NewJob]) -> bool:
+        if len(jobs) == 1:
+            seen = self._queues.get(jobs[0].queue)
+            return is_plain(jobs[0]) and (seen is None or not is_refused(jobs[0], *seen))
+        # Only for a shared write, whose callers push alone after an error such as a unique violation.
+        return waits_briefly.get() and all(
+            is_plain(job)
+            and self._bound.is_far(job.queue)
+            and ((seen := self._queues.get(job.queue)) is None or not is_refused(job, *seen))
+            for job in jobs
+        )
+
+    def _push_group(self, jobs: Sequence[NewJob]) -> PushReceipt | None:
+        """Write, commit and notify in one round trip. Returns None if nothing was written."""
+        statement = self._dialect.statements["producer.push_group"]
+        values = columns(statement, [group_row(job, self._options.aging_s) for job in jobs])
+        ((new,),), notified = self._write_jobs((statement, (*values, *self._guard_values())), jobs)
+        return PushReceipt(tuple(job.id for job in jobs), new, notified) if new else None
+
+    @again
+    def _push_single(self, job: NewJob) -> PushReceipt | None:
+        """Write, commit and notify, mostly in one round trip. Returns None if nothing was written."""
+        if job.queue not in self._undispatched and self._dispatch(job):
+            return PushReceipt((job.id,), 1, notified=False)
+        name, values = push_call(job, self._push_target(job))
+        rows, notified = self._write_jobs((self._dialect.statements[name], values), (job,))
+        if not rows:
+            return None
+        pushed = PushedRow(*rows[0])
+        if pushed.has_rule and notified:
+            self._undispatched.discard(job.queue)
+        elif topic_of(job) == "leader":
+            self._undispatched.add(job.queue)
+        return self._single_receipt(job, pushed.live_jobs, notified=notified)
+
+    def _dispatch(self, job: NewJob) -> bool:
+        """Try to push the job straight to a pool. Return False if nothing was written."""
+        statements = self._dialect.statements
+        calls = dispatch_calls(job, self._options.aging_s, self._notifier.channel, self._guard_values())
+        if not calls:
+            return False
+        if not self._bound.is_far(job.queue):
+            ((live, *_),) = self._database.write_idempotent(statements["producer.live_jobs"], (job.queue,))
+            self._bound.record(job.queue, live)
+            if live >= self._bound.most:
+                return False
+        _, dispatched = self._database.write_all(texts_of(statements, calls))
+        if dispatched:
+            self._record_assignment(dispatched)
+        return bool(dispatched)
+
+    def _dispatcher(self, tx: Tx, rule: str, row: BatchGroup) -> GeneralDispatcher | None:
+        del rule  # it is read again, under its locks
+        ((job_id, _, body, _),) = row.own
+        if not fits_notification(job_id + row.common.name + row.queue, body + row.common.options):
+            return None
+        return GeneralDispatcher(tx, row, self._notifier.channel, self._guard_values(), self._record_assignment)
+
+    def _write_jobs(self, call: tuple[str, Sequence[object]], jobs: Sequence[NewJob]) -> tuple[list[Any], bool]:
+        """Run a push, and notify after its commit. Return its rows, and whether a ready job was announced."""
+        notifier = self._notifier
+        ready = [job.id for job in jobs if topic_of(job) == "leader"]
+        is_in_feed = any(topic_of(job) == "flows" for job in jobs)
+        after = [self._announcing(ready)] if ready else []
+        if is_in_feed:
+            after.append((self._dialect.statements["producer.notify"], (notifier.channel, notifier.payload("flows"))))
+        rows, *sent = self._database.write_all([call], after)
+        if is_in_feed:
+            self._notify_after_commit("flows")
+        return rows, bool(ready) and self._announced(sent[0])
+
+    def _announcing(self, job_ids: Sequence[str]) -> tuple[str, Sequence[object]]:
+        values = Texts(job_ids), self._notifier.channel, self._notifier.sender
+        return self._dialect.statements["notifications.announce"], values
+
+    def _announced(self, rows: Sequence[Any]) -> bool:
+        """Pass the rows of `notifications.announce` to a leader in this process. Return whether there were any."""
+        for queue, first_rank, last_rank, *_ in rows:
+            self._notifier.announce_local(Arrival(queue, first_rank, last_rank))
+        return bool(rows)
+
+    def _announce(self, tx: Tx) -> None:
+        def record(rows: list[Any]) -> None:
+            tx.announced = self._announced(rows)
+
+        _, values = self._announcing(tx.arrived)
+        tx.later("notifications.announce", values, record)
+
+    # In a caller's transaction
+
+    def push_within(self, jobs: Sequence[NewJob], connection: object) -> PushReceipt:
+        """Push in the caller's transaction. A single job takes one statement."""
+        if len(jobs) == 1 and is_standalone(jobs[0]) and (receipt := self._push_single_within(jobs[0], connection)):
+            return receipt
+        self._count_outside(jobs)
+        return super().push_within(jobs, connection)
+
+    def _push_single_within(self, job: NewJob, connection: object) -> PushReceipt | None:
+        """Write the job by one statement. Returns None if nothing was written."""
+
+        def attempt(*, counts_first: bool) -> PushedWithinRow | None:
+            if counts_first:
+                self._count_outside((job,))
+            must_count = counts_first or self.is_behind_pooler
+            name, values = push_within_call(job, self._push_target(job), must_count=must_count)
+            row = run_within(connection, self._database.name, self._dialect.statements[name], values)
+            return None if row is None else PushedWithinRow(*row)
+
+        found = attempt(counts_first=self._caller_was_serializable)
+        if found is not None and found.transaction_id is None:
+            found = attempt(counts_first=True)
+        if found is None or found.transaction_id is None:
+            return None
+        self._caller_was_serializable = found.is_serializable
+        payload = f":{topic_of(job)}"
+        if topic_of(job) == "leader":
+            # Rounded, so that a loop of pushes shares one notification. The leader's margin makes up for it.
+            rank = found.position - found.position % MARGIN_MS
+            payload = encode_arrival(Arrival(job.queue, rank, rank))
+        self._commits.watch(found.transaction_id, (payload,), 1)
+        return self._single_receipt(job, found.live_jobs, notified=False)
+
+    def _count_outside(self, jobs: Sequence[NewJob]) -> None:
+        """Find the queues that are far below their limit, so that the caller's transaction need not read counters."""
+        if self.is_behind_pooler:  # a second connection might wait for the caller's
+            return
+        statement = self._dialect.statements["producer.live_jobs"]
+        for queue in {job.queue for job in firsts_in(jobs)}:
+            if not self._bound.is_far(queue):
+                uncommitted = self._commits.uncommitted_jobs()
+                ((live, *_),) = self._database.write_idempotent(statement, (queue,))
+                self._bound.record(queue, live + uncommitted)
+
+    def _caller_transaction(self, connection: object) -> AbstractContextManager[CallerConnection | LoopCaller]:
+        return visit(connection, self._database.name)
+
+    @property
+    def is_behind_pooler(self) -> bool:
+        return bool(self._address.shares_sessions)
+
+    def transaction_id(self, connection: object) -> int | None:
+        if not self.is_behind_pooler:
+            return None
+        with self._caller_transaction(connection) as caller:
+            return int(caller.run(self._dialect.statements["store.transaction_id"]).fetchone()[0])
+
+    @contextmanager
+    def _reach_tables(self, connection: Connection) -> Generator[Any]:
+        """Leave a search path or a role that hides the tables. After an error, the savepoint restores both."""
+        statements = self._dialect.statements
+        path, role, user, is_visible, writer = connection.run(
+            statements["store.caller_session"], (self._schema, self._options.table_prefix, self._role)
+        ).fetchone()
+        if writer is None:
+            self._need_tables(connection)
+        if switches := writer is not None and (writer != user or not (is_visible or self._address.schema)):
+            connection.do(statements["store.set_session"], (self._schema, writer))
+        yield connection.run(statements["store.row"]).fetchone()
+        if switches:
+            connection.do(statements["store.set_session"], (path, role))
+
+    def _is_read_only(self, cause: BaseException | None) -> bool:
+        return getattr(cause, "sqlstate", "") == "25006"
+
+    def _notify_in_caller_transaction(self, connection: Connection, tx: Tx) -> None:
+        topics = tx.topics & {"flows"}
+        if tx.ready:
+            topics.add("leader")
+        if tx.delayed:
+            topics.add(DUE_TOPIC)
+        if topics:  # the leader may be waiting by the commit
+            (transaction_id,) = connection.run(self._dialect.statements["store.transaction_id"]).fetchone()
+            self._commits.watch(transaction_id, [f":{topic}" for topic in topics], tx.new_jobs)
+
+    # For both
+
+    def _push_target(self, job: NewJob) -> PushTarget:
+        jobs_max = None if self._bound.is_far(job.queue) else self._bound.most
+        tests_ms, store_id, _ = self._guard_values()
+        return PushTarget(store_id, self._options.aging_s, jobs_max, tests_ms)
+
+    def _single_receipt(self, job: NewJob, live_jobs: int | None, *, notified: bool) -> PushReceipt:
+        if live_jobs is not None:
+            self._bound.record(job.queue, live_jobs + 1)
+        return PushReceipt((job.id,), 1, notified)
+
+    def _guard_values(self) -> tuple[int | None, str, int]:
+        """Return what a single-statement write takes instead of reading the store row: a test's time, id, version."""
+        return None if self._time_ms is None else self._time_ms(0), self._store_id, SCHEMA_VERSION
+
+    def _record_assignment(self, rows: list[Any]) -> None:
+        self._last_assignment = max(self._last_assignment, rows[0][0])
