@@ -72,8 +72,8 @@ class Import(Transfer):
         super().__init__(app, connection, store)
         if not self._nodes:  # also keeps the tasks out of a store that was named by mistake
             raise Conflict(
-                "no node runs a Celery app on this store: start `celery worker` on callboard:// first, which "
-                "publishes the tasks' options"
+                "no node runs a Celery app on this store: start `callboard node --celery APP` first, or "
+                "`celery worker` on callboard://, which publishes the tasks' options"
             )
         served = {queue["name"] for facts in self._nodes.values() for queue in facts["active_queues"]}
         self._queues, self._are_named = sorted(set(queues) or {*app.amqp.queues, *served}), bool(queues)
