@@ -205,7 +205,7 @@ def test_an_encrypted_export_needs_the_key_and_stops_between_two_tasks(sides):
 def test_what_is_not_imported_is_named_and_stays(sides):
     old, new = sides
     old(
-        "[tally.apply_async([1], queue='forgotten'), tally.delay(os.urandom(2 << 20).hex()), tally.delay('fine'), "
+        "[tally.apply_async([1], queue='forgotten'), tally.delay('x' * (65 << 20)), tally.delay('fine'), "
         "app.connection().Producer().publish('no task', routing_key=app.conf.task_default_queue)]"
     )
     assert "start `callboard node" in new.python(*words_of("import")).stderr
