@@ -189,12 +189,13 @@ def update_readme(text: str, results: Results) -> str:
         for one in [*(one for one in every if one.figure.readme), *losses[:1]]
     ]
     figures = measure.table(["PostgreSQL, unless named", "callboard", "best other for Python"], rows)
-    commits = " and ".join(dict.fromkeys(part["commit"] for part in results.parts))
+    names = list(dict.fromkeys(part["commit"] for part in results.parts))
+    commits = f"commit {names[0]}" if len(names) == 1 else f"commits {' and '.join(names)}"
     single = "; \\* measured once" if "\\*" in figures else ""
     start = text.index("## Figures\n")
     return (
         f"{text[:start]}## Figures\n\n{figures}\n\n"
-        f"Medians by `make bench` on {results.about['cores']} cores, at commit {commits}{single}.\n"
+        f"Medians by `make bench` on {results.about['cores']} cores, at {commits}{single}.\n"
         "[All wins and losses, and the method](benchmarks/RESULTS.md).\n" + text[text.index("\n## ", start) :]
     )
 
