@@ -16,7 +16,7 @@ from kit import eventually
 from old_version import SECOND
 from stored_data import output_file
 from upgrade_app import add, report
-from upgradekit import WAIT_S, becomes, leading, reports, run_command
+from upgradekit import WAIT_S, becomes, leading, reports, run_command, working
 
 import callboard
 
@@ -260,7 +260,8 @@ def test_limits_are_kept_and_tenants_take_turns(client):
     client.failed.retry("key-failed")
     for file in ("mended", "hold"):
         Path(file).touch()
-    with leading("today", "limited=1,narrow=1:9", "shared:1"):
+    # A holder that gets no slot within a second gives its key to the more urgent job. So the slots come first.
+    with working(queue, "limited=1,narrow=1:9", "shared:1"), leading("today", flags=("--role", "leader")):
         becomes(lambda: states(queue, [*HOLDERS, "key-failed"]), HOLDERS | {"key-failed": "completed"})
         assert [run_command(f"why {job_id}")["code"] for job_id in ("stripe-3", "rated-2")] == ["key", "key"]
         client.resume("shared")

@@ -17,6 +17,8 @@ from callboard.cli.main import run
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
+    from callboard import Queue
+
 WAIT_S = 60.0
 
 
@@ -39,6 +41,21 @@ def leading(name: str, *pools: str, flags: tuple[str, ...] = ()) -> Iterator[Nod
     assert [
         event for event in node.events if event["level"] in {"error", "critical"} or "unreadable" in event["event"]
     ] == []
+
+
+@contextmanager
+def working(queue: Queue, *pools: str) -> Iterator[None]:
+    """A node that never leads, once all its slots are ready."""
+
+    def is_ready() -> bool:
+        reports = [pool.report for view in queue.store.sessions() if view.info.node == "worker" for pool in view.pools]
+        return len(reports) == len(pools) and all(report.capacity >= report.slots > 0 for report in reports)
+
+    flags = ("--app", "fill_more", "--node-id", "worker", "--role", "worker", *(f"--queue={pool}" for pool in pools))
+    with closing(NodeProcess(Path.cwd(), flags, dict(os.environ))) as node:
+        eventually(is_ready, WAIT_S, "all slots are ready")
+        yield
+        assert node.stop() == 0
 
 
 def becomes(poll: Callable[[], object], expected: object) -> None:

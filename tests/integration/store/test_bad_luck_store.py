@@ -183,8 +183,9 @@ def test_a_full_disk_makes_the_node_wait_and_it_goes_on_when_there_is_room(place
 def test_a_second_signal_ends_a_node_soon_though_its_store_is_away(place):
     """Jobs whose outcomes it could not store are not lost: other nodes run them again."""
     with place.node("--session-ttl", "30") as node:
-        place.push("wait_for", "--arg", "path=never", "--queue", "default")
-        eventually((place.folder / "never.started").exists, 20.0, "a job runs")
+        job_id = place.push("wait_for", "--arg", "path=never", "--queue", "default")
+        with place.client as client:
+            eventually(lambda: client.queue.store.job(job_id).started_ms, 20.0, "a job's start is stored")
         move_away(place.folder)
         node.wait_event("elector.backend_failed")
         node.signal(signal.SIGINT)

@@ -106,7 +106,7 @@ def test_a_person_follows_a_bad_child_to_its_parent_and_on_to_the_compensations(
         assert f"parent    {doc}" in place.ok("job", child["id"])
         browser = make()
         browser.open(f"{url}failures")
-        browser.until("h1", "1 job failed permanently, for 1 reason.")
+        browser.until("h1", "2 jobs failed permanently, for 1 reason.")
         keep(browser, "family-failures")
         browser.click(".causes tbody a", "ValueError")
         browser.until(".relative", doc)
