@@ -81,8 +81,6 @@ class AdmissionControl:
         self._store = store
         self._read_survey = survey or (lambda epoch: store.survey(epoch, READ_MAX))
         self._survey: Survey | None = None  # this round's, if it has made one
-        self.earlier_survey: Survey | None = None
-        """The survey for the next round, if one was made before its change feed was read."""
         self.has_backlog = False
         """True if waiting jobs competed with ready ones in the last full round."""
         self._prefetches = prefetches
@@ -179,10 +177,12 @@ class AdmissionControl:
         more: bool = False,
         read_ms: int | None = None,
         heads: Iterable[Sequence[KvEntry]] = (),
+        survey: Survey | None = None,
     ) -> bool:
         """Process the changes read at store time `read_ms`, and commit the round. Store errors propagate.
 
-        `more` means that further changes wait. `heads` answers `heads_wanted`.
+        `more` means that further changes wait. `heads` answers `heads_wanted`. A `survey` must be older than
+        the read of the changes.
 
         Returns:
             Whether another round should follow at once.
@@ -190,7 +190,7 @@ class AdmissionControl:
         if self._unanswered is not None:
             self._answered(writer, self._unanswered)
             return True
-        self._survey = self.earlier_survey
+        self._survey = survey
         rows, now_ms = self._rows_of(feed, read_ms)
         self._counter.drop_erased(feed)
         reloads = [one for one in feed if one.job_id == LIMITED and one.state is JobState.RUNNING]
@@ -214,7 +214,7 @@ class AdmissionControl:
         steps = _steps_for_changes(admission, rows, self._current(feed, rows), now_ms)
         steps += [] if more else self._sweep(admission, steps, now_ms)
         steps = self.kept_turns.advance(admission, steps, feed, now_ms)
-        steps += admission.prefetch.promote(rows, now_ms)
+        steps += admission.prefetch.promote(rows, admission.waiting.of_key, now_ms)
         wait_lists = len(admission.waiting.lengths)
         unstarted = self._unstarted(admission, steps, now_ms)
         self._find_free_slots(admission, writer.epoch, {spec_of(row.key_spec).queue for row in unstarted}, now_ms)

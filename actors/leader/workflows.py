@@ -136,7 +136,7 @@ def _read(
     )
 
 
-def _process(
+def _process(  # noqa: PLR0913 - a round's inputs
     store: JobStore,
     epoch: Epoch,
     limit: int,
@@ -146,6 +146,7 @@ def _process(
     *,
     assign: Assign | None = None,
     concluded: Collection[str] = (),
+    survey: Survey | None = None,
 ) -> Advanced:
     """Decide on what a round has read, and store that in one write. With `assign`, it also assigns jobs."""
     writer, logged = RoundWriter(store, epoch, assign), list[Logged]()
@@ -156,7 +157,9 @@ def _process(
     asked = [one for one in found.feed if one.job_id.startswith(LIMITED)]
     goes_on = done.goes_on or bool(inbox_ids)
     if admission is not None and (asked or admission.is_due(found.now_ms)):
-        goes_on |= admission.advance(writer, asked, more=found.more, read_ms=found.now_ms, heads=found.heads)
+        goes_on |= admission.advance(
+            writer, asked, more=found.more, read_ms=found.now_ms, heads=found.heads, survey=survey
+        )
     writer.flush()
     if found.saga_ms is not None and checks is not None:
         checks.check_sagas(store, epoch)
@@ -259,7 +262,6 @@ class Flows:
             return max(left_s, GATHER_S)
         self._defers_until_s = math.inf
         concluded, self._concluded = self._concluded, ()
-        self.admission.earlier_survey = survey
         done = _process(
             self._parts.store,
             epoch,
@@ -269,6 +271,7 @@ class Flows:
             self._checks,
             assign=self._assign,
             concluded=concluded,
+            survey=survey,
         )
         self._again = done.again
         self._gathers_until_s, self.admission.gather_s = self._parts.clock.boot_s() + self.admission.gather_s, 0.0

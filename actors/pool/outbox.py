@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from callboard.core.definitions.retry import next_pause_s
@@ -16,7 +17,7 @@ from callboard.core.records import Completed, OutcomeKind, jobs_in, outcomes_in
 from callboard.core.storage.ids import is_member, split_id
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Container, Sequence
 
     from callboard.actors.framework.io_thread import IoThread
     from callboard.core.ports import JobStore
@@ -74,13 +75,19 @@ class Outbox:
         """Return the number of jobs whose outcomes are unconfirmed."""
         return self._jobs
 
-    def add(self, outcomes: Sequence[Outcome | Completed], *, buffers_singles: bool = False) -> None:
-        """Queue outcomes. With `buffers_singles`, plain completions of single jobs may wait like those of batches."""
+    def add(
+        self, outcomes: Sequence[Outcome | Completed], *, buffers_singles: bool = False, givers: Container[Token] = ()
+    ) -> None:
+        """Queue outcomes. With `buffers_singles`, plain completions of single jobs may wait like those of batches.
+
+        Those of `givers` count as plain: they have handed their keys over.
+        """
         self._waiting += outcomes
         self._jobs += jobs_in(outcomes)
-        self._may_wait = self._may_wait and all(map(self._is_plain if buffers_singles else frees_nothing, outcomes))
+        may_wait = partial(self._is_plain, givers) if buffers_singles else frees_nothing
+        self._may_wait = self._may_wait and all(map(may_wait, outcomes))
 
-    def _is_plain(self, end: Outcome | Completed) -> bool:
+    def _is_plain(self, givers: Container[Token], end: Outcome | Completed) -> bool:
         """Return whether this is a completion without a result, for which no limit or workflow waits."""
         if isinstance(end, Completed):
             return True
@@ -89,7 +96,7 @@ class Outbox:
             and end.result is None
             and not is_member(end.held.id)
             and (job := self._held(end.held.token)) is not None
-            and not job.limited
+            and (not job.limited or job.token in givers)
         )
 
     @property

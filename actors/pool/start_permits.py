@@ -72,6 +72,11 @@ class StartPermits:
         return len(self._keys)
 
     @property
+    def is_stocked(self) -> bool:
+        """True if each run with a transferable key has a prefetched job to follow it."""
+        return bool(self._keys) and self._keys.is_stocked
+
+    @property
     def givers(self) -> frozenset[Token]:
         """The runs that will hand their keys over to prefetched jobs."""
         return self._keys.givers

@@ -181,7 +181,7 @@ class PoolCapacity(Component):
         capacity = 0 if pool.stopping else pool.executor.capacity(self._wanted_s())
         if limit is not None:
             capacity = min(capacity, self._ready + limit)
-        force |= self._key_waiters.see(pool.starts.awaiting_keys, self.now())
+        force |= self._key_waiters.see(pool.starts.awaiting_keys, min(len(pool.starts.givers), self.slots), self.now())
         capacity = self._key_waiters.capacity(capacity, self._ready)
         slots = 0 if pool.stopping else self.slots  # so the store knows, even if the node is killed mid-stop
         last = self._reported

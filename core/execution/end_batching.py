@@ -37,5 +37,8 @@ class EndBatching:
 
     def allows(self, held: int, slots: int, now_s: float) -> bool:
         """Return whether completions may wait. `held` includes their jobs, as the store's count does."""
-        is_stream = now_s - self._ends_s[0] <= STREAM_S
-        return is_stream and 2 * held <= slots and now_s - self._awaited_s > AWAITED_S
+        return 2 * held <= slots and self.is_unawaited_stream(now_s)
+
+    def is_unawaited_stream(self, now_s: float) -> bool:
+        """Return whether another end is likely to come soon, and no client is likely to wait."""
+        return now_s - self._ends_s[0] <= STREAM_S and now_s - self._awaited_s > AWAITED_S

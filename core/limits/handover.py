@@ -6,6 +6,7 @@ prefetched job, so the leader, which does not know yet, gives the key to no othe
 
 from __future__ import annotations
 
+from collections import Counter
 from math import ceil
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -16,6 +17,8 @@ if TYPE_CHECKING:
 
 PATIENCE_S: Final = 2.0
 """Maximum time for which a prefetched job waits on a node, using its capacity, before returning to its wait list."""
+PER_HOLDER_MAX: Final = 2
+"""Maximum prefetched jobs for each holder of a key. The second covers a refill that takes longer than a job."""
 
 
 class Handover(NamedTuple):
@@ -36,26 +39,44 @@ def chains_of(handovers: Iterable[Handover]) -> list[tuple[Held, ...]]:
 class KeyWaiters:
     """The room that a pool needs for jobs that wait for their keys, which use capacity but no slot.
 
-    It goes by their recent peak. Their number drops at each handover, and other jobs would then take the room.
+    It goes by recent peaks. The number of these jobs drops at each handover, and other jobs would then take the room.
     """
 
     def __init__(self) -> None:
-        self._peak = 0
-        self._until_s = 0.0
+        self._waiters = _Peak()
+        self._givers = _Peak()
 
-    def see(self, jobs: int, now_s: float) -> bool:
-        """Record their current number, and return whether the peak has changed."""
-        before = self._peak
-        if jobs >= before or now_s >= self._until_s:
-            self._peak, self._until_s = jobs, now_s + PATIENCE_S
-        return self._peak != before
+    def see(self, waiters: int, givers: int, now_s: float) -> bool:
+        """Record their number and that of the holders of their keys. Return whether the room has changed."""
+        before = self._room
+        self._waiters.see(waiters, now_s)
+        self._givers.see(givers, now_s)
+        return self._room != before
+
+    @property
+    def _room(self) -> int:
+        """At least one job for each holder, and some more than have arrived: without room, no more could."""
+        waiters, givers = self._waiters.value, self._givers.value
+        return max(waiters, min(max(waiters, givers) + givers // 2, PER_HOLDER_MAX * givers))
 
     def capacity(self, usual: int, slots: int) -> int:
         """Return a pool's capacity with that room. Slots that get a job by handover need no other prefetched one."""
-        if not self._peak or not usual or not slots:
+        if not self._room or not usual or not slots:
             return usual
-        for_other_slots = ceil((usual - slots) * max(0, slots - self._peak) / slots)
-        return max(usual, slots + self._peak + for_other_slots)
+        for_other_slots = ceil((usual - slots) * max(0, slots - self._givers.value) / slots)
+        return max(usual, slots + self._room + for_other_slots)
+
+
+class _Peak:
+    """The highest value of about the last `PATIENCE_S`."""
+
+    def __init__(self) -> None:
+        self.value = 0
+        self._until_s = 0.0
+
+    def see(self, value: int, now_s: float) -> None:
+        if value >= self.value or now_s >= self._until_s:
+            self.value, self._until_s = value, now_s + PATIENCE_S
 
 
 class PoolKeys:
@@ -83,6 +104,12 @@ class PoolKeys:
         """The holders whose keys prefetched jobs wait for."""
         wanted = {key for key, _ in self._prefetched.values()}
         return frozenset(token for token, key in self._holders.items() if key in wanted) if wanted else frozenset()
+
+    @property
+    def is_stocked(self) -> bool:
+        """True if each holder has a prefetched job to follow it, so that the leader need not hear of an end at once."""
+        waiting = Counter(key for key, _ in self._prefetched.values())
+        return bool(waiting) and Counter(self._holders.values()) <= waiting
 
     def holds(self, token: Token, key: str) -> None:
         """Record that a run holds its key."""

@@ -2,19 +2,19 @@
 
 Passing a key from one job to the next through the leader takes nine store calls. A prefetched job avoids them by taking
 the key over on its node (`handover.py`). That pays off, and the wait is short, only for short jobs. So a key gains one
-prefetched job per short job, up to its concurrency limit, and loses half of them after a long job.
+prefetched job per short job, up to its concurrency limit, and loses half of them after a long job. Jobs so short that
+the leader may not replace one while the next runs get up to twice as many.
 """
 
 from __future__ import annotations
 
-from bisect import bisect_right
 from collections import Counter
 from itertools import groupby, islice
 from operator import attrgetter
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.caches import transient_cache
-from callboard.core.limits.handover import PATIENCE_S
+from callboard.core.limits.handover import PATIENCE_S, PER_HOLDER_MAX
 from callboard.core.limits.permits import ASKS, FREE, PREFETCHED, USED
 from callboard.core.limits.wait_lists import spec_of
 from callboard.core.records import ADMITTED, AdmissionStep, Assignment, JobState, LimitedRow, SessionId
@@ -27,6 +27,8 @@ if TYPE_CHECKING:
 
 BRIEF_MS: Final = 1_000
 """Bound of a short job, from admission until its end is processed, including its wait as a prefetched job."""
+_VERY_BRIEF_MS: Final = 500
+"""The same bound for a second prefetched job for each holder, which adds one job's duration to the wait."""
 PREFETCHED_MAX: Final = 1_000
 """Maximum prefetched jobs across all keys. The leader reads their entries in every round."""
 _SINGLE_MIN_MS: Final = 60
@@ -37,8 +39,8 @@ _PROMOTE_MAX_MS: Final = round(PATIENCE_S * 1000) - 500
 """Under a limit of 1, the age up to which a prefetched job gets its key. An older one may be leaving its node."""
 Pool = tuple[SessionId, str]
 
-_LEVEL_MAX: Final = 2
-"""Maximum jobs per slot: one running and its prefetched job. More would tie a key to a node without slots for it."""
+_LEVEL_MAX: Final = 1 + PER_HOLDER_MAX
+"""Maximum jobs per slot: one running and its prefetched jobs. More would tie a key to a node without slots for it."""
 
 
 @transient_cache
@@ -99,11 +101,16 @@ class KeyPrefetch:
         return self._wanted.get(key, 0)
 
     def ended(self, job_id: str, key: str, most: int, now_ms: int) -> None:
-        """Raise the key's target by one, up to `most`, if the finished run was short; otherwise halve it."""
+        """Move the key's target by one towards `most` (twice that after a very short run). A long run halves it."""
         if job_id not in self._since_ms:
             return
-        wanted, brief = self.wanted(key), now_ms - self._since_ms[job_id] < BRIEF_MS
-        self.want(key, wanted + (wanted < most) if brief else wanted // 2)
+        wanted, age_ms = self.wanted(key), now_ms - self._since_ms[job_id]
+        if most > 1 and age_ms < _VERY_BRIEF_MS:
+            most *= PER_HOLDER_MAX
+        if age_ms >= BRIEF_MS:
+            self.want(key, wanted // 2)
+        elif wanted != most:
+            self.want(key, wanted + (1 if wanted < most else -1))
 
     def left(self, job_id: str) -> None:
         """Forget a job that is no longer admitted."""
@@ -141,14 +148,15 @@ class KeyPrefetch:
 
         `ready` has the first jobs that were ready before, of the queues where they were read.
         """
-        admitted, self.unplanned = self.unplanned, []
+        admitted, self.unplanned = [*self._routing.take_left_ready(), *self.unplanned], []
         if not admitted or not (self.keys or self._wanted or any(one.in_batch for one in admitted)):
             return decide(survey)
         lacking = {key: self._lacking(key) for key in {one.follows for one in admitted} if key is not None}
         return self._routing.plan(survey, admitted, lacking, decide, ready)
 
     def _lacking(self, key: str) -> Counter[Pool]:
-        return self._routing.lacking(sorted(self._capacity.held.get(key, ())), self.of(key))
+        per_holder = PER_HOLDER_MAX if self.wanted(key) > (self._capacity.limit(key).running or 0) else 1
+        return self._routing.lacking(sorted(self._capacity.held.get(key, ())), self.of(key), per_holder)
 
     def taken_over(self, rows: Iterable[LimitedRow]) -> None:
         """Record as key holders the jobs that the store no longer shows as prefetched."""
@@ -158,17 +166,25 @@ class KeyPrefetch:
                 if row.position & ASKS:
                     self._returning[row.id] = key
 
-    def promote(self, rows: Mapping[str, LimitedRow], now_ms: int) -> list[AdmissionStep]:
-        """Give the oldest prefetched jobs any free key capacity that no node has handed over."""
+    def promote(self, rows: Mapping[str, LimitedRow], awaited: Collection[str], now_ms: int) -> list[AdmissionStep]:
+        """Give prefetched jobs any free key capacity that no node has handed over. Jobs wait for `awaited` keys."""
         steps = [
             AdmissionStep(rows[job_id], ADMITTED, self._flags_for_promotion(job_id, key, now_ms))
             for key in self.keys
             if not self._capacity.has_rate(key)
-            for job_id in islice(self.of(key), max(0, self._capacity.room(key, now_ms)))
+            for job_id in self._to_promote(key, self._capacity.room(key, now_ms), is_awaited=key in awaited)
             if job_id in rows
         ]
         self.taken_over(step.row._replace(position=step.position) for step in steps)
         return steps
+
+    def _to_promote(self, key: str, room: int, *, is_awaited: bool) -> list[str]:
+        """Choose up to `room` prefetched jobs. If others wait for the key, they get what no slot is left for."""
+        if room <= 0:
+            return []
+        holders = self._capacity.held.get(key, ())
+        jobs = self._routing.promotion_order(holders, self.of(key))
+        return (self._routing.with_slots(holders, jobs) if is_awaited else jobs)[:room]
 
     def _flags_for_promotion(self, job_id: str, key: str, now_ms: int) -> int:
         """Give a job its key, or send it back if it might lose its place to a later job by leaving with the key."""
@@ -183,7 +199,7 @@ class KeyPrefetch:
         return bool(self.of(key)) and job_id not in self._keys and self._keeps_order(key)
 
     def maximum(self, key: str, now_ms: int) -> int:
-        """Return a key's prefetch limit: its concurrency limit, or 0 under a rate or while it is over its limit."""
+        """Return a key's concurrency limit if it may prefetch: 0 under a rate, or while it is over its limit."""
         running = self._capacity.limit(key).running or 0
         fits = not self._capacity.has_rate(key) and self._capacity.rate_room(key, now_ms) > 0
         return running if self._enabled and fits and self._capacity.room(key, now_ms) >= 0 else 0
@@ -247,19 +263,69 @@ class PrefetchRouting:
 
     def __init__(self) -> None:
         self._pools: dict[str, Pool] = {}
+        self._slots: dict[Pool, int] = {}  # as of the last plan
+        self._left_ready: dict[str, Admitted] = {}
 
     def left(self, job_id: str) -> None:
         """Forget a job that is no longer admitted."""
         self._pools.pop(job_id, None)
+        self._left_ready.pop(job_id, None)
+
+    def take_left_ready(self) -> list[Admitted]:
+        """Return and forget the prefetched jobs for which the last plan had no room. The next one must route them."""
+        jobs, self._left_ready = list(self._left_ready.values()), {}
+        return jobs
 
     def unrouted(self, job_ids: Iterable[str]) -> int:
         """Count the jobs that were left ready. They take the next room in any pool, before later ones."""
         return sum(job_id not in self._pools for job_id in job_ids)
 
-    def lacking(self, holders: Iterable[str], prefetched: Iterable[str]) -> Counter[Pool]:
-        """Return by pool how many of a key's holders have no prefetched job there."""
-        have, follow = (Counter(self._pools[one] for one in ids if one in self._pools) for ids in (holders, prefetched))
-        return have - follow
+    def lacking(self, holders: Iterable[str], prefetched: Iterable[str], per_holder: int = 1) -> Counter[Pool]:
+        """Return by pool how many more prefetched jobs a key's holders need there.
+
+        A pool with more holders than slots needs none, so that the key moves on to pools that can run its jobs.
+        """
+        wanted = {
+            pool: jobs * per_holder for pool, jobs in self._by_pool(holders).items() if jobs <= self._slots_of(pool)
+        }
+        return Counter(wanted) - self._by_pool(prefetched)
+
+    def with_slots(self, holders: Iterable[str], prefetched: Iterable[str]) -> list[str]:
+        """Return the prefetched jobs that could hold their key, in this order, without more holders than slots."""
+        taken = self._by_pool(holders)
+        jobs: list[str] = []
+        for job_id in prefetched:
+            if (pool := self._pools.get(job_id)) is not None:
+                taken[pool] += 1
+            if pool is None or taken[pool] <= self._slots_of(pool):
+                jobs.append(job_id)
+        return jobs
+
+    def _by_pool(self, job_ids: Iterable[str]) -> Counter[Pool]:
+        return Counter(self._pools[one] for one in job_ids if one in self._pools)
+
+    def _slots_of(self, pool: Pool) -> int:
+        """Return at least 1: under a limit of 1, no later job may pass a prefetched one."""
+        return max(1, self._slots.get(pool, 0))
+
+    def promotion_order(self, holders: Iterable[str], prefetched: Iterable[str]) -> list[str]:
+        """Order a key's prefetched jobs, given oldest first, so that those about to get a handover come last.
+
+        A pool hands keys over to its oldest jobs. If it does so before it hears that one was promoted, the promotion is
+        wasted. In a busy pool that would happen to the next oldest job again, and the capacity would stay unused. Half
+        of a pool's holders are expected to end that soon.
+        """
+        handovers = Counter({pool: jobs // 2 for pool, jobs in self._by_pool(holders).items()})
+        others: list[str] = []
+        next_in_pool: list[str] = []
+        for job_id in prefetched:
+            pool = self._pools.get(job_id)
+            if pool is not None and handovers[pool]:
+                handovers[pool] -= 1
+                next_in_pool.append(job_id)
+            else:
+                others.append(job_id)
+        return [*others, *reversed(next_in_pool)]
 
     def plan(
         self,
@@ -270,6 +336,9 @@ class PrefetchRouting:
         ready: Mapping[str, Sequence[Waiter]],
     ) -> Plan:
         """Plan with `decide`, but send each key's prefetched jobs to the pools that lack them."""
+        self._slots = {
+            (view.session, pool.report.name): pool.report.slots for view in survey.sessions for pool in view.pools
+        }
         by_queue: dict[str, list[Admitted]] = {}
         for one in sorted(admitted, key=attrgetter("rank")):
             by_queue.setdefault(one.queue, []).append(one)
@@ -293,8 +362,10 @@ class PrefetchRouting:
             usual = [(one.session, one.pool) for one in plan.assignments if one.queue == queue for _ in range(one.jobs)]
             older = survey.ready[queue] - len(jobs)
             if queue in ready:
-                older = min(older, bisect_right(ready[queue], jobs[0].rank, key=attrgetter("position")))
+                ids = {one.id for one in jobs}
+                older = min(older, sum(one.position <= jobs[0].rank and one.id not in ids for one in ready[queue]))
             pools = self._deal(usual, older, jobs, preferred)
+            self._left_ready |= {one.id: one for one in jobs if one.follows and one.id not in self._pools}
             assignments += [Assignment(*pool, queue, len(list(run))) for pool, run in groupby(pools)]
         return plan._replace(assignments=tuple(assignments))
 

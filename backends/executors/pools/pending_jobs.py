@@ -13,11 +13,12 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 from callboard.core.execution.placement import UNKNOWN, Need
 from callboard.core.execution.prefetch import HELD_MAX
 from callboard.core.lifecycle import isolated
+from callboard.core.records import Token
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
-    from callboard.core.records import AssignedRange, TakenJob, Token
+    from callboard.core.records import AssignedRange, TakenJob
 
 SUSPECT_S: Final = 0.2
 """Seconds after which a running job is no longer suspect. One that kills at once has done so by then."""
@@ -26,7 +27,7 @@ Waiting: TypeAlias = "tuple[AssignedRange, float, float]"
 """Jobs for a worker process, with what each is expected to take and its time limit, in seconds."""
 
 
-class Kept(dict["Token", Waiting]):
+class Kept(dict[Token, Waiting]):
     """The `careful` jobs for which one worker process reserves a slot until they are admitted.
 
     Attributes:
@@ -69,6 +70,9 @@ class PendingJobs:
     def __init__(self) -> None:
         self._plain: deque[AssignedRange] = deque()
         self._suspects: deque[AssignedRange] = deque()
+        self._passed = self._passing = Token(
+            0, 0
+        )  # the last jobs that others have passed: before this batch, and in it
 
     def __bool__(self) -> bool:
         """Return True if any job is pending."""
@@ -77,14 +81,23 @@ class PendingJobs:
     def add(self, assigned: AssignedRange, giver: Token | None = None) -> None:
         """Add an assignment. One that has waited on the node for its key goes before those assigned after it.
 
-        If it has taken over the key of the run `giver`, it also takes that run's place in the order.
+        If it has taken over the key of the run `giver`, it also takes that run's place in the order. And it passes
+        the jobs that it would have preceded in the queue, since its key or rate is unused while it waits.
         """
         ranges = self._suspects if assigned.job.suspect else self._plain
-        token = giver or assigned.job.token
-        if ranges and assigned.job.limited and token < ranges[-1].job.token:
-            ranges.insert(next(at for at, one in enumerate(ranges) if token < one.job.token), assigned)
-        else:
-            ranges.append(assigned)
+        job, at = assigned.job, len(ranges)
+        if ranges and job.limited:
+            token = giver or job.token
+            if token < ranges[-1].job.token:
+                at = next(at for at, one in enumerate(ranges) if token < one.job.token)
+            while at and (other := ranges[at - 1].job).token > self._passed and _precedes(job, other):
+                self._passing = max(self._passing, other.token)
+                at -= 1
+        ranges.insert(at, assigned)
+
+    def end_batch(self) -> None:
+        """Let no later job pass those that were passed. They would wait here while other pools may have slots."""
+        self._passed = self._passing
 
     def add_first(self, ranges: Sequence[AssignedRange]) -> None:
         """Prepend assignments, keeping their order."""
@@ -170,3 +183,10 @@ class PendingJobs:
         ranges = [*self._suspects, *self.recall()]
         self._suspects.clear()
         return ranges
+
+
+def _precedes(job: TakenJob, other: TakenJob) -> bool:
+    """Return whether a job ranks before one without limits under any aging. A job that ran before may rank higher."""
+    if job.priority is None or other.priority is None or other.limited or not other.first_run:
+        return False
+    return job.queue == other.queue and job.priority >= other.priority and job.due_ms < other.due_ms

@@ -89,6 +89,7 @@ class PoolJobs:
                 self._unfit([assigned])
             else:
                 self.accept(list(map(AssignedRange.of, assigned.each())))
+        self._pending.end_batch()
         self.expectations.weigh(jobs, all_bytes)
 
     def give_single(self, assigned: AssignedRange, links: Sequence[ProcessLink]) -> tuple[ProcessLink, float] | None:

@@ -176,6 +176,7 @@ class JobRow:
             job.key_spec is not None,
             not self.history,
             expires_ms=max(self.key_expiry, 0),
+            priority=job.priority,
         )
 
     def record(self, now_ms: int, progress: ProgressView | None) -> JobRecord:

@@ -83,7 +83,7 @@ def taken_job(
     # Rows are read and built by position, since this runs for every job. A later version may append fields.
     fields = _unpack(batch)
     fields = fields[:_BATCH_FIELDS] if type(fields) is list and len(fields) >= _BATCH_FIELDS else _NO_BATCH
-    number, _, _, queue, name, _, due_ms, pushed_ms, expires_ms, _, key_spec, packed_options, _, body = fields
+    number, _, _, queue, name, priority, due_ms, pushed_ms, expires_ms, _, key_spec, packed_options, _, body = fields
     if not (
         type(number) is type(due_ms) is type(pushed_ms) is type(expires_ms) is int
         and type(body) in _BODY_TYPES
@@ -146,6 +146,7 @@ def taken_job(
             b"",  # state
             expires_ms,
             None,  # start_by_s
+            priority if type(priority) is int else None,
         ),
     )
 

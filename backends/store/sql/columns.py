@@ -42,6 +42,7 @@ TakenColumns = tuple[
     int,
     int,
     int | None,
+    int | None,
     int,
     int,
     int,
@@ -51,12 +52,12 @@ TakenColumns = tuple[
 
 Columns: pack, id, name, queue, body (single jobs only), options, pushed_ms, unique_key, attempts, losses, doubts, step,
 due_ms, error, batch size, whether it has limits, whether this is its first run, the expiry time that applies to this
-run, epoch, hand, first, till.
+run, priority, epoch, hand, first, till.
 """
 OPTIONS: Final = 5
 UNIQUE_KEY: Final = 7
 JOBS: Final = 14
-ASSIGNMENT: Final = 19
+ASSIGNMENT: Final = 20
 """Indexes into `TakenColumns`."""
 
 
@@ -96,6 +97,7 @@ def taken(row: TakenColumns) -> TakenJob:
         limited,
         first_run,
         expires_ms,
+        priority,
         epoch,
         assignment,
         at,
@@ -129,6 +131,7 @@ def taken(row: TakenColumns) -> TakenJob:
             b"",
             expires_ms or 0,
             None,
+            priority,
         )
     )
 

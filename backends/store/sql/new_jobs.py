@@ -6,7 +6,7 @@ from itertools import groupby
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.caches import transient_cache
-from callboard.core.records import NewBatch, NewJob
+from callboard.core.records import NewBatch, NewJob, UniqueUntil
 from callboard.core.records.batches import batch_id
 from callboard.core.storage.batches import SHARED, join_pieces, options_of, pack_options, shared_of
 from callboard.core.storage.placement import pushed_due_ms, pushed_expiry_ms, pushed_spot, waits_for_others
@@ -130,3 +130,8 @@ def _group(first: NewJob, own: Sequence[Own], now_ms: int, aging_s: float) -> Ba
         pack_options(options_of(first)),
     )
     return BatchGroup(pushed_spot(first, now_ms, aging_s), common, own)
+
+
+def unique_period_ms(job: NewJob) -> int | None:
+    """Return for how long the job holds its unique key, or None if that depends on its state."""
+    return round((job.unique_period_s or 0.0) * 1000) if job.unique_until is UniqueUntil.PERIOD else None

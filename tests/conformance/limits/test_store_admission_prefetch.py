@@ -84,7 +84,18 @@ def test_transferred_key_is_given_to_nobody_else(rig: Rig, leader: str):
     busy.complete("c")
     (busy.leader if leader == "the same" else Leader(rig)).settle()
     assert (with_leave(rig), busy.leave("e")) == ("df", "waits")
-    assert prefetched(rig) == ("eg" if leader == "the same" else "e")
+    assert prefetched(rig) == ("egh" if leader == "the same" else "e")
+
+
+@pytest.mark.parametrize(("took_s", "wanted"), [(0.1, "ghij"), (0.6, "gh")])
+def test_only_very_brief_jobs_get_two_prefetched_for_each_holder(rig: Rig, took_s: float, wanted: str):
+    busy = Busy(rig, took_s=took_s)
+    rig.clock.advance(took_s)
+    busy.hand_over("ce", "df")
+    busy.complete("c")
+    busy.complete("d")
+    busy.leader.settle()
+    assert prefetched(rig) == wanted
 
 
 @pytest.mark.parametrize("kind", [OutcomeKind.COMPLETED, OutcomeKind.FAILED, OutcomeKind.RETRY])

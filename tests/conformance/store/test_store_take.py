@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from storekit import Rig, held, ids
+from storekit import Rig, held, ids, job
 
 from callboard.core.errors import SessionEnded
 from callboard.core.records import JobState, OutcomeKind, SessionId
@@ -148,3 +148,8 @@ def test_take_reports_attempt_and_losses(rig: Rig):
     assert (second.attempt, second.losses) == (2, 1)
     rig.succeed(session, second, OutcomeKind.SNOOZED)
     assert rig.run_one(session).attempt == 2, "snoozing costs nothing"
+
+
+def test_a_node_learns_each_jobs_priority(rig: Rig):
+    rig.store.push([job("urgent", priority=7), job("later", priority=-3)])
+    assert {one.id: one.priority for one in rig.get(rig.node(), 2)} == {"urgent": 7, "later": -3}

@@ -76,7 +76,8 @@ callboard_notes n WHERE n.id = CASE WHEN p.jobs > 1 THEN {part counted_id} ELSE 
 h.pack, p.id, p.name, h.queue, CASE WHEN p.jobs = 1 THEN p.bodies END, p.options, p.pushed_ms, p.unique_key,
 coalesce(l.attempts, 0), coalesce(l.losses, 0), coalesce(l.doubts, 0), coalesce(l.step, 0), coalesce(l.due_ms, p.due_ms),
 l.error, p.jobs, p.gate IS NOT NULL, (l.history IS NULL AND (coalesce(l.flags, 0) & 4) = 0),
-CASE WHEN coalesce(l.step, 0) = 0 AND (coalesce(l.flags, 0) & 8) = 0 THEN p.expires_ms END, h.epoch, h.hand, h.first, h.till
+CASE WHEN coalesce(l.step, 0) = 0 AND (coalesce(l.flags, 0) & 8) = 0 THEN p.expires_ms END, p.priority,
+h.epoch, h.hand, h.first, h.till
 
 -- name: taken_joins
 {beside callboard_packs p pack = h.pack}

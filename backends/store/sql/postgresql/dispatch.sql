@@ -32,7 +32,7 @@ p AS (
         ?12::bytea
     FROM target WHERE max_depth IS NULL AND (aging_ms IS NULL OR ?9::bigint = 0)
     ON CONFLICT (id, at) DO NOTHING
-    RETURNING pack, id, name, bodies, options, pushed_ms, expires_ms),
+    RETURNING pack, id, name, bodies, options, pushed_ms, expires_ms, priority),
 h AS (
     INSERT INTO callboard_hands (hand, session, queue, pool, epoch, assigned_ms, taken_ms, pack, first, till, plain, alone)
     SELECT nextval('callboard_hands_n'), session, ?1::text, pool, epoch, now_ms, now_ms, pack, 0, 1, 1, 0 FROM target, p

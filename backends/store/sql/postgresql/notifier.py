@@ -299,7 +299,7 @@ def decode_dispatch(text: str) -> TakenJob | None:
     """
     batch, epoch, assignment, encoded = text.split(" ", 3)
     job_id, name, queue, body, options, pushed_ms, due_ms, *later = json.loads(encoded)
-    expires_ms = later[0] if later else None  # older producers omit it
+    expires_ms, priority, *_ = *later, None, None  # older producers omit them
     if unpack_options(b64decode(options)) is None:
         return None
     return taken(
@@ -322,6 +322,7 @@ def decode_dispatch(text: str) -> TakenJob | None:
             0,
             1,
             expires_ms,
+            priority,
             int(epoch),
             int(assignment),
             0,

@@ -100,7 +100,8 @@ target AS MATERIALIZED (
 -- The payload that delivers the job p of an assignment h; see `decode_dispatch` in notifier.py. $1: its due time.
 -- name: delivery
 concat(':given-', h.session, '-', h.pool, chr(10), h.pack, ' ', h.epoch, ' ', h.hand, ' ', json_build_array(
-    p.id, p.name, h.queue, encode(p.bodies, 'base64'), encode(p.options, 'base64'), p.pushed_ms, $1, p.expires_ms))
+    p.id, p.name, h.queue, encode(p.bodies, 'base64'), encode(p.options, 'base64'), p.pushed_ms, $1, p.expires_ms,
+    p.priority))
 
 -- The row of counters that a caller's own transaction writes to; see store.add_caller_counts.
 -- name: caller_shard

@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING, Final, NamedTuple, cast
 
 from callboard.backends.store.sql.columns import new_version
 from callboard.backends.store.sql.completion import is_completion
-from callboard.backends.store.sql.new_jobs import SingleRow, single_row
+from callboard.backends.store.sql.new_jobs import SingleRow, single_row, unique_period_ms
 from callboard.backends.store.sql.versions import SCHEMA_VERSION
 from callboard.core.kv.kinds import STATE, STEP
 from callboard.core.kv.values import ABSENT, Change, Put
 from callboard.core.leader.due import DUE_TOPIC
-from callboard.core.records import JobState, Outcome, UniqueUntil
+from callboard.core.records import JobState, Outcome
 from callboard.core.storage.assignments import ASSIGNMENT_SPAN
 from callboard.core.storage.batches import options_of, pack_options, shared_of
 from callboard.core.storage.ids import BATCH_SPAN, split_id
@@ -204,7 +204,6 @@ def push_within_call(job: NewJob, target: PushTarget, *, must_count: bool) -> tu
     """Return the same for a caller's transaction. `must_count` counts the queue's jobs even at SERIALIZABLE."""
     wait_list, position = pushed_spot(job, 0, target.aging_s)
     row = SingleRow(wait_list, position, pushed_due_ms(job, 0), state_in(wait_list), pack_options(options_of(job)))
-    has_period = job.unique_until is UniqueUntil.PERIOD
     return "producer.push_within" if job.unique is None else "producer.push_unique_within", (
         *_push_values(job, row, target),
         int(must_count),
@@ -212,7 +211,7 @@ def push_within_call(job: NewJob, target: PushTarget, *, must_count: bool) -> tu
         pushed_expiry_ms(job, 0),
         None if job.expires_s is None else new_version(),
         job.unique,
-        round((job.unique_period_s or 0.0) * 1000) if has_period else None,
+        unique_period_ms(job),
     )
 
 

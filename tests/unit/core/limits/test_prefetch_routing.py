@@ -48,7 +48,45 @@ def test_key_holder_gets_one_prefetched_job():
 
 
 def test_a_key_is_not_kept_on_a_node_that_has_no_slots_for_it():
-    assert planned(held_on_the_first(), [node(1, held=3, slots=2), node(2)], "ABC", "abc") == [1, 2, 2]
+    assert planned(held_on_the_first(), [node(1, held=5, slots=2), node(2)], "ABC", "abc") == [1, 2, 2]
+
+
+def test_a_pool_with_more_holders_than_slots_gets_no_prefetched_jobs():
+    where = PrefetchRouting()
+    assert planned(where, [node(1, slots=2)], "abc") == [1, 1, 1]
+    assert where.lacking("ab", (), per_holder=2) == {(1, "p"): 4}
+    assert not where.lacking("abc", ())
+
+
+def test_a_job_is_not_promoted_where_holders_have_all_slots():
+    where = PrefetchRouting()
+    assert planned(where, [node(1, slots=3)], "abCD") == [1] * 4
+    assert where.with_slots("ab", "CDE") == ["C", "E"], "nothing is known of E's pool"
+
+
+def test_the_jobs_that_are_next_for_a_handover_are_promoted_last():
+    where = PrefetchRouting()
+    assert planned(where, [node(1)], "abcdEFGH") == [1] * 8
+    assert where.promotion_order("abcd", "EFGH") == list("GHFE")
+    assert where.promotion_order("a", "EFGH") == list("EFGH")
+
+
+def test_a_prefetched_job_that_found_no_room_is_routed_by_the_next_plan():
+    where = held_on_the_first()
+    assert planned(where, [node(1, held=99)], "AB", "abc") == [1]
+    assert where.unrouted("AB") == 1
+    left = where.take_left_ready()
+    assert [one.id for one in left] == ["B"]
+    heads = {"q": [Waiter("B", "q", 1, 1, None), Waiter("plain", "q", 50, 50, None)]}
+    plan = where.plan(
+        Survey((node(1, held=99), node(2, held=99)), {"q": 30}),
+        left,
+        {"k": where.lacking("abc", "AB")},
+        lambda survey: assignment.plan(survey, assignment.Credits(), max_batch=100)[0],
+        heads,
+    )
+    assert [one.session for one in plan.assignments] == [1, 2]
+    assert where.unrouted("AB") == 0
 
 
 def test_none_goes_to_a_node_that_is_to_get_nothing():

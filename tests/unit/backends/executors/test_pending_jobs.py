@@ -1,0 +1,56 @@
+"""A job that holds a key passes the prefetched jobs that it would have preceded in its queue."""
+
+import pytest
+
+from callboard.backends.executors.pools.pending_jobs import PendingJobs
+from callboard.core.records import AssignedRange, Step, TakenJob, Token
+
+
+def assigned(seq, **fields):
+    job = TakenJob(
+        seq,
+        str(seq),
+        Token(1, seq),
+        "work",
+        "q",
+        b"",
+        1,
+        0,
+        Step.HANDLE,
+        *[None] * 4,
+        has_failed_hook=False,
+        pushed_ms=0,
+    )
+    return AssignedRange.of(job._replace(**{"priority": 0, "due_ms": 100, "first_run": True, **fields}))
+
+
+def holder(seq, **fields):
+    return assigned(seq, **{"limited": True, "due_ms": 50, **fields})
+
+
+def order_of(*batches):
+    pending = PendingJobs()
+    for batch in batches:
+        for one in batch:
+            pending.add(one)
+        pending.end_batch()
+    return [one.job.token.seq for one in pending.clear()]
+
+
+def test_key_holders_pass_jobs_that_became_due_later():
+    assert order_of([assigned(1, due_ms=10), assigned(2)], [holder(3), holder(4)]) == [1, 3, 4, 2]
+
+
+def test_a_job_is_passed_only_once():
+    assert order_of([assigned(1)], [holder(2)], [assigned(3)], [holder(4)]) == [2, 1, 4, 3]
+
+
+@pytest.mark.parametrize(
+    "fields", [{"priority": 1}, {"priority": None}, {"queue": "other"}, {"first_run": False}, {"limited": True}]
+)
+def test_a_job_that_may_rank_higher_is_not_passed(fields):
+    assert order_of([assigned(1, **fields)], [holder(2)]) == [1, 2]
+
+
+def test_a_job_without_a_key_passes_none():
+    assert order_of([assigned(1)], [assigned(2, due_ms=50)]) == [1, 2]

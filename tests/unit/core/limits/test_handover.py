@@ -1,0 +1,44 @@
+"""A pool's room for the jobs that wait for their keys, and its stock of them."""
+
+import pytest
+
+from callboard.core.limits.handover import PATIENCE_S, KeyWaiters, PoolKeys
+
+
+@pytest.mark.parametrize(
+    ("waiters", "givers", "room"),
+    [(0, 0, 0), (1, 1, 1), (1, 20, 30), (30, 20, 40), (40, 20, 40), (5, 0, 5)],
+)
+def test_room_grows_with_the_holders_and_not_only_with_the_jobs_that_found_room(waiters, givers, room):
+    keys = KeyWaiters()
+    keys.see(waiters, givers, 0.0)
+    assert keys.capacity(26, 26) == 26 + room
+
+
+def test_slots_without_a_holder_keep_their_prefetched_jobs():
+    keys = KeyWaiters()
+    keys.see(10, 5, 0.0)
+    assert keys.capacity(20, 10) == 10 + 10 + 5
+
+
+def test_room_stays_between_handovers_and_goes_when_the_key_is_idle():
+    keys = KeyWaiters()
+    assert keys.see(4, 2, 0.0)
+    assert not keys.see(0, 0, PATIENCE_S / 2)
+    assert keys.see(0, 0, PATIENCE_S)
+    assert keys.capacity(8, 8) == 8
+
+
+def test_a_pool_is_stocked_while_each_holder_has_a_job_of_its_own_key_to_follow_it():
+    keys = PoolKeys()
+    assert not keys.is_stocked
+    keys.holds(1, "a")
+    keys.follows(2, "a", 0.0)
+    keys.follows(3, "a", 0.0)
+    assert keys.completed(1) == 2
+    assert keys.is_stocked
+    keys.holds(4, "b")
+    assert not keys.is_stocked
+    keys.follows(5, "b", 0.0)
+    assert keys.completed(2) == 3
+    assert not keys.is_stocked
