@@ -299,7 +299,8 @@ def decode_dispatch(text: str) -> TakenJob | None:
     """
     batch, epoch, assignment, encoded = text.split(" ", 3)
     job_id, name, queue, body, options, pushed_ms, due_ms, *later = json.loads(encoded)
-    expires_ms, priority, *_ = *later, None, None  # older producers omit them
+    expires_ms = later[0] if later else None  # older producers omit these
+    priority = later[1] if len(later) > 1 else None
     if unpack_options(b64decode(options)) is None:
         return None
     return taken(
