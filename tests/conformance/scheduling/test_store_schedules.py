@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 from kit import fire_tick
+from postgresqlkit import edit
 from storekit import Rig, job
 
 from callboard.core.codec import decode, encode
@@ -355,4 +356,6 @@ def test_writer_that_always_conflicts_gets_an_error(rig: Rig, monkeypatch):
 def test_a_program_syncs_thousands_of_entries(rig: Rig):
     names = [f"e{number:04}" for number in range(4_100)]  # more than Lua passes to one command
     rig.store.sync_schedules("shop", of("shop", *names))
+    if rig.place.name == "postgresql":  # autovacuum may have analysed the emptied table, and takes a minute to return
+        edit(rig.place.address, "ANALYZE callboard_notes")
     assert rig.store.sync_schedules("shop", of("shop", names[0])) == tuple(names[1:])

@@ -1,6 +1,7 @@
 -- `kind || ''` keeps a plan made for an empty table from searching the wait-list index for ids.
+-- If the table was analysed with under two rows, only the ORDER BY does.
 -- name: by_ids
-SELECT id, version, line, place, data FROM callboard_notes WHERE kind || '' = ? AND id {texts ?}
+SELECT id, version, line, place, data FROM callboard_notes WHERE kind || '' = ? AND id {texts ?} ORDER BY id
 
 -- name: by_keys
 SELECT n.kind, n.id, n.version, n.line, n.place, n.data FROM unnest(?1::text[], ?2::text[]) AS t (kind, id)
