@@ -84,6 +84,9 @@ def test_a_cold_shutdown_gives_back_acks_late_tasks_and_fails_the_others(shop):
         once, again = shop("[early.delay('early'), late.delay('late')]")
         shop.wait_line("early")
         shop.wait_line("late")
+        # Celery stops only the tasks that its main process has seen start, and waits for the others.
+        active = f"app.control.inspect(['w1@shop'], timeout={WAIT_S}).active()"
+        eventually(lambda: len(shop(active)["w1@shop"]) == 2, WAIT_S, "both are active")
         worker.send_signal(signal.SIGQUIT)
         worker.wait(WAIT_S)
     shop.release("late")

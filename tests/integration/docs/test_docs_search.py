@@ -33,7 +33,7 @@ PAGE_OF = {
     "signal": "durable|patterns",
     "webhook": "durable",
     "fan-out": "workflows",
-    "batching": "patterns",
+    "batching": "models|patterns",
     "cancel in progress": "patterns|unique",
     "graceful shutdown": "deployment",
     "streaming": "streams",

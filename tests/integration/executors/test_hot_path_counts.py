@@ -194,7 +194,9 @@ def test_single_job_costs_the_same_with_many_queues(kind, tmp_path_factory):
         try:
             place.drain(1)
             seen = [place.single_job()[0] for _ in range(SINGLE_JOBS)]
-            assert any(not {"survey", "assign"} & calls.keys() for calls in seen), seen  # the leader had no part in it
+            # On PostgreSQL a push leaves a pool of so many queues to the leader, which applies its rules.
+            assigns = 1 if kind == "postgresql" else 0
+            assert any("survey" not in calls and calls.get("assign", 0) == assigns for calls in seen), seen
         finally:
             place.close()
 
