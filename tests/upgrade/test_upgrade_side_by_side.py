@@ -178,7 +178,7 @@ class Work:
         ("redis", NEIGHBOURS[2]),
         ("postgresql", NEIGHBOURS[1]),
         ("redis", NEIGHBOURS[1]),
-        pytest.param("redis", NEIGHBOURS[0], marks=pytest.mark.smoke),
+        ("redis", NEIGHBOURS[0]),
         ("postgresql", NEIGHBOURS[0]),
     ],
     indirect=["old_source"],

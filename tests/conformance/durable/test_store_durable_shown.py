@@ -402,6 +402,7 @@ def test_a_child_without_a_link_is_found_and_an_orphan_names_its_own_id(days: Sh
         days.queue.children("nobody")
 
 
+@pytest.mark.slow("mariadb")
 def test_bad_children_are_one_cause_whose_buttons_retry_the_topmost_parents(days: Shown):
     for job_id in "abc":
         days.queue.push(folder.bind(), id=job_id)
@@ -481,6 +482,7 @@ def test_a_child_counts_once_in_each_state(days: Shown):
         assert [job.id for job in days.queue.jobs(state="failed", **asked)] == [wrapper]
 
 
+@pytest.mark.slow("mariadb")
 def test_commands_on_all_failed_jobs_cover_the_wrappers_and_do_not_count_them(days: Shown):
     answer(days, ids := tickets(days, 3), value=False)
     first = days.queue.failed.list(4)

@@ -200,6 +200,7 @@ def test_rerun_takes_only_the_children_that_it_replaces_off_the_failed_list(engi
 
 @pytest.mark.parametrize("forgets_parent", [False, True])
 @pytest.mark.parametrize("by_ids", [False, True])
+@pytest.mark.slow("mariadb")
 def test_retry_of_all_skips_a_forked_job_and_the_children_that_its_fork_replaces(engine, rig, forgets_parent, by_ids):
     job_id = pushed(engine, 61, job=payout.bind("abandon"))
     fork_id = engine.queue.fork(job_id, "amount")

@@ -221,6 +221,7 @@ def test_each_kind_of_change_has_its_verdict(place):
 
 
 @pytest.mark.parametrize("place", ["sqlite"], indirect=True)
+@pytest.mark.slow
 def test_strict_check_fails_for_each_stored_name_that_is_neither_reached_nor_accepted(place):
     def outcome(*flags, job_id="order-0", **change):
         done = check(place, job_id, "--json", *flags, **change)

@@ -127,6 +127,7 @@ def test_a_queue_shows_the_jobs_that_finished_in_its_last_minute(board, node):
     assert "Finished in the last full minute 60 " in read(board.page("queue", name="emails"))
 
 
+@pytest.mark.slow
 def test_jobs_that_wait_on_a_node_keep_no_slot_busy(board, node, monkeypatch):
     node.push("emails", 2)
     node.take("emails", 2)
@@ -151,6 +152,7 @@ def test_jobs_that_wait_on_a_node_keep_no_slot_busy(board, node, monkeypatch):
 
 
 @pytest.mark.parametrize(("mailboxes", "shown"), [({"dispatcher": 1200}, "1,200"), (None, "-")], ids=["new", "1.2.0"])
+@pytest.mark.slow
 def test_a_node_s_page_has_the_mailboxes_and_restarts_of_its_actors(board, node, monkeypatch, mailboxes, shown):
     info = node.store.sessions()[0].info
     status = NodeStatus(

@@ -48,6 +48,7 @@ def gauges(store):
 
 
 @pytest.mark.parametrize("is_fetched", [True, False])
+@pytest.mark.slow
 def test_job_that_a_node_holds_unstarted_waits(board, node, url, look_later, capsys, is_fetched):
     node.push("emails", 3)
     node.start(node.take("emails", 2))
