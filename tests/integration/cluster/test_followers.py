@@ -157,7 +157,7 @@ def test_an_idle_follower_makes_few_statements_for_each_heartbeat(tmp_path):
 
         def is_quiet():
             statements = re.findall(r" follower LOG:  (?:statement|execute \S+): (.*)", server.log.read_text())
-            beats = [at for at, text in enumerate(statements) if text.startswith("WITH beaten")]
+            beats = [at for at, text in enumerate(statements) if text.startswith("WITH held")]
             return len(beats) > 6 and beats[-1] - beats[-5] <= 4 * 7
 
         eventually(is_quiet, WAIT_S, "at most seven statements for each of four heartbeats")

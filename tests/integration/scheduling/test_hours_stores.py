@@ -139,7 +139,7 @@ def test_the_leader_rests_until_the_stores_clock_opens_the_queue_and_stops_when_
     given("early")
     polls(2)
     ordered = {order.queue for order in store.dispatch_rules} - {"default"}
-    assert ordered == ({"day"} if store.characteristics.direct_dispatch else set())
+    assert ordered == {"day"}
     store.set_time(2 * 3_600_000 - 500)
     eventually(lambda: events.count("dispatcher.queue_closed") == 2, 20.0, "it closes")
     store.push([NewJob("late", "work", "night", b"")])
