@@ -70,9 +70,8 @@ class PendingJobs:
     def __init__(self) -> None:
         self._plain: deque[AssignedRange] = deque()
         self._suspects: deque[AssignedRange] = deque()
-        self._passed = self._passing = Token(
-            0, 0
-        )  # the last jobs that others have passed: before this batch, and in it
+        self._passed = Token(0, 0)  # the last job that others passed before this batch
+        self._passing = self._passed  # the same, with this batch
 
     def __bool__(self) -> bool:
         """Return True if any job is pending."""
