@@ -82,7 +82,7 @@ class AdmissionControl:
         self._read_survey = survey or (lambda epoch: store.survey(epoch, READ_MAX))
         self._survey: Survey | None = None  # this round's, if it has made one
         self.has_backlog = False
-        """True if waiting jobs competed with ready ones in the last full round."""
+        """True if waiting jobs competed with ready ones in the last survey."""
         self._prefetches = prefetches
         self._admission: Admission | None = None
         self._unanswered: RoundWrite | None = None
@@ -150,10 +150,14 @@ class AdmissionControl:
         queues = () if self._admission is None else self._admission.waiting.queues_awaited
         return [queue for queue in queues if self._slots.get(queue)]
 
+    def update_backlog(self, survey: Survey) -> None:
+        """Set `has_backlog` from a survey."""
+        self.has_backlog = self._admission is not None and any(map(self._admission.competes_for, survey.ready))
+
     def competes_in(self, survey: Survey) -> bool:
         """Return whether a waiting job may be next for a free slot that a ready job would get."""
         admission = self._admission
-        self.has_backlog = admission is not None and any(map(admission.competes_for, survey.ready))
+        self.update_backlog(survey)
         if admission is None or not survey.ready or admission.empty:
             return False
         free = free_slots(survey)

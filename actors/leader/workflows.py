@@ -255,10 +255,13 @@ class Flows:
         if survey is None and (left_s := self._gathers_until_s - self._parts.clock.boot_s()) > 0:
             return max(left_s, GATHER_S)
         again, self._again = self._again, frozenset()
+        may_wait = survey is None and not again
         if survey is None and self.admission.has_backlog:
             survey = self._survey(epoch)
+            self.admission.update_backlog(survey)
+            may_wait = may_wait and not self.admission.has_backlog
         found = _read(self._parts.store, epoch, limit, again, self.admission, self._checks)
-        if not again and survey is None and (left_s := self._defer_s(found)) > 0:
+        if may_wait and (left_s := self._defer_s(found)) > 0:
             return max(left_s, GATHER_S)
         self._defers_until_s = math.inf
         concluded, self._concluded = self._concluded, ()

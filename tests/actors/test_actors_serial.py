@@ -73,6 +73,8 @@ def test_the_completions_of_a_batch_share_one_write_of_the_leader(bench, key, mo
     monkeypatch.setattr("callboard.actors.leader.workflows.DEFER_MS", 600_000)
     monkeypatch.setattr(Flows, "_defer_s", on_read)
     monkeypatch.setattr(AdmissionControl, "_carry_out", on_write)
+    for node in bench.nodes:  # as after a round that saw ready jobs: that backlog is over, and must not count
+        node._parts.directory.ref("dispatcher")._actor_weakref()._flows.admission.has_backlog = True
     key.then = run
     key.may_end.set()
     bench.wait_completed(len(IDS))
