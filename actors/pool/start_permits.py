@@ -72,9 +72,9 @@ class StartPermits:
         return len(self._keys)
 
     @property
-    def is_stocked(self) -> bool:
-        """True if each run with a transferable key has a prefetched job to follow it."""
-        return bool(self._keys) and self._keys.is_stocked
+    def stock(self) -> int:
+        """The fewest prefetched jobs that follow each run with a transferable key."""
+        return self._keys.stock if self._keys else 0
 
     @property
     def givers(self) -> frozenset[Token]:

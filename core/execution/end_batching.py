@@ -13,6 +13,8 @@ from typing import Final
 
 DELAY_MAX_S: Final = 0.05
 """The longest that a completion waits. If its node dies meanwhile, the job runs again."""
+_STOCK_MAX: Final = 2
+"""A job that has handed its key over waits that long for each prefetched job in line, up to so many."""
 AWAITED_S: Final = 60.0
 """The time after an awaited job in which no completion waits."""
 STREAM_ENDS: Final = 6
@@ -37,8 +39,12 @@ class EndBatching:
 
     def allows(self, held: int, slots: int, now_s: float) -> bool:
         """Return whether completions may wait. `held` includes their jobs, as the store's count does."""
-        return 2 * held <= slots and self.is_unawaited_stream(now_s)
+        return 2 * held <= slots and self._is_unawaited_stream(now_s)
 
-    def is_unawaited_stream(self, now_s: float) -> bool:
+    def delay_with_stock_s(self, stock: int, now_s: float) -> float:
+        """Return how long completions may wait while each key holder has `stock` prefetched jobs to follow it."""
+        return DELAY_MAX_S * min(stock, _STOCK_MAX) if stock and self._is_unawaited_stream(now_s) else 0.0
+
+    def _is_unawaited_stream(self, now_s: float) -> bool:
         """Return whether another end is likely to come soon, and no client is likely to wait."""
         return now_s - self._ends_s[0] <= STREAM_S and now_s - self._awaited_s > AWAITED_S

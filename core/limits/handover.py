@@ -6,7 +6,7 @@ prefetched job, so the leader, which does not know yet, gives the key to no othe
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, deque
 from math import ceil
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -17,8 +17,8 @@ if TYPE_CHECKING:
 
 PATIENCE_S: Final = 2.0
 """Maximum time for which a prefetched job waits on a node, using its capacity, before returning to its wait list."""
-PER_HOLDER_MAX: Final = 2
-"""Maximum prefetched jobs for each holder of a key. The second covers a refill that takes longer than a job."""
+PER_HOLDER_MAX: Final = 4
+"""Maximum prefetched jobs for each holder of a key. On a busy cluster, a refill takes as long as several jobs."""
 
 
 class Handover(NamedTuple):
@@ -55,9 +55,9 @@ class KeyWaiters:
 
     @property
     def _room(self) -> int:
-        """At least one job for each holder, and some more than have arrived: without room, no more could."""
+        """At least two jobs for each holder, and some more than have arrived: without room, no more could."""
         waiters, givers = self._waiters.value, self._givers.value
-        return max(waiters, min(max(waiters, givers) + givers // 2, PER_HOLDER_MAX * givers))
+        return max(waiters, min(max(waiters, givers) + givers, PER_HOLDER_MAX * givers))
 
     def capacity(self, usual: int, slots: int) -> int:
         """Return a pool's capacity with that room. Slots that get a job by handover need no other prefetched one."""
@@ -68,15 +68,22 @@ class KeyWaiters:
 
 
 class _Peak:
-    """The highest value of about the last `PATIENCE_S`."""
+    """The highest value of the last `PATIENCE_S`."""
 
     def __init__(self) -> None:
-        self.value = 0
-        self._until_s = 0.0
+        self._falling: deque[tuple[int, float]] = deque([(0, 0.0)])  # each value that may become it, and until when
+
+    @property
+    def value(self) -> int:
+        return self._falling[0][0]
 
     def see(self, value: int, now_s: float) -> None:
-        if value >= self.value or now_s >= self._until_s:
-            self.value, self._until_s = value, now_s + PATIENCE_S
+        falling = self._falling
+        while falling and falling[-1][0] <= value:
+            falling.pop()
+        falling.append((value, now_s + PATIENCE_S))
+        while len(falling) > 1 and falling[0][1] <= now_s:
+            falling.popleft()
 
 
 class PoolKeys:
@@ -106,10 +113,11 @@ class PoolKeys:
         return frozenset(token for token, key in self._holders.items() if key in wanted) if wanted else frozenset()
 
     @property
-    def is_stocked(self) -> bool:
-        """True if each holder has a prefetched job to follow it, so that the leader need not hear of an end at once."""
+    def stock(self) -> int:
+        """The fewest prefetched jobs for each holder of a key. For so many jobs, the leader need not hear of an end."""
         waiting = Counter(key for key, _ in self._prefetched.values())
-        return bool(waiting) and Counter(self._holders.values()) <= waiting
+        holders = Counter(self._holders.values()) if waiting else Counter[str]()
+        return min((waiting[key] // jobs for key, jobs in holders.items()), default=0)
 
     def holds(self, token: Token, key: str) -> None:
         """Record that a run holds its key."""

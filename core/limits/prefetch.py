@@ -3,7 +3,7 @@
 Passing a key from one job to the next through the leader takes nine store calls. A prefetched job avoids them by taking
 the key over on its node (`handover.py`). That pays off, and the wait is short, only for short jobs. So a key gains one
 prefetched job per short job, up to its concurrency limit, and loses half of them after a long job. Jobs so short that
-the leader may not replace one while the next runs get up to twice as many.
+the leader may not replace one while the next runs get up to four times as many.
 """
 
 from __future__ import annotations
@@ -23,18 +23,22 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 
     from callboard.core.limits.key_capacity import KeyCapacity, Reservations
-    from callboard.core.records import Plan, SessionView, Survey, Waiter
+    from callboard.core.records import Plan, PoolView, SessionView, Survey, Waiter
 
 BRIEF_MS: Final = 1_000
 """Bound of a short job, from admission until its end is processed, including its wait as a prefetched job."""
-_VERY_BRIEF_MS: Final = 500
-"""The same bound for a second prefetched job for each holder, which adds one job's duration to the wait."""
+_VERY_BRIEF_MS: Final = 800
+"""The same bound for several prefetched jobs for each holder. Each adds one job's duration to the wait."""
+_BRIEF_IN_LINE_MS: Final = 1_600
+"""The bound while there are several: a pool that is late once delays them all, and each would halve the target."""
 PREFETCHED_MAX: Final = 1_000
 """Maximum prefetched jobs across all keys. The leader reads their entries in every round."""
 _SINGLE_MIN_MS: Final = 60
 _SINGLE_KEYS_MAX: Final = 32
 """A limit of 1 has one prefetched job, which gains nothing unless the leader can replace it while its giver runs. So
 jobs must take that long, and the leader's rounds must be small: at most so many keys have waiting jobs."""
+_RESERVING_KEYS_MAX: Final = 32
+"""With more keys that prefetch, no room is kept for them: counting it would slow each round."""
 _PROMOTE_MAX_MS: Final = round(PATIENCE_S * 1000) - 500
 """Under a limit of 1, the age up to which a prefetched job gets its key. An older one may be leaving its node."""
 Pool = tuple[SessionId, str]
@@ -101,13 +105,14 @@ class KeyPrefetch:
         return self._wanted.get(key, 0)
 
     def ended(self, job_id: str, key: str, most: int, now_ms: int) -> None:
-        """Move the key's target by one towards `most` (twice that after a very short run). A long run halves it."""
+        """Move the key's target by one towards `most` (a multiple after a very short run). A long run halves it."""
         if job_id not in self._since_ms:
             return
         wanted, age_ms = self.wanted(key), now_ms - self._since_ms[job_id]
+        is_long = age_ms >= (_BRIEF_IN_LINE_MS if wanted > most > 1 else BRIEF_MS)
         if most > 1 and age_ms < _VERY_BRIEF_MS:
             most *= PER_HOLDER_MAX
-        if age_ms >= BRIEF_MS:
+        if is_long:
             self.want(key, wanted // 2)
         elif wanted != most:
             self.want(key, wanted + (1 if wanted < most else -1))
@@ -149,10 +154,36 @@ class KeyPrefetch:
         `ready` has the first jobs that were ready before, of the queues where they were read.
         """
         admitted, self.unplanned = [*self._routing.take_left_ready(), *self.unplanned], []
+        has_backlog = sum(survey.ready.values()) > len(admitted)
+        reserved = self._reserved(survey) if has_backlog else Counter[Pool]()
         if not admitted or not (self.keys or self._wanted or any(one.in_batch for one in admitted)):
-            return decide(survey)
+            return decide(survey._replace(sessions=_holding(survey.sessions, reserved)) if reserved else survey)
         lacking = {key: self._lacking(key) for key in {one.follows for one in admitted} if key is not None}
-        return self._routing.plan(survey, admitted, lacking, decide, ready)
+        return self._routing.plan(survey, admitted, Needs(lacking, reserved), decide, ready)
+
+    @property
+    def has_left_ready(self) -> bool:
+        """True if prefetched jobs are still to be routed."""
+        return self._routing.has_left_ready
+
+    def _reserved(self, survey: Survey) -> Counter[Pool]:
+        """Return the room that pools have made for the prefetched jobs which they lack.
+
+        A backlog's jobs in that room would soon take the slots of the key's holders. Each other slot keeps two.
+        """
+        if not 0 < len(self._wanted) <= _RESERVING_KEYS_MAX or _is_isolating(survey):
+            return Counter()
+        lacking, holders, prefetched = Counter[Pool](), Counter[Pool](), Counter[Pool]()
+        for key in self._wanted:
+            lacking += self._lacking(key)
+            holders += self._routing.by_pool(self._capacity.held.get(key, ()))
+            prefetched += self._routing.by_pool(self.of(key))
+        reserved = Counter[Pool]()
+        for pool, view in _views(survey).items():
+            capacity, other_slots = view.report.capacity, max(0, view.report.slots - holders[pool])
+            beyond_others = capacity - holders[pool] - prefetched[pool] - 2 * other_slots
+            reserved[pool] = min(lacking[pool], beyond_others, capacity - view.held)
+        return +reserved
 
     def _lacking(self, key: str) -> Counter[Pool]:
         per_holder = PER_HOLDER_MAX if self.wanted(key) > (self._capacity.limit(key).running or 0) else 1
@@ -258,6 +289,13 @@ class Admitted(NamedTuple):
     in_batch: bool = False
 
 
+class Needs(NamedTuple):
+    """The prefetched jobs that pools lack: by key, and as room that a backlog's other jobs must leave free."""
+
+    lacking: Mapping[str, Counter[Pool]]
+    reserved: Counter[Pool]
+
+
 class PrefetchRouting:
     """One leader's in-memory record of the pool that each admitted job probably went to."""
 
@@ -271,8 +309,13 @@ class PrefetchRouting:
         self._pools.pop(job_id, None)
         self._left_ready.pop(job_id, None)
 
+    @property
+    def has_left_ready(self) -> bool:
+        """True if the last plan had no room for some jobs that are routed."""
+        return bool(self._left_ready)
+
     def take_left_ready(self) -> list[Admitted]:
-        """Return and forget the prefetched jobs for which the last plan had no room. The next one must route them."""
+        """Return and forget the jobs for which the last plan had no room. The next one must route them."""
         jobs, self._left_ready = list(self._left_ready.values()), {}
         return jobs
 
@@ -286,13 +329,13 @@ class PrefetchRouting:
         A pool with more holders than slots needs none, so that the key moves on to pools that can run its jobs.
         """
         wanted = {
-            pool: jobs * per_holder for pool, jobs in self._by_pool(holders).items() if jobs <= self._slots_of(pool)
+            pool: jobs * per_holder for pool, jobs in self.by_pool(holders).items() if jobs <= self._slots_of(pool)
         }
-        return Counter(wanted) - self._by_pool(prefetched)
+        return Counter(wanted) - self.by_pool(prefetched)
 
     def with_slots(self, holders: Iterable[str], prefetched: Iterable[str]) -> list[str]:
         """Return the prefetched jobs that could hold their key, in this order, without more holders than slots."""
-        taken = self._by_pool(holders)
+        taken = self.by_pool(holders)
         jobs: list[str] = []
         for job_id in prefetched:
             if (pool := self._pools.get(job_id)) is not None:
@@ -301,7 +344,8 @@ class PrefetchRouting:
                 jobs.append(job_id)
         return jobs
 
-    def _by_pool(self, job_ids: Iterable[str]) -> Counter[Pool]:
+    def by_pool(self, job_ids: Iterable[str]) -> Counter[Pool]:
+        """Count jobs by their pools, as far as those are known."""
         return Counter(self._pools[one] for one in job_ids if one in self._pools)
 
     def _slots_of(self, pool: Pool) -> int:
@@ -315,7 +359,7 @@ class PrefetchRouting:
         wasted. In a busy pool that would happen to the next oldest job again, and the capacity would stay unused. Half
         of a pool's holders are expected to end that soon.
         """
-        handovers = Counter({pool: jobs // 2 for pool, jobs in self._by_pool(holders).items()})
+        handovers = Counter({pool: jobs // 2 for pool, jobs in self.by_pool(holders).items()})
         others: list[str] = []
         next_in_pool: list[str] = []
         for job_id in prefetched:
@@ -331,7 +375,7 @@ class PrefetchRouting:
         self,
         survey: Survey,
         admitted: Sequence[Admitted],
-        lacking: Mapping[str, Counter[Pool]],
+        needs: Needs,
         decide: Callable[[Survey], Plan],
         ready: Mapping[str, Sequence[Waiter]],
     ) -> Plan:
@@ -345,12 +389,14 @@ class PrefetchRouting:
         by_queue = {queue: jobs for queue, jobs in by_queue.items() if len(jobs) <= survey.ready.get(queue, 0)}
         preferred = dict(
             _preferred_pools(
-                survey, [one for jobs in by_queue.values() for one in jobs], lacking, has_backlog=bool(ready)
+                survey, [one for jobs in by_queue.values() for one in jobs], needs.lacking, has_backlog=bool(ready)
             )
         )
+        routed = Counter(preferred.values())
+        reserved = needs.reserved - routed
         plan = decide(
             survey._replace(
-                sessions=_holding(survey.sessions, Counter(preferred.values())),
+                sessions=_holding(survey.sessions, routed + reserved),
                 ready={
                     queue: count - sum(one.id in preferred for one in by_queue.get(queue, ()))
                     for queue, count in survey.ready.items()
@@ -364,8 +410,12 @@ class PrefetchRouting:
             if queue in ready:
                 ids = {one.id for one in jobs}
                 older = min(older, sum(one.position <= jobs[0].rank and one.id not in ids for one in ready[queue]))
+                # The store assigns these first. If they had no room, neither would the prefetched jobs behind them.
+                ahead = older + sum(not one.follows and one.id not in preferred for one in jobs)
+                usual += _take_room(reserved, survey, queue, ahead - len(usual))
+                usual += _take_preferred(preferred, jobs, ahead - len(usual))
             pools = self._deal(usual, older, jobs, preferred)
-            self._left_ready |= {one.id: one for one in jobs if one.follows and one.id not in self._pools}
+            self._left_ready |= {one.id: one for one in jobs if (one.follows or routed) and one.id not in self._pools}
             assignments += [Assignment(*pool, queue, len(list(run))) for pool, run in groupby(pools)]
         return plan._replace(assignments=tuple(assignments))
 
@@ -380,6 +430,20 @@ class PrefetchRouting:
             pools.append(pool)
             self._pools[one.id] = pool
         return [*pools, *rest]
+
+
+def _take_room(room: Counter[Pool], survey: Survey, queue: str, jobs: int) -> list[Pool]:
+    """Return a pool of the queue for up to `jobs` jobs, and subtract these from `room`."""
+    views = _views(survey) if jobs > 0 else {}
+    pools = [pool for pool in room.elements() if pool in views and _serves(views[pool], queue)][:jobs]
+    room.subtract(pools)
+    return pools
+
+
+def _take_preferred(preferred: dict[str, Pool], jobs: Sequence[Admitted], count: int) -> list[Pool]:
+    """Remove and return the preferred pools of up to `count` of the last jobs."""
+    last = [one.id for one in reversed(jobs) if one.id in preferred][: max(0, count)]
+    return [preferred.pop(job_id) for job_id in last]
 
 
 def spare_room(survey: Survey, admitted: Iterable[Admitted]) -> dict[str, int]:
@@ -407,41 +471,45 @@ def _holding(sessions: Sequence[SessionView], more: Mapping[Pool, int]) -> tuple
     )
 
 
-def _free_capacity(survey: Survey) -> dict[Pool, int]:
+def _views(survey: Survey) -> dict[Pool, PoolView]:
+    """Return the pools that take jobs."""
     return {
-        (view.session, pool.report.name): max(0, pool.report.capacity - pool.held)
-        for view in survey.sessions
-        if not view.draining
-        for pool in view.pools
+        (view.session, pool.report.name): pool for view in survey.sessions if not view.draining for pool in view.pools
     }
+
+
+def _serves(view: PoolView, queue: str) -> bool:
+    return any(share.queue == queue for share in view.report.queues)
+
+
+def _is_isolating(survey: Survey) -> bool:
+    return bool(survey.isolated) or any(view.isolating for view in survey.sessions)
+
+
+def _free_capacity(survey: Survey) -> dict[Pool, int]:
+    return {pool: max(0, view.report.capacity - view.held) for pool, view in _views(survey).items()}
 
 
 def _preferred_pools(
     survey: Survey, jobs: Sequence[Admitted], lacking: Mapping[str, Counter[Pool]], *, has_backlog: bool
 ) -> Iterator[tuple[str, Pool]]:
     """Yield jobs' preferred pools; none during isolation, as only the usual plan knows the reserved nodes."""
-    if survey.isolated or any(view.isolating for view in survey.sessions):
+    if _is_isolating(survey):
         return
-    views = {
-        (view.session, pool.report.name): pool for view in survey.sessions if not view.draining for pool in view.pools
-    }
+    views = _views(survey)
     room = {pool: min(view.report.capacity, _LEVEL_MAX * view.report.slots) - view.held for pool, view in views.items()}
     if has_backlog:  # other jobs keep every pool above that level
         room = _free_capacity(survey)
     # All batches of a queue go to one pool, because the store interleaves the jobs of different keys.
     for queue, batches in groupby((one for one in jobs if one.in_batch), attrgetter("queue")):
-        free = {
-            pool: view.report.capacity - view.held
-            for pool, view in views.items()
-            if any(queue == name for name, _ in view.report.queues)
-        }
+        free = {pool: view.report.capacity - view.held for pool, view in views.items() if _serves(view, queue)}
         if free:
             roomiest = max(free, key=free.__getitem__)
             yield from ((one.id, roomiest) for one in islice(batches, max(0, free[roomiest])))
     for one in jobs:
         lacks = lacking.get(one.follows or "", Counter[Pool]())
         for pool, prefetched in lacks.items():
-            if prefetched and room.get(pool, 0) > 0 and any(one.queue == name for name, _ in views[pool].report.queues):
+            if prefetched and room.get(pool, 0) > 0 and _serves(views[pool], one.queue):
                 lacks[pool] -= 1
                 room[pool] -= 1
                 yield one.id, pool

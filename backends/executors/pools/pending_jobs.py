@@ -22,6 +22,8 @@ if TYPE_CHECKING:
 
 SUSPECT_S: Final = 0.2
 """Seconds after which a running job is no longer suspect. One that kills at once has done so by then."""
+PASSING_S: Final = 1.0
+"""The time for which jobs with keys may pass a job. It waits in this pool, while others may have slots."""
 
 Waiting: TypeAlias = "tuple[AssignedRange, float, float]"
 """Jobs for a worker process, with what each is expected to take and its time limit, in seconds."""
@@ -70,18 +72,19 @@ class PendingJobs:
     def __init__(self) -> None:
         self._plain: deque[AssignedRange] = deque()
         self._suspects: deque[AssignedRange] = deque()
-        self._passed = Token(0, 0)  # the last job that others passed before this batch
-        self._passing = self._passed  # the same, with this batch
+        self._passed = Token(0, 0)  # no job up to this one may be passed any more
+        self._passings: deque[tuple[float, Token]] = deque()  # since when the later ones have been passed
 
     def __bool__(self) -> bool:
         """Return True if any job is pending."""
         return bool(self._plain or self._suspects)
 
-    def add(self, assigned: AssignedRange, giver: Token | None = None) -> None:
+    def add(self, assigned: AssignedRange, now_s: float, giver: Token | None = None) -> None:
         """Add an assignment. One that has waited on the node for its key goes before those assigned after it.
 
         If it has taken over the key of the run `giver`, it also takes that run's place in the order. And it passes
-        the jobs that it would have preceded in the queue, since its key or rate is unused while it waits.
+        the jobs that it would have preceded in the queue, since its key or rate is unused while it waits. Each of those
+        can be passed for `PASSING_S`.
         """
         ranges = self._suspects if assigned.job.suspect else self._plain
         job, at = assigned.job, len(ranges)
@@ -89,14 +92,13 @@ class PendingJobs:
             token = giver or job.token
             if token < ranges[-1].job.token:
                 at = next(at for at, one in enumerate(ranges) if token < one.job.token)
+            while self._passings and now_s - self._passings[0][0] >= PASSING_S:
+                self._passed = self._passings.popleft()[1]
             while at and (other := ranges[at - 1].job).token > self._passed and _precedes(job, other):
-                self._passing = max(self._passing, other.token)
+                if not self._passings or other.token > self._passings[-1][1]:
+                    self._passings.append((now_s, other.token))
                 at -= 1
         ranges.insert(at, assigned)
-
-    def end_batch(self) -> None:
-        """Let no later job pass those that were passed. They would wait here while other pools may have slots."""
-        self._passed = self._passing
 
     def add_first(self, ranges: Sequence[AssignedRange]) -> None:
         """Prepend assignments, keeping their order."""

@@ -63,7 +63,7 @@ class ProcessPool:
             if len(ranges) == 1 and (given := self.jobs.give_single(ranges[0], self._context.links)) is not None:
                 self._context.given(*given)
             else:
-                self.jobs.accept(ranges)
+                self.jobs.accept(ranges, self.host.clock.boot_s())
                 self._context.place()
                 if self.jobs.extras_allowed and self.jobs.losses():
                     self.host.io_loop.call(self.processes.tend)

@@ -71,7 +71,7 @@ class PoolJobs:
         self._key_holders: frozenset[Token] = frozenset()
         self._giver: Token | None = None  # one of them that has ended
 
-    def accept(self, ranges: Sequence[AssignedRange]) -> None:
+    def accept(self, ranges: Sequence[AssignedRange], now_s: float) -> None:
         """Add assignments to the pending jobs."""
         if self.holding:
             self._not_started(ranges)
@@ -84,12 +84,11 @@ class PoolJobs:
             all_bytes += size
             large = size > FRAME_MAX_BYTES and max(map(len, bodies)) > FRAME_MAX_BYTES
             if not large and (job.error is None or len(job.error) <= RECORD_MAX_BYTES):
-                self._pending.add(assigned, self._giver)
+                self._pending.add(assigned, now_s, self._giver)
             elif len(bodies) == 1:
                 self._unfit([assigned])
             else:
-                self.accept(list(map(AssignedRange.of, assigned.each())))
-        self._pending.end_batch()
+                self.accept(list(map(AssignedRange.of, assigned.each())), now_s)
         self.expectations.weigh(jobs, all_bytes)
 
     def give_single(self, assigned: AssignedRange, links: Sequence[ProcessLink]) -> tuple[ProcessLink, float] | None:

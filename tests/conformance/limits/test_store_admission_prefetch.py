@@ -87,8 +87,8 @@ def test_transferred_key_is_given_to_nobody_else(rig: Rig, leader: str):
     assert prefetched(rig) == ("egh" if leader == "the same" else "e")
 
 
-@pytest.mark.parametrize(("took_s", "wanted"), [(0.1, "ghij"), (0.6, "gh")])
-def test_only_very_brief_jobs_get_two_prefetched_for_each_holder(rig: Rig, took_s: float, wanted: str):
+@pytest.mark.parametrize(("took_s", "wanted"), [(0.1, "ghij"), (0.9, "gh")])
+def test_only_very_brief_jobs_get_several_prefetched_for_each_holder(rig: Rig, took_s: float, wanted: str):
     busy = Busy(rig, took_s=took_s)
     rig.clock.advance(took_s)
     busy.hand_over("ce", "df")
@@ -271,7 +271,7 @@ def test_job_that_cannot_be_prefetched_is_not_starved(rig: Rig, other: NewJob):
         busy.take(busy.leader.settle())
         for one in ids(run for run in busy.runs.values() if run.id not in before):
             (running if busy.leave(one) == "starts" else waiting).append(one)
-    assert max(set(busy.runs) - {"x"}) <= "j11"
+    assert max(set(busy.runs) - {"x"}) <= "j14", "only the prefetched jobs of one refill pass it"
 
 
 def test_why_names_the_key_that_a_prefetched_job_waits_for(rig: Rig):

@@ -2,7 +2,7 @@
 
 import pytest
 
-from callboard.backends.executors.pools.pending_jobs import PendingJobs
+from callboard.backends.executors.pools.pending_jobs import PASSING_S, PendingJobs
 from callboard.core.records import AssignedRange, Step, TakenJob, Token
 
 
@@ -28,12 +28,11 @@ def holder(seq, **fields):
     return assigned(seq, **{"limited": True, "due_ms": 50, **fields})
 
 
-def order_of(*batches):
+def order_of(*batches, apart_s=0.0):
     pending = PendingJobs()
-    for batch in batches:
+    for number, batch in enumerate(batches):
         for one in batch:
-            pending.add(one)
-        pending.end_batch()
+            pending.add(one, number * apart_s)
     return [one.job.token.seq for one in pending.clear()]
 
 
@@ -41,8 +40,9 @@ def test_key_holders_pass_jobs_that_became_due_later():
     assert order_of([assigned(1, due_ms=10), assigned(2)], [holder(3), holder(4)]) == [1, 3, 4, 2]
 
 
-def test_a_job_is_passed_only_once():
-    assert order_of([assigned(1)], [holder(2)], [assigned(3)], [holder(4)]) == [2, 1, 4, 3]
+def test_a_job_is_passed_only_for_a_while():
+    batches = [assigned(1), holder(2)], [assigned(3), holder(4)], [holder(5)]
+    assert order_of(*batches, apart_s=PASSING_S / 2) == [2, 4, 1, 5, 3]
 
 
 @pytest.mark.parametrize(

@@ -26,3 +26,9 @@ def test_an_awaited_job_ends_the_batching_for_a_while():
     assert batching.allows(1, 8, 100.0)
     batching.awaited(99.0)
     assert not batching.allows(1, 8, 100.0)
+
+
+def test_an_end_waits_longer_the_more_prefetched_jobs_follow_it():
+    delays_s = [after_ends(STREAM_ENDS).delay_with_stock_s(stock, 100.0) for stock in range(4)]
+    assert delays_s == [0.0, 0.05, 0.1, 0.1]
+    assert after_ends(1).delay_with_stock_s(3, 100.0) == 0.0

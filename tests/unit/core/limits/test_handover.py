@@ -7,7 +7,7 @@ from callboard.core.limits.handover import PATIENCE_S, KeyWaiters, PoolKeys
 
 @pytest.mark.parametrize(
     ("waiters", "givers", "room"),
-    [(0, 0, 0), (1, 1, 1), (1, 20, 30), (30, 20, 40), (40, 20, 40), (5, 0, 5)],
+    [(0, 0, 0), (1, 1, 2), (1, 20, 40), (30, 20, 50), (70, 20, 80), (5, 0, 5)],
 )
 def test_room_grows_with_the_holders_and_not_only_with_the_jobs_that_found_room(waiters, givers, room):
     keys = KeyWaiters()
@@ -18,7 +18,7 @@ def test_room_grows_with_the_holders_and_not_only_with_the_jobs_that_found_room(
 def test_slots_without_a_holder_keep_their_prefetched_jobs():
     keys = KeyWaiters()
     keys.see(10, 5, 0.0)
-    assert keys.capacity(20, 10) == 10 + 10 + 5
+    assert keys.capacity(20, 10) == 10 + 15 + 5
 
 
 def test_room_stays_between_handovers_and_goes_when_the_key_is_idle():
@@ -29,16 +29,25 @@ def test_room_stays_between_handovers_and_goes_when_the_key_is_idle():
     assert keys.capacity(8, 8) == 8
 
 
-def test_a_pool_is_stocked_while_each_holder_has_a_job_of_its_own_key_to_follow_it():
+def test_room_does_not_fall_to_a_momentary_low():
+    keys = KeyWaiters()
+    keys.see(9, 0, 0.0)
+    keys.see(8, 0, PATIENCE_S / 2)
+    keys.see(1, 0, PATIENCE_S)
+    assert keys.capacity(8, 8) == 8 + 8
+
+
+def test_the_stock_is_the_fewest_jobs_of_its_own_key_that_follow_a_holder():
     keys = PoolKeys()
-    assert not keys.is_stocked
+    assert keys.stock == 0
     keys.holds(1, "a")
     keys.follows(2, "a", 0.0)
     keys.follows(3, "a", 0.0)
+    assert keys.stock == 2
     assert keys.completed(1) == 2
-    assert keys.is_stocked
+    assert keys.stock == 1
     keys.holds(4, "b")
-    assert not keys.is_stocked
+    assert keys.stock == 0
     keys.follows(5, "b", 0.0)
     assert keys.completed(2) == 3
-    assert not keys.is_stocked
+    assert keys.stock == 0

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from collections import Counter
+
 from callboard.core.leader import assignment
-from callboard.core.limits.prefetch import Admitted, PrefetchRouting
+from callboard.core.limits.prefetch import Admitted, Needs, PrefetchRouting
 from callboard.core.records import NodeInfo, PoolReport, PoolView, QueueShare, SessionId, SessionView, Survey, Waiter
 
 
@@ -12,13 +14,13 @@ def node(number, held=0, slots=10, queue="q", **more):
     return SessionView(SessionId(number), NodeInfo(f"n{number}", f"boot{number}"), 0, 5.0, (pool,), **more)
 
 
-def planned(where, nodes, jobs, holders=(), prefetched=(), older=0, ready=None):
+def planned(where, nodes, jobs, holders=(), prefetched=(), older=0, ready=None, reserved=0):
     """The session of each ready job, in their order. Of `jobs`, capitals are prefetched."""
     admitted = [Admitted(name, "q", place, "k" if name.isupper() else None) for place, name in enumerate(jobs)]
     plan = where.plan(
         Survey(tuple(nodes), {"q": older + len(jobs)}),
         admitted,
-        {"k": where.lacking(holders, prefetched)},
+        Needs({"k": where.lacking(holders, prefetched)}, Counter({(1, "p"): reserved})),
         lambda survey: assignment.plan(survey, assignment.Credits(), max_batch=100)[0],
         ready or {},
     )
@@ -41,6 +43,18 @@ def test_prefetched_jobs_that_rank_before_a_backlog_go_to_key_holders():
     assert planned(held_on_the_first(), nodes, "AB", "abc", older=30, ready=later) == [1, 1, 2, 2, 2]
 
 
+def test_a_backlog_leaves_the_reserved_room_free():
+    later = {"q": [Waiter("plain", "q", 50, 50, None)]}
+    assert planned(held_on_the_first(), [node(1, held=95)], "A", "abc", older=30, ready=later, reserved=3) == [1] * 3
+
+
+def test_jobs_that_rank_before_prefetched_ones_take_their_room_if_there_is_no_other():
+    heads = {"q": [Waiter("older", "q", -1, -1, None), Waiter("plain", "q", 50, 50, None)]}
+    where = held_on_the_first()
+    assert planned(where, [node(1, held=96)], "xABC", "abc", older=30, ready=heads, reserved=4) == [1] * 4
+    assert [one.id for one in where.take_left_ready()] == ["C"]
+
+
 def test_key_holder_gets_one_prefetched_job():
     where = held_on_the_first()
     assert planned(where, [node(1, held=3), node(2)], "AB", "abc") == [1, 1]
@@ -48,7 +62,7 @@ def test_key_holder_gets_one_prefetched_job():
 
 
 def test_a_key_is_not_kept_on_a_node_that_has_no_slots_for_it():
-    assert planned(held_on_the_first(), [node(1, held=5, slots=2), node(2)], "ABC", "abc") == [1, 2, 2]
+    assert planned(held_on_the_first(), [node(1, held=9, slots=2), node(2)], "ABC", "abc") == [1, 2, 2]
 
 
 def test_a_pool_with_more_holders_than_slots_gets_no_prefetched_jobs():
@@ -81,7 +95,7 @@ def test_a_prefetched_job_that_found_no_room_is_routed_by_the_next_plan():
     plan = where.plan(
         Survey((node(1, held=99), node(2, held=99)), {"q": 30}),
         left,
-        {"k": where.lacking("abc", "AB")},
+        Needs({"k": where.lacking("abc", "AB")}, Counter()),
         lambda survey: assignment.plan(survey, assignment.Credits(), max_batch=100)[0],
         heads,
     )
