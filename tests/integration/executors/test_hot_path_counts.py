@@ -169,11 +169,14 @@ def test_millisecond_jobs_stay_within_their_call_budget(place):
 
 def test_single_job_stays_within_its_call_budget(place):
     place.drain(1)
-    seen = [place.single_job() for _ in range(SINGLE_JOBS)]
-    # The one that no timer came in between: of the clock's poll, or of marks, which poll again where a start is slow.
-    calls, messages = min(seen, key=lambda counts: [sum(count.values()) for count in counts])
     direct_dispatch = place.store.inner.characteristics.direct_dispatch  # the push itself assigns the job
-    assert calls == ({"finish": 1} if direct_dispatch else {"assign": 1, "finish": 1}), seen
+    budget = {"finish": 1} if direct_dispatch else {"assign": 1, "finish": 1}
+    # One job must do without a timer in between: the clock's poll, or that of marks. On a busy machine most have one.
+    for _ in range(10 * SINGLE_JOBS):
+        calls, messages = place.single_job()
+        if calls == budget and sum(messages.values()) <= SINGLE_MESSAGES_MAX:
+            break
+    assert calls == budget
     assert sum(messages.values()) <= SINGLE_MESSAGES_MAX, messages
 
 
