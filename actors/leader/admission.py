@@ -14,7 +14,7 @@ from callboard.core.kv.values import Waiters
 from callboard.core.leader.deferred_acks import left_in_batches
 from callboard.core.leader.round_writes import RoundWrite
 from callboard.core.lifecycle import LIVE
-from callboard.core.limits.admission import Admission
+from callboard.core.limits.admission import UNSURVEYED_MAX, Admission
 from callboard.core.limits.free_slots import free_slots
 from callboard.core.limits.permits import FREE, KEYLESS
 from callboard.core.limits.serial import KEPT
@@ -83,6 +83,8 @@ class AdmissionControl:
         self._survey: Survey | None = None  # this round's, if it has made one
         self.has_backlog = False
         """True if waiting jobs competed with ready ones in the last survey."""
+        self.is_leader_idle = False
+        """True if the leader knows that no job is ready."""
         self._prefetches = prefetches
         self._admission: Admission | None = None
         self._unanswered: RoundWrite | None = None
@@ -254,6 +256,7 @@ class AdmissionControl:
         """
         slots = self._slots_of(now_ms, at_once=admission.resting or bool(stalled))
         admission.set_aging(self._aging_s)
+        admission.is_leader_idle = self.is_leader_idle
         admission.prefetch.begin_round(self._survey)
         if not self._prefetches or not (stalled or admission.needs_survey(now_ms)):
             admission.free_slots.begin_round({}, {})
@@ -333,16 +336,18 @@ class AdmissionControl:
         spent = admission.capacity.spent()
         if feed or steps or spent:
             self._keys.wrote_windows(len(spent))
+            acks = [one.n for one in feed]
             admitted = [step for step in steps if step.list_name == ADMITTED != step.row.list_name]
             write = RoundWrite(
-                admission_changes(admission.version, [one.n for one in feed], steps, spent),
+                admission_changes(admission.version, acks, steps, spent),
                 Counter(spec_of(step.row.key_spec).queue for step in admitted),
                 route=admission.plan,
                 survey=self._survey,
-                needs_survey=len(admitted) > (0 if admission.serial.waiting or admission.prefetch.keys else 1),
+                needs_survey=len(admitted)
+                > (0 if admission.serial.waiting or admission.prefetch.keys else UNSURVEYED_MAX),
                 permits=tuple((step.row.id, step.row.key_spec) for step in admitted if step.position == FREE),
             )
-            receipt = admission_receipt(steps, self._answered(writer, write))
+            receipt = admission_receipt(admission.version, acks, steps, self._answered(writer, write))
             self._counter.count(steps, receipt.moved)
             if receipt.version is None or len(receipt.moved) < len({step.row.id for step in steps}):
                 return

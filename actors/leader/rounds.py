@@ -13,7 +13,13 @@ from callboard.actors.leader.unroutable import Rerouter
 from callboard.core.errors import QueueFull
 from callboard.core.leader import assignment, outliers
 from callboard.core.leader.dispatch import Dispatch, NextAction
-from callboard.core.leader.dispatch_rules import JOBS_MAX, SEARCHED_QUEUES_MAX, by_queue, dispatch_rules
+from callboard.core.leader.dispatch_rules import (
+    JOBS_MAX,
+    SEARCHED_QUEUES_MAX,
+    by_queue,
+    dispatch_rules,
+    sharing_pools_with,
+)
 from callboard.core.leader.session_cache import KEEP_FROM, CachedSessions, keep, merge
 from callboard.core.messages import (
     FlowsDue,
@@ -223,6 +229,7 @@ class Rounds(Component):
         self._writes = 0
         self._assigned_s = -math.inf
         self._rules: dict[str, list[DirectDispatch]] = {}  # by queue, as of the last wait
+        self._backlogged: Collection[str] = ()  # as of the last wait
         self._has_direct_dispatch = parts.store.characteristics.direct_dispatch
 
     def begin(self) -> None:
@@ -322,7 +329,9 @@ class Rounds(Component):
             receipt = self.assigner.assign(epoch, plan._replace(changes=write.changes), self.delivery.session)
             is_applied = all(receipt.written.done)  # if not, an unanswered request may have left jobs ready
             given = self.delivery.deliver(receipt, write.permits if is_applied else ())
-            if is_applied:
+            if is_applied and self._resume_wait(plan, receipt, self._rules):
+                then = NextAction.NOTHING
+            elif is_applied:
                 then = self.state.after_changes(given=given, ready=others + receipt.written.ready)
             return receipt.written
         finally:
@@ -343,7 +352,23 @@ class Rounds(Component):
         seen = write.survey or self.survey_nodes(epoch)
         expected = without_closed(seen._replace(ready=Counter(seen.ready) + Counter(write.admitted)), self.hours.closed)
         plan = self._plan(expected) if write.route is None else write.route(expected, self._plan)
-        return plan, sum(seen.ready.values())
+        left = None if write.readies_others else self._left_by(plan, expected)
+        return plan._replace(backlogged=left), sum(seen.ready.values())
+
+    def _left_by(self, plan: Plan, seen: Survey) -> frozenset[str] | None:
+        """Return the queues in which a plan leaves jobs, or None if the wait should not outlast its round."""
+        if plan.empty or self.hours.closed or self._outliers.steers():
+            return None
+        return self.state.surveyed(seen).left_by(plan, most=self.assigner.most, own=self.delivery.session)
+
+    def _resume_wait(self, plan: Plan, receipt: AssignReceipt, rules: dict[str, list[DirectDispatch]]) -> bool:
+        """Go on with the last wait and its rules, if the store has kept it and the plan went as expected."""
+        if plan.backlogged is None or not receipt.still_waits or sum(receipt.assigned.values()) < plan.jobs:
+            return False
+        if self._current_rules() != rules:
+            return False
+        self._rules, self.state = rules, self.state.still_waiting(plan.backlogged)
+        return True
 
     def _survey(self, epoch: Epoch) -> Survey:
         """Read the sessions, and the ready counts of the open queues."""
@@ -405,9 +430,13 @@ class Rounds(Component):
                 self._wait(epoch, survey.ready)
             return
         self._assigned_s = self.now()
-        plan = plan._replace(keeps_wait=plan.jobs == ready < most and not survey.isolated)
-        self._rules = {}  # a plan that assigns nothing begins a wait without rules
-        given = self._deliver(self.assigner.assign(epoch, plan, own))
+        left = self._left_by(plan, self.state.seen)
+        plan = plan._replace(keeps_wait=plan.jobs == ready < most and not survey.isolated, backlogged=left)
+        rules, self._rules = self._rules, {}  # a plan that assigns nothing begins a wait without rules
+        receipt = self.assigner.assign(epoch, plan, own)
+        given = self._deliver(receipt)
+        if self._resume_wait(plan, receipt, rules):
+            return
         then = self.state.after_plan(planned=plan.jobs, given=given, ready=ready, most=most, own=own)
         if then is NextAction.WAIT:
             self._wait(epoch)
@@ -426,6 +455,7 @@ class Rounds(Component):
 
     def _wait(self, epoch: Epoch, ready: Collection[str] = ()) -> None:
         """Ask the store for a notification. Run another round if it has jobs although no queue was `ready`."""
+        self._backlogged = ready
         self._rules = self._current_rules()
         plan = Plan(dispatch_rules=self._rules_of(self._rules), backlogged=self.hours.closed.union(ready))
         receipt = self.assigner.assign(epoch, plan, self.delivery.session)
@@ -437,7 +467,7 @@ class Rounds(Component):
 
     def _current_rules(self) -> dict[str, list[DirectDispatch]]:
         """Return the rules for the last survey. Queues with opening hours or an outlier need a round for each job."""
-        excluded = self._outliers.queues.union(self.hours.queues)
+        excluded = self._outliers.queues.union(self.hours.queues, sharing_pools_with(self.state.seen, self._backlogged))
         return by_queue(dispatch_rules(self.state.seen, self.delivery.session, excluded))
 
     def _reroute(self, epoch: Epoch, survey: Survey) -> None:

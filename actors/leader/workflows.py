@@ -231,20 +231,24 @@ def settle(store: JobStore, epoch: Epoch, limit: int, admission: AdmissionContro
 class Flows:
     """The driver of workflow and admission rounds. Used only by its Dispatcher's thread."""
 
-    def __init__(self, parts: Parts, assign: Assign, survey: Callable[[Epoch], Survey]) -> None:
-        """Start with no state loaded. `survey` returns the nodes that may get jobs."""
+    def __init__(
+        self, parts: Parts, assign: Assign, survey: Callable[[Epoch], Survey], is_idle: Callable[[], bool]
+    ) -> None:
+        """Start with no state. `survey` returns the nodes that may get jobs, and `is_idle` whether no job is ready."""
         self._parts = parts
         self._again: frozenset[str] = frozenset()
         self.admission = AdmissionControl(parts.store, survey=survey)
         self._checks = RoutineChecks(parts.clock.boot_s)
         self._gathers_until_s = 0.0
-        self._assign, self._survey = assign, survey
+        self._assign, self._survey, self._is_idle = assign, survey, is_idle
         self._concluded: Collection[str] = ()
         self._defers_until_s = math.inf
+        self._due_s = 0.0  # when the next round is due without changes
 
     def begin(self) -> None:
         """Reset for a new term."""
         self.admission.begin()
+        self._due_s = 0.0
         self._concluded = ()
 
     def advance(self, epoch: Epoch, limit: int, survey: Survey | None = None) -> float:
@@ -254,6 +258,9 @@ class Flows:
         """
         if survey is None and (left_s := self._gathers_until_s - self._parts.clock.boot_s()) > 0:
             return max(left_s, GATHER_S)
+        if survey is None and self.admission.has_backlog and (left_s := self._idle_s(epoch)) > 0:
+            return left_s
+        self._due_s = 0.0  # also after an error
         again, self._again = self._again, frozenset()
         may_wait = survey is None and not again
         if survey is None and self.admission.has_backlog:
@@ -264,6 +271,7 @@ class Flows:
         if may_wait and (left_s := self._defer_s(found)) > 0:
             return max(left_s, GATHER_S)
         self._defers_until_s = math.inf
+        self.admission.is_leader_idle = self._is_idle()
         concluded, self._concluded = self._concluded, ()
         done = _process(
             self._parts.store,
@@ -289,7 +297,21 @@ class Flows:
             self._concluded = unawaited(self._parts.store, children)
         poll_s = POLL_S if self._parts.store.notifications_reliable() else self._parts.config.poll_s
         next_s = min(one for one in (self.admission.next_s, done.next_s, poll_s) if one is not None)
-        return 0.0 if done.goes_on else next_s
+        if done.goes_on:
+            return 0.0
+        self._due_s = self._parts.clock.boot_s() + next_s
+        return next_s
+
+    def _idle_s(self, epoch: Epoch) -> float:
+        """Return the seconds until the next round, if a look at the change feed finds no reason for one now.
+
+        Beside a backlog, a job's end notifies twice. Its free slot has mostly started a round that read the change.
+        """
+        left_s = self._due_s - self._parts.clock.boot_s()
+        if left_s <= 0 or self._again or self._concluded:
+            return 0.0
+        found = self._parts.store.read_feed(epoch, 0, routine=False)
+        return left_s if has_only_feed(found) and not found.calls and found.saga_ms is None else 0.0
 
     def _defer_s(self, found: FlowChanges) -> float:
         """Return for how long these changes may wait for others; see `core/leader/deferred_acks.py`."""

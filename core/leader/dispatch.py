@@ -6,6 +6,7 @@ when that may have changed (`LeaderStore.assign`). Jobs of closed queues don't c
 | event | from | to |
 |---|---|---|
 | a full round assigned jobs | any | BUSY |
+| a full round assigned a few jobs, and the store reports that the wait goes on | any | IDLE or BLOCKED |
 | a plan with changes assigned all jobs that they made ready | IDLE | IDLE |
 | dispatch rules assigned all new jobs | IDLE or BLOCKED | the same |
 | none were assigned, and jobs are ready | any | BLOCKED |
@@ -15,13 +16,17 @@ when that may have changed (`LeaderStore.assign`). Jobs of closed queues don't c
 
 from __future__ import annotations
 
+from collections import Counter
 from enum import Enum
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.records import Survey
 
 if TYPE_CHECKING:
-    from callboard.core.records import AssignReceipt, SessionId
+    from callboard.core.records import AssignReceipt, Plan, SessionId
+
+FEW_JOBS: Final = 32
+"""A round of more jobs ends the wait, so that the next one follows at once and the nodes send no notifications."""
 
 
 class Phase(Enum):
@@ -87,7 +92,21 @@ class Dispatch(NamedTuple):
             return self.woken()
         return Dispatch(Phase.IDLE if receipt.idle else Phase.BLOCKED, self.seen)
 
+    def still_waiting(self, backlogged: frozenset[str]) -> Dispatch:
+        """Record that the wait has outlasted a round, which has left jobs in these queues."""
+        return Dispatch(Phase.BLOCKED if backlogged else Phase.IDLE, self.seen)
+
     # Decisions
+
+    def left_by(self, plan: Plan, *, most: int, own: SessionId | None) -> frozenset[str] | None:
+        """Return the queues in which a plan leaves jobs, or None if the wait should not outlast its round."""
+        if plan.jobs > FEW_JOBS or plan.jobs >= most or self.seen.isolated:
+            return None
+        left = Counter(self.seen.ready)
+        for assignment in plan.assignments:
+            left[assignment.queue] -= assignment.jobs
+        backlogged = frozenset(+left)
+        return None if backlogged and self.hears_of_room(own) else backlogged
 
     def after_plan(self, *, planned: int, given: int, ready: int, most: int, own: SessionId | None) -> NextAction:
         """Return the next action after `given` jobs were assigned; `most` caps both survey and plan."""

@@ -73,6 +73,13 @@ def dispatch_rules(survey: Survey, own: SessionId | None, excluded: Collection[s
     return tuple(rule for queue, pools in candidates.items() for rule in _rules_of(queue, pools, pools_max))
 
 
+def sharing_pools_with(survey: Survey, backlogged: Collection[str]) -> set[str]:
+    """Return the other queues of the pools that serve these. By a rule, their jobs would take slots out of turn."""
+    pools = (pool for view in survey.sessions for pool in view.pools) if backlogged else ()
+    served = ({share.queue for share in pool.report.queues} for pool in pools)
+    return {queue for queues in served if not queues.isdisjoint(backlogged) for queue in queues}.difference(backlogged)
+
+
 def _takes_jobs(pool: PoolView) -> bool:
     return pool.report.capacity > 0 and pool.report.slots > 0
 

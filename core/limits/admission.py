@@ -60,6 +60,8 @@ if TYPE_CHECKING:
 
 _UNSERVED_MAX: Final = 20
 """Tenants' jobs that are admitted while no node serves their queue, so that the queue shows that it needs one."""
+UNSURVEYED_MAX: Final = 4
+"""The most jobs that a round admits and assigns without a survey."""
 _SLOTS_POLL_MS: Final = 250
 """Interval for surveys while jobs wait for slots. Only the end of an admitted job appears in the change feed."""
 _INACTIVE_POLL_MS: Final = 1_000
@@ -87,6 +89,8 @@ class Admission:
         self._batch_sizes: dict[str, int] = {}  # by queue, for as long as tenants wait there
         self.has_deferred = False
         """True if this round has deferred a tenant's list, so that another tenant may get its slots."""
+        self.is_leader_idle = False
+        """True if the leader knows in this round that no job is ready."""
         self.reservations = Reservations()
         self.capacity = KeyCapacity(view)
         self.prefetch = KeyPrefetch(self.capacity, self.reservations, enabled=prefetches)
@@ -104,22 +108,32 @@ class Admission:
     # Store reads and writes
 
     def needs_survey(self, now_ms: int) -> bool:
-        """Return whether this round may admit jobs that need a free slot, or are prefetched to a certain pool.
-
-        A tenant's job that is alone in its queue needs none: it can keep nothing from another.
-        """
+        """Return whether this round may admit jobs that need a free slot, or are prefetched to a certain pool."""
         waiting = self.waiting
         for queue in waiting.queues_awaited:
-            if queue in waiting.deferred.queues or queue in self._of_queue:
+            if queue in waiting.deferred.queues:
                 return True
-            if waiting.lengths[waiting.queue_shares[queue].only_list or ""] != 1:
+            tenants_lists = waiting.queue_shares[queue].first_lists(UNSURVEYED_MAX + 1)
+            if not 0 < sum(waiting.lengths[one] for one in tenants_lists) <= self._room_without_survey(queue):
                 return True
         keys = (
             key
             for key in waiting.open
             if self.prefetch.wanted(key) or any(one.startswith(SHARE) for one in waiting.of_key[key])
         )
+        if self.prefetch.has_left_ready:  # their routing goes by the ranks of the ready jobs
+            return True
         return bool(waiting.inactive) or any(self._keys.room(key, now_ms) > 0 for key in keys)
+
+    def _room_without_survey(self, queue: str) -> int:
+        """Return how many tenants' jobs need no survey, if they are all that wait. No turn is decided then.
+
+        A job that is alone in its queue can keep nothing from another. A few more may come while no job is ready, and
+        admitted ones fill at most half of the slots. If other jobs fill the rest, these are soon withdrawn.
+        """
+        admitted = len(self._of_queue.get(queue, ()))
+        spare = min(UNSURVEYED_MAX, self._slots.get(queue, 0) // 2 - admitted) if self.is_leader_idle else 0
+        return max(spare, 0 if admitted else 1)
 
     @property
     def queues(self) -> set[str]:
@@ -603,8 +617,8 @@ class Admission:
         if self.free_slots.is_surveyed(queue):
             return self.free_slots.room(queue)
         admitted = self._of_queue.get(queue, ())
-        if self._has_nodes and queue in self._slots:  # its nodes are suspected, or its only job needs no survey
-            return 0 if admitted else 1
+        if self._has_nodes and queue in self._slots:  # its nodes are suspected, or its jobs need no survey
+            return self._room_without_survey(queue)
         return max(0, _UNSERVED_MAX - sum(self._inside[job_id].tenant is not None for job_id in admitted))
 
     # Bookkeeping

@@ -70,7 +70,9 @@ SPENT: Final = "spent"
 STOP: Final = "stop"
 """A stopped key or key prefix (`stops.py`). The position is the time when the stop ends, or 0."""
 ADMISSION_GUARD: Final = "gates"
-"""A guard that each advance updates, so that a late or duplicate advance has no effect."""
+"""A guard that each advance checks. One that updates it has no effect if it is repeated, or arrives late."""
+_STEPS_WITHOUT_GUARD: Final = 50
+"""An advance of more steps updates the guard, which costs less than a further condition for each."""
 STOPS: Final = "stops"
 """A guard that exists while any key is stopped. Meanwhile each write of limits or stops updates it."""
 RELOAD: Final = ((LIMITED, JobState.RUNNING, None),)
@@ -146,7 +148,8 @@ class AdmissionStore(KvStore, WaitListStore, Protocol):
 
         `spent` is stored for each key. `version` comes from the view or the previous advance.
         """
-        return admission_receipt(steps, self.apply_changes(admission_changes(version, acks, steps, spent), epoch))
+        written = self.apply_changes(admission_changes(version, acks, steps, spent), epoch)
+        return admission_receipt(version, acks, steps, written)
 
     def throttle(self, job_id: str, after_s: float) -> None:
         """Report through the change feed that a job was throttled, so nothing starts under its keys for `after_s`."""
@@ -183,25 +186,40 @@ def admission_changes(
 ) -> tuple[Change, ...]:
     """Return the changes of `AdmissionStore.apply_admission`."""
     guard = (Expect(GUARD, ADMISSION_GUARD, version),)
-    own = Change([move_guard(ADMISSION_GUARD), *(put_spent(key, data) for key, data in spent.items())], guard)
+    is_once = _applies_once(version, acks, steps)
+    windows = [put_spent(key, data) for key, data in spent.items()]
+    own = Change(windows if is_once else [move_guard(ADMISSION_GUARD), *windows], guard)
     gone = [step for step in steps if step.list_name == GONE]
     drops = [*(Drop(HOLDS, step.row.id) for step in gone), *(Drop(TURN, step.row.id) for step in gone if step.ticket)]
     kept = [put_ticket(step.placeholder) for step in gone if step.placeholder]
-    return (
+    changes = (
         Change([*drops, *kept], guard),
         *(_change(step, guard) for step in steps if step.list_name != GONE),
         Change(expects=guard, acks=acks),
         own,
     )
+    return tuple(change._replace(acks=change.acks or acks[:1]) for change in changes) if is_once else changes
 
 
-def admission_receipt(steps: Sequence[AdmissionStep], written: WriteResult) -> AdmissionReceipt:
-    """Interpret the result of `admission_changes`."""
+def _applies_once(version: int, acks: Sequence[int], steps: Sequence[AdmissionStep]) -> bool:
+    """Return whether an advance can leave the guard as it is, so that a stream of jobs rewrites no shared row.
+
+    Each of its changes then acknowledges the same item of the change feed, which a repetition does not find. A guard
+    that does not exist yet is written, since a missing row can't be locked against a stop.
+    """
+    return bool(acks) and version != ABSENT and len(steps) <= _STEPS_WITHOUT_GUARD
+
+
+def admission_receipt(
+    version: int, acks: Sequence[int], steps: Sequence[AdmissionStep], written: WriteResult
+) -> AdmissionReceipt:
+    """Interpret the result of the `admission_changes` with these arguments."""
     gone = [step for step in steps if step.list_name == GONE]
     others = [step for step in steps if step.list_name != GONE]
     moved = [*(gone if written.done[0] else ()), *compress(others, written.done[1:])]
+    next_version = version if _applies_once(version, acks, steps) else written.version
     return AdmissionReceipt(
-        frozenset(step.row.id for step in moved), written.ready, written.version if written.done[-1] else None
+        frozenset(step.row.id for step in moved), written.ready, next_version if written.done[-1] else None
     )
 
 

@@ -51,10 +51,9 @@ class FairShares:
         """The latest cost seen in each list, as an estimate of its next. Empty until a job costs more than 1."""
         self._horizon = 0.0  # the virtual time of the last planned turn
 
-    @property
-    def only_list(self) -> str | None:
-        """The wait list that has jobs, if there is exactly one."""
-        return self._order[0][1] if len(self._order) == 1 else None
+    def first_lists(self, count: int) -> list[str]:
+        """Return up to `count` of the wait lists that have jobs."""
+        return [wait_list for _, wait_list in self._order[:count]]
 
     @property
     def waiting(self) -> bool:

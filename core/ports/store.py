@@ -128,6 +128,9 @@ class LeaderStore(Protocol):
         A pool never gets more than its free capacity. Nothing goes to an ended or draining session, or comes from a
         paused queue. An expired job is cancelled, and the next one is assigned.
 
+        A store may deliver a few jobs to a listening node with the notification. They are `running` at once, and that
+        node's `take` returns them like assigned ones.
+
         Unroutable jobs, whose wait list the plan must name, go in push order and always to `assigned`. The other jobs
         for `take_for` go straight to `running` and are returned. One call returns at most
         `core.execution.prefetch.TAKE_MAX_BYTES` of arguments, plus the job that crosses that limit; the rest stay
@@ -136,7 +139,9 @@ class LeaderStore(Protocol):
         After a plan that assigned nothing, including an empty one, the leader is waiting. It is notified once, when a
         job becomes ready in a queue that had none or a node gains capacity for ready jobs, and then not until it waits
         again. A backlog in one queue does not suppress notifications for another. Jobs that arrived since it last
-        waited notify it at once. A push that announces itself (see `arrivals`) does not end the wait.
+        waited notify it at once. A push that announces itself (see `arrivals`) does not end the wait. A store
+        that reports `AssignReceipt.still_waits` may also notify of each gain of capacity for a queue with dispatch
+        rules, without ending the wait.
 
         With `by_rules`, the ready jobs of each queue in `dispatch_rules` go to the least loaded of its pools
         (`core.leader.dispatch_rules.spread`). Then the leader waits, as after an empty plan. With `arrivals` too, the

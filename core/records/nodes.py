@@ -280,7 +280,8 @@ class Plan(NamedTuple):
         arrivals: With `by_rules`, the only jobs to look for; see `LeaderStore.arrivals`.
         keeps_wait: The leader expects to assign all ready jobs, so a wait need not end only to begin again.
         backlogged: For a wait, the queues whose ready jobs the leader knows of and can't assign. A store may then
-            announce the jobs of other queues as arrivals, and let the wait begin.
+            announce the jobs of other queues as arrivals, and let the wait begin. With assignments, the queues in which
+            the leader expects to leave jobs; see `AssignReceipt.still_waits`.
     """
 
     assignments: tuple[Assignment, ...] = ()
@@ -313,12 +314,14 @@ class AssignReceipt(NamedTuple):
         taken: With `take_for`, that session's jobs, already marked running; otherwise empty.
         idle: The leader now waits, and no unpaused queue has a ready job. With `arrivals`: none of them is left.
         written: The result of the plan's changes.
+        still_waits: The plan has assigned jobs, and an earlier wait with its `backlogged` queues goes on unchanged.
     """
 
     assigned: dict[SessionId, int]
     taken: TakenJobs = TakenJobs()
     idle: bool = False
     written: WriteResult = WriteResult((), 0, 0)
+    still_waits: bool = False
 
 
 class Released(NamedTuple):

@@ -157,10 +157,14 @@ def may_be_plain(run: Chosen) -> bool:
     return run[5] is None and not run[9]
 
 
-def started(tx: Tx, chosen: Sequence[Chosen]) -> list[list[TakenColumns]]:
-    """Start assigned ranges immediately. Return the rows for their node, which are valid after the commit."""
+def free_start_keys(tx: Tx, chosen: Sequence[Chosen]) -> None:
+    """Release the unique keys that these jobs hold only until they start."""
     free_keys(tx, [(run[5], run[6]) for run in chosen if run[5] is not None and frees_at_start(run[7])])
-    return [tx.ask(*call) for call in calls_for_keys(tx, "leader.assigned", [*map(_KEY, chosen)])]
+
+
+def assigned_rows(tx: Tx, chosen: Sequence[Chosen]) -> list[list[TakenColumns]]:
+    """Return the rows of assigned ranges for their node. They are valid after the commit."""
+    return [tx.ask(*call) for call in calls_for_keys(tx, "leader.assigned", [*map(_KEY, chosen)])] if chosen else []
 
 
 # An estimate of the rows to lock for a number of jobs at the head of a wait list. No statement can read ranges up to a

@@ -57,6 +57,22 @@ def test_a_repeated_round_admits_nothing(rig):
     assert (again.assigned, any(again.written.done)) == ({}, False)
 
 
+def test_a_round_that_acknowledges_a_change_applies_once_without_writing_the_guard(rig):
+    store = rig.store
+    store.apply_admission(rig.epoch, store.read_admission(rig.epoch).version, [], [], {})
+    version = store.read_admission(rig.epoch).version
+    store.push(limited("a"))
+    (row,), acks = store.first_waiters(KEY + "k", 1), [one.n for one in store.read_feed(rig.epoch, 9).feed]
+    admit = rig.epoch, version, acks, [AdmissionStep(row, ADMITTED)], {}
+    assert store.apply_admission(*admit) == ({"a"}, 1, version)
+    assert store.read_admission(rig.epoch).version == version
+    store.push(limited("b"))
+    acks = [one.n for one in store.read_feed(rig.epoch, 9).feed]
+    back = AdmissionStep(row._replace(list_name=ADMITTED), row.list_name, row.position)
+    assert store.apply_admission(rig.epoch, version, acks, [back], {}).moved == {"a"}
+    assert store.apply_admission(*admit) == (frozenset(), 0, None), "a late copy, though the job is where it was"
+
+
 def test_a_deposed_leader_neither_admits_nor_assigns(rig):
     rig.store.push(limited("a"))
     plan = admitting(rig, rig.node())

@@ -219,7 +219,9 @@ def refusals_not_noticed(patch: Patch) -> None:
     patch.setattr(
         leader_admission,
         "admission_receipt",
-        lambda steps, written: receipt(steps, written)._replace(moved=frozenset(step.row.id for step in steps)),
+        lambda version, acks, steps, written: receipt(version, acks, steps, written)._replace(
+            moved=frozenset(step.row.id for step in steps)
+        ),
     )
 
 

@@ -152,3 +152,21 @@ SELECT total.jobs, h.session, h.taken_ms IS NOT NULL, {part taken},
             ELSE {part delivery coalesce(l.due_ms,p.due_ms)} END) IS NULL END
 FROM (SELECT count(*) AS jobs FROM arrived) AS total LEFT JOIN assigned h ON true
 {part taken_joins}
+
+-- Notifies the nodes of the single jobs ?1, which have just been assigned as running; see deliveries.py. ?2 is the shared
+-- channel. A payload has under 8,000 bytes: 6,000 for whole jobs, and the rest for naming the others.
+-- name: deliver
+SELECT pg_notify({part session_channel ?2 sized.session}, concat(':delivered-', session, ' ', queue, chr(10), '[',
+    string_agg(CASE WHEN bytes <= 6000 THEN coalesce(whole, named) ELSE named END, ',' ORDER BY hand), ']')) IS NULL
+FROM (
+    SELECT *, sum(length(whole)) OVER (PARTITION BY session, queue ORDER BY hand) AS bytes FROM (
+        SELECT session, queue, hand, json_build_array(pack, epoch, hand)::text AS named,
+            CASE WHEN error IS NULL AND (id || name) !~ '[^ -~]' THEN json_build_array(
+                pack, epoch, hand, id, name, encode(body, 'base64'), encode(options, 'base64'), pushed_ms, attempts,
+                losses, doubts, step, due_ms, is_limited, is_first_run, expires_ms, priority)::text END AS whole
+        FROM (
+            SELECT h.session, {part taken}
+            FROM {each ints ?1} {beside callboard_hands h pack = t.value} {part taken_joins})
+            AS job (session, pack, id, name, queue, body, options, pushed_ms, unique_key, attempts, losses, doubts, step,
+                due_ms, error, jobs, is_limited, is_first_run, expires_ms, priority, epoch, hand)) AS encoded) AS sized
+GROUP BY session, queue ORDER BY min(hand)

@@ -1,4 +1,6 @@
 -- Runs after a commit. The leader sees any commit before its own check, and any later committer sees that it waits.
+-- A free slot ends the wait only for a queue without dispatch rules. Those show a leader that listens, and that can go on
+-- waiting after its round. Under a backlog, each job would otherwise rewrite the row twice.
 -- name: wake
 WITH woken AS (
     UPDATE callboard_bell SET waiting = 0
@@ -6,13 +8,17 @@ WITH woken AS (
         EXISTS (
             SELECT 1 FROM callboard_queues q WHERE q.queue = ANY (?1::text[]) AND q.idle = 1 AND q.paused = 0)
         OR (?2::bigint = 1 AND (
-            EXISTS (SELECT 1 FROM callboard_queues q WHERE CASE WHEN q.idle = 0 AND q.paused = 0 THEN {part ready_count} > 0 END)
+            EXISTS (SELECT 1 FROM callboard_queues q WHERE CASE
+                WHEN q.idle = 0 AND q.paused = 0 AND NOT {part has_rules} THEN {part ready_count} > 0 END)
             OR {part any_isolated})))
     RETURNING 1),
 busy AS (
     UPDATE callboard_queues SET idle = 0
     WHERE queue = ANY (?1::text[]) AND idle = 1 AND EXISTS (SELECT 1 FROM woken))
-SELECT pg_notify({part leader_channel ?3}, ?4::text) FROM woken
+SELECT pg_notify({part leader_channel ?3}, ?4::text)
+WHERE EXISTS (SELECT 1 FROM woken) OR (?2::bigint = 1
+    AND EXISTS (SELECT 1 FROM callboard_queues q WHERE q.idle = 0 AND q.paused = 0 AND {part has_rules})
+    AND {part leader_waits})
 
 -- As `wake` for the single jobs with the ids ?1, but it writes nothing: the leader goes on waiting. Returns `Arrival`s.
 -- The payload is the sender ?3, and what `encode_arrival` in notifier.py returns.

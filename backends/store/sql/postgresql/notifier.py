@@ -14,11 +14,12 @@ from callboard.backends.forks import renew_in_children
 from callboard.backends.notifier import Notifier, SubscriptionHandle
 from callboard.backends.store.sql.columns import taken
 from callboard.core.leader.direct_dispatch import GIVEN
-from callboard.core.records import Arrival
+from callboard.core.records import Arrival, SessionId
 from callboard.core.storage.batches import unpack_options
 
 from . import channels
 from .arrays import Ints, Texts
+from .deliveries import DELIVERED, Deliveries, decode_delivery
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -29,6 +30,7 @@ if TYPE_CHECKING:
 
 SEPARATOR: Final = "\n"
 """The separator between a dispatched job's topic and its payload."""
+_SESSION: Final = "session-"
 _ARRIVAL: Final = re.compile(r"(\S+) (-?[0-9]{1,18}) (-?[0-9]{1,18})")
 _ARRIVALS_MAX: Final = 100
 """The most queues whose arrivals are kept. Beyond them, the leader looks at all queues."""
@@ -83,6 +85,7 @@ class PostgresqlNotifier:
         self._may_have_missed = self._is_listening = self._polls = False
         self._seen: Mapping[str, str] = {}
         self._payloads: dict[str, deque[str]] = {}
+        self.deliveries = Deliveries()
         self._arrivals: dict[str, Arrival] | None = {}  # None after a notification that did not name its jobs
 
     def listen(self, topic: str, callback: Callable[[], None]) -> SubscriptionHandle:
@@ -117,6 +120,8 @@ class PostgresqlNotifier:
         """Notify listeners in this process."""
         if topic == "leader":
             self._record(None)
+        elif topic.startswith(_SESSION):
+            self.deliveries.expect_fetch(SessionId(channels.recipient_of(topic)))
         self._local.notify(topic)
 
     def announce_local(self, arrival: Arrival) -> None:
@@ -241,8 +246,16 @@ class PostgresqlNotifier:
             if (payloads := self._payloads.get(topic)) is not None:
                 payloads.append(text)
                 self._local.call(topic)
+        elif topic.startswith(DELIVERED):
+            self._on_delivery(topic)
         else:
             self.notify_local(topic)
+
+    def _on_delivery(self, text: str) -> None:
+        """Keep a round's jobs for `take`, and wake their node's Workers. Reconciliation finds unreadable ones."""
+        if (delivery := decode_delivery(text)) is not None and self._local.has(topic := f"{_SESSION}{delivery[0]}"):
+            self.deliveries.add(*delivery)
+            self._local.call(topic)
 
     def connected(self, *, polls: bool) -> None:
         """Record that LISTEN is active or, if `polls`, that `poll` will be called repeatedly."""

@@ -12,6 +12,9 @@ coalesce((SELECT sum(c.ready)::bigint FROM callboard_counts c WHERE c.queue = q.
 queue, aging_ms, max_depth, CASE WHEN starts_with(standing, '0 ') AND idle = 1 AND {part leader_waits} THEN standing END
 FROM callboard_queues
 
+-- name: has_rules
+(starts_with(q.standing, '0 ') IS TRUE)
+
 -- name: leader_waits
 (SELECT b.waiting FROM callboard_bell b WHERE b.one = 1) = 1
 
@@ -280,3 +283,40 @@ released AS (
 SELECT count(*), bool_or(member OR gated), array_agg(id) FILTER (WHERE (flags & 2) <> 0),
     ARRAY(SELECT DISTINCT options FROM fit WHERE ttl_ms IS NULL)
 FROM sure
+
+-- For bounded.sql: the last position of the band that contains $1; see `_BAND_MASK` in scan_bounds.py.
+-- name: band_end
+($1 | ((1::bigint << 40) - 1))
+
+-- `spans`: where lists may have live rows. $1 to $3 are the lists, first and last positions that the leader knows of.
+-- Ready and delayed jobs that were pushed after the batch $4 are found by their key.
+-- name: spans
+spans AS MATERIALIZED (
+    SELECT line, min(low) AS low, high FROM (
+        SELECT line COLLATE "C", low, high FROM unnest($1::text[], $2::bigint[], $3::bigint[]) AS known (line, low, high)
+        UNION ALL
+        SELECT line, place, {part band_end place} FROM callboard_waits
+        WHERE pack > $4::bigint AND (line = '/later' OR NOT starts_with(line, '/')) IS TRUE) AS candidates
+    GROUP BY line, high)
+
+-- Joins the first $1 ranges w of each span s.
+-- name: first_in_span
+CROSS JOIN LATERAL (
+    SELECT place, pack, first, till FROM callboard_waits WHERE line = s.line AND place BETWEEN s.low AND s.high
+    ORDER BY place, pack, till LIMIT $1) AS w
+
+-- The first $2 ranges of the list $1.
+-- name: first_in_list
+SELECT w.* FROM spans s {part first_in_span $2} WHERE s.line = $1 ORDER BY place, pack, till LIMIT $2
+
+-- name: lists_with_jobs
+ARRAY(SELECT s.line FROM spans s {part first_in_span 1})
+
+-- The jobs that sessions hold of the queues $1.
+-- name: held_in
+SELECT session, queue, jobs::bigint FROM (
+    SELECT DISTINCT o.session, busy.queue FROM callboard_sessions s {beside callboard_pools o session = s.session}
+    JOIN unnest($1::text[]) AS busy (queue) ON strpos(o.queues, '"' || busy.queue || '"') > 0
+    WHERE s.ended_ms IS NULL) AS served
+CROSS JOIN LATERAL (SELECT {part held_count served.session served.queue} AS jobs OFFSET 0) AS counted
+WHERE jobs > 0

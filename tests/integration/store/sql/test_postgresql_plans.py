@@ -26,7 +26,7 @@ NOT_HERE = {"store.set_anchor", "store.wakes", "store.not_idle"}
 """Common statements that this dialect has others for."""
 STATEMENTS = {name: text for name, text in postgresql_dialect().statements.items() if name not in NOT_HERE}
 LARGE = {f"callboard_{table}" for table in ("packs", "waits", "hands", "ends", "lives")}
-AT_ITS_END = {"operator.last_batch", "sequences.behind"}
+AT_ITS_END = {"operator.last_batch", "sequences.behind", "bounded.marks"}
 """Read the last entry of an index."""
 NO_SEARCH = {"ModifyTable", "Tid Scan"}
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from assignmentkit import session
 
-from callboard.core.leader.dispatch import Dispatch, NextAction, Phase
-from callboard.core.records import AssignReceipt, IsolatedJob, SessionId, Survey
+from callboard.core.leader.dispatch import FEW_JOBS, Dispatch, NextAction, Phase
+from callboard.core.records import Assignment, AssignReceipt, IsolatedJob, Plan, SessionId, Survey
 
 OWN = SessionId(1)
 SEEN = Survey((session(1, ({"a": 1}, 4, 20, 0)),), {})
@@ -52,3 +52,19 @@ def test_only_an_idle_leader_rests_and_not_while_a_job_must_run_alone():
 )
 def test_plan_result_decides_the_next_action(seen, planned, given, ready, then):
     assert Dispatch(seen=seen).after_plan(planned=planned, given=given, ready=ready, most=10, own=OWN) is then
+
+
+@pytest.mark.parametrize(
+    ("seen", "planned", "ready", "left"),
+    [
+        (TWO_NODES, 2, {"a": 2}, set()),
+        (TWO_NODES, 2, {"a": 3, "b": 1}, {"a", "b"}),
+        (TWO_NODES, FEW_JOBS + 1, {"a": 99}, None),
+        (SEEN, 2, {"a": 2}, set()),
+        (SEEN, 2, {"a": 3}, None),  # its own Workers tell it of free slots
+        (ALONE, 2, {"a": 2}, None),
+    ],
+)
+def test_a_wait_may_outlast_a_small_round(seen, planned, ready, left):
+    plan = Plan((Assignment(OWN, "a", "a", planned),))
+    assert Dispatch(Phase.BUSY, seen._replace(ready=ready)).left_by(plan, most=100, own=OWN) == left

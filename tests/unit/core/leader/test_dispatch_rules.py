@@ -6,7 +6,14 @@ import pytest
 from assignmentkit import session, surveys
 from hypothesis import given
 
-from callboard.core.leader.dispatch_rules import POOLS_MAX, RULES_MAX, PoolLoad, dispatch_rules, spread
+from callboard.core.leader.dispatch_rules import (
+    POOLS_MAX,
+    RULES_MAX,
+    PoolLoad,
+    dispatch_rules,
+    sharing_pools_with,
+    spread,
+)
 from callboard.core.records import DirectDispatch, IsolatedJob, Survey
 
 
@@ -39,6 +46,16 @@ def test_no_rule_for_an_excluded_queue_or_while_a_job_must_run_alone():
     survey = survey_of(0, queues="ab")
     assert [rule.queue for rule in dispatch_rules(survey, 1, {"a"})] == ["b"]
     assert not dispatch_rules(survey._replace(isolated=(IsolatedJob(1, "j", "a"),)), 1)
+
+
+def test_a_queue_that_shares_a_pool_with_a_backlog_is_excluded():
+    survey = Survey((session(1, ({"a": 1, "b": 1}, 4, 4, 0)), session(2, ({"c": 1}, 4, 4, 0))), {})
+    assert [sharing_pools_with(survey, backlogged) for backlogged in ((), "a", "ab", "c")] == [
+        set(),
+        {"b"},
+        set(),
+        set(),
+    ]
 
 
 @given(surveys)

@@ -44,6 +44,8 @@ PAYLOADS = {
     "dispatch.target",
     "dispatch.lock_for_arrivals",
     "dispatch.assign_arrivals",
+    "dispatch.deliver",
+    "leader.backlogged",
 }
 READ = {"dispatch.lock", "dispatch.room", "dispatch.assigned", "dispatch.last_assignment"}
 TURNS = {"node.turns"}
@@ -159,7 +161,7 @@ def test_every_statement_that_is_named_exists(dialect):
 def test_every_statement_is_used(dialect):
     by_fence = {"store.row", "store.row_share", "store.row_update"}
     known = set(DIALECTS[dialect]().statements)
-    assert known - by_fence - NAMED == set()
+    assert known - by_fence - NAMED - {f"bounded.{name}" for name in NAMED & known} == set()
 
 
 @pytest.mark.parametrize("dialect", DIALECTS)
