@@ -84,18 +84,21 @@ def test_job_pushed_after_the_leaders_death_does_not_wait_for_its_session_to_end
 
 def kill_and_push(nodes, node):
     """Kill it; once its death is suspected, or another leads, push: nobody may wait for the end of its session."""
-    dead = nodes.kill(node)
-    del nodes.nodes[node.name]
-    killed_s = boot_s()
+    session = nodes.file.held_by(node).session
 
-    def suspected():  # now: a node that had just started may have been for a moment
+    def suspected():
         seen = nodes.history()
         doubted, trusted = (
-            sum(event["session"] == dead.session for event in seen.named(f"dispatcher.session_{name}"))
+            sum(event["session"] == session for event in seen.named(f"dispatcher.session_{name}"))
             for name in ("suspected", "trusted")
         )
         return doubted > trusted
 
+    # A node that has just started may be suspected for a moment, until the leader reads its last heartbeat.
+    hold(within(lambda: not suspected(), READY_S), "G7", "a living node stays suspected")
+    dead = nodes.kill(node)
+    del nodes.nodes[node.name]
+    killed_s = boot_s()
     noticed = within(suspected, NOTICED_S)
     hold(noticed, "G7", "nobody suspects the dead node")
     suspected_s = boot_s() - killed_s

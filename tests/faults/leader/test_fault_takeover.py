@@ -39,7 +39,13 @@ def starts(nodes, job):
 
 def kill_at_work(nodes, node, jobs=1):
     """Kill a node once it runs a job, and push another one; both jobs, and when. With so many jobs it gets one."""
-    nodes.queue.push_many(faultjobs.work.bind(600.0) for _ in range(jobs))
+    for _ in range(5):  # for a moment after a node has joined, the leader's rules may name only the others
+        ids = nodes.queue.push_many(faultjobs.work.bind(600.0) for _ in range(jobs))
+        within(lambda ids=ids: nodes.file.held_by(node).marked or all(starts(nodes, one) for one in ids), SOON_S)
+        if within(lambda: nodes.file.held_by(node).marked, 2.0):
+            break
+        for one in ids:
+            nodes.queue.store.cancel(one)
     hold(within(lambda: nodes.file.held_by(node).marked, SOON_S), "G2", "its job never started")
     [job, *_] = nodes.file.held_by(node).marked
     node.kill()
