@@ -1,8 +1,8 @@
 """Direct dispatch: the push of a single job applies the waiting leader's rules (`core/leader/dispatch_rules.py`).
 
 The store writes that job as running, with a token of the rule's epoch, and notifies its node in the same operation.
-That saves a disk sync and the leader's round. A rule holds only while its leader waits, so anything that notifies the
-leader ends it. The store checks the other conditions at each push, as for any plan: `core/ports/store.py` lists them.
+That saves a disk sync and the leader's round. A rule holds only while its leader waits, so whatever ends the wait
+ends it too. The store checks the other conditions at each push, as for any plan: `core/ports/store.py` lists them.
 """
 
 from __future__ import annotations

@@ -60,7 +60,7 @@ class Executor(Protocol):
         """Once one of these jobs has ended, start no waiting job until the next call, so that its slot stays free.
 
         Meanwhile the caller submits the prefetched job that takes over its key. That one goes before all jobs that
-        were assigned after the ended one. Earlier ones have been passed once, and get the slot instead.
+        were assigned after the ended one. Earlier ones get the slot instead, unless it may still pass them.
         """
         ...
 

@@ -148,7 +148,7 @@ class LeaderStore(Protocol):
         store looks only for those jobs, may refuse any of them, and leaves the wait as it is.
 
         A store with direct dispatch keeps a waiting plan's `dispatch_rules`, not earlier ones. They end when the
-        wait does: on a notification, an assignment or a new epoch. None is set while a job waits to run alone. A pushed
+        wait does, as said above, or with a new epoch. None is set while a job waits to run alone. A pushed
         job that `core.leader.direct_dispatch.may_dispatch` follows its queue's rule, with a new token of this epoch,
         only if `assign` would give the job to that pool, the pool holds fewer than `most` jobs, the queue has no ready
         job, and the node sends heartbeats (`core.leader.direct_dispatch.beats`) and is listening (see
