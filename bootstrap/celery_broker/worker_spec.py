@@ -39,7 +39,13 @@ def concurrency_of(consumer: Any) -> int:
     pool = consumer.pool
     if autoscaler := getattr(consumer.controller, "autoscaler", None):
         return int(autoscaler.max_concurrency)
-    return internals.green_pool_size(pool) if pool.is_green else int(pool.num_processes)
+    try:
+        return internals.green_pool_size(pool) if pool.is_green else int(pool.num_processes)
+    except AttributeError:
+        # A cold shutdown stops the pool in its signal handler, so no check before the read would be safe.
+        if pool.active:
+            raise
+        return int(pool.limit)
 
 
 def spec_of(consumer: Any) -> WorkerSpec:

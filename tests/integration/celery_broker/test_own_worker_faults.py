@@ -95,6 +95,25 @@ def test_a_cold_shutdown_gives_back_acks_late_tasks_and_fails_the_others(shop):
     assert shop.ledger.count("early") == 1
 
 
+COLD_SHUTDOWN_COMMAND = """
+import signal
+from celery.worker.control import control_command
+
+@control_command()
+def cold_shutdown(state):
+    signal.raise_signal(signal.SIGQUIT)
+"""
+
+
+def test_a_cold_shutdown_during_a_command_is_no_error(shop):
+    (shop.folder / "commands.py").write_text(COLD_SHUTDOWN_COMMAND)
+    with own_worker(shop, "--include", "commands") as worker:
+        shop("app.control.broadcast('cold_shutdown')")
+        worker.wait(WAIT_S)
+    assert "Cold shutdown" in worker.log
+    assert "Traceback" not in worker.log
+
+
 def test_the_worker_replaces_a_node_that_has_died(shop):
     with own_worker(shop, "-c", "1") as worker:
         task_id = shop("late.delay('late')")
