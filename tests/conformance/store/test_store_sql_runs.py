@@ -437,7 +437,7 @@ PLANTED = {
     "the leader sleeps": (
         "server",
         check_a_leader_that_passed_a_job_by_does_not_sleep,
-        setting(assign, "_wait", lambda tx, _: WAIT(tx, ())),
+        setting(assign, "_wait", lambda tx, **given: WAIT(tx, **given | {"dry": ()})),
     ),
     "locked once": (
         "server",
