@@ -196,6 +196,7 @@ class Heartbeat(Actor):
             self._failed(message)
         else:
             self._begin_session(message.session, message.started_boot_s)
+        self.parts.session_attempted.set()
 
     def _begin_session(self, session: SessionId, started_s: float) -> None:
         self._session = session

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import random
+import threading
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, ClassVar, TypeVar, cast
@@ -79,6 +80,7 @@ class Parts:
         scraped_s: A one-item list with the time of the last metrics scrape, by CLOCK_BOOTTIME.
         registered_s: A one-item list with the start of the last successful registration, by CLOCK_BOOTTIME.
         serving: A one-item list, true while the node has a session and the store is available.
+        session_attempted: Set once the first attempt to open a session has succeeded or failed.
         known_jobs: The app's job names and the node's payload key fingerprints (`core/storage/payload_keys.py`).
             Filled before any actor starts.
     """
@@ -115,6 +117,7 @@ class Parts:
     registered_s: list[float] = field(default_factory=lambda: [-math.inf])
     serving: list[bool] = field(default_factory=lambda: [False])
     known_jobs: list[str] = field(default_factory=list[str])
+    session_attempted: threading.Event = field(default_factory=threading.Event)
 
 
 def handles(*kinds: type[Message]) -> Callable[[Callable[..., Any]], Callable[..., Any]]:

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import threading
+
 import pytest
 from kit import eventually
 
 import callboard
+from callboard.backends.store.memory.nodes import NodeOperations
 
 WAIT_S = 20.0
 
@@ -75,6 +78,21 @@ def test_a_memory_store_is_its_own_cluster(make, monkeypatch):
         assert eventually(cluster.nodes, WAIT_S, "the node is a member")[0].node == "mine"
     with pytest.raises(callboard.InvalidArgument, match="go together only"):
         make("memory://alone", cluster="memory://elsewhere")
+
+
+@pytest.mark.parametrize("make", [worker, distributed])
+def test_a_node_that_has_started_is_in_the_store(make, monkeypatch):
+    has_looked, open_session = threading.Event(), NodeOperations.open_session
+
+    def open_late(*args):
+        has_looked.wait(0.3)
+        return open_session(*args)
+
+    monkeypatch.setattr(NodeOperations, "open_session", open_late)
+    with callboard.Client("memory://slow") as client, make("memory://slow"):
+        nodes = [view.info.node for view in client.store.sessions()]
+        has_looked.set()
+    assert nodes == ["mine"]
 
 
 def test_a_worker_and_a_distributed_queue_check_the_address(store):
