@@ -16,6 +16,7 @@ from celery import exceptions, signals
 from celery.utils.collections import AttributeDict
 from celery.worker import control
 
+from callboard import sentry
 from callboard.backends.executors.hosts.lifecycle_hooks import SLOT_VARIABLE
 from callboard.celery_broker import apps, internals
 from callboard.celery_broker.options import NodeOptions, hostname_of
@@ -122,5 +123,6 @@ def start_process() -> None:
 
 @on_child_stop
 def stop_process() -> None:
-    """Send `worker_process_shutdown`."""
+    """Send `worker_process_shutdown`, and Sentry's pending events."""
     signals.worker_process_shutdown.send(sender=_worker.hostname, pid=os.getpid(), exitcode=0)
+    sentry.flush()  # Sentry does so by patching billiard's loop, which does not run here

@@ -36,8 +36,16 @@ def rows(name):
 """
 SENTRY = """
 import django.db  # as sentry-sdk 2 does wherever Django is installed, also without settings
+import time
 import sentry_sdk
 from sentry_sdk.integrations.celery import CeleryIntegration
+from sentry_sdk.transport import HttpTransport
+
+def send_slowly(*args, send=HttpTransport._send_request, **options):
+    time.sleep(0.3)  # a process that did not wait for Sentry would have ended by now
+    send(*args, **options)
+
+HttpTransport._send_request = send_slowly
 
 def init_sentry(**_):
     sentry_sdk.init(dsn=os.environ["SINK_DSN"], release="1", traces_sample_rate=1.0, auto_enabling_integrations=False,
