@@ -41,6 +41,7 @@ NAMES_MAX: Final = 4_000
 _RISE: Final = 0.5  # the average follows a slowdown at once
 _FALL: Final = 0.1  # and a speedup only after tens of executions
 _KEPT: Final = 0.98  # the supply's decay per arrival: it halves within 35
+_BRIEF_ENDS: Final = 2  # for each slot, within the time that a prefetched job may usually wait
 _CHECKS_KEPT: Final = math.ceil(SUPPLY_MAX_S / CHECK_S) + 2
 
 
@@ -210,6 +211,22 @@ class Supply:
             self.limit = math.ceil((ended - first.ended) * (span - 1) / span)
         if busy <= slots or (ended - first.ended >= first.waiting and not (had_stopped and self.limit == 0)):
             return False
+        if self._catches_up(ended - first.ended, span, slots):
+            return False
         self.ahead_s = AHEAD_MAX_S
         self._checks = deque((check._replace(waiting=0) for check in checks), _CHECKS_KEPT)  # they are released
+        return True
+
+    def _catches_up(self, recent_ends: int, span: int, slots: int) -> bool:
+        """Return whether a pool of brief jobs, at its rate over `span` checks, starts each within the longest wait.
+
+        Such a pool has only misjudged their duration. A released job costs two more writes, and a read of its steps.
+        """
+        if recent_ends < _BRIEF_ENDS * max(slots, 1):
+            return False
+        ended = self._checks[-1].ended
+        for age, check in enumerate(reversed(self._checks)):
+            checks_left = _CHECKS_KEPT - 1 - age
+            if ended - check.ended + checks_left * recent_ends / span < check.waiting:
+                return False
         return True

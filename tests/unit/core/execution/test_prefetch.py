@@ -156,6 +156,15 @@ def test_backlog_that_keeps_its_pace_is_neither_released_nor_limited():
     assert limit >= 20
 
 
+def test_brief_jobs_stay_in_a_pool_that_soon_gets_through_them():
+    assert checked((0, 22), (4, 18), (8, 14), (12, 10), (16, 6), (20, 2))[0] == []
+    assert checked((0, 23), (4, 19), (8, 15))[0] == [2]
+
+
+def test_brief_jobs_are_released_once_that_pool_slows_down():
+    assert checked((0, 22), (4, 18), (8, 14), (11, 11))[0] == [3]
+
+
 def test_pool_whose_slots_all_run_long_stops_prefetching_until_a_job_ends():
     assert checked((5, 2), (5, 2), (5, 2)) == ([], 0)
     assert checked((5, 2), (5, 2), (5, 2), (6, 2)) == ([], 1)
