@@ -167,27 +167,28 @@ class KeyPrefetch:
         return self._routing.has_left_ready
 
     def _reserved(self, survey: Survey) -> Counter[Pool]:
-        """Return the room that pools have made for the prefetched jobs which they lack.
+        """Return the room that pools may have made for prefetched jobs, and that those have not filled.
 
         A backlog's jobs in that room would soon take the slots of the key's holders. Each other slot keeps two.
         """
         if not 0 < len(self._wanted) <= _RESERVING_KEYS_MAX or _is_isolating(survey):
             return Counter()
-        lacking, holders, prefetched = Counter[Pool](), Counter[Pool](), Counter[Pool]()
+        holders, prefetched = Counter[Pool](), Counter[Pool]()
         for key in self._wanted:
-            lacking += self._lacking(key)
             holders += self._routing.by_pool(self._capacity.held.get(key, ()))
             prefetched += self._routing.by_pool(self.of(key))
         reserved = Counter[Pool]()
         for pool, view in _views(survey).items():
             capacity, other_slots = view.report.capacity, max(0, view.report.slots - holders[pool])
             beyond_others = capacity - holders[pool] - prefetched[pool] - 2 * other_slots
-            reserved[pool] = min(lacking[pool], beyond_others, capacity - view.held)
+            unfilled = PER_HOLDER_MAX * holders[pool] - prefetched[pool]
+            reserved[pool] = min(unfilled, beyond_others, capacity - view.held)
         return +reserved
 
     def _lacking(self, key: str) -> Counter[Pool]:
-        per_holder = PER_HOLDER_MAX if self.wanted(key) > (self._capacity.limit(key).running or 0) else 1
-        return self._routing.lacking(sorted(self._capacity.held.get(key, ())), self.of(key), per_holder)
+        limit, holders = self._capacity.limit(key).running or 0, sorted(self._capacity.held.get(key, ()))
+        per_holder = PER_HOLDER_MAX if self.wanted(key) > limit else 1
+        return self._routing.lacking(holders, self.of(key), per_holder, ended=max(0, len(holders) - limit))
 
     def taken_over(self, rows: Iterable[LimitedRow]) -> None:
         """Record as key holders the jobs that the store no longer shows as prefetched."""
@@ -323,13 +324,18 @@ class PrefetchRouting:
         """Count the jobs that were left ready. They take the next room in any pool, before later ones."""
         return sum(job_id not in self._pools for job_id in job_ids)
 
-    def lacking(self, holders: Iterable[str], prefetched: Iterable[str], per_holder: int = 1) -> Counter[Pool]:
+    def lacking(
+        self, holders: Iterable[str], prefetched: Iterable[str], per_holder: int = 1, *, ended: int = 0
+    ) -> Counter[Pool]:
         """Return by pool how many more prefetched jobs a key's holders need there.
 
         A pool with more holders than slots needs none, so that the key moves on to pools that can run its jobs.
+        `ended` of the holders have handed their keys over, and count only until their ends are reported.
         """
         wanted = {
-            pool: jobs * per_holder for pool, jobs in self.by_pool(holders).items() if jobs <= self._slots_of(pool)
+            pool: min(jobs, self._slots_of(pool)) * per_holder
+            for pool, jobs in self.by_pool(holders).items()
+            if jobs - ended <= self._slots_of(pool)
         }
         return Counter(wanted) - self.by_pool(prefetched)
 
@@ -352,14 +358,19 @@ class PrefetchRouting:
         """Return at least 1: under a limit of 1, no later job may pass a prefetched one."""
         return max(1, self._slots.get(pool, 0))
 
-    def promotion_order(self, holders: Iterable[str], prefetched: Iterable[str]) -> list[str]:
+    def promotion_order(self, holders: Iterable[str], prefetched: Collection[str]) -> list[str]:
         """Order a key's prefetched jobs, given oldest first, so that those about to get a handover come last.
 
         A pool hands keys over to its oldest jobs. If it does so before it hears that one was promoted, the promotion is
         wasted. In a busy pool that would happen to the next oldest job again, and the capacity would stay unused. Half
-        of a pool's holders are expected to end that soon.
+        of a pool's holders are expected to end that soon. A pool with several holders, and several jobs for each, also
+        reports its handovers late, so only the last job for each is safe.
         """
-        handovers = Counter({pool: jobs // 2 for pool, jobs in self.by_pool(holders).items()})
+        in_line = self.by_pool(prefetched)
+        handovers = Counter[Pool]()
+        for holders_pool, jobs in self.by_pool(holders).items():
+            reports_late = jobs > 1 and in_line[holders_pool] >= 2 * jobs
+            handovers[holders_pool] = in_line[holders_pool] - jobs if reports_late else jobs // 2
         others: list[str] = []
         next_in_pool: list[str] = []
         for job_id in prefetched:

@@ -4,14 +4,34 @@ from __future__ import annotations
 
 from collections import Counter
 
+import pytest
+
 from callboard.core.leader import assignment
-from callboard.core.limits.prefetch import Admitted, Needs, PrefetchRouting
-from callboard.core.records import NodeInfo, PoolReport, PoolView, QueueShare, SessionId, SessionView, Survey, Waiter
+from callboard.core.limits.key_capacity import KeyCapacity, Reservations
+from callboard.core.limits.permits import FREE
+from callboard.core.limits.prefetch import Admitted, KeyPrefetch, Needs, PrefetchRouting
+from callboard.core.records import (
+    AdmissionView,
+    KeyLimit,
+    KeyRow,
+    NodeInfo,
+    PoolReport,
+    PoolView,
+    QueueShare,
+    SessionId,
+    SessionView,
+    Survey,
+    Waiter,
+)
 
 
 def node(number, held=0, slots=10, queue="q", **more):
     pool = PoolView(PoolReport("p", (QueueShare(queue),), slots, 10 * slots), held)
     return SessionView(SessionId(number), NodeInfo(f"n{number}", f"boot{number}"), 0, 5.0, (pool,), **more)
+
+
+def usual_plan(survey):
+    return assignment.plan(survey, assignment.Credits(), max_batch=100)[0]
 
 
 def planned(where, nodes, jobs, holders=(), prefetched=(), older=0, ready=None, reserved=0):
@@ -21,7 +41,7 @@ def planned(where, nodes, jobs, holders=(), prefetched=(), older=0, ready=None, 
         Survey(tuple(nodes), {"q": older + len(jobs)}),
         admitted,
         Needs({"k": where.lacking(holders, prefetched)}, Counter({(1, "p"): reserved})),
-        lambda survey: assignment.plan(survey, assignment.Credits(), max_batch=100)[0],
+        usual_plan,
         ready or {},
     )
     return [one.session for one in plan.assignments for _ in range(one.jobs)]
@@ -72,6 +92,30 @@ def test_a_pool_with_more_holders_than_slots_gets_no_prefetched_jobs():
     assert not where.lacking("abc", ())
 
 
+def with_holders(holders, limit):
+    """Return a leader's state in which these jobs hold a key on one pool of three slots."""
+    capacity = KeyCapacity(AdmissionView((), {}, (KeyRow("k", KeyLimit(running=limit)),), 1))
+    prefetch = KeyPrefetch(capacity, Reservations(), enabled=True)
+    prefetch.want("k", limit)
+    for name in holders:
+        capacity.hold("k", name, FREE)
+        prefetch.unplanned.append(Admitted(name, "q", 0, None))
+    prefetch.plan(Survey((node(1, slots=3),), {"q": len(holders)}), usual_plan, {})
+    return prefetch
+
+
+def test_holders_that_have_handed_their_keys_over_do_not_stop_the_prefetching():
+    prefetch = with_holders("abcde", limit=3)
+    prefetch.begin_round(Survey((node(1, held=5, slots=3),), {"q": 99}))
+    assert prefetch.room("k", 0) == 3
+
+
+@pytest.mark.parametrize("holders", ["abc", "abcd"])
+def test_a_backlog_leaves_room_for_four_prefetched_jobs_for_each_holder(holders):
+    survey = Survey((node(1, held=len(holders), slots=3),), {"q": 99})
+    assert with_holders(holders, limit=4).plan(survey, usual_plan, {}).jobs == 30 - 5 * len(holders)
+
+
 def test_a_job_is_not_promoted_where_holders_have_all_slots():
     where = PrefetchRouting()
     assert planned(where, [node(1, slots=3)], "abCD") == [1] * 4
@@ -82,6 +126,7 @@ def test_the_jobs_that_are_next_for_a_handover_are_promoted_last():
     where = PrefetchRouting()
     assert planned(where, [node(1)], "abcdEFGH") == [1] * 8
     assert where.promotion_order("abcd", "EFGH") == list("GHFE")
+    assert where.promotion_order("ab", "dEFGH") == list("GHFEd"), "with several in line, handovers are reported late"
     assert where.promotion_order("a", "EFGH") == list("EFGH")
 
 
@@ -96,7 +141,7 @@ def test_a_prefetched_job_that_found_no_room_is_routed_by_the_next_plan():
         Survey((node(1, held=99), node(2, held=99)), {"q": 30}),
         left,
         Needs({"k": where.lacking("abc", "AB")}, Counter()),
-        lambda survey: assignment.plan(survey, assignment.Credits(), max_batch=100)[0],
+        usual_plan,
         heads,
     )
     assert [one.session for one in plan.assignments] == [1, 2]
