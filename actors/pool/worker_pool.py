@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from typing import TYPE_CHECKING
 
 from callboard.actors.admin.minute_stats import PoolMinutes, to_next_minute_s
@@ -85,6 +86,7 @@ class PoolCapacity(Component):
         self.defaults = QueueDefaults(pool.config.max_attempts, pool.config.timeout_s, pool.config.backoff)
         self.slots = pool.config.slots
         self._reported: PoolReport | None = None
+        self._quiet_until_s = -math.inf
         self.supply = Supply()
         self.keeps_failing = False
         self.ended = 0  # runs, so not the jobs that were released
@@ -169,6 +171,19 @@ class PoolCapacity(Component):
             self.defaults = self.defaults._replace(timeout_s=message.timeout_s)
             pool.executor.set_timeout(message.timeout_s)
             self.emit("worker.timeout_set", pool=pool.config.name, timeout_s=message.timeout_s)
+
+    def report_after_ends(self, held: int) -> None:
+        """Report the capacity after ends, with which the pool held so many jobs.
+
+        Unequal durations change it with almost every job, and each report rewrites a row that all pushes read. A pool
+        with free slots prefetches nothing, so one report between two polls is enough.
+        """
+        is_urgent = held >= self._ready or self.keeps_failing or self._pool.starts.prefetched
+        if is_urgent or self.now() >= self._quiet_until_s:
+            before = self._reported
+            self.report()
+            if self._reported != before:
+                self._quiet_until_s = self.now() + self.parts.config.poll_s
 
     def report(self, *, force: bool = False) -> None:
         """Report to the leader if the slots have changed, the capacity by over a quarter, or prefetching stops."""
