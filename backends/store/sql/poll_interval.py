@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from typing import Final
 
@@ -17,6 +18,12 @@ POLL_IDLE_S: Final = 0.25
 _SLOWER: Final = 1.2
 _RESTS: Final = 5
 _REST_MAX_S: Final = 0.25
+BACKOFF_MAX_S: Final = 1.0
+"""The longest interval of a follower without new jobs, while its polls queue at the pooler or the server."""
+_QUEUED_MIN_S: Final = 0.01
+"""Polls count as queued if they take this much longer than the fastest one, which shows the server's distance."""
+_BACKOFF_FACTOR: Final = 50
+_SMOOTHING: Final = 0.25
 
 
 class PollInterval:
@@ -25,6 +32,8 @@ class PollInterval:
     def __init__(self) -> None:
         self._pause_s = POLL_MIN_S
         self._lively_s = time.monotonic()
+        self._fastest_s = math.inf
+        self._queued_s = 0.0
 
     def next_s(self, *, lively: bool, took_s: float = 0.0, is_follower: bool = False) -> float:
         """Return the wait before the next poll. `lively` means that the last poll found something.
@@ -34,8 +43,16 @@ class PollInterval:
         now_s = time.monotonic()
         if lively:
             self._lively_s = now_s
-        if is_follower and now_s - self._lively_s > IDLE_S:
-            return POLL_IDLE_S
         quick = now_s - self._lively_s < LIVELY_S
+        backoff_s = self._backoff_s(took_s) if is_follower and not quick else 0.0
+        if is_follower and now_s - self._lively_s > IDLE_S:
+            return max(POLL_IDLE_S, backoff_s)
         self._pause_s = POLL_MIN_S if quick else min(self._pause_s * _SLOWER, POLL_MAX_S)
-        return max(self._pause_s, min(took_s * _RESTS, _REST_MAX_S))
+        return max(self._pause_s, min(took_s * _RESTS, _REST_MAX_S), backoff_s)
+
+    def _backoff_s(self, took_s: float) -> float:
+        """Return a wait that grows with the queueing. Many followers would otherwise crowd out the leader's calls."""
+        self._fastest_s = min(self._fastest_s, took_s)
+        queued_s = min(took_s - self._fastest_s, _QUEUED_MIN_S + BACKOFF_MAX_S / _BACKOFF_FACTOR)
+        self._queued_s += _SMOOTHING * (queued_s - self._queued_s)
+        return (self._queued_s - _QUEUED_MIN_S) * _BACKOFF_FACTOR
