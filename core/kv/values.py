@@ -118,6 +118,7 @@ class Found(NamedTuple):
             `AckChanges`.
         lengths: The length of each non-empty list.
         cursor: Where the `Scan` continues; None after its last page.
+        horizon_ms: If set, the leader's lists by time were read only up to this time, and may have later entries.
     """
 
     now_ms: int
@@ -125,6 +126,7 @@ class Found(NamedTuple):
     feed: tuple[JobChange, ...]
     lengths: Mapping[str, int]
     cursor: Cursor | None = None
+    horizon_ms: int | None = None
 
 
 # Writing --------------------------------------------------------------------------------------------------------------

@@ -176,6 +176,8 @@ class LeaderPoll(NamedTuple):
         entries: The version of the guard `WRITTEN` in `core/scheduling/stored_cron.py`. It changes when a cron entry is
             written, paused or removed.
         number: As in `Survey`.
+        has_changes: The change feed has items, or a wake-up is due. Only SQL stores report this, where a commit can
+            lack its notification.
     """
 
     sessions: tuple[SessionView, ...]
@@ -184,6 +186,7 @@ class LeaderPoll(NamedTuple):
     unroutable: bool
     entries: str
     number: int = 0
+    has_changes: bool = False
 
 
 class Assignment(NamedTuple):

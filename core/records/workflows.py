@@ -49,7 +49,7 @@ class FlowChanges(NamedTuple):
         more: The feed has further entries.
         due_checks: Workflows whose jobs must be compared with their plan.
         calls: Key-value entries that point to sleeping jobs which may need waking, as of the store's time `now_ms`.
-        saga_ms: The time of the next saga check, or None.
+        saga_ms: The earliest time of the next saga check, or None if there is no saga.
         heads: The first jobs of some wait lists, as of the same instant as `feed`.
     """
 

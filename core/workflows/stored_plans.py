@@ -69,6 +69,7 @@ class FlowStore(KvStore, StateReader, Protocol):
         ]
         found = self.read_entries([*asks, *heads], epoch, feed_max=limit + 1)
         due, calls, sagas = found.entries[: len(asks)]
+        saga_ms = sagas[0].position if sagas else found.horizon_ms
         rows = _rows(
             self, list(dict.fromkeys([*flows_in(found.feed[:limit]), *also, *(entry.id for entry in due)])), due
         )
@@ -83,7 +84,7 @@ class FlowStore(KvStore, StateReader, Protocol):
             frozenset(entry.id for entry in due).difference(also),
             calls,
             found.now_ms,
-            sagas[0].position if sagas else None,
+            saga_ms,
             found.entries[len(asks) :],
         )
 

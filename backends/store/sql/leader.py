@@ -92,12 +92,14 @@ class LeaderPart(Part):
             ready = ready or bool(tx.run("leader.isolated").fetchall())
             found = [tx.run(*call).fetchone()[0] for call in next_times]
             instants_ms = [at_ms for at_ms in found if at_ms is not None]
+            cron_version, first_change, wake_ms = tx.run("leader.entries").fetchone()
             return LeaderPoll(
                 sessions=session_views(tx),
                 ready=ready,
                 due_s=max(0, min(instants_ms) - tx.now_ms) / 1000 if instants_ms else math.inf,
                 unroutable=tx.run(*next_list).fetchone()[0] is not None,
-                entries="".join(str(version) for (version,) in tx.run("leader.entries")),
+                entries="" if cron_version is None else str(cron_version),
+                has_changes=first_change is not None or (wake_ms is not None and wake_ms <= tx.now_ms),
             )
 
     def arrivals(self) -> tuple[Arrival, ...] | None:

@@ -78,9 +78,10 @@ ORDER BY w.place DESC, w.pack DESC, w.till DESC LIMIT ?4
 -- name: next_due
 SELECT min(place) FROM callboard_waits WHERE line = '/later'
 
--- The guard WRITTEN of core/scheduling/stored_cron.py.
+-- The guard WRITTEN of core/scheduling/stored_cron.py, the change feed's first item, and the first wake-up's time.
 -- name: entries
-SELECT version FROM callboard_notes WHERE kind = 'guard' AND id = 'cron'
+SELECT (SELECT version FROM callboard_notes WHERE kind = 'guard' AND id = 'cron'), (SELECT min(n) FROM callboard_news),
+    (SELECT min(place) FROM callboard_notes {by callboard_notes_line} WHERE kind = 'wakes' AND line = '')
 
 -- name: unroutable
 SELECT p.queue, p.name, w.jobs, (SELECT paused FROM callboard_queues q WHERE q.queue = p.queue) FROM (

@@ -19,9 +19,13 @@ WITH RECURSIVE firsts (line, place) AS (
 SELECT line, place FROM firsts LIMIT ?2
 
 -- The columns of `_Marks`. A writer of the change feed locks its table before it draws a number.
+-- ?1 are the kinds of entries that are listed by time, and ?2 is a recent time.
 -- name: marks
 SELECT coalesce((SELECT max(pack) FROM callboard_packs), 0), (SELECT min(n) FROM callboard_news),
-    (SELECT min(place) FROM callboard_notes WHERE kind = 'expires' AND line = ''),
+    ARRAY(
+        SELECT (SELECT coalesce(min(place), ?2::bigint) FROM callboard_notes
+            WHERE kind = t.kind AND line = '' AND place < ?2::bigint)
+        FROM unnest(?1::text[]) WITH ORDINALITY AS t (kind, n) ORDER BY t.n),
     ARRAY(
         SELECT CASE WHEN pid IS NULL THEN 'prepared' ELSE virtualtransaction END FROM pg_locks
         WHERE relation = 'callboard_news'::regclass AND mode = 'RowExclusiveLock'
@@ -37,6 +41,11 @@ SELECT n, id FROM callboard_news WHERE n >= ?2::bigint ORDER BY n LIMIT ?1
 
 -- name: leader.next_expiry
 SELECT min(place) FROM callboard_notes WHERE kind = 'expires' AND line = '' AND place BETWEEN ?1::bigint AND ?2::bigint
+
+-- name: leader.entries
+SELECT (SELECT version FROM callboard_notes WHERE kind = 'guard' AND id = 'cron'),
+    (SELECT min(n) FROM callboard_news WHERE n >= ?1::bigint),
+    (SELECT min(place) FROM callboard_notes WHERE kind = 'wakes' AND line = '' AND place >= ?2::bigint)
 
 -- name: leader.held
 {part held_in ?1}
@@ -80,9 +89,11 @@ ORDER BY w.place, w.pack, w.till
 WITH {part spans ?3 ?4 ?5 ?6}
 SELECT pack, till FROM ({part first_in_list ?1::text ?2}) AS w WHERE till - first > 1 ORDER BY place, pack, till
 
+-- It reads no further than the time ?5. Jobs that were woken before their timeouts have left dead rows beyond it.
 -- name: leader.next_due
 WITH {part spans ?1 ?2 ?3 ?4}
-SELECT min(place) FROM ({part first_in_list '/later' 1}) AS w
+SELECT coalesce(min(w.place), ?5::bigint)
+FROM (SELECT line, low, least(high, ?5::bigint) AS high FROM spans WHERE line = '/later') AS s {part first_in_span 1}
 
 -- name: leader.due
 WITH {part spans ?3 ?4 ?5 ?6}
@@ -96,14 +107,14 @@ WITH {part spans ?3 ?4 ?5 ?6}
 ORDER BY w.place, w.pack, w.till
 
 -- name: board.head
-WITH {part spans ?3 ?4 ?5 ?6}
+WITH {part spans_with_joins ?3 ?4 ?5 ?6 ?7 ?8}
 SELECT p.id, p.jobs, w.first, w.till, p.queue, w.place, coalesce(l.due_ms, p.due_ms), p.gate
 FROM ({part first_in_list ?1::text ?2}) AS w
 {part due_joins}
 ORDER BY w.place, w.pack, w.till
 
 -- name: board.heads
-WITH {part spans ?3 ?4 ?5 ?6}
+WITH {part spans_with_joins ?3 ?4 ?5 ?6 ?7 ?8}
 SELECT t.n, p.id, p.jobs, w.first, w.till, p.queue, w.place, coalesce(l.due_ms, p.due_ms), p.gate
 FROM unnest(?1::text[], ?2::bigint[]) WITH ORDINALITY AS t (line, jobs, n)
 CROSS JOIN LATERAL ({part first_in_list t.line t.jobs}) AS w

@@ -292,11 +292,27 @@ FROM sure
 -- Ready and delayed jobs that were pushed after the batch $4 are found by their key.
 -- name: spans
 spans AS MATERIALIZED (
+    SELECT line, min(low) AS low, high FROM ({part known_spans $1 $2 $3 $4}) AS candidates GROUP BY line, high)
+
+-- name: known_spans
+SELECT line COLLATE "C", low, high FROM unnest($1::text[], $2::bigint[], $3::bigint[]) AS known (line, low, high)
+UNION ALL
+SELECT line, place, {part band_end place} FROM callboard_waits
+WHERE pack > $4::bigint AND (line = '/later' OR NOT starts_with(line, '/')) IS TRUE
+
+-- The same, and for the lists $5 also the jobs of which the leader has not heard yet. Each has a `Joined` item in the
+-- change feed, which begins at $6.
+-- name: spans_with_joins
+spans AS MATERIALIZED (
     SELECT line, min(low) AS low, high FROM (
-        SELECT line COLLATE "C", low, high FROM unnest($1::text[], $2::bigint[], $3::bigint[]) AS known (line, low, high)
+        {part known_spans $1 $2 $3 $4}
         UNION ALL
-        SELECT line, place, {part band_end place} FROM callboard_waits
-        WHERE pack > $4::bigint AND (line = '/later' OR NOT starts_with(line, '/')) IS TRUE) AS candidates
+        SELECT line COLLATE "C", place, {part band_end place} FROM (
+            SELECT t.line, left(substring(encode(f.data, 'escape') FROM '^[0-9]+ ([0-9]+) '), 18)::bigint AS place
+            FROM callboard_news f JOIN unnest($5::text[]) AS t (line)
+                ON substr(f.data, position('/'::bytea IN f.data)) = convert_to(t.line, 'UTF8')
+            WHERE cardinality($5::text[]) > 0 AND f.n >= $6::bigint AND f.id = '~' AND f.state = 8
+            OFFSET 0) AS joins) AS candidates
     GROUP BY line, high)
 
 -- Joins the first $1 ranges w of each span s.

@@ -13,20 +13,31 @@ from storeplaces import PLACES, rigs
 
 from callboard.backends.store.sql.postgresql import scan_bounds
 from callboard.backends.store.sql.postgresql.scan_bounds import FeedBound
+from callboard.core.durable.events import WakeRequest, put_call
+from callboard.core.durable.sagas import read_due
+from callboard.core.execution.run_entries import put_saga
 from callboard.core.kv.values import Change
+from callboard.core.limits.key_spec import KeySpec, pack_key_spec
+from callboard.core.limits.stored_admission import heads_of
+from callboard.core.limits.wait_lists import SERIAL
 from callboard.core.records import Assignment, JobState, Outcome, OutcomeKind, Plan
+from callboard.core.storage.wait_lists import ADMIT_LATER
 
 DEAD = 2_000
+SERIAL_KEY = "Zoë / 7"
+SERIAL_LIST = SERIAL + SERIAL_KEY
 DEAD_ROWS = (
     """INSERT INTO callboard_waits (line, place, pack, first, till)
     SELECT line, n, -n, 0, length(line) FROM generate_series(1, %(dead)s) n, unnest(%(lists)s::text[]) line""",
     "INSERT INTO callboard_news (id, state) SELECT '~', 4 FROM generate_series(1, %(dead)s)",
-    "INSERT INTO callboard_notes SELECT 'expires', n, 1, '', n, '' FROM generate_series(1, %(dead)s) n",
+    "INSERT INTO callboard_waits SELECT %(future)s + n, -n, 99, 0, '/later' FROM generate_series(1, %(dead)s) n",
+    """INSERT INTO callboard_notes SELECT kind, base + n, 1, '', base + n, '' FROM generate_series(1, %(dead)s) n,
+    unnest(ARRAY['expires', 'wakes', 'saga', 'plan']) kind, unnest(ARRAY[0, %(future)s]) base""",
     "INSERT INTO callboard_counts SELECT 'q', 99 + n, 0, 0, 0, 0, 0, 0, 0, 0 FROM generate_series(1, %(dead)s) n",
     "INSERT INTO callboard_held SELECT %(session)s, 'q', 1 + n, 0 FROM generate_series(1, %(dead)s) n",
     "DELETE FROM callboard_waits WHERE pack < 0",
     "DELETE FROM callboard_news",
-    "DELETE FROM callboard_notes WHERE kind = 'expires'",
+    "DELETE FROM callboard_notes WHERE kind IN ('expires', 'wakes', 'saga', 'plan')",
     "DELETE FROM callboard_counts WHERE shard > 99",
     "DELETE FROM callboard_held WHERE side BETWEEN 2 AND %(dead)s + 1",
 )
@@ -44,7 +55,9 @@ def rig(tmp_path, monkeypatch):
         rig.db, rig.report = (cleanup.enter_context(psycopg.connect(rig.place.address, autocommit=True)) for _ in "ab")
         rig.report.execute("BEGIN ISOLATION LEVEL REPEATABLE READ; TABLE callboard_schema")
         rig.other.push(limited("first", keys=(), tenant="t"))
-        values = {"dead": DEAD, "lists": ["q", "/later", rig.record("first").list_name], "session": rig.session}
+        lists = ["q", "/later", rig.record("first").list_name, SERIAL_LIST, ADMIT_LATER]
+        future_ms = rig.store.store_now_ms() + 3_600_000
+        values = {"dead": DEAD, "lists": lists, "session": rig.session, "future": future_ms}
         rig.leader.settle()
         for statement in DEAD_ROWS:
             rig.db.execute(statement, values)
@@ -52,6 +65,7 @@ def rig(tmp_path, monkeypatch):
         for number in range(6):  # the change feed's bound follows three polls behind
             rig.store.poll(rig.epoch)
             run_tenants_job(rig, f"t{number}")
+        heads_of(rig.store, [(SERIAL_LIST, 1), (ADMIT_LATER, 1)])  # only lists that are being read get bounds
         rig.store.poll(rig.epoch)
         assert rig.store._scan_bounds.are_set
         yield rig
@@ -64,6 +78,10 @@ def run_tenants_job(rig, job_id):
     (taken,) = assign(rig)
     assert taken.id == job_id
     rig.succeed(rig.session, taken)
+
+
+def serial(job_id, **options):
+    return [job(job_id, gate=pack_key_spec(KeySpec("q", serial=SERIAL_KEY)), **options)]
 
 
 def assign(rig, count=1):
@@ -95,7 +113,11 @@ def test_no_statement_on_a_jobs_path_passes_the_dead_rows(rig, monkeypatch):
     def run_jobs():
         run_tenants_job(rig, f"tenant-{rig.clock.boot}")
         rig.other.push([job(f"delayed-{rig.clock.boot}", delay_s=1.0, expires_s=60.0)])
+        rig.other.push(serial(f"serial-{rig.clock.boot}", delay_s=1.0))
         rig.clock.advance(1.0)
+        rig.leader.settle()
+        rig.succeed(rig.session, *assign(rig))
+        assert read_due(rig.store, rig.epoch)[0] == []
         assert rig.store.promote_due(rig.epoch, 10).moved == 1
         assert len(assign(rig)) == 1
         assert rig.store.assign(rig.epoch, Plan(backlogged=frozenset())).idle
@@ -105,6 +127,7 @@ def test_no_statement_on_a_jobs_path_passes_the_dead_rows(rig, monkeypatch):
     rig.store._scan_bounds.lift()
     unbounded = costly_statements(rig, monkeypatch, run_jobs)
     assert unbounded >= {"feed.first", "leader.choose", "leader.held", "leader.next_due", "leader.next_expiry"}
+    assert unbounded >= {"kv.in_lists", "kv.in_wait_list", "board.head"}
 
 
 def test_new_jobs_keep_their_order_whatever_their_priority(rig):
@@ -144,6 +167,35 @@ def test_a_tenants_job_that_commits_late_is_admitted_at_once(rig):
             rig.store.poll(rig.epoch)
     rig.leader.settle()
     assert ids(assign(rig)) == ["late"]
+
+
+@pytest.mark.parametrize(("wait_list", "delay_s"), [(SERIAL_LIST, 0.0), (ADMIT_LATER, 1.0)], ids=["due", "delayed"])
+def test_a_serial_job_that_commits_late_is_first_before_the_leader_has_read_the_feed(rig, wait_list, delay_s):
+    with rig.db.transaction():
+        rig.other.push(serial("late", delay_s=delay_s), connection=rig.db)
+        rig.clock.advance(5.0)
+        rig.other.push(serial("second", delay_s=delay_s))
+        for _ in range(3):
+            rig.store.first_waiters(wait_list, 9)
+            rig.store.poll(rig.epoch)
+    assert ids(rig.store.first_waiters(wait_list, 9)) == ["late", "second"]
+
+
+def test_a_wake_up_is_found_at_once_and_one_that_commits_late_by_the_next_poll(rig):
+    rig.other.apply_changes([Change([put_call(WakeRequest("a", "go"), -5_000)])])
+    assert rig.store.poll(rig.epoch).has_changes
+    rig.other.apply_changes([Change([put_call(WakeRequest("b", "go"))])])
+    assert len(rig.store.read_feed(rig.epoch, 10).calls) == 2
+
+
+def test_a_saga_beyond_the_horizon_is_not_overlooked(rig):
+    rig.other.apply_changes([Change([put_saga("near", 1_000, b""), put_saga("far", 900_000, b"")])])
+    due_ms = rig.store.store_now_ms() + 900_000
+    assert read_due(rig.store, rig.epoch)[0] == []
+    rig.other.apply_changes([Change([put_saga("near", 999_000)])])
+    assert rig.store.store_now_ms() < rig.store.read_feed(rig.epoch, 10).saga_ms < due_ms
+    rig.clock.advance(900.0)
+    assert rig.store.read_feed(rig.epoch, 10).saga_ms == due_ms
 
 
 def test_an_expired_job_is_not_assigned(rig):
