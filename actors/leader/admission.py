@@ -610,7 +610,7 @@ def _steps_for_changes(
         if row.id in steps and (one.state in LIVE or steps[row.id].list_name == GONE):  # an end overrules a pause
             continue
         if one.state is STARTED:
-            if step := admission.started(row, now_ms):
+            if step := admission.started(row, now_ms, ago_ms=max(0, now_ms - int(one.data or now_ms))):
                 started[row.id] = step
         elif step := admission.on_change(row, one.state, int(one.data or b"0"), now_ms):
             steps[row.id] = step

@@ -42,10 +42,16 @@ class StartPermits:
     """One Worker's start permits. One store call runs at a time, on the thread that sends outcomes."""
 
     def __init__(
-        self, store: JobStore, executor: Executor, answer: Callable[[StartsAnswered], None], wake: Callable[[], None]
+        self,
+        store: JobStore,
+        executor: Executor,
+        answer: Callable[[StartsAnswered], None],
+        wake: Callable[[], None],
+        clock: Callable[[], float],
     ) -> None:
         """Start empty. `answer` replies from the I/O thread; `wake` requests a check from the listener thread."""
         self._wake = wake
+        self._clock = clock
         self._store = store
         self._executor = executor
         self._answer = answer
@@ -123,7 +129,7 @@ class StartPermits:
         asked = self._to_ask(now_s)
         if asked or started:
             self._busy = True
-            io.run(lambda: self._call(asked, started, overdue))
+            io.run(lambda: self._call(asked, started, overdue, now_s))
             return None
         pause_s = POLL_S if self._begun_s else self._pause_s
         self._pause_s = next_pause_s(pause_s, POLL_S, PAUSE_MAX_S)
@@ -146,11 +152,13 @@ class StartPermits:
         if self._keys or self._busy:
             self._wake()
 
-    def _call(self, asked: Sequence[TakenJob], started: Sequence[Held], overdue: Container[Token]) -> None:
+    def _call(
+        self, asked: Sequence[TakenJob], started: Sequence[Held], overdue: Container[Token], checked_s: float
+    ) -> None:
         """Call the store, on the I/O thread. A permit is lost with a lost reply, and its job is readmitted."""
         try:
             if started:
-                report_started(self._store, started)
+                report_started(self._store, started, self._clock() - checked_s)
             permits = take_permits(self._store, asked, overdue)
         except QueueError as error:
             self._answer(StartsAnswered(error=str(error)))

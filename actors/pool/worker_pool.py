@@ -48,7 +48,9 @@ class WorkerPool:
         self.begun: dict[Token, TakenJob] = {}  # started by the listener thread; the actor moves them to `held`
         self.io: IoThread | None = None
         self.report_io: IoThread | None = None  # for start marks and progress, which must delay no fetch or outcome
-        self.starts = StartPermits(parts.store, self.executor, actor.tell_self, actor.callback_for(name, StartsDue()))
+        self.starts = StartPermits(
+            parts.store, self.executor, actor.tell_self, actor.callback_for(name, StartsDue()), actor.now
+        )
         self.outbox = Outbox(parts.store, actor.tell_self, parts.draw, self.starts.store_handovers, self.held.get)
         self.meter = parts.meters.setdefault(name, Meter()) if parts.metered else None
         self.minutes = PoolMinutes(parts, name, pool.name, self.held, self.meter)

@@ -302,11 +302,11 @@ class Admission:
             self._checks.rerouted(row.id, now_ms)
         return self._back_to(row, position, now_ms)
 
-    def started(self, row: LimitedRow, now_ms: int) -> AdmissionStep | None:
-        """Count a start that a node has reported against the job's rate limits, as of now."""
+    def started(self, row: LimitedRow, now_ms: int, *, ago_ms: int = 0) -> AdmissionStep | None:
+        """Count a start that a node has reported against the job's rate limits, as of `ago_ms` before now."""
         if not row.position & PENDING:
             return None
-        self.capacity.count_start(row, now_ms)
+        self.capacity.count_start(row, now_ms, ago_ms)
         return AdmissionStep(row, ADMITTED, row.position & ~PENDING | USED)
 
     def plan(self, survey: Survey, decide: Callable[[Survey], Plan]) -> Plan:

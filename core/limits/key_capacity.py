@@ -104,11 +104,11 @@ class RateWindow:
         self._clean(limit, now_ms)
         return max(0, limit.rate - sum(self._slices.values()))
 
-    def spend(self, limit: KeyLimit | None, now_ms: int, cost: int = 1) -> None:
-        """Count one start."""
+    def spend(self, limit: KeyLimit | None, now_ms: int, cost: int = 1, ago_ms: int = 0) -> None:
+        """Count one start, which was at least `ago_ms` before now."""
         if limit is not None and limit.rate is not None:
             self._clean(limit, now_ms)
-            number = now_ms // self._length_ms
+            number = (now_ms - ago_ms) // self._length_ms
             self._slices[number] = self._slices.get(number, 0) + cost
 
     def next_ms(self, now_ms: int, spent_max: int = COST_MAX) -> int:
@@ -300,12 +300,12 @@ class KeyCapacity:
             spent.until_ms = max(spent.until_ms, until_ms)
             self._changed.add(key)
 
-    def count_start(self, row: LimitedRow, now_ms: int) -> None:
-        """Count a job's pending start against its rate limits, as of now."""
+    def count_start(self, row: LimitedRow, now_ms: int, ago_ms: int = 0) -> None:
+        """Count a job's pending start against its rate limits, as of `ago_ms` before now."""
         for key in spec_of(row.key_spec).keys if row.position & PENDING else ():
             limit = self.limit(key)
             if (cost := self._pending.pop(key, row.id)) and limit.rate is not None:
-                self._spent.setdefault(key, RateWindow()).spend(limit, now_ms, cost)
+                self._spent.setdefault(key, RateWindow()).spend(limit, now_ms, cost, ago_ms)
                 self._changed.add(key)
 
     def spent(self) -> dict[str, bytes]:

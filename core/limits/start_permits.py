@@ -102,8 +102,12 @@ def return_permit(store: KvStore, job_id: str, version: int) -> None:
     store.apply_changes([Change([put_flags(job_id, PENDING)], [Expect(HOLDS, job_id, version)])])
 
 
-def report_started(store: KvStore, runs: Sequence[Held]) -> None:
-    """Report starts through the change feed. Ended executions are skipped, as their jobs may have new permits."""
+def report_started(store: KvStore, runs: Sequence[Held], ago_s: float = 0.0) -> None:
+    """Report through the change feed that runs started at least `ago_s` before this call.
+
+    Ended executions are skipped, as their jobs may have new permits.
+    """
+    started_by = str(store.read_entries([]).now_ms - int(ago_s * 1000)).encode()
     store.apply_changes(
-        [Change(feed_items=[(LIMITED + run.id, STARTED, None)], run=(run.id, run.token)) for run in runs]
+        [Change(feed_items=[(LIMITED + run.id, STARTED, started_by)], run=(run.id, run.token)) for run in runs]
     )

@@ -62,7 +62,10 @@ HOLDS: Final = "holds"
 PREFETCH_TOPIC: Final = "successors"
 """The topic that is notified when the leader or an operator changes a prefetched job's flags."""
 STARTED: Final = JobState.ASSIGNED
-"""The change feed's state for the start of a rate-limited job. RUNNING means that a job raised `Throttled`."""
+"""The change feed's state for the start of a rate-limited job. RUNNING means that a job raised `Throttled`.
+
+The item's data is a time by which the job had started. Versions up to 1.2.0 neither write nor read it.
+"""
 LIMIT: Final = "limit"
 """The limits of a key or key prefix."""
 SPENT: Final = "spent"

@@ -79,7 +79,7 @@ def a_holder_costs_one(patch):
 
 def a_start_costs_one(patch):
     spend = RateWindow.spend
-    patch(RateWindow, "spend", lambda self, limit, now_ms, _cost: spend(self, limit, now_ms))
+    patch(RateWindow, "spend", lambda self, limit, now_ms, _cost, ago_ms: spend(self, limit, now_ms, 1, ago_ms))
 
 
 MUTANTS = (

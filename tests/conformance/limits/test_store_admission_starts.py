@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import pytest
 from admissionkit import Leader, limited, line_of
 from storekit import Rig, job
 
+from callboard.core.kv.values import Change
 from callboard.core.limits.permits import AGAIN_S
 from callboard.core.limits.start_permits import report_started, return_permit, take_permits
+from callboard.core.limits.stored_admission import STARTED
 from callboard.core.limits.wait_lists import KEY
 from callboard.core.records import JobState, KeyLimit, OutcomeKind
+from callboard.core.storage.change_feed import LIMITED
 
 S = JobState
 
@@ -41,6 +45,24 @@ def test_a_rate_counts_from_the_start_also_for_the_next_leader(rig: Rig):
     assert Leader(rig).settle() == 0
     rig.clock.advance(2)
     assert Leader(rig).settle() == 1, "though the first one still runs"
+
+
+@pytest.mark.parametrize(("has_time", "left_s"), [(True, 5), (False, 10)], ids=["with its time", "from 1.2.0"])
+def test_a_late_report_of_a_start_does_not_lengthen_the_period(rig: Rig, has_time, left_s):
+    leader = rated(rig, "a", "b")
+    found = rig.get_one(rig.node())
+    take_permits(rig.store, [found])
+    rig.clock.advance(2)
+    if has_time:
+        report_started(rig.store, [found.held], ago_s=2)
+    else:
+        rig.store.apply_changes([Change(feed_items=[(LIMITED + "a", STARTED, None)])])
+    rig.clock.advance(3)
+    assert leader.settle() == 0
+    rig.clock.advance(left_s)
+    assert leader.settle() == 0
+    rig.clock.advance(0.2)
+    assert leader.settle() == 1
 
 
 def test_rerun_after_a_loss_counts_as_a_new_start(rig: Rig):
