@@ -58,7 +58,7 @@ def test_every_promise_holds_with_outlier_detection_under_the_other_loads(seed, 
 @pytest.mark.slow
 def test_the_faults_take_effect():
     """A run in which nothing went wrong shows nothing."""
-    happened = sum(map(happened_in, (*range(15), 18)), Counter())  # few seeds have a stale result
+    happened = sum(map(happened_in, (*range(15), 18, 19)), Counter())  # for stale results and ended sessions
     needed = (
         "CRASH",
         "is paused",
