@@ -22,5 +22,5 @@ def test_only_a_full_pool_reports_each_change(bench, monkeypatch, slots, is_full
     monkeypatch.setattr(worker_pool, "PoolChanged", lambda report: reports.append(report) or PoolChanged(report))
     for number in range(JOBS):
         bench.push(1, prefix=f"{number}-")
-        eventually(lambda: len(node.events.named("job.completed")) == number + 2, 20, "its end is stored")  # noqa: B023
+        eventually(lambda jobs=number + 2: len(node.events.named("job.completed")) == jobs, 20, "its end is stored")
     assert (len(reports) > 1) is is_full
