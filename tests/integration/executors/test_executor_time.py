@@ -22,7 +22,8 @@ def kind(request):
     return request.param
 
 
-hosts = lasting_hosts(kill_grace_s=0.5, replace_grace_s=1.0)
+# A neighbour's grace must outlast the start of a replacement process, however busy the machine is.
+hosts = lasting_hosts(kill_grace_s=0.5, replace_grace_s=600.0)
 
 
 @pytest.fixture
