@@ -32,7 +32,8 @@ from callboard.core.limits.key_capacity import BATCH, KeyCapacity, Reservations
 from callboard.core.limits.key_spec import pack_key_spec
 from callboard.core.limits.key_turns import KeyTurns
 from callboard.core.limits.permits import ASKS, FREE, KEYLESS, PENDING, PREFETCHED, UNTOUCHED, USED, without_permit
-from callboard.core.limits.prefetch import KeyPrefetch, key_to_hand_over, spare_room
+from callboard.core.limits.prefetch import KeyPrefetch, key_to_hand_over
+from callboard.core.limits.prefetch_routing import spare_room
 from callboard.core.limits.serial import SerialKeys
 from callboard.core.limits.wait_lists import (
     NO_TICKET,

@@ -9,7 +9,8 @@ import pytest
 from callboard.core.leader import assignment
 from callboard.core.limits.key_capacity import KeyCapacity, Reservations
 from callboard.core.limits.permits import FREE
-from callboard.core.limits.prefetch import Admitted, KeyPrefetch, Needs, PrefetchRouting
+from callboard.core.limits.prefetch import KeyPrefetch
+from callboard.core.limits.prefetch_routing import Admitted, Needs, PrefetchRouting
 from callboard.core.records import (
     AdmissionView,
     KeyLimit,
