@@ -137,7 +137,8 @@ class SimulatedExecutor:
 
     def _fill(self) -> None:
         """Start admitted jobs and fill free slots. A job whose start must be marked first only reserves its slot."""
-        for token in [token for token in self._awaiting_mark if token in self._admitted]:
+        # One at a time: a job that ends at once calls this method again.
+        while token := next((one for one in self._awaiting_mark if one in self._admitted), None):
             self._admitted.remove(token)
             self._start(self._awaiting_mark.pop(token))
         while self._backlog and self._giver is None and len(self._running) + len(self._awaiting_mark) < self._slots:
