@@ -17,8 +17,7 @@ from callboard.core.leader.stored_outliers import read_outliers
 from callboard.core.leader.unroutable import is_unroutable
 from callboard.core.lifecycle import LIVE
 from callboard.core.limits.key_capacity import BATCH
-from callboard.core.limits.permits import PREFETCHED
-from callboard.core.limits.prefetch import key_to_hand_over
+from callboard.core.limits.permits import is_prefetched, keys_awaited
 from callboard.core.limits.stored_admission import job_with_turn
 from callboard.core.limits.wait_lists import key_of_list, serial_key, serial_of_list, spec_of
 from callboard.core.limits.wait_reason import WaitingJob, describe_turn
@@ -140,9 +139,8 @@ def _prefetched_key(store: JobStore, row: JobRecord) -> str:
     """Return the key that a prefetched job waits for; empty for any other job."""
     if row.state not in {JobState.READY, JobState.ASSIGNED, JobState.RUNNING}:
         return ""
-    return next(
-        (key_to_hand_over(one.key_spec) or "" for one in store.holders([row.id]) if one.position == PREFETCHED), ""
-    )
+    specs = [spec_of(one.key_spec) for one in store.holders([row.id]) if is_prefetched(one.position)]
+    return next((key for spec in specs for key in keys_awaited(spec)), "")
 
 
 def _turn_before(store: JobStore, row: JobRecord) -> str:

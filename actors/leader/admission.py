@@ -17,6 +17,7 @@ from callboard.core.lifecycle import LIVE
 from callboard.core.limits.admission import UNSURVEYED_MAX, Admission
 from callboard.core.limits.free_slots import free_slots
 from callboard.core.limits.permits import FREE, KEYLESS
+from callboard.core.limits.prefetch_rules import prefetches_any_job
 from callboard.core.limits.serial import KEPT
 from callboard.core.limits.stored_admission import (
     STARTED,
@@ -97,6 +98,7 @@ class AdmissionControl:
         """Seconds for which the next round may wait, whatever changes arrive."""
         self._slots: dict[str, int] = {}
         self._aging_s: dict[str, float] = {}
+        self._has_old_nodes = True
         self._slots_ms = self._checked_ms = -math.inf
         self.next_s: float | None = None
         """Seconds until a round is due even without changes, or None."""
@@ -257,6 +259,7 @@ class AdmissionControl:
         slots = self._slots_of(now_ms, at_once=admission.resting or bool(stalled))
         admission.set_aging(self._aging_s)
         admission.is_leader_idle = self.is_leader_idle
+        admission.prefetch.rules.has_old_nodes = self._has_old_nodes
         admission.prefetch.begin_round(self._survey)
         if not self._prefetches or not (stalled or admission.needs_survey(now_ms)):
             admission.free_slots.begin_round({}, {})
@@ -524,7 +527,9 @@ class AdmissionControl:
         if now_ms - self._slots_ms >= (1.0 if at_once else SLOTS_S) * 1000:
             self._slots_ms = now_ms
             slots: Counter[str] = Counter()
-            for view in self._store.sessions():
+            sessions = self._store.sessions()
+            self._has_old_nodes = not all(prefetches_any_job(view.info.version) for view in sessions)
+            for view in sessions:
                 for pool in view.pools:
                     for share in pool.report.queues:
                         slots[share.queue] += pool.report.slots

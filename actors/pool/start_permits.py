@@ -6,11 +6,11 @@ Starts under a rate limit are reported to the leader.
 from __future__ import annotations
 
 import math
-from collections import deque
 from contextlib import suppress
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
+from callboard.actors.pool.permit_reports import PermitReports
 from callboard.actors.pool.start_marks import AGE_S, POLL_S
 from callboard.core.definitions.retry import next_pause_s
 from callboard.core.durable.state import for_follower
@@ -18,8 +18,7 @@ from callboard.core.errors import QueueError
 from callboard.core.execution.runs import EndKind
 from callboard.core.kv.values import ABSENT
 from callboard.core.limits.handover import Handover, PoolKeys, PoolTurns
-from callboard.core.limits.prefetch import key_to_hand_over
-from callboard.core.limits.start_permits import hand_over, report_started, return_permit, take_permits
+from callboard.core.limits.start_permits import return_permit, take_permits
 from callboard.core.limits.stored_admission import PREFETCH_TOPIC
 from callboard.core.limits.wait_lists import spec_of
 from callboard.core.messages import StartsAnswered
@@ -63,7 +62,8 @@ class StartPermits:
         self._again_s = -math.inf
         self._keys = PoolKeys()
         self._turns = PoolTurns()
-        self._handovers: deque[Handover] = deque()  # not stored yet; consumed by the I/O thread
+        self._rate_limited: set[Token] = set()  # among the prefetched jobs
+        self.reports = PermitReports(store, clock)
         self._subscription: Subscription | None = None
         self._reread_s = -math.inf  # when the prefetched jobs' entries are next read
 
@@ -79,7 +79,7 @@ class StartPermits:
 
     @property
     def stock(self) -> int:
-        """The fewest prefetched jobs that follow each run with a transferable key."""
+        """The fewest prefetched jobs that follow each run with keys."""
         return self._keys.stock if self._keys else 0
 
     @property
@@ -102,11 +102,12 @@ class StartPermits:
         if len(key_specs.keys() & ids) < len(ids):  # also if a stale run of one still waits
             return []
         for token, (job, _) in self._waiting.items():
-            if (key := key_to_hand_over(key_specs[job.id])) is not None:
-                self._keys.holds(token, key)
-            if serial := spec_of(key_specs[job.id]).serial:
-                self._turns.add(job.held, serial, "", now_s)
-        return self.withdraw()
+            spec = spec_of(key_specs[job.id])
+            if spec.keys:
+                self._keys.holds(token, spec)
+            if spec.serial:
+                self._turns.add(job.held, spec.serial, "", now_s)
+        return self._remove(list(self._waiting))
 
     def slots_freed(self) -> bool:
         """Reset the backoff after slots were freed, and return whether a rate-limited job may start now."""
@@ -123,13 +124,14 @@ class StartPermits:
         begun = [run.token for run in self._executor.running() if run.begun] if self._unreported else []
         self._begun_s = {token: self._begun_s.get(token, now_s) for token in begun if token in self._unreported}
         # Wait briefly: a worker process may be preempted between signalling the start and running the job.
-        started = [held[token].held for token, seen_s in self._begun_s.items() if now_s - seen_s >= AGE_S][:_PART]
+        self._queue_starts([held[token].held for token, seen_s in self._begun_s.items() if now_s - seen_s >= AGE_S])
         self._keys.keep(held)
         overdue = {*self._keys.overdue(now_s), *self._turns.stranded(held, now_s)}
         asked = self._to_ask(now_s)
-        if asked or started:
+        # While jobs are prefetched under a rate, it has room. So starts can wait for the next write of outcomes.
+        if asked or (self.reports.starts and not self._rate_limited):
             self._busy = True
-            io.run(lambda: self._call(asked, started, overdue, now_s))
+            io.run(lambda: self._call(asked, overdue))
             return None
         pause_s = POLL_S if self._begun_s else self._pause_s
         self._pause_s = next_pause_s(pause_s, POLL_S, PAUSE_MAX_S)
@@ -137,6 +139,13 @@ class StartPermits:
             return pause_s if self._unreported else PAUSE_MAX_S if self._turns else None
         reread_s = max(0.0, self._reread_s - now_s)
         return min(pause_s, reread_s) if self._unreported else reread_s
+
+    def _queue_starts(self, runs: Iterable[Held]) -> None:
+        """Queue the reports for those of these runs that count against a rate. All have started."""
+        for run in runs:
+            if self._unreported.pop(run.token, None) is not None:
+                self._begun_s.pop(run.token, None)
+                self.reports.starts.append((run, self._clock()))
 
     def _to_ask(self, now_s: float) -> list[TakenJob]:
         """Return the new jobs, plus prefetched jobs after a notification, or periodically in case one was lost."""
@@ -152,14 +161,13 @@ class StartPermits:
         if self._keys or self._busy:
             self._wake()
 
-    def _call(
-        self, asked: Sequence[TakenJob], started: Sequence[Held], overdue: Container[Token], checked_s: float
-    ) -> None:
+    def _call(self, asked: Sequence[TakenJob], overdue: Container[Token]) -> None:
         """Call the store, on the I/O thread. A permit is lost with a lost reply, and its job is readmitted."""
         try:
-            if started:
-                report_started(self._store, started, self._clock() - checked_s)
-            permits = take_permits(self._store, asked, overdue)
+            if self.reports.starts and (not self._rate_limited or self._is_report_late()):
+                self.reports.flush()
+            # A job whose handover is stored has used its permit, and would be marked as refused.
+            permits = take_permits(self._store, [job for job in asked if job.token in self._waiting], overdue)
         except QueueError as error:
             self._answer(StartsAnswered(error=str(error)))
             return
@@ -168,36 +176,38 @@ class StartPermits:
                 tuple(permits.free),
                 tuple(permits.counted),
                 tuple(permits.refused),
-                tuple(run.token for run in started),
                 holders=tuple(permits.holders),
                 prefetched=tuple(permits.prefetched),
                 serial=tuple(permits.serial),
             )
         )
 
+    def _is_report_late(self) -> bool:
+        _, started_s = self.reports.starts[0]
+        return self._clock() - started_s >= PAUSE_MAX_S
+
     def answered(self, message: StartsAnswered, now_s: float) -> tuple[list[AssignedRange], list[TakenJob]]:
         """Process the store's reply. Return the jobs that may start, in arrival order, and the refused ones."""
         self._busy, self._pause_s = False, POLL_S
         self._again_s = now_s + PAUSE_MAX_S if message.error else -math.inf
-        for token in message.reported:
-            self._unreported.pop(token, None)
         counted = {token: version for token, version in message.counted if token in self._waiting}
         self._unreported |= counted
         self._record_keys(message, now_s)
         allowed = {*message.free, *counted}
         return (
-            self.withdraw([token for token in self._waiting if token in allowed]),
+            self._remove([token for token in self._waiting if token in allowed]),
             [assigned.job for assigned in self.withdraw(message.refused)],
         )
 
     def _record_keys(self, message: StartsAnswered, now_s: float) -> None:
         """Record the keys of jobs that still wait. The others have since taken over a key or been released."""
-        for token, key in message.holders:
+        for token, key_spec in message.holders:
             if token in self._waiting:
-                self._keys.holds(token, key)
-        for token, key in message.prefetched:
+                self._keys.holds(token, spec_of(key_spec))
+        for token, key_spec, is_counted in message.prefetched:
             if token in self._waiting:
-                self._keys.follows(token, key, now_s)
+                self._keys.follows(token, spec_of(key_spec), now_s)
+                self._rate_limited.update([token] if is_counted else [])
         for token, key, follows in message.serial:
             if token in self._waiting:
                 self._turns.add(self._waiting[token].job.held, key, follows, now_s)
@@ -212,8 +222,12 @@ class StartPermits:
             for run in runs
             if (taker := self._keys.completed(run.token)) is not None
         ]
-        self._handovers += handovers
-        return self.withdraw([one.taker.token for one in handovers])
+        takers = [one.taker.token for one in handovers]
+        self._unreported |= {token: ABSENT for token in takers if token in self._rate_limited}
+        ranges = self._remove(takers)  # first: see `_call`
+        self.reports.handovers += handovers
+        self._queue_starts(one.giver for one in handovers)  # their ends may be sent late
+        return ranges
 
     def confirmed(
         self, batch: Iterable[Outcome | Completed], receipt: FinishReceipt, now_s: float
@@ -229,20 +243,17 @@ class StartPermits:
         }
         return [
             assigned._replace(job=assigned.job._replace(state=states[assigned.job.token]))
-            for assigned in self.withdraw(states)
+            for assigned in self._remove(states)
         ]
-
-    def store_handovers(self) -> None:
-        """Store the handovers, on the I/O thread, before any outcome. If the store raises, the next call retries."""
-        handovers = [self._handovers[at] for at in range(len(self._handovers))]
-        hand_over(self._store, handovers)
-        for _ in handovers:
-            self._handovers.popleft()
 
     def ended(self, end: RunEnd, job: TakenJob, io: IoThread) -> None:
         """Return the permit of a run that never started. The same thread sends its outcome afterwards."""
-        version = self._unreported.pop(end.token, ABSENT)
-        if version != ABSENT and end.kind in {EndKind.NOT_STARTED, EndKind.UNKNOWN_JOB}:
+        version = self._unreported.pop(end.token, None)
+        if version is None or end.kind not in {EndKind.NOT_STARTED, EndKind.UNKNOWN_JOB}:
+            return
+        if version == ABSENT:
+            self.reports.unstarted.append(job.held)
+        else:
             io.run(lambda: self._return_permit(job.id, version))
 
     def _return_permit(self, job_id: str, version: int) -> None:
@@ -250,8 +261,14 @@ class StartPermits:
             return_permit(self._store, job_id, version)
 
     def withdraw(self, tokens: Iterable[Token] | None = None) -> list[AssignedRange]:
-        """Remove and return the jobs among `tokens` (default: all) that still await a permit."""
-        found = [token for token in (self._waiting if tokens is None else tokens) if token in self._waiting]
+        """Remove and return the jobs among `tokens` (default: all) that still await a permit. They will not start."""
+        tokens = list(self._waiting if tokens is None else tokens)
+        self.reports.unstarted += [self._waiting[token].job.held for token in tokens if token in self._rate_limited]
+        return self._remove(tokens)
+
+    def _remove(self, tokens: Iterable[Token]) -> list[AssignedRange]:
+        found = [token for token in tokens if token in self._waiting]
+        self._rate_limited.difference_update(found)
         for token in found:
             self._keys.waits_no_more(token)
             self._turns.waits_no_more(token)
@@ -261,6 +278,7 @@ class StartPermits:
         """Discard the state of an ended session. A call in flight still gets its reply."""
         self._waiting.clear()
         self._unreported.clear()
+        self._rate_limited.clear()
         self._keys = PoolKeys()
         self._turns = PoolTurns()
 

@@ -51,7 +51,7 @@ class WorkerPool:
         self.starts = StartPermits(
             parts.store, self.executor, actor.tell_self, actor.callback_for(name, StartsDue()), actor.now
         )
-        self.outbox = Outbox(parts.store, actor.tell_self, parts.draw, self.starts.store_handovers, self.held.get)
+        self.outbox = Outbox(parts.store, actor.tell_self, parts.draw, self.starts.reports.flush, self.held.get)
         self.meter = parts.meters.setdefault(name, Meter()) if parts.metered else None
         self.minutes = PoolMinutes(parts, name, pool.name, self.held, self.meter)
         self.take_error = ""

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from callboard.core.checks import PAGE_MAX
 from callboard.core.kv.values import InList
 from callboard.core.limits.key_capacity import limit_of
-from callboard.core.limits.permits import uses_key
+from callboard.core.limits.permits import keys_in_use
 from callboard.core.limits.stored_admission import HOLDS
 from callboard.core.limits.wait_lists import KEY, asked_ms_of, key_of_list, spec_of
 from callboard.core.limits.wait_reason import describe_limit
@@ -20,6 +20,7 @@ from callboard.core.records import JobState, KeyStop, ListHead
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
+    from callboard.core.kv.values import KvEntry
     from callboard.core.limits.wait_reason import Keys
     from callboard.core.limits.waiter_counts import TenantWait
     from callboard.core.monitoring.waits import KeyWaits
@@ -123,7 +124,7 @@ def key_uses(store: JobStore, waits: KeyWaits | None = None, also: Iterable[str]
     (entries,) = store.read_entries([InList(HOLDS, limit=PAGE_MAX)]).entries
     held: dict[str, list[str]] = {}
     for entry in entries:
-        for key in spec_of(entry.data).keys if uses_key(entry.position) else ():
+        for key in keys_in_use(entry.position, spec_of(entry.data)):
             held.setdefault(key, []).append(entry.id)
     states = store.job_states([entry.id for entry in entries]) if held else {}
     names = Names(waits.keys.rows.values(), waits.own)
@@ -148,7 +149,7 @@ def key_uses(store: JobStore, waits: KeyWaits | None = None, also: Iterable[str]
     callers = _callers(
         store, {name: [*sorted(holders.get(name, ()))[:_SAMPLE], *_waiters(waits, name)] for name in listed}
     )
-    costs = _costs([entry.data for entry in entries if uses_key(entry.position)], waits, names)
+    costs = _costs(entries, waits, names)
     views = tuple(
         _view(bare_view(name, keys), waits, holders.get(name, ()), states)._replace(
             callers=callers[name], cost=costs.get(name)
@@ -158,13 +159,15 @@ def key_uses(store: JobStore, waits: KeyWaits | None = None, also: Iterable[str]
     return KeyUses(waits, keys, views, held, states, _left_out(waits, len(order) - len(listed), len(entries)))
 
 
-def _costs(held: Sequence[bytes], waits: KeyWaits, names: Names) -> dict[str, int]:
-    """Return the total cost of the `held` key specs, for each name whose jobs have costs."""
+def _costs(admitted: Sequence[KvEntry], waits: KeyWaits, names: Names) -> dict[str, int]:
+    """Return the total cost that the admitted jobs hold, for each name whose jobs have costs."""
     totals: Counter[str] = Counter()
-    for spec in map(spec_of, held):
-        for key in spec.keys:
+    for entry in admitted:
+        spec = spec_of(entry.data)
+        for key in keys_in_use(entry.position, spec):
             totals[names.of(key)] += spec.cost(key)
-    specs = {*held, *(one.key_spec or b"" for head in waits.heads.values() for one in head)}
+    specs = {entry.data for entry in admitted}
+    specs.update(one.key_spec or b"" for head in waits.heads.values() for one in head)
     return {names.of(key): totals[names.of(key)] for spec in specs for key, _ in spec_of(spec).costs}
 
 

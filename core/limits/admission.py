@@ -23,7 +23,7 @@ An admitted job ranks in its queue by the time at which it became due, not by th
 
 from __future__ import annotations
 
-from itertools import pairwise
+from itertools import chain, pairwise
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.limits.free_slots import FreeSlots
@@ -31,8 +31,19 @@ from callboard.core.limits.holder_checks import HolderChecks, can_be_withdrawn, 
 from callboard.core.limits.key_capacity import BATCH, KeyCapacity, Reservations
 from callboard.core.limits.key_spec import pack_key_spec
 from callboard.core.limits.key_turns import KeyTurns
-from callboard.core.limits.permits import ASKS, FREE, KEYLESS, PENDING, PREFETCHED, UNTOUCHED, USED, without_permit
-from callboard.core.limits.prefetch import KeyPrefetch, key_to_hand_over
+from callboard.core.limits.permits import (
+    ASKS,
+    FREE,
+    KEYLESS,
+    PENDING,
+    PREFETCHED,
+    UNTOUCHED,
+    USED,
+    is_permit_taken,
+    is_prefetched,
+    without_permit,
+)
+from callboard.core.limits.prefetch import KeyPrefetch
 from callboard.core.limits.prefetch_routing import spare_room
 from callboard.core.limits.serial import SerialKeys
 from callboard.core.limits.wait_lists import (
@@ -288,16 +299,18 @@ class Admission:
             self._checks.set_aside(row.id)
         if state is JobState.DELAYED and due_ms <= now_ms:  # the job may be in its next delay by now
             return None
-        self.capacity.count_start(row, now_ms)
-        self.prefetch.released(row, state, self.waiting.of_key, now_ms)
         spec = spec_of(row.key_spec)
+        is_sent_back = state is JobState.DELAYED and row.position & ASKS
+        if not is_sent_back or is_permit_taken(row.position, spec):
+            self.capacity.count_start(row, now_ms)
+        self.prefetch.released(row, state, self.waiting.of_key, now_ms)
         if spec.serial and state is JobState.COMPLETED:
             self.serial.completed(row.id, spec.serial, now_ms)
         position = self._position_of(row)
         self._leave(row)
         if state is not JobState.DELAYED:
             return AdmissionStep(row, GONE, ticket=self.serial.release(row.id))
-        if not row.position & ASKS:
+        if not is_sent_back:
             return self.waiting.move(row, ADMIT_LATER, due_ms)
         if row.position & KEYLESS:
             self._checks.rerouted(row.id, now_ms)
@@ -308,7 +321,7 @@ class Admission:
         if not row.position & PENDING:
             return None
         self.capacity.count_start(row, now_ms, ago_ms)
-        return AdmissionStep(row, ADMITTED, row.position & ~PENDING | USED)
+        return AdmissionStep(row, ADMITTED, without_permit(row.position) & ~PENDING)
 
     def plan(self, survey: Survey, decide: Callable[[Survey], Plan]) -> Plan:
         """Record the survey's spare capacity, and return `KeyPrefetch.plan`."""
@@ -370,17 +383,13 @@ class Admission:
         """Block a throttled job's keys until `until_ms`, and return the jobs admitted for those keys."""
         keys = spec_of(row.key_spec).keys
         self.capacity.throttle(keys, until_ms)
-        return [job_id for key in keys for job_id in (*self.capacity.held.get(key, ()), *self.prefetch.of(key))]
+        return [job_id for key in keys for job_id in (*self.capacity.held.get(key, ()), *self.prefetch.awaiting(key))]
 
     def stopped(self, now_ms: int) -> set[str]:
         """Return the jobs to `stop`: holders of stopped keys, and prefetched jobs that the limits no longer allow."""
         stops = self.capacity.stops
         keys = [key for key in self.capacity.held if stops.of(key, now_ms)] if stops.all else []
-        unfit = [key for key in self.prefetch.keys if not self.prefetch.maximum(key, now_ms)]
-        return {
-            *(job_id for key in keys for job_id in self.capacity.held[key]),
-            *(job_id for key in unfit for job_id in self.prefetch.of(key)),
-        }
+        return {job_id for key in keys for job_id in self.capacity.held[key]}.union(self.prefetch.disallowed(now_ms))
 
     def stop(self, row: LimitedRow, now_ms: int, *, ready: bool) -> AdmissionStep:
         """Return a ready job of a blocked key to its wait list. If a node has the job, revoke its start permit."""
@@ -510,17 +519,8 @@ class Admission:
         has_slot = not _needs_slot(row, spec) or self.free_slots.has_slot(spec, position)
         if (own := key_of_list(row.list_name)) is not None and own in lacks:
             self.waiting.block(own, row)
-            follows = (
-                has_slot
-                and key_to_hand_over(row.key_spec) is not None
-                and not self.waiting.has_costs(own)
-                and self.prefetch.room(own, now_ms) > 0
-            )
-            return (
-                self._admit_job(row, PREFETCHED, position, now_ms)
-                if follows
-                else AdmissionStep(row, row.list_name, row.position)
-            )
+            step = self._try_prefetch(row, own, position, now_ms) if has_slot else None
+            return step or AdmissionStep(row, row.list_name, row.position)
         if lacks:
             wait_list = self._list_of(spec, lacks[0])
             self._claim(
@@ -531,7 +531,32 @@ class Admission:
         if not has_slot and row.list_name not in self._keys.had_slot:
             return self._await_slot(row, spec, position)
         self._keys.had_slot.discard(row.list_name)
-        return self._admit_job(row, PENDING if any(map(self.capacity.has_rate, spec.keys)) else FREE, position, now_ms)
+        return self._admit_job(row, self._permit_for(spec), position, now_ms)
+
+    def _permit_for(self, spec: KeySpec) -> int:
+        return PENDING if any(map(self.capacity.has_rate, spec.keys)) else FREE
+
+    def _try_prefetch(self, row: LimitedRow, full_key: str, position: int, now_ms: int) -> AdmissionStep | None:
+        """Admit the first job of a full key's list as a prefetched one, if it may be."""
+        spec, prefetch = spec_of(row.key_spec), self.prefetch
+        if prefetch.room(full_key, now_ms) <= 0:
+            return None
+        for key in spec.keys:
+            if self.waiting.has_costs(key, spec.cost(key)) and self._is_out_of_turn(row, key, position):
+                return None
+        ahead = (self._inside[job_id] for job_id in chain(self.capacity.held.get(full_key, ()), prefetch.of(full_key)))
+        awaited = prefetch.rules.keys_to_await(spec, full_key, ahead, self._is_awaited, now_ms)
+        if not awaited:
+            return None
+        if not prefetch.rules.needs_new_nodes(spec):
+            return self._admit_job(row, PREFETCHED, position, now_ms)
+        row = row._replace(key_spec=pack_key_spec(spec._replace(awaited_keys=awaited)))
+        # Without UNTOUCHED, an at_most_once job would start when its permit is revoked, or on an older node.
+        return self._admit_job(row, PREFETCHED | UNTOUCHED | self._permit_for(spec), position, now_ms)
+
+    def _is_awaited(self, key: str) -> bool:
+        """Return whether jobs wait for a key, in its wait lists or on nodes."""
+        return self.waiting.is_awaited(key) or bool(self.prefetch.of(key))
 
     def _is_out_of_turn(self, row: LimitedRow, key: str, position: int) -> bool:
         """Return whether a job would pass others under a key with costs, which can have both room and waiting jobs."""
@@ -642,15 +667,15 @@ class Admission:
         self._of_queue.setdefault(spec.queue, set()).add(job_id)
         if flags & KEYLESS:
             self._keyless.add(job_id)
-        elif flags == PREFETCHED and len(spec.keys) == 1:
-            self.prefetch.add(job_id, spec.keys[0])
+        elif is_prefetched(flags) and spec.keys:
+            self.prefetch.add(job_id, spec, flags)
         else:
             for key in spec.keys:
                 self.capacity.hold(key, job_id, flags, spec.cost(key))
 
     def _take_back(self, row: LimitedRow, now_ms: int) -> int:
         """Release a ready job's keys, and return its position. It counts as started only if a node took its permit."""
-        if row.position & USED and not row.position & UNTOUCHED:
+        if is_permit_taken(row.position, spec_of(row.key_spec)):
             self.capacity.count_start(row, now_ms)
         position = self._position_of(row)
         self._leave(row)

@@ -10,9 +10,12 @@ from collections import Counter, deque
 from math import ceil
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from callboard.core.limits.permits import keys_awaited
+
 if TYPE_CHECKING:
     from collections.abc import Container, Iterable
 
+    from callboard.core.limits.key_spec import KeySpec
     from callboard.core.records import Held, Token
 
 PATIENCE_S: Final = 2.0
@@ -86,12 +89,27 @@ class _Peak:
             falling.popleft()
 
 
+KeyCosts = frozenset[tuple[str, int]]
+
+
+def _key_costs(spec: KeySpec, keys: Iterable[str]) -> KeyCosts:
+    return frozenset((key, spec.cost(key)) for key in keys)
+
+
+class _Waiter(NamedTuple):
+    """A prefetched job: the keys that it needs from one holder, all its keys, and since when it waits."""
+
+    needs: KeyCosts
+    keys: KeyCosts
+    since_s: float
+
+
 class PoolKeys:
-    """A pool's holders of transferable keys, and the prefetched jobs that wait for them."""
+    """A pool's holders of keys, and the prefetched jobs that wait for them."""
 
     def __init__(self) -> None:
-        self._holders: dict[Token, str] = {}
-        self._prefetched: dict[Token, tuple[str, float]] = {}  # key and start of the wait; oldest first
+        self._holders: dict[Token, KeyCosts] = {}
+        self._prefetched: dict[Token, _Waiter] = {}  # oldest first
 
     @property
     def prefetched(self) -> Iterable[Token]:
@@ -109,49 +127,55 @@ class PoolKeys:
     @property
     def givers(self) -> frozenset[Token]:
         """The holders whose keys prefetched jobs wait for."""
-        wanted = {key for key, _ in self._prefetched.values()}
-        return frozenset(token for token, key in self._holders.items() if key in wanted) if wanted else frozenset()
+        if not self._prefetched:
+            return frozenset()
+        wanted = {waiter.needs for waiter in self._prefetched.values()}
+        return frozenset(
+            token
+            for token, keys in self._holders.items()
+            if keys in wanted or (len(keys) > 1 and any(map(keys.issuperset, wanted)))
+        )
 
     @property
     def stock(self) -> int:
-        """The fewest prefetched jobs for each holder of a key. For so many jobs, the leader need not hear of an end."""
-        waiting = Counter(key for key, _ in self._prefetched.values())
-        holders = Counter(self._holders.values()) if waiting else Counter[str]()
-        return min((waiting[key] // jobs for key, jobs in holders.items()), default=0)
+        """The fewest prefetched jobs that need all of a holder's keys. For so many jobs, ends may wait."""
+        waiting = Counter(waiter.needs for waiter in self._prefetched.values())
+        holders = Counter(self._holders.values()) if waiting else Counter[KeyCosts]()
+        return min((waiting[keys] // jobs for keys, jobs in holders.items()), default=0)
 
-    def holds(self, token: Token, key: str) -> None:
-        """Record that a run holds its key."""
-        self._holders[token] = key
+    def holds(self, token: Token, spec: KeySpec) -> None:
+        """Record that a run holds its keys."""
+        self._holders[token] = _key_costs(spec, spec.keys)
 
-    def follows(self, token: Token, key: str, now_s: float) -> None:
+    def follows(self, token: Token, spec: KeySpec, now_s: float) -> None:
         """Record a run as prefetched, unless it already is one."""
-        self._prefetched.setdefault(token, (key, now_s))
+        if token not in self._prefetched:
+            self._prefetched[token] = _Waiter(_key_costs(spec, keys_awaited(spec)), _key_costs(spec, spec.keys), now_s)
 
     def waits_no_more(self, token: Token) -> None:
         """Forget a prefetched job that got its key from the store, or is being released."""
         self._prefetched.pop(token, None)
 
     def completed(self, token: Token) -> Token | None:
-        """Pass a completed run's key to a prefetched job, and return that job, if any."""
-        key = self._holders.pop(token, None)
-        if key is None:
+        """Pass a completed run's keys to a prefetched job, and return that job, if any."""
+        keys = self._holders.pop(token, None)
+        if keys is None:
             return None
-        taker = next((one for one, (wanted, _) in self._prefetched.items() if wanted == key), None)
+        taker = next((one for one, waiter in self._prefetched.items() if waiter.needs <= keys), None)
         if taker is not None:
-            del self._prefetched[taker]
-            self._holders[taker] = key
+            self._holders[taker] = self._prefetched.pop(taker).keys
         return taker
 
     def overdue(self, now_s: float) -> list[Token]:
         """Remove and return the prefetched jobs that have waited too long."""
-        tokens = [token for token, (_, since_s) in self._prefetched.items() if now_s - since_s >= PATIENCE_S]
+        tokens = [token for token, waiter in self._prefetched.items() if now_s - waiter.since_s >= PATIENCE_S]
         for token in tokens:
             del self._prefetched[token]
         return tokens
 
     def keep(self, held: Container[Token]) -> None:
         """Forget the holders that are no longer in the pool."""
-        self._holders = {token: key for token, key in self._holders.items() if token in held}
+        self._holders = {token: keys for token, keys in self._holders.items() if token in held}
 
 
 class PoolTurns:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from itertools import accumulate
+from math import ceil
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.codec import decode_or_none, encode
@@ -254,10 +255,26 @@ class KeyCapacity:
         """Return whether a job of this cost may start under a key, and leave `reserved` for another."""
         if cost == 1:
             return self.room(key, now_ms) > reserved
+        return self.fits_rate(key, cost, now_ms, reserved) and self.fits_concurrency(key, cost, reserved)
+
+    def fits_concurrency(self, key: str, cost: int, reserved: int = 0) -> bool:
+        """Return `fits` with regard to the concurrency limit alone."""
         running = self.limit(key).running
-        return self.fits_rate(key, cost, now_ms, reserved) and (
-            running is None or running - self._holders.totals.get(key, 0) >= needed(cost, running) + reserved
-        )
+        return running is None or running - self._holders.totals.get(key, 0) >= needed(cost, running) + reserved
+
+    def excess(self, key: str, cost: int) -> int:
+        """Return by how many jobs of this cost a key's holders exceed its concurrency limit."""
+        running = self.limit(key).running
+        return 0 if running is None else max(0, ceil((self._holders.totals.get(key, 0) - running) / cost))
+
+    def mean_cost(self, key: str) -> float:
+        """Return the mean cost of a key's holders; 0 if it has none."""
+        return self._holders.totals[key] / len(self.held[key]) if key in self.held else 0.0
+
+    def is_blocked(self, key: str, now_ms: int) -> bool:
+        """Return whether a key is stopped or throttled."""
+        is_throttled = key in self._spent and now_ms < self._spent[key].until_ms
+        return is_throttled or bool(self.stops.all and self.stops.of(key, now_ms))
 
     def fits_rate(self, key: str, cost: int, now_ms: int, reserved: int = 0) -> bool:
         """Return `fits` without regard to the concurrency limit."""
@@ -285,6 +302,10 @@ class KeyCapacity:
     def hold(self, key: str, job_id: str, flags: int, cost: int = 1) -> None:
         """Count a job as a holder of a key. `flags` are those of its start permit."""
         self._holders.add(key, job_id, cost)
+        self.expect_start(key, job_id, flags, cost)
+
+    def expect_start(self, key: str, job_id: str, flags: int, cost: int) -> None:
+        """Count a job against a key's rate, if its flags say that its start is pending."""
         if flags & PENDING:
             self._pending.add(key, job_id, cost)
 

@@ -64,11 +64,14 @@ class KeySpec(NamedTuple):
         keys: Its limit keys. It needs capacity under all of them.
         tenant: Its tenant, if any.
         priority: Its priority within a wait list, highest first.
-        may_wait: It is not at_most_once, so it may wait for its key on a node and be deferred there. Older producers
-            don't set this.
+        may_wait: It is not at_most_once, so nodes of any version may keep it waiting for its key, and defer it. Older
+            producers don't set this.
         serial: Its serial key, or empty.
         follows: Its predecessor's id; set only in the entry of an admitted follower.
         costs: Its cost under each key where that is not 1, as sorted pairs.
+        awaited_keys: The keys that it takes over on its node, that of its wait list first. It holds the others. Set
+            only in the entry of a prefetched job, and not if nodes of 1.2.0 can prefetch that.
+        permit_owner: The run that has taken the start permit; set only in the entry of a job prefetched under a rate.
     """
 
     queue: str
@@ -79,6 +82,8 @@ class KeySpec(NamedTuple):
     serial: str = ""
     follows: str = ""
     costs: tuple[tuple[str, int], ...] = ()
+    awaited_keys: tuple[str, ...] = ()
+    permit_owner: str = ""
 
     def cost(self, key: str) -> int:
         """Return how much of a key's rate and concurrency the job uses."""
@@ -142,8 +147,11 @@ def pack_key_spec(spec: KeySpec) -> bytes:
     """Encode a key spec."""
     tenant = spec.tenant and [spec.tenant.name, float(spec.tenant.weight)]
     more: list[object] = [True] if spec.may_wait else []
-    if spec.costs:  # version 1.0 ignores the last field, but refuses an empty serial key
-        more = [False, spec.serial or None, spec.follows, [spec.cost(key) for key in spec.keys]]
+    if spec.costs or spec.awaited_keys:  # older versions ignore further fields, but 1.0 refuses an empty serial key
+        may_wait = spec.may_wait and not spec.costs  # they would hand a key over whatever the cost
+        more = [may_wait, spec.serial or None, spec.follows, [spec.cost(key) for key in spec.keys]]
+        if spec.awaited_keys:
+            more += [[spec.keys.index(key) for key in spec.awaited_keys], spec.permit_owner]
     elif spec.serial:
         more = [spec.may_wait, spec.serial, spec.follows]
     return encode([spec.queue, list(spec.keys), tenant, spec.priority, *more], max_bytes=_SPEC_MAX_BYTES, what="limits")
@@ -163,6 +171,7 @@ def unpack_key_spec(data: bytes) -> KeySpec:
                     bool(more) and more[0] is True,
                     *_serial_in(more),
                     _costs_in(keys, more),
+                    *_prefetching_in(keys, more),
                 )
             case _:
                 pass
@@ -189,6 +198,14 @@ def _costs_in(keys: Sequence[str], more: Sequence[Any]) -> tuple[tuple[str, int]
             )
         case _:
             return ()
+
+
+def _prefetching_in(keys: Sequence[str], more: Sequence[Any]) -> tuple[tuple[str, ...], str]:
+    match more:
+        case [_, _, _, _, indexes, str(permit_owner), *_]:
+            return tuple(keys[whole(index, "a key's index", 0, len(keys) - 1)] for index in indexes), permit_owner
+        case _:
+            return (), ""
 
 
 pack_about, unpack_about = pack_key_spec, unpack_key_spec  # their names up to 1.1, for callers of `Client.store`

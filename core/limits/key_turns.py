@@ -52,10 +52,10 @@ class KeyTurns:
             wait_lists, has_costs = self._waiting.of_key[key], self._waiting.has_costs(key)
             room = self.room(key, now_ms)
             if (cost := self._waiting.next_cost(key)) > 1:
-                if self._capacity.fits(key, cost, now_ms):
-                    jobs += 1
-                    yield self._waiting.blockers[key].list_name, 1
-                elif self._capacity.fits_rate(key, cost, now_ms) and not self._reservations.any_of(key):
+                if count := int(self._capacity.fits(key, cost, now_ms)) + self._prefetch.room(key, now_ms):
+                    jobs += count
+                    yield self._waiting.blockers[key].list_name, count
+                elif self._awaits_only_ends(key, cost, now_ms) and not self._reservations.any_of(key):
                     del self._waiting.open[key]
             elif room > 0 and (len(wait_lists) > 1 or has_costs):
                 turns = self._waiting.key_shares[key].turns(self._waiting.lengths, room)
@@ -64,13 +64,17 @@ class KeyTurns:
             elif room > 0:  # many jobs at the head may belong to an inactive queue
                 jobs += min(room, BATCH, self._waiting.lengths[wait_lists[0]])
                 yield wait_lists[0], BATCH if self._waiting.inactive else room
-            elif self._capacity.rate_room(key, now_ms) > 0 and not self._prefetch.wanted(key):
+            elif self._awaits_only_ends(key, 1, now_ms):
                 del self._waiting.open[key]
 
+    def _awaits_only_ends(self, key: str, cost: int, now_ms: int) -> bool:
+        """Return whether a full key takes no job until one of its holders leaves."""
+        return self._capacity.fits_rate(key, cost, now_ms) and not self._prefetch.wanted(key)
+
     def room(self, key: str, now_ms: int) -> int:
-        """Return how many more jobs a key takes, as holders or as prefetched jobs."""
-        prefetched = 0 if self._waiting.has_costs(key) else self._prefetch.room(key, now_ms)
-        return max(0, self._capacity.room(key, now_ms)) + prefetched
+        """Return how much more cost a key takes, as holders or as prefetched jobs."""
+        prefetched = self._prefetch.room(key, now_ms)
+        return max(0, self._capacity.room(key, now_ms)) + (prefetched * self._prefetch.cost(key) if prefetched else 0)
 
     def resume_lists(self, now_ms: int) -> None:
         """Resume the deferred lists whose first jobs would get a slot now. Of keys, that is one list for each slot."""

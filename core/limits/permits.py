@@ -7,7 +7,10 @@ for one more period after the leader learns of the start. So no period has more 
 from __future__ import annotations
 
 from enum import Enum
-from typing import Final
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from callboard.core.limits.key_spec import KeySpec
 
 FREE: Final = 0
 """None of the job's keys has a rate limit, so it may start whenever it reaches a node."""
@@ -18,17 +21,19 @@ USED: Final = 2
 ASKS: Final = 4
 """The job reached a node again and did not start. It must be readmitted, ahead of others."""
 UNTOUCHED: Final = 8
-"""With USED: a stop revoked the permit before any node took it. While ready, the job has used none of its rate."""
+"""With USED: no node has taken the permit, because a stop revoked it first or the job is prefetched."""
 _FOLLOWS: Final = 16
 PREFETCHED: Final = USED | _FOLLOWS
-"""The exact flags of a job that does not hold its key yet (`prefetch.py`); with any other value it does.
+"""The flags of a job that does not hold its key yet (`prefetch.py`), alone or with PENDING or UNTOUCHED.
 
-A version without prefetched jobs reads this as a holder without a permit, so it admits fewer jobs and defers this one.
+A version that does not know them reads a holder without a permit, so it admits fewer jobs and defers this one.
 """
 GAVE: Final = 32
 """With USED: the job has completed and passed its key to a prefetched job."""
 KEYLESS: Final = 64
 """With USED and UNTOUCHED: the job waits for a node that defines it, and has given up its keys meanwhile."""
+_PROMOTED: Final = 128
+"""With PREFETCHED and PENDING: the leader has given the job its keys. That is no new permit, as a run may have one."""
 AGAIN_S: Final = 1.0
 """Delay of a job flagged ASKS. Unless the leader returns it to its wait list meanwhile, it is deferred again."""
 PAUSE_MIN_S: Final = 0.05
@@ -47,10 +52,13 @@ class Start(Enum):
 def start_of(flags: int, *, once: bool) -> Start:
     """Return a node's action for a job with these flags.
 
-    An at_most_once job that arrives again has never started, so its permit is valid unless a stop revoked it.
+    An at_most_once job that arrives again has never started, so its permit is valid unless a stop revoked it. Any
+    other job that was prefetched under a rate must also own its permit (`KeySpec.permit_owner`).
     """
-    if flags == PREFETCHED:
+    if is_prefetched(flags):
         return Start.FOLLOW
+    if flags & ~UNTOUCHED == PREFETCHED | PENDING | _PROMOTED:
+        return Start.NOW
     if flags & USED:
         return Start.NOW if once and not flags & UNTOUCHED else Start.ASK
     return Start.TAKE if flags & PENDING and not once else Start.NOW
@@ -61,6 +69,35 @@ def without_permit(flags: int) -> int:
     return flags & ~_FOLLOWS | USED
 
 
-def uses_key(flags: int) -> bool:
-    """Return whether an admitted job counts against its key's concurrency limit."""
-    return flags != PREFETCHED and not flags & (GAVE | KEYLESS)
+def is_prefetched(flags: int) -> bool:
+    """Return whether an admitted job still waits for a key."""
+    return flags & ~(PENDING | UNTOUCHED) == PREFETCHED
+
+
+def promoted(flags: int) -> int:
+    """Return a prefetched job's flags once the leader has given it its keys."""
+    return flags | _PROMOTED if flags & PENDING else FREE
+
+
+def taken_over(flags: int) -> int:
+    """Return a job's flags once it has taken over its keys. If one was stopped meanwhile, it can't start again."""
+    if flags & PENDING:
+        return without_permit(flags) & ~ASKS
+    return FREE if is_prefetched(flags) else flags & ~ASKS
+
+
+def is_permit_taken(flags: int, spec: KeySpec) -> bool:
+    """Return whether a job that is not running may have started since its admission."""
+    return bool(spec.permit_owner) or flags & (USED | UNTOUCHED) == USED
+
+
+def keys_awaited(spec: KeySpec) -> tuple[str, ...]:
+    """Return the keys that a prefetched job waits for."""
+    return spec.awaited_keys or spec.keys
+
+
+def keys_in_use(flags: int, spec: KeySpec) -> tuple[str, ...]:
+    """Return the keys against whose concurrency limits an admitted job counts."""
+    if is_prefetched(flags):
+        return tuple(key for key in spec.keys if key not in keys_awaited(spec))
+    return () if flags & (GAVE | KEYLESS) else spec.keys

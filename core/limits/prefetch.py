@@ -9,11 +9,10 @@ the leader may not replace one while the next runs get up to four times as many.
 from __future__ import annotations
 
 from collections import Counter
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
-from callboard.core.caches import transient_cache
 from callboard.core.limits.handover import PATIENCE_S, PER_HOLDER_MAX
-from callboard.core.limits.permits import ASKS, FREE, PREFETCHED, USED
+from callboard.core.limits.permits import ASKS, FREE, is_prefetched, keys_awaited, promoted, without_permit
 from callboard.core.limits.prefetch_routing import (
     Admitted,
     Needs,
@@ -24,6 +23,7 @@ from callboard.core.limits.prefetch_routing import (
     pool_views,
     with_more_held,
 )
+from callboard.core.limits.prefetch_rules import PrefetchRules
 from callboard.core.limits.wait_lists import spec_of
 from callboard.core.records import ADMITTED, AdmissionStep, JobState, LimitedRow
 
@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 
     from callboard.core.limits.key_capacity import KeyCapacity, Reservations
+    from callboard.core.limits.key_spec import KeySpec
     from callboard.core.records import Plan, Survey, Waiter
 
 BRIEF_MS: Final = 1_000
@@ -51,11 +52,12 @@ _PROMOTE_MAX_MS: Final = round(PATIENCE_S * 1000) - 500
 """Under a limit of 1, the age up to which a prefetched job gets its key. An older one may be leaving its node."""
 
 
-@transient_cache
-def key_to_hand_over(key_spec: bytes) -> str | None:
-    """Return the key that a job may take over and pass on; None unless it has exactly one and may be deferred."""
-    spec = spec_of(key_spec)
-    return spec.keys[0] if spec.may_wait and len(spec.keys) == 1 else None
+class _Prefetched(NamedTuple):
+    """A prefetched job, with the key whose wait list it came from."""
+
+    key: str
+    spec: KeySpec
+    flags: int
 
 
 class KeyPrefetch:
@@ -66,9 +68,10 @@ class KeyPrefetch:
         self._capacity = capacity
         self._reservations = reservations
         self._enabled = enabled
+        self.rules = PrefetchRules(capacity, reservations)
         self._routing = PrefetchRouting()
         self.unplanned: list[Admitted] = []  # admitted in this round
-        self._keys: dict[str, str] = {}  # by job
+        self._jobs: dict[str, _Prefetched] = {}
         self._of_key: dict[str, dict[str, None]] = {}  # in order of admission
         self._wanted: dict[str, int] = {}
         self._since_ms: dict[str, int] = {}
@@ -79,7 +82,7 @@ class KeyPrefetch:
     @property
     def ids(self) -> Collection[str]:
         """The prefetched jobs of all keys."""
-        return self._keys.keys()
+        return self._jobs.keys()
 
     @property
     def keys(self) -> Collection[str]:
@@ -90,19 +93,28 @@ class KeyPrefetch:
         """Return a key's prefetched jobs, oldest first."""
         return self._of_key.get(key, {}).keys()
 
-    def add(self, job_id: str, key: str) -> None:
-        """Add a prefetched job."""
-        self._keys[job_id] = key
-        self._of_key.setdefault(key, {})[job_id] = None
+    def awaiting(self, key: str) -> list[str]:
+        """Return the prefetched jobs that wait for a key, whichever wait list they came from."""
+        return [job_id for job_id, job in self._jobs.items() if key in keys_awaited(job.spec)]
 
-    def remove(self, job_id: str) -> str | None:
-        """Remove a prefetched job and return its key; None if the job was not prefetched."""
-        key = self._keys.pop(job_id, None)
-        if key is not None:
-            del self._of_key[key][job_id]
-            if not self._of_key[key]:
-                del self._of_key[key]
-        return key
+    def add(self, job_id: str, spec: KeySpec, flags: int) -> None:
+        """Add a prefetched job, and count it against its rates and the keys that it does not wait for."""
+        awaited = keys_awaited(spec)
+        self._jobs[job_id] = _Prefetched(awaited[0], spec, flags)
+        self._of_key.setdefault(awaited[0], {})[job_id] = None
+        for key in spec.keys:
+            if key in awaited:
+                self._capacity.expect_start(key, job_id, flags, spec.cost(key))
+            else:
+                self._capacity.hold(key, job_id, flags, spec.cost(key))
+
+    def _remove(self, job_id: str) -> _Prefetched | None:
+        job = self._jobs.pop(job_id, None)
+        if job is not None:
+            del self._of_key[job.key][job_id]
+            if not self._of_key[job.key]:
+                del self._of_key[job.key]
+        return job
 
     def wanted(self, key: str) -> int:
         """Return a key's target number of prefetched jobs."""
@@ -123,7 +135,7 @@ class KeyPrefetch:
 
     def left(self, job_id: str) -> None:
         """Forget a job that is no longer admitted."""
-        self.remove(job_id)
+        self._remove(job_id)
         self._since_ms.pop(job_id, None)
         self._returning.pop(job_id, None)
         self._routing.left(job_id)
@@ -141,12 +153,14 @@ class KeyPrefetch:
         self._routable = {}
 
     def admitted(self, row: LimitedRow, flags: int, rank: int, now_ms: int) -> None:
-        """Record any admitted job for the next plan, and the time if its key is transferable."""
-        if (key := key_to_hand_over(row.key_spec)) is not None:
+        """Record any admitted job for the next plan, and the time if it has keys."""
+        spec = spec_of(row.key_spec)
+        key = keys_awaited(spec)[0] if spec.keys and is_prefetched(flags) else None
+        if spec.keys:
             self._since_ms[row.id] = now_ms
-            if flags == PREFETCHED and key in self._routable:
-                self._routable[key] -= 1
-        self.unplanned.append(Admitted(row.id, spec_of(row.key_spec).queue, rank, key if flags == PREFETCHED else None))
+        if key is not None and key in self._routable:
+            self._routable[key] -= 1
+        self.unplanned.append(Admitted(row.id, spec.queue, rank, key))
 
     def keep_together(self, jobs: int) -> None:
         """Route the last `jobs` admitted jobs to one pool."""
@@ -190,55 +204,69 @@ class KeyPrefetch:
         return +reserved
 
     def _lacking(self, key: str) -> Counter[Pool]:
-        limit, holders = self._capacity.limit(key).running or 0, sorted(self._capacity.held.get(key, ()))
+        limit, holders = self._holders_max(key), sorted(self._capacity.held.get(key, ()))
         per_holder = PER_HOLDER_MAX if self.wanted(key) > limit else 1
         return self._routing.lacking(holders, self.of(key), per_holder, ended=max(0, len(holders) - limit))
+
+    def cost(self, key: str) -> int:
+        """Return the cost of the jobs that a key prefetches, which is that of its holders."""
+        return max(1, round(self._capacity.mean_cost(key)))
+
+    def _holders_max(self, key: str) -> int:
+        """Return how many jobs like its holders a key's concurrency limit allows; 0 if it has no such limit."""
+        return (self._capacity.limit(key).running or 0) // self.cost(key)
 
     def taken_over(self, rows: Iterable[LimitedRow]) -> None:
         """Record as key holders the jobs that the store no longer shows as prefetched."""
         for row in rows:
-            if row.position != PREFETCHED and (key := self.remove(row.id)) is not None:
-                self._capacity.hold(key, row.id, FREE)
+            if not is_prefetched(row.position) and (job := self._remove(row.id)) is not None:
+                for key in keys_awaited(job.spec):
+                    self._capacity.hold(key, row.id, FREE, job.spec.cost(key))
                 if row.position & ASKS:
-                    self._returning[row.id] = key
+                    self._returning[row.id] = job.key
 
     def promote(self, rows: Mapping[str, LimitedRow], awaited: Collection[str], now_ms: int) -> list[AdmissionStep]:
         """Give prefetched jobs any free key capacity that no node has handed over. Jobs wait for `awaited` keys."""
-        steps = [
-            AdmissionStep(rows[job_id], ADMITTED, self._flags_for_promotion(job_id, key, now_ms))
-            for key in self.keys
-            if not self._capacity.has_rate(key)
-            for job_id in self._to_promote(key, self._capacity.room(key, now_ms), is_awaited=key in awaited)
-            if job_id in rows
-        ]
-        self.taken_over(step.row._replace(position=step.position) for step in steps)
+        steps: list[AdmissionStep] = []
+        for key in list(self.keys):
+            for job_id in self._to_promote(key, is_awaited=key in awaited):
+                if job_id in rows and self._fits(self._jobs[job_id], now_ms):
+                    flags = self._flags_for_promotion(rows[job_id], key, now_ms)
+                    steps.append(AdmissionStep(rows[job_id], ADMITTED, flags))
+                    self.taken_over([rows[job_id]._replace(position=flags)])
         return steps
 
-    def _to_promote(self, key: str, room: int, *, is_awaited: bool) -> list[str]:
-        """Choose up to `room` prefetched jobs. If others wait for the key, they get what no slot is left for."""
-        if room <= 0:
+    def _to_promote(self, key: str, *, is_awaited: bool) -> list[str]:
+        """Order the prefetched jobs of a key with room. If others wait for it, they get what no slot is left for."""
+        if not self._capacity.fits_concurrency(key, 1):
             return []
         holders = self._capacity.held.get(key, ())
         jobs = self._routing.promotion_order(holders, self.of(key))
-        return (self._routing.with_slots(holders, jobs) if is_awaited else jobs)[:room]
+        return self._routing.with_slots(holders, jobs) if is_awaited else jobs
 
-    def _flags_for_promotion(self, job_id: str, key: str, now_ms: int) -> int:
+    def _fits(self, job: _Prefetched, now_ms: int) -> bool:
+        has_room = all(self._capacity.fits_concurrency(key, job.spec.cost(key)) for key in keys_awaited(job.spec))
+        return has_room and self.rules.may_start(job.spec, job.flags, now_ms)
+
+    def _flags_for_promotion(self, row: LimitedRow, key: str, now_ms: int) -> int:
         """Give a job its key, or send it back if it might lose its place to a later job by leaving with the key."""
-        is_late = now_ms - self._since_ms.get(job_id, 0) >= _PROMOTE_MAX_MS
-        return USED | ASKS if is_late and self._keeps_order(key) else FREE
+        is_late = now_ms - self._since_ms.get(row.id, 0) >= _PROMOTE_MAX_MS
+        return without_permit(row.position) | ASKS if is_late and self._keeps_order(key) else promoted(row.position)
 
     def _keeps_order(self, key: str) -> bool:
         return self._capacity.limit(key).running == 1
 
     def would_overtake(self, key: str, job_id: str) -> bool:
         """Return whether a prefetched job would pass this holder if that gave up a key whose jobs run in order."""
-        return bool(self.of(key)) and job_id not in self._keys and self._keeps_order(key)
+        return bool(self.of(key)) and job_id not in self._jobs and self._keeps_order(key)
 
-    def maximum(self, key: str, now_ms: int) -> int:
-        """Return a key's concurrency limit if it may prefetch: 0 under a rate, or while it is over its limit."""
-        running = self._capacity.limit(key).running or 0
-        fits = not self._capacity.has_rate(key) and self._capacity.rate_room(key, now_ms) > 0
-        return running if self._enabled and fits and self._capacity.room(key, now_ms) >= 0 else 0
+    def disallowed(self, now_ms: int) -> list[str]:
+        """Return the prefetched jobs that their keys' limits and stops no longer allow."""
+        return [
+            job_id
+            for job_id, job in self._jobs.items()
+            if not self._enabled or not self.rules.may_stay(job.spec, job.flags, now_ms)
+        ]
 
     def room(self, key: str, now_ms: int) -> int:
         """Return how many more prefetched jobs a key may get: 0 while it is reserved, or it would never become free."""
@@ -246,7 +274,7 @@ class KeyPrefetch:
             return 0
         if key in self._returning.values():  # a later job must not pass it
             return 0
-        room = max(0, min(self.wanted(key) - len(self.of(key)), PREFETCHED_MAX - len(self._keys)))
+        room = max(0, min(self.wanted(key) - len(self.of(key)), PREFETCHED_MAX - len(self._jobs)))
         if not room or self._full_pools is None:
             return room
         # Under a backlog, a job on another pool than its key's holders would get the key and then wait for a slot.
@@ -257,16 +285,21 @@ class KeyPrefetch:
         return min(room, self._routable[key])
 
     def released(self, row: LimitedRow, state: JobState, awaited: Collection[str], now_ms: int) -> None:
-        """Adjust a key's target number of prefetched jobs when a job releases it, if the key is `awaited` by others."""
-        key = key_to_hand_over(row.key_spec)
-        if key is None or key not in awaited:
-            return
-        if row.position & ASKS:  # it waited on a node without getting the key
-            self.want(key, 0)
-            return
-        is_too_brief = now_ms - self._since_ms.get(row.id, 0) < _SINGLE_MIN_MS
-        if self._keeps_order(key) and (is_too_brief or len(awaited) > _SINGLE_KEYS_MAX):
-            self.want(key, 0)
-            return
-        most = self._capacity.limit(key).running if self.wanted(key) else self.maximum(key, now_ms)
-        self.ended(row.id, key, most or 0 if state is JobState.COMPLETED else 0, now_ms)
+        """Adjust the target numbers of prefetched jobs when a job releases keys that are `awaited` by others."""
+        spec = spec_of(row.key_spec)
+        for key in spec.keys:
+            if key not in awaited or not self.rules.is_eligible(spec):
+                continue
+            has_waited_in_vain = row.position & ASKS
+            is_too_brief = now_ms - self._since_ms.get(row.id, 0) < _SINGLE_MIN_MS
+            if has_waited_in_vain or (self._keeps_order(key) and (is_too_brief or len(awaited) > _SINGLE_KEYS_MAX)):
+                self.want(key, 0)
+            else:
+                is_useful = state is JobState.COMPLETED and self._gains_by_prefetching(key, now_ms)
+                self.ended(row.id, key, self._holders_max(key) if is_useful else 0, now_ms)
+
+    def _gains_by_prefetching(self, key: str, now_ms: int) -> bool:
+        """Return whether a key's jobs wait for its concurrency limit, and not for its rate or an excess to end."""
+        if not self.of(key) and not self._capacity.fits_rate(key, self.cost(key), now_ms):
+            return False
+        return self._enabled and (self.wanted(key) > 0 or self._capacity.room(key, now_ms) >= 0)

@@ -6,9 +6,19 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from callboard.core.kv.values import ABSENT, Change, Expect
 from callboard.core.limits.handover import chains_of
-from callboard.core.limits.permits import ASKS, FREE, GAVE, PENDING, PREFETCHED, USED, Start, start_of, without_permit
-from callboard.core.limits.prefetch import key_to_hand_over
-from callboard.core.limits.stored_admission import HOLDS, STARTED, holds_of, put_flags
+from callboard.core.limits.key_spec import pack_key_spec
+from callboard.core.limits.permits import (
+    ASKS,
+    GAVE,
+    PENDING,
+    UNTOUCHED,
+    USED,
+    Start,
+    start_of,
+    taken_over,
+    without_permit,
+)
+from callboard.core.limits.stored_admission import HOLDS, STARTED, holds_of, put_flags, put_holds
 from callboard.core.limits.wait_lists import spec_of
 from callboard.core.storage.change_feed import LIMITED
 
@@ -16,7 +26,7 @@ if TYPE_CHECKING:
     from collections.abc import Container, Iterable, Mapping, Sequence
 
     from callboard.core.kv.store import KvStore
-    from callboard.core.kv.values import KvEntry
+    from callboard.core.kv.values import KvEntry, Put
     from callboard.core.limits.handover import Handover
     from callboard.core.records import Held, TakenJob, Token
 
@@ -27,8 +37,8 @@ class StartPermit(NamedTuple):
     free: list[Token]
     counted: list[tuple[Token, int]]
     refused: list[Token]
-    holders: list[tuple[Token, str]]
-    prefetched: list[tuple[Token, str]]
+    holders: list[tuple[Token, bytes]]
+    prefetched: list[tuple[Token, bytes, bool]]
     serial: list[tuple[Token, str, str]]
 
 
@@ -38,36 +48,73 @@ def take_permits(store: KvStore, jobs: Sequence[TakenJob], overdue: Container[To
     It takes one read, and one write if any job is rate-limited. Jobs in `overdue` are refused if they are still
     prefetched without their key.
     """
-    entries = holds_of(store, [job.id for job in jobs])
     permits = StartPermit([], [], [], [], [], [])
-    asked: list[tuple[Token, Start, Change]] = []
+    if conflicts := _try_permits(store, jobs, overdue, permits):  # the leader may just have given one its key
+        permits.refused.extend(job.token for job in _try_permits(store, conflicts, overdue, permits))
+    return permits
+
+
+def _try_permits(
+    store: KvStore, jobs: Sequence[TakenJob], overdue: Container[Token], permits: StartPermit
+) -> list[TakenJob]:
+    """Add the decisions to `permits`, and return the jobs whose writes the store has refused."""
+    entries = holds_of(store, [job.id for job in jobs])
+    asked: list[tuple[TakenJob, Start, Change]] = []
     for job in jobs:
-        entry = entries.get(job.id)
-        start = Start.NOW if entry is None else start_of(entry.position, once=job.at_most_once)
-        key = None if entry is None else key_to_hand_over(entry.data)
-        spec = spec_of(b"" if entry is None else entry.data)
-        if start is Start.FOLLOW and spec.follows and job.token not in overdue:
-            permits.serial.append((job.token, spec.serial, spec.follows))
-        elif start is Start.FOLLOW and key is not None and job.token not in overdue:
-            permits.prefetched.append((job.token, key))
-        elif entry is not None and start is not Start.NOW:
-            flags = put_flags(job.id, entry.position | (USED if start is Start.TAKE else ASKS))
-            change = Change([flags], [Expect(HOLDS, job.id, entry.version)], run=(job.id, job.token))
-            asked.append((job.token, start, change))
-        elif entry is not None and entry.position & PENDING:
-            permits.counted.append((job.token, ABSENT))
-        else:
+        if (entry := entries.get(job.id)) is None:
             permits.free.append(job.token)
-            permits.holders.extend([] if key is None else [(job.token, key)])
-            permits.serial.extend([(job.token, spec.serial, "")] if spec.serial else [])
+            continue
+        start, put = _decide(job, entry, is_overdue=job.token in overdue)
+        if put is None:
+            _record(permits, job.token, start, entry, ABSENT)
+        else:
+            asked.append((job, start, Change([put], [Expect(HOLDS, job.id, entry.version)], run=(job.id, job.token))))
+    conflicts: list[TakenJob] = []
     if asked:
         written = store.apply_changes([change for _, _, change in asked])
-        for (token, start, _), done in zip(asked, written.done, strict=True):
-            if done and start is Start.TAKE:
-                permits.counted.append((token, written.version))
+        for (job, start, _), done in zip(asked, written.done, strict=True):
+            if done:
+                _record(permits, job.token, start, entries[job.id], written.version)
             else:
-                permits.refused.append(token)
-    return permits
+                conflicts.append(job)
+    return conflicts
+
+
+def _decide(job: TakenJob, entry: KvEntry, *, is_overdue: bool) -> tuple[Start, Put | None]:
+    """Return the action for a job, and the write that must succeed first."""
+    spec, flags = spec_of(entry.data), entry.position
+    start = start_of(flags, once=job.at_most_once)
+    is_stranded = start is Start.FOLLOW and (is_overdue or not (spec.keys or spec.follows))
+    if start is Start.ASK or is_stranded or (spec.permit_owner and spec.permit_owner != _owner(job.token)):
+        return Start.ASK, put_flags(job.id, flags | ASKS)
+    if start is Start.TAKE:
+        return start, put_flags(job.id, flags | USED)
+    if flags & PENDING and not job.at_most_once and not spec.permit_owner:
+        # A prefetched job takes its permit on arrival. That is no flag, because the leader overwrites those.
+        owned = pack_key_spec(spec._replace(permit_owner=_owner(job.token)))
+        return start, put_holds(job.id, owned, flags & ~UNTOUCHED)
+    return start, None
+
+
+def _owner(token: Token) -> str:
+    return f"{token.epoch}.{token.seq}"
+
+
+def _record(permits: StartPermit, token: Token, start: Start, entry: KvEntry, version: int) -> None:
+    spec, is_counted = spec_of(entry.data), bool(entry.position & PENDING)
+    if start is Start.ASK:
+        permits.refused.append(token)
+    elif start is Start.FOLLOW and spec.follows:
+        permits.serial.append((token, spec.serial, spec.follows))
+    elif start is Start.FOLLOW:
+        permits.prefetched.append((token, entry.data, is_counted))
+    elif is_counted:
+        permits.counted.append((token, version if start is Start.TAKE else ABSENT))
+        permits.holders.append((token, entry.data))
+    else:
+        permits.free.append(token)
+        permits.holders.extend([(token, entry.data)] if spec.keys else [])
+        permits.serial.extend([(token, spec.serial, "")] if spec.serial else [])
 
 
 def hand_over(store: KvStore, handovers: Iterable[Handover]) -> None:
@@ -86,10 +133,10 @@ def hand_over(store: KvStore, handovers: Iterable[Handover]) -> None:
 
 
 def _handover(chain: Sequence[Held], entries: Mapping[str, KvEntry]) -> Change:
-    """Return the change for one chain. A job whose key was stopped meanwhile still runs, but can't start again."""
+    """Return the change for one chain."""
     flags = {run.id: without_permit(entries[run.id].position) | GAVE for run in chain[:-1] if run.id in entries}
     if (taker := entries.get(chain[-1].id)) is not None:
-        flags[taker.id] = FREE if taker.position == PREFETCHED else taker.position & ~ASKS
+        flags[taker.id] = taken_over(taker.position)
     return Change(
         [put_flags(*one) for one in flags.items()],
         [Expect(HOLDS, job_id, entries[job_id].version) for job_id in flags],
@@ -102,12 +149,27 @@ def return_permit(store: KvStore, job_id: str, version: int) -> None:
     store.apply_changes([Change([put_flags(job_id, PENDING)], [Expect(HOLDS, job_id, version)])])
 
 
-def report_started(store: KvStore, runs: Sequence[Held], ago_s: float = 0.0) -> None:
-    """Report through the change feed that runs started at least `ago_s` before this call.
+def return_prefetched_permits(store: KvStore, runs: Sequence[Held]) -> None:
+    """Release the permits of prefetched executions that will never start, so that they use none of their rates."""
+    entries = holds_of(store, [run.id for run in runs])
+    changes: list[Change] = []
+    for run in runs:
+        entry = entries.get(run.id)
+        if entry is not None and (spec := spec_of(entry.data)).permit_owner == _owner(run.token):
+            put = put_holds(run.id, pack_key_spec(spec._replace(permit_owner="")), entry.position | UNTOUCHED)
+            changes.append(Change([put], [Expect(HOLDS, run.id, entry.version)]))
+    if changes:
+        store.apply_changes(changes)
+
+
+def report_started(store: KvStore, ages_s: Mapping[Held, float]) -> None:
+    """Report through the change feed that each run started at least so long before this call.
 
     Ended executions are skipped, as their jobs may have new permits.
     """
-    started_by = str(store.read_entries([]).now_ms - int(ago_s * 1000)).encode()
-    store.apply_changes(
-        [Change(feed_items=[(LIMITED + run.id, STARTED, started_by)], run=(run.id, run.token)) for run in runs]
-    )
+    now_ms = store.read_entries([]).now_ms
+    changes: list[Change] = []
+    for run, age_s in ages_s.items():
+        started_by = str(now_ms - int(age_s * 1000)).encode()
+        changes.append(Change(feed_items=[(LIMITED + run.id, STARTED, started_by)], run=(run.id, run.token)))
+    store.apply_changes(changes)

@@ -31,7 +31,7 @@ from callboard.core.kv.values import (
 )
 from callboard.core.lifecycle import LIVE, Event
 from callboard.core.limits.key_capacity import RateWindow
-from callboard.core.limits.permits import FREE, PREFETCHED
+from callboard.core.limits.permits import FREE, is_prefetched
 from callboard.core.limits.serial import KEPT
 from callboard.core.records import (
     ADMITTED,
@@ -293,7 +293,7 @@ def put_flags(job_id: str, flags: int) -> Put:
 
 def topics_for(flags: int) -> tuple[str, ...]:
     """Return the topics to notify when a job with these flags gets new ones."""
-    return (PREFETCH_TOPIC,) if flags == PREFETCHED else ()
+    return (PREFETCH_TOPIC,) if is_prefetched(flags) else ()
 
 
 def put_limit(key: str, limit: KeyLimit) -> Put:

@@ -138,20 +138,18 @@ class StartsAnswered(Message, frozen=True):
         counted: Jobs that may start and count against a rate limit, each with the version of its key-value entry, or 0
             if that is unchanged.
         refused: Jobs that must be admitted again.
-        reported: Jobs whose start was reported to the leader.
         error: The reason why the store did not answer. The request is retried.
-        holders: Jobs in `free` that may pass their key on, each with the key.
-        prefetched: Prefetched jobs, each with the key that it waits for.
+        holders: Jobs that may start and then pass their keys on, each with its encoded key spec.
+        prefetched: Prefetched jobs, each with its encoded key spec and whether it counts against a rate limit.
         serial: Jobs with a serial key, each with that key and the id of the job that it waits for, if any.
     """
 
     free: tuple[Token, ...] = ()
     counted: tuple[tuple[Token, int], ...] = ()
     refused: tuple[Token, ...] = ()
-    reported: tuple[Token, ...] = ()
     error: str = ""
-    holders: tuple[tuple[Token, str], ...] = ()
-    prefetched: tuple[tuple[Token, str], ...] = ()
+    holders: tuple[tuple[Token, bytes], ...] = ()
+    prefetched: tuple[tuple[Token, bytes, bool], ...] = ()
     serial: tuple[tuple[Token, str, str], ...] = ()
 
 

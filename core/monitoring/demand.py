@@ -16,7 +16,7 @@ from callboard.core.kv.kinds import SAGA, WAKES
 from callboard.core.kv.values import NUMBER_MAX, InList
 from callboard.core.lifecycle import LIVE
 from callboard.core.limits.key_capacity import limit_of
-from callboard.core.limits.permits import uses_key
+from callboard.core.limits.permits import keys_in_use
 from callboard.core.limits.stored_admission import HOLDS, load_tickets
 from callboard.core.limits.wait_lists import SHARE, TENANT, is_slot_list, key_of_list, serial_of_list, spec_of
 from callboard.core.limits.wait_reason import HoldReason
@@ -91,7 +91,7 @@ def _awaiting_slots(store: JobStore, queues: Collection[str]) -> int:
     for key, head in zip(keys.values(), heads, strict=True):
         waiting[key] += len(head)
     (holders,) = store.read_entries([InList(HOLDS, limit=PAGE_MAX)]).entries
-    held = Counter(key for entry in holders if uses_key(entry.position) for key in spec_of(entry.data).keys)
+    held = Counter(key for entry in holders for key in keys_in_use(entry.position, spec_of(entry.data)))
     known = read_keys(store, waiting)
     return sum(min(jobs, _room(known, key, held[key])) for key, jobs in waiting.items())
 

@@ -10,6 +10,7 @@ from kit import eventually
 from callboard.core.errors import StoreUnavailable
 from callboard.core.limits import handover, prefetch
 from callboard.core.limits.key_spec import KeySpec, pack_key_spec
+from callboard.core.limits.permits import USED
 from callboard.core.records import JobState, KeyLimit
 
 JOBS = 10
@@ -19,10 +20,10 @@ IDS = [f"j{number}" for number in range(JOBS)]
 class Key:
     """For two jobs, each of which runs until it is told to end. `j2` and `j3` run, and two wait on their node."""
 
-    def __init__(self, bench):
+    def __init__(self, bench, rate):
         self.bench, self.began, self.may_end = bench, [], {one: threading.Event() for one in IDS}
         bench.handler = self.run
-        bench.store.set_key("k", KeyLimit(2))
+        bench.store.set_key("k", KeyLimit(2, rate, 3_600))
         self.node = bench.node(slots=4, lease_ttl_s=30.0, session_ttl_s=30.0)
         self.end("j0", "j1")
         bench.push(JOBS, gate=pack_key_spec(KeySpec("default", ("k",), may_wait=True)))
@@ -38,11 +39,20 @@ class Key:
             self.may_end[one].set()
 
 
+# This rate allows each job one start. So if a prefetched job wastes its permit, the last one never runs.
+ALSO_UNDER_A_RATE = pytest.mark.parametrize("rate", [None, JOBS])
+
+
 @pytest.fixture
-def key(bench, monkeypatch):
+def rate():
+    return None
+
+
+@pytest.fixture
+def key(bench, monkeypatch, rate):
     monkeypatch.setattr(prefetch, "BRIEF_MS", 60_000)  # however slow the machine is
     monkeypatch.setattr(handover, "PATIENCE_S", 60.0)
-    made = Key(bench)
+    made = Key(bench, rate)
     yield made
     made.end(*IDS)
 
@@ -66,6 +76,14 @@ def test_prefetched_job_starts_without_the_store_and_no_outcome_precedes_its_han
     assert sorted(key.began) == IDS
 
 
+@pytest.mark.parametrize("rate", [JOBS])
+def test_a_start_after_a_handover_is_reported_while_the_job_runs(bench, key):
+    key.end("j2")
+    eventually(lambda: bench.store.holders(["j4"])[0].position == USED, 20.0, "the leader has counted its start")
+    assert "j4" in key.began
+
+
+@ALSO_UNDER_A_RATE
 def test_after_a_failure_the_leader_gives_the_key(bench, key):
     bench.store.cancel("j2")
     eventually(lambda: "j4" in key.began, 20.0, "the oldest successor starts")
@@ -80,6 +98,7 @@ def test_one_that_is_cancelled_ends_at_once_and_never_starts(bench, key):
     assert "j4" not in key.began
 
 
+@ALSO_UNDER_A_RATE
 def test_one_that_has_waited_too_long_goes_back_uncharged(bench, key, monkeypatch):
     monkeypatch.setattr(handover, "PATIENCE_S", 0.0)
     eventually(lambda: {bench.store.job(one).state for one in IDS[4:]} == {JobState.WAITING}, 20.0, "all are in line")
@@ -88,6 +107,7 @@ def test_one_that_has_waited_too_long_goes_back_uncharged(bench, key, monkeypatc
     assert (sorted(key.began), bench.store.job("j4").attempts) == (IDS, 1)
 
 
+@ALSO_UNDER_A_RATE
 def test_stopping_node_releases_prefetched_jobs(bench, key):
     key.node.stop(30.0)
     eventually(lambda: {bench.store.job(one).state for one in IDS[4:6]} == {JobState.READY}, 20.0, "they are back")

@@ -289,16 +289,28 @@ _BACKLOG_LIMITS = {
     "limit3": {"running": 3},
     "limit20": {"running": 20},
 }
+_BACKLOG_VARIANTS = {
+    "limit3-rate": {"limits": {"running": 3, "rate": 100}},
+    "rate25-limit3": {"limits": {"running": 3, "rate": 25}},
+    "limit3-costs": {"limits": {"running": 3, "cost": 2}},
+    "limit3-keys": {"limits": {"running": 3}, "has_other_keys": True},
+    "limit3-once": {"limits": {"running": 3}, "at_most_once": True},
+}
 
 
-def backlog(plan, limits, nodes, *, is_behind):
+def backlog(plan, limits, nodes, *, is_behind, has_other_keys=False, **options):
     """A key has a backlog of jobs of 100 ms: alone, or ahead of plain jobs that keep the queue behind."""
     limit = plan.limits["api"] = Limit(**limits, backlogged=True)
-    per_second = limit.rate or limit.running / _BACKLOG_JOB_S
+    per_second = min(limit.rate or math.inf, limit.running / _BACKLOG_JOB_S)
     slots_used = math.ceil(per_second * _BACKLOG_JOB_S)
     slots = math.ceil((slots_used + _SPARE_SLOTS) / nodes)
     plan.join(*[slots] * nodes)
-    plan.push("backlog", 0, [_BACKLOG_JOB_S] * round(per_second * _BACKLOG_S), limit="api")
+    jobs = round(per_second * _BACKLOG_S)
+    if has_other_keys:
+        for number in range(jobs):
+            plan.push("backlog", 0, [_BACKLOG_JOB_S], limit="api", other_key=f"account:{number}", **options)
+    else:
+        plan.push("backlog", 0, [_BACKLOG_JOB_S] * jobs, limit="api", **options)
     if is_behind:
         plain_per_second = (slots * nodes - slots_used) / _PLAIN_JOB_S
         duration_s = plan.uniform(_PLAIN_JOB_S / 2, _PLAIN_JOB_S * 3 / 2)
@@ -310,6 +322,9 @@ def _add_backlog_days():
     for (name, limits), is_behind, nodes in itertools.product(_BACKLOG_LIMITS.items(), (False, True), (1, 3)):
         suffix = ("-behind" if is_behind else "") + ("-nodes" if nodes > 1 else "")
         DAYS[name + suffix] = partial(backlog, limits=limits, nodes=nodes, is_behind=is_behind)
+    for name, variant in _BACKLOG_VARIANTS.items():
+        DAYS[name] = partial(backlog, nodes=1, is_behind=False, **variant)
+        DAYS[name + "-behind-nodes"] = partial(backlog, nodes=3, is_behind=True, **variant)
 
 
 _add_backlog_days()

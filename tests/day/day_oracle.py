@@ -63,13 +63,22 @@ def deliveries(plan, runs):
 
 
 def _delivery(limit, runs):
+    """Return the used share of the rate or of the concurrency limit, whichever is the bottleneck."""
     starts_s = sorted(run.start_s for run in runs)
-    if len(starts_s) <= (limit.rate or limit.running):
+    return max(_share_of_rate(limit, starts_s), _share_of_concurrency(limit, runs, starts_s))
+
+
+def _share_of_rate(limit, starts_s):
+    if not limit.rate or len(starts_s) <= limit.rate:
+        return 0.0
+    periods, first = divmod(len(starts_s) - 1, limit.rate)
+    return periods * limit.per_s / max(starts_s[-1] - starts_s[first], limit.per_s)
+
+
+def _share_of_concurrency(limit, runs, starts_s):
+    if len(starts_s) <= limit.running:
         return 0.0
     last_s = starts_s[-1]
-    if limit.rate:
-        periods, first = divmod(len(starts_s) - 1, limit.rate)
-        return periods * limit.per_s / max(last_s - starts_s[first], limit.per_s)
     busy_s = sum(min(run.end_s, last_s) - run.start_s for run in runs)
     return busy_s / (limit.running * (last_s - starts_s[0])) if busy_s else 0.0
 

@@ -19,6 +19,7 @@ class Job:
         group: the row of the report that it counts for.
         sent_s, pushed_s: when its push begins, and when that has returned.
         gap_s: the delay of its retry, or the length of its sleep.
+        other_key: a second limit key, which no other job has.
         follows: the job before it with the same serial key.
     """
 
@@ -34,6 +35,8 @@ class Job:
     expires_s: float = NEVER
     tenant: str | None = None
     limit: str | None = None
+    other_key: str | None = None
+    at_most_once: bool = False
     serial: str | None = None
     between: str | None = None
     gap_s: float = 0.0
@@ -52,12 +55,21 @@ class Job:
 
 @dataclass
 class Limit:
-    """The limits of a key. If it is `backlogged`, the plan has jobs and slots enough to use all that they allow."""
+    """The limits of a key. If it is `backlogged`, the plan has jobs and slots enough to use all that they allow.
+
+    They count jobs. The key itself gets `cost` times as much, and each of its jobs costs that.
+    """
 
     running: int
     rate: int | None = None
     per_s: float = 1.0
     backlogged: bool = False
+    cost: int = 1
+
+    @property
+    def of_key(self):
+        """The concurrency limit and the rate to set."""
+        return self.running * self.cost, self.rate and self.rate * self.cost
 
 
 @dataclass(eq=False)
@@ -136,6 +148,11 @@ class Plan:
         """Add the jobs of a cron entry, whose first tick is the day's start."""
         for tick_s in range(0, until_s, CRON_PERIOD_S):
             self._add_job("cron", tick_s, 0.001, name=CRON)
+
+    def costs_of(self, job):
+        """Return a job's limit keys with their costs."""
+        costs = {job.limit: self.limits[job.limit].cost} if job.limit else {}
+        return costs | ({job.other_key: 1} if job.other_key else {})
 
     def weighted(self, weights):
         """Return a function that draws one of the keys."""

@@ -15,7 +15,7 @@ from callboard.backends.store.memory import MemoryStore
 from callboard.core.config import PoolConfig
 from callboard.core.execution.prefetch import Expectations
 from callboard.core.execution.runs import EndKind, RunEnd
-from callboard.core.limits.key_spec import KeySpec, Tenant, pack_key_spec
+from callboard.core.limits.key_spec import KeySpec, Tenant, merge_costs, pack_key_spec
 from callboard.core.records import Desired, ErrorRecord, KeyLimit, NewJob, QueueShare
 from callboard.testing.simulation import executor, node
 from callboard.testing.simulation.lease import Lease
@@ -90,7 +90,7 @@ class SimulatedDay:
         """Return the notes, and when the day ended."""
         world = self.world
         for key, limit in self._plan.limits.items():
-            self._store.set_key(key, KeyLimit(limit.running, limit.rate, limit.per_s))
+            self._store.set_key(key, KeyLimit(*limit.of_key, limit.per_s))
         for event in self._plan.events:
             is_first_node = event.kind == "join" and not event.at_s
             world.after(0.0 if is_first_node else _SETTLE_S + event.at_s, partial(self._do, event))
@@ -108,7 +108,7 @@ class SimulatedDay:
     def _do(self, event):
         match event.kind:
             case "push":
-                self._store.push([_new_job(job) for job in event.jobs])
+                self._store.push([_new_job(job, self._plan.costs_of(job)) for job in event.jobs])
             case "join":
                 self._nodes[event.node].start()
             case "scale":
@@ -135,14 +135,15 @@ class SimulatedDay:
         return RunEnd(taken.token, EndKind.COMPLETED)
 
 
-def _new_job(job):
+def _new_job(job, costs):
     spec = KeySpec(
         job.queue,
-        (job.limit,) if job.limit else (),
+        tuple(sorted(costs)),
         job.tenant and Tenant(job.tenant),
         job.priority,
-        may_wait=True,
+        may_wait=not job.at_most_once,
         serial=job.serial or "",
+        costs=merge_costs(costs.items()),
     )
     return NewJob(
         str(job.number),
@@ -150,6 +151,7 @@ def _new_job(job):
         job.queue,
         b"",
         priority=job.priority,
+        at_most_once=job.at_most_once,
         delay_s=job.delay_s,
         expires_s=None if job.expires_s == NEVER else job.expires_s,
         gate=pack_key_spec(spec) if job.limit or job.tenant or job.serial else None,

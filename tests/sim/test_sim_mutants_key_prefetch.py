@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from simmutants import each, expect_caught
 
-from callboard.actors.pool.start_permits import StartPermits
+from callboard.actors.pool import permit_reports
 from callboard.core.limits import start_permits
 from callboard.core.limits.handover import PoolKeys
-from callboard.core.limits.permits import PREFETCHED, Start
+from callboard.core.limits.key_capacity import KeyCapacity
+from callboard.core.limits.key_spec import KeySpec
+from callboard.core.limits.permits import Start, is_prefetched
 from callboard.core.limits.prefetch import KeyPrefetch
 from callboard.testing.simulation.run import has_prefetching
 
@@ -17,17 +19,17 @@ SEEDS = tuple(filter(has_prefetching, range(400)))
 def rule_17_a_prefetched_job_starts_at_once(patch):
     start_of = start_permits.start_of
     patch(
-        start_permits, "start_of", lambda flags, **more: Start.NOW if flags == PREFETCHED else start_of(flags, **more)
+        start_permits, "start_of", lambda flags, **more: Start.NOW if is_prefetched(flags) else start_of(flags, **more)
     )
 
 
 def rule_17_any_key_will_do(patch):
     follows = PoolKeys.follows
-    patch(PoolKeys, "follows", lambda self, token, _key, now_s: follows(self, token, "two", now_s))
+    patch(PoolKeys, "follows", lambda self, token, _spec, now_s: follows(self, token, KeySpec("a", ("two",)), now_s))
 
 
 def rule_18_a_handover_is_not_reported(patch):
-    patch(StartPermits, "store_handovers", lambda _self: None)
+    patch(permit_reports, "hand_over", lambda *_: None)
 
 
 def rule_18_the_giver_keeps_its_permit(patch):
@@ -38,7 +40,18 @@ def rule_19_the_leader_does_not_read_who_has_taken_over(patch):
     patch(KeyPrefetch, "ids", ())
 
 
+def a_prefetched_job_counts_against_no_rate(patch):
+    expect_start = KeyCapacity.expect_start
+
+    def only_holders(self, key, job_id, flags, cost):
+        if not is_prefetched(flags):
+            expect_start(self, key, job_id, flags, cost)
+
+    patch(KeyCapacity, "expect_start", only_holders)
+
+
 MUTANTS = (
+    a_prefetched_job_counts_against_no_rate,
     rule_17_a_prefetched_job_starts_at_once,
     rule_17_any_key_will_do,
     rule_18_a_handover_is_not_reported,

@@ -41,6 +41,7 @@ CORE_FEATURES = frozenset(
         "durable_woken",
         "job_output",
         "periods",
+        "prefetch_rules",
         "published",
         "recalls",
         "refusals",

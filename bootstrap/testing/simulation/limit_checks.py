@@ -9,7 +9,7 @@ from collections import Counter, defaultdict, deque
 from typing import TYPE_CHECKING
 
 from callboard.core.limits.key_spec import unpack_key_spec
-from callboard.core.limits.permits import USED
+from callboard.core.limits.permits import Start, start_of
 from callboard.core.limits.stored_admission import HOLDS
 from callboard.core.limits.wait_lists import unpack_joined
 from callboard.core.records import JobState
@@ -43,7 +43,7 @@ class LimitChecks:
         self.specs: dict[str, KeySpec] = {}
         self._held: dict[str, set[str]] = defaultdict(set)
         self._runs: dict[str, Token | None] = {}  # that have started in a worker process, and not ended
-        self._starts: deque[tuple[int, str]] = deque()  # times and jobs, in the rate's latest period
+        self._starts: dict[str, deque[tuple[int, str]]] = defaultdict(deque)  # by key: those of the latest period
         self._turn: Counter[str] = Counter()  # by tenant: jobs admitted by this operation
         self._turns: dict[str, int] = {}  # by waiting tenant: other jobs admitted since its last one
 
@@ -56,12 +56,16 @@ class LimitChecks:
         spec = self.specs[job_id]
         for key in spec.keys:
             self._held[key].discard(job_id)
-            if new.state in HELD and not spec.may_wait:  # `started` checks jobs that may be prefetched
+            if new.state in HELD and not self._may_be_prefetched(job_id):  # `started` checks the others
                 self._held[key].add(job_id)
                 self._need(self._fit(self._held[key], key), "{} run at once under {}", self._held[key], key)
         is_admitted = old is not None and old.state is S.WAITING and new.state in {S.READY, *HELD}
         if is_admitted and not spec.keys and spec.queue == "b" and spec.tenant is not None:
             self._turn[spec.tenant.name] += 1
+
+    def _may_be_prefetched(self, job_id: str) -> bool:
+        entry = self._store._table.entries.of_kind(HOLDS).get(job_id)
+        return self.specs[job_id].may_wait or (entry is not None and bool(unpack_key_spec(entry.data).awaited_keys))
 
     def _fit(self, job_ids: Collection[str], key: str, rate: int | None = None) -> bool:
         """Return whether these jobs' costs are within a rate, or else the key's concurrency. One job always fits."""
@@ -106,15 +110,17 @@ class LimitChecks:
                 if key in self.specs[one].keys and (self._rows[one].state, self._rows[one].token) == (S.RUNNING, token)
             ]
             self._need(self._fit(runs, key), "{} have started under {}, and not ended", runs, key)
-        if "rate" not in self.specs[job_id].keys:
+            self._check_rate(job_id, key)
+
+    def _check_rate(self, job_id: str, key: str) -> None:
+        limit = limited_jobs.ORDERED.get(key)
+        if limit is None or limit.rate is None:
             return
-        limit, now_ms = limited_jobs.ORDERED["rate"], self._store.store_now_ms()
-        self._starts.append((now_ms, job_id))
-        while now_ms - self._starts[0][0] >= limit.per_s * 1000:
-            self._starts.popleft()
-        self._need(
-            self._fit([one for _, one in self._starts], "rate", limit.rate), "{} start in one period", self._starts
-        )
+        starts, now_ms = self._starts[key], self._store.store_now_ms()
+        starts.append((now_ms, job_id))
+        while now_ms - starts[0][0] >= limit.per_s * 1000:
+            starts.popleft()
+        self._need(self._fit([one for _, one in starts], key, limit.rate), "{} start in one period", starts)
 
     def ended(self, job_id: str, token: Token) -> None:
         """Record the end of a run."""
@@ -126,7 +132,8 @@ class LimitChecks:
         entries = self._store._table.entries.of_kind(HOLDS)
         permitted: dict[str, list[str]] = defaultdict(list)
         for job_id, entry in entries.items():
-            for key in () if entry.position & USED or self._rows[job_id].state in OVER else self.specs[job_id].keys:
+            may_start = start_of(entry.position, once=False) in {Start.NOW, Start.TAKE}
+            for key in self.specs[job_id].keys if may_start and self._rows[job_id].state not in OVER else ():
                 permitted[key].append(job_id)
         over = {key: job_ids for key, job_ids in permitted.items() if not self._fit(job_ids, key)}
         self._need(not over, "too many have leave to start: {}", over)

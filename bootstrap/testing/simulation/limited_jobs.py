@@ -11,9 +11,15 @@ if TYPE_CHECKING:
     import random
     from collections.abc import Iterator
 
-ORDERED: Final = {"two": KeyLimit(running=2), "each:*": KeyLimit(running=2), "rate": KeyLimit(rate=3, per_s=2.0)}
+ORDERED: Final = {
+    "two": KeyLimit(running=2),
+    "each:*": KeyLimit(running=2),
+    "rate": KeyLimit(rate=3, per_s=2.0),
+    "both": KeyLimit(running=2, rate=12, per_s=4.0),
+    "five": KeyLimit(running=5),
+}
 """The limits set by an operator. Any other key has a concurrency limit of one."""
-MOST: Final = {"one": 1, "two": 2, "each:a": 2, "each:b": 2, "besieged": 1}
+MOST: Final = {"one": 1, "two": 2, "each:a": 2, "each:b": 2, "besieged": 1, "both": 2, "five": 5}
 """The resulting concurrency limit of each key."""
 KEYS: Final = (("one",), ("two",), ("one", "two"), ("each:a",), ("each:b", "one"), ("rate",), ("rate", "two"))
 SIEGE: Final = "siege"
@@ -24,6 +30,7 @@ BRIEF: Final = "brief"
 """The name of jobs that take some tens of milliseconds."""
 FLOOD: Final = 50
 """Jobs that one tenant pushes at once."""
+_BURST_KEYS: Final = (("two",), ("two",), ("each:a",), ("both",), ("both",), ("five",), ("five", "two"))
 _KINDS: Final = ("ok",) * 8 + ("flaky", "flaky", "long", "once", "bad", THROTTLED)
 
 
@@ -49,19 +56,19 @@ def batches(rng: random.Random) -> Iterator[list[NewJob]]:
 
 
 def bursts(rng: random.Random) -> Iterator[list[NewJob]]:
-    """Yield bursts of jobs with one key, in place of `batches`, to trigger prefetching.
+    """Yield bursts of jobs with the same keys, in place of `batches`, to trigger prefetching.
 
     Some are not eligible for it.
     """
     for burst in range(4):
         jobs: list[NewJob] = []
-        key, queues = rng.choice(("two", "two", "each:a")), rng.choice(("a", "a", "ab"))
+        usual_keys, queues = rng.choice(_BURST_KEYS), rng.choice(("a", "a", "ab"))
         for number in range(rng.choice((15, 30))):
             kind = rng.choice(_KINDS) if rng.random() < 0.2 else BRIEF
-            keys = ("one", key) if rng.random() < 0.05 else (key,)
+            keys = tuple(sorted(("one", *usual_keys))) if rng.random() < 0.05 else usual_keys
             spec = KeySpec(rng.choice(queues), keys, rng.choice((None,) * 7 + (Tenant("big"),)), 0, kind != "once")
-            if number == 25:
-                spec = spec._replace(costs=((key, 2),))
+            if (number == 25) != (usual_keys == ("five",)):  # one job's cost differs
+                spec = spec._replace(costs=((usual_keys[0], 2),))
             jobs.append(_job(f"b{burst}-{number}", kind, spec.queue, spec))
         yield jobs
 

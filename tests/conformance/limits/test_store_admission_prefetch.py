@@ -9,63 +9,20 @@ from typing import Any
 import pytest
 from admissionkit import Leader, line_of, stop
 from kit import ROOT
+from prefetchkit import NAMES, Busy, patient, prefetched, with_leave
 from storekit import BOOM, Rig, ids, job, pools
 
 from callboard.core.codec import encode
 from callboard.core.limits.handover import Handover
 from callboard.core.limits.key_spec import KeySpec, Tenant, pack_key_spec
-from callboard.core.limits.permits import AGAIN_S, PREFETCHED, USED
+from callboard.core.limits.permits import AGAIN_S
 from callboard.core.limits.start_permits import hand_over, take_permits
 from callboard.core.limits.wait_lists import KEY
-from callboard.core.records import JobState, KeyLimit, NewJob, OutcomeKind, TakenJob
+from callboard.core.records import JobState, KeyLimit, NewJob, OutcomeKind
 from callboard.reads.key_usage import key_uses
 from callboard.why import reason_of
 
 S = JobState
-NAMES = "abcdefghij"
-
-
-def patient(*job_ids: str, keys: tuple[str, ...] = ("k",), tenant: str | None = None, **options: Any) -> list[NewJob]:
-    spec = pack_key_spec(KeySpec("q", keys, tenant and Tenant(tenant), 0, may_wait=True))
-    return [job(job_id, gate=spec, **options) for job_id in job_ids]
-
-
-def prefetched(rig: Rig, among: str = NAMES) -> str:
-    return "".join(sorted(row.id for row in rig.store.holders(list(among)) if row.position == PREFETCHED))
-
-
-def with_leave(rig: Rig) -> str:
-    return "".join(sorted(row.id for row in rig.store.holders(list(NAMES)) if not row.position & USED))
-
-
-class Busy:
-    """A key for two, whose jobs `a` and `b` were brief: `c` and `d` hold it on a node, where `e` and `f` wait."""
-
-    def __init__(
-        self, rig: Rig, jobs: list[NewJob] | None = None, limit: KeyLimit | None = None, took_s: float = 0.1
-    ) -> None:
-        self.rig, self.leader, self.session = rig, Leader(rig), rig.node()
-        rig.store.set_key("k", limit or KeyLimit(2))
-        rig.store.push(jobs or patient(*NAMES))
-        first = rig.run(self.session, self.leader.settle())
-        rig.clock.advance(took_s)
-        for one in first:
-            rig.succeed(self.session, one)
-        self.runs: dict[str, TakenJob] = {}
-        self.take(self.leader.settle())
-
-    def take(self, jobs: int) -> None:
-        self.runs |= {one.id: one for one in self.rig.get(self.session, jobs)}
-
-    def hand_over(self, *pairs: str) -> None:
-        hand_over(self.rig.store, [Handover(self.runs[giver].held, self.runs[taker].held) for giver, taker in pairs])
-
-    def complete(self, job_id: str) -> None:
-        self.rig.succeed(self.session, self.runs[job_id])
-
-    def leave(self, job_id: str) -> str:
-        leave = take_permits(self.rig.store, [self.runs[job_id]])
-        return "starts" if leave.free else "waits" if leave.prefetched else "goes back"
 
 
 def test_brief_jobs_cause_as_many_more_to_be_prefetched(rig: Rig):
@@ -110,10 +67,7 @@ def test_untransferred_key_goes_to_the_oldest_prefetched_job(rig: Rig, kind: Out
 def test_a_node_that_dies_after_a_handover_leaves_no_more_with_leave_than_the_key_lets(rig: Rig):
     busy = Busy(rig)
     busy.hand_over("ce")
-    rig.end(busy.session)
-    busy.leader.settle()
-    busy.session = rig.node("n2")
-    busy.take(4)
+    busy.replace_node()
     assert [busy.leave(one) for one in "cdef"] == ["goes back", "starts", "starts", "waits"]
 
 
@@ -234,9 +188,10 @@ OLD = encode(["q", ["k"], None, 0])
 NONE: dict[str, dict[str, Any]] = {
     "jobs are not brief": {"took_s": 1.5},
     "one runs at a time, and ends before the next could arrive": {"limit": KeyLimit(1), "took_s": 0.01},
-    "it has a rate": {"limit": KeyLimit(2, rate=100)},
-    "they have two keys": {"jobs": patient(*NAMES, keys=("k", "wide"))},
-    "they are at_most_once, or an older program pushed them": {"jobs": [job(one, gate=OLD) for one in NAMES]},
+    "its rate is used up": {"limit": KeyLimit(2, rate=4, per_s=60)},
+    "a node is old, and it has a rate": {"version": "1.2.0", "limit": KeyLimit(2, rate=100)},
+    "a node is old, and they have two keys": {"version": "1.2.0", "jobs": patient(*NAMES, keys=("k", "wide"))},
+    "a node is old, and they may be at_most_once": {"version": "1.2.0", "jobs": [job(one, gate=OLD) for one in NAMES]},
 }
 
 
@@ -254,12 +209,14 @@ def test_ineligible_key_gets_no_prefetched_jobs(rig: Rig, where: str):
         job("x", gate=pack_key_spec(KeySpec("q", ("k",)))),
         job("x", gate=pack_key_spec(KeySpec("q", ("k",), Tenant("small")))),
         *patient("x", keys=("a key", "k")),
+        job("x", gate=pack_key_spec(KeySpec("q", ("k",), costs=(("k", 2),)))),
     ],
-    ids=["in their line", "of a tenant", "with two keys"],
+    ids=["in their line", "of a tenant", "with two keys", "with a cost"],
 )
-def test_job_that_cannot_be_prefetched_is_not_starved(rig: Rig, other: NewJob):
+@pytest.mark.parametrize("version", ["1.2.0", "1.3.0"])
+def test_job_of_another_kind_is_not_starved(rig: Rig, other: NewJob, version: str):
     many = [f"j{number:02}" for number in range(30)]
-    busy = Busy(rig, [*patient(*many[:8]), other, *patient(*many[8:])])
+    busy = Busy(rig, [*patient(*many[:8]), other, *patient(*many[8:])], version=version)
     running, waiting = many[2:4], many[4:6]
     while rig.state("x") is S.WAITING:
         giver = running.pop(0)

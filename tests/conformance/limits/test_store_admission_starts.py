@@ -39,7 +39,7 @@ def test_a_rate_counts_from_the_start_also_for_the_next_leader(rig: Rig):
     assert leader.settle() == Leader(rig).settle() == 0, "it waits for a slot, and may start at any time"
     found = rig.get_one(rig.node())
     assert take_permits(rig.store, [found]).counted
-    report_started(rig.store, [found.held])
+    report_started(rig.store, {found.held: 0})
     assert Leader(rig).settle() == 0
     rig.clock.advance(9)
     assert Leader(rig).settle() == 0
@@ -54,7 +54,7 @@ def test_a_late_report_of_a_start_does_not_lengthen_the_period(rig: Rig, has_tim
     take_permits(rig.store, [found])
     rig.clock.advance(2)
     if has_time:
-        report_started(rig.store, [found.held], ago_s=2)
+        report_started(rig.store, {found.held: 2})
     else:
         rig.store.apply_changes([Change(feed_items=[(LIMITED + "a", STARTED, None)])])
     rig.clock.advance(3)
@@ -76,7 +76,7 @@ def test_rerun_after_a_loss_counts_as_a_new_start(rig: Rig):
     assert leader.settle() == 0
     rig.clock.advance(11)
     assert leader.settle() == 1
-    report_started(rig.store, [first.held])
+    report_started(rig.store, {first.held: 0})
     rig.clock.advance(11)
     assert leader.settle() == 0, "late word of the first run says nothing of the next"
     again = rig.get_one(session)

@@ -45,7 +45,10 @@ BUGS: dict[str, tuple[Plant, Check]] = {
         replaced(Admission, "stopped", lambda *_: set()),
         stops.test_at_most_once_job_is_requeued_unharmed,
     ),
-    "it uses up a rate": (replaced(deciding, "UNTOUCHED", 0), stops.test_a_stop_that_is_undone_has_cost_a_rate_nothing),
+    "it uses up a rate": (
+        replaced(deciding, "is_permit_taken", lambda *_: True),
+        stops.test_a_stop_that_is_undone_has_cost_a_rate_nothing,
+    ),
     "a late act lets in": (
         replaced(recorded, "ADMISSION_GUARD", "another"),
         patching(stops.test_decision_made_before_the_stop_admits_nobody),

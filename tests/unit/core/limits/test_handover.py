@@ -3,6 +3,7 @@
 import pytest
 
 from callboard.core.limits.handover import PATIENCE_S, KeyWaiters, PoolKeys
+from callboard.core.limits.key_spec import KeySpec
 
 
 @pytest.mark.parametrize(
@@ -37,17 +38,39 @@ def test_room_does_not_fall_to_a_momentary_low():
     assert keys.capacity(8, 8) == 8 + 8
 
 
+def spec(keys, **fields):
+    return KeySpec("q", tuple(keys), **fields)
+
+
 def test_the_stock_is_the_fewest_jobs_of_its_own_key_that_follow_a_holder():
     keys = PoolKeys()
     assert keys.stock == 0
-    keys.holds(1, "a")
-    keys.follows(2, "a", 0.0)
-    keys.follows(3, "a", 0.0)
+    keys.holds(1, spec("a"))
+    keys.follows(2, spec("a"), 0.0)
+    keys.follows(3, spec("a"), 0.0)
     assert keys.stock == 2
     assert keys.completed(1) == 2
     assert keys.stock == 1
-    keys.holds(4, "b")
+    keys.holds(4, spec("b"))
     assert keys.stock == 0
-    keys.follows(5, "b", 0.0)
+    keys.follows(5, spec("b"), 0.0)
     assert keys.completed(2) == 3
     assert keys.stock == 0
+
+
+def test_a_job_takes_over_only_from_a_holder_of_all_the_keys_and_costs_that_it_awaits():
+    keys = PoolKeys()
+    keys.holds(1, spec("a", costs=(("a", 2),)))
+    keys.holds(2, spec("ab"))
+    keys.holds(3, spec("abc", costs=(("a", 2),)))
+    keys.follows(4, spec("abd", costs=(("a", 2),), awaited_keys=("a", "b")), 0.0)
+    keys.follows(5, spec("d"), 0.0)
+    assert keys.givers == {3}
+    assert [keys.completed(holder) for holder in (1, 2, 3, 4)] == [None, None, 4, 5]
+
+
+def test_an_end_that_frees_another_key_does_not_wait():
+    keys = PoolKeys()
+    keys.holds(1, spec("ab"))
+    keys.follows(2, spec("ac", awaited_keys=("a",)), 0.0)
+    assert (keys.givers, keys.stock) == ({1}, 0)

@@ -1,0 +1,96 @@
+"""Which jobs may be prefetched (`prefetch.py`), and which of their keys they then wait for.
+
+A prefetched job takes its keys over from one job that completes. So it waits only for keys that any of its possible
+predecessors can give it. It holds its other keys from its admission, and counts against all its rates from then.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from callboard.core.limits.permits import PENDING, keys_awaited
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Sequence
+
+    from callboard.core.limits.key_capacity import KeyCapacity, Reservations
+    from callboard.core.limits.key_spec import KeySpec
+
+
+def prefetches_any_job(version: str) -> bool:
+    """Return whether a node of this version prefetches the jobs of `PrefetchRules.needs_new_nodes`."""
+    return not version.startswith(("0.", "1.0.", "1.1.", "1.2."))
+
+
+class PrefetchRules:
+    """The conditions for prefetching a job, on one leader's account of its keys."""
+
+    def __init__(self, capacity: KeyCapacity, reservations: Reservations) -> None:
+        self._capacity = capacity
+        self._reservations = reservations
+        self.has_old_nodes = True
+        """False once all nodes are known to prefetch any job."""
+
+    def needs_new_nodes(self, spec: KeySpec) -> bool:
+        """Return whether a job has several keys, costs or a rate, or may be at_most_once."""
+        return not spec.may_wait or len(spec.keys) > 1 or any(map(self._capacity.has_rate, spec.keys))
+
+    def is_eligible(self, spec: KeySpec) -> bool:
+        """Return whether such a job may wait for its keys on the cluster's nodes."""
+        if spec.serial and not spec.may_wait:
+            return False
+        return not (self.has_old_nodes and self.needs_new_nodes(spec))
+
+    def keys_to_await(
+        self, spec: KeySpec, full_key: str, ahead: Iterable[KeySpec], is_awaited: Callable[[str], bool], now_ms: int
+    ) -> tuple[str, ...]:
+        """Return the keys for which a job would wait on a node; none if it must stay in its wait list.
+
+        Args:
+            spec: The job's keys.
+            full_key: The key in whose wait list it is next.
+            ahead: That key's holders and prefetched jobs.
+            is_awaited: Whether other jobs wait for a key.
+            now_ms: The store's clock.
+        """
+        capacity, cost = self._capacity, spec.cost(full_key)
+        if not self.is_eligible(spec) or capacity.mean_cost(full_key) != cost:
+            return ()
+        if not all(capacity.fits_rate(key, spec.cost(key), now_ms) for key in spec.keys):
+            return ()
+        others = [key for key in spec.keys if key != full_key]
+        shared = self._shared(spec, others, ahead)
+        for key in others:
+            leaves_room = capacity.room(key, now_ms) > spec.cost(key)
+            if self._reservations.any_of(key) or (is_awaited(key) and not leaves_room):
+                return ()  # handovers would keep it from those jobs for ever
+            if key not in shared and not capacity.fits_concurrency(key, spec.cost(key)):
+                return ()
+            # A job that has handed its keys over counts until its end is reported. Any further excess would last.
+            if key in shared and capacity.excess(key, spec.cost(key)) > capacity.excess(full_key, cost):
+                return ()
+        return full_key, *shared
+
+    def _shared(self, spec: KeySpec, keys: Sequence[str], ahead: Iterable[KeySpec]) -> list[str]:
+        """Return those of `keys` with a concurrency limit that all jobs ahead have too, at the same cost."""
+        shared = [key for key in keys if self._capacity.limit(key).running is not None]
+        for other in ahead:
+            if not shared:
+                break
+            shared = [key for key in shared if key in other.keys and other.cost(key) == spec.cost(key)]
+        return shared
+
+    def may_start(self, spec: KeySpec, flags: int, now_ms: int) -> bool:
+        """Return whether a prefetched job lacks nothing but room under concurrency limits."""
+        capacity = self._capacity
+        return not any(
+            capacity.is_blocked(key, now_ms) or (capacity.has_rate(key) and not flags & PENDING) for key in spec.keys
+        )
+
+    def may_stay(self, spec: KeySpec, flags: int, now_ms: int) -> bool:
+        """Return whether limits that have just changed still allow a prefetched job."""
+        return (
+            self.may_start(spec, flags, now_ms)
+            and all(self._capacity.room(key, now_ms) >= 0 for key in spec.keys)
+            and all(self._capacity.limit(key).running for key in keys_awaited(spec))
+        )
