@@ -259,7 +259,7 @@ class AdmissionControl:
         slots = self._slots_of(now_ms, at_once=admission.resting or bool(stalled))
         admission.set_aging(self._aging_s)
         admission.is_leader_idle = self.is_leader_idle
-        admission.prefetch.rules.has_old_nodes = self._has_old_nodes
+        admission.set_old_nodes(has_old_nodes=self._has_old_nodes)
         admission.prefetch.begin_round(self._survey)
         if not self._prefetches or not (stalled or admission.needs_survey(now_ms)):
             admission.free_slots.begin_round({}, {})
@@ -528,7 +528,7 @@ class AdmissionControl:
             self._slots_ms = now_ms
             slots: Counter[str] = Counter()
             sessions = self._store.sessions()
-            self._has_old_nodes = not all(prefetches_any_job(view.info.version) for view in sessions)
+            self._has_old_nodes = not sessions or not all(prefetches_any_job(view.info.version) for view in sessions)
             for view in sessions:
                 for pool in view.pools:
                     for share in pool.report.queues:

@@ -155,12 +155,17 @@ class LimitedJobs(Component):
             self._pool.executor.keep_slots(givers)
 
     def check_permits(self) -> None:
-        """Read and write the permits that are due, and schedule the next check."""
+        """Start the jobs whose rates have room, read and write the permits that are due, and plan the next check."""
         pool = self._pool
+        if ranges := pool.starts.due(self.now()):
+            pool.executor.submit(ranges)
+            self._start_watch.jobs_changed()
+            self._capacity.sample_load()
         pause_s = None if pool.io is None else pool.starts.poll(pool.io, pool.held, self.now())
-        if pause_s is not None and self.now() + pause_s < self._starts_at_s:
-            self._starts_at_s = self.now() + pause_s
-            self.later(pause_s, StartsDue())
+        next_s = min(math.inf if pause_s is None else self.now() + pause_s, pool.starts.next_due_s)
+        if next_s < self._starts_at_s:
+            self._starts_at_s = next_s
+            self.later(max(0.0, next_s - self.now()), StartsDue())
 
     @handles(StartsDue)
     def starts_due(self, _message: StartsDue) -> None:
@@ -188,15 +193,19 @@ class LimitedJobs(Component):
         self._capacity.sample_load()
         self.check_permits()
 
-    def pass_keys(self, plain: Iterable[Outcome | Completed], others: Iterable[RunEnd]) -> None:
-        """Pass the keys of completed runs to prefetched jobs. Any other end may mean that the key must wait."""
+    def pass_keys(self, plain: Iterable[Outcome | Completed], others: Iterable[RunEnd]) -> frozenset[Token]:
+        """Pass the keys of completed runs to prefetched jobs, and return the runs that found one.
+
+        Any other end may mean that the key must wait.
+        """
         pool = self._pool
         runs = [end.held for end in plain if not isinstance(end, Completed)]
         runs += [
             pool.held[end.token].held for end in others if end.kind is EndKind.COMPLETED and end.token in pool.held
         ]
-        if ranges := pool.starts.completed(runs):
-            pool.executor.submit(ranges)
+        if takers := pool.starts.completed(runs):
+            pool.executor.submit(list(takers.values()))
+        return frozenset(takers)
 
     def pass_turns(self, batch: Sequence[Outcome | Completed], receipt: FinishReceipt) -> None:
         """Start the followers of the serial jobs that have completed, and send back those of the others."""

@@ -63,14 +63,16 @@ class StartPermits:
         self._keys = PoolKeys()
         self._turns = PoolTurns()
         self._rate_limited: set[Token] = set()  # among the prefetched jobs
+        self._awaiting_rate: dict[Token, float] = {}  # those that have their keys, and when they may start
         self.reports = PermitReports(store, clock)
+        self._may_be_revoked = False  # their permits, since these were read
         self._subscription: Subscription | None = None
         self._reread_s = -math.inf  # when the prefetched jobs' entries are next read
 
     @property
     def prefetched(self) -> int:
-        """The number of jobs that wait here for their keys."""
-        return len(self._keys) + len(self._turns)
+        """The number of jobs that wait here for their keys or rates."""
+        return len(self._keys) + len(self._turns) + len(self._awaiting_rate)
 
     @property
     def awaiting_keys(self) -> int:
@@ -128,8 +130,7 @@ class StartPermits:
         self._keys.keep(held)
         overdue = {*self._keys.overdue(now_s), *self._turns.stranded(held, now_s)}
         asked = self._to_ask(now_s)
-        # While jobs are prefetched under a rate, it has room. So starts can wait for the next write of outcomes.
-        if asked or (self.reports.starts and not self._rate_limited):
+        if asked or (self.reports.starts and not self._may_delay_starts):
             self._busy = True
             io.run(lambda: self._call(asked, overdue))
             return None
@@ -140,6 +141,28 @@ class StartPermits:
         reread_s = max(0.0, self._reread_s - now_s)
         return min(pause_s, reread_s) if self._unreported else reread_s
 
+    @property
+    def _may_delay_starts(self) -> bool:
+        """True if reports of starts can wait for the next outcomes: prefetched jobs show that their rates have room."""
+        return bool(self._rate_limited) and not self._awaiting_rate
+
+    @property
+    def next_due_s(self) -> float:
+        """The time at which `due` has the next job; infinite if none waits for its rate."""
+        return min(self._awaiting_rate.values(), default=math.inf)
+
+    def due(self, now_s: float) -> list[AssignedRange]:
+        """Return the jobs whose rates have room now. After a notification, their permits are read again first."""
+        if self._may_be_revoked:
+            self._may_be_revoked = self._busy  # the reply may be older than the notification
+            self._awaiting_rate.clear()
+        tokens = sorted(token for token, at_s in self._awaiting_rate.items() if at_s <= now_s)
+        if not tokens:
+            return []
+        self._unreported |= dict.fromkeys(tokens, ABSENT)
+        self._pause_s = POLL_S
+        return self._remove(tokens)
+
     def _queue_starts(self, runs: Iterable[Held]) -> None:
         """Queue the reports for those of these runs that count against a rate. All have started."""
         for run in runs:
@@ -149,7 +172,11 @@ class StartPermits:
 
     def _to_ask(self, now_s: float) -> list[TakenJob]:
         """Return the new jobs, plus prefetched jobs after a notification, or periodically in case one was lost."""
-        asked = [token for token in self._waiting if token not in self._keys and token not in self._turns]
+        asked = [
+            token
+            for token in self._waiting
+            if token not in self._keys and token not in self._turns and token not in self._awaiting_rate
+        ]
         if now_s >= self._reread_s:
             self._reread_s = now_s + PAUSE_MAX_S
             asked += self._keys.prefetched
@@ -158,16 +185,18 @@ class StartPermits:
     def _notified(self) -> None:
         """Handle a notification, on the listener thread. A pool without prefetched jobs makes no store call."""
         self._reread_s = -math.inf
-        if self._keys or self._busy:
+        self._may_be_revoked = True
+        if self._keys or self._awaiting_rate or self._busy:
             self._wake()
 
     def _call(self, asked: Sequence[TakenJob], overdue: Container[Token]) -> None:
         """Call the store, on the I/O thread. A permit is lost with a lost reply, and its job is readmitted."""
         try:
-            if self.reports.starts and (not self._rate_limited or self._is_report_late()):
+            if self.reports.starts and (not self._may_delay_starts or self._is_report_late()):
                 self.reports.flush()
             # A job whose handover is stored has used its permit, and would be marked as refused.
-            permits = take_permits(self._store, [job for job in asked if job.token in self._waiting], overdue)
+            still_waiting = [job for job in asked if job.token in self._waiting]
+            permits = take_permits(self._store, still_waiting, overdue, self._clock)
         except QueueError as error:
             self._answer(StartsAnswered(error=str(error)))
             return
@@ -179,6 +208,7 @@ class StartPermits:
                 holders=tuple(permits.holders),
                 prefetched=tuple(permits.prefetched),
                 serial=tuple(permits.serial),
+                not_before_s=tuple(permits.not_before_s),
             )
         )
 
@@ -191,6 +221,11 @@ class StartPermits:
         self._busy, self._pause_s = False, POLL_S
         self._again_s = now_s + PAUSE_MAX_S if message.error else -math.inf
         counted = {token: version for token, version in message.counted if token in self._waiting}
+        for token, at_s in message.not_before_s:
+            if at_s > now_s and counted.pop(token, None) is not None:
+                self._keys.waits_no_more(token)
+                self._rate_limited.add(token)
+                self._awaiting_rate[token] = at_s
         self._unreported |= counted
         self._record_keys(message, now_s)
         allowed = {*message.free, *counted}
@@ -204,30 +239,31 @@ class StartPermits:
         for token, key_spec in message.holders:
             if token in self._waiting:
                 self._keys.holds(token, spec_of(key_spec))
+        not_before_s = dict(message.not_before_s)
         for token, key_spec, is_counted in message.prefetched:
             if token in self._waiting:
-                self._keys.follows(token, spec_of(key_spec), now_s)
+                self._keys.follows(token, spec_of(key_spec), now_s, not_before_s.get(token, now_s))
                 self._rate_limited.update([token] if is_counted else [])
         for token, key, follows in message.serial:
             if token in self._waiting:
                 self._turns.add(self._waiting[token].job.held, key, follows, now_s)
-        if self._keys and self._subscription is None:  # most pools never have one
+        if (self._keys or self._awaiting_rate) and self._subscription is None:  # most pools never have one
             self._subscription = self._store.listen(PREFETCH_TOPIC, self._notified)
-            self._reread_s = -math.inf
+            self._reread_s, self._may_be_revoked = -math.inf, True
 
-    def completed(self, runs: Iterable[Held]) -> list[AssignedRange]:
-        """Hand over these runs' keys, and return the prefetched jobs to start. Call before queuing their outcomes."""
+    def completed(self, runs: Iterable[Held]) -> dict[Token, AssignedRange]:
+        """Hand over these runs' keys, and return the jobs to start, by giver. Call before queuing their outcomes."""
         handovers = [
             Handover(run, self._waiting[taker].job.held)
             for run in runs
-            if (taker := self._keys.completed(run.token)) is not None
+            if (taker := self._keys.completed(run.token, self._clock())) is not None
         ]
         takers = [one.taker.token for one in handovers]
         self._unreported |= {token: ABSENT for token in takers if token in self._rate_limited}
         ranges = self._remove(takers)  # first: see `_call`
         self.reports.handovers += handovers
         self._queue_starts(one.giver for one in handovers)  # their ends may be sent late
-        return ranges
+        return {one.giver.token: assigned for one, assigned in zip(handovers, ranges, strict=True)}
 
     def confirmed(
         self, batch: Iterable[Outcome | Completed], receipt: FinishReceipt, now_s: float
@@ -270,6 +306,7 @@ class StartPermits:
         found = [token for token in tokens if token in self._waiting]
         self._rate_limited.difference_update(found)
         for token in found:
+            self._awaiting_rate.pop(token, None)
             self._keys.waits_no_more(token)
             self._turns.waits_no_more(token)
         return [self._waiting.pop(token) for token in found]
@@ -279,6 +316,7 @@ class StartPermits:
         self._waiting.clear()
         self._unreported.clear()
         self._rate_limited.clear()
+        self._awaiting_rate.clear()
         self._keys = PoolKeys()
         self._turns = PoolTurns()
 

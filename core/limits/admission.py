@@ -33,6 +33,7 @@ from callboard.core.limits.key_spec import pack_key_spec
 from callboard.core.limits.key_turns import KeyTurns
 from callboard.core.limits.permits import (
     ASKS,
+    AWAITS_RATE,
     FREE,
     KEYLESS,
     PENDING,
@@ -178,6 +179,11 @@ class Admission:
             for wait_list, jobs in (*served, *before_keys, *wanted.items(), *after_keys, *serial)
             if jobs > 0
         ]
+
+    def set_old_nodes(self, *, has_old_nodes: bool) -> None:
+        """Record whether any node may be of a version that prefetches only some jobs."""
+        self.prefetch.rules.has_old_nodes = has_old_nodes
+        self.capacity.looks_ahead = self._has_nodes and not has_old_nodes
 
     def set_aging(self, aging_s: Mapping[str, float]) -> None:
         """Record the queues' aging. A change gives the jobs of deferred lists new ranks."""
@@ -513,6 +519,7 @@ class Admission:
             key
             for key in spec.keys
             if not self.capacity.fits(key, spec.cost(key), now_ms, self.reservations.kept(key, position))
+            or self.prefetch.rules.is_too_early(spec, key, self._is_awaited, now_ms)
             or (row.list_name.startswith(TENANT) and self.waiting.is_awaited(key))
             or (self.waiting.has_costs(key, spec.cost(key)) and self._is_out_of_turn(row, key, position))
         ]
@@ -531,6 +538,9 @@ class Admission:
         if not has_slot and row.list_name not in self._keys.had_slot:
             return self._await_slot(row, spec, position)
         self._keys.had_slot.discard(row.list_name)
+        if not_before_ms := self.prefetch.rules.not_before_ms(spec, now_ms):
+            row = row._replace(key_spec=pack_key_spec(spec._replace(not_before_ms=not_before_ms)))
+            return self._admit_job(row, AWAITS_RATE, position, now_ms)
         return self._admit_job(row, self._permit_for(spec), position, now_ms)
 
     def _permit_for(self, spec: KeySpec) -> int:
@@ -539,7 +549,7 @@ class Admission:
     def _try_prefetch(self, row: LimitedRow, full_key: str, position: int, now_ms: int) -> AdmissionStep | None:
         """Admit the first job of a full key's list as a prefetched one, if it may be."""
         spec, prefetch = spec_of(row.key_spec), self.prefetch
-        if prefetch.room(full_key, now_ms) <= 0:
+        if prefetch.room(full_key, now_ms) <= 0 or self.capacity.fits_concurrency(full_key, spec.cost(full_key)):
             return None
         for key in spec.keys:
             if self.waiting.has_costs(key, spec.cost(key)) and self._is_out_of_turn(row, key, position):
@@ -550,7 +560,8 @@ class Admission:
             return None
         if not prefetch.rules.needs_new_nodes(spec):
             return self._admit_job(row, PREFETCHED, position, now_ms)
-        row = row._replace(key_spec=pack_key_spec(spec._replace(awaited_keys=awaited)))
+        spec = spec._replace(awaited_keys=awaited, not_before_ms=prefetch.rules.not_before_ms(spec, now_ms))
+        row = row._replace(key_spec=pack_key_spec(spec))
         # Without UNTOUCHED, an at_most_once job would start when its permit is revoked, or on an older node.
         return self._admit_job(row, PREFETCHED | UNTOUCHED | self._permit_for(spec), position, now_ms)
 

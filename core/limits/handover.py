@@ -97,11 +97,12 @@ def _key_costs(spec: KeySpec, keys: Iterable[str]) -> KeyCosts:
 
 
 class _Waiter(NamedTuple):
-    """A prefetched job: the keys that it needs from one holder, all its keys, and since when it waits."""
+    """A prefetched job: the keys that it needs from one holder, all its keys, its arrival and earliest start."""
 
     needs: KeyCosts
     keys: KeyCosts
     since_s: float
+    not_before_s: float
 
 
 class PoolKeys:
@@ -147,23 +148,25 @@ class PoolKeys:
         """Record that a run holds its keys."""
         self._holders[token] = _key_costs(spec, spec.keys)
 
-    def follows(self, token: Token, spec: KeySpec, now_s: float) -> None:
+    def follows(self, token: Token, spec: KeySpec, now_s: float, not_before_s: float = 0.0) -> None:
         """Record a run as prefetched, unless it already is one."""
         if token not in self._prefetched:
-            self._prefetched[token] = _Waiter(_key_costs(spec, keys_awaited(spec)), _key_costs(spec, spec.keys), now_s)
+            needs, keys = _key_costs(spec, keys_awaited(spec)), _key_costs(spec, spec.keys)
+            self._prefetched[token] = _Waiter(needs, keys, now_s, not_before_s)
 
     def waits_no_more(self, token: Token) -> None:
         """Forget a prefetched job that got its key from the store, or is being released."""
         self._prefetched.pop(token, None)
 
-    def completed(self, token: Token) -> Token | None:
-        """Pass a completed run's keys to a prefetched job, and return that job, if any."""
+    def completed(self, token: Token, now_s: float = 0.0) -> Token | None:
+        """Pass a completed run's keys to the next prefetched job if its rates have room, and return that job."""
         keys = self._holders.pop(token, None)
         if keys is None:
             return None
         taker = next((one for one, waiter in self._prefetched.items() if waiter.needs <= keys), None)
-        if taker is not None:
-            self._holders[taker] = self._prefetched.pop(taker).keys
+        if taker is None or now_s < self._prefetched[taker].not_before_s:
+            return None
+        self._holders[taker] = self._prefetched.pop(taker).keys
         return taker
 
     def overdue(self, now_s: float) -> list[Token]:

@@ -21,6 +21,14 @@ SLICES: Final = 100
 _MAX_BYTES: Final = 8_192
 BATCH: Final = 200
 """Maximum jobs read from one wait list at a time."""
+LOOKAHEAD_MS: Final = 200
+"""How long before its rate has room a job may be admitted. It reaches a node meanwhile, and waits there."""
+_SOON_MS: Final = 80
+"""The same for a job that also waits for a handover, which it misses if that comes before its time."""
+_WAKE_AHEAD_MS: Final = 150
+"""How long before a rate has room the leader wakes. As that is less, one round admits several jobs."""
+_LOOKAHEAD_PERIOD_MAX_S: Final = 10.0
+"""A rate with a longer period loses too little by a late admission."""
 _UNLIMITED: Final = 2 * COST_MAX
 _ONE: Final = KeyLimit(running=1)
 
@@ -96,14 +104,15 @@ class RateWindow:
         self._slices = slices or {}
         self._length_ms = length_ms
 
-    def room(self, limit: KeyLimit | None, now_ms: int) -> int | None:
-        """Return the total cost that may start now; None if unlimited."""
+    def room(self, limit: KeyLimit | None, now_ms: int, ahead_ms: int = 0) -> int | None:
+        """Return the total cost that may start within `ahead_ms`: 0 while throttled, and None if unlimited."""
         if now_ms < self.until_ms:
             return 0
         if limit is None or limit.rate is None:
             return None
         self._clean(limit, now_ms)
-        return max(0, limit.rate - sum(self._slices.values()))
+        first = (now_ms + ahead_ms) // self._length_ms - SLICES
+        return max(0, limit.rate - sum(cost for number, cost in self._slices.items() if number >= first))
 
     def spend(self, limit: KeyLimit | None, now_ms: int, cost: int = 1, ago_ms: int = 0) -> None:
         """Count one start, which was at least `ago_ms` before now."""
@@ -212,6 +221,8 @@ class KeyCapacity:
         self._holders = _CostTotals()
         self.held: Mapping[str, Collection[str]] = self._holders.jobs
         self._pending = _CostTotals()  # jobs admitted under a rate, with start unconfirmed
+        self.looks_ahead = False
+        """True if capacity that a rate frees within `LOOKAHEAD_MS` counts as free. See `not_before_ms`."""
 
     @property
     def has_windows(self) -> bool:
@@ -280,6 +291,10 @@ class KeyCapacity:
         """Return `fits` without regard to the concurrency limit."""
         return self.rate_room(key, now_ms) >= needed(cost, self.limit(key).rate) + reserved
 
+    def fits_rate_soon(self, key: str, cost: int, now_ms: int) -> bool:
+        """Return `fits_rate` for a job that is to be prefetched, with a shorter lookahead."""
+        return self.fits_rate(key, cost, now_ms) and self.not_before_ms(key, cost, now_ms) <= now_ms + _SOON_MS
+
     def has_rate(self, key: str) -> bool:
         """Return whether a key has a rate limit."""
         return self.limit(key).rate is not None
@@ -289,15 +304,27 @@ class KeyCapacity:
         if self.stops.all and self.stops.of(key, now_ms):
             return 0
         limit, spent = self.limit(key), self._spent.get(key)
-        room = limit.rate if spent is None else spent.room(limit, now_ms)
+        room = limit.rate if spent is None else spent.room(limit, now_ms, self._lookahead_ms(limit))
         return _UNLIMITED if room is None else room - self._pending.totals.get(key, 0)
 
-    def refill_ms(self, key: str, cost: int | None, now_ms: int) -> int:
-        """Return when a key's rate will allow a cost or, for None, more than now; 0 if time changes nothing."""
-        if key not in self._spent or self.fits_rate(key, cost or COST_MAX, now_ms):
+    def _lookahead_ms(self, limit: KeyLimit) -> int:
+        return LOOKAHEAD_MS if self.looks_ahead and limit.per_s <= _LOOKAHEAD_PERIOD_MAX_S else 0
+
+    def not_before_ms(self, key: str, cost: int, now_ms: int) -> int:
+        """Return until when a key's past starts or its throttling leave no room for a cost; 0 if they do now."""
+        if (window := self._spent.get(key)) is None:
             return 0
-        rate = self.limit(key).rate or 0
-        return self._spent[key].next_ms(now_ms, COST_MAX if cost is None else rate - needed(cost, rate))
+        limit = self.limit(key)
+        room, wanted = window.room(limit, now_ms), needed(cost, limit.rate) + self._pending.totals.get(key, 0)
+        return 0 if room is None or room >= wanted else window.next_ms(now_ms, (limit.rate or 0) - wanted)
+
+    def refill_ms(self, key: str, cost: int | None, now_ms: int) -> int:
+        """Return when a key's rate will admit a cost or, for None, more than now; 0 if time changes nothing."""
+        at_ms = self.not_before_ms(key, cost or COST_MAX, now_ms)
+        if at_ms and cost is None:
+            return self._spent[key].next_ms(now_ms)
+        wakes_early = self._lookahead_ms(self.limit(key)) and at_ms - _WAKE_AHEAD_MS > now_ms
+        return at_ms - _WAKE_AHEAD_MS if wakes_early else at_ms
 
     def hold(self, key: str, job_id: str, flags: int, cost: int = 1) -> None:
         """Count a job as a holder of a key. `flags` are those of its start permit."""

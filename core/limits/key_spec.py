@@ -72,6 +72,7 @@ class KeySpec(NamedTuple):
         awaited_keys: The keys that it takes over on its node, that of its wait list first. It holds the others. Set
             only in the entry of a prefetched job, and not if nodes of 1.2.0 can prefetch that.
         permit_owner: The run that has taken the start permit; set only in the entry of a job prefetched under a rate.
+        not_before_ms: The store's time from which its rates allow its start; set only in such an entry too.
     """
 
     queue: str
@@ -84,6 +85,7 @@ class KeySpec(NamedTuple):
     costs: tuple[tuple[str, int], ...] = ()
     awaited_keys: tuple[str, ...] = ()
     permit_owner: str = ""
+    not_before_ms: int = 0
 
     def cost(self, key: str) -> int:
         """Return how much of a key's rate and concurrency the job uses."""
@@ -147,11 +149,12 @@ def pack_key_spec(spec: KeySpec) -> bytes:
     """Encode a key spec."""
     tenant = spec.tenant and [spec.tenant.name, float(spec.tenant.weight)]
     more: list[object] = [True] if spec.may_wait else []
-    if spec.costs or spec.awaited_keys:  # older versions ignore further fields, but 1.0 refuses an empty serial key
+    is_prefetched = spec.awaited_keys or spec.not_before_ms
+    if spec.costs or is_prefetched:  # older versions ignore further fields, but 1.0 refuses an empty serial key
         may_wait = spec.may_wait and not spec.costs  # they would hand a key over whatever the cost
         more = [may_wait, spec.serial or None, spec.follows, [spec.cost(key) for key in spec.keys]]
-        if spec.awaited_keys:
-            more += [[spec.keys.index(key) for key in spec.awaited_keys], spec.permit_owner]
+        if is_prefetched:
+            more += [[spec.keys.index(key) for key in spec.awaited_keys], spec.permit_owner, spec.not_before_ms]
     elif spec.serial:
         more = [spec.may_wait, spec.serial, spec.follows]
     return encode([spec.queue, list(spec.keys), tenant, spec.priority, *more], max_bytes=_SPEC_MAX_BYTES, what="limits")
@@ -163,6 +166,7 @@ def unpack_key_spec(data: bytes) -> KeySpec:
     try:
         match found:
             case [str(queue), list(keys), tenant, int(priority), *more]:
+                awaited_keys, permit_owner, not_before_ms = _prefetching_in(keys, more)
                 return KeySpec(
                     queue,
                     keys_of(keys) or (),
@@ -171,7 +175,9 @@ def unpack_key_spec(data: bytes) -> KeySpec:
                     bool(more) and more[0] is True,
                     *_serial_in(more),
                     _costs_in(keys, more),
-                    *_prefetching_in(keys, more),
+                    awaited_keys,
+                    permit_owner,
+                    not_before_ms,
                 )
             case _:
                 pass
@@ -200,12 +206,13 @@ def _costs_in(keys: Sequence[str], more: Sequence[Any]) -> tuple[tuple[str, int]
             return ()
 
 
-def _prefetching_in(keys: Sequence[str], more: Sequence[Any]) -> tuple[tuple[str, ...], str]:
+def _prefetching_in(keys: Sequence[str], more: Sequence[Any]) -> tuple[tuple[str, ...], str, int]:
     match more:
-        case [_, _, _, _, indexes, str(permit_owner), *_]:
-            return tuple(keys[whole(index, "a key's index", 0, len(keys) - 1)] for index in indexes), permit_owner
+        case [_, _, _, _, indexes, str(permit_owner), int(not_before_ms), *_]:
+            awaited = tuple(keys[whole(index, "a key's index", 0, len(keys) - 1)] for index in indexes)
+            return awaited, permit_owner, not_before_ms
         case _:
-            return (), ""
+            return (), "", 0
 
 
 pack_about, unpack_about = pack_key_spec, unpack_key_spec  # their names up to 1.1, for callers of `Client.store`

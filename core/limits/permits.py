@@ -1,7 +1,7 @@
 """Start permits: flags in the position field of an admitted job's entry, written by the leader and by nodes.
 
 Under a rate limit, admission permits one start. It counts against the rate for as long as the job waits for a slot, and
-for one more period after the leader learns of the start. So no period has more starts than the rate.
+for one more period after its node has seen the start. So no period has more starts than the rate.
 """
 
 from __future__ import annotations
@@ -34,6 +34,8 @@ KEYLESS: Final = 64
 """With USED and UNTOUCHED: the job waits for a node that defines it, and has given up its keys meanwhile."""
 _PROMOTED: Final = 128
 """With PREFETCHED and PENDING: the leader has given the job its keys. That is no new permit, as a run may have one."""
+AWAITS_RATE: Final = PREFETCHED | PENDING | UNTOUCHED | _PROMOTED
+"""The flags of a job that holds its keys, and is sent to a node shortly before its rates allow its start."""
 AGAIN_S: Final = 1.0
 """Delay of a job flagged ASKS. Unless the leader returns it to its wait list meanwhile, it is deferred again."""
 PAUSE_MIN_S: Final = 0.05
@@ -57,7 +59,7 @@ def start_of(flags: int, *, once: bool) -> Start:
     """
     if is_prefetched(flags):
         return Start.FOLLOW
-    if flags & ~UNTOUCHED == PREFETCHED | PENDING | _PROMOTED:
+    if is_promoted(flags):
         return Start.NOW
     if flags & USED:
         return Start.NOW if once and not flags & UNTOUCHED else Start.ASK
@@ -72,6 +74,11 @@ def without_permit(flags: int) -> int:
 def is_prefetched(flags: int) -> bool:
     """Return whether an admitted job still waits for a key."""
     return flags & ~(PENDING | UNTOUCHED) == PREFETCHED
+
+
+def is_promoted(flags: int) -> bool:
+    """Return whether a job that was prefetched under a rate has its keys from the leader. It may await a time."""
+    return flags & ~UNTOUCHED == PREFETCHED | PENDING | _PROMOTED
 
 
 def promoted(flags: int) -> int:

@@ -177,7 +177,8 @@ class KeyPrefetch:
         if not admitted or not (self.keys or self._wanted or any(one.in_batch for one in admitted)):
             return decide(survey._replace(sessions=with_more_held(survey.sessions, reserved)) if reserved else survey)
         lacking = {key: self._lacking(key) for key in {one.follows for one in admitted} if key is not None}
-        return self._routing.plan(survey, admitted, Needs(lacking, reserved), decide, ready)
+        holders = {key: self._routing.by_pool(self._capacity.held.get(key, ())) for key in lacking}
+        return self._routing.plan(survey, admitted, Needs(lacking, reserved, holders), decide, ready)
 
     @property
     def has_left_ready(self) -> bool:
@@ -270,7 +271,7 @@ class KeyPrefetch:
 
     def room(self, key: str, now_ms: int) -> int:
         """Return how many more prefetched jobs a key may get: 0 while it is reserved, or it would never become free."""
-        if not self.wanted(key) or self._reservations.any_of(key) or self._capacity.rate_room(key, now_ms) <= 0:
+        if not self.wanted(key) or self._reservations.any_of(key) or not self._capacity.fits_rate_soon(key, 1, now_ms):
             return 0
         if key in self._returning.values():  # a later job must not pass it
             return 0
@@ -300,6 +301,9 @@ class KeyPrefetch:
 
     def _gains_by_prefetching(self, key: str, now_ms: int) -> bool:
         """Return whether a key's jobs wait for its concurrency limit, and not for its rate or an excess to end."""
-        if not self.of(key) and not self._capacity.fits_rate(key, self.cost(key), now_ms):
+        capacity, cost = self._capacity, self.cost(key)
+        if not self._enabled or (not self.of(key) and not capacity.fits_rate_soon(key, cost, now_ms)):
             return False
-        return self._enabled and (self.wanted(key) > 0 or self._capacity.room(key, now_ms) >= 0)
+        if self.wanted(key):
+            return True
+        return capacity.room(key, now_ms) >= 0 and not (capacity.has_rate(key) and capacity.fits_concurrency(key, cost))

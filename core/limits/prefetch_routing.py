@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections import Counter
 from itertools import groupby, islice
 from operator import attrgetter
+from types import MappingProxyType
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.limits.handover import PER_HOLDER_MAX
@@ -43,10 +44,17 @@ class Admitted(NamedTuple):
 
 
 class Needs(NamedTuple):
-    """The prefetched jobs that pools lack: by key, and as room that a backlog's other jobs must leave free."""
+    """The prefetched jobs that pools lack.
+
+    Attributes:
+        lacking: Their number, by key.
+        reserved: The room for them that a backlog's other jobs must leave free.
+        holders: The jobs that they would follow, by key.
+    """
 
     lacking: Mapping[str, Counter[Pool]]
     reserved: Counter[Pool]
+    holders: Mapping[str, Counter[Pool]] = MappingProxyType({})
 
 
 class PrefetchRouting:
@@ -152,7 +160,7 @@ class PrefetchRouting:
         by_queue = {queue: jobs for queue, jobs in by_queue.items() if len(jobs) <= survey.ready.get(queue, 0)}
         preferred = dict(
             _preferred_pools(
-                survey, [one for jobs in by_queue.values() for one in jobs], needs.lacking, has_backlog=bool(ready)
+                survey, [one for jobs in by_queue.values() for one in jobs], needs, has_backlog=bool(ready)
             )
         )
         routed = Counter(preferred.values())
@@ -256,7 +264,7 @@ def free_capacity(survey: Survey) -> dict[Pool, int]:
 
 
 def _preferred_pools(
-    survey: Survey, jobs: Sequence[Admitted], lacking: Mapping[str, Counter[Pool]], *, has_backlog: bool
+    survey: Survey, jobs: Sequence[Admitted], needs: Needs, *, has_backlog: bool
 ) -> Iterator[tuple[str, Pool]]:
     """Yield jobs' preferred pools; none during isolation, as only the usual plan knows the reserved nodes."""
     if is_isolating(survey):
@@ -272,10 +280,17 @@ def _preferred_pools(
             roomiest = max(free, key=free.__getitem__)
             yield from ((one.id, roomiest) for one in islice(batches, max(0, free[roomiest])))
     for one in jobs:
-        lacks = lacking.get(one.follows or "", Counter[Pool]())
-        for pool, prefetched in lacks.items():
-            if prefetched and room.get(pool, 0) > 0 and _serves(views[pool], one.queue):
-                lacks[pool] -= 1
-                room[pool] -= 1
-                yield one.id, pool
-                break
+        if one.follows is None or not (lacks := needs.lacking.get(one.follows)):
+            continue
+        # There may be too few for all, as under a rate. No holder gets a second one while another has none.
+        holders = needs.holders.get(one.follows, Counter[Pool]())
+        per_holder = {
+            pool: prefetched / max(1, holders[pool])
+            for pool, prefetched in lacks.items()
+            if prefetched and room.get(pool, 0) > 0 and _serves(views[pool], one.queue)
+        }
+        if per_holder:
+            neediest = max(per_holder, key=per_holder.__getitem__)
+            lacks[neediest] -= 1
+            room[neediest] -= 1
+            yield one.id, neediest

@@ -56,7 +56,7 @@ class PrefetchRules:
         capacity, cost = self._capacity, spec.cost(full_key)
         if not self.is_eligible(spec) or capacity.mean_cost(full_key) != cost:
             return ()
-        if not all(capacity.fits_rate(key, spec.cost(key), now_ms) for key in spec.keys):
+        if not all(capacity.fits_rate_soon(key, spec.cost(key), now_ms) for key in spec.keys):
             return ()
         others = [key for key in spec.keys if key != full_key]
         shared = self._shared(spec, others, ahead)
@@ -70,6 +70,17 @@ class PrefetchRules:
             if key in shared and capacity.excess(key, spec.cost(key)) > capacity.excess(full_key, cost):
                 return ()
         return full_key, *shared
+
+    def not_before_ms(self, spec: KeySpec, now_ms: int) -> int:
+        """Return until when a job that fits its rates must wait on its node; 0 if it need not."""
+        return max((self._capacity.not_before_ms(key, spec.cost(key), now_ms) for key in spec.keys), default=0)
+
+    def is_too_early(self, spec: KeySpec, key: str, is_awaited: Callable[[str], bool], now_ms: int) -> bool:
+        """Return whether a key's rate has no room yet, and the job may not wait for that with its other keys."""
+        if not self._capacity.not_before_ms(key, spec.cost(key), now_ms):
+            return False
+        others = (one for one in spec.keys if one != key and self._capacity.limit(one).running is not None)
+        return not self.is_eligible(spec) or any(map(is_awaited, others))
 
     def _shared(self, spec: KeySpec, keys: Sequence[str], ahead: Iterable[KeySpec]) -> list[str]:
         """Return those of `keys` with a concurrency limit that all jobs ahead have too, at the same cost."""

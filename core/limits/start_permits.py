@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from callboard.core.kv.values import ABSENT, Change, Expect
-from callboard.core.limits.handover import chains_of
+from callboard.core.kv.values import ABSENT, ByIds, Change, Expect
+from callboard.core.limits.handover import PATIENCE_S, chains_of
 from callboard.core.limits.key_spec import pack_key_spec
 from callboard.core.limits.permits import (
     ASKS,
@@ -23,7 +23,7 @@ from callboard.core.limits.wait_lists import spec_of
 from callboard.core.storage.change_feed import LIMITED
 
 if TYPE_CHECKING:
-    from collections.abc import Container, Iterable, Mapping, Sequence
+    from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 
     from callboard.core.kv.store import KvStore
     from callboard.core.kv.values import KvEntry, Put
@@ -40,31 +40,43 @@ class StartPermit(NamedTuple):
     holders: list[tuple[Token, bytes]]
     prefetched: list[tuple[Token, bytes, bool]]
     serial: list[tuple[Token, str, str]]
+    not_before_s: list[tuple[Token, float]]
 
 
-def take_permits(store: KvStore, jobs: Sequence[TakenJob], overdue: Container[Token] = ()) -> StartPermit:
+def take_permits(
+    store: KvStore, jobs: Sequence[TakenJob], overdue: Container[Token] = (), clock: Callable[[], float] = lambda: 0.0
+) -> StartPermit:
     """Acquire start permits for up to 1,000 jobs. Only one of two executions gets a job's permit.
 
     It takes one read, and one write if any job is rate-limited. Jobs in `overdue` are refused if they are still
-    prefetched without their key.
+    prefetched without their key. Times are those of `clock`.
     """
-    permits = StartPermit([], [], [], [], [], [])
-    if conflicts := _try_permits(store, jobs, overdue, permits):  # the leader may just have given one its key
-        permits.refused.extend(job.token for job in _try_permits(store, conflicts, overdue, permits))
+    permits = StartPermit([], [], [], [], [], [], [])
+    if conflicts := _try_permits(store, jobs, overdue, clock, permits):  # the leader may just have given one its key
+        permits.refused.extend(job.token for job in _try_permits(store, conflicts, overdue, clock, permits))
     return permits
 
 
 def _try_permits(
-    store: KvStore, jobs: Sequence[TakenJob], overdue: Container[Token], permits: StartPermit
+    store: KvStore,
+    jobs: Sequence[TakenJob],
+    overdue: Container[Token],
+    clock: Callable[[], float],
+    permits: StartPermit,
 ) -> list[TakenJob]:
     """Add the decisions to `permits`, and return the jobs whose writes the store has refused."""
-    entries = holds_of(store, [job.id for job in jobs])
+    if not jobs:
+        return []
+    found = store.read_entries([ByIds(HOLDS, [job.id for job in jobs])])
+    entries, read_s = {entry.id: entry for entry in found.entries[0]}, clock()
     asked: list[tuple[TakenJob, Start, Change]] = []
     for job in jobs:
         if (entry := entries.get(job.id)) is None:
             permits.free.append(job.token)
             continue
-        start, put = _decide(job, entry, is_overdue=job.token in overdue)
+        if (wait_s := (spec_of(entry.data).not_before_ms - found.now_ms) / 1000) > 0:
+            permits.not_before_s.append((job.token, read_s + wait_s))
+        start, put = _decide(job, entry, wait_s, is_overdue=job.token in overdue)
         if put is None:
             _record(permits, job.token, start, entry, ABSENT)
         else:
@@ -80,12 +92,14 @@ def _try_permits(
     return conflicts
 
 
-def _decide(job: TakenJob, entry: KvEntry, *, is_overdue: bool) -> tuple[Start, Put | None]:
+def _decide(job: TakenJob, entry: KvEntry, wait_s: float, *, is_overdue: bool) -> tuple[Start, Put | None]:
     """Return the action for a job, and the write that must succeed first."""
     spec, flags = spec_of(entry.data), entry.position
     start = start_of(flags, once=job.at_most_once)
     is_stranded = start is Start.FOLLOW and (is_overdue or not (spec.keys or spec.follows))
-    if start is Start.ASK or is_stranded or (spec.permit_owner and spec.permit_owner != _owner(job.token)):
+    has_other_owner = spec.permit_owner and spec.permit_owner != _owner(job.token)
+    has_clock_gone_back = wait_s > PATIENCE_S
+    if start is Start.ASK or is_stranded or has_other_owner or has_clock_gone_back:
         return Start.ASK, put_flags(job.id, flags | ASKS)
     if start is Start.TAKE:
         return start, put_flags(job.id, flags | USED)

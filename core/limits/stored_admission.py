@@ -31,7 +31,7 @@ from callboard.core.kv.values import (
 )
 from callboard.core.lifecycle import LIVE, Event
 from callboard.core.limits.key_capacity import RateWindow
-from callboard.core.limits.permits import FREE, is_prefetched
+from callboard.core.limits.permits import FREE, PENDING, is_prefetched, is_promoted
 from callboard.core.limits.serial import KEPT
 from callboard.core.records import (
     ADMITTED,
@@ -293,7 +293,7 @@ def put_flags(job_id: str, flags: int) -> Put:
 
 def topics_for(flags: int) -> tuple[str, ...]:
     """Return the topics to notify when a job with these flags gets new ones."""
-    return (PREFETCH_TOPIC,) if is_prefetched(flags) else ()
+    return (PREFETCH_TOPIC,) if is_prefetched(flags) or is_promoted(flags) else ()
 
 
 def put_limit(key: str, limit: KeyLimit) -> Put:
@@ -350,7 +350,8 @@ def _change(step: AdmissionStep, guard: Sequence[Expect]) -> Change:
 def _move(step: AdmissionStep, guard: Sequence[Expect]) -> Change:
     job_id, was, flags, key_spec = step.row
     if step.list_name == ADMITTED == was:
-        return Change([put_flags(job_id, step.position)], guard, notify=topics_for(flags))
+        has_started = flags & PENDING and not step.position & PENDING
+        return Change([put_flags(job_id, step.position)], guard, notify=() if has_started else topics_for(flags))
     if step.list_name == ADMITTED:
         admit = Move(job_id, Event.ADMIT, needed=True, leaves=was, position=step.due_ms)
         return Change([put_holds(job_id, key_spec, step.position)], guard, moves=[admit])

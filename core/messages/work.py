@@ -142,6 +142,7 @@ class StartsAnswered(Message, frozen=True):
         holders: Jobs that may start and then pass their keys on, each with its encoded key spec.
         prefetched: Prefetched jobs, each with its encoded key spec and whether it counts against a rate limit.
         serial: Jobs with a serial key, each with that key and the id of the job that it waits for, if any.
+        not_before_s: Jobs whose rates have no room yet, each with the time of the node's clock from which they have.
     """
 
     free: tuple[Token, ...] = ()
@@ -151,6 +152,7 @@ class StartsAnswered(Message, frozen=True):
     holders: tuple[tuple[Token, bytes], ...] = ()
     prefetched: tuple[tuple[Token, bytes, bool], ...] = ()
     serial: tuple[tuple[Token, str, str], ...] = ()
+    not_before_s: tuple[tuple[Token, float], ...] = ()
 
 
 @message(108)

@@ -8,7 +8,7 @@ import pytest
 from kit import eventually
 
 from callboard.core.errors import StoreUnavailable
-from callboard.core.limits import handover, prefetch
+from callboard.core.limits import handover, key_capacity, prefetch, start_permits
 from callboard.core.limits.key_spec import KeySpec, pack_key_spec
 from callboard.core.limits.permits import USED
 from callboard.core.records import JobState, KeyLimit
@@ -117,3 +117,16 @@ def test_stopping_node_releases_prefetched_jobs(bench, key):
     bench.node("n2")
     bench.wait_completed(JOBS)
     assert sorted(key.began) == IDS
+
+
+def test_a_job_that_awaits_its_rate_on_a_node_goes_back_when_its_key_is_throttled(bench, monkeypatch):
+    monkeypatch.setattr(key_capacity.KeyCapacity, "_lookahead_ms", lambda *_: 7_200_000)
+    monkeypatch.setattr(start_permits, "PATIENCE_S", 7_200.0)
+    monkeypatch.setattr("callboard.actors.leader.admission.SLOTS_S", 0.0)
+    bench.store.set_key("k", KeyLimit(None, 1, 3_600))
+    worker = bench.node(lease_ttl_s=30.0, session_ttl_s=30.0)._parts.directory.ref("worker:default")._actor_weakref()
+    bench.push(2, gate=pack_key_spec(KeySpec("default", ("k",), may_wait=True)))
+    starts = worker._pool.starts
+    eventually(lambda: starts.prefetched == 1 and not starts._may_be_revoked, 20.0, "the second waits on the node")
+    bench.store.throttle("j1", 30.0)
+    eventually(lambda: bench.store.job("j1").state is JobState.WAITING, 20.0, "it is back in its wait list")

@@ -291,6 +291,7 @@ _BACKLOG_LIMITS = {
 }
 _BACKLOG_VARIANTS = {
     "limit3-rate": {"limits": {"running": 3, "rate": 100}},
+    "rate20": {"limits": {"running": 9, "rate": 20}},
     "rate25-limit3": {"limits": {"running": 3, "rate": 25}},
     "limit3-costs": {"limits": {"running": 3, "cost": 2}},
     "limit3-keys": {"limits": {"running": 3}, "has_other_keys": True},

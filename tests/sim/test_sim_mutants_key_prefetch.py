@@ -11,6 +11,7 @@ from callboard.core.limits.key_capacity import KeyCapacity
 from callboard.core.limits.key_spec import KeySpec
 from callboard.core.limits.permits import Start, is_prefetched
 from callboard.core.limits.prefetch import KeyPrefetch
+from callboard.core.limits.prefetch_rules import PrefetchRules
 from callboard.testing.simulation.run import has_prefetching
 
 SEEDS = tuple(filter(has_prefetching, range(400)))
@@ -25,7 +26,9 @@ def rule_17_a_prefetched_job_starts_at_once(patch):
 
 def rule_17_any_key_will_do(patch):
     follows = PoolKeys.follows
-    patch(PoolKeys, "follows", lambda self, token, _spec, now_s: follows(self, token, KeySpec("a", ("two",)), now_s))
+    patch(
+        PoolKeys, "follows", lambda self, token, _spec, *times_s: follows(self, token, KeySpec("a", ("two",)), *times_s)
+    )
 
 
 def rule_18_a_handover_is_not_reported(patch):
@@ -50,7 +53,12 @@ def a_prefetched_job_counts_against_no_rate(patch):
     patch(KeyCapacity, "expect_start", only_holders)
 
 
+def a_job_starts_before_its_rate_has_room(patch):
+    patch(PrefetchRules, "not_before_ms", lambda *_: 0)
+
+
 MUTANTS = (
+    a_job_starts_before_its_rate_has_room,
     a_prefetched_job_counts_against_no_rate,
     rule_17_a_prefetched_job_starts_at_once,
     rule_17_any_key_will_do,

@@ -77,13 +77,14 @@ def rule_4_any_end_starts_the_follower(patch):
 
 
 def rule_4_a_follower_does_not_wait_for_the_store(patch):
-    patch(
-        StartPermits,
-        "completed",
-        lambda self, runs: self.confirmed(
-            [Outcome(run, OutcomeKind.COMPLETED) for run in runs], FinishReceipt(0, ()), 0.0
-        ),
-    )
+    def start_followers(self, runs):
+        return {
+            run.token: follower
+            for run in runs
+            for follower in self.confirmed([Outcome(run, OutcomeKind.COMPLETED)], FinishReceipt(0, ()), 0.0)
+        }
+
+    patch(StartPermits, "completed", start_followers)
 
 
 def rule_5_a_follower_never_returns(patch):

@@ -43,6 +43,7 @@ CORE_FEATURES = frozenset(
         "periods",
         "prefetch_rules",
         "published",
+        "rate_lookahead",
         "recalls",
         "refusals",
         "reruns",

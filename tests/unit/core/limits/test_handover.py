@@ -74,3 +74,11 @@ def test_an_end_that_frees_another_key_does_not_wait():
     keys.holds(1, spec("ab"))
     keys.follows(2, spec("ac", awaited_keys=("a",)), 0.0)
     assert (keys.givers, keys.stock) == ({1}, 0)
+
+
+def test_no_key_is_handed_to_a_job_before_its_rate_has_room():
+    keys = PoolKeys()
+    keys.holds(1, spec("a"))
+    keys.holds(2, spec("a"))
+    keys.follows(3, spec("a"), 0.0, not_before_s=5.0)
+    assert (keys.completed(1, 4.9), keys.completed(2, 5.0)) == (None, 3)

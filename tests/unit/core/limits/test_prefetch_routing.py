@@ -152,3 +152,11 @@ def test_a_prefetched_job_that_found_no_room_is_routed_by_the_next_plan():
 def test_none_goes_to_a_node_that_is_to_get_nothing():
     for first in ([], [node(1, 3, draining=True)], [node(1, 3, isolating=True)], [node(1, 3, queue="other")]):
         assert planned(held_on_the_first(), [*first, node(2)], "AB", "abc") == [2, 2]
+
+
+def test_every_holder_gets_one_prefetched_job_before_any_gets_two():
+    where, nodes = PrefetchRouting(), (node(1), node(2, held=1))
+    assert sorted(planned(where, nodes, "abc")) == [1, 1, 2]
+    needs = Needs({"k": where.lacking("abc", (), per_holder=4)}, Counter(), {"k": where.by_pool("abc")})
+    where.plan(Survey(nodes, {"q": 3}), [Admitted(name, "q", 0, "k") for name in "ABC"], needs, usual_plan, {})
+    assert where.by_pool("ABC") == where.by_pool("abc")
