@@ -59,6 +59,8 @@ def _accepting(names: Mapping[str, str], function: Callable[..., Any]) -> Callab
 
     @wraps(function)
     def call(*args: Any, **kwargs: Any) -> Any:
+        if not kwargs:  # records are built this way for every job
+            return function(*args)
         if former.isdisjoint(kwargs):
             return function(*args, **kwargs)
         renamed = {names[old]: kwargs.pop(old) for old in former.intersection(kwargs)}

@@ -52,7 +52,8 @@ class WaiterCounter:
         """Count the jobs that these steps admitted."""
         for step in steps:
             if step.list_name == ADMITTED != step.row.list_name and step.row.id in moved:
-                self._admitted.update({self._names.of(key) for key in spec_of(step.row.key_spec).keys})
+                for name in set(map(self._names.of, spec_of(step.row.key_spec).keys)):
+                    self._admitted[name] += 1
 
     def drop_erased(self, feed: Iterable[JobChange]) -> None:
         """Forget the counts of the keys that were erased."""

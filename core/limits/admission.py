@@ -272,7 +272,7 @@ class Admission:
         """Return the time at which a round is due even without changes, or None."""
         spent = [
             self.capacity.refill_ms(key, None if self.reservations.any_of(key) else self.waiting.next_cost(key), now_ms)
-            for key in self.waiting.open
+            for key in (self.waiting.open if self.capacity.has_windows else ())
         ]
         stopped = [stop.until_ms or 0 for stop in self.capacity.stops.all] if self.waiting.of_key else []
         instants = [instant for instant in (*spent, *stopped) if instant > now_ms]
@@ -307,7 +307,7 @@ class Admission:
             return None
         spec = spec_of(row.key_spec)
         is_sent_back = state is JobState.DELAYED and row.position & ASKS
-        if not is_sent_back or is_permit_taken(row.position, spec):
+        if row.position & PENDING and (not is_sent_back or is_permit_taken(row.position, spec)):
             self.capacity.count_start(row, now_ms)
         self.prefetch.released(row, state, self.waiting.of_key, now_ms)
         if spec.serial and state is JobState.COMPLETED:
@@ -315,7 +315,7 @@ class Admission:
         position = self._position_of(row)
         self._leave(row)
         if state is not JobState.DELAYED:
-            return AdmissionStep(row, GONE, ticket=self.serial.release(row.id))
+            return AdmissionStep(row, GONE, 0, self.serial.release(row.id))
         if not is_sent_back:
             return self.waiting.move(row, ADMIT_LATER, due_ms)
         if row.position & KEYLESS:
@@ -515,11 +515,12 @@ class Admission:
 
     def _try_keys(self, row: LimitedRow, spec: KeySpec, position: int, now_ms: int) -> AdmissionStep:
         """Admit a job if all its keys have room, or put it into the wait list of one that has none."""
+        permit = self._permit_for(spec)
         lacks = [
             key
             for key in spec.keys
             if not self.capacity.fits(key, spec.cost(key), now_ms, self.reservations.kept(key, position))
-            or self.prefetch.rules.is_too_early(spec, key, self._is_awaited, now_ms)
+            or (permit == PENDING and self.prefetch.rules.is_too_early(spec, key, self._is_awaited, now_ms))
             or (row.list_name.startswith(TENANT) and self.waiting.is_awaited(key))
             or (self.waiting.has_costs(key, spec.cost(key)) and self._is_out_of_turn(row, key, position))
         ]
@@ -538,10 +539,10 @@ class Admission:
         if not has_slot and row.list_name not in self._keys.had_slot:
             return self._await_slot(row, spec, position)
         self._keys.had_slot.discard(row.list_name)
-        if not_before_ms := self.prefetch.rules.not_before_ms(spec, now_ms):
+        if permit == PENDING and (not_before_ms := self.prefetch.rules.not_before_ms(spec, now_ms)):
             row = row._replace(key_spec=pack_key_spec(spec._replace(not_before_ms=not_before_ms)))
             return self._admit_job(row, AWAITS_RATE, position, now_ms)
-        return self._admit_job(row, self._permit_for(spec), position, now_ms)
+        return self._admit_job(row, permit, position, now_ms)
 
     def _permit_for(self, spec: KeySpec) -> int:
         return PENDING if any(map(self.capacity.has_rate, spec.keys)) else FREE
@@ -603,7 +604,7 @@ class Admission:
             self.plain[row.id] = LimitedRow(row.id, ADMITTED, flags, row.key_spec)
         # Without a cluster no slots are counted, and tenants' jobs keep their turns only if they rank by admission.
         due_ms = asked_ms_of(position) if self._has_nodes or spec.tenant is None else 0
-        return AdmissionStep(row, ADMITTED, flags, due_ms=due_ms)
+        return AdmissionStep(row, ADMITTED, flags, None, due_ms)
 
     def _claim(self, row: LimitedRow, spec: KeySpec, wait_list: str, timed: Collection[str]) -> None:
         """Reserve the keys of a job that had its turn at one key but must now wait for another.

@@ -10,6 +10,7 @@ from collections import Counter, deque
 from math import ceil
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from callboard.core.caches import transient_cache
 from callboard.core.limits.permits import keys_awaited
 
 if TYPE_CHECKING:
@@ -92,7 +93,8 @@ class _Peak:
 KeyCosts = frozenset[tuple[str, int]]
 
 
-def _key_costs(spec: KeySpec, keys: Iterable[str]) -> KeyCosts:
+@transient_cache
+def _key_costs(spec: KeySpec, keys: tuple[str, ...]) -> KeyCosts:
     return frozenset((key, spec.cost(key)) for key in keys)
 
 

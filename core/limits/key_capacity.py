@@ -255,11 +255,12 @@ class KeyCapacity:
 
     def limit(self, key: str) -> KeyLimit:
         """Return `limit_of` without a search through all keys."""
-        return self._limits.get(key) or limit_of(self._prefixes, key)
+        return self._limits.get(key) or (limit_of(self._prefixes, key) if self._prefixes else _ONE)
 
     def room(self, key: str, now_ms: int) -> int:
         """Return a key's free capacity."""
-        limit, room = self.limit(key), self.rate_room(key, now_ms)
+        limit = self.limit(key)
+        room = self._rate_room(key, limit, now_ms)
         return room if limit.running is None else min(room, limit.running - self._holders.totals.get(key, 0))
 
     def fits(self, key: str, cost: int, now_ms: int, reserved: int = 0) -> bool:
@@ -301,9 +302,12 @@ class KeyCapacity:
 
     def rate_room(self, key: str, now_ms: int) -> int:
         """Return the capacity that a key's rate limit, throttling and stops allow."""
+        return self._rate_room(key, self.limit(key), now_ms)
+
+    def _rate_room(self, key: str, limit: KeyLimit, now_ms: int) -> int:
         if self.stops.all and self.stops.of(key, now_ms):
             return 0
-        limit, spent = self.limit(key), self._spent.get(key)
+        spent = self._spent.get(key)
         room = limit.rate if spent is None else spent.room(limit, now_ms, self._lookahead_ms(limit))
         return _UNLIMITED if room is None else room - self._pending.totals.get(key, 0)
 
@@ -329,7 +333,8 @@ class KeyCapacity:
     def hold(self, key: str, job_id: str, flags: int, cost: int = 1) -> None:
         """Count a job as a holder of a key. `flags` are those of its start permit."""
         self._holders.add(key, job_id, cost)
-        self.expect_start(key, job_id, flags, cost)
+        if flags:
+            self.expect_start(key, job_id, flags, cost)
 
     def expect_start(self, key: str, job_id: str, flags: int, cost: int) -> None:
         """Count a job against a key's rate, if its flags say that its start is pending."""
@@ -339,7 +344,8 @@ class KeyCapacity:
     def release(self, key: str, job_id: str) -> None:
         """Free a job's share of a key."""
         self._holders.pop(key, job_id)
-        self._pending.pop(key, job_id)
+        if key in self._pending.jobs:
+            self._pending.pop(key, job_id)
 
     def throttle(self, keys: Iterable[str], until_ms: int) -> None:
         """Allow no start under these keys until `until_ms`."""

@@ -219,7 +219,7 @@ class KeyPrefetch:
 
     def taken_over(self, rows: Iterable[LimitedRow]) -> None:
         """Record as key holders the jobs that the store no longer shows as prefetched."""
-        for row in rows:
+        for row in rows if self._jobs else ():
             if not is_prefetched(row.position) and (job := self._remove(row.id)) is not None:
                 for key in keys_awaited(job.spec):
                     self._capacity.hold(key, row.id, FREE, job.spec.cost(key))
@@ -289,13 +289,13 @@ class KeyPrefetch:
         """Adjust the target numbers of prefetched jobs when a job releases keys that are `awaited` by others."""
         spec = spec_of(row.key_spec)
         for key in spec.keys:
-            if key not in awaited or not self.rules.is_eligible(spec):
+            if key not in awaited:
                 continue
             has_waited_in_vain = row.position & ASKS
             is_too_brief = now_ms - self._since_ms.get(row.id, 0) < _SINGLE_MIN_MS
             if has_waited_in_vain or (self._keeps_order(key) and (is_too_brief or len(awaited) > _SINGLE_KEYS_MAX)):
                 self.want(key, 0)
-            else:
+            elif self.rules.is_eligible(spec):
                 is_useful = state is JobState.COMPLETED and self._gains_by_prefetching(key, now_ms)
                 self.ended(row.id, key, self._holders_max(key) if is_useful else 0, now_ms)
 

@@ -9,6 +9,7 @@ from callboard.core.limits.handover import PATIENCE_S, chains_of
 from callboard.core.limits.key_spec import pack_key_spec
 from callboard.core.limits.permits import (
     ASKS,
+    FREE,
     GAVE,
     PENDING,
     UNTOUCHED,
@@ -74,6 +75,9 @@ def _try_permits(
         if (entry := entries.get(job.id)) is None:
             permits.free.append(job.token)
             continue
+        if entry.position == FREE:  # the usual case
+            _record_free(permits, job.token, entry)
+            continue
         if (wait_s := (spec_of(entry.data).not_before_ms - found.now_ms) / 1000) > 0:
             permits.not_before_s.append((job.token, read_s + wait_s))
         start, put = _decide(job, entry, wait_s, is_overdue=job.token in overdue)
@@ -126,9 +130,16 @@ def _record(permits: StartPermit, token: Token, start: Start, entry: KvEntry, ve
         permits.counted.append((token, version if start is Start.TAKE else ABSENT))
         permits.holders.append((token, entry.data))
     else:
-        permits.free.append(token)
-        permits.holders.extend([(token, entry.data)] if spec.keys else [])
-        permits.serial.extend([(token, spec.serial, "")] if spec.serial else [])
+        _record_free(permits, token, entry)
+
+
+def _record_free(permits: StartPermit, token: Token, entry: KvEntry) -> None:
+    spec = spec_of(entry.data)
+    permits.free.append(token)
+    if spec.keys:
+        permits.holders.append((token, entry.data))
+    if spec.serial:
+        permits.serial.append((token, spec.serial, ""))
 
 
 def hand_over(store: KvStore, handovers: Iterable[Handover]) -> None:

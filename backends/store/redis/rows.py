@@ -16,7 +16,6 @@ Another program may have overwritten any of it. A job that can't be decoded fail
 from __future__ import annotations
 
 import logging
-from functools import lru_cache
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final
 
@@ -181,7 +180,7 @@ def taken_range(
     return AssignedRange(job._replace(body=bodies[0]), bodies)
 
 
-@lru_cache(maxsize=64)  # jobs that became ready together have equal rows
+@transient_cache  # jobs that became ready together have equal rows
 def _life(data: bytes) -> tuple[int, int, int, Step, int, bool, bool]:
     """Decode the attempt, losses, unconfirmed starts, step, due time, `TakenJob.first_run`, and if it can expire."""
     match _unpack(data):
