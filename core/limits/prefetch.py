@@ -35,9 +35,9 @@ if TYPE_CHECKING:
     from callboard.core.records import Plan, Survey, Waiter
 
 BRIEF_MS: Final = 1_000
-"""Bound of a short job, from admission until its end is processed, including its wait as a prefetched job."""
+"""Bound of a short job, from admission until its end is processed. It doubles for one that had to wait for another."""
 _VERY_BRIEF_MS: Final = 800
-"""The same bound for several prefetched jobs for each holder. Each adds one job's duration to the wait."""
+"""The bound, with that wait, for several prefetched jobs for each holder. Each adds a job's duration to the wait."""
 _BRIEF_IN_LINE_MS: Final = 1_600
 """The bound while there are several: a pool that is late once delays them all, and each would halve the target."""
 PREFETCHED_MAX: Final = 1_000
@@ -75,6 +75,7 @@ class KeyPrefetch:
         self._of_key: dict[str, dict[str, None]] = {}  # in order of admission
         self._wanted: dict[str, int] = {}
         self._since_ms: dict[str, int] = {}
+        self._waited: set[str] = set()  # the admitted jobs that are or were prefetched
         self._full_pools: Survey | None = None  # this round's survey, if it shows a backlog
         self._routable: dict[str, int] = {}  # by key: the prefetched jobs for which its holders' pools have room
         self._returning: dict[str, str] = {}  # the keys of prefetched jobs on their way back to the wait list, by job
@@ -100,6 +101,7 @@ class KeyPrefetch:
     def add(self, job_id: str, spec: KeySpec, flags: int) -> None:
         """Add a prefetched job, and count it against its rates and the keys that it does not wait for."""
         awaited = keys_awaited(spec)
+        self._waited.add(job_id)
         self._jobs[job_id] = _Prefetched(awaited[0], spec, flags)
         self._of_key.setdefault(awaited[0], {})[job_id] = None
         for key in spec.keys:
@@ -125,7 +127,8 @@ class KeyPrefetch:
         if job_id not in self._since_ms:
             return
         wanted, age_ms = self.wanted(key), now_ms - self._since_ms[job_id]
-        is_long = age_ms >= (_BRIEF_IN_LINE_MS if wanted > most > 1 else BRIEF_MS)
+        brief_ms = 2 * BRIEF_MS if job_id in self._waited else BRIEF_MS
+        is_long = age_ms >= (_BRIEF_IN_LINE_MS if wanted > most > 1 else brief_ms)
         if most > 1 and age_ms < _VERY_BRIEF_MS:
             most *= PER_HOLDER_MAX
         if is_long:
@@ -137,6 +140,7 @@ class KeyPrefetch:
         """Forget a job that is no longer admitted."""
         self._remove(job_id)
         self._since_ms.pop(job_id, None)
+        self._waited.discard(job_id)
         self._returning.pop(job_id, None)
         self._routing.left(job_id)
 

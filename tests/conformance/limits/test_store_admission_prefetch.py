@@ -248,3 +248,14 @@ def test_the_fault_tests_take_no_job_of_a_key_for_finished(rig: Rig, monkeypatch
     rig.store.cancel("x")
     Busy(rig)
     assert view.unfinished() == 8, "two hold the key, two are successors, and four wait for it"
+
+
+def test_the_wait_for_a_handover_does_not_make_a_brief_job_count_as_long(rig: Rig):
+    busy = Busy(rig, took_s=0.85)
+    for handovers in (("ce", "df"), ("eg", "fh")):
+        rig.clock.advance(0.85)
+        busy.hand_over(*handovers)
+        for giver, _ in handovers:
+            busy.complete(giver)
+        busy.take(busy.leader.settle())
+    assert prefetched(rig) == "ij"
