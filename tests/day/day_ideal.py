@@ -68,8 +68,9 @@ class _Scheduler:
         state.start(run)
         self._notes.append(Note("start", job.number, run.part, now_s, run.node))
         self._at(run.end_s, self._end, run)
-        if job.limit and state.rate_room_s(job.limit) > now_s:
-            self._at(state.rate_room_s(job.limit))
+        for cost in state.costs.get(job.limit, ()):
+            if (room_s := state.rate_room_s(job.limit, cost)) > now_s:
+                self._at(room_s)
         return True
 
     def _end(self, run):

@@ -2,6 +2,7 @@
 
 import itertools
 import math
+import statistics
 from functools import partial
 
 from day_plan import UNDEPLOYED, Limit, Plan
@@ -293,25 +294,29 @@ _BACKLOG_VARIANTS = {
     "limit3-rate": {"limits": {"running": 3, "rate": 100}},
     "rate20": {"limits": {"running": 9, "rate": 20}},
     "rate25-limit3": {"limits": {"running": 3, "rate": 25}},
-    "limit3-costs": {"limits": {"running": 3, "cost": 2}},
+    "limit3-costs": {"limits": {"running": 6}, "costs": (2,)},
     "limit3-keys": {"limits": {"running": 3}, "has_other_keys": True},
     "limit3-once": {"limits": {"running": 3}, "at_most_once": True},
 }
 
 
-def backlog(plan, limits, nodes, *, is_behind, has_other_keys=False, **options):
-    """A key has a backlog of jobs of 100 ms: alone, or ahead of plain jobs that keep the queue behind."""
+def backlog(plan, limits, nodes, *, is_behind, costs=(1,), has_other_keys=False, **options):
+    """A key has a backlog of jobs of 100 ms: alone, or ahead of plain jobs that keep the queue behind.
+
+    Each job has one of the `costs`.
+    """
     limit = plan.limits["api"] = Limit(**limits, backlogged=True)
-    per_second = min(limit.rate or math.inf, limit.running / _BACKLOG_JOB_S)
+    per_second = min((limit.rate or math.inf) / limit.per_s, limit.running / _BACKLOG_JOB_S) / statistics.mean(costs)
     slots_used = math.ceil(per_second * _BACKLOG_JOB_S)
     slots = math.ceil((slots_used + _SPARE_SLOTS) / nodes)
     plan.join(*[slots] * nodes)
     jobs = round(per_second * _BACKLOG_S)
-    if has_other_keys:
+    if has_other_keys or len(costs) > 1:
         for number in range(jobs):
-            plan.push("backlog", 0, [_BACKLOG_JOB_S], limit="api", other_key=f"account:{number}", **options)
+            cost, other_key = plan.chance.choice(costs), f"account:{number}" if has_other_keys else None
+            plan.push("backlog", 0, [_BACKLOG_JOB_S], limit="api", cost=cost, other_key=other_key, **options)
     else:
-        plan.push("backlog", 0, [_BACKLOG_JOB_S] * jobs, limit="api", **options)
+        plan.push("backlog", 0, [_BACKLOG_JOB_S] * jobs, limit="api", cost=costs[0], **options)
     if is_behind:
         plain_per_second = (slots * nodes - slots_used) / _PLAIN_JOB_S
         duration_s = plan.uniform(_PLAIN_JOB_S / 2, _PLAIN_JOB_S * 3 / 2)

@@ -64,7 +64,7 @@ def deliveries(plan, runs):
 
 def _delivery(limit, runs):
     """Return the used share of the rate or of the concurrency limit, whichever is the bottleneck."""
-    starts_s = sorted(run.start_s for run in runs)
+    starts_s = sorted(run.start_s for run in runs for _ in range(run.job.cost))
     return max(_share_of_rate(limit, starts_s), _share_of_concurrency(limit, runs, starts_s))
 
 
@@ -79,7 +79,7 @@ def _share_of_concurrency(limit, runs, starts_s):
     if len(starts_s) <= limit.running:
         return 0.0
     last_s = starts_s[-1]
-    busy_s = sum(min(run.end_s, last_s) - run.start_s for run in runs)
+    busy_s = sum((min(run.end_s, last_s) - run.start_s) * run.job.cost for run in runs)
     return busy_s / (limit.running * (last_s - starts_s[0])) if busy_s else 0.0
 
 
@@ -142,11 +142,11 @@ class _Oracle:
             job = run.job
             node = next((node for node, count in free.items() if count and job.queue in node.queues), None)
             allowed_s = now_s - state.allowed_since_s(run, now_s)
-            if node is None or allowed_s < 0 or (job.limit and room[job.limit] < 1):
+            if node is None or allowed_s < 0 or (job.limit and room[job.limit] < job.cost):
                 continue
             free[node] -= 1
             if job.limit:
-                room[job.limit] -= 1
+                room[job.limit] -= job.cost
             self._idle_s[run] += _SAMPLE_S
             if allowed_s > _HANDOVER_S:
                 self._unused_s += _SAMPLE_S
@@ -170,8 +170,8 @@ class _Oracle:
             "expired": now_s > job.expired_s + self._bound_s,
             "paused": is_paused and job.queue == "default",
             "over slots": state.busy[run.node] >= slots,
-            "over limit": limit and state.running[job.limit] >= limit.running,
-            "over rate": limit and now_s < state.rate_room_s(job.limit) - _RATE_JITTER * limit.per_s,
+            "over limit": limit and state.is_full(job.limit, job.cost),
+            "over rate": limit and now_s < state.rate_room_s(job.limit, job.cost) - _RATE_JITTER * limit.per_s,
             "out of order": state.serial_turn_s(job) == NEVER,
         }
         return [kind for kind, is_broken in broken.items() if is_broken]

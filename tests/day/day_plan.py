@@ -19,6 +19,7 @@ class Job:
         group: the row of the report that it counts for.
         sent_s, pushed_s: when its push begins, and when that has returned.
         gap_s: the delay of its retry, or the length of its sleep.
+        cost: its cost under its limit key.
         other_key: a second limit key, which no other job has.
         follows: the job before it with the same serial key.
     """
@@ -35,6 +36,7 @@ class Job:
     expires_s: float = NEVER
     tenant: str | None = None
     limit: str | None = None
+    cost: int = 1
     other_key: str | None = None
     at_most_once: bool = False
     serial: str | None = None
@@ -49,27 +51,23 @@ class Job:
         return self.pushed_s + self.expires_s
 
     @property
+    def costs(self):
+        """Its limit keys with their costs."""
+        return {key: cost for key, cost in ((self.limit, self.cost), (self.other_key, 1)) if key}
+
+    @property
     def must_complete(self):
         return self.name != UNDEPLOYED and self.expires_s == NEVER
 
 
 @dataclass
 class Limit:
-    """The limits of a key. If it is `backlogged`, the plan has jobs and slots enough to use all that they allow.
-
-    They count jobs. The key itself gets `cost` times as much, and each of its jobs costs that.
-    """
+    """The limits of a key. If it is `backlogged`, the plan has jobs and slots enough to use all that they allow."""
 
     running: int
     rate: int | None = None
     per_s: float = 1.0
     backlogged: bool = False
-    cost: int = 1
-
-    @property
-    def of_key(self):
-        """The concurrency limit and the rate to set."""
-        return self.running * self.cost, self.rate and self.rate * self.cost
 
 
 @dataclass(eq=False)
@@ -148,11 +146,6 @@ class Plan:
         """Add the jobs of a cron entry, whose first tick is the day's start."""
         for tick_s in range(0, until_s, CRON_PERIOD_S):
             self._add_job("cron", tick_s, 0.001, name=CRON)
-
-    def costs_of(self, job):
-        """Return a job's limit keys with their costs."""
-        costs = {job.limit: self.limits[job.limit].cost} if job.limit else {}
-        return costs | ({job.other_key: 1} if job.other_key else {})
 
     def weighted(self, weights):
         """Return a function that draws one of the keys."""

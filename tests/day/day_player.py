@@ -185,8 +185,7 @@ class _Player:
 
     def _prepare(self, first_nodes):
         for key, limit in self._plan.limits.items():
-            running, rate = limit.of_key
-            self._client.limit_key(key, running=running, rate=rate, per=limit.per_s)
+            self._client.limit_key(key, running=limit.running, rate=limit.rate, per=limit.per_s)
         leader, *others = first_nodes
         self._nodes.start(leader)
         eventually(lambda: self._nodes.ready_at(leader) and self._client.status().leader, _READY_S, "a node leads")
@@ -233,7 +232,7 @@ class _Player:
             "priority": first.priority,
             "delay": first.delay_s,
             "tenant": first.tenant,
-            "limit": self._plan.costs_of(first),
+            "limit": first.costs,
             "at_most_once": first.at_most_once,
             "serial": first.serial,
             "expires": first.expires_s,

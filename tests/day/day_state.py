@@ -17,7 +17,8 @@ class State:
     Attributes:
         waiting: a list in the order of `rank` for each combination of queue, tenant, limit and serial key.
         busy: slots in use, by node.
-        running, starts_s: by limit key.
+        running, starts_s: by limit key. A job counts once for each unit of its cost.
+        costs: the costs that occur, by limit key.
         served: starts, by queue and tenant.
     """
 
@@ -28,7 +29,8 @@ class State:
         self.running = Counter()
         self.starts_s = defaultdict(list)
         self.served = Counter()
-        self._last_full_s = defaultdict(float)
+        self.costs = {key: {job.cost for job in plan.jobs if job.limit == key} for key in plan.limits}
+        self._last_full_s = defaultdict(float)  # by key and cost
         self._completed_s = {}
 
     def add(self, run):
@@ -48,16 +50,17 @@ class State:
         self.busy[run.node] += 1
         self.served[job.queue, job.tenant] += 1
         if job.limit:
-            self.running[job.limit] += 1
-            self.starts_s[job.limit].append(run.start_s)
+            self.running[job.limit] += job.cost
+            self.starts_s[job.limit] += [run.start_s] * job.cost
 
     def end(self, run):
         job = run.job
         self.busy[run.node] -= 1
         if job.limit:
-            if self.running[job.limit] >= self.plan.limits[job.limit].running:
-                self._last_full_s[job.limit] = run.end_s
-            self.running[job.limit] -= 1
+            for cost in self.costs[job.limit]:
+                if self.is_full(job.limit, cost):
+                    self._last_full_s[job.limit, cost] = run.end_s
+            self.running[job.limit] -= job.cost
         if run.is_last_part:
             self._completed_s[job] = run.end_s
 
@@ -66,8 +69,12 @@ class State:
         free = {node: node.slots_at(now_s) - self.busy[node.name] for node in self.plan.nodes}
         return {node: count for node, count in free.items() if count > 0}
 
+    def is_full(self, key, cost):
+        """Return whether a key's concurrency limit has no room for a cost."""
+        return self.running[key] + cost > self.plan.limits[key].running
+
     def key_room(self, key, now_s):
-        """Return how many jobs with a limit key may start now."""
+        """Return the cost that may start under a limit key now."""
         limit, starts_s = self.plan.limits[key], self.starts_s[key]
         room = limit.running - self.running[key]
         if limit.rate:
@@ -75,10 +82,12 @@ class State:
             room = min(room, limit.rate - in_period)
         return room
 
-    def rate_room_s(self, key):
-        """Return from when a key's rate allows the next start."""
+    def rate_room_s(self, key, cost):
+        """Return from when a key's rate allows the start of a cost."""
         limit, starts_s = self.plan.limits[key], self.starts_s[key]
-        return starts_s[-limit.rate] + limit.per_s if limit.rate and len(starts_s) >= limit.rate else 0.0
+        if not limit.rate or len(starts_s) + cost <= limit.rate:
+            return 0.0
+        return starts_s[cost - 1 - limit.rate] + limit.per_s
 
     def serial_turn_s(self, job):
         """Return since when it is a job's turn under its serial key, or NEVER."""
@@ -89,9 +98,9 @@ class State:
         job = run.job
         since_s = max(run.due_s, run.excused_until_s, self.serial_turn_s(job))
         if job.limit:
-            if self.running[job.limit] >= self.plan.limits[job.limit].running:
+            if self.is_full(job.limit, job.cost):
                 return NEVER
-            since_s = max(since_s, self._last_full_s[job.limit], self.rate_room_s(job.limit))
+            since_s = max(since_s, self._last_full_s[job.limit, job.cost], self.rate_room_s(job.limit, job.cost))
         for paused, resumed in self.plan.pauses:
             if job.queue == "default" and paused.sent_s <= now_s:
                 since_s = max(since_s, resumed.at_s)

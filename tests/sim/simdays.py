@@ -90,7 +90,7 @@ class SimulatedDay:
         """Return the notes, and when the day ended."""
         world = self.world
         for key, limit in self._plan.limits.items():
-            self._store.set_key(key, KeyLimit(*limit.of_key, limit.per_s))
+            self._store.set_key(key, KeyLimit(limit.running, limit.rate, limit.per_s))
         for event in self._plan.events:
             is_first_node = event.kind == "join" and not event.at_s
             world.after(0.0 if is_first_node else _SETTLE_S + event.at_s, partial(self._do, event))
@@ -108,7 +108,7 @@ class SimulatedDay:
     def _do(self, event):
         match event.kind:
             case "push":
-                self._store.push([_new_job(job, self._plan.costs_of(job)) for job in event.jobs])
+                self._store.push([_new_job(job) for job in event.jobs])
             case "join":
                 self._nodes[event.node].start()
             case "scale":
@@ -135,7 +135,8 @@ class SimulatedDay:
         return RunEnd(taken.token, EndKind.COMPLETED)
 
 
-def _new_job(job, costs):
+def _new_job(job):
+    costs = job.costs
     spec = KeySpec(
         job.queue,
         tuple(sorted(costs)),
