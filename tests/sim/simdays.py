@@ -11,12 +11,13 @@ from functools import partial
 from day_plan import CRON, NEVER, UNDEPLOYED
 from day_runs import Note
 
+from callboard.backends.executors.pools.pending_jobs import _precedes
 from callboard.backends.store.memory import MemoryStore
 from callboard.core.config import PoolConfig
 from callboard.core.execution.prefetch import Expectations
 from callboard.core.execution.runs import EndKind, RunEnd
 from callboard.core.limits.key_spec import KeySpec, Tenant, merge_costs, pack_key_spec
-from callboard.core.records import Desired, ErrorRecord, KeyLimit, NewJob, QueueShare
+from callboard.core.records import Desired, ErrorRecord, KeyLimit, NewJob, QueueShare, TakenJobs
 from callboard.testing.simulation import executor, node
 from callboard.testing.simulation.lease import Lease
 from callboard.testing.simulation.machine import Machine
@@ -50,11 +51,19 @@ class _NoChecks:
 
 
 class _Executor(executor.SimulatedExecutor):
-    """Prefetches by the durations that it has seen, as the real executors do."""
+    """Prefetches by recent durations, and lets jobs with keys pass later ones, as the real executors do."""
 
     def __init__(self, *args):
         super().__init__(*args)
         self._expectations = Expectations()
+
+    def submit(self, ranges):
+        super().submit(ranges)
+        for job in TakenJobs(ranges):
+            later = [other.token for other in self._backlog.values() if job.limited and _precedes(job, other)]
+            if later:
+                just_before = min(later)._replace(seq=min(later).seq - 0.5)
+                self._order[job.token] = min(just_before, self._order.get(job.token, job.token))
 
     def capacity(self, ahead_s):
         if self._holding or not self._slots:
@@ -136,15 +145,14 @@ class SimulatedDay:
 
 
 def _new_job(job):
-    costs = job.costs
     spec = KeySpec(
         job.queue,
-        tuple(sorted(costs)),
+        tuple(sorted(job.costs)),
         job.tenant and Tenant(job.tenant),
         job.priority,
         may_wait=not job.at_most_once,
         serial=job.serial or "",
-        costs=merge_costs(costs.items()),
+        costs=merge_costs(job.costs.items()),
     )
     return NewJob(
         str(job.number),
