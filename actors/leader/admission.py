@@ -341,6 +341,7 @@ class AdmissionControl:
             self._keys.wrote_windows(len(spent))
             acks = [one.n for one in feed]
             admitted = [step for step in steps if step.list_name == ADMITTED != step.row.list_name]
+            prefetched = admission.prefetch.ids
             write = RoundWrite(
                 admission_changes(admission.version, acks, steps, spent),
                 Counter(spec_of(step.row.key_spec).queue for step in admitted),
@@ -349,6 +350,7 @@ class AdmissionControl:
                 needs_survey=len(admitted)
                 > (0 if admission.serial.waiting or admission.prefetch.keys else UNSURVEYED_MAX),
                 permits=tuple((step.row.id, step.row.key_spec) for step in admitted if step.position == FREE),
+                has_prefetched=any(step.row.id in prefetched for step in admitted) if prefetched else False,
             )
             receipt = admission_receipt(admission.version, acks, steps, self._answered(writer, write))
             self._counter.count(steps, receipt.moved)
@@ -525,9 +527,10 @@ class AdmissionControl:
     def _slots_of(self, now_ms: int, *, at_once: bool) -> Mapping[str, int]:
         """Return the cluster's slots by queue; 0 for a paused or closed queue."""
         if now_ms - self._slots_ms >= (1.0 if at_once else SLOTS_S) * 1000:
-            self._slots_ms = now_ms
             slots: Counter[str] = Counter()
             sessions = self._store.sessions()
+            if sessions or not self._prefetches:  # a cluster's first leader may not have opened its session yet
+                self._slots_ms = now_ms
             self._has_old_nodes = not sessions or not all(prefetches_any_job(view.info.version) for view in sessions)
             for view in sessions:
                 for pool in view.pools:

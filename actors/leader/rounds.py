@@ -226,7 +226,7 @@ class Rounds(Component):
         self._outliers = OutlierDetector(parts)
         self._sessions: tuple[SessionView, ...] = ()
         self.due_at_s = self._polled_s = 0.0
-        self._writes = 0
+        self._assigning_writes = 0
         self._assigned_s = -math.inf
         self._rules: dict[str, list[DirectDispatch]] = {}  # by queue, as of the last wait
         self._backlogged: Collection[str] = ()  # as of the last wait
@@ -310,9 +310,9 @@ class Rounds(Component):
         """
         if not self._flows.admission.competes_in(survey):
             return False
-        writes = self._writes
+        writes = self._assigning_writes
         self.later(self._flows.advance(epoch, self.assigner.most, self._record_survey(survey)), FlowsDue())
-        return self._writes > writes and not self._outliers.steers()
+        return self._assigning_writes > writes
 
     def survey_nodes(self, epoch: Epoch) -> Survey:
         """Return a survey with only the sessions that may receive jobs."""
@@ -320,10 +320,11 @@ class Rounds(Component):
 
     def write_and_assign(self, epoch: Epoch, write: RoundWrite, *, may_assign: bool) -> WriteResult:
         """Store changes and assign the jobs that they make ready, in one operation. Another round gets any others."""
-        self._writes += 1
+        awaits_steering = self._outliers.steers() and not write.has_prefetched
+        self._assigning_writes += not awaits_steering
         then = NextAction.ROUND  # also without an answer, since no notification announces these jobs
         try:
-            plan, others = (Plan(), 0) if self._outliers.steers() else self._plan_for(epoch, write)
+            plan, others = (Plan(), 0) if awaits_steering else self._plan_for(epoch, write)
             if not (may_assign and self._trusted() and self.now() < self.hours.until_s):
                 plan = Plan()
             receipt = self.assigner.assign(epoch, plan._replace(changes=write.changes), self.delivery.session)

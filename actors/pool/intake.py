@@ -9,9 +9,8 @@ from typing import TYPE_CHECKING
 from callboard.actors.framework.base import Actor, Component, handles
 from callboard.core.codec import SEALED
 from callboard.core.errors import QueueError
-from callboard.core.execution.outcome import not_admitted, not_opened
+from callboard.core.execution.outcome import frees_keys, not_admitted, not_opened
 from callboard.core.execution.prefetch import TAKE_MAX_BYTES
-from callboard.core.execution.runs import EndKind, RunEnd
 from callboard.core.messages import EndsReady, HealDue, LeaseExtended, StartsAnswered, StartsDue, TakeAnswered, Taken
 from callboard.core.records import (
     AssignedRange,
@@ -34,6 +33,7 @@ if TYPE_CHECKING:
     from callboard.actors.framework.io_thread import IoThread
     from callboard.actors.pool.progress import StartWatch
     from callboard.actors.pool.worker_pool import PoolCapacity, WorkerPool
+    from callboard.core.execution.runs import RunEnd
     from callboard.core.ports import JobStore, Subscription
 
 
@@ -157,10 +157,7 @@ class LimitedJobs(Component):
     def check_permits(self) -> None:
         """Start the jobs whose rates have room, read and write the permits that are due, and plan the next check."""
         pool = self._pool
-        if ranges := pool.starts.due(self.now()):
-            pool.executor.submit(ranges)
-            self._start_watch.jobs_changed()
-            self._capacity.sample_load()
+        self._start(pool.starts.due(self.now()))
         pause_s = None if pool.io is None else pool.starts.poll(pool.io, pool.held, self.now())
         next_s = min(math.inf if pause_s is None else self.now() + pause_s, pool.starts.next_due_s)
         if next_s < self._starts_at_s:
@@ -193,27 +190,31 @@ class LimitedJobs(Component):
         self._capacity.sample_load()
         self.check_permits()
 
-    def pass_keys(self, plain: Iterable[Outcome | Completed], others: Iterable[RunEnd]) -> frozenset[Token]:
-        """Pass the keys of completed runs to prefetched jobs, and return the runs that found one.
-
-        Any other end may mean that the key must wait.
-        """
+    def pass_keys(
+        self, plain: Iterable[Outcome | Completed], others: Iterable[tuple[RunEnd, Outcome]]
+    ) -> frozenset[Token]:
+        """Pass the keys of ended runs to prefetched jobs, and return the runs that hold nothing any more."""
         pool = self._pool
         runs = [end.held for end in plain if not isinstance(end, Completed)]
-        runs += [
-            pool.held[end.token].held for end in others if end.kind is EndKind.COMPLETED and end.token in pool.held
-        ]
-        if takers := pool.starts.completed(runs):
-            pool.executor.submit(list(takers.values()))
-        return frozenset(takers)
+        for end, outcome in others:
+            is_pool_broken = self._capacity.keeps_failing and outcome.error is not None  # it must not keep the key
+            if not is_pool_broken and frees_keys(outcome, end, pool.held[end.token]):
+                runs.append(outcome.held)
+        takers, givers = pool.starts.hand_over(runs)
+        if takers:
+            pool.executor.submit(takers)
+        return givers
 
     def pass_turns(self, batch: Sequence[Outcome | Completed], receipt: FinishReceipt) -> None:
         """Start the followers of the serial jobs that have completed, and send back those of the others."""
-        if ranges := self._pool.starts.confirmed(batch, receipt, self.now()):
+        self._start(self._pool.starts.confirmed(batch, receipt, self.now()))
+        self.check_permits()
+
+    def _start(self, ranges: Sequence[AssignedRange]) -> None:
+        if ranges:
             self._pool.executor.submit(ranges)
             self._start_watch.jobs_changed()
             self._capacity.sample_load()
-        self.check_permits()
 
 
 class Intake(Component):

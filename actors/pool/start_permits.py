@@ -34,6 +34,8 @@ if TYPE_CHECKING:
 
 PAUSE_MAX_S: Final = 0.25
 """Maximum interval between checks while jobs wait for a slot or key; also the retry delay in a store outage."""
+_FIRST_POLL_S: Final = 0.001
+"""Delay of the first check for a start under a rate that is used up. The rate loses it in each period."""
 _PART: Final = 1_000
 
 
@@ -134,8 +136,8 @@ class StartPermits:
             self._busy = True
             io.run(lambda: self._call(asked, overdue))
             return None
-        pause_s = POLL_S if self._begun_s else self._pause_s
-        self._pause_s = next_pause_s(pause_s, POLL_S, PAUSE_MAX_S)
+        pause_s = AGE_S if self._begun_s else self._pause_s
+        self._pause_s = next_pause_s(pause_s, _FIRST_POLL_S, PAUSE_MAX_S)
         if not self._keys:
             return pause_s if self._unreported else PAUSE_MAX_S if self._turns else None
         reread_s = max(0.0, self._reread_s - now_s)
@@ -160,7 +162,7 @@ class StartPermits:
         if not tokens:
             return []
         self._unreported |= dict.fromkeys(tokens, ABSENT)
-        self._pause_s = POLL_S
+        self._pause_s = _FIRST_POLL_S
         return self._remove(tokens)
 
     def _queue_starts(self, runs: Iterable[Held]) -> None:
@@ -251,19 +253,26 @@ class StartPermits:
             self._subscription = self._store.listen(PREFETCH_TOPIC, self._notified)
             self._reread_s, self._may_be_revoked = -math.inf, True
 
-    def completed(self, runs: Iterable[Held]) -> dict[Token, AssignedRange]:
-        """Hand over these runs' keys, and return the jobs to start, by giver. Call before queuing their outcomes."""
+    def hand_over(self, runs: Iterable[Held]) -> tuple[list[AssignedRange], frozenset[Token]]:
+        """Hand over these runs' keys. Call before queuing their outcomes.
+
+        Returns:
+            The jobs to start, and the runs that have handed over all that they held.
+        """
+        held = {run: self._keys.held_by(run.token) for run in runs}
         handovers = [
             Handover(run, self._waiting[taker].job.held)
-            for run in runs
-            if (taker := self._keys.completed(run.token, self._clock())) is not None
+            for run in held
+            if (taker := self._keys.ended(run.token, self._clock())) is not None
         ]
         takers = [one.taker.token for one in handovers]
         self._unreported |= {token: ABSENT for token in takers if token in self._rate_limited}
         ranges = self._remove(takers)  # first: see `_call`
         self.reports.handovers += handovers
         self._queue_starts(one.giver for one in handovers)  # their ends may be sent late
-        return {one.giver.token: assigned for one, assigned in zip(handovers, ranges, strict=True)}
+        return ranges, frozenset(
+            giver.token for giver, taker in handovers if held[giver] <= self._keys.held_by(taker.token)
+        )
 
     def confirmed(
         self, batch: Iterable[Outcome | Completed], receipt: FinishReceipt, now_s: float
@@ -284,10 +293,9 @@ class StartPermits:
 
     def ended(self, end: RunEnd, job: TakenJob, io: IoThread) -> None:
         """Return the permit of a run that never started. The same thread sends its outcome afterwards."""
-        version = self._unreported.pop(end.token, None)
-        if version is None or end.kind not in {EndKind.NOT_STARTED, EndKind.UNKNOWN_JOB}:
+        if end.kind not in {EndKind.NOT_STARTED, EndKind.UNKNOWN_JOB} or end.token not in self._unreported:
             return
-        if version == ABSENT:
+        if (version := self._unreported.pop(end.token)) == ABSENT:
             self.reports.unstarted.append(job.held)
         else:
             io.run(lambda: self._return_permit(job.id, version))

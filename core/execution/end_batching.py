@@ -20,6 +20,8 @@ AWAITED_S: Final = 60.0
 STREAM_ENDS: Final = 6
 STREAM_S: Final = 0.5
 """With fewer than `STREAM_ENDS` ends in this time, another write is too unlikely to wait for."""
+_DENSE_STREAM_S: Final = 0.2
+"""The same for at_most_once jobs, which a crash meanwhile fails. They wait only if their writes would delay starts."""
 
 
 class EndBatching:
@@ -41,9 +43,13 @@ class EndBatching:
         """Return whether completions may wait. `held` includes their jobs, as the store's count does."""
         return 2 * held <= slots and self._is_unawaited_stream(now_s)
 
-    def delay_with_stock_s(self, stock: int, now_s: float) -> float:
+    def delay_with_stock_s(self, stock: int, now_s: float, *, at_most_once: bool = False) -> float:
         """Return how long completions may wait while each key holder has `stock` prefetched jobs to follow it."""
-        return DELAY_MAX_S * min(stock, _STOCK_MAX) if stock and self._is_unawaited_stream(now_s) else 0.0
+        if not stock or not self._is_unawaited_stream(now_s):
+            return 0.0
+        if at_most_once:
+            return DELAY_MAX_S if now_s - self._ends_s[0] <= _DENSE_STREAM_S else 0.0
+        return DELAY_MAX_S * min(stock, _STOCK_MAX)
 
     def _is_unawaited_stream(self, now_s: float) -> bool:
         """Return whether another end is likely to come soon, and no client is likely to wait."""

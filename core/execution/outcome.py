@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 from callboard.core.checks import DELAY_MAX_S
 from callboard.core.definitions.retry import backoff
 from callboard.core.error_record import UNREADABLE, encode_error, read_error
+from callboard.core.errors import Snooze
 from callboard.core.execution.runs import EndKind, RunEnd
 from callboard.core.leader.unroutable import unroutable_list
 from callboard.core.lifecycle import isolated
@@ -110,6 +111,20 @@ def with_pause(outcome: Outcome, end: RunEnd, job: TakenJob) -> Outcome:
     if job.limited and outcome.kind is OutcomeKind.SNOOZED and end.kind is EndKind.RAISED:
         return outcome._replace(delay_s=max(outcome.delay_s, PAUSE_MIN_S))
     return outcome
+
+
+def frees_keys(outcome: Outcome, end: RunEnd, job: TakenJob) -> bool:
+    """Return whether another job may take over a run's limit keys before its outcome is stored.
+
+    The job must not need them again at once, for another attempt or for its failed().
+    """
+    if outcome.kind is OutcomeKind.FAILED:
+        return not job.has_failed_hook
+    # Any subclass of Snooze may be a Throttled, after which the keys must wait.
+    is_snooze = outcome.kind is OutcomeKind.SNOOZED and end.error is not None and end.error.kind == Snooze.__name__
+    if is_snooze or outcome.kind in {OutcomeKind.RETRY, OutcomeKind.ASLEEP}:
+        return outcome.delay_s >= PAUSE_MIN_S
+    return outcome.kind is OutcomeKind.COMPLETED
 
 
 def not_admitted(job: TakenJob) -> Outcome:

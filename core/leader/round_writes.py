@@ -25,6 +25,7 @@ class RoundWrite(NamedTuple):
         route: Makes the plan, given a survey that includes the admitted jobs, and the usual planner.
         needs_survey: The pools' current capacities matter, even if the leader is idle.
         survey: The survey by which the jobs were admitted, if any. The plan then needs no other.
+        has_prefetched: Some of the admitted jobs are prefetched for a key. Only this write's plan can route them.
         permits: The ids and key specs of admitted jobs that may start at once.
     """
 
@@ -35,6 +36,7 @@ class RoundWrite(NamedTuple):
     needs_survey: bool = False
     permits: tuple[tuple[str, bytes], ...] = ()
     survey: Survey | None = None
+    has_prefetched: bool = False
 
     @property
     def moved(self) -> set[str]:

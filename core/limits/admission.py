@@ -523,6 +523,7 @@ class Admission:
             or (permit == PENDING and self.prefetch.rules.is_too_early(spec, key, self._is_awaited, now_ms))
             or (row.list_name.startswith(TENANT) and self.waiting.is_awaited(key))
             or (self.waiting.has_costs(key, spec.cost(key)) and self._is_out_of_turn(row, key, position))
+            or self.prefetch.goes_first(key, spec.cost(key), now_ms)
         ]
         has_slot = not _needs_slot(row, spec) or self.free_slots.has_slot(spec, position)
         if (own := key_of_list(row.list_name)) is not None and own in lacks:
@@ -550,7 +551,7 @@ class Admission:
     def _try_prefetch(self, row: LimitedRow, full_key: str, position: int, now_ms: int) -> AdmissionStep | None:
         """Admit the first job of a full key's list as a prefetched one, if it may be."""
         spec, prefetch = spec_of(row.key_spec), self.prefetch
-        if prefetch.room(full_key, now_ms) <= 0 or self.capacity.fits_concurrency(full_key, spec.cost(full_key)):
+        if not prefetch.takes(full_key, spec.cost(full_key), now_ms):
             return None
         for key in spec.keys:
             if self.waiting.has_costs(key, spec.cost(key)) and self._is_out_of_turn(row, key, position):

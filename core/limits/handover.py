@@ -1,6 +1,6 @@
-"""Key handover within a pool: when a key's holder completes, a prefetched job (`prefetch.py`) starts at once.
+"""Key handover within a pool: when a key's holder ends, a prefetched job (`prefetch.py`) starts at once.
 
-The handover is stored before any further outcome of the pool. Until then the completed job holds the key for its
+The handover is stored before any further outcome of the pool. Until then the ended job holds the key for its
 prefetched job, so the leader, which does not know yet, gives the key to no other job.
 """
 
@@ -23,10 +23,12 @@ PATIENCE_S: Final = 2.0
 """Maximum time for which a prefetched job waits on a node, using its capacity, before returning to its wait list."""
 PER_HOLDER_MAX: Final = 4
 """Maximum prefetched jobs for each holder of a key. On a busy cluster, a refill takes as long as several jobs."""
+OVERTAKE_MAX_S: Final = 0.8
+"""The time for which later prefetched jobs may pass one because their costs fit better."""
 
 
 class Handover(NamedTuple):
-    """The transfer of a key from a completed run to another run."""
+    """The transfer of a key from an ended run to another run."""
 
     giver: Held
     taker: Held
@@ -98,6 +100,19 @@ def _key_costs(spec: KeySpec, keys: tuple[str, ...]) -> KeyCosts:
     return frozenset((key, spec.cost(key)) for key in keys)
 
 
+@transient_cache
+def _without_costs(keys: KeyCosts) -> frozenset[str]:
+    return frozenset(key for key, _ in keys)
+
+
+def _covers(held: KeyCosts, needs: KeyCosts) -> bool:
+    """Return whether a holder has all of these keys, at these costs or higher ones."""
+    if needs <= held:
+        return True
+    costs = dict(held)
+    return all(cost <= costs.get(key, 0) for key, cost in needs)
+
+
 class _Waiter(NamedTuple):
     """A prefetched job: the keys that it needs from one holder, all its keys, its arrival and earliest start."""
 
@@ -129,14 +144,15 @@ class PoolKeys:
 
     @property
     def givers(self) -> frozenset[Token]:
-        """The holders whose keys prefetched jobs wait for."""
+        """The holders whose keys prefetched jobs wait for, at any cost."""
         if not self._prefetched:
             return frozenset()
         wanted = {waiter.needs for waiter in self._prefetched.values()}
+        wanted_keys = set(map(_without_costs, wanted))
         return frozenset(
             token
             for token, keys in self._holders.items()
-            if keys in wanted or (len(keys) > 1 and any(map(keys.issuperset, wanted)))
+            if keys in wanted or any(map(_without_costs(keys).issuperset, wanted_keys))
         )
 
     @property
@@ -160,16 +176,27 @@ class PoolKeys:
         """Forget a prefetched job that got its key from the store, or is being released."""
         self._prefetched.pop(token, None)
 
-    def completed(self, token: Token, now_s: float = 0.0) -> Token | None:
-        """Pass a completed run's keys to the next prefetched job if its rates have room, and return that job."""
+    def ended(self, token: Token, now_s: float = 0.0) -> Token | None:
+        """Pass an ended run's keys to a prefetched job whose rates have room, and return that job."""
         keys = self._holders.pop(token, None)
-        if keys is None:
-            return None
-        taker = next((one for one, waiter in self._prefetched.items() if waiter.needs <= keys), None)
-        if taker is None or now_s < self._prefetched[taker].not_before_s:
+        if keys is None or (taker := self._best_fit(keys, now_s)) is None:
             return None
         self._holders[taker] = self._prefetched.pop(taker).keys
         return taker
+
+    def _best_fit(self, keys: KeyCosts, now_s: float) -> Token | None:
+        """Return the oldest of the jobs that use most of a holder's share, or one that may not be passed any more."""
+        costs: dict[Token, int] = {}
+        for token, waiter in self._prefetched.items():
+            if waiter.not_before_s <= now_s and _covers(keys, waiter.needs):
+                if waiter.needs <= keys or now_s - waiter.since_s >= OVERTAKE_MAX_S:
+                    return token
+                costs[token] = sum(cost for _, cost in waiter.needs)
+        return max(costs, key=costs.__getitem__, default=None)
+
+    def held_by(self, token: Token) -> KeyCosts:
+        """Return a run's keys with their costs."""
+        return self._holders.get(token, frozenset())
 
     def overdue(self, now_s: float) -> list[Token]:
         """Remove and return the prefetched jobs that have waited too long."""

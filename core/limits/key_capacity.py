@@ -283,6 +283,15 @@ class KeyCapacity:
         """Return the mean cost of a key's holders; 0 if it has none."""
         return self._holders.totals[key] / len(self.held[key]) if key in self.held else 0.0
 
+    def holders_costs(self, key: str) -> Mapping[str, int]:
+        """Return the costs of a key's holders, by job."""
+        return self._holders.jobs.get(key, {})
+
+    def is_exclusive(self, key: str, cost: int) -> bool:
+        """Return whether no two jobs of this cost can hold a key at once. Programs can rely on their order."""
+        running = self.limit(key).running
+        return running is not None and 2 * cost > running
+
     def is_blocked(self, key: str, now_ms: int) -> bool:
         """Return whether a key is stopped or throttled."""
         is_throttled = key in self._spent and now_ms < self._spent[key].until_ms

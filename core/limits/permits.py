@@ -29,7 +29,7 @@ PREFETCHED: Final = USED | _FOLLOWS
 A version that does not know them reads a holder without a permit, so it admits fewer jobs and defers this one.
 """
 GAVE: Final = 32
-"""With USED: the job has completed and passed its key to a prefetched job."""
+"""With USED: a run of the job has ended, and passed its key to a prefetched job."""
 KEYLESS: Final = 64
 """With USED and UNTOUCHED: the job waits for a node that defines it, and has given up its keys meanwhile."""
 _PROMOTED: Final = 128

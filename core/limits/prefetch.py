@@ -11,8 +11,8 @@ from __future__ import annotations
 from collections import Counter
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from callboard.core.limits.handover import PATIENCE_S, PER_HOLDER_MAX
-from callboard.core.limits.permits import ASKS, FREE, is_prefetched, keys_awaited, promoted, without_permit
+from callboard.core.limits.handover import OVERTAKE_MAX_S, PATIENCE_S, PER_HOLDER_MAX
+from callboard.core.limits.permits import ASKS, FREE, GAVE, is_prefetched, keys_awaited, promoted, without_permit
 from callboard.core.limits.prefetch_routing import (
     Admitted,
     Needs,
@@ -49,7 +49,9 @@ jobs must take that long, and the leader's rounds must be small: at most so many
 _RESERVING_KEYS_MAX: Final = 32
 """With more keys that prefetch, no room is kept for them: counting it would slow each round."""
 _PROMOTE_MAX_MS: Final = round(PATIENCE_S * 1000) - 500
-"""Under a limit of 1, the age up to which a prefetched job gets its key. An older one may be leaving its node."""
+"""The age up to which an exclusive prefetched job gets its key. An older one may be leaving its node."""
+_DRAIN_AFTER_MS: Final = 300
+"""How long free capacity is kept for a prefetched job before prefetching pauses. Handovers may never free enough."""
 
 
 class _Prefetched(NamedTuple):
@@ -72,7 +74,7 @@ class KeyPrefetch:
         self._routing = PrefetchRouting()
         self.unplanned: list[Admitted] = []  # admitted in this round
         self._jobs: dict[str, _Prefetched] = {}
-        self._of_key: dict[str, dict[str, None]] = {}  # in order of admission
+        self._of_key: dict[str, dict[str, int]] = {}  # their costs, in order of admission
         self._wanted: dict[str, int] = {}
         self._since_ms: dict[str, int] = {}
         self._waited: set[str] = set()  # the admitted jobs that are or were prefetched
@@ -103,7 +105,7 @@ class KeyPrefetch:
         awaited = keys_awaited(spec)
         self._waited.add(job_id)
         self._jobs[job_id] = _Prefetched(awaited[0], spec, flags)
-        self._of_key.setdefault(awaited[0], {})[job_id] = None
+        self._of_key.setdefault(awaited[0], {})[job_id] = spec.cost(awaited[0])
         for key in spec.keys:
             if key in awaited:
                 self._capacity.expect_start(key, job_id, flags, spec.cost(key))
@@ -214,7 +216,7 @@ class KeyPrefetch:
         return self._routing.lacking(holders, self.of(key), per_holder, ended=max(0, len(holders) - limit))
 
     def cost(self, key: str) -> int:
-        """Return the cost of the jobs that a key prefetches, which is that of its holders."""
+        """Return the expected cost of the jobs that a key prefetches, which is the mean of its holders."""
         return max(1, round(self._capacity.mean_cost(key)))
 
     def _holders_max(self, key: str) -> int:
@@ -234,11 +236,15 @@ class KeyPrefetch:
         """Give prefetched jobs any free key capacity that no node has handed over. Jobs wait for `awaited` keys."""
         steps: list[AdmissionStep] = []
         for key in list(self.keys):
-            for job_id in self._to_promote(key, is_awaited=key in awaited):
+            jobs = self._to_promote(key, is_awaited=key in awaited)
+            blockers = self._blockers(key, now_ms) if jobs else []
+            for job_id in dict.fromkeys((*blockers, *jobs)):
                 if job_id in rows and self._fits(self._jobs[job_id], now_ms):
                     flags = self._flags_for_promotion(rows[job_id], key, now_ms)
                     steps.append(AdmissionStep(rows[job_id], ADMITTED, flags))
                     self.taken_over([rows[job_id]._replace(position=flags)])
+                elif job_id in blockers:
+                    break
         return steps
 
     def _to_promote(self, key: str, *, is_awaited: bool) -> list[str]:
@@ -246,8 +252,41 @@ class KeyPrefetch:
         if not self._capacity.fits_concurrency(key, 1):
             return []
         holders = self._capacity.held.get(key, ())
-        jobs = self._routing.promotion_order(holders, self.of(key))
+        jobs = list(dict.fromkeys((*self._without_giver(key), *self._routing.promotion_order(holders, self.of(key)))))
         return self._routing.with_slots(holders, jobs) if is_awaited else jobs
+
+    def _without_giver(self, key: str) -> list[str]:
+        """Return the prefetched jobs that only the leader can give a key with mixed costs, oldest first."""
+        holders, prefetched = self._capacity.holders_costs(key), self._of_key[key]
+        has_mixed_costs = len({*holders.values(), *prefetched.values()}) > 1
+        return self._routing.without_giver(holders, prefetched) if has_mixed_costs else []
+
+    def _blockers(self, key: str, now_ms: int) -> list[str]:
+        """Return the prefetched jobs for which a key's free capacity is kept, so that no cheaper job passes them."""
+        if key not in self._of_key:
+            return []
+        oldest, cost = next(iter(self._of_key[key].items()))
+        if self._capacity.is_exclusive(key, cost):
+            return [oldest]
+        late_ms = now_ms - OVERTAKE_MAX_S * 1000
+        if self._since_ms.get(oldest, 0) > late_ms:
+            return []
+        return [job_id for job_id in self._without_giver(key) if self._since_ms.get(job_id, 0) <= late_ms]
+
+    def goes_first(self, key: str, cost: int, now_ms: int) -> bool:
+        """Return whether a prefetched job must get a key before a waiting job of this cost does."""
+        return key in self._of_key and (self._capacity.is_exclusive(key, cost) or bool(self._blockers(key, now_ms)))
+
+    def takes(self, key: str, cost: int, now_ms: int) -> bool:
+        """Return whether a job of this cost is to be prefetched for a key. An exclusive one must be the only one."""
+        capacity = self._capacity
+        if not self.wanted(key) or (capacity.fits_concurrency(key, cost) and not self.goes_first(key, cost, now_ms)):
+            return False
+        if capacity.is_exclusive(key, cost):
+            has_giver = cost <= max(capacity.holders_costs(key).values(), default=0)
+            if self.of(key) or not has_giver:
+                return False
+        return self.room(key, now_ms) > 0
 
     def _fits(self, job: _Prefetched, now_ms: int) -> bool:
         has_room = all(self._capacity.fits_concurrency(key, job.spec.cost(key)) for key in keys_awaited(job.spec))
@@ -256,14 +295,15 @@ class KeyPrefetch:
     def _flags_for_promotion(self, row: LimitedRow, key: str, now_ms: int) -> int:
         """Give a job its key, or send it back if it might lose its place to a later job by leaving with the key."""
         is_late = now_ms - self._since_ms.get(row.id, 0) >= _PROMOTE_MAX_MS
-        return without_permit(row.position) | ASKS if is_late and self._keeps_order(key) else promoted(row.position)
-
-    def _keeps_order(self, key: str) -> bool:
-        return self._capacity.limit(key).running == 1
+        keeps_order = self._capacity.is_exclusive(key, self._of_key[key][row.id])
+        return without_permit(row.position) | ASKS if is_late and keeps_order else promoted(row.position)
 
     def would_overtake(self, key: str, job_id: str) -> bool:
         """Return whether a prefetched job would pass this holder if that gave up a key whose jobs run in order."""
-        return bool(self.of(key)) and job_id not in self._jobs and self._keeps_order(key)
+        if not self.of(key) or job_id in self._jobs:
+            return False
+        cost = self._capacity.holders_costs(key).get(job_id, 0)
+        return self._capacity.is_exclusive(key, max(cost, *self._of_key[key].values()))
 
     def disallowed(self, now_ms: int) -> list[str]:
         """Return the prefetched jobs that their keys' limits and stops no longer allow."""
@@ -277,7 +317,7 @@ class KeyPrefetch:
         """Return how many more prefetched jobs a key may get: 0 while it is reserved, or it would never become free."""
         if not self.wanted(key) or self._reservations.any_of(key) or not self._capacity.fits_rate_soon(key, 1, now_ms):
             return 0
-        if key in self._returning.values():  # a later job must not pass it
+        if key in self._returning.values() or self._blockers(key, now_ms - _DRAIN_AFTER_MS):  # none may pass those
             return 0
         room = max(0, min(self.wanted(key) - len(self.of(key)), PREFETCHED_MAX - len(self._jobs)))
         if not room or self._full_pools is None:
@@ -295,12 +335,16 @@ class KeyPrefetch:
         for key in spec.keys:
             if key not in awaited:
                 continue
-            has_waited_in_vain = row.position & ASKS
+            has_waited_in_vain = row.position & (ASKS | GAVE) == ASKS
             is_too_brief = now_ms - self._since_ms.get(row.id, 0) < _SINGLE_MIN_MS
-            if has_waited_in_vain or (self._keeps_order(key) and (is_too_brief or len(awaited) > _SINGLE_KEYS_MAX)):
+            if self._capacity.is_exclusive(key, 1) and (is_too_brief or len(awaited) > _SINGLE_KEYS_MAX):
                 self.want(key, 0)
+            elif has_waited_in_vain:
+                self.want(key, self.wanted(key) // 2)
             elif self.rules.is_eligible(spec):
-                is_useful = state is JobState.COMPLETED and self._gains_by_prefetching(key, now_ms)
+                had_no_taker = state in {JobState.DELAYED, JobState.FAILED} and not self.of(key)
+                may_hand_over = state is JobState.COMPLETED or row.position & GAVE or had_no_taker
+                is_useful = may_hand_over and self._gains_by_prefetching(key, now_ms)
                 self.ended(row.id, key, self._holders_max(key) if is_useful else 0, now_ms)
 
     def _gains_by_prefetching(self, key: str, now_ms: int) -> bool:

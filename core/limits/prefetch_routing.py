@@ -118,6 +118,14 @@ class PrefetchRouting:
         """Return at least 1: under a limit of 1, no later job may pass a prefetched one."""
         return max(1, self._slots.get(pool, 0))
 
+    def without_giver(self, holders: Mapping[str, int], prefetched: Mapping[str, int]) -> list[str]:
+        """Return the prefetched jobs that cost more than each holder in their pools. Both map ids to costs."""
+        highest: dict[Pool | None, int] = {}
+        for job_id, cost in holders.items():
+            pool = self._pools.get(job_id)
+            highest[pool] = max(cost, highest.get(pool, 0))
+        return [job_id for job_id, cost in prefetched.items() if cost > highest.get(self._pools.get(job_id), 0)]
+
     def promotion_order(self, holders: Iterable[str], prefetched: Collection[str]) -> list[str]:
         """Order a key's prefetched jobs, given oldest first, so that those about to get a handover come last.
 

@@ -1,6 +1,6 @@
 """Which jobs may be prefetched (`prefetch.py`), and which of their keys they then wait for.
 
-A prefetched job takes its keys over from one job that completes. So it waits only for keys that any of its possible
+A prefetched job takes its keys over from one job that ends. So it waits only for keys that any of its possible
 predecessors can give it. It holds its other keys from its admission, and counts against all its rates from then.
 """
 
@@ -37,8 +37,6 @@ class PrefetchRules:
 
     def is_eligible(self, spec: KeySpec) -> bool:
         """Return whether such a job may wait for its keys on the cluster's nodes."""
-        if spec.serial and not spec.may_wait:
-            return False
         return not (self.has_old_nodes and self.needs_new_nodes(spec))
 
     def keys_to_await(
@@ -54,7 +52,7 @@ class PrefetchRules:
             now_ms: The store's clock.
         """
         capacity, cost = self._capacity, spec.cost(full_key)
-        if not self.is_eligible(spec) or capacity.mean_cost(full_key) != cost:
+        if not self.is_eligible(spec):
             return ()
         if not all(capacity.fits_rate_soon(key, spec.cost(key), now_ms) for key in spec.keys):
             return ()

@@ -7,7 +7,10 @@ import threading
 import pytest
 from kit import eventually
 
+from callboard.actors.pool import permit_reports
+from callboard.actors.pool.run_reporter import RunReporter
 from callboard.core.errors import StoreUnavailable
+from callboard.core.execution.runs import EndKind, RunEnd
 from callboard.core.limits import handover, key_capacity, prefetch, start_permits
 from callboard.core.limits.key_spec import KeySpec, pack_key_spec
 from callboard.core.limits.permits import USED
@@ -22,17 +25,21 @@ class Key:
 
     def __init__(self, bench, rate):
         self.bench, self.began, self.may_end = bench, [], {one: threading.Event() for one in IDS}
+        self.fails_once = set()
         bench.handler = self.run
         bench.store.set_key("k", KeyLimit(2, rate, 3_600))
         self.node = bench.node(slots=4, lease_ttl_s=30.0, session_ttl_s=30.0)
+        eventually(bench.store.sessions, 20.0, "the leader can see the node's version")
         self.end("j0", "j1")
         bench.push(JOBS, gate=pack_key_spec(KeySpec("default", ("k",), may_wait=True)))
-        worker = self.node._parts.directory.ref("worker:default")._actor_weakref()
+        self.worker = worker = self.node._parts.directory.ref("worker:default")._actor_weakref()
         eventually(lambda: worker._pool.starts.prefetched == 2 and len(self.began) == 4, 20.0, "two run, and two wait")
 
     def run(self, job):
         self.began.append(job.id)
         assert self.may_end[job.id].wait(60.0)
+        if job.id in self.fails_once and job.attempt == 1:
+            raise RuntimeError(RunEnd(job.token, EndKind.RAISED, retry_after_s=0.05))
 
     def end(self, *job_ids):
         for one in job_ids:
@@ -57,7 +64,9 @@ def key(bench, monkeypatch, rate):
     made.end(*IDS)
 
 
-def test_prefetched_job_starts_without_the_store_and_no_outcome_precedes_its_handover(bench, key, monkeypatch):
+@pytest.mark.parametrize("retried", [[], ["j2"]])
+def test_prefetched_job_starts_without_the_store_and_no_outcome_precedes_its_handover(bench, key, monkeypatch, retried):
+    key.fails_once.update(retried)
     tries, apply_changes = [], bench.store.apply_changes
 
     def away(changes, *more, **named):
@@ -73,7 +82,18 @@ def test_prefetched_job_starts_without_the_store_and_no_outcome_precedes_its_han
         assert (bench.store.job("j2").state, len(key.began)) == (JobState.RUNNING, 5)
     key.end(*IDS)
     bench.wait_completed(JOBS)
-    assert sorted(key.began) == IDS
+    assert sorted(key.began) == sorted(IDS + retried)
+
+
+def test_a_pool_that_keeps_failing_returns_the_key_to_the_leader(key, monkeypatch):
+    handovers = []
+    monkeypatch.setattr(permit_reports, "hand_over", lambda _store, more: handovers.extend(more))
+    monkeypatch.setattr(RunReporter, "keeps_failing", True)
+    key.worker._capacity.keeps_failing = True
+    key.fails_once.add("j2")
+    key.end("j2")
+    eventually(lambda: key.bench.store.job("j2").attempts and len(key.began) > 4, 20.0, "the next run starts")
+    assert handovers == []
 
 
 @pytest.mark.parametrize("rate", [JOBS])
@@ -84,7 +104,7 @@ def test_a_start_after_a_handover_is_reported_while_the_job_runs(bench, key):
 
 
 @ALSO_UNDER_A_RATE
-def test_after_a_failure_the_leader_gives_the_key(bench, key):
+def test_after_a_cancel_the_leader_gives_the_key(bench, key):
     bench.store.cancel("j2")
     eventually(lambda: "j4" in key.began, 20.0, "the oldest successor starts")
     assert "j5" not in key.began

@@ -297,13 +297,20 @@ _BACKLOG_VARIANTS = {
     "limit3-costs": {"limits": {"running": 6}, "costs": (2,)},
     "limit3-keys": {"limits": {"running": 3}, "has_other_keys": True},
     "limit3-once": {"limits": {"running": 3}, "at_most_once": True},
+    "limit20-once": {"limits": {"running": 20}, "at_most_once": True},
+    "limit3-retries": {"limits": {"running": 3}, "retried": 0.3},
 }
+_SLOT_BOUND_VARIANTS = {
+    "limit10-mixed-costs": ({"running": 10}, (1, 2, 3), 0.75),
+    "rate1-short-period": ({"running": 9, "rate": 1, "per_s": 0.1}, (1,), 0.6),
+}
+"""Limits and costs under which many starts need a new slot, and the least that they deliver while no slot is free."""
 
 
-def backlog(plan, limits, nodes, *, is_behind, costs=(1,), has_other_keys=False, **options):
+def backlog(plan, limits, nodes, *, is_behind, costs=(1,), has_other_keys=False, retried=0.0, **options):
     """A key has a backlog of jobs of 100 ms: alone, or ahead of plain jobs that keep the queue behind.
 
-    Each job has one of the `costs`.
+    Each job has one of the `costs`. The share `retried` of them fails once.
     """
     limit = plan.limits["api"] = Limit(**limits, backlogged=True)
     per_second = min((limit.rate or math.inf) / limit.per_s, limit.running / _BACKLOG_JOB_S) / statistics.mean(costs)
@@ -315,6 +322,10 @@ def backlog(plan, limits, nodes, *, is_behind, costs=(1,), has_other_keys=False,
         for number in range(jobs):
             cost, other_key = plan.chance.choice(costs), f"account:{number}" if has_other_keys else None
             plan.push("backlog", 0, [_BACKLOG_JOB_S], limit="api", cost=cost, other_key=other_key, **options)
+    elif retried:
+        attempts = [1 + (plan.chance.random() < retried) for _ in range(jobs)]
+        durations_s = [(_BACKLOG_JOB_S,) * count for count in attempts]
+        plan.push("backlog", 0, durations_s, limit="api", priority=1, between="retry", gap_s=0.2)
     else:
         plan.push("backlog", 0, [_BACKLOG_JOB_S] * jobs, limit="api", cost=costs[0], **options)
     if is_behind:
@@ -331,6 +342,11 @@ def _add_backlog_days():
     for name, variant in _BACKLOG_VARIANTS.items():
         DAYS[name] = partial(backlog, nodes=1, is_behind=False, **variant)
         DAYS[name + "-behind-nodes"] = partial(backlog, nodes=3, is_behind=True, **variant)
+    for name, (limits, costs, delivery_min) in _SLOT_BOUND_VARIANTS.items():
+        DAYS[name] = partial(backlog, limits=limits, nodes=1, is_behind=False, costs=costs)
+        DAYS[name + "-nodes"] = partial(DAYS[name], nodes=3)
+        behind = limits | {"delivery_min": delivery_min}
+        DAYS[name + "-behind-nodes"] = partial(DAYS[name], limits=behind, nodes=3, is_behind=True)
 
 
 _add_backlog_days()

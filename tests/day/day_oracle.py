@@ -7,12 +7,11 @@ from day_plan import NEVER
 from day_state import State, rank
 
 BOUND_S = 2.0
-DELIVERY_MIN = 0.9
 FINDINGS = {
     "idle": "waited for longer than the bound while it was allowed to start, and next for an idle slot",
     "overtaken": "waited for longer than the bound after a later, less urgent or better served job had started",
     "unused": "over a fifth of the slot time that jobs could have used was idle",
-    "underdelivered": f"a limit with a backlog delivered less than {DELIVERY_MIN:.0%} of what it allows",
+    "underdelivered": "a limit with a backlog delivered too little of what it allows",
     "incomplete": "had not completed when the day ended",
     "twice": "ran again although its node had not died",
     "early": "started before it was due",
@@ -48,7 +47,7 @@ def judge(plan, runs, end_s, bound_s=BOUND_S):
     """Return the findings of a day that was watched until `end_s`."""
     findings = _Oracle(plan, end_s, bound_s).judge(runs)
     for key, share in deliveries(plan, runs).items():
-        if share < DELIVERY_MIN:
+        if share < plan.limits[key].delivery_min:
             findings.append(Finding("underdelivered", key, f"{share:.1%}"))
     return findings
 

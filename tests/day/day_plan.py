@@ -62,12 +62,16 @@ class Job:
 
 @dataclass
 class Limit:
-    """The limits of a key. If it is `backlogged`, the plan has jobs and slots enough to use all that they allow."""
+    """The limits of a key. If it is `backlogged`, the plan has jobs and slots enough to use all that they allow.
+
+    It must then deliver `delivery_min` of that.
+    """
 
     running: int
     rate: int | None = None
     per_s: float = 1.0
     backlogged: bool = False
+    delivery_min: float = 0.9
 
 
 @dataclass(eq=False)

@@ -86,7 +86,8 @@ def test_an_ideal_schedule_has_no_finding(name):
     plan = plan_of(name, seed=1)
     notes = ideal_notes(plan)
     assert kinds_found(plan, notes) == set()
-    assert all(share > 0.96 for share in deliveries(plan, runs_of(plan, notes)).values())
+    share_min = 0.9 if "mixed-costs" in name else 0.96  # a key has unused room while a costly job waits for more
+    assert all(share > share_min for share in deliveries(plan, runs_of(plan, notes)).values())
 
 
 @pytest.mark.slow

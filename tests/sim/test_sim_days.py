@@ -30,3 +30,9 @@ def test_a_day_has_no_finding(name, seed, monkeypatch):
     plan = plan_of(name, seed)
     notes, end_s = SimulatedDay(plan, seed, monkeypatch).play()
     assert judge(plan, runs_of(plan, notes), end_s) == []
+
+
+@pytest.mark.slow
+def test_a_limit_delivers_while_a_retry_awaits_its_placement(monkeypatch):
+    monkeypatch.setattr("callboard.actors.leader.outliers.OutlierDetector.steers", lambda _: True)
+    test_a_day_has_no_finding("limit3-behind-nodes", 1, monkeypatch)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from simmutants import each, expect_caught
 
 from callboard.actors.pool import permit_reports
-from callboard.core.limits import start_permits
+from callboard.core.limits import handover, start_permits
 from callboard.core.limits.handover import PoolKeys
 from callboard.core.limits.key_capacity import KeyCapacity
 from callboard.core.limits.key_spec import KeySpec
@@ -57,7 +57,12 @@ def a_job_starts_before_its_rate_has_room(patch):
     patch(PrefetchRules, "not_before_ms", lambda *_: 0)
 
 
+def a_job_takes_over_from_a_cheaper_one(patch):
+    patch(handover, "_covers", lambda held, needs: dict(needs).keys() <= dict(held).keys())
+
+
 MUTANTS = (
+    a_job_takes_over_from_a_cheaper_one,
     a_job_starts_before_its_rate_has_room,
     a_prefetched_job_counts_against_no_rate,
     rule_17_a_prefetched_job_starts_at_once,

@@ -78,13 +78,10 @@ def rule_4_any_end_starts_the_follower(patch):
 
 def rule_4_a_follower_does_not_wait_for_the_store(patch):
     def start_followers(self, runs):
-        return {
-            run.token: follower
-            for run in runs
-            for follower in self.confirmed([Outcome(run, OutcomeKind.COMPLETED)], FinishReceipt(0, ()), 0.0)
-        }
+        outcomes = [Outcome(run, OutcomeKind.COMPLETED) for run in runs]
+        return self.confirmed(outcomes, FinishReceipt(0, ()), 0.0), frozenset()
 
-    patch(StartPermits, "completed", start_followers)
+    patch(StartPermits, "hand_over", start_followers)
 
 
 def rule_5_a_follower_never_returns(patch):

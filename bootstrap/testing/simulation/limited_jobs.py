@@ -31,6 +31,7 @@ BRIEF: Final = "brief"
 FLOOD: Final = 50
 """Jobs that one tenant pushes at once."""
 _BURST_KEYS: Final = (("two",), ("two",), ("each:a",), ("both",), ("both",), ("five",), ("five", "two"))
+_BURST_COSTS: Final = (2, 2, 1, 2, 1, 1, 2, 2, 1, 2, 3, 3)
 _KINDS: Final = ("ok",) * 8 + ("flaky", "flaky", "long", "once", "bad", THROTTLED)
 
 
@@ -67,7 +68,9 @@ def bursts(rng: random.Random) -> Iterator[list[NewJob]]:
             kind = rng.choice(_KINDS) if rng.random() < 0.2 else BRIEF
             keys = tuple(sorted(("one", *usual_keys))) if rng.random() < 0.05 else usual_keys
             spec = KeySpec(rng.choice(queues), keys, rng.choice((None,) * 7 + (Tenant("big"),)), 0, kind != "once")
-            if (number == 25) != (usual_keys == ("five",)):  # one job's cost differs
+            if usual_keys == ("five",):
+                spec = spec._replace(costs=(("five", _BURST_COSTS[number % len(_BURST_COSTS)]),))
+            elif number == 25:
                 spec = spec._replace(costs=((usual_keys[0], 2),))
             jobs.append(_job(f"b{burst}-{number}", kind, spec.queue, spec))
         yield jobs

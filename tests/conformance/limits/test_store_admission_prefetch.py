@@ -228,7 +228,7 @@ def test_job_of_another_kind_is_not_starved(rig: Rig, other: NewJob, version: st
         busy.take(busy.leader.settle())
         for one in ids(run for run in busy.runs.values() if run.id not in before):
             (running if busy.leave(one) == "starts" else waiting).append(one)
-    assert max(set(busy.runs) - {"x"}) <= "j14", "only the prefetched jobs of one refill pass it"
+    assert max(set(busy.runs) - {"x", *waiting}) <= "j14", "only the prefetched jobs of one refill pass it"
 
 
 def test_why_names_the_key_that_a_prefetched_job_waits_for(rig: Rig):
@@ -259,3 +259,41 @@ def test_the_wait_for_a_handover_does_not_make_a_brief_job_count_as_long(rig: Ri
             busy.complete(giver)
         busy.take(busy.leader.settle())
     assert prefetched(rig) == "ij"
+
+
+def wanted(busy: Busy) -> int:
+    return busy.leader.admission_control._admission.prefetch.wanted("k")
+
+
+@pytest.mark.parametrize(("handovers", "target"), [(["ce"], 3), ([], 1)])
+def test_a_retry_counts_for_prefetching_only_if_it_has_handed_its_key_over(rig: Rig, handovers: list[str], target: int):
+    busy = Busy(rig)
+    busy.hand_over(*handovers)
+    rig.succeed(busy.session, busy.runs["c"], OutcomeKind.RETRY, error=BOOM, delay_s=1.0)
+    busy.leader.settle()
+    assert (with_leave(rig), wanted(busy)) == ("de", target)
+
+
+def test_a_retry_that_is_due_before_the_leader_has_seen_its_handover_does_not_start(rig: Rig):
+    busy = Busy(rig)
+    busy.hand_over("ce")
+    rig.succeed(busy.session, busy.runs["c"], OutcomeKind.RETRY, error=BOOM, delay_s=0.1)
+    rig.clock.advance(0.2)
+    rig.store.promote_due(rig.epoch, 10)
+    busy.take(1)
+    assert (busy.runs["c"].attempt, busy.leave("c")) == (2, "goes back")
+
+
+def test_one_job_that_was_prefetched_in_vain_does_not_end_prefetching(rig: Rig):
+    busy = Busy(rig)
+    take_permits(rig.store, [busy.runs["e"]], {busy.runs["e"].token})
+    rig.succeed(busy.session, busy.runs["e"], OutcomeKind.SNOOZED, delay_s=AGAIN_S)
+    busy.leader.settle()
+    assert wanted(busy) == 1
+
+
+def test_prefetching_begins_although_no_job_has_completed_yet(rig: Rig):
+    busy = Busy(rig, took_s=1.5)
+    rig.succeed(busy.session, busy.runs["c"], OutcomeKind.RETRY, error=BOOM, delay_s=60.0)
+    busy.leader.settle()
+    assert prefetched(rig) == "f"

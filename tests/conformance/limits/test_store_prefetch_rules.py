@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import pytest
 from admissionkit import Leader, limited, line_of, stop
-from prefetchkit import NAMES, Busy, patient, prefetched
-from storekit import Rig, job
+from prefetchkit import NAMES, Busy, patient, prefetched, with_leave
+from storekit import Rig, job, pools
 
 from callboard.core.kv.values import Change
 from callboard.core.limits.key_spec import KeySpec, pack_key_spec
 from callboard.core.limits.permits import AGAIN_S, promoted
 from callboard.core.limits.start_permits import report_started, return_prefetched_permits, take_permits
 from callboard.core.limits.stored_admission import put_flags
-from callboard.core.records import ADMITTED, JobState, KeyLimit, OutcomeKind
+from callboard.core.records import ADMITTED, JobState, KeyLimit, NodeInfo, OutcomeKind
 from callboard.reads.key_usage import key_uses
 
 
@@ -129,6 +129,15 @@ def test_prefetched_jobs_stay_only_if_a_new_rate_has_room_for_them(rig: Rig, rat
     assert actions(busy, "ef") == [action] * 2
 
 
+def test_a_leader_whose_first_round_found_no_node_sees_the_first_one_at_once(rig: Rig):
+    leader = Leader(rig)
+    leader.settle()
+    rig.store.open_session(NodeInfo("n1", "n1", version="1.3.0"), 5.0, pools("q", capacity=10))
+    rig.store.push(patient("a"))
+    leader.settle()
+    assert not leader.admission_control._admission.prefetch.rules.has_old_nodes
+
+
 def with_a_second_key(rig: Rig, running: int) -> Busy:
     rig.store.set_key("other", KeyLimit(running))
     busy = Busy(rig, patient(*NAMES, keys=("k", "other")))
@@ -205,9 +214,66 @@ def test_jobs_of_equal_cost_hand_it_over(rig: Rig):
     assert line_of(rig, "g") == ADMITTED
 
 
-def test_a_job_of_another_cost_waits_in_its_list(rig: Rig):
-    Busy(rig, [*with_costs("abcde", 3), *with_costs("f", 4), *with_costs("ghij", 3)], KeyLimit(6))
-    assert prefetched(rig) == "e"
+def test_a_job_with_a_cost_is_prefetched_only_once_it_has_its_serial_keys_turn(rig: Rig):
+    specs = [KeySpec("q", ("k",), serial=key, costs=(("k", 2),)) for key in "abcdeeghij"]
+    Busy(rig, [job(one, gate=pack_key_spec(spec)) for one, spec in zip(NAMES, specs, strict=True)], KeyLimit(4))
+    assert prefetched(rig) == "eg"
+
+
+def with_mixed_costs(rig: Rig, running: int, costs: str) -> Busy:
+    """Return a key whose jobs `a`, `b` and so on cost one digit each."""
+    return Busy(rig, [with_costs(one, int(cost))[0] for one, cost in zip(NAMES, costs, strict=True)], KeyLimit(running))
+
+
+def test_the_leader_gives_out_what_a_cheaper_job_has_left_of_a_share(rig: Rig):
+    busy = with_mixed_costs(rig, 6, "3333213333")
+    assert prefetched(rig) == "ef"
+    busy.hand_over("ce")
+    busy.complete("c")
+    busy.leader.settle()
+    assert (busy.leave("f"), key_uses(rig.store).view("k").cost) == ("starts", 6)
+
+
+@pytest.mark.parametrize(
+    ("waited_s", "holders", "waiting"), [(0.1, "deg", "fhi"), (0.9, "de", "fgh"), (1.2, "de", "fg")]
+)
+def test_cheaper_jobs_pass_a_prefetched_one_only_for_a_while(rig: Rig, waited_s: float, holders: str, waiting: str):
+    busy = with_mixed_costs(rig, 6, "3322232222")
+    assert prefetched(rig) == "fg"
+    busy.leader.admission_control._admission.prefetch.want("k", 6 if waited_s > 1 else 2)
+    rig.clock.advance(waited_s)
+    busy.complete("c")
+    busy.leader.settle()
+    assert (with_leave(rig), prefetched(rig)) == (holders, waiting)
+
+
+@pytest.mark.parametrize(("costs", "waiting"), [("3333343333", "e"), ("3342142222", "e"), ("3333411111", "")])
+def test_a_job_that_costs_over_half_of_the_limit_is_not_prefetched_beside_others(rig: Rig, costs: str, waiting: str):
+    with_mixed_costs(rig, 6, costs)
+    assert prefetched(rig) == waiting
+
+
+def test_free_capacity_goes_first_to_a_job_that_no_holder_covers(rig: Rig):
+    busy = with_mixed_costs(rig, 6, "3321323333")
+    assert prefetched(rig) == "fg"
+    busy.complete("e")
+    busy.leader.settle()
+    assert with_leave(rig) == "cdg"
+
+
+def test_a_job_that_costs_over_half_of_the_limit_passes_no_prefetched_one(rig: Rig):
+    prefetch = with_mixed_costs(rig, 6, "3333333333").leader.admission_control._admission.prefetch
+    assert [prefetch.goes_first("k", cost, rig.store.store_now_ms()) for cost in (3, 4)] == [False, True]
+
+
+def test_no_job_passes_a_prefetched_one_that_costs_over_half_of_the_limit(rig: Rig):
+    busy = with_mixed_costs(rig, 6, "3342411111")
+    busy.complete("d")
+    busy.leader.settle()
+    assert (with_leave(rig), prefetched(rig)) == ("c", "e")
+    busy.complete("c")
+    busy.leader.settle()
+    assert with_leave(rig) == "efg"
 
 
 @pytest.mark.parametrize("rate", [None, 100])

@@ -32,3 +32,8 @@ def test_an_end_waits_longer_the_more_prefetched_jobs_follow_it():
     delays_s = [after_ends(STREAM_ENDS).delay_with_stock_s(stock, 100.0) for stock in range(4)]
     assert delays_s == [0.0, 0.05, 0.1, 0.1]
     assert after_ends(1).delay_with_stock_s(3, 100.0) == 0.0
+
+
+def test_the_end_of_an_at_most_once_job_waits_less_and_only_in_a_dense_stream():
+    batching = after_ends(STREAM_ENDS)
+    assert [batching.delay_with_stock_s(3, now_s, at_most_once=True) for now_s in (100.0, 100.3)] == [0.05, 0.0]

@@ -20,7 +20,7 @@ from callboard.core.error_record import (
     error_record,
 )
 from callboard.core.errors import CodecError
-from callboard.core.execution.outcome import QueueDefaults, outcome_of, with_pause
+from callboard.core.execution.outcome import QueueDefaults, frees_keys, outcome_of, with_pause
 from callboard.core.execution.runs import EndKind, RunEnd
 from callboard.core.leader.unroutable import unroutable_list
 from callboard.core.records import Backoff, ErrorRecord, Held, Outcome, OutcomeKind, Step, TakenJob, Token
@@ -281,3 +281,23 @@ def test_long_messages_leave_a_traceback_its_frames_and_causes(text, grouped):
 def test_a_traceback_of_very_many_frames_keeps_both_ends():
     kept = error_record("E", "", "".join(f'  File "a.py", line {n}, in f\n' for n in range(5_000))).traceback
     assert (len(kept), "line 0," in kept, "line 4999," in kept) == (TRACEBACK_MAX, True, True)
+
+
+@pytest.mark.parametrize(
+    ("end", "has_failed_hook", "frees"),
+    [
+        (RunEnd(TOKEN, EndKind.COMPLETED), True, True),
+        (RunEnd(TOKEN, EndKind.RAISED, BOOM), True, True),
+        (RunEnd(TOKEN, EndKind.RAISED, BOOM, retry_after_s=0.0), False, False),
+        (RunEnd(TOKEN, EndKind.RAISED, BOOM, permanent=True), False, True),
+        (RunEnd(TOKEN, EndKind.RAISED, BOOM, permanent=True), True, False),
+        (RunEnd(TOKEN, EndKind.RAISED, ErrorRecord("Snooze", ""), snooze_s=5.0), False, True),
+        (RunEnd(TOKEN, EndKind.RAISED, ErrorRecord("Throttled", ""), snooze_s=5.0), False, False),
+        (RunEnd(TOKEN, EndKind.ASLEEP, snooze_s=5.0), False, True),
+        (RunEnd(TOKEN, EndKind.NEIGHBOUR_DIED), False, False),
+        (RunEnd(TOKEN, EndKind.NOT_STARTED), False, False),
+    ],
+)
+def test_a_run_frees_its_keys_unless_it_needs_them_at_once_or_was_throttled(end, has_failed_hook, frees):
+    taken = job()._replace(has_failed_hook=has_failed_hook)
+    assert frees_keys(outcome_of(end, HELD, taken, DEFAULTS, 0.5), end, taken) == frees

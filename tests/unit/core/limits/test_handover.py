@@ -2,7 +2,7 @@
 
 import pytest
 
-from callboard.core.limits.handover import PATIENCE_S, KeyWaiters, PoolKeys
+from callboard.core.limits.handover import OVERTAKE_MAX_S, PATIENCE_S, KeyWaiters, PoolKeys
 from callboard.core.limits.key_spec import KeySpec
 
 
@@ -49,12 +49,12 @@ def test_the_stock_is_the_fewest_jobs_of_its_own_key_that_follow_a_holder():
     keys.follows(2, spec("a"), 0.0)
     keys.follows(3, spec("a"), 0.0)
     assert keys.stock == 2
-    assert keys.completed(1) == 2
+    assert keys.ended(1) == 2
     assert keys.stock == 1
     keys.holds(4, spec("b"))
     assert keys.stock == 0
     keys.follows(5, spec("b"), 0.0)
-    assert keys.completed(2) == 3
+    assert keys.ended(2) == 3
     assert keys.stock == 0
 
 
@@ -65,8 +65,8 @@ def test_a_job_takes_over_only_from_a_holder_of_all_the_keys_and_costs_that_it_a
     keys.holds(3, spec("abc", costs=(("a", 2),)))
     keys.follows(4, spec("abd", costs=(("a", 2),), awaited_keys=("a", "b")), 0.0)
     keys.follows(5, spec("d"), 0.0)
-    assert keys.givers == {3}
-    assert [keys.completed(holder) for holder in (1, 2, 3, 4)] == [None, None, 4, 5]
+    assert keys.givers == {2, 3}
+    assert [keys.ended(holder) for holder in (1, 2, 3, 4)] == [None, None, 4, 5]
 
 
 def test_an_end_that_frees_another_key_does_not_wait():
@@ -81,4 +81,15 @@ def test_no_key_is_handed_to_a_job_before_its_rate_has_room():
     keys.holds(1, spec("a"))
     keys.holds(2, spec("a"))
     keys.follows(3, spec("a"), 0.0, not_before_s=5.0)
-    assert (keys.completed(1, 4.9), keys.completed(2, 5.0)) == (None, 3)
+    assert (keys.ended(1, 4.9), keys.ended(2, 5.0)) == (None, 3)
+
+
+@pytest.mark.parametrize(
+    ("cost", "now_s", "taker"), [(1, 0.0, None), (2, 0.0, 1), (4, 0.0, 3), (5, 0.0, 2), (5, OVERTAKE_MAX_S, 1)]
+)
+def test_a_share_goes_to_the_job_that_uses_most_of_it_unless_another_is_late(cost, now_s, taker):
+    keys = PoolKeys()
+    keys.holds(0, spec("a", costs=(("a", cost),)))
+    for token, needed in enumerate((2, 5, 3, 3), 1):
+        keys.follows(token, spec("a", costs=(("a", needed),)), 0.0)
+    assert keys.ended(0, now_s) == taker
