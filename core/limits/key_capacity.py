@@ -103,6 +103,7 @@ class RateWindow:
         self.until_ms = until_ms
         self._slices = slices or {}
         self._length_ms = length_ms
+        self._period_slices = SLICES  # fewer if their length was rounded up
 
     def room(self, limit: KeyLimit | None, now_ms: int, ahead_ms: int = 0) -> int | None:
         """Return the total cost that may start within `ahead_ms`: 0 while throttled, and None if unlimited."""
@@ -111,7 +112,7 @@ class RateWindow:
         if limit is None or limit.rate is None:
             return None
         self._clean(limit, now_ms)
-        first = (now_ms + ahead_ms) // self._length_ms - SLICES
+        first = (now_ms + ahead_ms) // self._length_ms - self._period_slices
         return max(0, limit.rate - sum(cost for number, cost in self._slices.items() if number >= first))
 
     def spend(self, limit: KeyLimit | None, now_ms: int, cost: int = 1, ago_ms: int = 0) -> None:
@@ -128,7 +129,7 @@ class RateWindow:
         numbers = sorted(self._slices, reverse=True)
         totals = accumulate(self._slices[number] for number in numbers)
         last = next((number for number, total in zip(numbers, totals, strict=True) if total > spent_max), numbers[-1])
-        return (last + SLICES + 1) * self._length_ms
+        return (last + self._period_slices + 1) * self._length_ms
 
     def ends_ms(self, limit: KeyLimit = _ONE) -> int:
         """Return the time from which the window limits nothing. The period of `limit` may have changed since."""
@@ -141,7 +142,8 @@ class RateWindow:
             began = sum(self._slices.values())
             self._length_ms = length_ms
             self._slices = {now_ms // length_ms: began} if began else {}
-        first = now_ms // length_ms - SLICES
+        self._period_slices = ceil(_period_ms(limit) / length_ms)
+        first = now_ms // length_ms - self._period_slices
         self._slices = {number: jobs for number, jobs in self._slices.items() if number >= first}
 
     def pack(self) -> bytes:
@@ -161,8 +163,12 @@ class RateWindow:
                 return cls()
 
 
+def _period_ms(limit: KeyLimit) -> int:
+    return max(1, round(limit.per_s * 1000))
+
+
 def _slice_ms(limit: KeyLimit) -> int:
-    return max(1, -(-round(limit.per_s * 1000) // SLICES))  # round up, to cover the period
+    return ceil(_period_ms(limit) / SLICES)  # round up, to cover the period
 
 
 def limit_of(keys: Mapping[str, KeyRow], key: str) -> KeyLimit:

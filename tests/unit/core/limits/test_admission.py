@@ -457,6 +457,18 @@ def test_cost_above_the_limit_runs_alone_but_not_under_a_limit_of_zero():
         place.end(job_id)
 
 
+@pytest.mark.parametrize("period_ms", [10, 50, 125, 250, 333, 1_000, 1_010])
+def test_a_rate_has_room_again_just_after_its_period(period_ms):
+    place = Place(api=KeyLimit(rate=1, per_s=period_ms / 1000))
+    place.push("first", "second", keys={"api": 1})
+    place.end("first")
+    due_ms = place.admission.next_ms(place.now_ms)
+    assert period_ms < due_ms - place.now_ms <= 1.02 * period_ms + 2
+    for place.now_ms, running in ((due_ms - 1, []), (due_ms, ["second"])):
+        place.go_on()
+        assert place.running() == running
+
+
 def test_round_is_due_when_the_first_cost_fits_the_rate():
     place = Place(tokens=KeyLimit(rate=1_000, per_s=100.0))
     for job_id in "abc":
