@@ -197,7 +197,8 @@ class LimitedJobs(Component):
         pool = self._pool
         runs = [end.held for end in plain if not isinstance(end, Completed)]
         for end, outcome in others:
-            is_pool_broken = self._capacity.keeps_failing and outcome.error is not None  # it must not keep the key
+            # Handovers would keep the key in a broken pool, which would then fail the whole backlog.
+            is_pool_broken = self._capacity.keeps_failing and outcome.kind is not OutcomeKind.COMPLETED
             if not is_pool_broken and frees_keys(outcome, end, pool.held[end.token]):
                 runs.append(outcome.held)
         takers, givers = pool.starts.hand_over(runs)
