@@ -86,6 +86,8 @@ class AdmissionControl:
         """True if waiting jobs competed with ready ones in the last survey."""
         self.is_leader_idle = False
         """True if the leader knows that no job is ready."""
+        self.has_only_released = False
+        """True if the last round has only released keys, and left the other changes to the next."""
         self._prefetches = prefetches
         self._admission: Admission | None = None
         self._unanswered: RoundWrite | None = None
@@ -165,9 +167,8 @@ class AdmissionControl:
         if admission is None or not survey.ready or admission.empty:
             return False
         free = free_slots(survey)
-        return any(slots and admission.competes_for(queue) for queue, slots in free.items()) and any(
-            free.get(queue) for queue in survey.ready
-        )
+        competes = any(slots and admission.competes_for(queue) for queue, slots in free.items())
+        return (competes or self.has_only_released) and any(free.get(queue) for queue in survey.ready)
 
     def batches_run_s(self, feed: Iterable[JobChange]) -> float | None:
         """Return how long the feed may go unread, if these changes only concern serial batches that go on."""
@@ -213,6 +214,7 @@ class AdmissionControl:
         stopped = admission.stopped(now_ms) if reloads else set[str]()
         steps += self._stop(admission, _throttled(admission, rows, waiting) | stopped, steps, now_ms)
         steps += [] if steps or more else self._still_delayed(admission, now_ms)
+        self.has_only_released = bool(steps)
         if steps:  # apply these alone first: a job that restarts just now keeps its keys
             self._carry_out(admission, writer, [*waiting, *reloads] if stopped else waiting, steps)
             return True

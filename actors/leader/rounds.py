@@ -311,7 +311,12 @@ class Rounds(Component):
         if not self._flows.admission.competes_in(survey):
             return False
         writes = self._assigning_writes
-        self.later(self._flows.advance(epoch, self.assigner.most, self._record_survey(survey)), FlowsDue())
+        seen = self._record_survey(survey)
+        next_s = self._flows.advance(epoch, self.assigner.most, seen)
+        if self._flows.admission.has_only_released and self._assigning_writes == writes:
+            self._health.report_progress()
+            next_s = self._flows.advance(epoch, self.assigner.most, seen)
+        self.later(next_s, FlowsDue())
         return self._assigning_writes > writes
 
     def survey_nodes(self, epoch: Epoch) -> Survey:

@@ -10,6 +10,7 @@ import os
 import pytest
 from day_kinds import DAYS, plan_of
 from day_oracle import judge
+from day_plan import Plan
 from day_runs import runs_of
 from simdays import SimulatedDay, can_play
 
@@ -36,3 +37,12 @@ def test_a_day_has_no_finding(name, seed, monkeypatch):
 def test_a_limit_delivers_while_a_retry_awaits_its_placement(monkeypatch):
     monkeypatch.setattr("callboard.actors.leader.outliers.OutlierDetector.steers", lambda _: True)
     test_a_day_has_no_finding("limit3-behind-nodes", 1, monkeypatch)
+
+
+def test_the_slot_of_a_retrying_job_goes_to_its_keys_next_job_before_later_ones(monkeypatch):
+    plan = Plan(1)
+    plan.join(1)
+    plan.push("keyed", 0, [(1.2, 0.01)] * 6, limit="api", between="retry", gap_s=12)
+    plan.push("later", 2, [1.2] * 3)  # by then the pool knows the durations, and prefetches none
+    notes, _ = SimulatedDay(plan, 1, monkeypatch).play()
+    assert [note.number for note in notes if note.what == "start"][:6] == list(range(6))
