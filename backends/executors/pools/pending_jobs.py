@@ -90,8 +90,8 @@ class PendingJobs:
         job, at = assigned.job, len(ranges)
         if ranges and job.limited:
             token = giver or job.token
-            if token < ranges[-1].job.token:
-                at = next(at for at, one in enumerate(ranges) if token < one.job.token)
+            while at and token < ranges[at - 1].job.token:  # from the end: jobs that have passed others are not sorted
+                at -= 1
             while self._passings and now_s - self._passings[0][0] >= PASSING_S:
                 self._passed = self._passings.popleft()[1]
             while at and (other := ranges[at - 1].job).token > self._passed and _precedes(job, other):

@@ -54,3 +54,12 @@ def test_a_job_that_may_rank_higher_is_not_passed(fields):
 
 def test_a_job_without_a_key_passes_none():
     assert order_of([assigned(1)], [assigned(2, due_ms=50)]) == [1, 2]
+
+
+def test_a_job_between_two_holders_is_passed_only_for_a_while():
+    pending = PendingJobs()
+    pending.add(assigned(1), 0.0)
+    pending.add(holder(7), 0.0, giver=Token(1, 2))
+    pending.add(holder(8), PASSING_S, giver=Token(1, 3))
+    pending.add(holder(9), PASSING_S, giver=Token(1, 4))
+    assert [one.job.token.seq for one in pending.clear()][:2] == [7, 1]
