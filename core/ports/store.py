@@ -125,8 +125,8 @@ class LeaderStore(Protocol):
     def assign(self, epoch: Epoch, plan: Plan, take_for: SessionId | None = None) -> AssignReceipt:
         """Move the first ready jobs by rank to `assigned` with a new token each; the store issues the tokens.
 
-        A pool never gets more than its free capacity. Nothing goes to an ended or draining session, or comes from a
-        paused queue. An expired job is cancelled, and the next one is assigned.
+        A pool never gets more than its free capacity and the plan's `extra_capacity`. Nothing goes to an ended or
+        draining session, or comes from a paused queue. An expired job is cancelled, and the next one is assigned.
 
         A store may deliver a few jobs to a listening node with the notification. They are `running` at once, and that
         node's `take` returns them like assigned ones.

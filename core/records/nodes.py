@@ -1,9 +1,9 @@
 """Records of the cluster: terms and locks, sessions and pools, the leader's view of them, and its assignment plans."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from types import MappingProxyType
-from typing import NamedTuple, NewType
+from typing import NamedTuple, NewType, TypeVar
 
 from callboard.core.former_names import former_fields
 from callboard.core.kv.values import Change, WriteResult
@@ -272,6 +272,9 @@ class Arrival(NamedTuple):
     last_rank: int
 
 
+_Request = TypeVar("_Request", Assignment, RerouteAssignment)
+
+
 @former_fields({"shelved": "reroutes", "standing": "dispatch_rules"}, keywords=True)
 class Plan(NamedTuple):
     """The leader's assignments for one round.
@@ -285,6 +288,8 @@ class Plan(NamedTuple):
         backlogged: For a wait, the queues whose ready jobs the leader knows of and can't assign. A store may then
             announce the jobs of other queues as arrivals, and let the wait begin. With assignments, the queues in which
             the leader expects to leave jobs; see `AssignReceipt.still_waits`.
+        extra_capacity: By session and pool, how far assignments and reroutes may exceed a capacity other than 0.
+            Jobs that wait on a node for a limit key need no slot there.
     """
 
     assignments: tuple[Assignment, ...] = ()
@@ -296,6 +301,12 @@ class Plan(NamedTuple):
     arrivals: tuple[Arrival, ...] = ()
     keeps_wait: bool = False
     backlogged: frozenset[str] | None = None
+    extra_capacity: tuple[tuple[SessionId, str, int], ...] = ()
+
+    def with_extra_capacity(self, requests: Iterable[_Request]) -> list[tuple[_Request, int]]:
+        """Return each of its assignments or reroutes with the extra capacity of that pool."""
+        extra = {(session, pool): jobs for session, pool, jobs in self.extra_capacity}
+        return [(one, extra.get((one.session, one.pool), 0)) for one in requests]
 
     @property
     def empty(self) -> bool:

@@ -329,12 +329,13 @@ class SessionRow:
         self.by_queue[row.job.queue] -= 1
         self.alone -= isolated(row.losses)
 
-    def free(self, pool: str, queue: str) -> int:
+    def free(self, pool: str, queue: str, extra_capacity: int = 0) -> int:
         """Return how many more jobs the pool may take from the queue."""
         report = self.pools.get(pool)
         if report is None or all(share.queue != queue for share in report.queues):
             return 0
-        return report.capacity - sum(self.by_queue[share.queue] for share in report.queues)
+        capacity = report.capacity + extra_capacity if report.capacity else 0
+        return capacity - sum(self.by_queue[share.queue] for share in report.queues)
 
     def rows(self, state: JobState, queues: frozenset[str] | None = None) -> Iterator[JobRow]:
         """Yield the held rows of this state and these queues, oldest token first."""

@@ -85,6 +85,7 @@ class Checks:
         self.late_requests = bool(world.network.doubled or world.network.late)
         self._isolating_s = math.inf  # when a job first had to run alone
         self.closed = (0.0, 0.0)  # from when to when queue `a` is outside its opening hours
+        self._extra_capacity: Counter[tuple[SessionId, str]] = Counter()
         self.acknowledged: set[str] = set()
         self.lives: dict[str, Process] = {}
         self._nodes: dict[SessionId, str] = {}
@@ -111,6 +112,8 @@ class Checks:
 
     def gives(self, node: str, plan: Plan) -> None:
         """Check a leader's plan against opening hours. The store's clock counts whole milliseconds."""
+        for session, pool, jobs in plan.extra_capacity:  # the most so far, since a plan may arrive late
+            self._extra_capacity[session, pool] = max(jobs, self._extra_capacity[session, pool])
         closes_s, opens_s = self.closed
         queues = {one.queue for one in plan.assignments} | {one.job.queue for one in plan.isolated}
         self.need(
@@ -331,7 +334,7 @@ class Checks:
         for view in self.store.sessions() if given else ():
             for pool in view.pools if view.session in given else ():
                 self.need(
-                    pool.held <= pool.report.capacity,
+                    pool.held <= pool.report.capacity + self._extra_capacity[view.session, pool.report.name],
                     "session {} holds {} of {}",
                     view.session,
                     pool.held,

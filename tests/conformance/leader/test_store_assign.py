@@ -57,6 +57,16 @@ def test_capacity_holds_within_one_plan(rig: Rig):
     assert rig.store.assign(rig.epoch, plan).assigned == {session: 3}
 
 
+@pytest.mark.parametrize(("capacity", "assigned"), [(1, 3), (0, 0)])
+def test_a_plans_extra_capacity_counts_once_for_its_pool_unless_that_takes_nothing(rig: Rig, capacity, assigned):
+    rig.push(*"abcdef")
+    one, two = rig.node("n1", capacity=capacity), rig.node("n2", capacity=1)
+    plan = Plan(tuple(Assignment(session, "q", "q", 2) for session in (one, two, one)), extra_capacity=((one, "q", 2),))
+    receipt = rig.store.assign(rig.epoch, plan)
+    assert (receipt.assigned.get(one, 0), receipt.assigned[two]) == (assigned, 1)
+    assert rig.store.assign(rig.epoch, plan).assigned == {}
+
+
 def test_a_pool_of_two_queues_has_one_capacity(rig: Rig):
     rig.push("a1", "a2", queue="a")
     rig.push("b1", "b2", queue="b")

@@ -112,6 +112,17 @@ def test_nothing_of_a_paused_queue_or_to_a_node_that_drains_or_is_gone(rig: Rig)
     assert rig.counts().delayed == 1
 
 
+def test_a_reroute_uses_the_plans_extra_capacity(rig: Rig):
+    rig.push("a")
+    session = rig.node(capacity=1)
+    rig.mark_unroutable(session, rig.get_one(session))
+    rig.push("b")
+    rig.get_one(session)
+    plan = Plan(reroutes=(RerouteAssignment(session, "q", "q", UNROUTABLE_LIST, 1),))
+    assert rig.store.assign(rig.epoch, plan).assigned == {}
+    assert rig.store.assign(rig.epoch, plan._replace(extra_capacity=((session, "q", 1),))).assigned == {session: 1}
+
+
 def test_deposed_leader_cannot_reroute(rig: Rig):
     rig.push("a")
     session = rig.node()

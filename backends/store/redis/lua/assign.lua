@@ -41,13 +41,13 @@ local function room_of(session)
 end
 
 -- Return how many more jobs of the queue the pool may take, and how many jobs it holds.
-local function free(session, pool, queue)
+local function free(session, pool, queue, extra_capacity)
   local room = room_of(session)
   local found = room and room.pools[pool]
   if not found or not found.queues[queue] or queue_of(queue).paused then return 0, 0 end
   local n = found.capacity
   for name in pairs(found.queues) do n = n - (room.held[name] or 0) end
-  return n, found.capacity - n
+  return n + (found.capacity > 0 and extra_capacity or 0), found.capacity - n
 end
 
 local function count_assigned(session, queue, n)
@@ -144,9 +144,9 @@ local function first_ranges(key, from, n)
   return ranges
 end
 
-local function assign_ready(session, pool, queue, n)
+local function assign_ready(session, pool, queue, n, extra_capacity)
   local key = P .. 'waits:' .. queue
-  n = math.min(n, (free(session, pool, queue)))
+  n = math.min(n, (free(session, pool, queue, extra_capacity)))
   while n > 0 and (session ~= TAKE_FOR or LEFT > 0) do  -- only TAKE_FOR receives arguments here
     local from = POPPED[key] or 0
     local ranges = first_ranges(key, from, n)
@@ -183,8 +183,9 @@ local function assign_isolated(session, pool, range, queue)
 end
 
 -- Assign unroutable jobs in push order. The node fetches them later.
-local function assign_unroutable(session, pool, queue, wait_list, n)
-  n = begins(wait_list, LIST_UNROUTABLE .. queue .. ' ') and math.min(n, (free(session, pool, queue))) or 0
+local function assign_unroutable(session, pool, queue, wait_list, n, extra_capacity)
+  local is_of_queue = begins(wait_list, LIST_UNROUTABLE .. queue .. ' ')
+  n = is_of_queue and math.min(n, (free(session, pool, queue, extra_capacity))) or 0
   local from = 0
   while n > 0 do
     local ranges = CALL('ZRANGE', P .. 'waits:' .. wait_list, from, from + n - 1)
