@@ -16,6 +16,7 @@ from callboard.core.cluster.command_check import BY_MAX
 from callboard.core.errors import InvalidArgument, NotFound, QueueError
 from callboard.core.execution.runs import SLOTS_MAX
 from callboard.core.execution.slots import shares
+from callboard.core.limits.wait_reason import short_period_warning
 from callboard.core.messages import (
     AskStatus,
     CancelJob,
@@ -34,7 +35,7 @@ from callboard.core.messages import (
     SetRetention,
     StopKey,
 )
-from callboard.core.records import CancelResult
+from callboard.core.records import CancelResult, KeyLimit
 from callboard.core.scheduling import opening_hours
 from callboard.core.storage.retention import STORE, RetentionRule
 from callboard.core.storage.stored_retention import read_settings
@@ -318,7 +319,8 @@ class ClientCommands(ClientNodes):
             key: A key, or a prefix that ends in `*`: `account:*` applies to each account separately.
             running: Jobs that may run at once, or their total cost.
             rate: Jobs that may start within `per`, or their total cost.
-            per: The rate limit's period, in seconds or as a timedelta. Defaults to one second.
+            per: The rate limit's period, in seconds or as a timedelta. Defaults to one second. One below 0.1 s is not
+                used fully, and gives a warning.
 
         Raises:
             InvalidArgument: The key is invalid, or a value is out of range.
@@ -327,7 +329,10 @@ class ClientCommands(ClientNodes):
             >>> client.limit_key("account:*", running=2)
             >>> client.limit_key("mail-api", rate=100, per=60)
         """
-        self.order(SetKeyLimit(key, running, rate, seconds(per, "per", above_zero=True)))
+        limit = KeyLimit(running, rate, seconds(per, "per", above_zero=True))
+        self.order(SetKeyLimit(key, *limit))
+        if warning := short_period_warning(limit):
+            warnings.warn(warning, stacklevel=2)
 
     def stop_key(
         self, key: str, *, until: float | timedelta | datetime | None = None, reason: str = "", replace: bool = False

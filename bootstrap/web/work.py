@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.cluster.command_check import REASON_MAX, check_key_name
 from callboard.core.errors import InvalidArgument
-from callboard.core.limits.wait_reason import HoldReason, describe_limit
+from callboard.core.limits.wait_reason import HoldReason, describe_limit, short_period_warning
 from callboard.core.monitoring.attention import jobs_wait
 from callboard.core.monitoring.changes import some
 from callboard.core.monitoring.forecast import growth, key_pace, minutes_left
@@ -98,6 +98,8 @@ def _toast(context: PageContext, uses: KeyUses) -> tuple[str, Ask | None] | None
         before = None if was.running is was.rate is None else KeyLimit(was.running, was.rate, was.per_s)
         had = "no limit of its own" if before is None else describe_limit(before)
         text = f"{name} has {view.numbers} now{'' if query.get('undoes') else f'; it had {had}'}."
+        if warning := short_period_warning(view.limit):
+            text += f" Warning: {warning}."
     elif did == key_commands.STOP and stop is not None:
         text = f"{name} is stopped {until(context, stop, now_ms)}. {_wait(uses.behind(name))}."
     elif did == key_commands.START and stop is None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shlex
 from enum import StrEnum
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.limits.key_capacity import BATCH, RateWindow, limit_of, needed
 from callboard.core.limits.stops import Stops, describe_stop
@@ -23,6 +23,9 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
     from callboard.core.records import KeyLimit, KeyRow
+
+PERIOD_MIN_S: Final = 0.1
+"""The shortest period of a rate that is used to nine tenths."""
 
 
 class HoldReason(StrEnum):
@@ -92,6 +95,17 @@ def describe_limit(limit: KeyLimit | None) -> str:
         return "one at a time"
     parts = [] if limit.running is None else [f"{limit.running:,} at once"]
     return ", ".join([*parts, *([] if limit.rate is None else [f"{limit.rate:,} in {limit.per_s:g} s"])])
+
+
+def short_period_warning(limit: KeyLimit | None) -> str:
+    """Return the warning for a rate whose period is too short to be used fully, or an empty string."""
+    if limit is None or limit.rate is None or limit.per_s >= PERIOD_MIN_S:
+        return ""
+    jobs = max(1, int(limit.rate / limit.per_s))
+    return (
+        f"a rate of {limit.rate:,} in {limit.per_s:g} s starts fewer jobs than that, because each period takes about "
+        f"8 ms longer: use a period of at least {PERIOD_MIN_S:g} s, such as {jobs:,} in 1 s"
+    )
 
 
 def describe_turn(key: str, holder: str) -> str:

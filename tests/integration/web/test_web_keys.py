@@ -105,6 +105,15 @@ def test_changed_limit_can_be_undone(board):
         assert board.client.store.key_limits() == before
 
 
+def test_a_period_that_is_too_short_to_be_used_fully_gives_a_warning(board):
+    remedy = "use a period of at least 0.1 s, such as 50 in 1 s"
+    assert remedy in press(board, board.page("work", key="stripe"), "Set", rate="1", per_s="0.02")
+    assert "Warning" not in press(board, board.page("work", key="stripe"), "Set", rate="5", per_s="0.1")
+    with pytest.warns(UserWarning, match=remedy):
+        board.client.limit_key("stripe", rate=1, per=0.02)
+    assert board.client.store.key_limits()[0].limit == KeyLimit(None, 1, 0.02)
+
+
 def test_time_of_day_is_the_next_one_in_the_users_zone(board):
     board.give(
         "stop-key",
