@@ -166,7 +166,7 @@ class AdmissionControl:
         self.update_backlog(survey)
         if admission is None or not survey.ready or admission.empty:
             return False
-        free = free_slots(survey)
+        free = free_slots(admission.prefetch.without_prefetched(survey))
         competes = any(slots and admission.competes_for(queue) for queue, slots in free.items())
         return (competes or self.has_only_released) and any(free.get(queue) for queue in survey.ready)
 
@@ -174,6 +174,10 @@ class AdmissionControl:
         """Return how long the feed may go unread, if these changes only concern serial batches that go on."""
         left = 0 if self._admission is None else left_in_batches(feed, self._admission.serial)
         return _least_run_s(left) if left else None
+
+    def without_prefetched(self, survey: Survey) -> Survey:
+        """See `KeyPrefetch.without_prefetched`."""
+        return survey if self._admission is None else self._admission.prefetch.without_prefetched(survey)
 
     def plan(self, survey: Survey, decide: Callable[[Survey], Plan]) -> Plan:
         return decide(survey) if self._admission is None else self._admission.plan(survey, decide)
@@ -224,6 +228,7 @@ class AdmissionControl:
         steps = _steps_for_changes(admission, rows, self._current(feed, rows), now_ms)
         steps += [] if more else self._sweep(admission, steps, now_ms)
         steps = self.kept_turns.advance(admission, steps, feed, now_ms)
+        admission.prefetch.begin_round(self._survey)
         steps += admission.prefetch.promote(rows, admission.waiting.of_key, now_ms)
         wait_lists = len(admission.waiting.lengths)
         unstarted = self._unstarted(admission, steps, now_ms)
@@ -262,18 +267,20 @@ class AdmissionControl:
         admission.set_aging(self._aging_s)
         admission.is_leader_idle = self.is_leader_idle
         admission.set_old_nodes(has_old_nodes=self._has_old_nodes)
-        admission.prefetch.begin_round(self._survey)
         if not self._prefetches or not (stalled or admission.needs_survey(now_ms)):
             admission.free_slots.begin_round({}, {})
             return
         self._survey = survey = self._survey or self._read_survey(epoch)
-        free = {queue: 0 if slots.get(queue) == 0 else jobs for queue, jobs in free_slots(survey).items()}
+        seen, offered = admission.prefetch.without_prefetched(survey), admission.prefetch.offer_room(survey, now_ms)
+        free = {queue: 0 if slots.get(queue) == 0 else jobs for queue, jobs in free_slots(seen, offered).items()}
         known = admission.queues
         asks = [ListHead(queue, free[queue]) for queue in survey.ready if free.get(queue) and queue in known]
         for queue in survey.ready.keys() & free.keys() - known:  # without their ranks, ready jobs go first
             free[queue] = max(0, free[queue] - survey.ready[queue])
         heads = self._store.read_wait_lists(asks).heads if asks else ()
-        admission.free_slots.begin_round(free, {ask.list_name: head for ask, head in zip(asks, heads, strict=True)})
+        ready = {ask.list_name: head for ask, head in zip(asks, heads, strict=True)}
+        admission.free_slots.begin_round(free, ready, free_slots(seen) if offered else None)
+        admission.prefetch.found_ready(ready)
 
     def _clean_up(self, admission: Admission, epoch: Epoch, now_ms: int) -> None:
         """After a stored round, drop emptied wait lists that no round reads, such as a paused queue's, and old keys."""

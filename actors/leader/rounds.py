@@ -418,7 +418,7 @@ class Rounds(Component):
             return usual
 
         plan = self._flows.admission.plan(self._record_survey(survey), decide)
-        if plan != usual or not self._outliers.steers():
+        if plan.assignments != usual.assignments or not self._outliers.steers():
             return plan
         plan = self._outliers.steer(plan, self._detector.trusted(survey), self._credits.turns.closed)
         return plan if self.now() < self.hours.until_s else Plan()  # a queue may have closed during its reads
@@ -480,7 +480,7 @@ class Rounds(Component):
         """Periodically assign unroutable jobs to nodes that can now run them."""
         if not self._rerouter.due(self.now()):
             return
-        trusted = self._detector.trusted(survey)
+        trusted = self._flows.admission.without_prefetched(self._detector.trusted(survey))
         shared = tuple(view._replace(isolating=False) for view in trusted.sessions)  # `closed` covers isolation
         receipt, again_s = self._rerouter.assign(
             epoch, survey, trusted._replace(sessions=shared), self._credits.turns.closed, self.now(), self.hours.closed

@@ -10,6 +10,7 @@ from callboard.core.definitions.retry import next_pause_s
 from callboard.core.definitions.signature_compat import A_FUNCTION, in_words
 from callboard.core.leader import unroutable
 from callboard.core.leader.unroutable import awaited
+from callboard.core.limits.prefetch_routing import with_extra_capacity
 from callboard.core.records import JobState, PageMark
 
 if TYPE_CHECKING:
@@ -70,7 +71,7 @@ class Rerouter:
         Args:
             epoch: The leader's epoch.
             survey: The live sessions.
-            trusted: Those that may receive jobs.
+            trusted: Those that may receive jobs, without the jobs that use none of their capacity.
             emptying: Sessions kept free for an isolated job.
             now_s: The time by CLOCK_BOOTTIME.
             closed: Queues outside their opening hours.
@@ -86,7 +87,7 @@ class Rerouter:
         self._check_at_s = now_s + max(self._pause_s if again_s is None else again_s, _SHARE * took_s)
         if plan.empty:
             return None, again_s
-        receipt = self._assigner.assign(epoch, plan)
+        receipt = self._assigner.assign(epoch, with_extra_capacity(plan, survey))
         self._parts.emit(DISPATCHER, "dispatcher.unshelved", jobs=sum(receipt.assigned.values()))
         return receipt, again_s
 

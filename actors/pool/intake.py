@@ -11,6 +11,7 @@ from callboard.core.codec import SEALED
 from callboard.core.errors import QueueError
 from callboard.core.execution.outcome import frees_keys, not_admitted, not_opened
 from callboard.core.execution.prefetch import TAKE_MAX_BYTES
+from callboard.core.limits.slot_reservations import RESERVE_MAX_S
 from callboard.core.messages import EndsReady, HealDue, LeaseExtended, StartsAnswered, StartsDue, TakeAnswered, Taken
 from callboard.core.records import (
     AssignedRange,
@@ -145,24 +146,38 @@ class LimitedJobs(Component):
         self._capacity = capacity
         self._start_watch = start_watch
         self._starts_at_s = math.inf
-        self._keeps_slots = False
+        self._givers = frozenset[Token]()
 
     def keep_slots(self) -> None:
         """Have the executor keep the slots of key holders for the prefetched jobs. Call after any runs have ended."""
         givers = self._pool.starts.givers
-        if givers or self._keeps_slots:
-            self._keeps_slots = bool(givers)
+        if givers or self._givers:
+            self._givers = givers
             self._pool.executor.keep_slots(givers)
 
     def check_permits(self) -> None:
         """Start the jobs whose rates have room, read and write the permits that are due, and plan the next check."""
         pool = self._pool
         self._start(pool.starts.due(self.now()))
+        self._reserve_slots()
         pause_s = None if pool.io is None else pool.starts.poll(pool.io, pool.held, self.now())
-        next_s = min(math.inf if pause_s is None else self.now() + pause_s, pool.starts.next_due_s)
+        next_s = min(
+            math.inf if pause_s is None else self.now() + pause_s, pool.starts.next_due_s, pool.reservations.next_s
+        )
         if next_s < self._starts_at_s:
             self._starts_at_s = next_s
             self.later(max(0.0, next_s - self.now()), StartsDue())
+
+    def _reserve_slots(self) -> None:
+        """Have the executor keep slots free for the jobs that are about to get their keys or rates."""
+        pool = self._pool
+        awaiting_rate = pool.starts.awaiting_rate
+        if not awaiting_rate and not pool.reservations:
+            return
+        expected_ends = pool.executor.capacity(RESERVE_MAX_S) - self._capacity.slots
+        if pool.reservations.update(awaiting_rate, expected_ends, self.now()):
+            pool.executor.reserve_slots(pool.reservations.jobs)
+            self._capacity.sample_load()
 
     @handles(StartsDue)
     def starts_due(self, _message: StartsDue) -> None:
@@ -180,13 +195,12 @@ class LimitedJobs(Component):
         ranges, refused = pool.starts.answered(message, self.now())
         self.keep_slots()
         if ranges:
+            pool.reservations.permitted(len(ranges))
             pool.executor.submit(ranges)
             self._start_watch.jobs_changed()
         if refused:
             pool.outbox.add([not_admitted(job) for job in refused])
             pool.flush()
-        if message.prefetched:
-            self._capacity.report()
         self._capacity.sample_load()
         self.check_permits()
 
@@ -196,7 +210,9 @@ class LimitedJobs(Component):
         """Pass the keys of ended runs to prefetched jobs, and return the runs that hold nothing any more."""
         pool = self._pool
         runs = [end.held for end in plain if not isinstance(end, Completed)]
+        ended = [run.token for run in runs]
         for end, outcome in others:
+            ended.append(end.token)
             # Handovers would keep the key in a broken pool, which would then fail the whole backlog.
             is_pool_broken = self._capacity.keeps_failing and outcome.kind is not OutcomeKind.COMPLETED
             if not is_pool_broken and frees_keys(outcome, end, pool.held[end.token]):
@@ -204,6 +220,10 @@ class LimitedJobs(Component):
         takers, givers = pool.starts.hand_over(runs)
         if takers:
             pool.executor.submit(takers)
+            self._capacity.supply.handovers += len(takers)
+        if without_taker := [token for token in ended if token in self._givers][len(takers) :]:
+            pool.reservations.ended((pool.held[token] for token in without_taker), self.now())
+            self._reserve_slots()
         return givers
 
     def pass_turns(self, batch: Sequence[Outcome | Completed], receipt: FinishReceipt) -> None:
@@ -351,7 +371,9 @@ class Intake(Component):
         if any(assigned.job.limited for assigned in fresh):
             startable = pool.starts.without_limited(fresh)
             if pool.busy() <= self._capacity.slots:  # a job that waits for a slot may have missed a stop's recall
-                startable += pool.starts.permitted(dict(permits), self.now())
+                permitted = pool.starts.permitted(dict(permits), self.now())
+                pool.reservations.permitted(len(permitted))
+                startable += permitted
             pool.executor.submit(startable)
             self._limited.check_permits()
         else:

@@ -77,11 +77,6 @@ class StartPermits:
         return len(self._keys) + len(self._turns) + len(self._awaiting_rate)
 
     @property
-    def awaiting_keys(self) -> int:
-        """The number of those that wait for a limit key."""
-        return len(self._keys)
-
-    @property
     def stock(self) -> int:
         """The fewest prefetched jobs that follow each run with keys."""
         return self._keys.stock if self._keys else 0
@@ -152,6 +147,11 @@ class StartPermits:
     def next_due_s(self) -> float:
         """The time at which `due` has the next job; infinite if none waits for its rate."""
         return min(self._awaiting_rate.values(), default=math.inf)
+
+    @property
+    def awaiting_rate(self) -> list[tuple[TakenJob, float]]:
+        """The jobs that wait only for their rates, each with the time of its start."""
+        return [(self._waiting[token].job, at_s) for token, at_s in self._awaiting_rate.items()]
 
     def due(self, now_s: float) -> list[AssignedRange]:
         """Return the jobs whose rates have room now. After a notification, their permits are read again first."""

@@ -16,7 +16,7 @@ from callboard.core.execution.outcome import QueueDefaults
 from callboard.core.execution.prefetch import CHECK_S, Supply
 from callboard.core.execution.runs import SLOTS_MAX
 from callboard.core.execution.slots import order_for
-from callboard.core.limits.handover import KeyWaiters
+from callboard.core.limits.slot_reservations import SlotReservations
 from callboard.core.messages import (
     Adjust,
     DesiredChanged,
@@ -51,6 +51,7 @@ class WorkerPool:
         self.starts = StartPermits(
             parts.store, self.executor, actor.tell_self, actor.callback_for(name, StartsDue()), actor.now
         )
+        self.reservations = SlotReservations()
         self.outbox = Outbox(parts.store, actor.tell_self, parts.draw, self.starts.reports.flush, self.held.get)
         self.meter = parts.meters.setdefault(name, Meter()) if parts.metered else None
         self.minutes = PoolMinutes(parts, name, pool.name, self.held, self.meter)
@@ -94,12 +95,12 @@ class PoolCapacity(Component):
         self.ended = 0  # runs, so not the jobs that were released
         self._ready = pool.config.slots
         self._is_checking = False
-        self._key_waiters = KeyWaiters()
 
     def sample_load(self) -> None:
         """Record the number of busy slots, for prefetching and statistics."""
         busy, now_s = self._pool.busy(), self.now()
-        self.supply.see(busy, self.slots, now_s)
+        reserved = len(self._pool.reservations.jobs)  # more prefetching would not fill these slots
+        self.supply.see(busy + reserved, self.slots, now_s)
         self._pool.minutes.see(min(busy, self.slots), now_s)
         self._check_if_full(busy)
 
@@ -198,8 +199,6 @@ class PoolCapacity(Component):
         capacity = 0 if pool.stopping else pool.executor.capacity(self._wanted_s())
         if limit is not None:
             capacity = min(capacity, self._ready + limit)
-        force |= self._key_waiters.see(pool.starts.awaiting_keys, min(len(pool.starts.givers), self.slots), self.now())
-        capacity = self._key_waiters.capacity(capacity, self._ready)
         slots = 0 if pool.stopping else self.slots  # so the store knows, even if the node is killed mid-stop
         last = self._reported
         if (

@@ -47,6 +47,7 @@ class CeleryExecutor:
         self._buffered: dict[int, _Sent] = {}  # by a task's own Strategy, as in celery-batches; they take no slot
         self._expectations = Expectations()
         self._keeping: frozenset[Token] = frozenset()
+        self._announced: Sequence[TakenJob] = ()
         self._is_paused = self._is_held = False
         self._lease_s = 0.0
         self._reported_ready = spec.concurrency
@@ -77,6 +78,12 @@ class CeleryExecutor:
         """Start nothing between the end of one of these jobs and the next call."""
         with self._lock:
             self._keeping, self._is_paused = tokens, False
+            self._fill_slots()
+
+    def reserve_slots(self, jobs: Sequence[TakenJob]) -> None:
+        """Keep a slot free for each of these jobs, from the jobs without keys that were assigned after it."""
+        with self._lock:
+            self._announced = jobs
             self._fill_slots()
 
     def admit(self, tokens: Sequence[Token], refused: Sequence[Token] = ()) -> None:
@@ -219,7 +226,7 @@ class CeleryExecutor:
     def _fill_slots(self) -> None:
         reserved: list[Token] = []
         may_start = not self._is_paused and self._clock.boot_s() < self._lease_s
-        while may_start and self._waiting and self._has_room():
+        while may_start and self._waiting and self._has_room(next(iter(self._waiting.values()))):
             token, job = self._waiting.popitem(last=False)
             if job.careful:
                 self._reserved[token] = job
@@ -236,9 +243,10 @@ class CeleryExecutor:
             self._reported_ready = ready
             self._events.on_readiness()
 
-    def _has_room(self) -> bool:
+    def _has_room(self, job: TakenJob) -> bool:
+        kept = sum(one.token < job.token for one in self._announced) if self._announced and not job.limited else 0
         overflow = max(0, len(self._buffered) - self._spec.buffer_max)
-        return len(self._running) + len(self._reserved) + overflow < self._usable()
+        return len(self._running) + len(self._reserved) + overflow + kept < self._usable()
 
     def _run(self, job: TakenJob) -> None:
         now_s = self._clock.boot_s()

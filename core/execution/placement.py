@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from callboard.core.execution.prefetch import AHEAD_MAX_S, HELD_MAX
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Iterable, Iterator, Sequence
 
 UNKNOWN: Final = float("inf")
 """The expected duration of a job type that has never run here."""
@@ -81,6 +81,18 @@ def place(
         if left:
             break
     return placed
+
+
+def leave_slots(
+    pending: Iterable[tuple[float, Need, int]], processes: Sequence[ProcessLoad], slots: int, *, exempt: int
+) -> Iterator[tuple[float, Need, int]]:
+    """Shorten the groups for `place`, so that it leaves so many slots free. The first `exempt` jobs may take them."""
+    most = max(exempt, sum(max(0, load.slots - load.held) for load in processes) - slots)
+    for expected_s, need, jobs in pending:
+        if most <= 0:
+            return
+        yield expected_s, need, min(jobs, most)
+        most -= jobs
 
 
 class _Loads:

@@ -134,11 +134,13 @@ class Expectations:
 
 
 class _Check(NamedTuple):
-    """A pool at one check: the runs that had ended, and the jobs that waited for a slot."""
+    """A pool at one check: the runs that had ended without and with a handover, and the jobs that waited for a slot."""
 
     ended: int
+    handovers: int
     waiting: int
     is_full: bool
+    limit: int | None
 
 
 class Supply:
@@ -150,6 +152,7 @@ class Supply:
     Attributes:
         ahead_s: Seconds of work for each slot.
         limit: The most jobs to prefetch, by the recent ends of a full pool. None while it has free slots.
+        handovers: The ends so far whose slots went to the next job of a limit key, and so to no prefetched one.
     """
 
     def __init__(self) -> None:
@@ -159,6 +162,7 @@ class Supply:
         self._seen_s = 0.0
         self._wanting = False
         self.limit: int | None = None
+        self.handovers = 0
         self._checks: deque[_Check] = deque(maxlen=_CHECKS_KEPT)
 
     @property
@@ -197,7 +201,8 @@ class Supply:
             wanted_s: The work that the pool requests for each slot.
         """
         span = math.ceil(max(wanted_s, AHEAD_MAX_S) / CHECK_S) + 1
-        self._checks.append(_Check(ended, max(busy - slots, 0), is_full=busy >= max(slots, 1)))
+        ended -= self.handovers
+        self._checks.append(_Check(ended, self.handovers, max(busy - slots, 0), busy >= max(slots, 1), self.limit))
         checks = list(self._checks)[-span - 1 :]
         first = checks[0]
         if not any(check.is_full for check in checks):
@@ -211,7 +216,9 @@ class Supply:
             self.limit = math.ceil((ended - first.ended) * (span - 1) / span)
         if busy <= slots or (ended - first.ended >= first.waiting and not (had_stopped and self.limit == 0)):
             return False
-        if self._catches_up(ended - first.ended, span, slots):
+        # The pool has not asked for these jobs. The leader sent them for the slots of key holders, which they get soon.
+        awaits_holders = (first.limit == 0 or not first.waiting) and self.handovers - first.handovers > first.waiting
+        if awaits_holders or self._catches_up(ended - first.ended, span, slots):
             return False
         self.ahead_s = AHEAD_MAX_S
         self._checks = deque((check._replace(waiting=0) for check in checks), _CHECKS_KEPT)  # they are released

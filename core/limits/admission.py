@@ -23,10 +23,11 @@ An admitted job ranks in its queue by the time at which it became due, not by th
 
 from __future__ import annotations
 
-from itertools import chain, pairwise
+from collections import Counter
+from itertools import chain, islice, pairwise
 from typing import TYPE_CHECKING, Final
 
-from callboard.core.limits.free_slots import FreeSlots
+from callboard.core.limits.free_slots import FreeSlots, needs_slot
 from callboard.core.limits.holder_checks import HolderChecks, can_be_withdrawn, is_unroutable
 from callboard.core.limits.key_capacity import BATCH, KeyCapacity, Reservations
 from callboard.core.limits.key_spec import pack_key_spec
@@ -99,6 +100,7 @@ class Admission:
         self.free_slots = FreeSlots()
         self._checks = HolderChecks()
         self._passed_on: dict[str, int] = {}  # by wait list: jobs that its last read only moved to other lists
+        self._tenants_holders: Counter[str] | None = None  # by queue, once this round needs them
         self._batch_sizes: dict[str, int] = {}  # by queue, for as long as tenants wait there
         self.has_deferred = False
         """True if this round has deferred a tenant's list, so that another tenant may get its slots."""
@@ -132,7 +134,7 @@ class Admission:
         keys = (
             key
             for key in waiting.open
-            if self.prefetch.wanted(key) or any(one.startswith(SHARE) for one in waiting.of_key[key])
+            if self.prefetch.is_routed(key) or any(one.startswith(SHARE) for one in waiting.of_key[key])
         )
         if self.prefetch.has_left_ready:  # their routing goes by the ranks of the ready jobs
             return True
@@ -159,7 +161,7 @@ class Admission:
             self._slots = dict(slots)
             for row in [row for row in self.waiting.blockers.values() if not self._serves(spec_of(row.key_spec).queue)]:
                 self.waiting.unblock(row.id)
-        self.prefetch.unplanned = []
+        self.prefetch.unplanned, self._tenants_holders = [], None
         self.has_deferred = False
         self._keys.resume_lists(now_ms)
         served = [(wait_list, BATCH) for wait_list in self.waiting.inactive if self._serves(wait_list[len(RESTS) :])]
@@ -221,7 +223,7 @@ class Admission:
     def competes_for(self, queue: str) -> bool:
         """Return whether a slot of the queue may be due to a waiting job: its tenant's turn, or a freed key's."""
         return queue in self.waiting.queues_awaited or (
-            queue in self._of_queue and bool(self.waiting.of_key or self.serial.waiting)
+            queue in self._of_queue and bool(self.waiting.of_key or self.serial.waiting or self.prefetch.ids)
         )
 
     def frees_nothing(self, job_id: str) -> bool:
@@ -333,7 +335,8 @@ class Admission:
         """Record the survey's spare capacity, and return `KeyPrefetch.plan`."""
         if self.serial.ids:
             self.serial.spare = spare_room(survey, self.prefetch.unplanned)
-        return self.prefetch.plan(survey, decide, self.free_slots.ready)
+        ready, self.free_slots.ready = self.free_slots.ready, {}  # this plan outdates them
+        return self.prefetch.plan(survey, decide, ready)
 
     def ended_waiting(self, job_id: str) -> None:
         """Record the end of a job that held no keys."""
@@ -525,10 +528,11 @@ class Admission:
             or (self.waiting.has_costs(key, spec.cost(key)) and self._is_out_of_turn(row, key, position))
             or self.prefetch.goes_first(key, spec.cost(key), now_ms)
         ]
-        has_slot = not _needs_slot(row, spec) or self.free_slots.has_slot(spec, position)
+        has_slot = not needs_slot(row, spec) or self.free_slots.has_slot(spec, position)
         if (own := key_of_list(row.list_name)) is not None and own in lacks:
             self.waiting.block(own, row)
-            step = self._try_prefetch(row, own, position, now_ms) if has_slot else None
+            has_room = has_slot or self.free_slots.ranks_in_time(spec, position)
+            step = self._try_prefetch(row, own, position, now_ms) if has_room else None
             return step or AdmissionStep(row, row.list_name, row.position)
         if lacks:
             wait_list = self._list_of(spec, lacks[0])
@@ -553,6 +557,9 @@ class Admission:
         spec, prefetch = spec_of(row.key_spec), self.prefetch
         if not prefetch.takes(full_key, spec.cost(full_key), now_ms):
             return None
+        has_rivals = spec.tenant is not None and self.free_slots.rivals(spec, position) > 0
+        if has_rivals and self._tenants_exceed_share(spec.queue):
+            return None  # handovers would keep the other half from the ready jobs
         for key in spec.keys:
             if self.waiting.has_costs(key, spec.cost(key)) and self._is_out_of_turn(row, key, position):
                 return None
@@ -566,6 +573,16 @@ class Admission:
         row = row._replace(key_spec=pack_key_spec(spec))
         # Without UNTOUCHED, an at_most_once job would start when its permit is revoked, or on an older node.
         return self._admit_job(row, PREFETCHED | UNTOUCHED | self._permit_for(spec), position, now_ms)
+
+    def _tenants_exceed_share(self, queue: str) -> bool:
+        """Return whether tenants' jobs of the keys that prefetch have over half of a queue's slots."""
+        if self._tenants_holders is None:
+            self._tenants_holders = Counter()
+            for key in self.prefetch.wanted_keys:
+                holders = islice(self.capacity.held.get(key, ()), self.capacity.limit(key).running)  # others have ended
+                specs = (self._inside[job_id] for job_id in holders)
+                self._tenants_holders.update(spec.queue for spec in specs if spec.tenant is not None)
+        return 2 * self._tenants_holders[queue] > self._slots.get(queue, 0)
 
     def _is_awaited(self, key: str) -> bool:
         """Return whether jobs wait for a key, in its wait lists or on nodes."""
@@ -594,8 +611,10 @@ class Admission:
         self.prefetch.admitted(row, flags, self.free_slots.rank_of(spec, position), now_ms)
         if spec.serial:
             self.serial.admitted(row.id, spec.serial, now_ms)
-        if _needs_slot(row, spec):
-            self.free_slots.take(spec, from_key=not row.list_name.startswith(TENANT))
+        if needs_slot(row, spec):
+            self.free_slots.take(
+                spec, from_key=not row.list_name.startswith(TENANT), is_prefetched=is_prefetched(flags)
+            )
         self.reservations.drop(row.id)
         self.waiting.remove(row, admitted=True)
         self._enter(row.id, spec, flags)
@@ -719,8 +738,3 @@ class Admission:
         for key in spec.keys:
             self.capacity.release(key, job_id)
             self.waiting.reopen(key)
-
-
-def _needs_slot(row: LimitedRow, spec: KeySpec) -> bool:
-    """Return whether a waiting job is admitted only for a free slot."""
-    return spec.tenant is not None or is_slot_list(row.list_name)

@@ -12,28 +12,34 @@ from collections import Counter
 from math import inf
 from typing import TYPE_CHECKING, Final
 
-from callboard.core.limits.wait_lists import asked_ms_of, has_woken
+from callboard.core.limits.wait_lists import asked_ms_of, has_woken, is_slot_list
 from callboard.core.storage.placement import AGING_STRICT_S, rank, woken_rank
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from callboard.core.limits.key_spec import KeySpec
-    from callboard.core.records import Survey, Waiter
+    from callboard.core.records import LimitedRow, SessionId, Survey, Waiter
 
 FREE_MAX: Final = 1_000
 """The most slots of a queue that one round fills."""
 
 
-def free_slots(survey: Survey) -> dict[str, int]:
+def free_slots(survey: Survey, extra: Mapping[tuple[SessionId, str], int] | None = None) -> dict[str, int]:
     """Return how many more jobs the pools take of each queue that they serve. A shared pool counts for each."""
     free: Counter[str] = Counter()
     for view in survey.sessions:
         for pool in view.pools:
             room = 0 if view.draining else max(0, pool.report.capacity - pool.held)
+            room += extra.get((view.session, pool.report.name), 0) if extra else 0
             for share in pool.report.queues:
                 free[share.queue] += room
     return {queue: min(slots, FREE_MAX) for queue, slots in free.items()}
+
+
+def needs_slot(row: LimitedRow, spec: KeySpec) -> bool:
+    """Return whether a waiting job is admitted only for a free slot."""
+    return spec.tenant is not None or is_slot_list(row.list_name)
 
 
 class FreeSlots:
@@ -43,6 +49,7 @@ class FreeSlots:
         self.aging_s: Mapping[str, float] = {}
         """The aging of the queues that have one."""
         self._free: Mapping[str, int] = {}
+        self._for_any_job: Mapping[str, int] = {}
         self.ready: Mapping[str, Sequence[Waiter]] = {}
         """The first ready jobs of the queues that have both ready jobs and free slots."""
         self._taken: Counter[str] = Counter()
@@ -51,9 +58,17 @@ class FreeSlots:
         self._owed: set[str] = set()  # queues where that job still waits, and so gets an odd slot
         self._keys_next: set[str] = set()
 
-    def begin_round(self, free: Mapping[str, int], ready: Mapping[str, Sequence[Waiter]]) -> None:
-        """Record each surveyed queue's free slots, and up to as many of its first ready jobs."""
-        self._free, self.ready = free, ready
+    def begin_round(
+        self,
+        free: Mapping[str, int],
+        ready: Mapping[str, Sequence[Waiter]],
+        for_any_job: Mapping[str, int] | None = None,
+    ) -> None:
+        """Record each surveyed queue's free slots, and up to as many of its first ready jobs.
+
+        `for_any_job` has the free slots without the room for prefetched jobs, which later ready jobs can't take.
+        """
+        self._free, self.ready, self._for_any_job = free, ready, for_any_job or {}
         self._taken.clear()
         self._by_tenants.clear()
         self._owed = {queue for queue, jobs in ready.items() if jobs and jobs[0].id == self._passed.get(queue)}
@@ -82,30 +97,38 @@ class FreeSlots:
 
     def has_slot(self, spec: KeySpec, position: int) -> bool:
         """Return whether a job that is admitted now gets a slot. Without a survey that is assumed."""
-        if not self.is_surveyed(spec.queue):
-            return True
-        job_rank = self.rank_of(spec, position)
-        if job_rank >= self.rank_limit(spec.queue):
+        if not self.ranks_in_time(spec, position):
             return False
-        return spec.tenant is None or self._is_tenants_turn(spec.queue, job_rank - asked_ms_of(position))
+        rivals = 0 if spec.tenant is None else self.rivals(spec, position)
+        return not rivals or self._is_tenants_turn(spec.queue, rivals)
 
-    def _is_tenants_turn(self, queue: str, priority_offset: int) -> bool:
+    def ranks_in_time(self, spec: KeySpec, position: int) -> bool:
+        """Return `has_slot` without regard to the share of tenants."""
+        return not self.is_surveyed(spec.queue) or self.rank_of(spec, position) < self.rank_limit(spec.queue)
+
+    def rivals(self, spec: KeySpec, position: int) -> int:
+        """Count those of the queue's first ready jobs whose priority is no lower than this job's."""
+        if not (ready := self.ready.get(spec.queue)):
+            return 0
+        priority_offset = self.rank_of(spec, position) - asked_ms_of(position)
+        return bisect_right(ready, priority_offset, key=lambda job: job.position - job.due_ms)
+
+    def _is_tenants_turn(self, queue: str, rivals: int) -> bool:
         """Leave half of the slots to ready jobs, however new, unless their priority is lower.
 
         Otherwise one tenant's backlog would hold up all later jobs that have no tenant.
         """
-        ready, free = self.ready.get(queue, ()), self._free[queue]
-        rivals = bisect_right(ready, priority_offset, key=lambda job: job.position - job.due_ms)
+        free = self._for_any_job.get(queue) or self._free[queue]
         half = (free + (queue in self._owed)) // 2
         return self._by_tenants[queue] < free - min(rivals, half)
 
-    def take(self, spec: KeySpec, *, from_key: bool) -> None:
+    def take(self, spec: KeySpec, *, from_key: bool, is_prefetched: bool = False) -> None:
         """Count a job that was admitted for a free slot, from a key's wait list or from its tenant's."""
         queue = spec.queue
         if not self.is_surveyed(queue):
             return
         self._taken[queue] += 1
-        if spec.tenant is not None:
+        if spec.tenant is not None and not is_prefetched:
             self._by_tenants[queue] += 1
             if ready := self.ready.get(queue):
                 self._passed[queue] = ready[0].id

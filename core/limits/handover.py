@@ -6,8 +6,7 @@ prefetched job, so the leader, which does not know yet, gives the key to no othe
 
 from __future__ import annotations
 
-from collections import Counter, deque
-from math import ceil
+from collections import Counter
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.caches import transient_cache
@@ -20,7 +19,7 @@ if TYPE_CHECKING:
     from callboard.core.records import Held, Token
 
 PATIENCE_S: Final = 2.0
-"""Maximum time for which a prefetched job waits on a node, using its capacity, before returning to its wait list."""
+"""Maximum time for which a prefetched job waits on a node before returning to its wait list."""
 PER_HOLDER_MAX: Final = 4
 """Maximum prefetched jobs for each holder of a key. On a busy cluster, a refill takes as long as several jobs."""
 OVERTAKE_MAX_S: Final = 0.8
@@ -40,56 +39,6 @@ def chains_of(handovers: Iterable[Handover]) -> list[tuple[Held, ...]]:
     for giver, taker in handovers:
         by_last[taker.token] = (*by_last.pop(giver.token, (giver,)), taker)
     return list(by_last.values())
-
-
-class KeyWaiters:
-    """The room that a pool needs for jobs that wait for their keys, which use capacity but no slot.
-
-    It goes by recent peaks. The number of these jobs drops at each handover, and other jobs would then take the room.
-    """
-
-    def __init__(self) -> None:
-        self._waiters = _Peak()
-        self._givers = _Peak()
-
-    def see(self, waiters: int, givers: int, now_s: float) -> bool:
-        """Record their number and that of the holders of their keys. Return whether the room has changed."""
-        before = self._room
-        self._waiters.see(waiters, now_s)
-        self._givers.see(givers, now_s)
-        return self._room != before
-
-    @property
-    def _room(self) -> int:
-        """At least two jobs for each holder, and some more than have arrived: without room, no more could."""
-        waiters, givers = self._waiters.value, self._givers.value
-        return max(waiters, min(max(waiters, givers) + givers, PER_HOLDER_MAX * givers))
-
-    def capacity(self, usual: int, slots: int) -> int:
-        """Return a pool's capacity with that room. Slots that get a job by handover need no other prefetched one."""
-        if not self._room or not usual or not slots:
-            return usual
-        for_other_slots = ceil((usual - slots) * max(0, slots - self._givers.value) / slots)
-        return max(usual, slots + self._room + for_other_slots)
-
-
-class _Peak:
-    """The highest value of the last `PATIENCE_S`."""
-
-    def __init__(self) -> None:
-        self._falling: deque[tuple[int, float]] = deque([(0, 0.0)])  # each value that may become it, and until when
-
-    @property
-    def value(self) -> int:
-        return self._falling[0][0]
-
-    def see(self, value: int, now_s: float) -> None:
-        falling = self._falling
-        while falling and falling[-1][0] <= value:
-            falling.pop()
-        falling.append((value, now_s + PATIENCE_S))
-        while len(falling) > 1 and falling[0][1] <= now_s:
-            falling.popleft()
 
 
 KeyCosts = frozenset[tuple[str, int]]

@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from callboard.core.limits.free_slots import needs_slot
 from callboard.core.limits.handover import OVERTAKE_MAX_S, PATIENCE_S, PER_HOLDER_MAX
 from callboard.core.limits.permits import ASKS, FREE, GAVE, is_prefetched, keys_awaited, promoted, without_permit
 from callboard.core.limits.prefetch_routing import (
@@ -18,9 +19,9 @@ from callboard.core.limits.prefetch_routing import (
     Needs,
     Pool,
     PrefetchRouting,
-    free_capacity,
     is_isolating,
     pool_views,
+    with_extra_capacity,
     with_more_held,
 )
 from callboard.core.limits.prefetch_rules import PrefetchRules
@@ -46,10 +47,10 @@ _SINGLE_MIN_MS: Final = 60
 _SINGLE_KEYS_MAX: Final = 32
 """A limit of 1 has one prefetched job, which gains nothing unless the leader can replace it while its giver runs. So
 jobs must take that long, and the leader's rounds must be small: at most so many keys have waiting jobs."""
-_RESERVING_KEYS_MAX: Final = 32
-"""With more keys that prefetch, no room is kept for them: counting it would slow each round."""
 _PROMOTE_MAX_MS: Final = round(PATIENCE_S * 1000) - 500
 """The age up to which an exclusive prefetched job gets its key. An older one may be leaving its node."""
+_SLOT_SOON_MS: Final = 350
+"""Under a short period, the next job waits for the slot of one that ends so soon after its admission."""
 _DRAIN_AFTER_MS: Final = 300
 """How long free capacity is kept for a prefetched job before prefetching pauses. Handovers may never free enough."""
 
@@ -76,9 +77,12 @@ class KeyPrefetch:
         self._jobs: dict[str, _Prefetched] = {}
         self._of_key: dict[str, dict[str, int]] = {}  # their costs, in order of admission
         self._wanted: dict[str, int] = {}
+        self._reuses_slots: set[str] = set()  # keys with a short period, whose next jobs go to their holders' pools
         self._since_ms: dict[str, int] = {}
         self._waited: set[str] = set()  # the admitted jobs that are or were prefetched
-        self._full_pools: Survey | None = None  # this round's survey, if it shows a backlog
+        self._backlog: Survey | None = None  # this round's survey, if it shows a backlog
+        self._pool_room: Counter[Pool] | None = None  # by that survey, once it is needed
+        self._offered = Counter[Pool]()  # the room that this round counts among its free slots
         self._routable: dict[str, int] = {}  # by key: the prefetched jobs for which its holders' pools have room
         self._returning: dict[str, str] = {}  # the keys of prefetched jobs on their way back to the wait list, by job
 
@@ -91,6 +95,11 @@ class KeyPrefetch:
     def keys(self) -> Collection[str]:
         """The keys that have prefetched jobs."""
         return self._of_key.keys()
+
+    @property
+    def wanted_keys(self) -> Collection[str]:
+        """The keys that are to have prefetched jobs."""
+        return self._wanted.keys()
 
     def of(self, key: str) -> Collection[str]:
         """Return a key's prefetched jobs, oldest first."""
@@ -124,6 +133,10 @@ class KeyPrefetch:
         """Return a key's target number of prefetched jobs."""
         return self._wanted.get(key, 0)
 
+    def is_routed(self, key: str) -> bool:
+        """Return whether a key's next jobs are sent to the pools of its holders."""
+        return key in self._wanted or key in self._reuses_slots
+
     def ended(self, job_id: str, key: str, most: int, now_ms: int) -> None:
         """Move the key's target by one towards `most` (a multiple after a very short run). A long run halves it."""
         if job_id not in self._since_ms:
@@ -155,8 +168,42 @@ class KeyPrefetch:
 
     def begin_round(self, survey: Survey | None) -> None:
         """Record the survey that a round under a backlog begins with."""
-        self._full_pools = survey if survey is not None and survey.ready else None
-        self._routable = {}
+        self._backlog = survey if survey is not None and survey.ready else None
+        self._pool_room, self._routable, self._offered = None, {}, Counter()
+        self._reuses_slots = {key for key in self._reuses_slots if self._backlog and key in self._capacity.held}
+
+    def without_prefetched(self, survey: Survey) -> Survey:
+        """Return a survey in which no pool holds the prefetched jobs, since those use none of its capacity."""
+        if not self._jobs or is_isolating(survey):  # a node that has such jobs is not empty
+            return survey
+        fewer = {pool: -jobs for pool, jobs in self._routing.by_pool(self._jobs).items()}
+        return survey._replace(sessions=with_more_held(survey.sessions, fewer))
+
+    def offer_room(self, survey: Survey, now_ms: int) -> Counter[Pool]:
+        """Return the room for prefetched jobs that pools have in this round. Jobs that rank higher may take it."""
+        to_route = self._routing.left_ready_by_key()
+        to_route.update({key: self._room_of_key(key, now_ms) for key in self._wanted})
+        to_route.update({key: max(0, self._capacity.room(key, now_ms)) for key in sorted(self._reuses_slots)})
+        self._offered = Counter()
+        for key, jobs in (+to_route).items():
+            self._offered.update({pool: min(jobs, most) for pool, most in self._lacking(key).items()})
+        if self._offered:
+            self._offered &= self._room_of_pools(survey)
+        return self._offered
+
+    def found_ready(self, ready: Mapping[str, Sequence[Waiter]]) -> None:
+        """Route the admitted jobs among each queue's first ready ones anew. Their pools may have released them."""
+        for queue, jobs in ready.items() if self._wanted else ():
+            for job in jobs:
+                if job.id in self._since_ms and not self._routing.any_left_ready([job.id]):
+                    key = self._jobs[job.id].key if job.id in self._jobs else None
+                    self._routing.leave_ready(Admitted(job.id, queue, job.position, key))
+                    self._pool_room, self._routable, self._offered = None, {}, Counter()
+
+    def _room_of_pools(self, survey: Survey) -> Counter[Pool]:
+        keys = {*self._wanted, *self.keys, *self._reuses_slots}
+        holders = {job_id for key in keys for job_id in self._capacity.held.get(key, ())}
+        return self._routing.room(survey, holders, self._jobs)
 
     def admitted(self, row: LimitedRow, flags: int, rank: int, now_ms: int) -> None:
         """Record any admitted job for the next plan, and the time if it has keys."""
@@ -166,7 +213,9 @@ class KeyPrefetch:
             self._since_ms[row.id] = now_ms
         if key is not None and key in self._routable:
             self._routable[key] -= 1
-        self.unplanned.append(Admitted(row.id, spec.queue, rank, key))
+        if key is None and self._reuses_slots and self._backlog is not None and spec.queue in self._backlog.ready:
+            key = next((one for one in spec.keys if one in self._reuses_slots), None)
+        self.unplanned.append(Admitted(row.id, spec.queue, rank, key, needs_slot=needs_slot(row, spec)))
 
     def keep_together(self, jobs: int) -> None:
         """Route the last `jobs` admitted jobs to one pool."""
@@ -178,39 +227,26 @@ class KeyPrefetch:
         `ready` has the first jobs that were ready before, of the queues where they were read.
         """
         admitted, self.unplanned = [*self._routing.take_left_ready(), *self.unplanned], []
-        has_backlog = sum(survey.ready.values()) > len(admitted)
-        reserved = self._reserved(survey) if has_backlog else Counter[Pool]()
-        if not admitted or not (self.keys or self._wanted or any(one.in_batch for one in admitted)):
-            return decide(survey._replace(sessions=with_more_held(survey.sessions, reserved)) if reserved else survey)
+        seen, offered, self._offered = self.without_prefetched(survey), self._offered, Counter()
+        has_routes = self.keys or self._wanted or self._reuses_slots or any(one.in_batch for one in admitted)
+        if not admitted or not has_routes:
+            return with_extra_capacity(decide(seen), survey) if self._jobs else decide(seen)
         lacking = {key: self._lacking(key) for key in {one.follows for one in admitted} if key is not None}
         holders = {key: self._routing.by_pool(self._capacity.held.get(key, ())) for key in lacking}
-        return self._routing.plan(survey, admitted, Needs(lacking, reserved, holders), decide, ready)
+        room = self._room_of_pools(survey) if lacking else Counter[Pool]()
+        plan = self._routing.plan(seen, admitted, Needs(lacking, room, holders, offered), decide, ready)
+        self._pool_room, self._routable = None, {}  # new holders have their pools now
+        return with_extra_capacity(plan, survey)
 
     @property
     def has_left_ready(self) -> bool:
-        """True if prefetched jobs are still to be routed."""
+        """True if admitted jobs are still to be routed."""
         return self._routing.has_left_ready
 
-    def _reserved(self, survey: Survey) -> Counter[Pool]:
-        """Return the room that pools may have made for prefetched jobs, and that those have not filled.
-
-        A backlog's jobs in that room would soon take the slots of the key's holders. Each other slot keeps two.
-        """
-        if not 0 < len(self._wanted) <= _RESERVING_KEYS_MAX or is_isolating(survey):
-            return Counter()
-        holders, prefetched = Counter[Pool](), Counter[Pool]()
-        for key in self._wanted:
-            holders += self._routing.by_pool(self._capacity.held.get(key, ()))
-            prefetched += self._routing.by_pool(self.of(key))
-        reserved = Counter[Pool]()
-        for pool, view in pool_views(survey).items():
-            capacity, other_slots = view.report.capacity, max(0, view.report.slots - holders[pool])
-            beyond_others = capacity - holders[pool] - prefetched[pool] - 2 * other_slots
-            unfilled = PER_HOLDER_MAX * holders[pool] - prefetched[pool]
-            reserved[pool] = min(unfilled, beyond_others, capacity - view.held)
-        return +reserved
-
     def _lacking(self, key: str) -> Counter[Pool]:
+        if key in self._reuses_slots:
+            unstarted = self._capacity.unstarted(key)
+            return self._routing.lacking(set(self._capacity.held.get(key, ())).difference(unstarted), unstarted)
         limit, holders = self._holders_max(key), sorted(self._capacity.held.get(key, ()))
         per_holder = PER_HOLDER_MAX if self.wanted(key) > limit else 1
         return self._routing.lacking(holders, self.of(key), per_holder, ended=max(0, len(holders) - limit))
@@ -235,8 +271,10 @@ class KeyPrefetch:
     def promote(self, rows: Mapping[str, LimitedRow], awaited: Collection[str], now_ms: int) -> list[AdmissionStep]:
         """Give prefetched jobs any free key capacity that no node has handed over. Jobs wait for `awaited` keys."""
         steps: list[AdmissionStep] = []
+        views = pool_views(self.without_prefetched(self._backlog)) if self._backlog and self._jobs else {}
+        free_slots = +Counter({pool: view.report.slots - view.held for pool, view in views.items()})
         for key in list(self.keys):
-            jobs = self._to_promote(key, is_awaited=key in awaited)
+            jobs = self._to_promote(key, free_slots, is_awaited=key in awaited)
             blockers = self._blockers(key, now_ms) if jobs else []
             for job_id in dict.fromkeys((*blockers, *jobs)):
                 if job_id in rows and self._fits(self._jobs[job_id], now_ms):
@@ -247,12 +285,14 @@ class KeyPrefetch:
                     break
         return steps
 
-    def _to_promote(self, key: str, *, is_awaited: bool) -> list[str]:
+    def _to_promote(self, key: str, free_slots: Counter[Pool], *, is_awaited: bool) -> list[str]:
         """Order the prefetched jobs of a key with room. If others wait for it, they get what no slot is left for."""
         if not self._capacity.fits_concurrency(key, 1):
             return []
         holders = self._capacity.held.get(key, ())
         jobs = list(dict.fromkeys((*self._without_giver(key), *self._routing.promotion_order(holders, self.of(key)))))
+        if free_slots:
+            jobs = list(dict.fromkeys((*self._routing.with_free_slots(free_slots, jobs), *jobs)))
         return self._routing.with_slots(holders, jobs) if is_awaited else jobs
 
     def _without_giver(self, key: str) -> list[str]:
@@ -275,18 +315,20 @@ class KeyPrefetch:
 
     def goes_first(self, key: str, cost: int, now_ms: int) -> bool:
         """Return whether a prefetched job must get a key before a waiting job of this cost does."""
-        return key in self._of_key and (self._capacity.is_exclusive(key, cost) or bool(self._blockers(key, now_ms)))
+        return self._must_follow(key, cost) or bool(self._blockers(key, now_ms))
+
+    def _must_follow(self, key: str, cost: int) -> bool:
+        """Return whether a job of this cost can't run beside some prefetched job. Programs can rely on their order."""
+        if key not in self._of_key or (running := self._capacity.limit(key).running) is None:
+            return False
+        return cost + max(self._of_key[key].values()) > running
 
     def takes(self, key: str, cost: int, now_ms: int) -> bool:
-        """Return whether a job of this cost is to be prefetched for a key. An exclusive one must be the only one."""
-        capacity = self._capacity
-        if not self.wanted(key) or (capacity.fits_concurrency(key, cost) and not self.goes_first(key, cost, now_ms)):
+        """Return whether a job of this cost is to be prefetched for a key."""
+        if not self.wanted(key) or self._must_follow(key, cost):
             return False
-        if capacity.is_exclusive(key, cost):
-            has_giver = cost <= max(capacity.holders_costs(key).values(), default=0)
-            if self.of(key) or not has_giver:
-                return False
-        return self.room(key, now_ms) > 0
+        must_wait = not self._capacity.fits_concurrency(key, cost) or bool(self._blockers(key, now_ms))
+        return must_wait and self.room(key, now_ms) > 0
 
     def _fits(self, job: _Prefetched, now_ms: int) -> bool:
         has_room = all(self._capacity.fits_concurrency(key, job.spec.cost(key)) for key in keys_awaited(job.spec))
@@ -314,29 +356,38 @@ class KeyPrefetch:
         ]
 
     def room(self, key: str, now_ms: int) -> int:
-        """Return how many more prefetched jobs a key may get: 0 while it is reserved, or it would never become free."""
+        """Return how many more prefetched jobs a key may get."""
+        room = self._room_of_key(key, now_ms)
+        if not room or self._backlog is None:
+            return room
+        # Under a backlog, a job on another pool than its key's holders would get the key and then wait for a slot.
+        if self._pool_room is None:
+            self._pool_room = self._room_of_pools(self._backlog)
+        if key not in self._routable:
+            routable = (self._lacking(key) & self._pool_room).total()
+            self._routable[key] = max(0, routable - self._routing.unrouted(self.of(key)))
+        return min(room, self._routable[key])
+
+    def _room_of_key(self, key: str, now_ms: int) -> int:
+        """Return `room` without regard to pools: 0 while the key is reserved, or it would never become free."""
         if not self.wanted(key) or self._reservations.any_of(key) or not self._capacity.fits_rate_soon(key, 1, now_ms):
             return 0
         if key in self._returning.values() or self._blockers(key, now_ms - _DRAIN_AFTER_MS):  # none may pass those
             return 0
-        room = max(0, min(self.wanted(key) - len(self.of(key)), PREFETCHED_MAX - len(self._jobs)))
-        if not room or self._full_pools is None:
-            return room
-        # Under a backlog, a job on another pool than its key's holders would get the key and then wait for a slot.
-        if key not in self._routable:
-            free = free_capacity(self._full_pools)
-            routable = sum(min(jobs, free.get(pool, 0)) for pool, jobs in self._lacking(key).items())
-            self._routable[key] = max(0, routable - self._routing.unrouted(self.of(key)))
-        return min(room, self._routable[key])
+        if self._backlog is not None and self._routing.any_left_ready(self._capacity.held.get(key, ())):
+            return 0  # the key lacks slots, not jobs
+        return max(0, min(self.wanted(key) - len(self.of(key)), PREFETCHED_MAX - len(self._jobs)))
 
     def released(self, row: LimitedRow, state: JobState, awaited: Collection[str], now_ms: int) -> None:
         """Adjust the target numbers of prefetched jobs when a job releases keys that are `awaited` by others."""
         spec = spec_of(row.key_spec)
         for key in spec.keys:
+            self._reuses_slots.discard(key)
             if key not in awaited:
                 continue
+            age_ms = now_ms - self._since_ms.get(row.id, 0)
             has_waited_in_vain = row.position & (ASKS | GAVE) == ASKS
-            is_too_brief = now_ms - self._since_ms.get(row.id, 0) < _SINGLE_MIN_MS
+            is_too_brief = age_ms < _SINGLE_MIN_MS
             if self._capacity.is_exclusive(key, 1) and (is_too_brief or len(awaited) > _SINGLE_KEYS_MAX):
                 self.want(key, 0)
             elif has_waited_in_vain:
@@ -346,6 +397,8 @@ class KeyPrefetch:
                 may_hand_over = state is JobState.COMPLETED or row.position & GAVE or had_no_taker
                 is_useful = may_hand_over and self._gains_by_prefetching(key, now_ms)
                 self.ended(row.id, key, self._holders_max(key) if is_useful else 0, now_ms)
+            if age_ms < _SLOT_SOON_MS and not self.wanted(key) and self._capacity.has_short_period(key):
+                self._reuses_slots.add(key)
 
     def _gains_by_prefetching(self, key: str, now_ms: int) -> bool:
         """Return whether a key's jobs wait for its concurrency limit, and not for its rate or an excess to end."""

@@ -8,8 +8,9 @@ prefetched job gets its key from the leader, as fast as any other job.
 from __future__ import annotations
 
 from collections import Counter
-from itertools import groupby, islice
-from operator import attrgetter
+from itertools import dropwhile, groupby, islice
+from math import inf
+from operator import attrgetter, itemgetter
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -17,14 +18,14 @@ from callboard.core.limits.handover import PER_HOLDER_MAX
 from callboard.core.records import Assignment, SessionId
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+    from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping, Sequence
 
-    from callboard.core.records import Plan, PoolView, SessionView, Survey, Waiter
+    from callboard.core.records import Plan, PoolView, RerouteAssignment, SessionView, Survey, Waiter
 
 Pool = tuple[SessionId, str]
 
-_LEVEL_MAX: Final = 1 + PER_HOLDER_MAX
-"""Maximum jobs per slot: one running and its prefetched jobs. More would tie a key to a node without slots for it."""
+_LEFT_READY_MAX: Final = 100
+"""The most jobs of a queue, apart from prefetched ones, that each plan tracks until they are assigned."""
 
 
 class Admitted(NamedTuple):
@@ -32,8 +33,9 @@ class Admitted(NamedTuple):
 
     Attributes:
         rank: Its rank in its queue.
-        follows: The key for which it is prefetched, if any.
+        follows: The key to whose holders it is sent, if any. Mostly it is prefetched for that key.
         in_batch: It is one of several jobs of a serial key, which must go to one pool.
+        needs_slot: It was admitted for a free slot.
     """
 
     id: str
@@ -41,6 +43,7 @@ class Admitted(NamedTuple):
     rank: int
     follows: str | None
     in_batch: bool = False
+    needs_slot: bool = False
 
 
 class Needs(NamedTuple):
@@ -48,13 +51,15 @@ class Needs(NamedTuple):
 
     Attributes:
         lacking: Their number, by key.
-        reserved: The room for them that a backlog's other jobs must leave free.
+        room: How many of them each pool takes beyond its capacity.
         holders: The jobs that they would follow, by key.
+        offered: The part of that room which jobs that rank before them may take.
     """
 
     lacking: Mapping[str, Counter[Pool]]
-    reserved: Counter[Pool]
+    room: Counter[Pool]
     holders: Mapping[str, Counter[Pool]] = MappingProxyType({})
+    offered: Mapping[Pool, int] = MappingProxyType({})
 
 
 class PrefetchRouting:
@@ -62,12 +67,14 @@ class PrefetchRouting:
 
     def __init__(self) -> None:
         self._pools: dict[str, Pool] = {}
+        self._queues: dict[str, str] = {}
         self._slots: dict[Pool, int] = {}  # as of the last plan
         self._left_ready: dict[str, Admitted] = {}
 
     def left(self, job_id: str) -> None:
         """Forget a job that is no longer admitted."""
         self._pools.pop(job_id, None)
+        self._queues.pop(job_id, None)
         self._left_ready.pop(job_id, None)
 
     @property
@@ -79,6 +86,38 @@ class PrefetchRouting:
         """Return and forget the jobs for which the last plan had no room. The next one must route them."""
         jobs, self._left_ready = list(self._left_ready.values()), {}
         return jobs
+
+    def leave_ready(self, job: Admitted) -> None:
+        """Record that a job is in no pool, so that the next plan routes it."""
+        self.left(job.id)
+        self._left_ready[job.id] = job
+
+    def any_left_ready(self, job_ids: Iterable[str]) -> bool:
+        """Return whether the last plan had no room for one of these jobs."""
+        return bool(self._left_ready) and any(job_id in self._left_ready for job_id in job_ids)
+
+    def left_ready_by_key(self) -> Counter[str]:
+        """Count by key the prefetched jobs for which the last plan had no room."""
+        return Counter(one.follows for one in self._left_ready.values() if one.follows is not None)
+
+    def room(self, survey: Survey, holders: Collection[str], prefetched: Iterable[str]) -> Counter[Pool]:
+        """Return how many more prefetched jobs the pools of these holders take.
+
+        A pool takes none while other jobs should get the slots that handovers would keep.
+        """
+        if is_isolating(survey):
+            return Counter()
+        views, in_line, room = pool_views(survey), self.by_pool(prefetched), Counter[Pool]()
+        queues: dict[Pool, set[str]] = {}
+        for job_id in self._pools.keys() & holders:
+            queues.setdefault(self._pools[job_id], set()).add(self._queues[job_id])
+        for pool, jobs in self.by_pool(holders).items():
+            if (view := views.get(pool)) is None or not view.report.capacity:
+                continue
+            free = view.report.capacity - view.held + in_line[pool]
+            if free >= -jobs and _owed_to_other_queues(view, survey, queues[pool]) <= max(0, free):
+                room[pool] = PER_HOLDER_MAX * view.report.slots - in_line[pool]
+        return +room
 
     def unrouted(self, job_ids: Iterable[str]) -> int:
         """Count the jobs that were left ready. They take the next room in any pool, before later ones."""
@@ -107,6 +146,16 @@ class PrefetchRouting:
             if (pool := self._pools.get(job_id)) is not None:
                 taken[pool] += 1
             if pool is None or taken[pool] <= self._slots_of(pool):
+                jobs.append(job_id)
+        return jobs
+
+    def with_free_slots(self, free_slots: Counter[Pool], prefetched: Iterable[str]) -> list[str]:
+        """Return the prefetched jobs that would start at once if they got their keys, in this order."""
+        free = free_slots.copy()
+        jobs: list[str] = []
+        for job_id in prefetched:
+            if (pool := self._pools.get(job_id)) is not None and free[pool]:
+                free[pool] -= 1
                 jobs.append(job_id)
         return jobs
 
@@ -166,16 +215,12 @@ class PrefetchRouting:
         for one in sorted(admitted, key=attrgetter("rank")):
             by_queue.setdefault(one.queue, []).append(one)
         by_queue = {queue: jobs for queue, jobs in by_queue.items() if len(jobs) <= survey.ready.get(queue, 0)}
-        preferred = dict(
-            _preferred_pools(
-                survey, [one for jobs in by_queue.values() for one in jobs], needs, has_backlog=bool(ready)
-            )
-        )
-        routed = Counter(preferred.values())
-        reserved = needs.reserved - routed
+        preferred = dict(_preferred_pools(survey, [one for jobs in by_queue.values() for one in jobs], needs))
+        offered = Counter(needs.offered) - Counter(preferred.values())
+        batches = Counter(preferred[one.id] for one in admitted if one.in_batch and one.id in preferred)
         plan = decide(
             survey._replace(
-                sessions=with_more_held(survey.sessions, routed + reserved),
+                sessions=with_more_held(survey.sessions, batches),
                 ready={
                     queue: count - sum(one.id in preferred for one in by_queue.get(queue, ()))
                     for queue, count in survey.ready.items()
@@ -185,30 +230,49 @@ class PrefetchRouting:
         assignments = [one for one in plan.assignments if one.queue not in by_queue]
         for queue, jobs in by_queue.items():
             usual = [(one.session, one.pool) for one in plan.assignments if one.queue == queue for _ in range(one.jobs)]
-            older = survey.ready[queue] - len(jobs)
-            if queue in ready:
-                ids = {one.id for one in jobs}
-                older = min(older, sum(one.position <= jobs[0].rank and one.id not in ids for one in ready[queue]))
-                # The store assigns these first. If they had no room, neither would the prefetched jobs behind them.
-                ahead = older + sum(not one.follows and one.id not in preferred for one in jobs)
-                usual += _take_room(reserved, survey, queue, ahead - len(usual))
+            others = survey.ready[queue] - len(jobs)
+            if queue in ready or not others:
+                line = _in_store_order(jobs, ready.get(queue, ()), others)
+                # The store assigns in order. Without room for these, the jobs behind them would have none either.
+                ahead = _ahead_of_last_routed(line, preferred)
+                usual += _take_room(offered, survey, queue, ahead - len(usual))
                 usual += _take_preferred(preferred, jobs, ahead - len(usual))
-            pools = self._deal(usual, older, jobs, preferred)
-            self._left_ready |= {one.id: one for one in jobs if (one.follows or routed) and one.id not in self._pools}
+            else:
+                line = [*[None] * others, *jobs]
+            pools = self._deal(usual, line, preferred)
+            left = (one for one in jobs if one.id not in self._pools)
+            self._left_ready |= {one.id: one for at, one in enumerate(left) if one.follows or at < _LEFT_READY_MAX}
             assignments += [Assignment(*pool, queue, len(list(run))) for pool, run in groupby(pools)]
         return plan._replace(assignments=tuple(assignments))
 
     def _deal(
-        self, usual: Sequence[Pool], older: int, jobs: Sequence[Admitted], preferred: Mapping[str, Pool]
+        self, usual: Sequence[Pool], line: Iterable[Admitted | None], preferred: Mapping[str, Pool]
     ) -> list[Pool]:
-        """Return a pool for each ready job of a queue, while capacity lasts; `older` jobs precede these."""
-        pools, rest = list(usual[:older]), iter(usual[older:])
-        for one in jobs if len(pools) == older else ():
-            if (pool := preferred.get(one.id) or next(rest, None)) is None:
+        """Return a pool for each ready job of a queue, while capacity lasts."""
+        pools, rest = list[Pool](), iter(usual)
+        for one in line:
+            if (pool := preferred[one.id] if one and one.id in preferred else next(rest, None)) is None:
                 break
             pools.append(pool)
-            self._pools[one.id] = pool
+            if one is not None:
+                self._pools[one.id], self._queues[one.id] = pool, one.queue
         return [*pools, *rest]
+
+
+def _in_store_order(jobs: Sequence[Admitted], first_ready: Sequence[Waiter], others: int) -> list[Admitted | None]:
+    """Return a queue's ready jobs as far as their order is known, with None for each of its `others`."""
+    unread = {one.id: one for one in jobs}
+    ranked = [(head.position, unread.pop(head.id, None)) for head in first_ready]
+    is_complete = sum(one is None for _, one in ranked) >= others
+    last_rank = inf if is_complete or not ranked else ranked[-1][0]
+    ranked += [(one.rank, one) for one in unread.values() if one.rank <= last_rank]
+    return [one for _, one in sorted(ranked, key=itemgetter(0))]
+
+
+def _ahead_of_last_routed(line: Sequence[Admitted | None], preferred: Container[str]) -> int:
+    """Count the jobs that need room, up to the last one that was admitted for a pool or for a free slot."""
+    ahead = dropwhile(lambda one: one is None or not (one.follows or one.needs_slot), reversed(line))
+    return sum(one is None or not (one.follows or one.id in preferred) for one in ahead)
 
 
 def _take_room(room: Counter[Pool], survey: Survey, queue: str, jobs: int) -> list[Pool]:
@@ -243,7 +307,8 @@ def with_more_held(sessions: Sequence[SessionView], more: Mapping[Pool, int]) ->
         if view.session not in changed
         else view._replace(
             pools=tuple(
-                pool._replace(held=pool.held + more.get((view.session, pool.report.name), 0)) for pool in view.pools
+                pool._replace(held=max(0, pool.held + more.get((view.session, pool.report.name), 0)))
+                for pool in view.pools
             )
         )
         for view in sessions
@@ -266,21 +331,35 @@ def is_isolating(survey: Survey) -> bool:
     return bool(survey.isolated) or any(view.isolating for view in survey.sessions)
 
 
-def free_capacity(survey: Survey) -> dict[Pool, int]:
-    """Return how many more jobs each pool takes."""
-    return {pool: max(0, view.report.capacity - view.held) for pool, view in pool_views(survey).items()}
+def _owed_to_other_queues(view: PoolView, survey: Survey, queues: Collection[str]) -> int:
+    """Return how many slots a pool's other queues lack of their shares, as far as they have ready jobs."""
+    shares = [share for share in view.report.queues if share.queue in queues or survey.ready.get(share.queue)]
+    weights = max(1, sum(share.weight for share in shares))
+    owed = 0
+    for queue, weight in shares:
+        if queue not in queues:
+            slots = max(1, view.report.slots * weight // weights)
+            owed += max(0, min(slots - view.held_by_queue.get(queue, 0), survey.ready[queue]))
+    return owed
 
 
-def _preferred_pools(
-    survey: Survey, jobs: Sequence[Admitted], needs: Needs, *, has_backlog: bool
-) -> Iterator[tuple[str, Pool]]:
+def with_extra_capacity(plan: Plan, survey: Survey) -> Plan:
+    """Allow a plan to exceed the capacities in this survey by just as much as it does."""
+    planned = Counter[Pool]()
+    requests: list[Assignment | RerouteAssignment] = [*plan.assignments, *plan.reroutes]
+    for one in requests:
+        planned[one.session, one.pool] += one.jobs
+    views = pool_views(survey) if planned else {}
+    extra = {pool: view.held + planned[pool] - view.report.capacity for pool, view in views.items() if pool in planned}
+    return plan._replace(extra_capacity=tuple((*pool, jobs) for pool, jobs in extra.items() if jobs > 0))
+
+
+def _preferred_pools(survey: Survey, jobs: Sequence[Admitted], needs: Needs) -> Iterator[tuple[str, Pool]]:
     """Yield jobs' preferred pools; none during isolation, as only the usual plan knows the reserved nodes."""
     if is_isolating(survey):
         return
     views = pool_views(survey)
-    room = {pool: min(view.report.capacity, _LEVEL_MAX * view.report.slots) - view.held for pool, view in views.items()}
-    if has_backlog:  # other jobs keep every pool above that level
-        room = free_capacity(survey)
+    room = Counter(needs.room)
     # All batches of a queue go to one pool, because the store interleaves the jobs of different keys.
     for queue, batches in groupby((one for one in jobs if one.in_batch), attrgetter("queue")):
         free = {pool: view.report.capacity - view.held for pool, view in views.items() if _serves(view, queue)}

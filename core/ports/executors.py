@@ -10,7 +10,7 @@ if TYPE_CHECKING:
     from callboard.core.definitions.job_spec import JobSpec
     from callboard.core.execution.readiness import Readiness
     from callboard.core.execution.runs import ChildEvent, RunEnd, RunningJob
-    from callboard.core.records import AssignedRange, Token, TokenRange
+    from callboard.core.records import AssignedRange, TakenJob, Token, TokenRange
 
 
 class ExecutorEvents(Protocol):
@@ -61,6 +61,13 @@ class Executor(Protocol):
 
         Meanwhile the caller submits the prefetched job that takes over its key. That one goes before all jobs that
         were assigned after the ended one. Earlier ones get the slot instead, unless it may still pass them.
+        """
+        ...
+
+    def reserve_slots(self, jobs: Sequence[TakenJob]) -> None:
+        """Until the next call, keep a slot free for each of these jobs, which are about to be submitted.
+
+        Only the waiting jobs that they would then pass are held back.
         """
         ...
 

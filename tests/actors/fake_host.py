@@ -42,6 +42,9 @@ class FakeExecutor:
     def keep_slots(self, tokens):
         """Keep none: the next job in the backlog takes a free slot."""
 
+    def reserve_slots(self, jobs):
+        """Reserve none."""
+
     def _io_loop(self):
         with self.lock:
             back, ready, reserved = [], [], []

@@ -14,7 +14,7 @@ from callboard.core.execution.runs import EndKind, RunEnd
 from callboard.core.limits import handover, key_capacity, prefetch, start_permits
 from callboard.core.limits.key_spec import KeySpec, pack_key_spec
 from callboard.core.limits.permits import USED
-from callboard.core.records import JobState, KeyLimit
+from callboard.core.records import JobState, KeyLimit, NewJob
 
 JOBS = 10
 IDS = [f"j{number}" for number in range(JOBS)]
@@ -150,3 +150,18 @@ def test_a_job_that_awaits_its_rate_on_a_node_goes_back_when_its_key_is_throttle
     eventually(lambda: starts.prefetched == 1 and not starts._may_be_revoked, 20.0, "the second waits on the node")
     bench.store.throttle("j1", 30.0)
     eventually(lambda: bench.store.job("j1").state is JobState.WAITING, 20.0, "it is back in its wait list")
+
+
+def test_prefetched_jobs_keep_no_slot_from_a_new_or_a_rerouted_job(bench, key, monkeypatch):
+    monkeypatch.setattr(key.worker._pool.executor, "capacity", lambda _ahead_s: 3)
+    eventually(lambda: bench.store.sessions()[0].pools[0].report.capacity == 3, 20.0, "one more job fits")
+    runs = []
+
+    def unknown_at_first(job):
+        runs.append(job.id)
+        if len(runs) == 1:
+            raise RuntimeError(RunEnd(job.token, EndKind.UNKNOWN_JOB))
+
+    bench.handler = unknown_at_first
+    bench.store.push([NewJob("plain", "work", "default", b"")])
+    eventually(lambda: runs == ["plain"] * 2, 20.0, "it is assigned, and then rerouted")

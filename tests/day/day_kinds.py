@@ -298,16 +298,26 @@ _BACKLOG_VARIANTS = {
     "limit3-keys": {"limits": {"running": 3}, "has_other_keys": True},
     "limit3-once": {"limits": {"running": 3}, "at_most_once": True},
     "limit20-once": {"limits": {"running": 20}, "at_most_once": True},
-    "limit3-retries": {"limits": {"running": 3}, "retried": 0.3},
+    "limit3-retries": {"limits": {"running": 3}, "retried": 0.3, "gap_s": 0.2},
+    "limit3-retries-at-once": {"limits": {"running": 3}, "retried": 0.3, "gap_s": 0.0},
 }
-_SLOT_BOUND_VARIANTS = {
-    "limit10-mixed-costs": ({"running": 10}, (1, 2, 3), 0.75),
-    "rate1-short-period": ({"running": 9, "rate": 1, "per_s": 0.1}, (1,), 0.6),
+_NEW_SLOT_VARIANTS = {
+    "limit10-mixed-costs": ({"running": 10, "against_ideal": True}, (1, 2, 3)),
+    "limit4-high-costs": ({"running": 4, "against_ideal": True}, (1, 3)),
+    "rate1-short-period": ({"running": 9, "rate": 1, "per_s": 0.1}, (1,)),
 }
-"""Limits and costs under which many starts need a new slot, and the least that they deliver while no slot is free."""
+"""Limits and costs under which many starts can't take over the key and slot of one job that has just ended."""
+_URGENT_LIMITS = {
+    "limit1": {"running": 1},
+    "limit3": {"running": 3, "against_ideal": True},
+}
+_URGENT_AT_S = 3
+_LONG_JOB_S = 2
 
 
-def backlog(plan, limits, nodes, *, is_behind, costs=(1,), has_other_keys=False, retried=0.0, **options):
+def backlog(
+    plan, limits, nodes, *, is_behind, costs=(1,), has_other_keys=False, retried=0.0, plain_s=_PLAIN_JOB_S, **options
+):
     """A key has a backlog of jobs of 100 ms: alone, or ahead of plain jobs that keep the queue behind.
 
     Each job has one of the `costs`. The share `retried` of them fails once.
@@ -325,14 +335,25 @@ def backlog(plan, limits, nodes, *, is_behind, costs=(1,), has_other_keys=False,
     elif retried:
         attempts = [1 + (plan.chance.random() < retried) for _ in range(jobs)]
         durations_s = [(_BACKLOG_JOB_S,) * count for count in attempts]
-        plan.push("backlog", 0, durations_s, limit="api", priority=1, between="retry", gap_s=0.2)
+        plan.push("backlog", 0, durations_s, limit="api", priority=1, between="retry", **options)
     else:
         plan.push("backlog", 0, [_BACKLOG_JOB_S] * jobs, limit="api", cost=costs[0], **options)
     if is_behind:
-        plain_per_second = (slots * nodes - slots_used) / _PLAIN_JOB_S
-        duration_s = plan.uniform(_PLAIN_JOB_S / 2, _PLAIN_JOB_S * 3 / 2)
+        plain_per_second = (slots * nodes - slots_used) / plain_s
+        duration_s = plan.uniform(plain_s / 2, plain_s * 3 / 2)
         plan.push("plain", 0.3, [duration_s() for _ in range(round(plain_per_second * _BEHIND_S))], name="other")
         plan.stream("plain", plain_per_second, 0.3, _BACKLOG_S, duration_s, name="other")
+
+
+def urgent_backlog(plan, limits, slots):
+    """A key gets a backlog of urgent jobs of 100 ms while long jobs fill every slot, and no pool prefetches."""
+    limit = plan.limits["api"] = Limit(**limits, backlogged=True)
+    plan.join(*slots)
+    duration_s = plan.uniform(_LONG_JOB_S / 2, _LONG_JOB_S * 3 / 2)
+    work_s = sum(slots) * (_URGENT_AT_S + _BACKLOG_S + _BEHIND_S) - limit.running * _BACKLOG_S
+    plan.push("plain", 0, [duration_s() for _ in range(work_s // _LONG_JOB_S)], name="other")
+    jobs = round(limit.running * _BACKLOG_S / _BACKLOG_JOB_S)
+    plan.push("backlog", _URGENT_AT_S, [_BACKLOG_JOB_S] * jobs, limit="api", priority=1)
 
 
 def _add_backlog_days():
@@ -342,11 +363,17 @@ def _add_backlog_days():
     for name, variant in _BACKLOG_VARIANTS.items():
         DAYS[name] = partial(backlog, nodes=1, is_behind=False, **variant)
         DAYS[name + "-behind-nodes"] = partial(backlog, nodes=3, is_behind=True, **variant)
-    for name, (limits, costs, delivery_min) in _SLOT_BOUND_VARIANTS.items():
+    for name, (limits, costs) in _NEW_SLOT_VARIANTS.items():
         DAYS[name] = partial(backlog, limits=limits, nodes=1, is_behind=False, costs=costs)
         DAYS[name + "-nodes"] = partial(DAYS[name], nodes=3)
-        behind = limits | {"delivery_min": delivery_min}
-        DAYS[name + "-behind-nodes"] = partial(DAYS[name], limits=behind, nodes=3, is_behind=True)
+        DAYS[name + "-behind-nodes"] = partial(DAYS[name], nodes=3, is_behind=True)
+    DAYS["limit3-behind-long"] = partial(DAYS["limit3-behind"], plain_s=_LONG_JOB_S)
+    DAYS["rate5-behind-long"] = partial(
+        DAYS["limit3-behind-long"], limits={"running": 9, "rate": 5, "against_ideal": True}
+    )
+    for name, limits in _URGENT_LIMITS.items():
+        DAYS[name + "-urgent"] = partial(urgent_backlog, limits=limits, slots=(9,))
+        DAYS[name + "-urgent-nodes"] = partial(urgent_backlog, limits=limits, slots=(3, 3, 3))
 
 
 _add_backlog_days()

@@ -64,14 +64,15 @@ class Job:
 class Limit:
     """The limits of a key. If it is `backlogged`, the plan has jobs and slots enough to use all that they allow.
 
-    It must then deliver `delivery_min` of that.
+    It must then deliver 90 % of that. With `against_ideal`, costs that don't fit or busy slots keep even the ideal
+    schedule from using it all, and what that one delivers counts instead.
     """
 
     running: int
     rate: int | None = None
     per_s: float = 1.0
     backlogged: bool = False
-    delivery_min: float = 0.9
+    against_ideal: bool = False
 
 
 @dataclass(eq=False)

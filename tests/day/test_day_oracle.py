@@ -70,6 +70,12 @@ BROKEN = [  # the finding, a plan, the starts of a right schedule, and those of 
         (0, 0, 1.1, 1.1),
         (0, 0, 1.1, 1.2),
     ),
+    (
+        "underdelivered",
+        small_day(1, [1] * 4, Limit(running=2, backlogged=True, against_ideal=True)),
+        (0, 1.1, 2.2, 3.3),
+        (0, 1.1, 2.2, 3.4),
+    ),
     ("incomplete", small_day(1, [1, 1]), (0, 1), (0, NEVER)),
     ("early", small_day(1, [1], delay_s=5), (5,), (4.9,)),
     ("expired", small_day(1, [5, 1], expires_s=2), (0, NEVER), (0, 5)),
@@ -86,7 +92,7 @@ def test_an_ideal_schedule_has_no_finding(name):
     plan = plan_of(name, seed=1)
     notes = ideal_notes(plan)
     assert kinds_found(plan, notes) == set()
-    share_min = 0.9 if "mixed-costs" in name else 0.96  # a key has unused room while a costly job waits for more
+    share_min = 0.75 if any(limit.against_ideal for limit in plan.limits.values()) else 0.96
     assert all(share > share_min for share in deliveries(plan, runs_of(plan, notes)).values())
 
 

@@ -19,7 +19,7 @@ CAUGHT_BY = {
     "a_dispatch_rule_outlives_its_epoch": 34,
     "a_drained_node_is_not_recorded": 3,
     "a_held_range_is_started_again": 12,
-    "a_holder_costs_one": 3,
+    "a_holder_costs_one": 2,
     "a_job_overtakes_one_that_is_ready": 76,
     "a_job_starts_before_its_rate_has_room": 9,
     "a_job_takes_over_from_a_cheaper_one": 11,
@@ -62,7 +62,7 @@ CAUGHT_BY = {
     "lost_replies_do_not_heal": 1,
     "marks_do_not_arrive": 1,
     "no_epoch_check": 1,
-    "no_isolation": 14,
+    "no_isolation": 39,
     "no_rescue": 8,
     "nothing_is_ever_charged": 4,
     "once_is_as_often_as_others": 16,
@@ -112,7 +112,7 @@ CAUGHT_BY = {
     "trust_from_the_reply": 42,
     "what_the_store_did_not_take_is_not_sent_again": 2,
     "what_waits_for_a_key_holds_up_others": 2,
-    "what_waits_for_others_is_given": 3,
+    "what_waits_for_others_is_given": 4,
     "who_was_cancelled_is_woken": 5,
 }
 """Seeds to try first. They only save time: after a change of the actors, `make mutant-seeds` renews them."""

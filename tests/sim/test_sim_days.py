@@ -10,7 +10,7 @@ import os
 import pytest
 from day_kinds import DAYS, plan_of
 from day_oracle import judge
-from day_plan import Plan
+from day_plan import Limit, Plan
 from day_runs import runs_of
 from simdays import SimulatedDay, can_play
 
@@ -46,3 +46,13 @@ def test_the_slot_of_a_retrying_job_goes_to_its_keys_next_job_before_later_ones(
     plan.push("later", 2, [1.2] * 3)  # by then the pool knows the durations, and prefetches none
     notes, _ = SimulatedDay(plan, 1, monkeypatch).play()
     assert [note.number for note in notes if note.what == "start"][:6] == list(range(6))
+
+
+def test_later_jobs_get_slots_although_a_tenants_key_could_keep_them_all(monkeypatch):
+    plan = Plan(1)
+    plan.join(2)
+    plan.limits["api"] = Limit(running=2)
+    plan.push("backlog", 0, [0.1] * 60, limit="api", tenant="acme")
+    plan.push("later", 1, [0.1])
+    notes, _ = SimulatedDay(plan, 1, monkeypatch).play()
+    assert [note.number for note in notes if note.what == "start"].index(60) < 50, "its pool may pass it for a second"

@@ -8,6 +8,7 @@ one at a time: the next `careful` job is marked only after the previous one has 
 from __future__ import annotations
 
 from collections import deque
+from itertools import dropwhile
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from callboard.core.execution.placement import UNKNOWN, Need
@@ -94,11 +95,20 @@ class PendingJobs:
                 at -= 1
             while self._passings and now_s - self._passings[0][0] >= PASSING_S:
                 self._passed = self._passings.popleft()[1]
-            while at and (other := ranges[at - 1].job).token > self._passed and _precedes(job, other):
+            while at and self._may_pass(job, other := ranges[at - 1].job):
                 if not self._passings or other.token > self._passings[-1][1]:
                     self._passings.append((now_s, other.token))
                 at -= 1
         ranges.insert(at, assigned)
+
+    def ahead_of(self, job: TakenJob) -> int:
+        """Count the jobs that would start before a job with keys that is added later. Those with keys all do."""
+        ahead = dropwhile(lambda other: job.token < other.job.token and not other.job.limited, reversed(self._plain))
+        ahead = dropwhile(lambda other: self._may_pass(job, other.job), ahead)
+        return len(self._suspects) + sum(len(assigned.bodies) for assigned in ahead)
+
+    def _may_pass(self, job: TakenJob, other: TakenJob) -> bool:
+        return other.token > self._passed and _precedes(job, other)
 
     def add_first(self, ranges: Sequence[AssignedRange]) -> None:
         """Prepend assignments, keeping their order."""
@@ -187,7 +197,7 @@ class PendingJobs:
 
 
 def _precedes(job: TakenJob, other: TakenJob) -> bool:
-    """Return whether a job ranks before one without limits under any aging. A job that ran before may rank higher."""
+    """Return whether a job is more urgent or older than one without limits. A job that ran before may rank higher."""
     if job.priority is None or other.priority is None or other.limited or not other.first_run:
         return False
-    return job.queue == other.queue and job.priority >= other.priority and job.due_ms < other.due_ms
+    return job.queue == other.queue and (-job.priority, job.due_ms) < (-other.priority, other.due_ms)

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from callboard.backends.executors.pools.pool_context import ForkingHost
     from callboard.core.execution.readiness import Readiness
     from callboard.core.ports import ExecutorEvents
-    from callboard.core.records import AssignedRange, Token
+    from callboard.core.records import AssignedRange, TakenJob, Token
 
 _NEVER_S: Final = 4e9  # more than a century, and its ns fit into 64 bits
 
@@ -75,6 +75,12 @@ class ProcessPool:
         """See Executor."""
         with self.lock:
             self.jobs.keep_slots(tokens)
+            self._context.place()
+
+    def reserve_slots(self, jobs: Sequence[TakenJob]) -> None:
+        """See Executor."""
+        with self.lock:
+            self.jobs.announced = jobs
             self._context.place()
 
     def capacity(self, ahead_s: float = AHEAD_MAX_S) -> int:

@@ -16,7 +16,7 @@ from callboard.core.error_record import RECORD_MAX_BYTES, error_record
 from callboard.core.errors import CodecError
 from callboard.core.execution.crash_report import crash_traceback
 from callboard.core.execution.lost_jobs import NoExtra, extra_for
-from callboard.core.execution.placement import UNKNOWN, place
+from callboard.core.execution.placement import UNKNOWN, leave_slots, place
 from callboard.core.execution.prefetch import Expectations
 from callboard.core.execution.process_death import death_outcomes, may_be_a_stop
 from callboard.core.execution.result import RESULT_MAX_BYTES
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from callboard.backends.executors.pools.link import ProcessLink
     from callboard.backends.executors.pools.pending_jobs import Waiting
     from callboard.backends.executors.pools.process_jobs import Span
-    from callboard.core.records import ErrorRecord
+    from callboard.core.records import ErrorRecord, TakenJob
 
 _NS: Final = 1e9
 _LIMIT: Final = itemgetter(2)
@@ -52,6 +52,7 @@ class PoolJobs:
         extras_allowed: The most extra processes for lost jobs; 0 if none can be forked.
         completed, others: Outcomes to deliver.
         reserved: `careful` jobs with a reserved slot, to be reported. While a suspect starts, others are withheld.
+        announced: Jobs that are about to be submitted, and for which slots stay free.
         unsettled: Deaths that count as the jobs' fault unless the node turns out to be stopping (`settle`, `hold`).
     """
 
@@ -63,6 +64,7 @@ class PoolJobs:
         self.completed: list[TokenRange] = []
         self.others: list[RunEnd] = []
         self.reserved: list[Token] = []
+        self.announced: Sequence[TakenJob] = ()
         self.unsettled: dict[Token, RunEnd] = {}
         self.expectations = Expectations()
         self._pending = PendingJobs()
@@ -102,6 +104,7 @@ class PoolJobs:
             or self.holding
             or self._pending
             or self._withheld
+            or self.announced
             or job.careful
             or job.error is not None
             or len(job.body) > FRAME_MAX_BYTES
@@ -137,6 +140,8 @@ class PoolJobs:
         expected = self.expectations.of
         loads = [link.work.load() for link in open_links]
         groups = self._pending.groups(expected, suspect=suspects_wait, has_extra=not isinstance(extra, NoExtra))
+        if self.announced:
+            groups = leave_slots(groups, loads, len(self.announced), exempt=self._pending.ahead_of(self.announced[0]))
         for position, jobs in place(groups, loads):
             ranges = self._pending.take(jobs, suspect=suspect or suspects_wait)
             job = ranges[0].job
@@ -384,6 +389,7 @@ class PoolJobs:
         unsettled = len(self.unsettled)
         self.unsettled.clear()
         self.keep_slots(frozenset())
+        self.announced = ()
         return unsettled + sum(len(assigned.bodies) for assigned in self._pending.clear())
 
     def _not_started(self, ranges: Iterable[AssignedRange]) -> None:

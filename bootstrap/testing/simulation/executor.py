@@ -51,6 +51,7 @@ class SimulatedExecutor:
         self._slots = slots
         self._lease_s = -math.inf
         self._holding = False
+        self._slots_reserved = 0
         self._backlog: dict[Token, TakenJob] = {}
         self._awaiting_mark: dict[Token, TakenJob] = {}  # jobs with a reserved slot, until their start is marked
         self._admitted: set[Token] = set()
@@ -81,6 +82,10 @@ class SimulatedExecutor:
 
     def keep_slots(self, tokens: frozenset[Token]) -> None:
         self._key_holders, self._giver = tokens, None
+        self._process.do(self._fill)
+
+    def reserve_slots(self, jobs: Sequence[TakenJob]) -> None:
+        self._slots_reserved = len(jobs)
         self._process.do(self._fill)
 
     def admit(self, tokens: Sequence[Token], refused: Sequence[Token] = ()) -> None:
@@ -119,7 +124,7 @@ class SimulatedExecutor:
         dropped = len(self._backlog) + len(self._awaiting_mark) + len(self._running)
         for held in (self._backlog, self._awaiting_mark, self._admitted, self._running):
             held.clear()
-        self._key_holders, self._giver = frozenset(), None
+        self._key_holders, self._giver, self._slots_reserved = frozenset(), None, 0
         return dropped
 
     def hold(self) -> None:
@@ -142,7 +147,10 @@ class SimulatedExecutor:
             self._admitted.remove(token)
             self._start(self._awaiting_mark.pop(token))
         while self._backlog and self._giver is None and len(self._running) + len(self._awaiting_mark) < self._slots:
-            job = self._backlog.pop(min(self._backlog, key=lambda token: self._order.get(token, token)))
+            job = self._backlog[min(self._backlog, key=lambda token: self._order.get(token, token))]
+            if not job.limited and len(self._running) + len(self._awaiting_mark) + self._slots_reserved >= self._slots:
+                break
+            del self._backlog[job.token]
             if job.careful:
                 self._awaiting_mark[job.token] = job
                 self._reserved.append(job.token)

@@ -247,8 +247,8 @@ def test_cheaper_jobs_pass_a_prefetched_one_only_for_a_while(rig: Rig, waited_s:
     assert (with_leave(rig), prefetched(rig)) == (holders, waiting)
 
 
-@pytest.mark.parametrize(("costs", "waiting"), [("3333343333", "e"), ("3342142222", "e"), ("3333411111", "")])
-def test_a_job_that_costs_over_half_of_the_limit_is_not_prefetched_beside_others(rig: Rig, costs: str, waiting: str):
+@pytest.mark.parametrize(("costs", "waiting"), [("3333343333", "e"), ("3342142222", "ef"), ("3333433333", "e")])
+def test_only_jobs_that_can_run_together_are_prefetched_together(rig: Rig, costs: str, waiting: str):
     with_mixed_costs(rig, 6, costs)
     assert prefetched(rig) == waiting
 

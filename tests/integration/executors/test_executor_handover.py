@@ -36,3 +36,19 @@ def test_the_slot_goes_to_the_taker_unless_a_job_was_assigned_before_the_giver(
         rig.pool.keep_slots(frozenset())
         rig.kinds(rig.submitted)
     assert [names[int(line.split()[2])] for line in lines(log)] == started.split()
+
+
+@pytest.mark.parametrize("kind", ["process", "thread", "asyncio"])
+def test_a_reserved_slot_stays_free_for_its_job(hosts, kind, tmp_path):
+    log = str(tmp_path / "log")
+    with hosts.running(kind, 1) as rig:
+        earlier, limited, later = (rig.job("acts", log=log, how="", value=number) for number in range(3))
+        rig.pool.reserve_slots([limited])
+        rig.submit(earlier)
+        rig.end(earlier.token)
+        rig.submit(later)
+        rig.submit(limited._replace(limited=True))
+        rig.end(limited.token)
+        rig.pool.reserve_slots([])
+        rig.kinds(rig.submitted)
+    assert [int(line.split()[2]) for line in lines(log)] == [0, 1, 2]

@@ -63,3 +63,16 @@ def test_a_job_between_two_holders_is_passed_only_for_a_while():
     pending.add(holder(8), PASSING_S, giver=Token(1, 3))
     pending.add(holder(9), PASSING_S, giver=Token(1, 4))
     assert [one.job.token.seq for one in pending.clear()][:2] == [7, 1]
+
+
+def test_an_urgent_holder_passes_older_jobs():
+    assert order_of([assigned(1, due_ms=10)], [holder(2, priority=1)]) == [2, 1]
+
+
+def test_a_reserved_slot_is_kept_only_from_the_jobs_that_would_be_passed():
+    pending = PendingJobs()
+    for one in (assigned(1, due_ms=10), assigned(2), assigned(4, due_ms=10)):
+        pending.add(one, 0.0)
+    assert pending.ahead_of(holder(3).job) == 1
+    pending.add(holder(5), 0.0)
+    assert pending.ahead_of(holder(3).job) == 4, "a job that has its key does not wait for one that has not"

@@ -53,6 +53,14 @@ def test_only_jobs_with_a_slot_are_sent_and_only_those_are_lost(rig):
     assert rig.ends == {1: "COMPLETED", 2: "NEIGHBOUR_DIED", 3: "NEIGHBOUR_DIED", 4: "NOT_STARTED"}
 
 
+def test_a_reserved_slot_is_kept_from_later_jobs(rig):
+    rig.executor.reserve_slots([SimpleNamespace(token=Token(1, 1))])
+    rig.submit(2, 3)
+    assert rig.sent == [2]
+    rig.executor.reserve_slots([])
+    assert rig.sent == [2, 3]
+
+
 def test_a_task_without_acks_late_waits_for_its_start_mark(rig):
     rig.submit(1, 2, 3, at_most_once=True)
     assert (rig.sent, len(rig.reserved)) == ([], 2)

@@ -200,3 +200,12 @@ def test_shared_commits_raise_the_prefetch(ahead_s, shared_s):
     supply = Supply()
     supply.ahead_s = ahead_s
     assert (supply.wanted_s(shares_commits=False), supply.wanted_s(shares_commits=True)) == (ahead_s, shared_s)
+
+
+@pytest.mark.parametrize(("waits_from", "is_released"), [(0, True), (3, False)])
+def test_a_job_that_waits_beside_handovers_is_released_unless_the_pool_asked_for_none(waits_from, is_released):
+    supply, verdicts = Supply(), []
+    for check in range(waits_from + 3):
+        supply.handovers = 10 * check
+        verdicts.append(supply.stuck(supply.handovers, 4 + (check >= waits_from), 4, AHEAD_MAX_S))
+    assert (any(verdicts), supply.limit) == (is_released, 0)

@@ -1,41 +1,9 @@
-"""A pool's room for the jobs that wait for their keys, and its stock of them."""
+"""A pool's jobs that wait for their keys, and the handovers to them."""
 
 import pytest
 
-from callboard.core.limits.handover import OVERTAKE_MAX_S, PATIENCE_S, KeyWaiters, PoolKeys
+from callboard.core.limits.handover import OVERTAKE_MAX_S, PoolKeys
 from callboard.core.limits.key_spec import KeySpec
-
-
-@pytest.mark.parametrize(
-    ("waiters", "givers", "room"),
-    [(0, 0, 0), (1, 1, 2), (1, 20, 40), (30, 20, 50), (70, 20, 80), (5, 0, 5)],
-)
-def test_room_grows_with_the_holders_and_not_only_with_the_jobs_that_found_room(waiters, givers, room):
-    keys = KeyWaiters()
-    keys.see(waiters, givers, 0.0)
-    assert keys.capacity(26, 26) == 26 + room
-
-
-def test_slots_without_a_holder_keep_their_prefetched_jobs():
-    keys = KeyWaiters()
-    keys.see(10, 5, 0.0)
-    assert keys.capacity(20, 10) == 10 + 15 + 5
-
-
-def test_room_stays_between_handovers_and_goes_when_the_key_is_idle():
-    keys = KeyWaiters()
-    assert keys.see(4, 2, 0.0)
-    assert not keys.see(0, 0, PATIENCE_S / 2)
-    assert keys.see(0, 0, PATIENCE_S)
-    assert keys.capacity(8, 8) == 8
-
-
-def test_room_does_not_fall_to_a_momentary_low():
-    keys = KeyWaiters()
-    keys.see(9, 0, 0.0)
-    keys.see(8, 0, PATIENCE_S / 2)
-    keys.see(1, 0, PATIENCE_S)
-    assert keys.capacity(8, 8) == 8 + 8
 
 
 def spec(keys, **fields):

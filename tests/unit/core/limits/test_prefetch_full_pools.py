@@ -1,0 +1,154 @@
+"""Prefetching under a key while a backlog of long jobs fills every pool."""
+
+import pytest
+
+from callboard.core.leader import assignment
+from callboard.core.limits.free_slots import FreeSlots
+from callboard.core.limits.key_capacity import KeyCapacity, Reservations
+from callboard.core.limits.key_spec import KeySpec, Tenant, pack_key_spec
+from callboard.core.limits.permits import FREE, PENDING, PREFETCHED
+from callboard.core.limits.prefetch import KeyPrefetch
+from callboard.core.limits.wait_lists import position_of
+from callboard.core.records import (
+    ADMITTED,
+    AdmissionView,
+    IsolatedJob,
+    JobState,
+    KeyLimit,
+    KeyRow,
+    LimitedRow,
+    NodeInfo,
+    PoolReport,
+    PoolView,
+    QueueShare,
+    SessionView,
+    Survey,
+    Waiter,
+)
+
+SPEC = KeySpec("q", ("k",), may_wait=True)
+LATER = {"q": [Waiter("plain", "q", 50, 50, None)]}
+
+
+def survey(*held, other_ready=0, other_held=0):
+    """Return a backlog, and nodes of four slots that prefetch nothing. They also serve the queue `other`."""
+    report = PoolReport("p", (QueueShare("q"), QueueShare("other")), 4, 4)
+    nodes = (
+        SessionView(number, NodeInfo(f"n{number}", "boot"), 0, 5.0, (PoolView(report, jobs, {"other": other_held}),))
+        for number, jobs in enumerate(held, 1)
+    )
+    return Survey(tuple(nodes), {"q": 99, "other": other_ready})
+
+
+def row(job_id, flags=FREE):
+    return LimitedRow(job_id, ADMITTED, flags, pack_key_spec(SPEC))
+
+
+class Leader:
+    def __init__(self, **limits):
+        self.capacity = KeyCapacity(AdmissionView((), {}, (KeyRow("k", KeyLimit(**limits)),), 1))
+        self.capacity.looks_ahead = True
+        self.prefetch = KeyPrefetch(self.capacity, Reservations(), enabled=True)
+        self.prefetch.want("k", limits.get("running", 0))
+
+    def assign(self, seen, jobs="", flags=FREE):
+        """Admit these jobs, of which capitals are prefetched, and return the node of each assigned job."""
+        self.prefetch.begin_round(seen)
+        for job_id in jobs:
+            self.prefetch.admitted(row(job_id), PREFETCHED if job_id.isupper() else flags, 0, 0)
+            if job_id.isupper():
+                self.prefetch.add(job_id, SPEC, PREFETCHED)
+            else:
+                self.capacity.hold("k", job_id, flags)
+        self.plan = self.prefetch.plan(
+            seen, lambda one: assignment.plan(one, assignment.Credits(), max_batch=99)[0], LATER
+        )
+        return [one.session for one in self.plan.assignments for _ in range(one.jobs)]
+
+    def room(self, seen):
+        self.prefetch.begin_round(seen)
+        return self.prefetch.room("k", 0)
+
+
+def test_a_full_pool_gets_a_prefetched_job_for_its_holder():
+    leader = Leader(running=1)
+    assert leader.assign(survey(4, 3), "a") == [2]
+    assert leader.room(survey(4, 4)) == 1
+    assert leader.assign(survey(4, 4), "B") == [2]
+    assert leader.plan.extra_capacity == ((2, "p", 1),)
+
+
+def test_a_prefetched_job_keeps_no_slot_from_the_backlog():
+    leader = Leader(running=1)
+    leader.assign(survey(3), "a")
+    leader.assign(survey(4), "B")
+    assert leader.assign(survey(5)) == []
+    assert leader.assign(survey(4)) == [1]
+    assert leader.plan.extra_capacity == ((1, "p", 1),)
+
+
+def test_a_node_with_a_prefetched_job_is_not_empty_for_a_job_that_must_run_alone():
+    leader = Leader(running=1)
+    leader.assign(survey(3), "a")
+    leader.assign(survey(4), "B")
+    leader.assign(survey(1)._replace(isolated=(IsolatedJob(1, "lost", "q"),)))
+    assert not leader.plan.isolated
+
+
+def test_none_is_prefetched_while_a_holder_waits_for_a_slot():
+    leader = Leader(running=2)
+    assert leader.assign(survey(3, 4), "ab") == [1]
+    assert leader.room(survey(4, 4)) == 0
+    assert leader.assign(survey(4, 3)) == [2]
+    assert leader.room(survey(4, 4)) == 2
+
+
+def test_a_holder_that_its_pool_has_released_is_followed_to_its_next_pool():
+    leader = Leader(running=1)
+    leader.assign(survey(3, 4), "a")
+    leader.prefetch.found_ready({"q": [Waiter("a", "q", 0, 0, None)]})
+    assert leader.assign(survey(4, 3)) == [2]
+    assert leader.assign(survey(4, 4), "B") == [2]
+
+
+@pytest.mark.parametrize(("other_ready", "other_held", "room"), [(0, 0, 2), (1, 0, 0), (9, 1, 0), (9, 2, 2)])
+def test_handovers_keep_no_slot_that_is_due_to_another_queue(other_ready, other_held, room):
+    leader = Leader(running=2)
+    leader.assign(survey(2), "ab")
+    assert leader.room(survey(4, other_ready=other_ready, other_held=other_held)) == room
+
+
+def test_a_pool_in_which_more_jobs_wait_for_slots_than_it_has_holders_gets_none():
+    leader = Leader(running=1)
+    leader.assign(survey(3), "a")
+    assert [leader.room(survey(held)) for held in (5, 6)] == [1, 0]
+
+
+def test_a_free_key_goes_to_a_job_whose_pool_has_a_free_slot():
+    leader = Leader(running=2)
+    assert leader.assign(survey(3, 3), "ab") == leader.assign(survey(4, 4), "CD") == [1, 2]
+    leader.capacity.release("k", "b")
+    leader.prefetch.begin_round(survey(5, 4))
+    steps = leader.prefetch.promote({job_id: row(job_id, PREFETCHED) for job_id in "CD"}, ["k"], 0)
+    assert [step.row.id for step in steps] == ["D"]
+
+
+@pytest.mark.parametrize(("per_s", "took_ms", "nodes"), [(0.1, 200, [2]), (0.1, 900, []), (1.0, 200, [])])
+def test_under_a_short_period_a_job_waits_for_the_slot_of_a_brief_one(per_s, took_ms, nodes):
+    leader = Leader(rate=1, per_s=per_s)
+    leader.assign(survey(3, 4), "a")
+    leader.prefetch.released(row("a"), JobState.COMPLETED, ["k"], took_ms)
+    assert leader.assign(survey(4, 3), "b") == [2]
+    assert leader.assign(survey(4, 4), "c", PENDING) == nodes
+
+
+def test_room_for_prefetched_jobs_is_not_the_half_that_tenants_leave_to_later_jobs():
+    slots, spec = FreeSlots(), SPEC._replace(tenant=Tenant("acme"))
+    position = position_of(spec, 10)
+    later = Waiter("plain", "q", slots.rank_of(SPEC, position_of(SPEC, 50)), 50, None)
+    slots.begin_round({"q": 6}, {"q": [later]}, for_any_job={"q": 2})
+    slots.take(spec, from_key=True, is_prefetched=True)
+    assert slots.has_slot(spec, position)
+    slots.take(spec, from_key=True)
+    assert not slots.has_slot(spec, position)
+    assert slots.ranks_in_time(spec, position)
