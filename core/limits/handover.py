@@ -7,6 +7,7 @@ prefetched job, so the leader, which does not know yet, gives the key to no othe
 from __future__ import annotations
 
 from collections import Counter
+from heapq import merge
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.caches import transient_cache
@@ -70,6 +71,10 @@ class _Waiter(NamedTuple):
     since_s: float
     not_before_s: float
 
+    @property
+    def first_key(self) -> str:
+        return min(self.needs)[0]
+
 
 class PoolKeys:
     """A pool's holders of keys, and the prefetched jobs that wait for them."""
@@ -77,6 +82,7 @@ class PoolKeys:
     def __init__(self) -> None:
         self._holders: dict[Token, KeyCosts] = {}
         self._prefetched: dict[Token, _Waiter] = {}  # oldest first
+        self._by_key: dict[str, dict[Token, _Waiter]] = {}  # the same, by the first key that each needs
 
     @property
     def prefetched(self) -> Iterable[Token]:
@@ -119,24 +125,31 @@ class PoolKeys:
         """Record a run as prefetched, unless it already is one."""
         if token not in self._prefetched:
             needs, keys = _key_costs(spec, keys_awaited(spec)), _key_costs(spec, spec.keys)
-            self._prefetched[token] = _Waiter(needs, keys, now_s, not_before_s)
+            waiter = self._prefetched[token] = _Waiter(needs, keys, now_s, not_before_s)
+            self._by_key.setdefault(waiter.first_key, {})[token] = waiter
 
     def waits_no_more(self, token: Token) -> None:
         """Forget a prefetched job that got its key from the store, or is being released."""
-        self._prefetched.pop(token, None)
+        if (waiter := self._prefetched.pop(token, None)) is not None:
+            key = waiter.first_key
+            del self._by_key[key][token]
+            if not self._by_key[key]:
+                del self._by_key[key]
 
     def ended(self, token: Token, now_s: float = 0.0) -> Token | None:
         """Pass an ended run's keys to a prefetched job whose rates have room, and return that job."""
         keys = self._holders.pop(token, None)
         if keys is None or (taker := self._best_fit(keys, now_s)) is None:
             return None
-        self._holders[taker] = self._prefetched.pop(taker).keys
+        self._holders[taker] = self._prefetched[taker].keys
+        self.waits_no_more(taker)
         return taker
 
     def _best_fit(self, keys: KeyCosts, now_s: float) -> Token | None:
         """Return the oldest of the jobs that use most of a holder's share, or one that may not be passed any more."""
         costs: dict[Token, int] = {}
-        for token, waiter in self._prefetched.items():
+        lines = [self._by_key[key].items() for key, _ in sorted(keys) if key in self._by_key]
+        for token, waiter in lines[0] if len(lines) == 1 else merge(*lines, key=lambda item: item[1].since_s):
             if waiter.not_before_s <= now_s and _covers(keys, waiter.needs):
                 if waiter.needs <= keys or now_s - waiter.since_s >= OVERTAKE_MAX_S:
                     return token
@@ -151,7 +164,7 @@ class PoolKeys:
         """Remove and return the prefetched jobs that have waited too long."""
         tokens = [token for token, waiter in self._prefetched.items() if now_s - waiter.since_s >= PATIENCE_S]
         for token in tokens:
-            del self._prefetched[token]
+            self.waits_no_more(token)
         return tokens
 
     def keep(self, held: Container[Token]) -> None:

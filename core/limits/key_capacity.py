@@ -309,6 +309,8 @@ class KeyCapacity:
 
     def fits_rate_soon(self, key: str, cost: int, now_ms: int) -> bool:
         """Return `fits_rate` for a job that is to be prefetched, with a shorter lookahead."""
+        if not self.has_rate(key):
+            return not self.is_blocked(key, now_ms)
         return self.fits_rate(key, cost, now_ms) and self.not_before_ms(key, cost, now_ms) <= now_ms + _SOON_MS
 
     def has_rate(self, key: str) -> bool:

@@ -61,3 +61,12 @@ def test_a_share_goes_to_the_job_that_uses_most_of_it_unless_another_is_late(cos
     for token, needed in enumerate((2, 5, 3, 3), 1):
         keys.follows(token, spec("a", costs=(("a", needed),)), 0.0)
     assert keys.ended(0, now_s) == taker
+
+
+def test_a_handover_looks_only_at_the_jobs_that_need_its_keys_and_takes_the_oldest(monkeypatch):
+    keys, compared = PoolKeys(), []
+    monkeypatch.setattr("callboard.core.limits.handover._covers", lambda _held, needs: compared.append(needs) or True)
+    keys.holds("holder", spec("yz"))
+    for at, key in enumerate("abcdzy"):
+        keys.follows(key, spec(key), at / 100)
+    assert (keys.ended("holder", 0.1), len(compared)) == ("z", 1)
