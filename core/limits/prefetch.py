@@ -49,6 +49,8 @@ _SINGLE_KEYS_MAX: Final = 32
 jobs must take that long, and the leader's rounds must be small: at most so many keys have waiting jobs."""
 _PROMOTE_MAX_MS: Final = round(PATIENCE_S * 1000) - 500
 """The age up to which an exclusive prefetched job gets its key. An older one may be leaving its node."""
+_HOLDERS_PER_SLOT_MAX: Final = 3
+"""With more, their jobs wait for slots and not for keys, and prefetching only adds writes."""
 _SLOT_SOON_MS: Final = 350
 """Under a short period, the next job waits for the slot of one that ends so soon after its admission."""
 _DRAIN_AFTER_MS: Final = 300
@@ -78,6 +80,7 @@ class KeyPrefetch:
         self._of_key: dict[str, dict[str, int]] = {}  # their costs, in order of admission
         self._wanted: dict[str, int] = {}
         self._reuses_slots: set[str] = set()  # keys with a short period, whose next jobs go to their holders' pools
+        self._lacks_slots = False  # for the holders of the keys in `_wanted`, as of the last plan
         self._since_ms: dict[str, int] = {}
         self._waited: set[str] = set()  # the admitted jobs that are or were prefetched
         self._backlog: Survey | None = None  # this round's survey, if it shows a backlog
@@ -228,6 +231,7 @@ class KeyPrefetch:
         """
         admitted, self.unplanned = [*self._routing.take_left_ready(), *self.unplanned], []
         seen, offered, self._offered = self.without_prefetched(survey), self._offered, Counter()
+        self._lacks_slots = bool(self._wanted) and self._has_too_many_holders(survey)
         has_routes = self.keys or self._wanted or self._reuses_slots or any(one.in_batch for one in admitted)
         if not admitted or not has_routes:
             return with_extra_capacity(decide(seen), survey) if self._jobs else decide(seen)
@@ -237,6 +241,10 @@ class KeyPrefetch:
         plan = self._routing.plan(seen, admitted, Needs(lacking, room, holders, offered), decide, ready)
         self._pool_room, self._routable = None, {}  # new holders have their pools now
         return with_extra_capacity(plan, survey)
+
+    def _has_too_many_holders(self, survey: Survey) -> bool:
+        holders = sum(min(len(self._capacity.held.get(key, ())), self._holders_max(key)) for key in self._wanted)
+        return holders > _HOLDERS_PER_SLOT_MAX * sum(view.report.slots for view in pool_views(survey).values())
 
     @property
     def has_left_ready(self) -> bool:
@@ -325,7 +333,7 @@ class KeyPrefetch:
 
     def takes(self, key: str, cost: int, now_ms: int) -> bool:
         """Return whether a job of this cost is to be prefetched for a key."""
-        if not self.wanted(key) or self._must_follow(key, cost):
+        if not self.wanted(key) or self._lacks_slots or self._must_follow(key, cost):
             return False
         must_wait = not self._capacity.fits_concurrency(key, cost) or bool(self._blockers(key, now_ms))
         return must_wait and self.room(key, now_ms) > 0
@@ -370,7 +378,9 @@ class KeyPrefetch:
 
     def _room_of_key(self, key: str, now_ms: int) -> int:
         """Return `room` without regard to pools: 0 while the key is reserved, or it would never become free."""
-        if not self.wanted(key) or self._reservations.any_of(key) or not self._capacity.fits_rate_soon(key, 1, now_ms):
+        if not self.wanted(key) or self._lacks_slots:
+            return 0
+        if self._reservations.any_of(key) or not self._capacity.fits_rate_soon(key, 1, now_ms):
             return 0
         if key in self._returning.values() or self._blockers(key, now_ms - _DRAIN_AFTER_MS):  # none may pass those
             return 0

@@ -152,3 +152,10 @@ def test_room_for_prefetched_jobs_is_not_the_half_that_tenants_leave_to_later_jo
     slots.take(spec, from_key=True)
     assert not slots.has_slot(spec, position)
     assert slots.ranks_in_time(spec, position)
+
+
+@pytest.mark.parametrize(("holders", "room"), [(12, 12), (13, 0)])
+def test_keys_with_far_more_holders_than_slots_prefetch_nothing(holders, room):
+    leader = Leader(running=holders)
+    leader.assign(survey(0), "abcdefghijklm"[:holders])
+    assert leader.room(None) == room
