@@ -136,7 +136,7 @@ class Admission:
             for key in waiting.open
             if self.prefetch.is_routed(key) or any(one.startswith(SHARE) for one in waiting.of_key[key])
         )
-        if self.prefetch.has_left_ready:  # their routing goes by the ranks of the ready jobs
+        if self.prefetch.needs_ready_jobs:
             return True
         return bool(waiting.inactive) or any(self._keys.room(key, now_ms) > 0 for key in keys)
 

@@ -247,9 +247,9 @@ class KeyPrefetch:
         return holders > _HOLDERS_PER_SLOT_MAX * sum(view.report.slots for view in pool_views(survey).values())
 
     @property
-    def has_left_ready(self) -> bool:
-        """True if admitted jobs are still to be routed."""
-        return self._routing.has_left_ready
+    def needs_ready_jobs(self) -> bool:
+        """True if routing needs the first ready jobs: some are still to be routed, or a holder may be ready again."""
+        return self._routing.has_left_ready or (self._backlog is not None and bool(self._jobs))
 
     def _lacking(self, key: str) -> Counter[Pool]:
         if key in self._reuses_slots:

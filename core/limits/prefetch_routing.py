@@ -7,7 +7,7 @@ prefetched job gets its key from the leader, as fast as any other job.
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, deque
 from itertools import dropwhile, groupby, islice
 from math import inf
 from operator import attrgetter, itemgetter
@@ -36,6 +36,7 @@ class Admitted(NamedTuple):
         follows: The key to whose holders it is sent, if any. Mostly it is prefetched for that key.
         in_batch: It is one of several jobs of a serial key, which must go to one pool.
         needs_slot: It was admitted for a free slot.
+        last_pool: The pool that it has come back from. That one may be keeping its slot.
     """
 
     id: str
@@ -44,6 +45,7 @@ class Admitted(NamedTuple):
     follows: str | None
     in_batch: bool = False
     needs_slot: bool = False
+    last_pool: Pool | None = None
 
 
 class Needs(NamedTuple):
@@ -89,8 +91,9 @@ class PrefetchRouting:
 
     def leave_ready(self, job: Admitted) -> None:
         """Record that a job is in no pool, so that the next plan routes it."""
+        last_pool = self._pools.get(job.id)
         self.left(job.id)
-        self._left_ready[job.id] = job
+        self._left_ready[job.id] = job._replace(last_pool=last_pool)
 
     def any_left_ready(self, job_ids: Iterable[str]) -> bool:
         """Return whether the last plan had no room for one of these jobs."""
@@ -249,9 +252,15 @@ class PrefetchRouting:
         self, usual: Sequence[Pool], line: Iterable[Admitted | None], preferred: Mapping[str, Pool]
     ) -> list[Pool]:
         """Return a pool for each ready job of a queue, while capacity lasts."""
-        pools, rest = list[Pool](), iter(usual)
+        pools, rest = list[Pool](), deque(usual)
         for one in line:
-            if (pool := preferred[one.id] if one and one.id in preferred else next(rest, None)) is None:
+            if one is not None and one.id in preferred:
+                pool = preferred[one.id]
+            elif one is not None and one.last_pool is not None and one.last_pool in rest:
+                rest.remove(pool := one.last_pool)
+            elif rest:
+                pool = rest.popleft()
+            else:
                 break
             pools.append(pool)
             if one is not None:

@@ -58,7 +58,7 @@ CAUGHT_BY = {
     "instants_are_decided_at_each_run": 5,
     "known_ids_are_pushed_again": 1,
     "lease_from_the_reply": 1,
-    "losses_not_counted": 14,
+    "losses_not_counted": 8,
     "lost_replies_do_not_heal": 1,
     "marks_do_not_arrive": 1,
     "no_epoch_check": 1,

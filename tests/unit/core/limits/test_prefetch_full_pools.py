@@ -111,6 +111,15 @@ def test_a_holder_that_its_pool_has_released_is_followed_to_its_next_pool():
     assert leader.assign(survey(4, 4), "B") == [2]
 
 
+def test_a_holder_that_retries_at_once_returns_to_its_pool_if_that_has_room():
+    leader = Leader(running=1)
+    leader.assign(survey(4, 3), "a")
+    leader.assign(survey(4, 4), "B")
+    assert leader.prefetch.needs_ready_jobs
+    leader.prefetch.found_ready({"q": [Waiter("a", "q", 0, 0, None)]})
+    assert leader.assign(survey(3, 4)) == [2, 1]
+
+
 @pytest.mark.parametrize(("other_ready", "other_held", "room"), [(0, 0, 2), (1, 0, 0), (9, 1, 0), (9, 2, 2)])
 def test_handovers_keep_no_slot_that_is_due_to_another_queue(other_ready, other_held, room):
     leader = Leader(running=2)
