@@ -165,3 +165,8 @@ def test_prefetched_jobs_keep_no_slot_from_a_new_or_a_rerouted_job(bench, key, m
     bench.handler = unknown_at_first
     bench.store.push([NewJob("plain", "work", "default", b"")])
     eventually(lambda: runs == ["plain"] * 2, 20.0, "it is assigned, and then rerouted")
+
+
+def test_a_handover_is_counted_apart_from_the_ends_that_free_a_slot(key):
+    key.end("j2")
+    eventually(lambda: key.worker._capacity.supply.handovers == 1, 20.0, "the handover is counted")

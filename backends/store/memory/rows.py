@@ -263,11 +263,18 @@ class Heap:
         return entry[2].state in self._states and self._key(entry[2]) == entry[0]
 
 
+class _ReadyHeap(Heap):
+    """Ready rows without those that must run alone, for which a stale entry may have the same rank."""
+
+    def _is_alive(self, entry: tuple[int, int, JobRow]) -> bool:
+        return super()._is_alive(entry) and not isolated(entry[2].losses)
+
+
 class QueueRow:
     """One queue: its ready rows by rank, those that must run alone, and counts by state."""
 
     def __init__(self) -> None:
-        self.ready = Heap([JobState.READY], attrgetter("position"))
+        self.ready = _ReadyHeap([JobState.READY], attrgetter("position"))
         self.delayed = Heap([JobState.DELAYED], attrgetter("due_ms"))  # an unroutable job's 0 matches no entry
         self.isolated: dict[int, JobRow] = {}
         self.counts: Counter[JobState] = Counter()

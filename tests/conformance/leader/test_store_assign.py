@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 import pytest
 from storekit import Rig, ids, info, pools
 
+from callboard.backends.store.memory.rows import QueueRow
 from callboard.core.records import (
     Assignment,
     AssignReceipt,
@@ -247,3 +250,11 @@ def test_a_draining_node_is_shown_as_such(rig: Rig):
     rig.store.set_draining("n1", draining=True)
     shown = {view.info.node: view.draining for view in rig.store.survey(rig.epoch, 10).sessions}
     assert shown == {"n1": True, "n2": False}
+
+
+def test_a_stale_entry_of_the_memory_store_does_not_offer_a_job_that_must_run_alone():
+    queue, row = QueueRow(), SimpleNamespace(ref=1, position=5, state=JobState.READY, losses=0)
+    queue.ready.push(row)
+    queue.ready.left()  # as when admission withdraws it
+    row.losses = 2
+    assert queue.ready.pop() is None
