@@ -77,6 +77,7 @@ class PoolReport:
         name: The pool's name (its first queue).
         slots: The number of jobs that run concurrently.
         capacity: The number of jobs that it may hold: its slots plus a small prefetch. 0 accepts nothing.
+            Jobs that wait for a limit key come on top (`Plan.extra_capacity`).
     """
 
     name: str

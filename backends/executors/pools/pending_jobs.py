@@ -84,7 +84,7 @@ class PendingJobs:
         """Add an assignment. One that has waited on the node for its key goes before those assigned after it.
 
         If it has taken over the key of the run `giver`, it also takes that run's place in the order. And it passes
-        the jobs that it would have preceded in the queue, since its key or rate is unused while it waits. Each of those
+        the less urgent and the later jobs of its queue, since its key or rate is unused while it waits. Each of those
         can be passed for `PASSING_S`.
         """
         ranges = self._suspects if assigned.job.suspect else self._plain
