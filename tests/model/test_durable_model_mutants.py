@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 from durable_checks import differences_in_memory, model_of, restarted_models
+from planting import CheckedPatch
 
 from callboard.actors.leader import workflows
 from callboard.backends.durable import child_waits, inbox_waits, run_state, stops
@@ -82,3 +83,9 @@ def test_an_engine_without_a_rule_differs_from_the_model(mutant, monkeypatch):
         model = next(filter(differences_in_memory, models), None)
     assert model is not None, "no program shows it"
     assert differences_in_memory(model) == [], "the program differs without the mutant, too"
+
+
+def test_every_mutant_applies():
+    for mutant in MUTANTS.values():
+        with CheckedPatch.context() as patch:
+            patch.setattr(*mutant)

@@ -6,6 +6,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from planting import CheckedPatch
 
 from callboard.testing.simulation import Violation, simulate
 
@@ -123,6 +124,13 @@ def each(mutants):
     return pytest.mark.parametrize(
         "mutant", [pytest.param(mutant, id=mutant.__name__, marks=pytest.mark.timeout(1_200)) for mutant in mutants]
     )
+
+
+def check_apply(mutants):
+    """Fail if a mutant no longer fits the code."""
+    for mutant in mutants:
+        with CheckedPatch.context() as patch:
+            mutant(patch.setattr)
 
 
 def expect_caught(mutant, patch, seeds=SEEDS):

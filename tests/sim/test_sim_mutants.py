@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 
-from simmutants import each, expect_caught
+from simmutants import check_apply, each, expect_caught
 
 from callboard.actors.heartbeat import Heartbeat
 from callboard.actors.leader import failure_detector
@@ -189,3 +189,7 @@ MUTANTS = (
 @each(MUTANTS)
 def test_the_mutant_is_caught(mutant, monkeypatch):
     expect_caught(mutant, monkeypatch)
+
+
+def test_every_mutant_applies():
+    check_apply(MUTANTS)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from simmutants import each, expect_caught
+from simmutants import check_apply, each, expect_caught
 
 from callboard.actors.leader import admission as leader_admission
 from callboard.core.limits import admission, start_permits
@@ -100,3 +100,7 @@ MUTANTS = (
 @each(MUTANTS)
 def test_the_mutant_is_caught(mutant, monkeypatch):
     expect_caught(mutant, monkeypatch)
+
+
+def test_every_mutant_applies():
+    check_apply(MUTANTS)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from simmutants import each, expect_caught
+from simmutants import check_apply, each, expect_caught
 
 from callboard.actors.pool.outbox import Outbox
 from callboard.core.execution import held_jobs
@@ -69,3 +69,7 @@ MUTANTS = (
 @each(MUTANTS)
 def test_the_mutant_is_caught(mutant, monkeypatch):
     expect_caught(mutant, monkeypatch)
+
+
+def test_every_mutant_applies():
+    check_apply(MUTANTS)

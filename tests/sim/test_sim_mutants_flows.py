@@ -5,7 +5,7 @@ Random faults hardly ever meet a late copy of a move, or rule 3: `test_store_mut
 
 from __future__ import annotations
 
-from simmutants import each, expect_caught
+from simmutants import check_apply, each, expect_caught
 
 from callboard.backends.store.memory import MemoryStore, base
 from callboard.backends.store.memory.table import Table
@@ -55,12 +55,12 @@ def rule_4_any_run_adds_steps(patch):
     patch(
         MemoryStore,
         "add_steps",
-        lambda self, job_id, _token, *more: add(self, job_id, self._table.by_id[job_id].token, *more),
+        lambda self, job_id, _token, *more, **how: add(self, job_id, self._table.by_id[job_id].token, *more, **how),
     )
 
 
 def rule_4_a_run_that_has_ended_adds_steps(patch):
-    def added(self, job_id, token, jobs, data):
+    def added(self, job_id, token, jobs, data, **_):
         if self._table.by_id[job_id].token != token:
             return False
         self._write(self._table, jobs, self._now_ms())
@@ -105,3 +105,7 @@ MUTANTS = (
 @each(MUTANTS)
 def test_the_mutant_is_caught(mutant, monkeypatch):
     expect_caught(mutant, monkeypatch)
+
+
+def test_every_mutant_applies():
+    check_apply(MUTANTS)

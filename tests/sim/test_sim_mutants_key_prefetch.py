@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from simmutants import each, expect_caught
+from simmutants import check_apply, each, expect_caught
 
 from callboard.actors.pool import permit_reports
 from callboard.core.limits import handover, start_permits
@@ -76,3 +76,7 @@ MUTANTS = (
 @each(MUTANTS)
 def test_the_mutant_is_caught(mutant, monkeypatch):
     expect_caught(mutant, monkeypatch, SEEDS)
+
+
+def test_every_mutant_applies():
+    check_apply(MUTANTS)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from simmutants import each, expect_caught
+from simmutants import check_apply, each, expect_caught
 
 from callboard.actors.leader.outliers import OutlierDetector
 from callboard.core.leader import outliers
@@ -23,6 +23,13 @@ def any_streak_ejects(patch):
     patch(outliers, "_weigh", lambda suspect, *_: suspect._replace(is_held=True, strikes=outliers.STRIKES))
 
 
-@each((an_ejected_pool_gets_jobs, an_ejected_pool_gets_no_trial, any_streak_ejects))
+MUTANTS = (an_ejected_pool_gets_jobs, an_ejected_pool_gets_no_trial, any_streak_ejects)
+
+
+@each(MUTANTS)
 def test_the_mutant_is_caught(mutant, monkeypatch):
     expect_caught(mutant, monkeypatch, CALM_SEEDS)
+
+
+def test_every_mutant_applies():
+    check_apply(MUTANTS)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from simmutants import each, expect_caught
+from simmutants import check_apply, each, expect_caught
 
 from callboard.actors.pool.start_permits import StartPermits
 from callboard.core.durable import state
@@ -113,6 +113,13 @@ def rule_8_a_state_that_has_changed_is_written_over(patch):
     _saving(patch, lambda change: change._replace(expects=()))
 
 
-@each([mutant for name, mutant in globals().items() if name.startswith("rule_")])
+MUTANTS = [mutant for name, mutant in globals().items() if name.startswith("rule_")]
+
+
+@each(MUTANTS)
 def test_the_mutant_is_caught(mutant, monkeypatch):
     expect_caught(mutant, monkeypatch, SEEDS)
+
+
+def test_every_mutant_applies():
+    check_apply(MUTANTS)

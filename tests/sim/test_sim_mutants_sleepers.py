@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from simmutants import SEEDS, each, expect_caught
+from simmutants import SEEDS, check_apply, each, expect_caught
 
 from callboard.actors.leader import wakeups as leader_wakeups
 from callboard.backends.durable import job_waits
@@ -31,7 +31,7 @@ def the_deadline_leaves_no_trace(patch):
 
 
 def a_registered_waiter_does_not_check_again(patch):
-    patch(JobWaits, "announce", lambda self, waits: self._store_awaited(waits[0].awaited()))
+    patch(JobWaits, "announce", lambda self, waits, _more=(): self._store_awaited(waits[0].awaited()))
 
 
 def a_call_does_not_stay_for_who_runs(patch):
@@ -96,3 +96,7 @@ MUTANTS = (
 @each(MUTANTS)
 def test_the_mutant_is_caught(mutant, monkeypatch):
     expect_caught(mutant, monkeypatch, [seed for seed in range(5 * len(SEEDS)) if has_sleepers(seed)])
+
+
+def test_every_mutant_applies():
+    check_apply(MUTANTS)

@@ -3,11 +3,9 @@
 All stores share that code, so the memory store serves.
 """
 
-import inspect
-from textwrap import dedent
-
 import pytest
 from cluster_kit import ClusterRig, kv_place
+from planting import CheckedPatch, in_python
 from suites import suite
 
 from callboard.backends.cluster.kv import KvCluster
@@ -182,15 +180,6 @@ MUTANTS = {
 }
 
 
-def plant(function, old: str, new: str, monkeypatch) -> None:
-    """Give a function the code of its changed text."""
-    text = dedent(inspect.getsource(function))
-    assert text.count(old) == 1, f"{function.__name__} has changed: plant {old!r} anew"
-    made = {}
-    exec(f"from __future__ import annotations\n{text.replace(old, new)}", function.__globals__, made)  # noqa: S102 - ours
-    monkeypatch.setattr(function, "__code__", made[function.__name__].__code__)
-
-
 def run(test, wait_s: float) -> None:
     cluster = MemoryCluster()
     rig = ClusterRig(kv_place("memory", lambda: cluster, 0.2, shared=False), wait_s=wait_s)
@@ -204,7 +193,7 @@ def run(test, wait_s: float) -> None:
 def test_the_suite_catches(name, monkeypatch):
     *bug, test = MUTANTS[name]
     monkeypatch.setattr("callboard.core.cluster.fencing.ORIGIN_MS", 2**62)  # else the clock may hide a broken counter
-    plant(*bug, monkeypatch)
+    in_python(*bug, monkeypatch)
     with pytest.raises(AssertionError):
         run(test, 1.0)
 
@@ -212,3 +201,9 @@ def test_the_suite_catches(name, monkeypatch):
 @pytest.mark.parametrize("test", dict.fromkeys(test for *_, test in MUTANTS.values()), ids=lambda test: test.__name__)
 def test_suite_passes_without_mutants(test):
     run(test, 5.0)
+
+
+def test_every_mutant_applies():
+    for *bug, _ in MUTANTS.values():
+        with CheckedPatch.context() as patch:
+            in_python(*bug, patch)

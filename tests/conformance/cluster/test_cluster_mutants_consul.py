@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 import cluster_kit
 import pytest
 from cluster_kit import ClusterRig
+from planting import CheckedPatch
 from suites import suite
 
 from callboard.backends.cluster.consul import backend, client, keys, leases
@@ -195,3 +196,9 @@ def test_the_suite_catches(name: str, tmp_path: Path, monkeypatch: pytest.Monkey
     plant(monkeypatch)
     with pytest.raises(AssertionError):
         run()
+
+
+def test_every_mutant_applies():
+    for plant, _ in MUTANTS.values():
+        with CheckedPatch.context() as patch:
+            plant(patch)

@@ -5,9 +5,6 @@ That the checks pass without them is seen where they are tests.
 
 from __future__ import annotations
 
-import inspect
-import sys
-import textwrap
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
@@ -15,6 +12,7 @@ from typing import TYPE_CHECKING
 import cluster_kit
 import pytest
 from cluster_kit import ClusterRig
+from planting import CheckedPatch, in_python
 from suites import suite
 
 from callboard.backends.cluster.etcd import backend
@@ -151,12 +149,7 @@ MUTANTS = {
 @pytest.mark.parametrize("name", MUTANTS)
 def test_the_suite_catches(name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     method, old, new, check = MUTANTS[name]
-    text = textwrap.dedent(inspect.getsource(method))
-    assert text.count(old) == 1, f"{method.__qualname__} has changed: plant {old!r} anew"
-    namespace = dict(vars(sys.modules[method.__module__]))
-    exec(text.replace(old, new), namespace)  # noqa: S102 - our own text, with a bug
-    owner = EtcdTerms if method.__qualname__.startswith("EtcdTerms.") else EtcdCluster
-    monkeypatch.setattr(owner, method.__name__, namespace[method.__name__])
+    in_python(method, old, new, monkeypatch)
     monkeypatch.setattr(backend, "POLL_S", 0.2)
     rig = replace(ClusterRig(cluster_kit.etcd_place(tmp_path)), wait_s=3.0)
     try:
@@ -164,3 +157,9 @@ def test_the_suite_catches(name: str, tmp_path: Path, monkeypatch: pytest.Monkey
             check(rig)
     finally:
         rig.close()
+
+
+def test_every_mutant_applies():
+    for *bug, _ in MUTANTS.values():
+        with CheckedPatch.context() as patch:
+            in_python(*bug, patch)

@@ -5,9 +5,6 @@ That the checks pass without them is seen where they are tests.
 
 from __future__ import annotations
 
-import inspect
-import sys
-import textwrap
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -15,6 +12,7 @@ import pytest
 import zookeeperkit
 from cluster_kit import ClusterRig
 from kazoo.client import KazooClient
+from planting import CheckedPatch, in_python
 from suites import suite
 
 from callboard.backends.cluster.zookeeper import backend, session
@@ -154,8 +152,8 @@ MUTANTS: dict[str, tuple[type, str, str, str, Callable[[ClusterRig], None]]] = {
     "keeps few broadcasts": (
         Messages,
         "send",
-        "MESSAGES_MAX",
-        "1",
+        "MESSAGES_MAX:\n        self._remove(self._paths.message(number - MESSAGES_MAX))",
+        "1:\n        self._remove(self._paths.message(number - 1))",
         broadcast.test_a_flood_from_many_arrives_whole_at_every_subscriber,
     ),
 }
@@ -180,11 +178,7 @@ def _no_client_left(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 @pytest.mark.parametrize("name", MUTANTS)
 def test_the_suite_catches(name: str, monkeypatch: pytest.MonkeyPatch):
     owner, method, old, new, check = MUTANTS[name]
-    text = textwrap.dedent(inspect.getsource(getattr(owner, method)))
-    assert old in text, f"{method} has changed: plant {old!r} anew"
-    namespace = dict(vars(sys.modules[owner.__module__]))
-    exec(text.replace(old, new), namespace)  # noqa: S102 - our own text, with a bug
-    monkeypatch.setattr(owner, method, namespace[method])
+    in_python(getattr(owner, method), old, new, monkeypatch)
     monkeypatch.setattr(backend, "PRUNE_S", 0.0)
     place = zookeeperkit.open_place()
     rig = ClusterRig(place, wait_s=3.0)
@@ -196,13 +190,12 @@ def test_the_suite_catches(name: str, monkeypatch: pytest.MonkeyPatch):
         place.done()
 
 
+def election_key_without_a_session(patch: pytest.MonkeyPatch) -> None:
+    in_python(Election._win, "pack_grant(handle, 0, body), ephemeral=True)", "pack_grant(handle, 0, body))", patch)
+
+
 def test_an_election_key_that_no_session_holds_is_seen_at_once(monkeypatch: pytest.MonkeyPatch):
-    text = textwrap.dedent(inspect.getsource(Election._win))
-    old = "pack_grant(handle, 0, body), ephemeral=True)"
-    assert old in text, f"_win has changed: plant {old!r} anew"
-    namespace = dict(vars(sys.modules[Election.__module__]))
-    exec(text.replace(old, old.replace(", ephemeral=True", "")), namespace)  # noqa: S102 - our own text, with a bug
-    monkeypatch.setattr(Election, "_win", namespace["_win"])
+    election_key_without_a_session(monkeypatch)
     place = zookeeperkit.open_place()
     rig = ClusterRig(place, wait_s=3.0)
     try:
@@ -211,3 +204,11 @@ def test_an_election_key_that_no_session_holds_is_seen_at_once(monkeypatch: pyte
     finally:
         rig.close()
         place.done()
+
+
+def test_every_mutant_applies():
+    for owner, method, old, new, _ in MUTANTS.values():
+        with CheckedPatch.context() as patch:
+            in_python(getattr(owner, method), old, new, patch)
+    with CheckedPatch.context() as patch:
+        election_key_without_a_session(patch)

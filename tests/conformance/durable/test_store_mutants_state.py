@@ -8,6 +8,7 @@ from functools import partial
 import pytest
 from durable_rig import Days
 from luamutants import in_lua
+from planting import CheckedPatch
 from sqlmutants import edit
 from storeplaces import PLACES, rigs
 from suites import suite
@@ -71,5 +72,5 @@ def test_a_planted_bug_fails_its_test(name, tmp_path_factory, monkeypatch):
 
 def test_every_mutant_applies():
     for _, plant, _ in MUTANTS.values():
-        with pytest.MonkeyPatch.context() as patch:
+        with CheckedPatch.context() as patch:
             plant(patch)

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 import dispatchkit
 import pytest
+from planting import CheckedPatch
 from sqlmutants import edit
 from storeplaces import PLACES, rigs
 from suites import suite
@@ -129,5 +130,5 @@ def test_a_planted_bug_fails_its_test(kind: str, name: str, tmp_path: Path, monk
 def test_every_mutant_applies():
     for kind, name in product(DIALECTS, MUTANTS):
         plant, _ = mutant(kind, name)
-        with pytest.MonkeyPatch.context() as patch:
+        with CheckedPatch.context() as patch:
             plant(kind, patch)

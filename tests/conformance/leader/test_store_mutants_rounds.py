@@ -6,6 +6,7 @@ from functools import partial
 
 import pytest
 from luamutants import fresh_scripts, in_lua  # noqa: F401 - the former is a fixture
+from planting import CheckedPatch
 from suites import suite
 from workflowmutants import expect_caught
 
@@ -51,5 +52,5 @@ def test_a_planted_bug_fails_its_test(rule, tmp_path, monkeypatch):
 
 def test_every_mutant_applies():
     for _, _, plant in MUTANTS.values():
-        with pytest.MonkeyPatch.context() as patch:
+        with CheckedPatch.context() as patch:
             plant(patch)

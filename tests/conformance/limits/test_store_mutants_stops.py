@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 import pytest
+from planting import CheckedPatch
 from suites import suite
 from workflowmutants import expect_caught, replaced
 
@@ -62,3 +63,9 @@ BUGS: dict[str, tuple[Plant, Check]] = {
 def test_a_planted_bug_fails_its_test(bug: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     plant, check = BUGS[bug]
     expect_caught(check, "memory", plant, tmp_path, monkeypatch)
+
+
+def test_every_mutant_applies():
+    for plant, _ in BUGS.values():
+        with CheckedPatch.context() as patch:
+            plant(patch)

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 from hypothesis import HealthCheck, Phase, settings
 from hypothesis.stateful import run_state_machine_as_test
+from planting import CheckedPatch
 from sqlmutants import check_name, edit, unknown_job_is_released
 from storekit import Rig
 from storeplaces import PLACES, rigs
@@ -54,8 +55,8 @@ def match_by_id_only(patch: Patch, kind: type[MemoryStore | SqlStore] = MemorySt
     """A finish counts for whichever run of the job is under way."""
     finish = kind.finish
 
-    def mutant(self: Any, session: Any, outcomes: Any) -> Any:
-        return finish(self, session, [of_the_newest_run(self, outcome) for outcome in outcomes])
+    def mutant(self: Any, session: Any, outcomes: Any, *more: Any) -> Any:
+        return finish(self, session, [of_the_newest_run(self, outcome) for outcome in outcomes], *more)
 
     patch.setattr(kind, "finish", mutant)
 
@@ -136,7 +137,7 @@ def no_isolation(patch: Patch) -> None:
 
 def capacity_ignored(patch: Patch) -> None:
     """A pool takes what it is given."""
-    patch.setattr(SessionRow, "free", lambda _self, _pool, _queue: 1_000)
+    patch.setattr(SessionRow, "free", lambda _self, _pool, _queue, *_: 1_000)
 
 
 def ended_rows_stranded(patch: Patch) -> None:
@@ -337,5 +338,5 @@ def test_the_model_sees_a_planted_bug(monkeypatch: pytest.MonkeyPatch):
 
 def test_every_mutant_applies():
     for _, plant, _ in PAIRS:
-        with pytest.MonkeyPatch.context() as patch:
+        with CheckedPatch.context() as patch:
             plant(patch)

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from itertools import chain
 from typing import TYPE_CHECKING, Any
 
 import pytest
 from hypothesis import HealthCheck, Phase, settings
 from hypothesis.stateful import run_state_machine_as_test
 from mutantkit import Patch, Plant, expect_caught, pairs
+from planting import CheckedPatch
 from suites import suite
 
 from callboard.backends.store.memory import MemoryStore, kv, nodes, table
@@ -55,10 +57,10 @@ def the_last_mark_counts(patch: Patch) -> None:
     """A mark that is sent again moves the instant."""
     mark = MemoryStore.mark_started
 
-    def mutant(self: MemoryStore, session: Any, jobs: Any) -> Any:
+    def mutant(self: MemoryStore, session: Any, jobs: Any, *more: Any) -> Any:
         for one in jobs:
             self._table.rows[one.ref].started_ms = None
-        return mark(self, session, jobs)
+        return mark(self, session, jobs, *more)
 
     patch.setattr(MemoryStore, "mark_started", mutant)
 
@@ -85,8 +87,8 @@ def results_before_tokens(patch: Patch) -> None:
     """A finish writes its result, then checks whether it is stale."""
     finish = MemoryStore.finish
 
-    def mutant(self: MemoryStore, session: Any, outcomes: Any) -> Any:
-        receipt = finish(self, session, outcomes)
+    def mutant(self: MemoryStore, session: Any, outcomes: Any, *more: Any) -> Any:
+        receipt = finish(self, session, outcomes, *more)
         for outcome in outcomes:
             row = self._table.rows.get(outcome.held.ref)
             if row is not None:
@@ -306,3 +308,9 @@ def test_the_model_sees_it(plant: Plant, monkeypatch: Patch):
                 suppress_health_check=[HealthCheck.too_slow],
             ),
         )
+
+
+def test_every_mutant_applies():
+    for plant in chain(*PLANTED.values(), SEEN_BY_THE_MODEL):
+        with CheckedPatch.context() as patch:
+            plant(patch)

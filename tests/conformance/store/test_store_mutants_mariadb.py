@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 import notificationkit
 import pytest
 from mutantkit import LOST_NOTIFICATION_S
+from planting import CheckedPatch
 from sqlmutants import (
     Check,
     Mutant,
@@ -168,8 +169,8 @@ def notified_before_commit(patch: Patch) -> None:
 def notification_lost(patch: Patch) -> None:
     """Nobody is notified."""
     for way in ("notify", "notify_local"):
-        patch.setattr(MariadbNotifier, way, lambda _self, _topic: None)
-    patch.setattr(MariadbNotifier, "notify_sql", lambda _self, _topic: "DO 0")
+        patch.setattr(MariadbNotifier, way, lambda *_: None)
+    patch.setattr(MariadbNotifier, "notify_sql", lambda *_: "DO 0")
 
 
 def expired_jobs_given(patch: Patch) -> None:
@@ -256,5 +257,5 @@ def test_a_planted_bug_loses_a_race(plant: Mutant, race: Any, tmp_path: Path, mo
 
 def test_every_mutant_applies():
     for plant, _ in CAUGHT + RACED:
-        with pytest.MonkeyPatch.context() as patch:
+        with CheckedPatch.context() as patch:
             plant(patch)

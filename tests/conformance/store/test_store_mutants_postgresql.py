@@ -7,6 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import pytest
+from planting import CheckedPatch
 from sqlmutants import (
     Check,
     Mutant,
@@ -219,5 +220,5 @@ def test_a_planted_bug_loses_a_race(plant: Mutant, race: Any, tmp_path: Path, mo
 
 def test_every_mutant_applies():
     for plant, _ in CAUGHT + RACED:
-        with pytest.MonkeyPatch.context() as patch:
+        with CheckedPatch.context() as patch:
             plant(patch)

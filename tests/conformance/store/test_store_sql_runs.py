@@ -12,6 +12,7 @@ import pytest
 from batchkit import check_counts, complete, give, names, pack, push, pushed, runs, states
 from concurrencykit import Background, before_commit, behind, select, sql, was_notified
 from notificationkit import Ear
+from planting import CheckedPatch
 from sqlmutants import edit
 from sqlrows import MISPLACED
 from storekit import BOOM, WAIT_S, Rig, held, ids
@@ -470,5 +471,5 @@ def test_a_planted_bug_fails_its_test(bug: str, place: str, tmp_path: Path, monk
 
 def test_every_mutant_applies():
     for _, _, plant in PLANTED.values():
-        with pytest.MonkeyPatch.context() as patch:
+        with CheckedPatch.context() as patch:
             plant(patch)

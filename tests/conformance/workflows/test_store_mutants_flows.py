@@ -13,6 +13,7 @@ import pytest
 from hypothesis import HealthCheck, Phase, settings
 from hypothesis.stateful import run_state_machine_as_test
 from luamutants import in_lua
+from planting import CheckedPatch
 from sqlmutants import edit
 from storetwins import Twins
 from suites import suite
@@ -333,5 +334,5 @@ def test_the_twins_see_a_planted_bug(monkeypatch: pytest.MonkeyPatch):
 
 def test_every_mutant_applies():
     for rule, place in PAIRS:
-        with pytest.MonkeyPatch.context() as patch:
+        with CheckedPatch.context() as patch:
             RULES[rule][1][place](patch)

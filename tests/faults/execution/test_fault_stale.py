@@ -3,7 +3,6 @@
 from collections import Counter
 
 import faultjobs
-import plants
 import pytest
 from faulthistory import COMPLETED, FAILED, Death, bit, hold
 from faultkit import FULL, boot_s, tell, within
@@ -126,10 +125,3 @@ def test_a_node_that_was_paused_past_its_ttl_does_no_harm(fleet, caught, kind, m
         bit(copies["finish answered"] > 0 and copies["take answered"] > 0, "no late copy was sent")
 
     caught(mutant, check)
-
-
-@pytest.mark.smoke
-def test_every_mutant_applies(monkeypatch):
-    statements = plants.sqlite_dialect().statements
-    monkeypatch.setitem(statements, "leader.hold", statements["leader.hold"])  # restored afterwards
-    plants.token_reused()  # the only one here that matches SQL text

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgpack
 import pytest
+from planting import CheckedPatch
 from suites import suite
 
 from callboard.core import codec
@@ -59,3 +60,9 @@ def test_a_mutant_is_caught(mutant, monkeypatch):
     mutant(monkeypatch)
     with pytest.raises((Exception, pytest.fail.Exception)):  # whatever shows it: an assertion, or what came through
         check()
+
+
+def test_every_mutant_applies():
+    for mutant in MUTANTS:
+        with CheckedPatch.context() as patch:
+            mutant(patch)

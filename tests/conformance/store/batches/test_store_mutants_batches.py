@@ -5,10 +5,12 @@ from __future__ import annotations
 from contextlib import ExitStack
 from dataclasses import replace
 from functools import partial
+from types import MethodType
 from typing import TYPE_CHECKING, Any
 
 import notificationkit
 import pytest
+from planting import check_fits
 from storeplaces import memory_place, rigs
 from suites import suite
 
@@ -332,3 +334,9 @@ def test_a_planted_bug_fails_its_test(owner: Any, name: str, bug: Callable[..., 
         patch.setattr(notificationkit, "WAIT_S", 0.2)
         with pytest.raises((AssertionError, pytest.fail.Exception, QueueError)):
             check(rigs(memory_place, tmp_path, cleanup))
+
+
+def test_every_mutant_applies():
+    for owner, name, bug, _ in BUGS:
+        real = getattr(owner, name)
+        check_fits(real, MethodType(bug, real))

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 import pytest
 from batchkit import give, pack, push, pushed
 from luamutants import fresh_scripts, in_lua  # noqa: F401 - the former is a fixture
+from planting import CheckedPatch
 from storekit import job
 from storeplaces import redis_place, rigs
 from suites import suite
@@ -175,5 +176,5 @@ def test_a_planted_bug_fails_its_test(name: str, tmp_path: Path, monkeypatch: py
 
 def test_every_mutant_applies():
     for plant, _ in MUTANTS.values():
-        with pytest.MonkeyPatch.context() as patch:
+        with CheckedPatch.context() as patch:
             plant(patch)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 
 import pytest
+from planting import CheckedPatch
 from suites import suite
 
 from callboard.core.cluster.envelope import BroadcastFilter, ClusterKeys, Replays
@@ -100,3 +101,9 @@ def test_a_mutant_is_caught(mutant, test, monkeypatch):
     mutant(monkeypatch)
     with pytest.raises(AssertionError):
         test()
+
+
+def test_every_mutant_applies():
+    for mutant in MUTANTS:
+        with CheckedPatch.context() as patch:
+            mutant(patch)
