@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from callboard.core.body import Body
     from callboard.core.definitions.argument_fit import InnerCall
     from callboard.core.definitions.calls import Callee
+    from callboard.core.definitions.limit import Limit
 
 
 class JobDefinition(NamedTuple):
@@ -40,6 +41,7 @@ class JobDefinition(NamedTuple):
         positional: For a Celery or Django task, the names of the parameters that receive its `args`.
         strict: A warning fails the job permanently.
         record_arguments: Its steps' records have a short form of their arguments.
+        limits: The limits that it declares for its keys.
     """
 
     name: str
@@ -61,6 +63,7 @@ class JobDefinition(NamedTuple):
     positional: tuple[str, ...] = ()
     strict: bool = False
     record_arguments: bool = False
+    limits: tuple[Limit, ...] = ()
 
     @property
     def target(self) -> Any:
@@ -200,6 +203,7 @@ class JobDefinition(NamedTuple):
             types=self.annotations.kinds,
             meets=more_needs(self.signature, self.annotations, self.calls),
             positional=self.positional,
+            module=self.home,
         )
 
 

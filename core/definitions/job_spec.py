@@ -6,7 +6,7 @@ from dataclasses import field
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.definitions.options import JobOptions
-from callboard.core.records import UniqueUntil
+from callboard.core.records import KeyLimit, UniqueUntil
 from callboard.core.records.jobs import record
 
 
@@ -34,6 +34,8 @@ class JobSpec:
         meets: The needs that its function meets besides its field names; see `argument_fit.py`.
         key_defaults: The text that key patterns use for omitted arguments; see `argument_keys.py`.
         positional: For a Celery or Django task, the names of the parameters that receive its `args`.
+        module: The module that defines it.
+        limits: The limits that it declares, by key or key prefix.
     """
 
     name: str
@@ -48,6 +50,8 @@ class JobSpec:
     meets: tuple[str, ...] = ()
     key_defaults: dict[str, str] = field(default_factory=dict[str, str])
     positional: tuple[str, ...] = ()
+    module: str = ""
+    limits: dict[str, KeyLimit] = field(default_factory=dict[str, KeyLimit])
 
     if not TYPE_CHECKING:
 

@@ -20,6 +20,7 @@ from callboard.core.checks import (
     text,
     whole,
 )
+from callboard.core.definitions.limit import Limit, with_plain_keys
 from callboard.core.errors import InvalidArgument, UnknownOption
 from callboard.core.limits.key_spec import HOW_TO_LIMIT, KEY_MAX, Tenant, costs_of, keys_of, looks_like_rate, tenant_of
 from callboard.core.records import Backoff, UniqueUntil
@@ -548,7 +549,7 @@ class JobSettings(TypedDict, total=False):
     expires: float | timedelta | None
     result_ttl: float | timedelta | None
     tags: Sequence[str]
-    limit: str | Sequence[str] | Mapping[str, int | str] | None
+    limit: str | Limit | Sequence[str | Limit] | Mapping[Any, int | str] | None  # a Mapping's key type is invariant
     tenant: str | Tenant | None
     serial: str | None
 
@@ -585,6 +586,8 @@ def parse_options(
         UnknownOption: A name is not in `allowed`. The message suggests a similar one, if any.
         InvalidArgument: A value is out of range or has the wrong type.
     """
+    if "limit" in given:
+        given = {**given, "limit": with_plain_keys(given["limit"], is_definition=is_definition)}
     found: dict[str, Any] = {}
     for name, value in given.items():
         if name not in allowed:
