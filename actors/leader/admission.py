@@ -208,6 +208,7 @@ class AdmissionControl:
         self._counter.drop_erased(feed)
         reloads = [one for one in feed if one.job_id == LIMITED and one.state is JobState.RUNNING]
         self._is_used |= bool(feed)
+        is_new_state = self._admission is None
         admission = self._take_state(writer.epoch, now_ms, reload=bool(reloads))
         if unread := [job_id for job_id in admission.prefetch.ids if job_id not in rows]:
             rows |= self._rows(unread)[0]
@@ -216,6 +217,8 @@ class AdmissionControl:
         waiting = [one for one in feed if one.state in {JobState.DELAYED, JobState.RUNNING} and one.job_id != LIMITED]
         steps = _steps_for_changes(admission, rows, waiting, now_ms)
         stopped = admission.stopped(now_ms) if reloads else set[str]()
+        if is_new_state:
+            stopped |= admission.prefetch.with_exclusive_keys()
         steps += self._stop(admission, _throttled(admission, rows, waiting) | stopped, steps, now_ms)
         steps += [] if steps or more else self._still_delayed(admission, now_ms)
         self.has_only_released = bool(steps)
@@ -332,7 +335,10 @@ class AdmissionControl:
         read = admission is None or reload
         if admission is None or reload:
             view = self._store.read_admission(epoch)
+            before = admission
             admission = Admission(view, prefetches=self._prefetches)
+            if before is not None:
+                admission.keep_positions(before)
             self._keys.begin(admission, epoch, view.admitted, now_ms)
             self._counter.reloaded(admission)
         admission.evict()
@@ -449,7 +455,11 @@ class AdmissionControl:
         steps: list[AdmissionStep] = []
         for part in in_parts(rows, RECORDS_MAX):
             jobs = {job.id: job for job in self._store.records([row.id for row in part])}
-            steps += filter(None, (admission.withdraw(row, jobs[row.id], now_ms) for row in part if row.id in jobs))
+            asks = [ask for row in part for ask in admission.next_in_line(row)]
+            heads = dict(zip(asks, heads_of(self._store, asks), strict=True)) if asks else {}
+            behind = {row.id: [one for ask in admission.next_in_line(row) for one in heads[ask]] for row in part}
+            found = (row for row in part if row.id in jobs)
+            steps += filter(None, (admission.withdraw(row, jobs[row.id], now_ms, behind[row.id]) for row in found))
         return steps
 
     def _stop(

@@ -63,7 +63,7 @@ from callboard.core.limits.wait_lists import (
     wait_list_of,
 )
 from callboard.core.limits.waiting_jobs import WaitingJobs
-from callboard.core.records import ADMITTED, GONE, AdmissionStep, AdmissionView, JobState, LimitedRow
+from callboard.core.records import ADMITTED, GONE, AdmissionStep, AdmissionView, JobState, LimitedRow, ListHead
 from callboard.core.storage.wait_lists import ADMIT_LATER
 
 if TYPE_CHECKING:
@@ -119,6 +119,10 @@ class Admission:
         for row in view.admitted:
             self._enter(row.id, spec_of(row.key_spec), row.position)
             self._checks.admitted(row.id, 0)
+
+    def keep_positions(self, before: Admission) -> None:
+        """Take over the admitted jobs' places in their wait lists, which the store lacks, from before a reload."""
+        self._positions = {job_id: at for job_id, at in before._positions.items() if job_id in self._inside}
 
     # Store reads and writes
 
@@ -363,8 +367,21 @@ class Admission:
         position = self._take_back(row, now_ms)
         return self.waiting.move(row, RESTS + spec_of(row.key_spec).queue, position)
 
-    def withdraw(self, row: LimitedRow, job: JobRecord, now_ms: int) -> AdmissionStep | None:
-        """Return the step that frees what an admitted job holds, if the job waits for a slot or a node."""
+    def next_in_line(self, row: LimitedRow) -> list[ListHead]:
+        """Return the reads that find the jobs behind an admitted one, if this leader does not know its place."""
+        if row.id in self._positions:
+            return []
+        spec = spec_of(row.key_spec)
+        wait_lists = [self._list_of(spec, key) for key in spec.keys or (None,)]
+        return [ListHead(one, 1, position_of(spec, 0)) for one in wait_lists if one in self.waiting.lengths]
+
+    def withdraw(
+        self, row: LimitedRow, job: JobRecord, now_ms: int, behind: Iterable[LimitedRow] = ()
+    ) -> AdmissionStep | None:
+        """Return the step that frees what an admitted job holds, if the job waits for a slot or a node.
+
+        `behind` answers `next_in_line`.
+        """
         spec = spec_of(row.key_spec)
         if is_unroutable(job):
             if not spec.keys or self._checks.awaits_reroute(row.id, now_ms):
@@ -373,14 +390,14 @@ class Admission:
             self._keyless.add(row.id)
             self.plain.pop(row.id, None)
             return AdmissionStep(row, ADMITTED, KEYLESS | USED | UNTOUCHED)
-        if any(self.prefetch.would_overtake(key, row.id) for key in spec.keys):
-            return None
         if not can_be_withdrawn(job) or job.position <= self.free_slots.rank_limit(spec.queue):
             return None
-        self._take_back(row, now_ms)
-        position = position_of(spec, job.due_ms)
-        if job.position < self.free_slots.rank_of(spec, position):
-            position = position_of(spec, job.due_ms, woken=True)
+        if row.id not in self._positions:
+            has_woken = job.position < self.free_slots.rank_of(spec, position_of(spec, job.due_ms))
+            by_due_time = position_of(spec, job.due_ms, woken=has_woken)
+            # Leaders up to 1.2.0 made a job due when they admitted it, which may be after the pushes of later ones.
+            self._positions[row.id] = min((by_due_time, *(one.position for one in behind)))
+        position = self._take_back(row, now_ms)
         if spec.keys:
             key = next(filter(self.waiting.is_awaited, spec.keys), spec.keys[0])
             return self.waiting.move(row, slot_list_of(spec, key), position)

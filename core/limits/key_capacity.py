@@ -295,8 +295,12 @@ class KeyCapacity:
 
     def is_exclusive(self, key: str, cost: int) -> bool:
         """Return whether no two jobs of this cost can hold a key at once. Programs can rely on their order."""
+        return not self.fit_together(key, cost, cost)
+
+    def fit_together(self, key: str, cost: int, other_cost: int) -> bool:
+        """Return whether two jobs of these costs can hold a key at once."""
         running = self.limit(key).running
-        return running is not None and 2 * cost > running
+        return running is None or cost + other_cost <= running
 
     def is_blocked(self, key: str, now_ms: int) -> bool:
         """Return whether a key is stopped or throttled."""

@@ -12,8 +12,8 @@ from collections import Counter
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.limits.free_slots import needs_slot
-from callboard.core.limits.handover import OVERTAKE_MAX_S, PATIENCE_S, PER_HOLDER_MAX
-from callboard.core.limits.permits import ASKS, FREE, GAVE, is_prefetched, keys_awaited, promoted, without_permit
+from callboard.core.limits.handover import OVERTAKE_MAX_S, PER_HOLDER_MAX
+from callboard.core.limits.permits import ASKS, FREE, GAVE, is_prefetched, keys_awaited, promoted
 from callboard.core.limits.prefetch_routing import (
     Admitted,
     Needs,
@@ -43,12 +43,6 @@ _BRIEF_IN_LINE_MS: Final = 1_600
 """The bound while there are several: a pool that is late once delays them all, and each would halve the target."""
 PREFETCHED_MAX: Final = 1_000
 """Maximum prefetched jobs across all keys. The leader reads their entries in every round."""
-_SINGLE_MIN_MS: Final = 60
-_SINGLE_KEYS_MAX: Final = 32
-"""A limit of 1 has one prefetched job, which gains nothing unless the leader can replace it while its giver runs. So
-jobs must take that long, and the leader's rounds must be small: at most so many keys have waiting jobs."""
-_PROMOTE_MAX_MS: Final = round(PATIENCE_S * 1000) - 500
-"""The age up to which an exclusive prefetched job gets its key. An older one may be leaving its node."""
 _HOLDERS_PER_SLOT_MAX: Final = 3
 """With more, their jobs wait for slots and not for keys, and prefetching only adds writes."""
 _SLOT_SOON_MS: Final = 350
@@ -87,7 +81,6 @@ class KeyPrefetch:
         self._pool_room: Counter[Pool] | None = None  # by that survey, once it is needed
         self._offered = Counter[Pool]()  # the room that this round counts among its free slots
         self._routable: dict[str, int] = {}  # by key: the prefetched jobs for which its holders' pools have room
-        self._returning: dict[str, str] = {}  # the keys of prefetched jobs on their way back to the wait list, by job
 
     @property
     def ids(self) -> Collection[str]:
@@ -146,8 +139,8 @@ class KeyPrefetch:
             return
         wanted, age_ms = self.wanted(key), now_ms - self._since_ms[job_id]
         brief_ms = 2 * BRIEF_MS if job_id in self._waited else BRIEF_MS
-        is_long = age_ms >= (_BRIEF_IN_LINE_MS if wanted > most > 1 else brief_ms)
-        if most > 1 and age_ms < _VERY_BRIEF_MS:
+        is_long = age_ms >= (_BRIEF_IN_LINE_MS if wanted > most else brief_ms)
+        if age_ms < _VERY_BRIEF_MS:
             most *= PER_HOLDER_MAX
         if is_long:
             self.want(key, wanted // 2)
@@ -159,7 +152,6 @@ class KeyPrefetch:
         self._remove(job_id)
         self._since_ms.pop(job_id, None)
         self._waited.discard(job_id)
-        self._returning.pop(job_id, None)
         self._routing.left(job_id)
 
     def want(self, key: str, jobs: int) -> None:
@@ -273,8 +265,6 @@ class KeyPrefetch:
             if not is_prefetched(row.position) and (job := self._remove(row.id)) is not None:
                 for key in keys_awaited(job.spec):
                     self._capacity.hold(key, row.id, FREE, job.spec.cost(key))
-                if row.position & ASKS:
-                    self._returning[row.id] = job.key
 
     def promote(self, rows: Mapping[str, LimitedRow], awaited: Collection[str], now_ms: int) -> list[AdmissionStep]:
         """Give prefetched jobs any free key capacity that no node has handed over. Jobs wait for `awaited` keys."""
@@ -286,7 +276,7 @@ class KeyPrefetch:
             blockers = self._blockers(key, now_ms) if jobs else []
             for job_id in dict.fromkeys((*blockers, *jobs)):
                 if job_id in rows and self._fits(self._jobs[job_id], now_ms):
-                    flags = self._flags_for_promotion(rows[job_id], key, now_ms)
+                    flags = promoted(rows[job_id].position)
                     steps.append(AdmissionStep(rows[job_id], ADMITTED, flags))
                     self.taken_over([rows[job_id]._replace(position=flags)])
                 elif job_id in blockers:
@@ -313,9 +303,7 @@ class KeyPrefetch:
         """Return the prefetched jobs for which a key's free capacity is kept, so that no cheaper job passes them."""
         if key not in self._of_key:
             return []
-        oldest, cost = next(iter(self._of_key[key].items()))
-        if self._capacity.is_exclusive(key, cost):
-            return [oldest]
+        oldest = next(iter(self._of_key[key]))
         late_ms = now_ms - OVERTAKE_MAX_S * 1000
         if self._since_ms.get(oldest, 0) > late_ms:
             return []
@@ -327,13 +315,14 @@ class KeyPrefetch:
 
     def _must_follow(self, key: str, cost: int) -> bool:
         """Return whether a job of this cost can't run beside some prefetched job. Programs can rely on their order."""
-        if key not in self._of_key or (running := self._capacity.limit(key).running) is None:
+        if cost == 1 or not self._capacity.is_exclusive(key, cost):  # no prefetched job costs over half of its limit
             return False
-        return cost + max(self._of_key[key].values()) > running
+        costs = (self._jobs[job_id].spec.cost(key) for job_id in self.awaiting(key))
+        return not all(self._capacity.fit_together(key, cost, other) for other in costs)
 
     def takes(self, key: str, cost: int, now_ms: int) -> bool:
         """Return whether a job of this cost is to be prefetched for a key."""
-        if not self.wanted(key) or self._lacks_slots or self._must_follow(key, cost):
+        if not self.wanted(key) or self._lacks_slots:
             return False
         must_wait = not self._capacity.fits_concurrency(key, cost) or bool(self._blockers(key, now_ms))
         return must_wait and self.room(key, now_ms) > 0
@@ -342,19 +331,6 @@ class KeyPrefetch:
         has_room = all(self._capacity.fits_concurrency(key, job.spec.cost(key)) for key in keys_awaited(job.spec))
         return has_room and self.rules.may_start(job.spec, job.flags, now_ms)
 
-    def _flags_for_promotion(self, row: LimitedRow, key: str, now_ms: int) -> int:
-        """Give a job its key, or send it back if it might lose its place to a later job by leaving with the key."""
-        is_late = now_ms - self._since_ms.get(row.id, 0) >= _PROMOTE_MAX_MS
-        keeps_order = self._capacity.is_exclusive(key, self._of_key[key][row.id])
-        return without_permit(row.position) | ASKS if is_late and keeps_order else promoted(row.position)
-
-    def would_overtake(self, key: str, job_id: str) -> bool:
-        """Return whether a prefetched job would pass this holder if that gave up a key whose jobs run in order."""
-        if not self.of(key) or job_id in self._jobs:
-            return False
-        cost = self._capacity.holders_costs(key).get(job_id, 0)
-        return self._capacity.is_exclusive(key, max(cost, *self._of_key[key].values()))
-
     def disallowed(self, now_ms: int) -> list[str]:
         """Return the prefetched jobs that their keys' limits and stops no longer allow."""
         return [
@@ -362,6 +338,10 @@ class KeyPrefetch:
             for job_id, job in self._jobs.items()
             if not self._enabled or not self.rules.may_stay(job.spec, job.flags, now_ms)
         ]
+
+    def with_exclusive_keys(self) -> set[str]:
+        """Return the jobs that a leader of 1.3.0 has prefetched although their keys work as locks."""
+        return {job_id for job_id, job in self._jobs.items() if self.rules.is_exclusive(job.spec)}
 
     def room(self, key: str, now_ms: int) -> int:
         """Return how many more prefetched jobs a key may get."""
@@ -382,7 +362,7 @@ class KeyPrefetch:
             return 0
         if self._reservations.any_of(key) or not self._capacity.fits_rate_soon(key, 1, now_ms):
             return 0
-        if key in self._returning.values() or self._blockers(key, now_ms - _DRAIN_AFTER_MS):  # none may pass those
+        if self._blockers(key, now_ms - _DRAIN_AFTER_MS):  # none may pass those
             return 0
         if self._backlog is not None and self._routing.any_left_ready(self._capacity.held.get(key, ())):
             return 0  # the key lacks slots, not jobs
@@ -397,10 +377,7 @@ class KeyPrefetch:
                 continue
             age_ms = now_ms - self._since_ms.get(row.id, 0)
             has_waited_in_vain = row.position & (ASKS | GAVE) == ASKS
-            is_too_brief = age_ms < _SINGLE_MIN_MS
-            if self._capacity.is_exclusive(key, 1) and (is_too_brief or len(awaited) > _SINGLE_KEYS_MAX):
-                self.want(key, 0)
-            elif has_waited_in_vain:
+            if has_waited_in_vain:
                 self.want(key, self.wanted(key) // 2)
             elif self.rules.is_eligible(spec):
                 had_no_taker = state in {JobState.DELAYED, JobState.FAILED} and not self.of(key)

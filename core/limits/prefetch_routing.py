@@ -167,7 +167,7 @@ class PrefetchRouting:
         return Counter(self._pools[one] for one in job_ids if one in self._pools)
 
     def _slots_of(self, pool: Pool) -> int:
-        """Return at least 1: under a limit of 1, no later job may pass a prefetched one."""
+        """Return at least 1, also for a pool that no plan has seen yet."""
         return max(1, self._slots.get(pool, 0))
 
     def without_giver(self, holders: Mapping[str, int], prefetched: Mapping[str, int]) -> list[str]:

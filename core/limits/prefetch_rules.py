@@ -2,6 +2,9 @@
 
 A prefetched job takes its keys over from one job that ends. So it waits only for keys that any of its possible
 predecessors can give it. It holds its other keys from its admission, and counts against all its rates from then.
+
+It gets its fencing token early, and starts before its predecessor's end is stored. So no job is prefetched whose key
+works as a lock.
 """
 
 from __future__ import annotations
@@ -37,7 +40,19 @@ class PrefetchRules:
 
     def is_eligible(self, spec: KeySpec) -> bool:
         """Return whether such a job may wait for its keys on the cluster's nodes."""
+        return self._nodes_support(spec) and not self.is_exclusive(spec)
+
+    def _nodes_support(self, spec: KeySpec) -> bool:
         return not (self.has_old_nodes and self.needs_new_nodes(spec))
+
+    def is_exclusive(self, spec: KeySpec) -> bool:
+        """Return whether a job could never run beside its like, or beside some holder of one of its keys."""
+        for key in spec.keys:
+            cost = spec.cost(key)
+            highest_cost = max((cost, *self._capacity.holders_costs(key).values()))
+            if not self._capacity.fit_together(key, cost, highest_cost):
+                return True
+        return False
 
     def keys_to_await(
         self, spec: KeySpec, full_key: str, ahead: Iterable[KeySpec], is_awaited: Callable[[str], bool], now_ms: int
@@ -78,7 +93,7 @@ class PrefetchRules:
         if not self._capacity.not_before_ms(key, spec.cost(key), now_ms):
             return False
         others = (one for one in spec.keys if one != key and self._capacity.limit(one).running is not None)
-        return not self.is_eligible(spec) or any(map(is_awaited, others))
+        return not self._nodes_support(spec) or any(map(is_awaited, others))
 
     def _shared(self, spec: KeySpec, keys: Sequence[str], ahead: Iterable[KeySpec]) -> list[str]:
         """Return those of `keys` with a concurrency limit that all jobs ahead have too, at the same cost."""
@@ -100,6 +115,7 @@ class PrefetchRules:
         """Return whether limits that have just changed still allow a prefetched job."""
         return (
             self.may_start(spec, flags, now_ms)
+            and not self.is_exclusive(spec)
             and all(self._capacity.room(key, now_ms) >= 0 for key in spec.keys)
             and all(self._capacity.limit(key).running for key in keys_awaited(spec))
         )

@@ -8,10 +8,15 @@ from callboard.core.former_names import former_fields
 
 @former_fields({"line": "list_name"}, keywords=True)
 class ListHead(NamedTuple):
-    """A request for the head of a wait list."""
+    """A request for the head of a wait list.
+
+    Attributes:
+        from_position: If given, the jobs at lower positions are skipped.
+    """
 
     list_name: str
     limit: int
+    from_position: int | None = None
 
 
 @former_fields({"place": "position", "gate": "key_spec"})

@@ -244,7 +244,11 @@ class BoardPart(Part):
     def read_wait_lists(self, heads: Sequence[ListHead], *, lengths_of: str = "") -> WaitLists:
         """Return the heads of wait lists, and the lengths of the lists with the prefix `lengths_of`."""
         after, till = span_of(lengths_of)
-        found, page = self._call("list_heads", list(heads), after, till, LENGTHS_MAX)
+        queries = [
+            (head.list_name, head.limit, "" if head.from_position is None else str(head.from_position))
+            for head in heads
+        ]
+        found, page = self._call("list_heads", queries, after, till, LENGTHS_MAX)
         lengths = list(page)
         while len(page) == LENGTHS_MAX:
             _, page = self._call("list_heads", [], page[-1][0], till, LENGTHS_MAX)

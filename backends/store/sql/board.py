@@ -90,9 +90,10 @@ class BoardPart(Part):
 
     def read_wait_lists(self, heads: Sequence[ListHead], *, lengths_of: str = "") -> WaitLists:
         """Return the first jobs of wait lists, and the lengths of all lists of one kind."""
-        if len(heads) > 1 and not lengths_of and "board.heads" in self._dialect.statements:
+        skips_none = all(head.from_position is None for head in heads)
+        if len(heads) > 1 and skips_none and not lengths_of and "board.heads" in self._dialect.statements:
             return WaitLists(self._heads_at_once(heads), {})
-        calls: list[Call] = [("board.head", *head) for head in heads]
+        calls = [_ask_head(head) for head in heads]
         lengths: list[Call] = [("board.lengths", *span_of(lengths_of), LENGTHS_MAX)] if lengths_of else []
         reads = list(dict.fromkeys([*calls, *lengths]))
         with self._read_tx(*reads) as tx:
@@ -109,12 +110,18 @@ class BoardPart(Part):
     def _heads_at_once(self, heads: Sequence[ListHead]) -> tuple[tuple[Waiter, ...], ...]:
         """Read the heads of several wait lists in one statement, which only some dialects have."""
         array = self._dialect.array
-        call = "board.heads", array([wait_list for wait_list, _ in heads]), array([jobs for _, jobs in heads])
+        call = "board.heads", array([head.list_name for head in heads]), array([head.limit for head in heads])
         runs: list[list[tuple[Any, ...]]] = [[] for _ in heads]
         with self._read_tx(call) as tx:
             for row in tx.run(*call):
                 runs[row[0] - 1].append(row[1:])
-        return tuple(tuple(islice(_waiters(some), jobs)) for some, (_, jobs) in zip(runs, heads, strict=True))
+        return tuple(tuple(islice(_waiters(some), head.limit)) for some, head in zip(runs, heads, strict=True))
+
+
+def _ask_head(head: ListHead) -> Call:
+    if head.from_position is None:
+        return "board.head", head.list_name, head.limit
+    return "board.head_from", head.list_name, head.from_position, head.limit
 
 
 def _in_order(tx: Tx, page: Sequence[PageMark], goes_on: PageMark | None, scanned: int) -> JobsInOrder:

@@ -10,7 +10,7 @@ import pytest
 from admissionkit import Leader, line_of, stop
 from kit import ROOT
 from prefetchkit import NAMES, Busy, patient, prefetched, with_leave
-from storekit import BOOM, Rig, ids, job, pools
+from storekit import BOOM, Rig, ids, job
 
 from callboard.core.codec import encode
 from callboard.core.limits.handover import Handover
@@ -148,46 +148,26 @@ def test_a_lower_limit_is_reached_though_jobs_are_brief(rig: Rig):
     assert busy.leader.settle() == 0
 
 
-def in_order(rig: Rig) -> Busy:
-    """Return a key for one: `b` holds it, and `c` is prefetched."""
-    busy = Busy(rig, limit=KeyLimit(1))
+def test_a_new_leader_sends_back_what_1_3_0_has_prefetched_under_a_limit_of_one(rig: Rig, monkeypatch):
+    with monkeypatch.context() as as_before:
+        as_before.setattr("callboard.core.limits.prefetch_rules.PrefetchRules.is_exclusive", lambda *_: False)
+        busy = Busy(rig, limit=KeyLimit(1))
     assert (with_leave(rig), prefetched(rig)) == ("b", "c")
-    return busy
-
-
-def test_under_a_limit_of_one_no_job_passes_one_that_is_returning_to_its_list(rig: Rig):
-    busy = in_order(rig)
-    assert take_permits(rig.store, [busy.runs["c"]], {busy.runs["c"].token}).refused
+    leader = Leader(rig)
+    leader.settle()
+    assert busy.leave("c") == "goes back"
     busy.complete("b")
-    assert busy.leader.settle() == 0
+    assert leader.settle() == 0, "no job passes it on its way"
     rig.succeed(busy.session, busy.runs["c"], OutcomeKind.SNOOZED, delay_s=AGAIN_S)
-    busy.leader.settle()
+    leader.settle()
     assert with_leave(rig) == "c"
-
-
-def test_under_a_limit_of_one_a_job_that_may_be_leaving_its_node_keeps_its_place(rig: Rig):
-    busy = in_order(rig)
-    rig.clock.advance(1.9)
-    busy.complete("b")
-    assert busy.leader.settle() == 0
-    rig.succeed(busy.session, busy.runs["c"], OutcomeKind.SNOOZED, delay_s=AGAIN_S)
-    busy.leader.settle()
-    assert with_leave(rig) == "c"
-
-
-def test_under_a_limit_of_one_a_ready_holder_is_not_withdrawn_before_its_prefetched_job(rig: Rig):
-    busy = in_order(rig)
-    rig.succeed(busy.session, busy.runs["b"], OutcomeKind.HANDED_BACK)
-    rig.store.report(busy.session, pools("q", capacity=1))
-    rig.clock.advance(1)
-    busy.leader.settle()
-    assert (with_leave(rig), prefetched(rig)) == ("b", "c")
 
 
 OLD = encode(["q", ["k"], None, 0])
 NONE: dict[str, dict[str, Any]] = {
     "jobs are not brief": {"took_s": 1.5},
-    "one runs at a time, and ends before the next could arrive": {"limit": KeyLimit(1), "took_s": 0.01},
+    "one runs at a time": {"limit": KeyLimit(1)},
+    "each has a lock of its own too": {"jobs": [patient(one, keys=("k", f"user:{one}"))[0] for one in NAMES]},
     "its rate is used up": {"limit": KeyLimit(2, rate=4, per_s=60)},
     "a node is old, and it has a rate": {"version": "1.2.0", "limit": KeyLimit(2, rate=100)},
     "a node is old, and they have two keys": {"version": "1.2.0", "jobs": patient(*NAMES, keys=("k", "wide"))},

@@ -6,7 +6,7 @@ from collections import Counter
 from typing import TYPE_CHECKING
 
 import pytest
-from admissionkit import Leader
+from admissionkit import Leader, stop
 from storekit import job
 
 from callboard.actors.leader import workflows
@@ -286,6 +286,32 @@ def test_withdrawn_jobs_keep_their_order_and_their_place(rig: Rig, leader):
         cluster.admission_control.begin()
     cluster.run(8, slowly=True)
     assert cluster.started[1:] == [*(f"sync{n}" for n in range(5)), "plain0", "plain1", "later0"]
+
+
+def test_a_job_that_1_2_0_has_admitted_keeps_its_place_when_it_gives_up_its_key(rig: Rig, monkeypatch):
+    cluster = Cluster(rig, q=1)
+    cluster.push("report")
+    stop(rig, "api", for_s=0.2)
+    cluster.push("update", 3, key="api")
+    with monkeypatch.context() as as_before:
+        as_before.setattr("callboard.core.limits.admission.asked_ms_of", lambda _position: 0)
+        cluster.wait(1)
+    assert rig.record("update0").due_ms > rig.record("update2").pushed_ms
+    cluster.admission_control.begin()
+    cluster.wait()
+    assert cluster.ready() == []
+    cluster.run(3)
+    assert cluster.started[1:] == ["update0", "update1", "update2"]
+
+
+def test_a_job_keeps_its_place_in_the_queue_while_its_key_is_stopped(rig: Rig):
+    cluster = Cluster(rig, q=1)
+    cluster.push("report")
+    cluster.push("keyed", key="api")
+    cluster.push("plain", 2)
+    stop(rig, "api", for_s=0.7)
+    cluster.wait()
+    assert cluster.run(3) == "kpp"
 
 
 def test_a_job_does_not_starve_if_its_key_and_a_slot_are_never_free_at_once(rig: Rig):

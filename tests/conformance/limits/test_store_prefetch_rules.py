@@ -190,17 +190,19 @@ def test_prefetched_jobs_go_back_when_their_second_key_forbids_their_start(rig: 
 
 @pytest.mark.parametrize("is_new_leader", [False, True])
 def test_a_prefetched_job_holds_the_keys_that_it_cannot_take_over(rig: Rig, *, is_new_leader: bool):
+    rig.store.set_key("user:*", KeyLimit(2))
     busy = Busy(rig, [patient(one, keys=("k", f"user:{one}"))[0] for one in NAMES])
     assert prefetched(rig) == "ef"
-    rig.store.push(limited("x", keys=("user:e",)))
+    rig.store.push(limited("w", "x", keys=("user:e",)))
     (Leader(rig) if is_new_leader else busy.leader).settle()
     assert rig.state("x") is JobState.WAITING
     held = key_uses(rig.store).held
-    assert (sorted(held["k"]), held["user:e"]) == (["c", "d"], ["e"])
+    assert (sorted(held["k"]), sorted(held["user:e"])) == (["c", "d"], ["e", "w"])
 
 
-def test_a_job_is_not_prefetched_while_another_job_has_its_second_key(rig: Rig):
-    Busy(rig, [patient(one, keys=("k", f"user:{user}"))[0] for one, user in zip(NAMES, "abcdeeghij", strict=True)])
+def test_a_job_is_not_prefetched_while_other_jobs_fill_its_second_key(rig: Rig):
+    rig.store.set_key("user:*", KeyLimit(2))
+    Busy(rig, [patient(one, keys=("k", f"user:{user}"))[0] for one, user in zip(NAMES, "abceeeghij", strict=True)])
     assert prefetched(rig) == "e"
 
 
@@ -247,8 +249,10 @@ def test_cheaper_jobs_pass_a_prefetched_one_only_for_a_while(rig: Rig, waited_s:
     assert (with_leave(rig), prefetched(rig)) == (holders, waiting)
 
 
-@pytest.mark.parametrize(("costs", "waiting"), [("3333343333", "e"), ("3342142222", "ef"), ("3333433333", "e")])
-def test_only_jobs_that_can_run_together_are_prefetched_together(rig: Rig, costs: str, waiting: str):
+@pytest.mark.parametrize(
+    ("costs", "waiting"), [("3333343333", "e"), ("3342122222", "ef"), ("3333433333", ""), ("3342333333", "")]
+)
+def test_a_job_is_prefetched_only_if_it_could_run_beside_each_holder_and_its_like(rig: Rig, costs: str, waiting: str):
     with_mixed_costs(rig, 6, costs)
     assert prefetched(rig) == waiting
 
@@ -266,11 +270,11 @@ def test_a_job_that_costs_over_half_of_the_limit_passes_no_prefetched_one(rig: R
     assert [prefetch.goes_first("k", cost, rig.store.store_now_ms()) for cost in (3, 4)] == [False, True]
 
 
-def test_no_job_passes_a_prefetched_one_that_costs_over_half_of_the_limit(rig: Rig):
+def test_no_job_passes_one_that_costs_over_half_of_the_limit(rig: Rig):
     busy = with_mixed_costs(rig, 6, "3342411111")
     busy.complete("d")
     busy.leader.settle()
-    assert (with_leave(rig), prefetched(rig)) == ("c", "e")
+    assert (with_leave(rig), prefetched(rig)) == ("c", "")
     busy.complete("c")
     busy.leader.settle()
     assert with_leave(rig) == "efg"

@@ -132,3 +132,11 @@ def test_run_entries_are_deleted_with_their_job(rig: Rig, how: str, said: str):
 def test_only_a_run_writes_its_jobs_entries(rig: Rig):
     with pytest.raises(InvalidArgument, match="whose run must write it"):
         rig.store.apply_changes([Change([put_steps("nobody", b"")])])
+
+
+def test_a_head_can_begin_at_a_position(rig: Rig):
+    rig.store.push([job(job_id, priority=priority) for job_id, priority in zip("abcde", (2, 1, 1, 0, 0), strict=True)])
+    second = rig.record("b").position
+    asks = [ListHead("q", 3, second), ListHead("q", 1, second + 1), ListHead("q", 1), ListHead("q", 9, 1 << 52)]
+    heads = rig.store.read_wait_lists(asks).heads
+    assert ["".join(one.id for one in head) for head in heads] == ["bcd", "d", "a", ""]

@@ -5,11 +5,11 @@ local function read_list(wait_list, from, n)
   return CALL('ZRANGE', P .. 'waits:' .. wait_list, from, from + n - 1, 'WITHSCORES')
 end
 
-local function first_of(wait_list, n, first)
+local function first_of(wait_list, n, first, skipped)
   local out, from = {}, 0
   while #out < n and from < n + PASSED_MAX do
     local asked, ranges = n - #out, {}
-    local some = from == 0 and first or read_list(wait_list, from, asked)
+    local some = from == 0 and first or read_list(wait_list, (skipped or 0) + from, asked)
     for i = 1, #some / 2 do ranges[i] = some[2 * i - 1] end
     for i, r in ipairs(jobs_of(ranges)) do
       for j = 0, r and r.wait_list == wait_list and math.min(r.jobs, n - #out) - 1 or -1 do

@@ -58,6 +58,11 @@ SELECT p.id, p.jobs, w.first, w.till, p.queue, w.place, coalesce(l.due_ms, p.due
 {part due_joins}
 WHERE w.line = ? ORDER BY w.place, w.pack, w.till LIMIT ?
 
+-- name: head_from
+SELECT p.id, p.jobs, w.first, w.till, p.queue, w.place, coalesce(l.due_ms, p.due_ms), p.gate FROM callboard_waits w
+{part due_joins}
+WHERE w.line = ? AND w.place >= ? ORDER BY w.place, w.pack, w.till LIMIT ?
+
 -- name: lengths
 SELECT line, sum(till - first) FROM callboard_waits {by callboard_waits_line}
 WHERE line > ? AND line < ? GROUP BY line ORDER BY line LIMIT ?

@@ -214,6 +214,7 @@ def test_a_job_that_goes_its_usual_way_changes_no_batch_and_has_no_life():
         "leader.choose",
         "leader.due",
         "board.head",
+        "board.head_from",
         "board.heads",
         "board.lists_after",
         "board.lengths",

@@ -51,7 +51,9 @@ def statement_values(statement: str) -> int:
     return max(numbered) if numbered else statement.count("?")
 
 
-@pytest.mark.parametrize("name", ["leader.choose", "leader.due", "board.head", "board.lists_after", "prune.carrying"])
+@pytest.mark.parametrize(
+    "name", ["leader.choose", "leader.due", "board.head", "board.head_from", "board.lists_after", "prune.carrying"]
+)
 def test_the_order_of_jobs_is_the_indexes(connection, name):
     """Only the rows selected up to the limit are sorted."""
     statement = STATEMENTS[name]
