@@ -11,7 +11,7 @@ from callboard.actors.admin.broadcast import Broadcasts
 from callboard.actors.framework.base import DISPATCHER, ELECTOR, Actor, Component, Parts, handles
 from callboard.core.cluster import election
 from callboard.core.cluster.election import answer_to
-from callboard.core.cluster.foreign_leader import ForeignLeader, checked, remedy, unread
+from callboard.core.cluster.foreign_leader import ForeignLeader, checked, checked_member, remedy, unread
 from callboard.core.errors import QueueError
 from callboard.core.messages import (
     AskMembers,
@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from callboard.actors.framework.base import Parts
     from callboard.actors.framework.io_thread import IoThread
     from callboard.core.ports import Subscription
+    from callboard.core.records import NodeInfo, SessionView
 
 NUDGE_S: Final = 0.05
 """Minimum interval between nudges. One covers all earlier admin commands."""
@@ -75,8 +76,12 @@ class ForeignLeaderWatch(Component):
         store, before = self.parts.store, self._state
         try:
             fence = store.fence()
-            session = next((view for view in store.sessions() if view.info.boot_id == term.owner), None)
+            session = self._session_of(term.owner)
             self._state = checked(before, term, fence, session, self.now(), self.parts.config.lease_ttl_s)
+            is_unknown = session is None and not (self._state.home or self._state.foreign_owner)
+            # Read the session again: the owner may have opened it and registered since the first read.
+            if is_unknown and self._member(term.owner) is not None and self._session_of(term.owner) is None:
+                self._state = checked_member(self._state, term, self.now(), self.parts.config.lease_ttl_s)
             if self._state.foreign_owner and self._state.foreign_owner != before.foreign_owner:
                 self._log_foreign_leader(term.owner)
         except QueueError:  # the Heartbeat logs store outages, the Elector backend outages
@@ -86,8 +91,14 @@ class ForeignLeaderWatch(Component):
                 self.close()
             self._is_checking = False
 
+    def _session_of(self, owner: str) -> SessionView | None:
+        return next((view for view in self.parts.store.sessions() if view.info.boot_id == owner), None)
+
+    def _member(self, owner: str) -> NodeInfo | None:
+        return next((info for info in self.parts.cluster.nodes() if info.boot_id == owner), None)
+
     def _log_foreign_leader(self, owner: str) -> None:
-        leader = next((info for info in self.parts.cluster.nodes() if info.boot_id == owner), None)
+        leader = self._member(owner)
         self.emit(
             "cluster.other_store",
             leader="" if leader is None else leader.node,

@@ -53,7 +53,8 @@ class CompletionLog:
     ) -> None:
         """Keep the durations of these runs until the store confirms them. Runs too short to observe get 0."""
         if self._meter is None and not self._wants_jobs():
-            return
+            completed = ()
+            others = [end for end in others if end.error is not None]  # failures are always logged
         ran_s = self._ran_s
         for end in completed:
             first = end.held.token
@@ -134,7 +135,8 @@ class CompletionLog:
                 if ran is not None and self._meter is not None:
                     self._meter.add(job, end.counts, ran)
         if job is not None and (detail or end.event in _ALWAYS_LOGGED):
-            took = {"duration_s": round(ran[1] - ran[0], 3)} if detail and ran is not None else {}
+            took = {"duration_s": round(ran[1] - ran[0], 3)} if ran is not None else {}
+            retry = {"retry_after_s": round(outcome.delay_s, 3)} if outcome.kind is OutcomeKind.RETRY else {}
             self._emit(
                 end.event,
                 job=job.id,
@@ -143,6 +145,7 @@ class CompletionLog:
                 name=job.name,
                 attempt=job.attempt,
                 **took,
+                **retry,
                 **error,
             )
 
@@ -218,7 +221,7 @@ _COUNTED_AS_OTHERS: Final = {
 }
 
 
-_ALWAYS_LOGGED: Final = frozenset({"job.failed", "job.interrupted"})
+_ALWAYS_LOGGED: Final = frozenset({"job.failed", "job.interrupted", "job.retrying"})
 """Events logged even if per-job events have no consumer."""
 
 

@@ -72,15 +72,16 @@ class OutputWriter:
         with self._lock:
             # Stamp it later than all written lines, so that an equal line is not mistaken for a stored one.
             self._last_ms = max(round(self._clock.wall_s() * 1000), self._last_ms, self._written_ms + 1)
-            line = output.line_of(self._last_ms, attempt, event, fields)
-            if line is None or len(job_id) > LIST_NAME_MAX or not job_id.isprintable():  # untrusted input
+            lines = output.lines_of(self._last_ms, attempt, event, fields)
+            if not lines or len(job_id) > LIST_NAME_MAX or not job_id.isprintable():  # untrusted input
                 return
             if self._size_bytes >= WAITING_MAX_BYTES or (
                 job_id not in self._waiting and len(self._waiting) >= WAITING_MAX
             ):
-                self._lost, self._why = self._lost + 1, "jobs print faster than their lines are written"
+                self._lost, self._why = self._lost + len(lines), "jobs print faster than their lines are written"
             else:
-                self._hold(job_id, _Waiting([line], size_bytes=line.size_bytes, usage=[usage] if usage else []))
+                size_bytes = sum(line.size_bytes for line in lines)
+                self._hold(job_id, _Waiting(lines, size_bytes=size_bytes, usage=[usage] if usage else []))
             self._start()
 
     def add_usage(self, job_id: str, usage: Usage) -> None:

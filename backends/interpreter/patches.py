@@ -83,6 +83,11 @@ PATCHES: Final = {
             "asyncio.subprocess:Process": ("wait", "communicate"),
         },
     ),
+    "logging": Patch(
+        "Makes what a handler prints for a log record one event, with the record's level.",
+        "Each line of a record is an event of level info.",
+        {"logging:Handler": ("handle",)},
+    ),
     "async_timeouts": Patch(
         "Stores the deadline of an asyncio or AnyIO timeout around a step or a wait, on any class of event loop.",
         "Such a timeout starts again in each run, and wakes no sleeping job. Use the wait's own `timeout`.",

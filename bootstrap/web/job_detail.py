@@ -38,7 +38,7 @@ from callboard.web.commands import Ask, Command, bring, buttons, field, gives, n
 from callboard.web.job_texts import CALL_MAX, value_text
 from callboard.web.page_context import PageContext, node_events
 from callboard.web.redaction import HIDDEN
-from callboard.web.waterfall import waterfall
+from callboard.web.waterfall import ErrorRow, waterfall
 from callboard.why import reason_of
 
 if TYPE_CHECKING:
@@ -105,7 +105,7 @@ def output_of(context: PageContext, job_id: str) -> dict[str, Any]:
         return {"commands": commands, "printed": [], "not_printed": ""}
     kept = context.read(output.read, job_id)
     lines = kept.lines or [  # fallback for nodes that do not store output
-        line for at_ms, event in events if (line := output.line_of(at_ms, 1, event["event"], event)) is not None
+        line for at_ms, event in events for line in output.lines_of(at_ms, 1, event["event"], event)
     ]
     missing = f"{kept.earlier:,} earlier line{'s are' if kept.earlier > 1 else ' is'} not kept." if kept.earlier else ""
     return {
@@ -181,6 +181,7 @@ def page(context: PageContext) -> dict[str, Any]:
         "runs": _runs(context, record, scale),
         "error": error,
         "frames": fold_frames(error.traceback),
+        "earlier_errors": _earlier_errors(context, found),
         "facts": [*_facts(context, record), *_usage(context, record)],
         "waterfall": waterfall(context, record, run),
         "left_out": history.left_out,
@@ -204,6 +205,21 @@ def page(context: PageContext) -> dict[str, Any]:
         "job_keys": [(key, context.to.page("work", key=key)) for key in tenant_and_keys(record.key_spec)[1]],
         "tags": [(tag, context.to.page("jobs", q=typed("tag", tag))) for tag in view_of(record).tags],
     }
+
+
+def _earlier_errors(context: PageContext, record: JobRecord) -> list[tuple[int, ErrorRow]]:
+    """Return the errors of past runs with their end times, newest first, without the job's current error."""
+    runs = enumerate((run for run in record.history if run.assigned_ms), 1)
+    failed = [(number, run) for number, run in runs if run.error is not None]
+    if failed and failed[-1][1].error == record.error:
+        failed.pop()
+    rows: list[tuple[int, ErrorRow]] = []
+    for number, run in reversed(failed):
+        error = read_error(run.error)
+        message, traceback = (error.message, error.traceback) if context.person.sees else (HIDDEN, "")
+        remark = f"{context.times.at(run.ended_ms, '%d %b, %H:%M:%S')} on {run.node}"
+        rows.append((run.ended_ms, ErrorRow(f"Run {number}: {error.kind}", remark, message, fold_frames(traceback))))
+    return rows
 
 
 def _arguments(context: PageContext, record: JobRecord) -> list[tuple[str, str]]:

@@ -71,6 +71,16 @@ def checked(
     return state._replace(foreign_owner=term.owner, stands_from_s=-math.inf if state.home else now_s + wait_s)
 
 
+def checked_member(state: ForeignLeader, term: Term, now_s: float, lease_ttl_s: float) -> ForeignLeader:
+    """Update a checked state for an owner that is a member of the cluster, and has no session in this store.
+
+    A node registers only once it has a session, so that one is in another store. It might also have just ended here,
+    which is why the long wait is left to `checked`.
+    """
+    stands_from_s = max(state.stands_from_s, now_s + DOUBT_TTLS * lease_ttl_s)
+    return state._replace(foreign_owner=term.owner, stands_from_s=stands_from_s)
+
+
 def unread(state: ForeignLeader) -> ForeignLeader:
     """Restart the observation of the term after a failed check, during which no heartbeat could be seen."""
     return state if state.ours else state._replace(number=0)
@@ -107,6 +117,7 @@ def describe(leader: NodeInfo | None, option: str) -> str:
 def remedy(option: str) -> str:
     """Return the remedy. `option` is the cluster address option that gives a store its own namespace."""
     return (
-        f"give one of the two stores its own namespace: add ?{option}=NAME to the cluster's address of its nodes "
+        "if the nodes are to share their jobs, give them the same store (--store, CALLBOARD_STORE or store=). "
+        f"Otherwise give one store its own namespace: add ?{option}=NAME to the cluster's address of its nodes "
         "and programs, start them again, and run `callboard cluster adopt` with that address"
     )

@@ -65,15 +65,15 @@ class Printed(NamedTuple):
     usage: Sequence[Usage] = ()
 
 
-def line_of(at_ms: int, attempt: int, event: str, fields: Mapping[str, object]) -> Line | None:
-    """Convert a worker process's event to a size-limited line, or return None if it is not output."""
+def lines_of(at_ms: int, attempt: int, event: str, fields: Mapping[str, object]) -> list[Line]:
+    """Convert a worker process's event to size-limited lines. An event that is not output has none."""
     text, dropped = fields.get("line"), fields.get("lines")
     if event == "job.output" and isinstance(text, str):
-        cut = truncated(text, LINE_MAX)
-        return Line(at_ms, attempt, "stderr" if fields.get("stream") == "stderr" else "stdout", storable(cut))
+        stream = "stderr" if fields.get("stream") == "stderr" else "stdout"
+        return [Line(at_ms, attempt, stream, storable(truncated(line, LINE_MAX))) for line in text.split("\n")]
     if event == "job.output_dropped" and isinstance(dropped, int):
-        return Line(at_ms, attempt, DROPPED, f"{dropped:,} line{'s' * (dropped != 1)} came too fast to be kept")
-    return None
+        return [Line(at_ms, attempt, DROPPED, f"{dropped:,} line{'s' * (dropped != 1)} came too fast to be kept")]
+    return []
 
 
 def newest(lines: Sequence[Line], earlier: int) -> Printed:

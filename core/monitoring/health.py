@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final, Literal
 from callboard.core.errors import InvalidArgument
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable
+    from collections.abc import Collection, Iterable, Mapping
 
     from callboard.core.monitoring.store_health import StoreWarning
     from callboard.core.records import QueueCounts, WaitingCount
@@ -132,6 +132,20 @@ def unserved(
     others = {one.queue: one.others for one in waiting}
     found = {one.queue: one.ready + one.delayed - others.get(one.queue, 0) for one in counts if one.queue not in served}
     return {queue: jobs for queue, jobs in found.items() if jobs > 0}
+
+
+def unserved_by_app(queues: Mapping[str, str | None], served: Collection[str]) -> dict[str, list[str]]:
+    """Return the names of an app's jobs for each of their queues that no node serves. `queues` is by job name.
+
+    The push chooses the queue of a job that names none. So such jobs count for "default" only if all served queues
+    are those of other jobs.
+    """
+    fallback = "default" if served and set(served) <= set(queues.values()) else None
+    found: dict[str, list[str]] = {}
+    for name, own in queues.items():
+        if (queue := own or fallback) is not None and queue not in served:
+            found.setdefault(queue, []).append(name)
+    return found
 
 
 def stats_of(counts: Iterable[QueueCounts]) -> QueueStats:

@@ -14,9 +14,12 @@ from collections import deque
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 from callboard.backends.executors.wire import PASSED_LINE_MAX_BYTES, FromProcess, frame
+from callboard.backends.executors.worker_process.log_records import PrintedRecord, current_record, watch_records
 from callboard.backends.system import LINUX
-from callboard.core.execution.output_limit import OutputLimit
+from callboard.core.events import level_name
+from callboard.core.execution.output_limit import OutputLimit, record_texts
 from callboard.core.job import end_job, job_here, log_fields
+from callboard.core.text.printable import storable
 from callboard.core.text.terminal import Redraws, plain_line
 
 if TYPE_CHECKING:
@@ -28,6 +31,7 @@ if TYPE_CHECKING:
     from callboard.core.records import Token
 
 _WRITERS_MAX: Final = 5_000
+_LOGGER_MAX: Final = 200
 LOST_NODE: Final = 70
 """Exit status of a worker process whose socket broke."""
 
@@ -92,13 +96,17 @@ class Channel:
         self.post(frame(FromProcess.LOG, event, token, fields))
 
 
+def _is_error(fields: dict[str, Any]) -> bool:
+    return fields.get("level") in {"error", "critical"}
+
+
 class _Lines:
     """One job's output state: its partial lines, and the lines and progress reports sent in this second."""
 
     __slots__ = ("limit", "newest", "partial", "redraws", "reports", "whose", "window_s")
 
     def __init__(self, lines_per_s: int) -> None:
-        self.limit = OutputLimit[dict[str, Any]](lines_per_s)
+        self.limit = OutputLimit[dict[str, Any]](lines_per_s, _is_error)
         self.partial: dict[str, bytes] = {}
         self.whose: dict[str, Any] = {}  # a job's outcome may overtake its lines, and then its token is unknown
         self.redraws = Redraws()
@@ -133,6 +141,7 @@ class Output:
                 stream, encoding="utf-8", errors="backslashreplace", newline="\n", write_through=True
             )
             setattr(sys, name, text)
+        watch_records(self._emit_record)
         faulthandler.enable(2)  # before the app, so that a library's own handlers, such as a JVM's, come first
 
     def connect(self, channel: Channel, lines_per_s: int, line_max: int, *, passes_through: bool = False) -> None:
@@ -151,11 +160,7 @@ class Output:
         if self._channel is None:
             _write_all(fd, data)
             return
-        context = self._context()
-        token = None if context is None else context.token
-        lines = self._of(token)
-        if context is not None and not lines.whose:
-            lines.whose = {"of_job": context.job_id, "of_attempt": context.attempt}
+        token, lines = self._of_caller()
         *whole, rest = lines.redraws.split(lines.partial.pop(stream, b"") + data, time.monotonic())
         rest_max = PASSED_LINE_MAX_BYTES if self._passes_through else self._line_max
         while len(rest) > rest_max:
@@ -186,6 +191,14 @@ class Output:
                 self._lines.clear()  # tasks that outlive their jobs, and go on printing
             lines = self._lines.setdefault(token, _Lines(self._lines_per_s))
         return lines
+
+    def _of_caller(self) -> tuple[Token | None, _Lines]:
+        context = self._context()
+        token = None if context is None else context.token
+        lines = self._of(token)
+        if context is not None and not lines.whose:
+            lines.whose = {"of_job": context.job_id, "of_attempt": context.attempt}
+        return token, lines
 
     def _context(self) -> JobContext | None:
         context = job_here()
@@ -234,14 +247,27 @@ class Output:
         if self._passes_through and self._channel is not None:
             for start in range(0, max(len(line), 1), PASSED_LINE_MAX_BYTES):
                 self._channel.post(frame(FromProcess.LINE, stream, line[start : start + PASSED_LINE_MAX_BYTES]))
+        if (printed := current_record()) is not None:
+            printed.lines.setdefault(stream, []).append(line)
+            return
         for start in range(0, max(len(line), 1), self._line_max):
-            text = plain_line(line[start : start + self._line_max])
-            fields = {**log_fields(), **lines.whose, "stream": stream, "line": text}
-            with self._reporting:
-                self._count(token, lines)
-                self._send_lines(token, lines, 0, lines.limit.admit((fields,)))
-                if lines.limit.pending:
-                    self._start_timer()
+            self._admit(token, lines, stream=stream, line=plain_line(line[start : start + self._line_max]))
+
+    def _emit_record(self, printed: PrintedRecord) -> None:
+        token, lines = self._of_caller()
+        level = level_name(printed.record.levelno or 0)  # `logging.makeLogRecord` leaves it None
+        logger = storable(str(printed.record.name)[:_LOGGER_MAX])
+        for stream, parts in printed.lines.items():
+            for text in record_texts([plain_line(part) for part in parts]):
+                self._admit(token, lines, stream=stream, level=level, logger=logger, line=text)
+
+    def _admit(self, token: Token | None, lines: _Lines, **own: str) -> None:
+        fields = {**log_fields(), **lines.whose, **own}
+        with self._reporting:
+            self._count(token, lines)
+            self._send_lines(token, lines, 0, lines.limit.admit((fields,)))
+            if lines.limit.pending:
+                self._start_timer()
 
     def _count(self, token: Token | None, lines: _Lines) -> None:
         """Reset the counters when a new second begins."""

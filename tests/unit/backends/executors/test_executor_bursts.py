@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from callboard.backends.executors.worker_process import main, output
-from callboard.core.execution.output_limit import OutputLimit
+from callboard.core.execution.output_limit import RECORD_LINES_MAX, RECORD_MAX, OutputLimit, record_texts
 
 
 def test_the_middle_of_a_burst_is_dropped_and_counted():
@@ -38,3 +38,15 @@ def test_a_process_seeds_the_generators_that_it_has_inherited(monkeypatch, name)
     monkeypatch.setitem(sys.modules, name, SimpleNamespace(seed=lambda: seeded.append(name)))
     main._reseed()
     assert seeded == [name]
+
+
+def test_errors_among_dropped_lines_are_kept_in_order_within_a_limit():
+    limit = OutputLimit(2, str.isupper)
+    assert [line for one in "abCdEfGhIj" for line in limit.admit([one])] == ["a", "b"]
+    assert limit.flush() == (4, ["E", "G", "I", "j"])
+    assert limit.flush() == (0, [])
+
+
+def test_a_long_record_is_split_and_loses_nothing():
+    assert list(record_texts(["a" * RECORD_MAX + "b", "c"])) == ["a" * RECORD_MAX, "b\nc"]
+    assert [text.count("a") for text in record_texts(["a"] * (RECORD_LINES_MAX + 1))] == [RECORD_LINES_MAX, 1]

@@ -7,7 +7,7 @@ import json
 
 import pytest
 
-from callboard.runtime.logs import ENDS_PER_S, EventLog
+from callboard.runtime.logs import ENDS_PER_S, RETRIES_PER_S, EventLog
 
 END = {"job": "j1", "token": [1, 2], "queue": "q", "name": "shop.charge", "attempt": 1, "duration_s": 0.25}
 TRACEBACK = 'Traceback (most recent call last):\n  File "shop.py", line 3, in charge\nValueError: \x1b[31mno\n'
@@ -92,6 +92,41 @@ def test_json_keeps_its_summaries_and_a_quiet_log_is_quiet(clock: Clock, setting
     log.emit("worker:q", "worker.finished", pool="q", completed=1)
     lines = lines_of(log, stream)
     assert [json.loads(line)["event"] for line in lines] == (["worker.finished"] if settings["style"] == "json" else [])
+
+
+@pytest.mark.parametrize("style", ["json", "text"])
+def test_retries_have_a_rate_of_their_own_and_then_a_summary(clock: Clock, style: str):
+    stream = io.StringIO()
+    log = EventLog("n1", clock, style=style, stream=stream)
+    for _ in range(2):
+        for event in ["job.completed"] * ENDS_PER_S + ["job.retrying"] * (RETRIES_PER_S + 1):
+            log.emit("worker:q", event, **END)
+        clock.now_s += 1
+    log.emit("worker:q", "worker.finished", pool="q")
+    lines = lines_of(log, stream)
+    assert sum("job.retrying" in line and "info" in line for line in lines) == 2 * RETRIES_PER_S
+    assert "worker.finished" in lines[-1]
+
+
+@pytest.mark.parametrize(
+    ("level", "written"),
+    [("info", ["debug", "info", "warning", "error"]), ("warning", ["warning", "error"]), ("critical", ["error"])],
+)
+def test_a_record_keeps_its_level_and_errors_always_show(clock: Clock, level: str, written: list[str]):
+    stream = io.StringIO()
+    log = EventLog("n1", clock, style="json", level=level, stream=stream)
+    for own in ("debug", "no level", "warning", "error"):
+        log.emit("worker:q", "job.output", level=own, line="x")
+    assert [json.loads(line)["level"] for line in lines_of(log, stream)] == written
+
+
+def test_a_records_further_lines_are_indented_below_it(clock: Clock):
+    stream = io.StringIO()
+    log = EventLog("n1", clock, style="text", stream=stream)
+    log.emit("worker:q", "job.output", level="error", line="first\n\x1b[2Jsecond")
+    first, second = lines_of(log, stream)
+    assert first.endswith("line=first")
+    assert second == "    \\x1b[2Jsecond"
 
 
 class Terminal(io.StringIO):

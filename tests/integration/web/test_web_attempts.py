@@ -1,0 +1,63 @@
+"""A job's attempts on its page, in a real browser."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+import pytest
+from browser import PHONE, board, browsers
+from clikit import Place
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]  # a browser on a busy machine
+APP = """
+import callboard, logging, os, time
+
+@callboard.job(max_attempts=3, retry_after=0)
+def send(failures: int, until: str = "."):
+    if (attempt := callboard.current_job().attempt) <= failures:
+        logging.getLogger("shop").error("no answer\\nfrom the server")
+        raise ConnectionError(f"<b>refused</b> {attempt} " + "x" * 200)
+    while not os.path.exists(until):
+        time.sleep(0.02)
+"""
+
+
+@pytest.fixture(scope="module")
+def place(tmp_path_factory):
+    place = Place(tmp_path_factory.mktemp("attempts"))
+    (place.folder / "mails.py").write_text(APP)
+    with place.node("--queue", "default:1", "--stop-grace", "0", app="mails"):
+        yield place
+
+
+@pytest.fixture(scope="module")
+def window(place):
+    with browsers(place.folder / "browser") as make:
+        yield make()
+
+
+@pytest.mark.parametrize(("failures", "end"), [(2, "It completed"), (3, "It failed")])
+def test_the_page_has_the_errors_of_earlier_attempts(place, window, failures, end):
+    job_id = place.client.push_named("send", {"failures": failures})
+    with board(place) as url:
+        window.open(f"{url.rstrip('/')}/job?id={job_id}")
+        window.until("h1", end)
+        messages = window.run("return [...document.querySelectorAll('.said')].map(one => one.innerText.slice(0, 16))")
+        assert messages == [f"<b>refused</b> {number}" for number in range(failures, 0, -1)]
+        window.click("#earlier-errors .error:last-child summary")
+        window.until("#earlier-errors .error:last-child", "in send")
+        for width, height in (PHONE, (1440, 900)):
+            window.size(width, height)
+            assert window.run("return document.documentElement.scrollWidth <= innerWidth")
+            if folder := os.environ.get("CALLBOARD_LOOK"):
+                window.picture(Path(folder) / f"attempts-{failures}-{width}.png")
+
+
+def test_earlier_errors_are_hidden_with_the_jobs_data(place, window):
+    job_id = place.client.push_named("send", {"failures": 1})
+    with board(place, "--role", "read", "--arguments", "operate") as url:
+        window.open(f"{url.rstrip('/')}/job?id={job_id}")
+        window.until("h1", "It completed")
+        window.until("#earlier-errors", "Run 1: ConnectionError")
+        assert "refused" not in window.run("return document.body.innerHTML")
