@@ -3,8 +3,8 @@
 A job that was lost with a process or a node may have killed it. It runs again in an extra process, so that it can't
 take the pool's other jobs with it, and its own death shows the cause. It still takes one of the pool's slots.
 
-Beyond EXTRA_MAX, lost jobs share the extra processes: waiting for one, they would fill the pool and stop it. A job
-whose next loss is its last never shares. A node has one such job at most.
+Each is a copy of the app, so a setting bounds their number. Further lost jobs share them: waiting for one, they would
+fill the pool and stop it. Only a job whose next loss is its last waits for an empty one. A node has one such at most.
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ from callboard.core.lifecycle import isolated
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-EXTRA_MAX: Final = 8
-"""The most extra processes of a pool, besides one for a job with two losses."""
+EXTRA_PROCESSES: Final = 1
+"""The default for the most extra processes of a pool."""
 
 
 class Extra(NamedTuple):
@@ -36,40 +36,36 @@ class Extra(NamedTuple):
 class NoExtra(Enum):
     """The reason that a lost job gets no extra process now."""
 
-    STARTING = auto()  # one is starting, or is about to be forked
+    NOT_YET = auto()  # one is starting, is about to be forked, or has to become empty
     UNAVAILABLE = auto()  # the job runs in the pool's own process
 
 
-def extras_allowed(slots: int) -> int:
+def extras_allowed(slots: int, extra_processes: int) -> int:
     """Return the most extra processes for a pool with these slots. With one slot, its own process is as good."""
-    return min(slots, EXTRA_MAX) if slots > 1 else 0
+    return min(slots, extra_processes) if slots > 1 else 0
 
 
 def extra_for(losses: int, extras: Sequence[Extra], allowed: int) -> int | NoExtra:
     """Return the index of the extra process for a job with these losses. `allowed` is 0 if none can be forked."""
     needs_own = isolated(losses)
     empty = [index for index, extra in enumerate(extras) if extra.is_ready and not extra.jobs]
-    if empty and (needs_own or _busy(extras) < EXTRA_MAX):
+    if empty:
         return empty[0]
     if not all(extra.is_ready for extra in extras) or (allowed and (needs_own or len(extras) < allowed)):
-        return NoExtra.STARTING
+        return NoExtra.NOT_YET
     shared = [(extra.jobs, index) for index, extra in enumerate(extras) if extra.jobs and not extra.is_alone]
     return min(shared)[1] if shared and not needs_own else NoExtra.UNAVAILABLE
 
 
-def extras_missing(waiting: Sequence[int], extras: Sequence[Extra], allowed: int) -> int:
+def extras_missing(waiting: int, extras: Sequence[Extra], allowed: int) -> int:
     """Return how many extra processes to fork, or if negative, how many of those without jobs to end.
 
     Args:
-        waiting: The losses of each lost job that waits, in order.
+        waiting: The number of lost jobs that wait.
         extras: The extra processes.
         allowed: The result of `extras_allowed`, or 0 if none can be forked.
     """
-    busy = _busy(extras)
+    busy = sum(extra.jobs > 0 for extra in extras)
     unused = len(extras) - busy
-    room = max(allowed - busy, int(any(map(isolated, waiting[:1])))) if allowed else unused
-    return min(len(waiting), room) - unused
-
-
-def _busy(extras: Sequence[Extra]) -> int:
-    return sum(extra.jobs > 0 for extra in extras)
+    room = max(allowed - busy, 0) if allowed else unused
+    return min(waiting, room) - unused

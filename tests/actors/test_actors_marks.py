@@ -206,7 +206,7 @@ def doubt(bench, count, suspect):
     `suspect` is what those do that start again, which may be before this returns.
     """
     latch = Latch()
-    bench.handler = lambda job: suspect() if job.suspect else latch(job)
+    bench.handler = lambda job: suspect() if job.careful else latch(job)
     bench.push(1, prefix="first")
     latch.wait(1)
     eventually(lambda: bench.store.job("first0").started_ms is not None, 5.0, "it is marked")

@@ -1,6 +1,6 @@
 """A pool's pending jobs, which wait outside its processes, and the jobs for which a process reserves a slot.
 
-A suspect job, one that may have killed a node, may do so again as soon as it starts. Its start mark then shows that it
+A suspect job, one that ran when a node died, may kill the next as soon as it starts. Its start mark then shows that it
 ran, but another `careful` job that was marked and not yet started would be charged wrongly. So a pool tries suspects
 one at a time: the next `careful` job is marked only after the previous one has ended or run for a while.
 """
@@ -124,9 +124,9 @@ class PendingJobs:
         """The losses of the next suspect, or 0 if there is none."""
         return self._suspects[0].job.losses if self._suspects else 0
 
-    def losses(self) -> list[int]:
-        """Return the losses of each lost job, in order."""
-        return [job.losses for job, _ in self._suspects if job.losses]
+    def count_lost(self) -> int:
+        """Count the lost jobs."""
+        return len(self._suspects)
 
     def groups(
         self,
@@ -145,10 +145,10 @@ class PendingJobs:
             yield expected(job.name) or UNKNOWN, need, 1
         name, jobs, most = "", 0, 2  # group assignments of one name, doubling the group's size while they fit
         for job, bodies in self._plain:
-            if jobs and (jobs >= most or job.name != name or job.at_most_once):
+            if jobs and (jobs >= most or job.name != name or job.careful):
                 yield expected(name) or UNKNOWN, Need.ROOM, jobs
                 jobs, most = 0, min(2 * most, HELD_MAX)
-            if job.at_most_once:
+            if job.careful:
                 yield expected(job.name) or UNKNOWN, Need.SLOT, 1
             else:
                 name, jobs = job.name, jobs + len(bodies)

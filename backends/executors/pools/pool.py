@@ -65,7 +65,7 @@ class ProcessPool:
             else:
                 self.jobs.accept(ranges, self.host.clock.boot_s())
                 self._context.place()
-                if self.jobs.extras_allowed and self.jobs.losses():
+                if self.jobs.extras_allowed and self.jobs.count_lost():
                     self.host.io_loop.call(self.processes.tend)
             has_outcomes = self.jobs.completed or self.jobs.others
         if has_outcomes:

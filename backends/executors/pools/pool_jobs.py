@@ -132,7 +132,7 @@ class PoolJobs:
             self.reserved += [token for token in self._withheld if token in kept]
             self._withheld.clear()
         extra = NoExtra.UNAVAILABLE if suspect else self._extra_for_next(links)
-        suspects_wait = suspect or extra is NoExtra.STARTING
+        suspects_wait = suspect or extra is NoExtra.NOT_YET
         open_links = [link for link in links if link.accepts_jobs] if self._pending.ready(suspect=suspects_wait) else []
         if not open_links:
             return []
@@ -173,16 +173,16 @@ class PoolJobs:
         return self._giver is not None
 
     def _extra_for_next(self, links: Sequence[ProcessLink]) -> ProcessLink | NoExtra:
-        """Return the extra process for the next suspect, if that is a lost job."""
+        """Return the extra process for the next suspect."""
         if not (losses := self._pending.next_losses):
             return NoExtra.UNAVAILABLE
         extras = extras_among(links)
         found = extra_for(losses, list(extras.values()), self.extras_allowed)
         return found if isinstance(found, NoExtra) else list(extras)[found]
 
-    def losses(self) -> list[int]:
-        """Return the losses of each pending lost job, in order."""
-        return self._pending.losses()
+    def count_lost(self) -> int:
+        """Count the pending lost jobs."""
+        return self._pending.count_lost()
 
     def admit(
         self,
@@ -354,14 +354,14 @@ class PoolJobs:
     def recall(self, links: Sequence[ProcessLink]) -> None:
         """Release the jobs that wait for a slot, whether pending or queued in a worker process.
 
-        Suspects stay if they wait only for another suspect to be tried, or for an extra process to start.
+        Suspects stay if they wait only for another suspect to be tried, or for an extra process.
         """
         for link in links:
             if link.work.held > link.work.slots:
                 self.accept_again(link.work.take_back())
         suspect = any(link.work.kept.suspect for link in links)
         has_slot = any(link.accepts_jobs and link.work.taken < link.work.slots for link in links)
-        stay = suspect or (has_slot and self._extra_for_next(links) is NoExtra.STARTING)
+        stay = suspect or (has_slot and self._extra_for_next(links) is NoExtra.NOT_YET)
         self._not_started(self._pending.recall() if stay else self._pending.clear())
 
     def withdraw(self, tokens: frozenset[Token], links: Iterable[ProcessLink]) -> None:

@@ -101,7 +101,7 @@ class WorkerProcesses:
             self._memory.tick(now_s)
             self.starts.check()
             self.starts.count(self.slots)
-            if self._single and (self._context.jobs.losses() or extras_among(self.links)):
+            if self._single and (self._context.jobs.count_lost() or extras_among(self.links)):
                 self.tend()
 
     def tend(self) -> None:
@@ -148,9 +148,10 @@ class WorkerProcesses:
         jobs, host = self._context.jobs, self._context.host
         for link in self.links:
             link.draining = link.draining or (link.is_extra and link.recycle)
-        waiting, extras = jobs.losses(), extras_among(self.links)
+        waiting, extras = jobs.count_lost(), extras_among(self.links)
         self._extra_failed = self._extra_failed and bool(waiting)
-        jobs.extras_allowed = 0 if self._extra_failed or self.stopping else extras_allowed(self.slots)
+        allowed = extras_allowed(self.slots, host.options.extra_processes)
+        jobs.extras_allowed = 0 if self._extra_failed or self.stopping else allowed
         missing = extras_missing(waiting, list(extras.values()), jobs.extras_allowed)
         for link in sorted((link for link in extras if not link.work.taken), key=_shrink_order)[: max(-missing, 0)]:
             link.draining = True

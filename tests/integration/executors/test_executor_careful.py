@@ -65,7 +65,7 @@ def test_careful_job_starts_only_when_admitted_and_blocks_no_others(rig, tmp_pat
 
 
 def test_recall_leaves_suspects_that_wait_for_their_turn(rig):
-    first, second = careful(rig, "nothing"), careful(rig, "nothing")
+    first, second = lost(rig, "nothing"), lost(rig, "nothing")
     reserved(rig, first)
     rig.pool.recall()
     rig.pool.admit([first])
@@ -86,7 +86,7 @@ def test_several_jobs_are_reserved_at_once_and_the_next_ones_follow(rig):
 
 
 def test_suspect_jobs_are_tried_one_by_one(rig):
-    first, second = careful(rig, "nothing"), careful(rig, "nothing")
+    first, second = lost(rig, "nothing"), lost(rig, "nothing")
     reserved(rig, first)
     assert rig.kinds([rig.start("nothing") for _ in range(5)]) == [EndKind.COMPLETED] * 5
     once = careful(rig, "nothing", once=True)
@@ -98,21 +98,19 @@ def test_suspect_jobs_are_tried_one_by_one(rig):
     assert rig.kinds([second, once]) == [EndKind.COMPLETED] * 2
 
 
-def test_one_that_has_lost_a_node_takes_its_turn_among_the_suspects(rig):
-    tokens = [how(rig, "nothing") for how in (careful, lost, careful)]
-    for number, token in enumerate(tokens):
-        reserved(rig, token)
-        assert rig.recorder.reserved == tokens[: number + 1]
-        rig.pool.admit([token])
-    assert rig.kinds(tokens) == [EndKind.COMPLETED] * 3
+def test_jobs_that_a_dead_node_never_started_do_not_take_turns(rig):
+    tokens = [careful(rig, "nothing"), careful(rig, "nothing")]
+    reserved(rig, *tokens)
+    rig.pool.admit(tokens)
+    assert rig.kinds(tokens) == [EndKind.COMPLETED] * 2
 
 
 def test_a_suspect_job_that_goes_on_holds_up_the_next_one_only_for_a_while(rig, tmp_path):
-    token, started, go = start_blocked(rig, tmp_path)
+    token, started, go = start_blocked(rig, tmp_path, how=lost)
     reserved(rig, token)
     rig.pool.admit([token])
     eventually(lambda: pids(started), 20, "it runs")
-    second = careful(rig, "nothing")
+    second = lost(rig, "nothing")
     reserved(rig, second)
     rig.pool.admit([second])
     assert rig.end(second).kind is EndKind.COMPLETED

@@ -6,7 +6,6 @@ import pytest
 from executor_kit import lasting_hosts, pids, running
 from kit import eventually
 
-from callboard.core.execution import lost_jobs
 from callboard.core.execution.runs import EndKind
 
 ONE_PROCESS = """
@@ -26,7 +25,7 @@ def load_model():
     executor_app.wait_for(pathlib.Path(__file__).with_name("model"))
 """
 
-hosts = lasting_hosts(kill_grace_s=0.5, replace_grace_s=0.5)
+hosts = lasting_hosts(kill_grace_s=0.5, replace_grace_s=0.5, extra_processes=8)
 
 
 @pytest.fixture(params=["thread", "asyncio"])
@@ -88,13 +87,28 @@ def test_jobs_in_extra_processes_take_slots_of_the_pool(rig, tmp_path):
     assert rig.kinds(tokens + more) == [EndKind.COMPLETED] * 4
 
 
-def test_beyond_the_bound_only_a_job_with_two_losses_gets_another_process(rig, tmp_path, monkeypatch):
-    monkeypatch.setattr(lost_jobs, "EXTRA_MAX", 1)
-    tokens, (first, second, last) = start_blocked(rig, tmp_path, 1, 1, 2)
-    assert first == second != last
-    assert len(rig.pool.processes.links) == 3
-    (tmp_path / "go").touch()
-    assert rig.kinds(tokens) == [EndKind.COMPLETED] * 3
+def test_by_default_lost_jobs_share_one_process_and_a_job_with_two_losses_waits_for_it(kind, tmp_path):
+    with running(kind, 4) as rig:
+        tokens, (first, second) = start_blocked(rig, tmp_path, 1, 1)
+        assert first == second
+        last = rig.start("nothing", losses=2)
+        eventually(lambda: not any(link.work.kept.suspect for link in rig.pool.processes.links), 20, "none is on trial")
+        assert rig.run("nothing").kind is EndKind.COMPLETED
+        assert len(rig.pool.processes.links) == 2
+        assert last not in rig.recorder.reserved
+        (tmp_path / "go").touch()
+        admit(rig, last)
+        assert rig.kinds([*tokens, last]) == [EndKind.COMPLETED] * 3
+
+
+def test_without_extra_processes_lost_jobs_run_in_the_pools_own(kind, tmp_path):
+    with running(kind, 4, extra_processes=0) as rig:
+        tokens, processes = start_blocked(rig, tmp_path, 1, 1, 0)
+        last = rig.start("nothing", losses=2)
+        (tmp_path / "go").touch()
+        admit(rig, last)
+        assert rig.kinds([*tokens, last]) == [EndKind.COMPLETED] * 4
+        assert set(processes) == {link.pid for link in rig.pool.processes.links} == {processes[0]}
 
 
 def test_pool_goes_on_while_an_extra_process_starts(kind, tmp_path):

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from callboard.core.execution.lost_jobs import EXTRA_MAX, Extra, NoExtra, extra_for, extras_allowed, extras_missing
+from callboard.core.execution.lost_jobs import Extra, NoExtra, extra_for, extras_allowed, extras_missing
 
 STARTING = Extra(is_ready=False)
 EMPTY = Extra(is_ready=True)
@@ -19,10 +19,10 @@ ALONE = Extra(is_ready=True, jobs=1, is_alone=True)
     ("losses", "extras", "allowed", "found"),
     [
         (1, [BUSY, EMPTY], 2, 1),
-        (1, [BUSY], 2, NoExtra.STARTING),
-        (1, [BUSY, STARTING], 2, NoExtra.STARTING),
+        (1, [BUSY], 2, NoExtra.NOT_YET),
+        (1, [BUSY, STARTING], 2, NoExtra.NOT_YET),
         (1, [ALONE, SHARED, BUSY], 3, 2),
-        (2, [BUSY, BUSY], 2, NoExtra.STARTING),
+        (2, [BUSY, BUSY], 2, NoExtra.NOT_YET),
         (1, [BUSY], 0, 0),
         (2, [BUSY], 0, NoExtra.UNAVAILABLE),
         (1, [], 0, NoExtra.UNAVAILABLE),
@@ -33,21 +33,19 @@ def test_process_of_a_lost_job(losses, extras, allowed, found):
 
 
 def test_processes_are_forked_together_up_to_the_bound_and_end_when_no_job_waits():
-    assert extras_missing([1] * 3, [BUSY, STARTING], EXTRA_MAX) == 2
-    assert extras_missing([1] * 100, [BUSY], EXTRA_MAX) == EXTRA_MAX - 1
-    assert extras_missing([], [BUSY, EMPTY, STARTING], EXTRA_MAX) == -2
-    assert extras_missing([1], [], 0) == 0
+    assert extras_missing(3, [BUSY, STARTING], 8) == 2
+    assert extras_missing(100, [BUSY], 8) == 7
+    assert extras_missing(0, [BUSY, EMPTY, STARTING], 8) == -2
+    assert extras_missing(1, [], 0) == 0
 
 
 def test_pool_with_one_slot_needs_none():
-    assert [extras_allowed(slots) for slots in (0, 1, 2, 1_000)] == [0, 0, 2, EXTRA_MAX]
+    assert [extras_allowed(slots, 8) for slots in (0, 1, 2, 1_000)] == [0, 0, 2, 8]
 
 
-@given(
-    st.lists(st.sampled_from([1, 2]), min_size=1, max_size=12),
-    st.lists(st.sampled_from([EMPTY, BUSY, SHARED, ALONE]), max_size=EXTRA_MAX + 1),
-    st.integers(0, EXTRA_MAX),
-)
-def test_job_waits_only_for_a_process_that_is_forked(waiting, extras, allowed):
-    if extra_for(waiting[0], extras, allowed) is NoExtra.STARTING:
-        assert extras_missing(waiting, extras, allowed) > 0
+@given(st.integers(1, 12), st.lists(st.sampled_from([EMPTY, BUSY, SHARED, ALONE]), max_size=9), st.integers(0, 8))
+def test_job_with_one_loss_waits_only_for_a_process_that_is_forked_within_the_bound(waiting, extras, allowed):
+    missing = extras_missing(waiting, extras, allowed)
+    assert missing <= max(0, allowed - len(extras))
+    if extra_for(1, extras, allowed) is NoExtra.NOT_YET:
+        assert missing > 0
