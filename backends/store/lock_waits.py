@@ -1,4 +1,4 @@
-"""Short lock waits, for a transaction that several jobs share: one job's locked row must not hold up the others."""
+"""Short lock waits, for a transaction that other jobs depend on: one job's locked row must not hold them up."""
 
 from __future__ import annotations
 

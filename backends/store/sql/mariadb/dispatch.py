@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from callboard.backends.store.sql.new_jobs import BatchGroup
-    from callboard.backends.store.sql.tx import Tx
+    from callboard.backends.store.sql.tx import Call, Tx
     from callboard.core.records import DirectDispatch, Epoch
 
 _SEPARATOR: Final = " "
@@ -29,7 +29,7 @@ class DirectDispatcher:
     """The direct dispatch of a single job, pushed to a queue that has a dispatch target."""
 
     def __init__(self, tx: Tx, rule: str, row: BatchGroup) -> None:
-        """Queue the checks of the target. Their results arrive with the next statement.
+        """Queue the checks of the target. They follow the job's insert, which may wait for another push of its id.
 
         Args:
             tx: The push's transaction, which has not written the job yet.
@@ -41,14 +41,17 @@ class DirectDispatcher:
         self._queue = row.queue
         ((_, key, _, _),) = row.own
         self._plain = int(key is None and row.common.key_spec is None)
-        self._locked = tx.ask("dispatch.lock", self.epoch, self.session, row.queue)
-        self._capacity = tx.ask("dispatch.room", self.session, self.pool, row.queue)
+        self._lock: Call = "dispatch.lock", self.epoch, self.session, row.queue
+        self._read_capacity: Call = "dispatch.room", self.session, self.pool, row.queue
+        tx.after_next(self._lock, self._read_capacity)
 
     def carry_out(self, tx: Tx, batch: int) -> bool:
         """Assign the job, whose batch is written, to the target pool. Return False if the target is no longer valid."""
-        if not self._locked or not self._capacity or not self._has_capacity(*self._capacity[0]):
+        locked = tx.run(*self._lock).fetchall()
+        capacity = tx.run(*self._read_capacity).fetchall()
+        if not locked or not capacity or not self._has_capacity(*capacity[0]):
             return False
-        ttl_s, heartbeat_ms = self._locked[0]
+        ttl_s, heartbeat_ms = locked[0]
         if heartbeat_ms is None or not beats(tx.now_ms - heartbeat_ms, ttl_s * 1000):
             return False
         tx.do("dispatch.assign", self.session, self._queue, self.pool, self.epoch, tx.now_ms, batch, self._plain)

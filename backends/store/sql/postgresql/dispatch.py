@@ -84,19 +84,19 @@ class GeneralDispatcher:
     def __init__(
         self, tx: Tx, row: BatchGroup, channel: str, guard: Sequence[object], on_numbered: Callable[[list[Any]], None]
     ) -> None:
-        """Queue the search for a pool. Its result arrives with the statement that writes the job."""
+        """Queue the search for a pool. It follows the job's insert, which may wait for another push of the same id."""
         self._row = row
         self._channel = channel
         self._on_numbered = on_numbered
         values = _target_values(row.queue, row.spot.position - tx.now_ms, tx.aging_s(row.queue), guard)
-        tx.do("dispatch.lock_for_push", row.queue)
-        self._targets = tx.ask("dispatch.target", *values)
+        self._find_target: Call = "dispatch.target", *values
+        tx.after_next(("dispatch.lock_for_push", row.queue), self._find_target)
 
     def carry_out(self, tx: Tx, batch: int) -> bool:
         """Assign the job, whose batch is written, and deliver it with the commit. Return False without a pool."""
-        if not self._targets:
+        if not (targets := tx.run(*self._find_target).fetchall()):
             return False
-        ((session, pool, epoch),) = self._targets
+        ((session, pool, epoch),) = targets
         ((_, unique_key, _, _),) = self._row.own
         queue = self._row.queue
         values = session, pool, epoch, queue, tx.now_ms, batch, int(unique_key is None), self._channel

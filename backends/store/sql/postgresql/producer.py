@@ -10,7 +10,7 @@ from __future__ import annotations
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
-from callboard.backends.store.lock_waits import waits_briefly
+from callboard.backends.store.lock_waits import RowLocked, waits_briefly
 from callboard.backends.store.sql.dialect import CommitUncertain
 from callboard.backends.store.sql.direct_dispatch import DirectDispatchStore
 from callboard.backends.store.sql.statements import texts_of
@@ -139,7 +139,14 @@ class PostgresqlProducer(DirectDispatchStore):
             self._bound.record(job.queue, live)
             if live >= self._bound.most:
                 return False
-        _, dispatched = self._database.write_all(texts_of(statements, calls))
+        # An open transaction may have pushed the same id. The usual push waits for it without the lock of assignments.
+        before = waits_briefly.set(True)
+        try:
+            _, dispatched = self._database.write_all(texts_of(statements, calls))
+        except RowLocked:
+            return False
+        finally:
+            waits_briefly.reset(before)
         if dispatched:
             self._record_assignment(dispatched)
         return bool(dispatched)

@@ -11,9 +11,10 @@ import psycopg
 import pymysql
 import pytest
 from batchkit import drain, names, pack, push, states
-from concurrencykit import Background
+from concurrencykit import Background, give
+from dispatchkit import dispatches, leave
 from serialkit import Cluster, serial
-from storekit import WAIT_S, Rig, ids
+from storekit import WAIT_S, Rig, ids, job
 from storeplaces import PLACES, rigs
 
 import callboard
@@ -166,3 +167,20 @@ def test_push_raises_for_a_taken_id_and_the_transaction_goes_on(rig: Rig, caller
         queue.push_many([refund.bind()] * 2, ids=["ours", "taken"], connection=caller)
     caller.commit()
     assert rig.counts().ready == 2
+
+
+@pytest.mark.parametrize("rig", ["postgresql", "mariadb", "mysql"], indirect=True)
+@pytest.mark.parametrize("options", [{}, {"unique": "invoice"}], ids=["plain", "unique"])
+def test_push_that_waits_for_the_callers_id_holds_up_no_assignment(rig: Rig, caller: Any, options):
+    session, sweeper = rig.node(), rig.another()
+    rig.store.push_within([job("invoice")], caller)
+    with dispatches(rig, session):
+        leave(rig, session)
+        repeated = Background(lambda: sweeper.push([job("invoice", **options)]))
+        assert not repeated.is_done()
+        other = Background(lambda: (rig.push("mail-1", "mail-2"), give(rig, session)))
+        assert other.is_done(2.5), "it waits until that push gives up"
+        assert other.result[1].assigned == {session: 1}
+        caller.commit()
+        assert repeated.is_done(WAIT_S)
+        assert repeated.result.new == 0
