@@ -85,7 +85,16 @@ def add_run(history: bytes | None, run: RunRecord) -> bytes:
         runs = _split(history)
     except CodecError:
         runs = []
-    runs = [*runs, encode_run(run)][-HISTORY_MAX:]
+    return _join([*runs, encode_run(run)])
+
+
+def encode_history(runs: Sequence[RunRecord]) -> bytes:
+    """Encode a whole history, oldest execution first."""
+    return _join([encode_run(run) for run in runs]) if runs else b""
+
+
+def _join(runs: list[bytes]) -> bytes:
+    runs = runs[-HISTORY_MAX:]
     while len(data := encode(runs, max_bytes=HISTORY_MAX_BYTES * 8, what="history")) > HISTORY_MAX_BYTES:
         del runs[0]
     return data

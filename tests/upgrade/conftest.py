@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import shutil
-from contextlib import nullcontext, suppress
+from contextlib import closing, nullcontext, suppress
 from functools import cache
 
 import old_version
@@ -69,6 +69,27 @@ def url(old_url):
     """The same after `callboard migrate`."""
     assert run_command("migrate")["migrated"]
     return old_url
+
+
+@pytest.fixture
+def check_copies(empty_url, tmp_path_factory, monkeypatch):
+    """A function that copies the store to each kind of store, and compares the jobs and their histories."""
+
+    def jobs_in(address):
+        with closing(callboard.connect(address)) as queue:
+            records = [queue.store.job(job.id) for job in queue.jobs(limit=1_000)]
+        return {one.id: (one.state, one.name, one.body, one.history) for one in records}
+
+    def check():
+        expected = jobs_in(empty_url)
+        assert any(history for *_, history in expected.values())
+        for target_kind in ("sqlite", "redis", "postgresql", "mariadb", "mysql"):
+            with database(target_kind, tmp_path_factory.mktemp("copy")) as target:
+                monkeypatch.setenv("CALLBOARD_TARGET", target)
+                run_command("copy")
+                assert jobs_in(target) == expected, target_kind
+
+    return check
 
 
 @pytest.fixture(scope="session")

@@ -12,7 +12,7 @@ from pathlib import Path
 import old_version
 import pytest
 from clikit import NodeProcess
-from old_version import V1_0, V1_1, V1_2
+from old_version import V1_0, V1_1, V1_2, V1_3
 from upgradekit import WAIT_S, becomes, reports, run_command
 
 import callboard
@@ -117,6 +117,9 @@ def test_old_leader_undoes_a_refused_job_only_after_its_cancel(source_of, empty_
     [
         *((V1_0, kind, "", "") for kind in ("sqlite", "sealed", "postgresql", "mariadb", "redis")),
         *((V1_1, kind, "strict", "strict") for kind in ("sealed", "postgresql", "redis")),
+        (V1_3, "sqlite", "strict", "strict"),
+        (V1_3, "postgresql", "", "strict"),
+        (V1_3, "redis", "", ""),
         (V1_2, "sqlite", "", ""),
         (V1_2, "postgresql", "strict", "strict"),
         (V1_2, "redis", "", "strict"),
@@ -153,10 +156,21 @@ def test_jobs_stored_by_a_release_end_rightly_without_warnings(commit, kind, was
     if commit != V1_0:
         assert [queue.query("taking", name, timeout=0) for name in ("first", "status")] == ["tea", "done"]
     assert visible_pieces(queue, "streaming") == ["first on old", "between", "second on new"]
-    changed = ["check 0", "check 1"] if commit == V1_2 else []  # their client differs, and 1.2.0 stored its checksum
+    # Their client differs, and releases store its checksum since 1.2.0.
+    changed = ["check 0", "check 1"] if commit in {V1_2, V1_3} else []
     assert [event["subject"] for event in node.events if event["event"] == "job.warning"] == changed
     assert [
         event
         for event in node.events
         if "unreadable" in event["event"] or (event["level"] in {"error", "critical"} and event.get("job") != "failing")
     ] == []
+
+
+@pytest.mark.timeout(400)
+@pytest.mark.parametrize("kind", ["sqlite", "redis"])
+@pytest.mark.parametrize("commit", [V1_0, V1_1, V1_2, V1_3])
+def test_jobs_stored_by_a_release_are_copied_to_each_kind_of_store(commit, source_of, empty_url, check_copies):
+    old_source = source_of(commit)
+    env = install_app(old_source, empty_url)
+    leave_in_mid_flight(env | {"PYTHONPATH": str(old_source), "PYTHONDONTWRITEBYTECODE": ""}, ANSWERED)
+    check_copies()

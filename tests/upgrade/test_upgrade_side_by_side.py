@@ -17,7 +17,7 @@ from kit import eventually
 from side_cluster import BOTH, DEADLINE_S, NEW, OLD, OTHER, PROGRAMS, Cluster
 from upgradekit import reports
 
-NEIGHBOURS = ("097b9287", old_version.V1_0, old_version.V1_1, old_version.V1_2)
+NEIGHBOURS = ("097b9287", old_version.V1_0, old_version.V1_1, old_version.V1_2, old_version.V1_3)
 """The commits beside which today's code has to work."""
 SINCE_1_1 = list(product(("postgresql", "redis"), NEIGHBOURS[2:]))
 KEY, LIMIT = "licence", 2
@@ -172,7 +172,9 @@ class Work:
 @pytest.mark.parametrize(
     ("kind", "old_source"),
     [
-        pytest.param("postgresql", NEIGHBOURS[3], marks=pytest.mark.smoke),
+        pytest.param("postgresql", NEIGHBOURS[4], marks=pytest.mark.smoke),
+        ("redis", NEIGHBOURS[4]),
+        ("postgresql", NEIGHBOURS[3]),
         ("redis", NEIGHBOURS[3]),
         ("postgresql", NEIGHBOURS[2]),
         ("redis", NEIGHBOURS[2]),
@@ -285,3 +287,18 @@ def test_either_version_leads_and_resumes_a_parent_of_gathered_children(cluster)
             assert [line.lstrip("-").split()[0] for line in results] == [f"{name}/{n}" for n in range(6)]
             assert last == OTHER[first]
     assert len(reports()) == 4 * (3 + 2 * 3), "each child ran once"
+
+
+@pytest.mark.parametrize("kind", ["postgresql"])
+def test_jobs_that_fell_asleep_before_1_0_are_copied_to_each_kind_of_store(cluster, check_copies):
+    for version in BOTH:
+        cluster.start_producer(version)
+    cluster.start_candidate(OLD, "old-1")
+    cluster.start_worker(OLD)
+    cluster.hand_over_to("old-1")
+    for name in ("timed", "gathered"):
+        cluster.producers[OLD]("push", "long_sleeper", name, {}, {"queue": "shared"})
+        Work(cluster).wait_asleep(name)
+    cluster.stop(OLD)
+    cluster.stop("old-1")
+    check_copies()

@@ -296,3 +296,8 @@ def test_no_tick_fires_twice_and_none_is_lost(url):
     scheduler.add(report.bind("kept"), "0 0 29 2 *", "kept")
     scheduler.sync("shop")
     assert before - {entry["name"] for entry in run_command("schedule list")} == {"dropped"}
+
+
+@pytest.mark.usefixtures("url")
+def test_migrated_store_is_copied_to_each_kind_of_store(check_copies):
+    check_copies()

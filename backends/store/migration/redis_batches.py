@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from functools import reduce
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.store.redis.part import pack_arguments
@@ -12,7 +11,7 @@ from callboard.core.kv.values import Put
 from callboard.core.records import JobState
 from callboard.core.storage.assignments import ASSIGNMENT_SPAN, parts_of
 from callboard.core.storage.batches import join_pieces, split_pieces, unpack_options
-from callboard.core.storage.history import add_run, runs_in
+from callboard.core.storage.history import encode_history, runs_in
 from callboard.core.storage.ids import BATCH_SPAN, split_id
 from callboard.core.storage.placement import Spot
 from callboard.core.storage.wait_lists import FOR_ADMISSION, LATER
@@ -232,7 +231,7 @@ def _history_fields(run: RunRecord) -> list[object]:
 
 def portable_history(data: bytes | None) -> bytes:
     """Convert a history from the scripts' encoding to that of `core/storage/history.py`."""
-    return reduce(add_run, read_history(data or b""), b"")
+    return encode_history(read_history(data or b""))
 
 
 def batch_query(batch_id: str, data: bytes) -> tuple[object, ...]:

@@ -12,7 +12,7 @@ from callboard.backends.store.sql.job_row import AWAITED, HAS_ENTRIES, NEVER_EXP
 from callboard.core.kv.values import NUMBER_MAX
 from callboard.core.records import JobState
 from callboard.core.storage.batches import join_pieces, ref_of, split_pieces, without_pieces
-from callboard.core.storage.history import runs_in
+from callboard.core.storage.history import encode_history, runs_in
 from callboard.core.storage.placement import Spot
 
 from .records import Holder, JobFlags, JobLife, RangeEnd, RangeRun, StoredBatch, StoredRange
@@ -278,7 +278,7 @@ def _with_life(one: StoredRange, rows: Mapping[int, Row]) -> StoredRange:
         JobFlags.unpacked(flags, _FLAG_BITS),
         _exact_in_lua(due_ms),
         error or b"",
-        history if runs_in(history) else b"",
+        encode_history(runs_in(history)),  # older versions wrote fewer fields, and a copy compares bytes
     )
     return one._replace(life=life, run=_run(one.first, run) if isinstance(one.where, Spot) else one.run)
 
