@@ -174,12 +174,13 @@ class QueueView:
     @property
     def timed(self) -> int:
         """The number of delayed jobs that wait only for their due time."""
-        return max(0, self.delayed - self.waits.step.jobs - self.waits.limit.jobs)
+        return max(0, self.delayed - self.waits.step.jobs - self.waits.unadmitted)
 
     @property
     def apart(self) -> tuple[str, ...]:
-        """Descriptions of the jobs that wait for other steps or for limits."""
-        kinds = (self.waits.step, "other steps"), (self.waits.limit, self.waits.limits)
+        """Descriptions of the jobs that are not ready, and wait for other steps, slots or limits."""
+        runnable = replace(self.waits.slot, jobs=self.waits.runnable)
+        kinds = (self.waits.step, "other steps"), (runnable, "a slot"), (self.waits.limit, self.waits.limits)
         return tuple(
             f"{wait.jobs:,}{' or more' * wait.at_least} wait{'s' * (wait.jobs == 1)} for {what}"
             for wait, what in kinds
@@ -189,7 +190,9 @@ class QueueView:
     @property
     def slots_verdict(self) -> str:
         """A clause that says whether more slots would shorten the waits. Empty if it has none."""
-        if self.ready and 0 < 2 * self.idle_slots < self.slots:  # in a backlog, some are always between two jobs
+        if (
+            self.ready or self.waits.runnable
+        ) and 0 < 2 * self.idle_slots < self.slots:  # in a backlog, some are always between two jobs
             return "most slots are busy"
         if self.idle_slots:
             return f"{self.idle_slots:,} {'slot is' if self.idle_slots == 1 else 'slots are'} idle, so more won't help"
@@ -464,7 +467,7 @@ def with_backlogs(
             grows=one.grows,
             empty_in_s=one.empty_in_s,
             waiting=max(queue.waiting, one.waits.step.jobs),
-            in_line=max(queue.in_line, one.waits.limit.jobs),
+            in_line=max(queue.in_line, one.waits.unadmitted),
             ordered={order.node: order.slots for order in desired if order.queue == queue.queue},
         )
 

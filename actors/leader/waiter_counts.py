@@ -1,4 +1,4 @@
-"""The leader's counts of waiting and admitted jobs by key. They serve only the dashboard and metrics."""
+"""The leader's counts of waiting and admitted jobs by key. They serve only monitoring and autoscalers."""
 
 from __future__ import annotations
 
@@ -8,9 +8,17 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.core.kv.values import Change
 from callboard.core.limits.wait_lists import spec_of
-from callboard.core.limits.waiter_counts import Names, erased_among, put_counts, tenants_of, waiter_groups
+from callboard.core.limits.waiter_counts import (
+    Names,
+    RunnableCount,
+    erased_among,
+    put_counts,
+    tenants_of,
+    waiter_groups,
+)
 from callboard.core.monitoring.minutes import MINUTE_MS
 from callboard.core.monitoring.rollups import KeyUse
+from callboard.core.monitoring.runnable import read_sample
 from callboard.core.monitoring.stored_periods import put_keys
 from callboard.core.ports.operators import WAITING_MAX
 from callboard.core.records import ADMITTED
@@ -92,5 +100,9 @@ class WaiterCounter:
                 waiter_groups(admission.waiting.lengths, self._names),
                 tenants_of(admission.waiting.lengths, self._names),
             )
-            self._store.apply_changes([Change([put_counts(*counted, now_ms)])], epoch)
+            runnable = [
+                RunnableCount(queue, wait.jobs, wait.since_ms, wait.at_least)
+                for queue, wait in read_sample(self._store, admission.waiting.lengths).by_queue().items()
+            ]
+            self._store.apply_changes([Change([put_counts(*counted, now_ms, runnable)])], epoch)
             self._written, self._written_ms = dict(admission.waiting.lengths), now_ms

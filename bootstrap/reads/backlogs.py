@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, NamedTuple
 from callboard.core.limits.wait_reason import HoldReason
 from callboard.core.monitoring.forecast import RECENT_MINUTES, growth, minutes_left, pace
 from callboard.core.monitoring.minutes import MINUTE_MS, History
-from callboard.core.monitoring.waiting import Stopped, Waits, with_unstarted, within_hours
-from callboard.core.monitoring.waits import read_keys, read_waits
+from callboard.core.monitoring.waiting import Stopped, Waits, with_unstarted
+from callboard.core.monitoring.waits import adjust_waits, read_keys, read_waits
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping, Sequence
@@ -47,7 +47,8 @@ def read_backlogs(
         unstarted: The result of `read_unstarted`.
     """
     now_ms = store.store_now_ms()
-    found = within_hours(with_unstarted(read_waits(store, counts, now_ms, counted), counts, unstarted, now_ms), hours)
+    found = with_unstarted(read_waits(store, counts, now_ms, counted), counts, unstarted, now_ms)
+    found = adjust_waits(store, found, counts, hours)
     paces = _paces(store, [queue for queue, waits in found.items() if waits.due], now_ms, history)
     stopped = _stopped(store, {key for waits in found.values() for key in waits.keys})
     backlogs: dict[str, Backlog] = {}

@@ -76,7 +76,7 @@ def page(context: PageContext) -> dict[str, Any]:
     queues = _shown(snapshot.status.queues)
     rows = [_totals_row(snapshot), *(_row(context, queue, reasons.get(queue.queue)) for queue in queues)]
     # A sleeper with keys or a tenant is listed as waiting, any other as delayed.
-    keyed = sum(one.in_line - one.waits.limit.jobs for one in snapshot.status.queues)
+    keyed = sum(one.in_line - one.waits.unadmitted for one in snapshot.status.queues)
     return {
         "under": under(snapshot.status) + details(snapshot, lambda minutes: empty_at(context, minutes)),
         "asleep": f"state:{'waiting' if 2 * keyed > snapshot.status.sleeping.number else 'delayed'}",

@@ -178,7 +178,7 @@ def _read(context: PageContext, name: str) -> tuple[QueueCounts, Sequence[JobRec
 
 def _tenants(context: PageContext, queue: QueueView) -> tuple[TenantWait, ...]:
     """Return the tenants whose jobs wait for their turn in this queue, or for a key that its jobs wait for."""
-    if not queue.waits.limit.jobs:
+    if not queue.waits.unadmitted:
         return ()
     waits = context.read(key_waits)
     keys = set(map(Names(waits.keys.rows.values()).of, queue.waits.keys))
@@ -355,7 +355,7 @@ def _choices(context: PageContext, queue: QueueView, rates: Pace | None, slots: 
         )
         if not number:
             text = "nothing starts"
-        elif queue.waits.limit.jobs and queue.idle_slots and not queue.ready and number != now:
+        elif queue.waits.limit.jobs and queue.idle_slots and not queue.waits.slot.jobs and number != now:
             text = "no quicker" if number > now else ""
         found.append(Choice(number, text, number == now))
     return found

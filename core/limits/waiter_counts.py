@@ -149,14 +149,25 @@ def narrowed(tenants: Iterable[TenantWait], wanted: Callable[[Part], bool]) -> t
 # The leader's count of waiting jobs by key, used when there are too many for a reader to count. It is informational.
 
 
-def put_counts(groups: Sequence[WaiterGroup], tenants: Sequence[TenantWait], now_ms: int) -> Put:
+class RunnableCount(NamedTuple):
+    """A queue's jobs that await admission and lack only a slot. The other attributes are those of `Wait`."""
+
+    queue: str
+    jobs: int
+    since_ms: int | None
+    at_least: bool
+
+
+def put_counts(
+    groups: Sequence[WaiterGroup], tenants: Sequence[TenantWait], now_ms: int, runnable: Sequence[RunnableCount] = ()
+) -> Put:
     """Return the write of the current counts."""
     rows = [[one.name, one.jobs, one.keys, dict(one.wait_lists)] for one in groups]
     by_tenant = [[one.name, one.jobs, [list(part) for part in one.parts]] for one in tenants]
     return Put(
         WAITER_COUNTS,
         _NOW,
-        encode([rows, by_tenant], max_bytes=_MAX_BYTES, what="the count of who waits"),
+        encode([rows, by_tenant, [list(one) for one in runnable]], max_bytes=_MAX_BYTES, what="the count of who waits"),
         position=now_ms,
     )
 
@@ -168,6 +179,17 @@ def tenants_in(entry: KvEntry) -> tuple[TenantWait, ...] | None:
             with suppress(msgspec.ValidationError):
                 found = msgspec.convert(rows, tuple[TenantWait, ...])
                 return tuple(one._replace(parts=one.parts[:PARTS_MAX]) for one in found[: TENANTS_MAX + 1])
+        case _:
+            pass
+    return None
+
+
+def runnable_in(entry: KvEntry) -> tuple[RunnableCount, ...] | None:
+    """Return the counts of runnable jobs; None if they can't be read, or the leader's version writes none."""
+    match decode_or_none(entry.data, max_bytes=_MAX_BYTES):
+        case [_, _, rows, *_]:
+            with suppress(msgspec.ValidationError):
+                return msgspec.convert(rows, tuple[RunnableCount, ...])
         case _:
             pass
     return None

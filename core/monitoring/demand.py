@@ -6,7 +6,6 @@ hides the answer, a node is asked for.
 
 from __future__ import annotations
 
-from collections import Counter
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.checks import PAGE_MAX
@@ -15,26 +14,22 @@ from callboard.core.execution.slots import wanted
 from callboard.core.kv.kinds import SAGA, WAKES
 from callboard.core.kv.values import NUMBER_MAX, InList
 from callboard.core.lifecycle import LIVE
-from callboard.core.limits.key_capacity import limit_of
-from callboard.core.limits.permits import keys_in_use
-from callboard.core.limits.stored_admission import HOLDS, load_tickets
-from callboard.core.limits.wait_lists import SHARE, TENANT, is_slot_list, key_of_list, serial_of_list, spec_of
+from callboard.core.limits.stored_admission import load_tickets
+from callboard.core.limits.wait_lists import serial_of_list, spec_of
 from callboard.core.limits.wait_reason import HoldReason
-from callboard.core.monitoring.waits import read_keys
-from callboard.core.ports.operators import WAITING_MAX
+from callboard.core.monitoring.waits import count_runnable, read_keys
 from callboard.core.records import JobState, ListHead, PageMark
 from callboard.core.scheduling import debounce
 from callboard.core.scheduling.cron import next_after, parse
 from callboard.core.scheduling.opening_hours import closed_of, openings
 from callboard.core.storage.change_feed import LIMITED
 from callboard.core.storage.job_states import states_of
-from callboard.core.storage.wait_lists import ADMIT_LATER, FOR_ADMISSION, LATER, span_of
+from callboard.core.storage.wait_lists import ADMIT_LATER, FOR_ADMISSION, LATER
 from callboard.core.workflows.stored_plans import PLAN, URGENT
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Sequence
 
-    from callboard.core.limits.wait_reason import Keys
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord, ScheduleRow
 
@@ -46,8 +41,8 @@ def demand(store: JobStore, queues: Sequence[str] | None, has_leader: Callable[[
     """Return the demand for the slots of these queues, or with None of all. Raises StoreUnavailable."""
     counts, closed = store.counts(queues), closed_of(openings(store))
     waiting = {one.queue for one in counts if one.delayed and not one.paused and one.queue not in closed}
-    if jobs := wanted(counts, closed):
-        return jobs + (_awaiting_turns(store, waiting) + _awaiting_slots(store, waiting) if waiting else 0)
+    if jobs := wanted(counts, closed) + (count_runnable(store, waiting) if waiting else 0):
+        return jobs
     now_ms = store.store_now_ms()
     timed = [
         [one.queue for one in head if one.position <= now_ms]
@@ -65,42 +60,6 @@ def demand(store: JobStore, queues: Sequence[str] | None, has_leader: Callable[[
         return 1
     is_unknown = any(len(due) >= PAGE_MAX for due in (*timed, debounced)) or any(row.steps for row in ticks)
     return int((is_unknown or _needs_leader(store)) and not has_leader())
-
-
-def _awaiting_turns(store: JobStore, queues: Collection[str]) -> int:
-    """Count the tenants' jobs of these queues that are admitted as soon as a slot is free."""
-    prefix = f"{TENANT}{next(iter(queues))} " if len(queues) == 1 else TENANT
-    return sum(one.jobs for one in store.count_span(*span_of(prefix), WAITING_MAX) if one.queue in queues)
-
-
-def _awaiting_slots(store: JobStore, queues: Collection[str]) -> int:
-    """Count the jobs of these queues in slot lists, as far as their keys have room."""
-    keys: dict[str, str] = {}  # by list
-    mark = PageMark(0, 0, SHARE)
-    for _ in range(_PAGES_MAX):
-        jobs = store.in_order(JobState.WAITING, None, 1, mark).jobs
-        if not jobs or not jobs[0].list_name.startswith(SHARE):
-            break
-        mark = PageMark(NUMBER_MAX, 0, jobs[0].list_name)
-        if is_slot_list(mark.list_name) and jobs[0].queue in queues:
-            keys[mark.list_name] = key_of_list(mark.list_name) or ""
-    if not keys:
-        return 0
-    waiting: Counter[str] = Counter()
-    heads = store.read_wait_lists([ListHead(wait_list, _PAGE) for wait_list in keys]).heads
-    for key, head in zip(keys.values(), heads, strict=True):
-        waiting[key] += len(head)
-    (holders,) = store.read_entries([InList(HOLDS, limit=PAGE_MAX)]).entries
-    held = Counter(key for entry in holders for key in keys_in_use(entry.position, spec_of(entry.data)))
-    known = read_keys(store, waiting)
-    return sum(min(jobs, _room(known, key, held[key])) for key, jobs in waiting.items())
-
-
-def _room(known: Keys, key: str, holders: int) -> int:
-    if known.why(key) is not HoldReason.LIMIT:
-        return 0
-    limit = limit_of(known.rows, key)
-    return max(0, min(one for one in (limit.running, limit.rate, WAITING_MAX) if one is not None) - holders)
 
 
 def _is_tick_due(row: ScheduleRow, now_ms: int) -> bool:

@@ -23,7 +23,7 @@ from callboard.core.storage.wrappers import is_wrapper
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping, Sequence
 
-    from callboard.core.records import JobRecord, QueueCounts, Waiter, WaitingCount
+    from callboard.core.records import JobRecord, QueueCounts, SessionView, Waiter, WaitingCount
 
 TIMED_MAX: Final = 1_000
 """The number of jobs read from a wait list that is sorted by due time."""
@@ -50,7 +50,7 @@ class Waits:
     """A queue's jobs that wait for something other than their due time.
 
     Attributes:
-        slot: Ready jobs.
+        slot: Jobs that lack only a slot: ready ones, and `runnable`.
         limit: Jobs that wait for capacity under a key, for their tenant's turn, or, without holding their keys, for
             their queue.
         step: Jobs that wait for other jobs: workflow steps, and workflows' own jobs.
@@ -61,6 +61,7 @@ class Waits:
         serial: True if some of `limit` wait for a serial key.
         tenants: True if some of `limit` wait for their tenant's turn.
         needs_slot: True if some of `limit` take their key only with a free slot, and may lack either.
+        runnable: The jobs of `slot` whose state is waiting: they take their keys or turn once a slot is free.
     """
 
     slot: Wait = field(default_factory=Wait)
@@ -73,6 +74,12 @@ class Waits:
     serial: bool = False
     tenants: bool = False
     needs_slot: bool = False
+    runnable: int = 0
+
+    @property
+    def unadmitted(self) -> int:
+        """The due jobs that have yet to take their keys or turn."""
+        return self.limit.jobs + self.runnable
 
     @property
     def jobs(self) -> int:
@@ -177,6 +184,30 @@ def with_unstarted(
     return waits
 
 
+def with_runnable(waits: Waits, runnable: Wait) -> Waits:
+    """Move the jobs whose keys have room from `limit` to `slot`."""
+    jobs = min(runnable.jobs, waits.limit.jobs)
+    if jobs <= 0:
+        return waits
+    slot = Wait(waits.slot.jobs + jobs, earliest((waits.slot.since_ms, runnable.since_ms)), runnable.at_least)
+    if left := waits.limit.jobs - jobs:
+        limit = replace(waits.limit, jobs=left)
+        return replace(waits, slot=slot, limit=limit, runnable=jobs, needs_slot=runnable.at_least)
+    limit = Wait(at_least=waits.limit.at_least)
+    return replace(waits, slot=slot, limit=limit, runnable=jobs, keys=(), serial=False, tenants=False, needs_slot=False)
+
+
+def short_of_slots(sessions: Iterable[SessionView]) -> set[str]:
+    """Return the queues most of whose slots are busy. In a backlog, some are always between two jobs."""
+    slots: Counter[str] = Counter()
+    busy: Counter[str] = Counter()
+    for pool in (pool for view in sessions if not view.draining for pool in view.pools):
+        for share in pool.report.queues:
+            slots[share.queue] += pool.report.slots
+            busy[share.queue] += min(pool.held, pool.report.slots)
+    return {queue for queue in slots if 2 * busy[queue] > slots[queue]}
+
+
 def within_hours(found: Mapping[str, Waits], hours: Mapping[str, Opening]) -> dict[str, Waits]:
     """Adjust waits for opening hours: ages count from the opening, and a closed queue has none."""
 
@@ -199,7 +230,7 @@ def within_hours(found: Mapping[str, Waits], hours: Mapping[str, Opening]) -> di
 
 def as_backlogs(counts: Iterable[QueueCounts], found: Mapping[str, Waits]) -> list[QueueCounts]:
     """Convert counts for the history, in which jobs that wait for a limit count as ready."""
-    held = {queue: waits.limit.jobs for queue, waits in found.items()}
+    held = {queue: waits.unadmitted for queue, waits in found.items()}
     return [
         one._replace(ready=one.ready + held.get(one.queue, 0), delayed=max(0, one.delayed - held.get(one.queue, 0)))
         for one in counts

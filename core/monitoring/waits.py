@@ -20,25 +20,30 @@ from callboard.core.limits.waiter_counts import (
     GROUPS_MAX,
     Names,
     groups_in,
+    runnable_in,
     tenants_in,
     tenants_of,
     waiter_groups,
 )
 from callboard.core.monitoring.job_waits import is_unstarted, waiting_since_ms
+from callboard.core.monitoring.runnable import Sample, read_sample
 from callboard.core.monitoring.waiting import (
     TIMED_MAX,
     ListSnapshot,
+    Wait,
     Waits,
     asked_ms,
     earliest,
     is_cut,
+    short_of_slots,
     waits_of,
+    with_runnable,
     with_unstarted,
     within_hours,
 )
 from callboard.core.ports.operators import WAITING_MAX
 from callboard.core.records import JobState, ListHead, PageMark, SpanCount, Waiter
-from callboard.core.scheduling.opening_hours import openings
+from callboard.core.scheduling.opening_hours import Opening, closed_of, openings
 from callboard.core.storage.ids import flow_of
 from callboard.core.storage.wait_lists import ADMIT_LATER, FLOW, FOR_ADMISSION, LATER, STEP, UNROUTABLE, span_of
 
@@ -150,7 +155,10 @@ def _some_lengths(store: JobStore, named: Sequence[KeyRow]) -> dict[str, int]:
         if job.list_name.startswith(FOR_ADMISSION)
     ]
     own = [KEY + row.key for row in sorted(named, key=lambda row: row.stop is None) if not row.key.endswith("*")]
-    wait_lists = list(dict.fromkeys([*first, *own[:GROUPS_MAX]]))
+    return _lengths_at_least(store, list(dict.fromkeys([*first, *own[:GROUPS_MAX]])))
+
+
+def _lengths_at_least(store: JobStore, wait_lists: Sequence[str]) -> dict[str, int]:
     most = min(PAGE_MAX, WAITING_MAX // max(1, len(wait_lists)))
     heads = store.read_wait_lists([ListHead(wait_list, most) for wait_list in wait_lists]).heads
     return {wait_list: len(head) for wait_list, head in zip(wait_lists, heads, strict=True) if head}
@@ -263,7 +271,41 @@ def read_unstarted(
 def all_waits(store: JobStore, counts: Sequence[QueueCounts], now_ms: int) -> dict[str, Waits]:
     """Return each queue's waits, in the store and on nodes, within its opening hours. Raises StoreUnavailable."""
     found = with_unstarted(read_waits(store, counts, now_ms), counts, read_unstarted(store, counts), now_ms)
-    return within_hours(found, openings(store)) if found else found
+    return adjust_waits(store, found, counts, openings(store)) if found else found
+
+
+def adjust_waits(
+    store: JobStore, found: Mapping[str, Waits], counts: Iterable[QueueCounts], hours: Mapping[str, Opening]
+) -> dict[str, Waits]:
+    """Count runnable jobs as waiting for a slot where slots are short, and ages within opening hours."""
+    inactive = {*closed_of(hours), *(one.queue for one in counts if one.paused)}
+    queues = {queue for queue, waits in found.items() if waits.limit.jobs} - inactive
+    if queues and (queues := queues & short_of_slots(store.sessions())):
+        runnable = _read_runnable(store)
+        counted = runnable.by_queue() if isinstance(runnable, Sample) else runnable
+        found = {**found, **{queue: with_runnable(found[queue], counted[queue]) for queue in queues & counted.keys()}}
+    return within_hours(found, hours)
+
+
+def count_runnable(store: JobStore, queues: Collection[str]) -> int:
+    """Count the jobs of these queues that await admission and lack only a slot. Raises StoreUnavailable."""
+    runnable = _read_runnable(store)
+    if isinstance(runnable, Sample):
+        return runnable.runnable(sorted(queues)).jobs
+    return sum(wait.jobs for queue, wait in runnable.items() if queue in queues)
+
+
+def _read_runnable(store: JobStore) -> Sample | dict[str, Wait]:
+    """Return a sample of the wait lists or, if too many jobs wait to count them, the leader's counts by queue."""
+    total = sum(one.lines for one in store.waiting())
+    if total < WAITING_MAX:
+        return read_sample(store, store.read_wait_lists([], lengths_of=FOR_ADMISSION).lengths if total else {})
+    found = store.read_entries([ASK_COUNTS])
+    for entry in found.entries[0]:
+        if found.now_ms - entry.position < COUNT_STALE_MS and (counts := runnable_in(entry)) is not None:
+            return {one.queue: Wait(one.jobs, one.since_ms, one.at_least) for one in counts}
+    wait_lists, _ = _probed(store, ())
+    return read_sample(store, _lengths_at_least(store, wait_lists))._replace(is_cut=True)
 
 
 def longest_wait_s(store: JobStore, queues: Collection[str] | None) -> float:
