@@ -22,7 +22,7 @@ import pytest
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent.parent
-COMMITS = {"1.0.0": "54a949fb", "1.1.0": "c44886c6", "1.2.0": "1e68a9ed"}
+COMMITS = {"1.0.0": "54a949fb", "1.1.0": "c44886c6", "1.2.0": "1e68a9ed", "1.3.0": "a29fc1f3"}
 SOURCES = ("core", "actors", "backends", "bootstrap")
 PUBLIC = re.compile(
     r"callboard(\.(testing|messages|web|django|sentry|tracing|pydantic_ai|openai_agents|celery"
@@ -31,13 +31,12 @@ PUBLIC = re.compile(
 """The modules of docs/api.md, and the one that defines the public errors."""
 OF_THE_MANUAL = re.compile(r"test_docs_\w+|test_\w+_manual")
 IN_PROCESS = re.compile(r"testing\.(drain|inline)\(|open_lab")
-PATTERNS = [
-    pattern for group in tomllib.loads((HERE / "exclusions.toml").read_text())["exclude"] for pattern in group["tests"]
-]
+EXCLUSIONS = tomllib.loads((HERE / "exclusions.toml").read_text())["exclude"]
 
 
-def is_excluded(name: str) -> bool:
-    return any(fnmatchcase(name, f"*/{pattern}") for pattern in PATTERNS)
+def is_excluded(name: str, version: str) -> bool:
+    patterns = (pattern for group in EXCLUSIONS if version in group["versions"] for pattern in group["tests"])
+    return any(fnmatchcase(name, f"*/{pattern}") for pattern in patterns)
 
 
 def is_internal_import(node: ast.AST) -> bool:
@@ -93,9 +92,14 @@ def prepare(file: Path) -> bool:
     return True
 
 
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--released-version", choices=list(COMMITS), help="the version whose exclusions apply")
+
+
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    config.hook.pytest_deselected(items=[item for item in items if is_excluded(item.nodeid)])
-    items[:] = [item for item in items if not is_excluded(item.nodeid)]
+    version = config.getoption("released_version")
+    config.hook.pytest_deselected(items=[item for item in items if is_excluded(item.nodeid, version)])
+    items[:] = [item for item in items if not is_excluded(item.nodeid, version)]
 
 
 def check_out(commit: str, folder: Path) -> None:
@@ -129,7 +133,7 @@ def passes(version: str, options: list[str]) -> bool:
         files = [
             str(file.relative_to(folder))
             for file in sorted(folder.glob("tests/**/test_*.py"))
-            if not is_excluded(str(file.relative_to(folder))) and prepare(file)
+            if not is_excluded(str(file.relative_to(folder)), version) and prepare(file)
         ]
         print(f"{len(files)} test files of {version}, on today's code", flush=True)  # noqa: T201 - a script
         command = [
@@ -138,6 +142,7 @@ def passes(version: str, options: list[str]) -> bool:
             "pytest",
             "-p",
             "released_suite",
+            f"--released-version={version}",
             *files,
             *options,
             "-W",
