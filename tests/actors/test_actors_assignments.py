@@ -229,3 +229,12 @@ def test_a_completion_in_a_stream_goes_with_the_next_start_mark(bench, monkeypat
     bench.wait_completed(1)
     assert bench.store.job("next0").started_ms
     go.set()
+
+
+def test_an_at_most_once_completion_in_a_stream_waits_for_no_other_write(bench, monkeypatch):
+    """If the node died meanwhile, the job would fail although it has completed."""
+    monkeypatch.setattr(worker, "DELAY_MAX_S", 3_600.0)
+    monkeypatch.setattr(worker.EndBatching, "allows", lambda *_: True)
+    bench.node(slots=4, **SLOW_BEATS)
+    bench.push(1, at_most_once=True)
+    bench.wait_completed(1)

@@ -54,7 +54,9 @@ def test_the_leader_wakes_before_the_rate_has_room(rig: Rig):
     assert rate.leader.admission_control._admission.next_ms(rig.store.store_now_ms()) == rate.free_ms - 150
 
 
-def test_no_job_is_admitted_early_while_a_node_is_old(rig: Rig):
+@pytest.mark.parametrize("other", ["1.2.0", "1.3.0"])
+def test_no_job_is_admitted_early_while_a_node_is_old(rig: Rig, other: str):
+    rig.store.open_session(NodeInfo("n2", "n2", version=other), 5.0, pools("q", capacity=10))
     rate = UsedRate(rig, version="1.2.0")
     assert (rate.admitted_at(150), rate.admitted_at(0)) == (0, 1)
 
