@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, Literal
 
 from callboard.control.commands import this_user
-from callboard.core.checks import name_of
+from callboard.core.checks import PAGE_MAX, name_of
 from callboard.core.cluster.command_check import BY_MAX
 from callboard.core.durable import restarts
 from callboard.core.durable.inbox import inbox_id_in, reader_id
@@ -16,9 +16,13 @@ from callboard.core.durable.refusals import refused_among
 from callboard.core.durable.restarts import StoredJob, digest_of, job_of
 from callboard.core.durable.steps import step_name
 from callboard.core.errors import InvalidArgument, QueueError, Unavailable
+from callboard.core.kv.values import InList
 from callboard.core.lifecycle import LIVE
+from callboard.core.limits.permits import is_prefetched
+from callboard.core.limits.stored_admission import HOLDS
 from callboard.core.monitoring.changes import Changed, record
 from callboard.core.monitoring.job_filter import JobFilter
+from callboard.core.monitoring.job_waits import is_unstarted
 from callboard.core.records import CancelResult, JobState
 from callboard.core.storage.ids import is_compensation
 from callboard.core.text.printable import printable
@@ -27,7 +31,7 @@ from callboard.reads.jobs import all_matches
 from callboard.reads.step_search import matching
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterator
 
     from callboard.core.durable.restarts import Action, Restart
     from callboard.core.ports import JobStore
@@ -177,9 +181,15 @@ class Bulk:
             raise InvalidArgument("name the step to rerun the jobs from")
         report = report or BulkReport()
         # All are found first, so that no new fork is among them.
-        for job_id in all_matches(self.store, wanted)[::-1] if wanted.ids is None else wanted.ids:
+        job_ids = all_matches(self.store, wanted)[::-1] if wanted.ids is None else wanted.ids
+        cancels_waiting = self.action == "cancel" and wanted.state is JobState.WAITING
+        if cancels_waiting and wanted.ids is None:
+            job_ids = list(dict.fromkeys([*self._prefetched(wanted), *job_ids]))
+        for job_id in job_ids:
             try:
                 job = job_of(self.store, job_id)
+                if cancels_waiting and self._is_prefetched(job):
+                    job = job._replace(state=JobState.WAITING)
                 matches = (dry_run and wanted.ids is None) or any(matching(self.store, wanted, [job]))
                 if reason := self._act(job, step, report, dry_run=dry_run) if matches else "no longer matching":
                     report.skipped[job_id] = reason
@@ -190,6 +200,18 @@ class Bulk:
             if on_progress is not None:
                 on_progress(report)
         return report
+
+    def _prefetched(self, wanted: JobFilter) -> Iterator[str]:
+        """Yield the matching jobs that wait for their keys on a node. The store shows them as ready or running."""
+        (admitted,) = self.store.read_entries([InList(HOLDS)]).entries
+        job_ids = [entry.id for entry in admitted if is_prefetched(entry.position)]
+        for first in range(0, len(job_ids), PAGE_MAX):
+            jobs = filter(self._is_prefetched, self.store.records(job_ids[first : first + PAGE_MAX]))
+            yield from (job.id for job, _ in matching(self.store, wanted._replace(state=None), jobs))
+
+    def _is_prefetched(self, job: JobRecord) -> bool:
+        is_pending = job.state is JobState.READY or is_unstarted(job)
+        return is_pending and any(is_prefetched(one.position) for one in self.store.holders([job.id]))
 
     def _act(self, job: JobRecord, step: str | None, report: BulkReport, *, dry_run: bool) -> str:
         """Act on a job, or return why it is skipped."""

@@ -76,6 +76,7 @@ class PoolMinutes(WorkTally):
         self._pool = pool
         self._meter = meter
         self._next_report_s = -math.inf
+        self._next_recheck_s = -math.inf
         self._is_writing = self._is_lost = False
         self._into_s = into_minute_s(parts.clock)
         self.begin(parts.clock.boot_s())
@@ -104,6 +105,12 @@ class PoolMinutes(WorkTally):
 
         if io is not None:
             io.run(call)
+
+    def recheck_clock(self, io: IoThread | None) -> None:
+        """Call `read_clock`, at most ten times a second."""
+        if (now_s := self._parts.clock.boot_s()) >= self._next_recheck_s:
+            self._next_recheck_s = now_s + 0.1
+            self.read_clock(io)
 
     def poll(self, slots: int, io: IoThread | None) -> None:
         """Store the minute so far, if jobs have started or ended and the last report is old enough."""

@@ -225,6 +225,22 @@ def test_executor_gets_the_expiry_by_its_own_clock(bench, jobs):
     assert bench.runs[0].start_by_s == pytest.approx(before_s + 3_600.0, abs=60.0)
 
 
+def test_job_does_not_expire_early_after_the_stores_clock_has_stepped_back(bench, monkeypatch):
+    def expire_as_a_process_would(job):
+        if job.expires_ms and job.start_by_s <= bench.clock.boot_s():
+            raise RuntimeError(RunEnd(job.token, EndKind.NOT_STARTED))
+
+    bench.handler = expire_as_a_process_would
+    bench.node()
+    bench.push(1, prefix="before")
+    bench.wait_completed(1)
+    now_ms = bench.store._now_ms
+    monkeypatch.setattr(bench.store, "_now_ms", lambda: now_ms() - 3_600_000)
+    bench.push(1, expires_s=600.0)
+    bench.wait_completed(2)
+    assert len(bench.runs) <= 3, "it is handed back once"
+
+
 def test_pool_with_enough_jobs_does_not_report_each_completion_to_the_leader(bench):
     """Of 31 ends one after the other: of each fifth, and of the last, when nothing else waits."""
     ends = threading.Semaphore(0)

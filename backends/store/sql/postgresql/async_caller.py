@@ -45,6 +45,7 @@ def visit_loop(connection: LoopConnection, name: str) -> Generator[LoopCaller]:
         if connection.driver == "asyncpg":
             begun, begins = raw.is_in_transaction(), False
         else:
+            refuse_pipeline(raw)
             begun, begins = raw.pgconn.transaction_status != psycopg.pq.TransactionStatus.IDLE, not raw.autocommit
         if not begun and not begins:
             raise InvalidArgument("the connection is in no transaction, and in autocommit mode: begin one first")
@@ -62,6 +63,15 @@ def visit_loop(connection: LoopConnection, name: str) -> Generator[LoopCaller]:
         caller.do("RELEASE SAVEPOINT callboard_push")
     except psycopg.Error as error:
         raise translate(error, name) from error
+
+
+def refuse_pipeline(raw: psycopg.BaseConnection[Any]) -> None:
+    """Raise InvalidArgument in pipeline mode, where a statement runs although its result can't be read yet."""
+    if raw.pgconn.pipeline_status != psycopg.pq.PipelineStatus.OFF:
+        raise InvalidArgument(
+            "the connection is in pipeline mode, so nothing was written: make this call before or after the "
+            "`pipeline()` block, in the same transaction"
+        )
 
 
 def _encoding_of(connection: LoopConnection) -> str:

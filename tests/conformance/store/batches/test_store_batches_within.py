@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import sqlite3
 from contextlib import ExitStack, closing
 from typing import TYPE_CHECKING, Any
@@ -12,13 +13,13 @@ import pymysql
 import pytest
 from batchkit import drain, names, pack, push, states
 from concurrencykit import Background, give
-from dispatchkit import dispatches, leave
+from dispatchkit import RUNNING, dispatches, leave
 from serialkit import Cluster, serial
 from storekit import WAIT_S, Rig, ids, job
 from storeplaces import PLACES, rigs
 
 import callboard
-from callboard.core.errors import Conflict
+from callboard.core.errors import Conflict, InvalidArgument
 from callboard.core.records import NewJobs
 from callboard.core.storage import tags
 from callboard.queue import Queue
@@ -178,9 +179,27 @@ def test_push_that_waits_for_the_callers_id_holds_up_no_assignment(rig: Rig, cal
         leave(rig, session)
         repeated = Background(lambda: sweeper.push([job("invoice", **options)]))
         assert not repeated.is_done()
+        if rig.place.name != "postgresql":  # it would release its locks once a second, so that only a push notices
+            rig.push("direct")
+            assert rig.state("direct") is RUNNING
         other = Background(lambda: (rig.push("mail-1", "mail-2"), give(rig, session)))
         assert other.is_done(2.5), "it waits until that push gives up"
         assert other.result[1].assigned == {session: 1}
         caller.commit()
         assert repeated.is_done(WAIT_S)
         assert repeated.result.new == 0
+
+
+@pytest.mark.parametrize("rig", ["postgresql"], indirect=True)
+def test_push_in_a_pipeline_is_refused_and_stores_nothing(rig: Rig, caller: Any):
+    async def push_async():
+        async with await psycopg.AsyncConnection.connect(rig.place.address) as connection, connection.pipeline():
+            with pytest.raises(InvalidArgument, match="pipeline"):
+                await Queue(rig.store, "", "q").apush(offered.bind(), id="a", connection=connection)
+
+    rig.push("first")
+    with caller.pipeline(), pytest.raises(InvalidArgument, match="pipeline"):
+        rig.store.push_within([job("a")], caller)
+    caller.commit()
+    asyncio.run(push_async())
+    assert rig.store.job("a") is None
