@@ -25,7 +25,7 @@ from callboard.core.limits.wait_lists import (
     serial_of_list,
     spec_of,
 )
-from callboard.core.limits.wait_reason import HoldReason, Keys
+from callboard.core.limits.wait_reason import Keys
 from callboard.core.monitoring.waiting import Wait, asked_ms, earliest
 from callboard.core.ports.operators import WAITING_MAX
 from callboard.core.records import ListHead
@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 
     from callboard.core.limits.key_spec import KeySpec
     from callboard.core.ports import JobStore
-    from callboard.core.records import Waiter
+    from callboard.core.records import KeyLimit, Waiter
 
 LISTS_MAX: Final = 1_000
 _JOBS_MAX: Final = 1_000
@@ -151,16 +151,18 @@ def _read_rooms(
         )
         limits, own_limits, spent, stops = found.entries
         known = Keys(keys_in((*limits, *own_limits), spent, stops), found.now_ms)
-        rooms |= {key: _rooms_of(known, key, held[key], unstarted[key]) for key in page}
+        prefixes = {key: row for key, row in known.rows.items() if key.endswith("*")}  # spares a search of all rows
+        for key in page:
+            limit = (key in known.rows and known.rows[key].limit) or limit_of(prefixes, key)
+            rooms[key] = _rooms_of(known, key, limit, held[key], unstarted[key])
     return rooms
 
 
-def _rooms_of(known: Keys, key: str, held: int, unstarted: int) -> list[_Room]:
-    if known.why(key) is not HoldReason.LIMIT:
+def _rooms_of(known: Keys, key: str, limit: KeyLimit, held: int, unstarted: int) -> list[_Room]:
+    window = RateWindow.unpack(known.rows[key].spent if key in known.rows else b"")
+    if known.stops.last(key) is not None or known.now_ms < window.until_ms:
         return [_Room(0, 0)]
-    limit = limit_of(known.rows, key)
     rooms = [] if limit.running is None else [_Room(limit.running, limit.running - held)]
     if limit.rate is not None:
-        window = RateWindow.unpack(known.rows[key].spent if key in known.rows else b"")
         rooms.append(_Room(limit.rate, (window.room(limit, known.now_ms) or 0) - unstarted))
     return rooms

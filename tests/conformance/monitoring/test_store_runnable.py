@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from admissionkit import Leader
+from admissionkit import Leader, stop
 from storekit import Rig, job
 
 from callboard.actors.leader import waiter_counts
@@ -55,11 +55,15 @@ def busy_node(rig: Rig):
         pytest.param([KeySpec("q", ("six",), costs=(("six", 9),))] * 30, 1, id="a cost above the limit"),
         pytest.param([KeySpec("q", ("rate",))] * 30, 5, id="a rate"),
         pytest.param([KeySpec("q", ("shut",))] * 30, 0, id="a limit of 0"),
+        pytest.param([KeySpec("q", ("stopped",))] * 30, 0, id="a stop"),
+        pytest.param([KeySpec("q", (f"two:{name}",)) for name in CUSTOMERS], 60, id="a key prefix"),
     ],
 )
 def test_each_key_counts_with_the_smaller_of_its_due_jobs_and_its_limit(rig: Rig, specs, could_run):
     for key, limit in {"six": KeyLimit(6), "rate": KeyLimit(None, 5, 3_600.0), "shut": KeyLimit(0)}.items():
         rig.store.set_key(key, limit)
+    rig.store.set_key("two:*", KeyLimit(2))
+    stop(rig, "stopped")
     busy_node(rig)
     push(rig, specs)
     push(rig, [KeySpec("q", ("later",))], delay_s=600.0)

@@ -8,6 +8,7 @@ from callboard.config.addresses import has_secret
 from callboard.config.sources import SETTINGS, Config
 from callboard.core.errors import InvalidArgument, UnknownOption, UsageError
 from callboard.core.records import Backoff, QueueShare
+from callboard.runtime import node
 
 URL = "postgresql://user:hunter2@host/jobs"
 
@@ -226,3 +227,10 @@ def test_every_setting_can_be_given_by_a_variable():
 
 def test_unknown_option_is_a_usage_error():
     assert issubclass(UnknownOption, UsageError)
+
+
+@pytest.mark.parametrize(("given", "expected"), [("", 1), ("0", 0), ("8", 8)])
+def test_extra_processes_reach_the_executors(tmp_path, monkeypatch, given, expected):
+    monkeypatch.setattr(node, "host_class", lambda: lambda _app, _kind, options, _clock: options)
+    settings = config(tmp_path, app="shop", extra_processes=given).node_settings()
+    assert node.make_host(settings, None).extra_processes == expected
