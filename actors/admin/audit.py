@@ -9,7 +9,7 @@ from msgspec import structs
 from callboard.core.cluster.command_check import BY_MAX
 from callboard.core.execution.slots import DRAINING, EVERY_NODE
 from callboard.core.kv.values import ByIds
-from callboard.core.limits.stored_admission import LIMIT, limit_in
+from callboard.core.limits.stored_declared import read_sources
 from callboard.core.limits.stored_stops import stop_in_force
 from callboard.core.messages import (
     LONG_COMMANDS,
@@ -53,8 +53,7 @@ def in_force(store: JobStore, command: Message) -> Message | None:  # noqa: PLR0
         case DrainNode(node):
             return DrainNode(node, bool(store.read_entries([ByIds(DRAINING, [node])]).entries[0]))
         case SetKeyLimit(key):
-            (found,) = store.read_entries([ByIds(LIMIT, [key])]).entries
-            limit = limit_in(found[0].data)[0] if found else None
+            limit = read_sources(store, [key])[key].override
             return SetKeyLimit(key) if limit is None else SetKeyLimit(key, *limit)
         case SetRetention(queue, key):
             return SetRetention(queue, key, *read_settings(store).rule(queue, key))

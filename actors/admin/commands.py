@@ -13,6 +13,7 @@ from callboard.core.checks import name_of
 from callboard.core.cluster.command_check import check_command
 from callboard.core.errors import InvalidArgument, NotFound, QueueError, Unavailable
 from callboard.core.leader.due import DUE_TOPIC, due_soon
+from callboard.core.limits.stored_declared import override_limit
 from callboard.core.messages import (
     ADMIN_COMMANDS,
     LONG_COMMANDS,
@@ -287,7 +288,7 @@ def _set(store: JobStore, message: Message) -> Done:
         case SetLimits(queue, max_depth, aging_s):
             store.set_limits(queue, QueueLimits(max_depth, aging_s))
         case SetKeyLimit(key, running, rate, per_s):
-            store.set_key(key, None if running is rate is None else KeyLimit(running, rate, per_s))
+            override_limit(store, key, None if running is rate is None else KeyLimit(running, rate, per_s))
         case SetHours(queue, windows, zone):
             opening_hours.set_hours(store, queue, None if windows is None else opening_hours.parse(windows, zone))
         case SetRetention(queue, key):

@@ -338,8 +338,10 @@ class _Encrypted:
     def put_schedule(self, row: ScheduleRow) -> None:
         self._inner.put_schedule(self._encrypted_row(row))
 
-    def sync_schedules(self, program: str, rows: Sequence[ScheduleRow]) -> tuple[str, ...]:
-        return self._inner.sync_schedules(program, [self._encrypted_row(row) for row in rows])
+    def sync_schedules(
+        self, program: str, rows: Sequence[ScheduleRow], is_replaced: Callable[[ScheduleRow], bool] | None = None
+    ) -> tuple[str, ...]:
+        return self._inner.sync_schedules(program, [self._encrypted_row(row) for row in rows], is_replaced)
 
     def _encrypted_row(self, row: ScheduleRow) -> ScheduleRow:
         """Encrypt a schedule deterministically, so that an unchanged one is not rewritten."""

@@ -15,19 +15,16 @@ from callboard.core.celery_broker.names import digest
 from callboard.core.checks import DELAY_MAX_S
 from callboard.core.errors import InvalidArgument, StoreUnavailable
 from callboard.core.job import Job
-from callboard.core.kv.values import ByIds
+from callboard.core.limits.declared import RATE_MAX, limit_of_rate
 from callboard.core.limits.key_spec import KEY_MAX
-from callboard.core.limits.stored_admission import LIMIT
-from callboard.core.records import KeyLimit
+from callboard.core.limits.stored_declared import declare_task_limits
 
 if TYPE_CHECKING:
     from callboard.core.context import JobContext
     from callboard.core.ports import JobStore
+    from callboard.core.records import KeyLimit
 
 _UNITS_S: Final = {"s": 1, "m": 60, "h": 3_600}
-_PERIOD_S: Final = 0.5
-"""Rate limits lose tens of milliseconds per period, so higher rates admit several tasks per period."""
-_RATE_MAX: Final = 1_000_000
 _RECHECK_S: Final = 60.0
 _checked_s: Final[weakref.WeakKeyDictionary[JobStore, dict[str, float]]] = weakref.WeakKeyDictionary()
 
@@ -37,6 +34,7 @@ class RateKey(NamedTuple):
 
     name: str
     limit: KeyLimit
+    task: str
 
 
 class Turn(Job):
@@ -53,7 +51,7 @@ def rate_of(given: object) -> float:
     number, _, unit = str(given or 0).partition("/")
     with suppress(ValueError, KeyError):
         rate = float(number) / _UNITS_S[unit or "s"]
-        if rate == 0 or 1 / DELAY_MAX_S <= rate <= _RATE_MAX:
+        if rate == 0 or 1 / DELAY_MAX_S <= rate <= RATE_MAX:
             return rate
     raise ValueError(
         f"rate_limit={given!r} is not a valid rate: write tasks per second, or as in '10/s', '100/m' or '5/h'"
@@ -68,17 +66,15 @@ def rate_key(task: Any) -> RateKey | None:
     name = f"rate:{rate * 60:g}/m:{task.name}"
     if len(name) > KEY_MAX:
         name = f"{name[: KEY_MAX - 17]}:{digest(name)}"
-    jobs = math.ceil(rate * _PERIOD_S)
-    return RateKey(name, KeyLimit(None, jobs, jobs / rate))
+    return RateKey(name, limit_of_rate(rate), task.name)
 
 
 def ensure_limit(store: JobStore, key: RateKey) -> None:
-    """Set the key's limit unless it has one, so that an operator's stays. Raises the store's errors."""
+    """Declare the key's limit. An operator's stays. Raises the store's errors."""
     checked_s, now_s = _checked_s.setdefault(store, {}), time.monotonic()
     if now_s < checked_s.get(key.name, -math.inf) + _RECHECK_S:
         return
-    if not store.read_entries([ByIds(LIMIT, [key.name])]).entries[0]:
-        store.set_key(key.name, key.limit)
+    declare_task_limits(store, {key.name: (key.task, key.limit)}, {key.name: key.limit})
     checked_s[key.name] = now_s
 
 

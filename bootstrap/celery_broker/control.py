@@ -25,7 +25,7 @@ from callboard.core.celery_broker import catalog, revoked
 from callboard.core.celery_broker.names import escape, unescape
 from callboard.core.errors import InvalidArgument, NotFound
 from callboard.core.lifecycle import HELD
-from callboard.core.messages import PurgeQueue
+from callboard.core.messages import PurgeQueue, SetKeyLimit
 from callboard.core.records import JobState
 from callboard.reads.jobs import scan_newest
 
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
     from callboard.core.celery_broker.messages import Message
-    from callboard.core.records import JobRecord, SessionView
+    from callboard.core.records import JobRecord, KeyLimit, SessionView
     from callboard.queue import Queue
 
     Task = tuple[JobRecord, Message]
@@ -258,14 +258,17 @@ class Commands:
         return _same({"ok": f"headers {stamps} {how}"})
 
     def rate_limit(self, task_name: str, rate_limit: Any, **_: Any) -> Reply:
-        """Change a task's rate limit until a node starts."""
+        """Override a task's rate limit, until `callboard limit --key rate:TASK --reset`."""
         if (options := catalog.read_options(self._store, [task_name]).get(task_name)) is None:
             raise InvalidArgument(f"no node has a task named {task_name!r}")
         with suppress(ValueError, KeyError):
             if (per_s := float(rate(rate_limit))) >= 0:
-                catalog.write_options(self._store, {task_name: options._replace(rate=per_s)})
+                catalog.override_rate(self._store, task_name, options, per_s, self._set_limit)
                 return _same({"ok": "new rate limit set successfully"})
         raise InvalidArgument(f"{rate_limit!r} is not a rate limit: write it as in '10/s', '100/m' or '5/h'")
+
+    def _set_limit(self, key: str, limit: KeyLimit) -> None:
+        carry_out(self._store, SetKeyLimit(key, *limit))
 
     def _in_states(self, *wanted: JobState) -> list[Task]:
         return [

@@ -11,7 +11,7 @@ from msgspec import structs
 
 from callboard.client.nodes import ClientNodes
 from callboard.control.commands import AdminCommands, carry_out, this_user
-from callboard.core.checks import name_of, seconds, whole
+from callboard.core.checks import lookup_id, name_of, seconds, whole
 from callboard.core.cluster.command_check import BY_MAX
 from callboard.core.errors import InvalidArgument, NotFound, QueueError
 from callboard.core.execution.runs import SLOTS_MAX
@@ -37,6 +37,7 @@ from callboard.core.messages import (
 )
 from callboard.core.records import CancelResult, KeyLimit
 from callboard.core.scheduling import opening_hours
+from callboard.core.scheduling.entry_names import full_name
 from callboard.core.storage.retention import STORE, RetentionRule
 from callboard.core.storage.stored_retention import read_settings
 from callboard.core.text.printable import printable
@@ -64,7 +65,7 @@ class ClientCommands(ClientNodes):
         """Enqueue the job of a cron entry now, without changing its schedule.
 
         Args:
-            name: The entry's name.
+            name: The entry's name. `report` stands for `report@daily`, if no other entry fits.
             by: The command's author. Defaults to the client's `by`.
 
         Returns:
@@ -74,7 +75,7 @@ class ClientCommands(ClientNodes):
             NotFound: The entry does not exist or can't be read.
         """
         job_id = new_job_id()
-        return self.order(RunSchedule(name, job_id), by=by).holder or job_id
+        return self.order(RunSchedule(self._entry_name(name), job_id), by=by).holder or job_id
 
     def pause_entry(self, name: str, *, by: str = "") -> None:
         """Pause a cron entry. Ticks that come due during the pause never fire.
@@ -85,7 +86,7 @@ class ClientCommands(ClientNodes):
             name: The entry's name.
             by: The command's author. Defaults to the client's `by`.
         """
-        self.order(PauseSchedule(name), by=by)
+        self.order(PauseSchedule(self._entry_name(name)), by=by)
 
     def resume_entry(self, name: str, *, by: str = "") -> None:
         """Resume a paused cron entry from its next tick. Raises as `run_entry`.
@@ -94,7 +95,10 @@ class ClientCommands(ClientNodes):
             name: The entry's name.
             by: The command's author. Defaults to the client's `by`.
         """
-        self.order(PauseSchedule(name, paused=False), by=by)
+        self.order(PauseSchedule(self._entry_name(name), paused=False), by=by)
+
+    def _entry_name(self, name: str) -> str:
+        return full_name(lookup_id(name), [row.name for row in self.store.schedules()])
 
     def order(self, order: Message, *, by: str = "", told: Callable[[int], None] | None = None) -> Done:
         """Run an admin command. It is durable when this returns.
@@ -313,7 +317,8 @@ class ClientCommands(ClientNodes):
     ) -> None:
         """Set the cluster-wide concurrency limit and rate limit for jobs with `limit=key`.
 
-        Without `running` and `rate`, the key's limits are removed. A key with no limits runs one job at a time.
+        They override the key's `Limit` in code as a whole, and outlast deploys. Without `running` and `rate` they are
+        removed, and that `Limit` applies again. A key with no limits runs one job at a time.
 
         Args:
             key: A key, or a prefix that ends in `*`: `account:*` applies to each account separately.

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 from django.utils import timezone
 
 import callboard
+from callboard.core.definitions.limit import with_plain_keys
 from callboard.core.definitions.options import PUSH_OPTIONS, parse_options
 from callboard.core.errors import UsageError
 from callboard.core.scheduling.debounce import find_job
@@ -163,6 +164,7 @@ class TaskBackend(BaseTaskBackend):
 
         found = list(super().check(**kwargs))
         try:
+            with_plain_keys(self.options.get("limit"), is_definition=False)  # they go with each push
             parse_options(
                 self.options,
                 allowed=[name for name in OPTIONS if name in PUSH_OPTIONS],

@@ -350,8 +350,10 @@ class _ReadOnlyStore:
 
     # Ignore the cron entries that programs declare at import. Hide nodes, which could be asked to write.
 
-    def sync_schedules(self, program: str, rows: Sequence[ScheduleRow]) -> tuple[str, ...]:
-        del program, rows
+    def sync_schedules(
+        self, program: str, rows: Sequence[ScheduleRow], is_replaced: Callable[[ScheduleRow], bool] | None = None
+    ) -> tuple[str, ...]:
+        del program, rows, is_replaced
         return ()
 
     def put_schedule(self, row: ScheduleRow) -> None:

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING
 
 from callboard.core.records import ScheduleRow
 from callboard.core.scheduling.schedule import job_name, overdue
+from callboard.core.scheduling.stored_cron import is_of_program
 from callboard.pushes.job_template import job_of_spec
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping, Sequence
+    from collections.abc import Callable, Iterable, Mapping, Sequence
 
     from callboard.core.definitions.job_spec import JobSpec
     from callboard.core.ports import JobStore
@@ -17,11 +19,15 @@ if TYPE_CHECKING:
 
 
 def sync_entries(
-    store: JobStore, program: str, rows: Sequence[ScheduleRow], stored: Mapping[str, ScheduleRow]
+    store: JobStore,
+    program: str,
+    rows: Sequence[ScheduleRow],
+    stored: Mapping[str, ScheduleRow],
+    is_replaced: Callable[[ScheduleRow], bool] | None = None,
 ) -> tuple[str, ...]:
     """Replace a program's entries with `rows`, and return the names of those removed.
 
-    `stored` has all entries now in the store, by name.
+    `stored` has all entries now in the store, by name. `is_replaced` is as for `sync_schedules`.
 
     Raises:
         QueueFull: A tick is due and its queue is full. Nothing is changed.
@@ -30,8 +36,9 @@ def sync_entries(
     now_ms = store.store_now_ms()
     new = [row._replace(program=program, last_tick_ms=now_ms) for row in rows]
     names = {row.name for row in rows}
-    push_due(store, new, [row for row in stored.values() if row.program == program or row.name in names])
-    return store.sync_schedules(program, new)
+    is_own = is_replaced or partial(is_of_program, program)
+    push_due(store, new, [row for row in stored.values() if is_own(row) or row.name in names])
+    return store.sync_schedules(program, new, is_replaced)
 
 
 def push_due(store: JobStore, rows: Sequence[ScheduleRow], stored: Iterable[ScheduleRow]) -> None:

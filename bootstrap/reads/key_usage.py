@@ -8,14 +8,16 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.checks import PAGE_MAX
 from callboard.core.kv.values import InList
+from callboard.core.limits.declared import LimitSources
 from callboard.core.limits.key_capacity import limit_of
 from callboard.core.limits.permits import keys_in_use
 from callboard.core.limits.stored_admission import HOLDS
+from callboard.core.limits.stored_declared import read_sources
 from callboard.core.limits.wait_lists import KEY, asked_ms_of, key_of_list, spec_of
-from callboard.core.limits.wait_reason import describe_limit
 from callboard.core.limits.waiter_counts import Names, narrowed
 from callboard.core.monitoring.waits import key_waits, read_keys
 from callboard.core.records import JobState, KeyStop, ListHead
+from callboard.reads.limit_sources import limit_text
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
@@ -50,6 +52,7 @@ class KeyView(NamedTuple):
         holding: The number of admitted jobs. `running` of them are on a node.
         callers: Job names from a sample of waiting and running jobs, the most common first.
         cost: The admitted jobs' total cost; None if they and the first waiting jobs all cost 1.
+        sources: What code and operators say of exactly this name.
     """
 
     name: str
@@ -63,6 +66,7 @@ class KeyView(NamedTuple):
     running: int = 0
     callers: tuple[str, ...] = ()
     cost: int | None = None
+    sources: LimitSources = LimitSources()
 
     @property
     def family(self) -> bool:
@@ -72,7 +76,7 @@ class KeyView(NamedTuple):
     @property
     def numbers(self) -> str:
         """The key's limit, formatted for display."""
-        return describe_limit(self.limit)
+        return limit_text(self.limit)
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,7 +117,7 @@ def bare_view(name: str, keys: Keys) -> KeyView:
 
 
 def key_uses(store: JobStore, waits: KeyWaits | None = None, also: Iterable[str] = ()) -> KeyUses:
-    """Read key usage with up to four bounded store calls beyond those of `key_waits`. Raises StoreUnavailable.
+    """Read key usage with up to five bounded store calls beyond those of `key_waits`. Raises StoreUnavailable.
 
     Args:
         store: The store.
@@ -150,9 +154,10 @@ def key_uses(store: JobStore, waits: KeyWaits | None = None, also: Iterable[str]
         store, {name: [*sorted(holders.get(name, ()))[:_SAMPLE], *_waiters(waits, name)] for name in listed}
     )
     costs = _costs(entries, waits, names)
+    sources = read_sources(store, [name for name in listed if name in keys.rows and keys.rows[name].limit])
     views = tuple(
         _view(bare_view(name, keys), waits, holders.get(name, ()), states)._replace(
-            callers=callers[name], cost=costs.get(name)
+            callers=callers[name], cost=costs.get(name), sources=sources.get(name, LimitSources())
         )
         for name in listed
     )

@@ -24,6 +24,7 @@ from callboard.core.monitoring.runs import Runs
 from callboard.core.records import KeyLimit
 from callboard.core.text.printable import elapsed, first_names, printable
 from callboard.reads.key_usage import key_uses, one_key
+from callboard.reads.limit_sources import describe_sources, limit_text
 from callboard.web import charts, key_commands
 from callboard.web.page_context import period_of
 
@@ -96,7 +97,8 @@ def _toast(context: PageContext, uses: KeyUses) -> tuple[str, Ask | None] | None
     view, stop = uses.view(name), own_stop(name, uses.keys)
     if did == key_commands.LIMIT:
         before = None if was.running is was.rate is None else KeyLimit(was.running, was.rate, was.per_s)
-        had = "no limit of its own" if before is None else describe_limit(before)
+        unset = "the code's limit" if view.sources.code else "no limit of its own"
+        had = unset if before is None else describe_limit(before)
         text = f"{name} has {view.numbers} now{'' if query.get('undoes') else f'; it had {had}'}."
         if warning := short_period_warning(view.limit):
             text += f" Warning: {warning}."
@@ -115,7 +117,8 @@ def _key_page(context: PageContext, name: str) -> dict[str, Any]:
     check_key_name(name)
     one = context.read(one_key, name)
     view, keys = one.view, one.keys
-    own, row = own_stop(name, keys), keys.rows.get(name)
+    own = own_stop(name, keys)
+    override = key_commands.limit_fields(view.sources.override)
     stopped = f", which is stopped {until(context, view.stop, keys.now_ms)}" if view.stop else ""
     later = own is not None and own.until_ms is not None and own.holds(keys.now_ms)
     return {
@@ -136,9 +139,9 @@ def _key_page(context: PageContext, name: str) -> dict[str, Any]:
         ],
         "reason": own.reason if own else "",
         "reason_max": REASON_MAX,
-        "limit": key_commands.button(
-            key_commands.LIMIT, "Set", name, key_commands.limit_fields(row.limit if row else None)
-        ),
+        "limit": key_commands.button(key_commands.LIMIT, "Set", name, override),
+        "reset": key_commands.button(key_commands.LIMIT, "Reset to the code's limit", name, override),
+        "declared": limit_text(view.sources.code) if view.sources.declarations else "",
         "numbers": key_commands.limit_fields(view.limit or KeyLimit(1)),
     }
 
@@ -283,12 +286,15 @@ def own_stop(name: str, keys: Keys) -> KeyStop | None:
 
 
 def _describe_key(view: KeyView) -> str:
+    origin = describe_sources(view.sources)
     parts = [f"called by {some(view.callers, len(view.callers))}"] if view.callers else []
     if view.family:
-        parts.append(f"{view.numbers} for each" + (f" of {view.keys:,} keys" if view.keys > 1 else " key"))
+        parts.append(f"{view.numbers} for each" + (f" of {view.keys:,} keys" if view.keys > 1 else " key") + origin)
         parts += [f"{key} holds {jobs:,} up" for key, jobs in view.worst[:1] if jobs > 1 or view.keys == 1]
     elif view.cost is not None:
-        parts.append(f"admitted jobs cost {view.cost:,}; the limit is {view.numbers}")
+        parts.append(f"admitted jobs cost {view.cost:,}; the limit is {view.numbers}{origin}")
+    elif view.sources.code is not None:
+        parts.append(view.numbers + origin)
     elif view.limit is not None and view.limit.rate is not None:
         parts.append(f"{view.limit.rate:,} begin in {view.limit.per_s:g} s")
     if view.holding > view.running and view.stop is None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.celery_broker.messages import encode_message
@@ -13,11 +12,13 @@ from callboard.core.definitions.options import PRIORITY_MAX
 from callboard.core.errors import CodecError
 from callboard.core.kv.kinds import CELERY_NODE
 from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect, InList, Put
+from callboard.core.limits.declared import RATE_MAX, limit_of_rate
 from callboard.core.limits.key_spec import KeySpec, pack_key_spec
+from callboard.core.limits.stored_declared import declare_task_limits, declared_keys, read_sources
 from callboard.core.records import KeyLimit, NewJob
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Callable, Mapping, Sequence
 
     from callboard.core.celery_broker.messages import Message
     from callboard.core.ports import JobStore
@@ -26,9 +27,6 @@ CATALOG: Final = "celery_catalog"
 _TASKS: Final = "tasks"
 _QUEUES: Final = "queues"
 _ENTRIES_MAX: Final = 10_000
-_PERIOD_S: Final = 0.5
-"""Rate limits lose tens of milliseconds per period, so higher rates admit several tasks per period."""
-_RATE_MAX: Final = 1_000_000
 _NODE_START_MAX_MS: Final = 3_600_000
 
 
@@ -37,7 +35,7 @@ class TaskOptions(NamedTuple):
 
     Attributes:
         time_limit_s: The hard time limit; 0 for none.
-        rate: Starts per second; 0 for no limit.
+        rate: Starts per second; 0 for no limit. If the task has one, its key has the rate in force.
         high_first: A higher priority runs first, as on RabbitMQ.
         positional: The names of its positional parameters, by which the dashboard masks arguments.
     """
@@ -104,14 +102,38 @@ def read_options(store: JobStore, tasks: Sequence[str]) -> dict[str, TaskOptions
 
 
 def write_options(store: JobStore, tasks: Mapping[str, TaskOptions]) -> None:
-    """Store the options that have changed, and set their rate limits."""
+    """Declare the tasks' rate limits, and store the options that have changed. An operator's rate stays."""
     stored = read_options(store, list(tasks))
-    changed = {task: options for task, options in tasks.items() if stored.get(task) != options}
-    for task, options in changed.items():
-        if options.rate != stored.get(task, TaskOptions()).rate:
-            rate = min(options.rate or _RATE_MAX, _RATE_MAX)  # jobs with the key of a removed limit may still wait
-            jobs = math.ceil(rate * _PERIOD_S)
-            store.set_key(rate_key(task), KeyLimit(None, jobs, jobs / rate))
+    stored_rates = {task: stored.get(task, TaskOptions()).rate for task in tasks}
+    declared = set(declared_keys(store))
+    limited = {
+        rate_key(task): (task, limit_of_rate(options.rate))
+        for task, options in tasks.items()
+        if options.rate or stored_rates[task] or rate_key(task) in declared
+    }
+    of_old_nodes = {rate_key(task): limit_of_rate(rate) for task, rate in stored_rates.items()}
+    wanted = dict(tasks)
+    for key, sources in declare_task_limits(store, limited, of_old_nodes).items():
+        task = limited[key][0]
+        if not tasks[task].rate and sources.in_force != sources.code:  # senders give the key only with a rate
+            wanted[task] = tasks[task]._replace(rate=stored_rates[task] or float(RATE_MAX))
+    _put_options(store, {task: options for task, options in wanted.items() if stored.get(task) != options})
+
+
+def override_rate(
+    store: JobStore, task: str, stored: TaskOptions, rate: float, set_limit: Callable[[str, KeyLimit], object]
+) -> None:
+    """Give a task an operator's rate, in starts per second, by calling `set_limit` with its key."""
+    key = rate_key(task)
+    if read_sources(store, [key])[key].code is None:  # a reset needs a limit to return to
+        limit = limit_of_rate(stored.rate)
+        declare_task_limits(store, {key: (task, limit)}, {key: limit})
+    set_limit(key, limit_of_rate(rate))
+    if rate and not stored.rate:
+        _put_options(store, {task: stored._replace(rate=rate)})
+
+
+def _put_options(store: JobStore, changed: Mapping[str, TaskOptions]) -> None:
     if changed:
         puts = [Put(CATALOG, escape(task), encode(options), _TASKS) for task, options in changed.items()]
         store.apply_changes([Change(puts)], durable=True)

@@ -191,6 +191,7 @@ class JobDefinition(NamedTuple):
         parameters = self.signature.parameters.values()
         named = [p for p in parameters if p.kind not in (p.VAR_KEYWORD, p.VAR_POSITIONAL)]
         outer = self.callee.outer
+        is_of_helper = self.home != self.origin[0] or "<locals>" in self.origin[1]  # which other apps may use too
         return JobSpec(
             name=self.name,
             fields=tuple(p.name for p in named),
@@ -203,7 +204,7 @@ class JobDefinition(NamedTuple):
             types=self.annotations.kinds,
             meets=more_needs(self.signature, self.annotations, self.calls),
             positional=self.positional,
-            module=self.home,
+            module="" if is_of_helper else self.home,
         )
 
 

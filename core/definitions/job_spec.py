@@ -34,7 +34,7 @@ class JobSpec:
         meets: The needs that its function meets besides its field names; see `argument_fit.py`.
         key_defaults: The text that key patterns use for omitted arguments; see `argument_keys.py`.
         positional: For a Celery or Django task, the names of the parameters that receive its `args`.
-        module: The module that defines it.
+        module: The module that defines it. Empty if a function of another module may have made the job.
         limits: The limits that it declares, by key or key prefix.
     """
 

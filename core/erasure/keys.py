@@ -11,7 +11,7 @@ from callboard.core.durable.state_owners import OWNERS, SUFFIX, Owners, owners_i
 from callboard.core.erasure.entries import all_entries, rewrite_entries
 from callboard.core.errors import CodecError
 from callboard.core.kv.compare_and_set import move_guard
-from callboard.core.kv.kinds import STATE
+from callboard.core.kv.kinds import DECLARED, STATE
 from callboard.core.kv.values import Change, Drop
 from callboard.core.limits.stored_admission import ADMISSION_GUARD, LIMIT, RELOAD, SPENT, STOP
 from callboard.core.limits.stored_stops import order_stop, stopped
@@ -104,7 +104,7 @@ class KeySearch:
         for key in sorted(self.keys & self._rules):
             set_rule(store, None, key, RetentionRule())
         for part in in_parts(sorted(self.keys)):
-            drops = [Drop(kind, key) for key in part for kind in (LIMIT, SPENT, STOP)]
+            drops = [Drop(kind, key) for key in part for kind in (LIMIT, DECLARED, SPENT, STOP)]
             store.apply_changes(
                 [Change([*drops, move_guard(ADMISSION_GUARD)], feed_items=[erased_keys_item(part), *RELOAD])]
             )
@@ -133,7 +133,7 @@ class KeySearch:
 
 
 def _key_names(store: JobStore) -> Iterator[str]:
-    yield from (entry.id for kind in (LIMIT, SPENT, STOP) for entry in all_entries(store, kind))
+    yield from (entry.id for kind in (LIMIT, DECLARED, SPENT, STOP) for entry in all_entries(store, kind))
     yield from (key for entry in all_entries(store, MINUTE) for key in _minute_keys(entry))
     yield from (key for entry in all_entries(store, PERIOD) for key in _period_keys(entry))
     yield from (one.about for one in changes.read_changes(store).changes if "key" in one.fields)

@@ -68,6 +68,8 @@ CELERY_CHORD: Final = "celery_chord"
 CELERY_MESSAGE: Final = "celery_message"
 CELERY_NODE: Final = "celery_node"
 """See `core/celery_broker/`."""
+DECLARED: Final = "declared"
+"""See `core/limits/stored_declared.py`."""
 STATUS: Final = "status"
 """See `core/cluster/node_status.py`."""
 REQUEST: Final = "request"
@@ -120,6 +122,7 @@ KINDS: Final = {
     "state_age": Kind(Owner.KEY, End.AFTER_USE),
     "retention": Kind(Owner.CLUSTER, End.OPERATOR),
     "limit": Kind(Owner.KEY, End.OPERATOR),
+    DECLARED: Kind(Owner.KEY, End.OPERATOR),
     "stop": Kind(Owner.KEY, End.OPERATOR),
     "spent": Kind(Owner.KEY, End.AFTER_USE),
     "hours": Kind(Owner.QUEUE, End.OPERATOR),

@@ -173,7 +173,7 @@ class RunSchedule(Message, frozen=True):
 
 @message(105)
 class SetKeyLimit(Message, frozen=True):
-    """Set a key's concurrency limit and rate limit. With neither, remove its limits.
+    """Set a key's concurrency limit and rate limit. With neither, only a `Limit` that code declares remains.
 
     Attributes:
         key: A key, or a key prefix ending in `*`.
@@ -317,7 +317,7 @@ COMMAND_SPECS: Final[dict[type[Message], CommandSpec]] = {
     PauseSchedule: CommandSpec("paused the cron entry {}", "resumed the cron entry {}", "paused"),
     SetKeyLimit: CommandSpec(
         "limited the key {} to {value}",
-        "lifted the limits of the key {}",
+        "reset the limits of the key {}",
         category="limits",
         weights=(0.7, 0.6, 0.7, 0.6),
     ),

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final, cast
 
 from callboard.core.checks import name_of, seconds, text
 from callboard.core.definitions.job_spec import CronEntry
+from callboard.core.definitions.ownership import APP_PREFIX
 from callboard.core.errors import InvalidArgument, InvalidSchedule
 from callboard.core.scheduling.cron import LINE_MAX, check_steps, parse
 from callboard.core.scheduling.schedule import DEFAULT_WINDOW_S, check_policy
@@ -108,10 +109,10 @@ def entry_name(job: str, line: str) -> str:
 
 
 def program_of(app: Sequence[str]) -> str:
-    """Return the program name that owns an app's entries. It is stable across releases and script locations."""
+    """Return the program name of an app. It does not depend on the modules' order or on scripts' locations."""
     modules = sorted(name.rpartition("/")[2].removesuffix(".py") for name in app)
-    program = f"app:{'+'.join(modules)}"
+    program = f"{APP_PREFIX}{'+'.join(modules)}"
     try:
         return name_of(program, "program")
     except InvalidArgument:  # too many, or a script with a blank in its name
-        return f"app:{hashlib.sha256(program.encode()).hexdigest()}"
+        return f"{APP_PREFIX}{hashlib.sha256(program.encode()).hexdigest()}"

@@ -6,6 +6,7 @@ A tick advances that position by compare-and-set in the transaction that pushes 
 from __future__ import annotations
 
 from dataclasses import fields
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from callboard.core.codec import FRAME_MAX_BYTES, decode, encode
@@ -17,7 +18,7 @@ from callboard.core.records import Backoff, NewJob, ScheduleRow, UniqueUntil
 from callboard.core.scheduling.replacements import with_requests
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Callable, Mapping, Sequence
 
     from callboard.core.kv.values import Found, KvEntry
     from callboard.core.records import Epoch, Tick
@@ -75,6 +76,8 @@ _DEFAULTS: Final = {field.name: field.default for field in fields(NewJob)}
 def entry_put(row: ScheduleRow) -> Put:
     """Return the write that stores a cron entry."""
     data = {name: getattr(row, name) for name in _ENTRY} | {"job": job_data(row.job)}
+    if row.app_queues:
+        data |= {"module": row.module, "app_queues": row.app_queues}
     return _put(row, data | {"steps": _steps_data(row.steps)} if row.steps else data)
 
 
@@ -112,10 +115,17 @@ def entry_of(stored: KvEntry) -> ScheduleRow:
             job=job_in(found["job"]),
             last_tick_ms=stored.position,
             steps=tuple(job_in({"unique_until": UniqueUntil.DONE, **one}) for one in found.get("steps", ())),
+            module=str(found.get("module", "")),
+            app_queues=tuple(map(str, found.get("app_queues", ()))),
             **{name: found[name] for name in _ENTRY},
         )
     except (CodecError, AttributeError, TypeError, LookupError, ValueError) as error:
         return ScheduleRow.not_read(stored.id, f"it can't be read from the store: {error!r}", program)
+
+
+def is_of_program(program: str, row: ScheduleRow) -> bool:
+    """Return True if this program has synced the entry."""
+    return row.program == program
 
 
 class CronEntries(KvStore, Protocol):
@@ -135,19 +145,23 @@ class CronEntries(KvStore, Protocol):
 
         decide_and_write(self, [ByIds(CRON, (row.name,))], decide, f"schedule {row.name!r}", durable=True)
 
-    def sync_schedules(self, program: str, rows: Sequence[ScheduleRow]) -> tuple[str, ...]:
+    def sync_schedules(
+        self, program: str, rows: Sequence[ScheduleRow], is_replaced: Callable[[ScheduleRow], bool] | None = None
+    ) -> tuple[str, ...]:
         """Replace a program's entries atomically: write these, and remove its others.
 
-        Concurrent syncs are serialised, so the result is exactly one of them.
+        Concurrent syncs are serialised, so the result is exactly one of them. `is_replaced` selects the entries to
+        replace, instead of their program.
 
         Returns:
             The names of those that were removed.
         """
         stay = {row.name for row in rows}
+        is_own = is_replaced or partial(is_of_program, program)
 
         def decide(found: Found) -> tuple[Change | None, tuple[str, ...]]:
             guard, existing = found.entries[0], _by_name(found.entries[1])
-            gone = tuple(name for name in sorted(existing.keys() - stay) if entry_of(existing[name]).program == program)
+            gone = tuple(name for name in sorted(existing.keys() - stay) if is_own(entry_of(existing[name])))
             change = _change([*_puts(rows, existing), *(Drop(CRON, name) for name in gone)], existing)
             if change is None:
                 return None, gone
