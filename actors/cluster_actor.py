@@ -62,6 +62,12 @@ class ForeignLeaderWatch(Component):
             self._io.run(partial(self._check_candidacy, term))
         return self.now() >= self._state.stands_from_s
 
+    def check_leader(self) -> None:
+        """Observe the current term on a node that never campaigns, until its store has had a leader."""
+        if not self._state.home:
+            with suppress(QueueError):  # registration logs the outage
+                self.stands(self.parts.cluster.leader())
+
     def won(self) -> None:
         """Record that this node leads."""
         self._state = ForeignLeader(home=True)
@@ -241,6 +247,9 @@ class ClusterActor(Actor):
                 self.parts.registered_s[0] = started_s
             except QueueError as error:
                 self.emit("cluster.register_failed", error=str(error))
+                return
+            if self._foreign_leader is not None and not (self.parts.config.lead or self.parts.config.cluster_in_store):
+                self._foreign_leader.check_leader()
 
         self._run(self._calls, call)
 

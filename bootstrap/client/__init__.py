@@ -20,6 +20,7 @@ from callboard.control.broadcast_client import BroadcastClient
 from callboard.control.commands import AdminCommands, this_user
 from callboard.control.socket_client import ASK_S, SocketClient
 from callboard.core.cluster.command_check import check_command
+from callboard.core.cluster.command_targets import missing_target, target_of
 from callboard.core.cluster.envelope import ClusterKeys
 from callboard.core.errors import InvalidArgument, Unavailable
 from callboard.core.messages import (
@@ -193,3 +194,7 @@ class DispatcherHandle:
                 f"{', '.join(kind.__name__ for kind in CLIENT_MESSAGES)}"
             )
         check_command(message)
+        if (target := target_of(message)) is not None:
+            live = self._client.store.sessions()
+            if live and (note := missing_target(live, *target)):
+                _LOG.warning("%s", note)

@@ -17,7 +17,14 @@ from callboard.core.limits.wait_lists import serial_key, tenant_and_keys
 from callboard.core.messages import RetryFailed
 from callboard.core.monitoring.causes import fold_frames
 from callboard.core.monitoring.forecast import ends_ms
-from callboard.core.monitoring.job_waits import describe_waits, is_unstarted, run_waits, waiting_since_ms
+from callboard.core.monitoring.job_waits import (
+    attempts_begun,
+    describe_duration,
+    describe_waits,
+    is_unstarted,
+    run_waits,
+    waiting_since_ms,
+)
 from callboard.core.monitoring.previews import MASK, is_secret, preview
 from callboard.core.monitoring.search import typed
 from callboard.core.records import JobState, Token
@@ -356,13 +363,9 @@ def _past_run(run: RunRecord, number: int, before_ms: int, scale: Scale) -> Run:
     ran = [charts.Stretch(scale.at(begun_ms), scale.at(run.ended_ms), kind)] if run.assigned_ms else []
     lane = charts.lane([charts.Stretch(scale.at(before_ms), scale.at(begun_ms), "waits"), *ran])
     name = f"{number} on {run.node}" if run.assigned_ms else "Again"
-    took = _took(run.started_ms, run.ended_ms) if run.assigned_ms and may_have_run([run]) else ""
+    has_run = run.assigned_ms and may_have_run([run])
+    took = describe_duration(run.taken_ms, run.started_ms, run.ended_ms) if has_run else ""
     return Run(name, words, took, lane)
-
-
-def _took(started_ms: int | None, until_ms: int) -> str:
-    """Format a run's duration. The start of a run of a few milliseconds is not stored."""
-    return "brief" if started_ms is None else span(max(0, until_ms - started_ms))
 
 
 def _last_run(context: PageContext, record: JobRecord, number: int, before_ms: int, scale: Scale) -> Run:
@@ -381,7 +384,7 @@ def _last_run(context: PageContext, record: JobRecord, number: int, before_ms: i
     return Run(
         f"{number} on {record.node}",
         remark,
-        _took(record.started_ms, scale.end_ms) * has_run,
+        describe_duration(record.taken_ms, record.started_ms, scale.end_ms) * has_run,
         charts.lane(stretches),
         "" if done_ms is None else f"done about {context.times.day(done_ms, scale.end_ms)}",
         charts.lane([charts.Stretch(0, AHEAD, "hope")] if done_ms is not None else []),
@@ -416,7 +419,7 @@ def _facts(context: PageContext, record: JobRecord) -> list[tuple[str, str]]:
     most = "" if view.max_attempts is None else f" of {view.max_attempts:,}"
     facts = [
         ("Pushed", f"{context.times.at(record.pushed_ms, '%a %d %b, %H:%M:%S')}"),
-        ("Attempts", f"{view.attempts:,}{most}"),
+        ("Attempts", f"{attempts_begun(record):,}{most}"),
         ("Lost runs", f"{view.losses:,}"),
         ("Priority", f"{view.priority}"),
     ]

@@ -11,7 +11,7 @@ from callboard.core.error_record import read_error
 from callboard.core.errors import InvalidArgument, NotFound
 from callboard.core.leader.unroutable import is_unroutable
 from callboard.core.limits.wait_lists import key_of_list
-from callboard.core.monitoring.job_waits import is_unstarted
+from callboard.core.monitoring.job_waits import attempts_begun, is_unstarted
 from callboard.core.monitoring.search import Term, fits, terms_of, typed, words_of
 from callboard.core.monitoring.waits import key_waits
 from callboard.core.records import JobState
@@ -59,6 +59,8 @@ _TITLES: Final = {
     "cancelled": ("", "Cancelled"),
 }
 _STATES: Final = ("waiting", "delayed", "ready", "running", "failed", "completed", "cancelled")
+_LABELS: Final = {"waiting": "waiting for a limit, step or event", "ready": "ready, waiting for a slot"}
+"""Other pages count the jobs of both states as waiting."""
 _OUTCOME_MAX: Final = 120
 HINTS_MAX: Final = 6
 HINT_MAX: Final = 40
@@ -71,6 +73,7 @@ class State(NamedTuple):
     """A state and its job count."""
 
     name: str
+    label: str
     jobs: str
     href: str
 
@@ -154,7 +157,10 @@ def _in_state(queue: QueueView, state: str) -> int:
 
 
 def _states(context: PageContext) -> list[State]:
-    return [State(name, f"{_count(context, name):,}", context.to.page("jobs", q=f"state:{name}")) for name in _STATES]
+    return [
+        State(name, _LABELS.get(name, name), f"{_count(context, name):,}", context.to.page("jobs", q=f"state:{name}"))
+        for name in _STATES
+    ]
 
 
 def _sentence(found: Found, query: Query, number: int, *, later: bool) -> str:
@@ -221,7 +227,7 @@ def _row(context: PageContext, job: JobRecord, state: str, step: StepView | None
         href,
         job.queue,
         remark,
-        f"{job.attempts:,}{most}",
+        f"{attempts_begun(job):,}{most}",
         when,
         "" if step is None else _outcome(context, step),
     )

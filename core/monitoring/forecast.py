@@ -47,7 +47,8 @@ def pace(ended: Sequence[int], waiting: Sequence[int | None]) -> Pace | None:
         waiting: The backlog at the end of each minute; None if it was not sampled.
 
     Returns:
-        The rates, or None if no minute has a backlog sample at both its start and its end.
+        The rates, or None if no minute has a backlog sample at both its start and its end, or if a
+        backlog has not yet risen often enough to tell growth from one burst.
     """
     last = range(max(1, len(ended) - RECENT_MINUTES), len(ended))
     known = [
@@ -57,11 +58,15 @@ def pace(ended: Sequence[int], waiting: Sequence[int | None]) -> Pace | None:
     ]
     if not known:
         return None
+    rises = sum(one.after > one.before for one in known)
     known = _since_standstill(known)
     usual, late = _pace(known), known[-_TREND_MINUTES:]
     rose, fell = all(one.after > one.before for one in late), all(one.after < one.before for one in late)
     turned = (rose and usual.came <= usual.ended) or (fell and usual.came >= usual.ended)
-    return _pace(late) if turned else usual
+    rates = _pace(late) if turned else usual
+    if rates.came > rates.ended and rises < _TREND_MINUTES:
+        return _pace(known[-1:]) if known[-1].after < known[-1].before else None
+    return rates
 
 
 def _since_standstill(minutes: list[_Minute]) -> list[_Minute]:

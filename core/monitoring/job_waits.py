@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.durable.sleepers import due_ms_of
 from callboard.core.leader.unroutable import is_unroutable
+from callboard.core.lifecycle import Event
 from callboard.core.limits.wait_lists import asked_ms_of
 from callboard.core.records import JobState
-from callboard.core.storage.history import may_have_run
+from callboard.core.storage.history import INTERRUPTIONS, may_have_run
 from callboard.core.storage.wait_lists import ADMIT_LATER, FOR_ADMISSION
 from callboard.core.text.printable import span
 
@@ -16,6 +17,8 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from callboard.core.records import JobRecord, RunRecord, Token
+
+_SHORT_MS: Final = 500
 
 
 class RunWait(NamedTuple):
@@ -39,6 +42,26 @@ class RunWait(NamedTuple):
 def is_unstarted(job: JobRecord) -> bool:
     """Return whether a job waits on a node. The store counts it as running once the node has fetched it."""
     return job.state is JobState.ASSIGNED or (job.state is JobState.RUNNING and job.started_ms is None)
+
+
+def attempts_begun(job: JobRecord) -> int:
+    """Return a job's attempts, with the one that is running. The store counts each at its end."""
+    ends = [run.end for run in job.history if run.end not in INTERRUPTIONS]
+    runs_hook = ends[-1:] == [Event.FAIL_TO_HOOK.value]
+    return job.attempts + (job.state is JobState.RUNNING and job.started_ms is not None and not runs_hook)
+
+
+def describe_duration(taken_ms: int | None, started_ms: int | None, until_ms: int) -> str:
+    """Format a run's duration.
+
+    A start is stored up to 100 ms late, or never if the run ends first. So a short run gets an upper bound: the time
+    since its node fetched it, unless it has waited there.
+    """
+    if started_ms is None:
+        return "brief"
+    if until_ms - started_ms >= _SHORT_MS:
+        return span(until_ms - started_ms)
+    return f"≤ {until_ms - taken_ms} ms" if taken_ms and 0 < until_ms - taken_ms < 2 * _SHORT_MS else "brief"
 
 
 def run_waits(job: JobRecord) -> list[RunWait]:

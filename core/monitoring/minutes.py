@@ -218,6 +218,7 @@ class History:
         self.nodes: dict[str, list[float]] = {}
         self.pools: dict[tuple[str, str], list[float]] = {}
         self._led: set[int] = set()
+        self._reported: set[int] = set()
         for entry in entries:
             if first <= entry.minute <= last:
                 try:
@@ -236,8 +237,13 @@ class History:
             line = self.queues[name] = QueueLine(self._minutes)
         return line
 
+    def minutes_with_data(self, last: int) -> int:
+        """Return how many of the last minutes any node has reported."""
+        return sum(at >= self._minutes - last for at in self._reported)
+
     def _add(self, entry: MinuteEntry) -> None:
         at = entry.minute - self.first
+        self._reported.add(at)
         if not entry.part:
             self._led.add(at)
             for name, seen in leaders_minute(entry.data).items():

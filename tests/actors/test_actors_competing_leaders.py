@@ -54,9 +54,10 @@ def test_nodes_of_one_store_do_not_compete(bench):
     assert not any(node.events.named("cluster.other_store") for node in nodes)
 
 
-def test_the_warning_waits_for_no_lease_and_names_a_shared_store_first(bench, other):
+@pytest.mark.parametrize("role", ["any", "worker"])
+def test_the_warning_waits_for_no_lease_and_names_a_shared_store_first(bench, other, role):
     first = bench.node("shop-1", cluster="redis://shared/0")
     first.events.wait("dispatcher.term_begun")
     eventually(bench.cluster.nodes, 10.0, "the first node is a member")
-    (event,) = other("shop-2", lease_ttl_s=300.0, session_ttl_s=600.0).events.wait("cluster.other_store")
+    (event,) = other("shop-2", role=role, lease_ttl_s=300.0, session_ttl_s=600.0).events.wait("cluster.other_store")
     assert event["remedy"].index("the same store") < event["remedy"].index("namespace")

@@ -37,6 +37,14 @@ def window(place):
         yield make()
 
 
+def fits(window, name):
+    for width, height in (PHONE, (1440, 900)):
+        window.size(width, height)
+        assert window.run("return document.documentElement.scrollWidth <= innerWidth")
+        if folder := os.environ.get("CALLBOARD_LOOK"):
+            window.picture(Path(folder) / f"{name}-{width}.png")
+
+
 @pytest.mark.parametrize(("failures", "end"), [(2, "It completed"), (3, "It failed")])
 def test_the_page_has_the_errors_of_earlier_attempts(place, window, failures, end):
     job_id = place.client.push_named("send", {"failures": failures})
@@ -47,11 +55,7 @@ def test_the_page_has_the_errors_of_earlier_attempts(place, window, failures, en
         assert messages == [f"<b>refused</b> {number}" for number in range(failures, 0, -1)]
         window.click("#earlier-errors .error:last-child summary")
         window.until("#earlier-errors .error:last-child", "in send")
-        for width, height in (PHONE, (1440, 900)):
-            window.size(width, height)
-            assert window.run("return document.documentElement.scrollWidth <= innerWidth")
-            if folder := os.environ.get("CALLBOARD_LOOK"):
-                window.picture(Path(folder) / f"attempts-{failures}-{width}.png")
+        fits(window, f"attempts-{failures}")
 
 
 def test_earlier_errors_are_hidden_with_the_jobs_data(place, window):
@@ -61,3 +65,18 @@ def test_earlier_errors_are_hidden_with_the_jobs_data(place, window):
         window.until("h1", "It completed")
         window.until("#earlier-errors", "Run 1: ConnectionError")
         assert "refused" not in window.run("return document.body.innerHTML")
+
+
+def test_a_running_attempt_counts_and_a_ready_job_waits_for_a_slot(place, window):
+    job_id = place.client.push_named("send", {"failures": 0, "until": "go"})
+    place.client.push_named("send", {"failures": 0}, queue="unserved")
+    with board(place) as url:
+        window.open(f"{url.rstrip('/')}/job?id={job_id}")
+        window.until("h1", "(attempt 1)")
+        window.until(".facts", "1 of 3")
+        assert "attempts  1 of 3" in place.ok("job", job_id)
+        window.open(f"{url.rstrip('/')}/jobs?q=state:running")
+        window.until("tbody", "1 of 3")
+        window.until(".states", "waiting for a slot 1")
+        fits(window, "states")
+    (place.folder / "go").touch()

@@ -66,3 +66,10 @@ def test_a_queue_that_gets_more_than_it_ends_has_no_end_unless_it_gets_slots():
 @pytest.mark.parametrize(("fraction", "ends"), [(0.25, 5_000), (1.0, 2_000), (None, None), (0.0, None), (1.5, None)])
 def test_end_is_extrapolated_from_progress(fraction, ends):
     assert ends_ms(1_000, 2_000, fraction) == ends
+
+
+def test_the_first_burst_of_a_young_cluster_is_no_growth():
+    assert pace([0, 20, 50], [0, 0, 392]) is None
+    falling = pace([0, 50, 244], [0, 900, 656])
+    assert (growth(falling), minutes_left(488, falling)) == (0, 2)
+    assert growth(pace([50] * 4, [0, 56, 112, 168])) == 56

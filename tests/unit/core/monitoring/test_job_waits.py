@@ -7,7 +7,7 @@ import pytest
 from callboard.core.lifecycle import Event
 from callboard.core.limits.key_spec import KeySpec
 from callboard.core.limits.wait_lists import KEY, position_of
-from callboard.core.monitoring.job_waits import run_waits, waiting_since_ms
+from callboard.core.monitoring.job_waits import describe_duration, run_waits, waiting_since_ms
 from callboard.core.records import JobRecord, JobState, RunRecord, Token
 from callboard.core.storage.wait_lists import ADMIT_LATER, LATER, STEP
 
@@ -69,3 +69,11 @@ def test_each_run_waits_from_its_due_time_to_its_start(job: JobRecord, waits_ms:
 )
 def test_only_a_due_job_that_has_not_started_waits(fields: dict[str, object], since_ms: int | None):
     assert waiting_since_ms(JOB._replace(**fields), 10_000) == since_ms
+
+
+@pytest.mark.parametrize(
+    ("taken_ms", "started_ms", "text"),
+    [(9_976, 9_997, "≤ 24 ms"), (1_000, 9_997, "brief"), (9_997, None, "brief"), (1_000, 9_200, "0.8 s")],
+)
+def test_a_late_start_mark_does_not_shorten_a_short_run(taken_ms, started_ms, text):
+    assert describe_duration(taken_ms, started_ms, 10_000) == text
