@@ -52,9 +52,9 @@ def _engine() -> Engine:
 
 
 def _default_store() -> JobStore:
-    from callboard.connections import driver
+    from callboard.connections import default_queue
 
-    return driver().store
+    return default_queue().store
 
 
 def _preload() -> None:

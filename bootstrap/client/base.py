@@ -6,8 +6,9 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from callboard.config.local_defaults import checked_addresses, named_cluster
-from callboard.connections import connect, default_address, default_source, queue_of_test
+from callboard.connections import connect, default_address, default_source, open_unnamed, queue_of_test
 from callboard.control.broadcast_client import BroadcastClient
+from callboard.queue.redirects import at_own_address
 
 if TYPE_CHECKING:
     import threading
@@ -109,8 +110,8 @@ class ClientBase:
             return tested
         target = self._target
         if (queue := target.queue) is None:
-            queue = target.queue = connect(target.url)
-        return queue
+            queue = target.queue = open_unnamed(target.url) if self._follows_default else connect(target.url)
+        return at_own_address(queue)
 
     @property
     def store(self) -> JobStore:

@@ -19,6 +19,7 @@ from callboard.core.storage.batches import ids_in
 from callboard.django import conf
 from callboard.django.databases import connections
 from callboard.queue import Queue
+from callboard.queue.redirects import at_own_address, redirect_like, target_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
@@ -76,7 +77,7 @@ class DjangoQueue(Queue):
 
     def named(self, name: str) -> DjangoQueue:
         """See Queue."""
-        return DjangoQueue(super().named(name), self._joins, whole=False)
+        return redirect_like(DjangoQueue(at_own_address(super().named(name)), self._joins, whole=False), self)
 
     def push(self, job: Job | BoundJob | JobsTogether, *, connection: object = None, **options: Any) -> str:
         """See Queue."""
@@ -94,7 +95,7 @@ class DjangoQueue(Queue):
         return super().push_many(jobs, ids=ids, connection=self._within(connection), **options)
 
     def _within(self, given: object) -> object:
-        if given is not None or not (in_transaction := _open()):
+        if given is not None or target_of(self) is not self or not (in_transaction := _open()):
             return given
         return next(filter(self._can_join, in_transaction), _AFTER_COMMIT)
 

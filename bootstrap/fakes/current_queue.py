@@ -57,4 +57,5 @@ def queue_of_job(stand_in: Queue | None) -> Queue | None:
     own = _here.get()
     if own is None:  # a job's threads do not inherit its context
         return stand_in or (_all[-1] if _all else None)
-    return stand_in if stand_in is not None and stand_in.store is own.store else own
+    # Not `stand_in.store`: on a queue that was opened without an address, that calls this function.
+    return stand_in if stand_in is not None and vars(stand_in).get("store") is own.store else own

@@ -20,6 +20,7 @@ from callboard.failed import FailedList
 from callboard.queue.control import QueueControl
 from callboard.queue.messages import QueueMessages
 from callboard.queue.pushes import bound_job, template_of
+from callboard.queue.redirects import at_own_address, own_store, redirect_like
 from callboard.queue.results import QueueResults
 from callboard.queue.views import QueueViews
 
@@ -97,6 +98,7 @@ class Queue(QueueMessages, QueueControl, QueueResults, QueueViews):
         self._forget = forget
         self._order = order
         self._release = release
+        self._inline = None
         self._templates: dict[object, tuple[JobDefinition, JobTemplate]] = {}
         """The templates of recent pushes, by job name and options."""
 
@@ -118,9 +120,10 @@ class Queue(QueueMessages, QueueControl, QueueResults, QueueViews):
             >>> queue.job(queue.named("emails").push(send_receipt.bind(17))).queue
             'emails'
         """
-        return Queue(
-            self.store, self.url, name, whole=False, forget=self._forget, order=self._order, release=self._release
-        )
+        own = at_own_address(self)
+        order = own._order  # noqa: SLF001 - of the same class
+        view = Queue(own.store, own.url, name, whole=False, forget=self._forget, order=order, release=self._release)
+        return redirect_like(view, self)
 
     @property
     def failed(self) -> FailedList:
@@ -148,8 +151,9 @@ class Queue(QueueMessages, QueueControl, QueueResults, QueueViews):
 
     def close(self) -> None:
         """Close the store's connections, also for other queues on it; `connect` makes new ones."""
-        self._forget(self.store)
-        self.store.close()
+        store = own_store(self)
+        self._forget(store)
+        store.close()
 
     def __enter__(self) -> Self:
         """Return the queue, for `with callboard.connect(url) as queue:`."""
@@ -159,7 +163,7 @@ class Queue(QueueMessages, QueueControl, QueueResults, QueueViews):
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         """Close the connections that `connect` opened, unless another caller of `connect` still shares them."""
-        if self._release(self.store):
+        if self._release(own_store(self)):
             self.close()
 
     async def __aenter__(self) -> Self:

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from contextlib import nullcontext
 from functools import partial
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar, cast, runtime_checkable
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar, cast, runtime_checkable
 
 from callboard.core.storage.push_errors import before_push
+from callboard.queue.redirects import Redirected
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -31,14 +32,33 @@ class JoiningStore(Protocol):
         ...
 
 
+class InlineRunner(NamedTuple):
+    """The means by which `testing.inline` runs jobs in the pushing program.
+
+    Attributes:
+        run: Runs all waiting jobs.
+        in_running_loop: Returns a block in which async jobs run in the caller's event loop.
+    """
+
+    run: Callable[[], None]
+    in_running_loop: Callable[[], AbstractContextManager[None]]
+
+
 class QueueBase:
     """A queue's store, and the ways to call it."""
 
-    store: JobStore
-    url: str
+    store: Redirected[JobStore] = Redirected()
+    url: Redirected[str] = Redirected()
     name: str
     _whole: bool
-    _order: Callable[[JobStore, str, Message], Done]
+    _order: Redirected[Callable[[JobStore, str, Message], Done]] = Redirected()
+    _inline: Redirected[InlineRunner | None] = Redirected()
+
+    def _after_write(self, outcome: T) -> T:
+        """Return a write's outcome. Under `testing.inline`, first run the jobs that it has made ready."""
+        if (inline := self._inline) is not None:
+            inline.run()
+        return outcome
 
     def _filter(self, conditions: Mapping[str, Any], *, only_reads: bool = False) -> JobFilter:
         from callboard.core.monitoring.job_filter import filter_of  # noqa: PLC0415 - keeps a producer's import fast
@@ -71,8 +91,9 @@ class QueueBase:
 
     async def _beside(self, connection: object, push: Callable[[object], T]) -> T:
         """Push in a thread; within the transaction of a connection that belongs to this loop, if there is one."""
-        if connection is None:
-            return await self._threads().run(lambda: push(None))
-        from callboard.backends.store.sql.async_push import within  # noqa: PLC0415 - as above
+        with nullcontext() if (inline := self._inline) is None else inline.in_running_loop():
+            if connection is None:
+                return await self._threads().run(lambda: push(None))
+            from callboard.backends.store.sql.async_push import within  # noqa: PLC0415 - as above
 
-        return await within(connection, push, self._threads())
+            return await within(connection, push, self._threads())

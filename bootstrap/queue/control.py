@@ -79,6 +79,7 @@ class QueueControl(QueueBase):
             restart_job(self.store, "rerun", flow_id, step)
         else:
             rerun(self.store, flow_id, step)
+        self._after_write(None)
 
     async def arerun(self, flow_id: str, step: str) -> None:
         """Run a durable job or a workflow again from a step, without blocking the event loop. Raises as `rerun`.
@@ -109,7 +110,7 @@ class QueueControl(QueueBase):
         """
         from callboard.bulk import restart_job  # noqa: PLC0415 - keeps a producer's import fast
 
-        return restart_job(self.store, "fork", lookup_id(job_id), step, fork_id=id).done[job_id]
+        return self._after_write(restart_job(self.store, "fork", lookup_id(job_id), step, fork_id=id).done[job_id])
 
     async def afork(self, job_id: str, step: str | None = None, *, id: str | None = None) -> str:  # noqa: A002 - as above
         """Fork a job without blocking the event loop. Returns and raises as `fork`.
@@ -219,4 +220,4 @@ class QueueControl(QueueBase):
         from callboard.bulk import Bulk  # noqa: PLC0415 - keeps a producer's import fast
 
         bulk = Bulk(self.store, action, self.cancel, step, label)
-        return bulk.run(self._filter(conditions), dry_run=dry_run, on_progress=on_progress)
+        return self._after_write(bulk.run(self._filter(conditions), dry_run=dry_run, on_progress=on_progress))

@@ -73,7 +73,7 @@ class QueueMessages(QueuePushes):
                 "send(connection=) is for stores on SQL"
             )
         with self._reading_within(connection):
-            return send(
+            sent = send(
                 self.store,
                 lookup_id(job_id),
                 name,
@@ -82,6 +82,7 @@ class QueueMessages(QueuePushes):
                 Reach.EXCLUSIVE if exclusive else Reach.SHARED,
                 reply=checked_reply(by, reason),
             )
+        return self._after_write(sent)
 
     async def asend(
         self,
@@ -143,13 +144,14 @@ class QueueMessages(QueuePushes):
         if cast("object", connection) is not None:
             raise InvalidArgument("a post can't join a transaction: push a job with connection=, and let it post")
         if isinstance(to, str):
-            return post(self.store, lookup_id(to), value, id)
-        return within_hooks(
+            return self._after_write(post(self.store, lookup_id(to), value, id))
+        (reader_id,) = within_hooks(
             lambda: [bound_job(to).definition],
             self.name,
             {},
             lambda given: [post(self.store, self.prepare(to, given), value, id)],
-        )[0]
+        )
+        return self._after_write(reader_id)
 
     async def apost(
         self,

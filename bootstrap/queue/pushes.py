@@ -103,6 +103,9 @@ class QueuePushes(QueueBase):
             >>> queue.push(send_receipt.bind(17), id="receipt:17", priority=10)
             'receipt:17'
         """
+        return self._after_write(self._push(job, options, connection))
+
+    def _push(self, job: Job | BoundJob | JobsTogether, options: Mapping[str, Any], connection: object) -> str:
         if not isinstance(job, (BoundJob, Job)) and isinstance(job, JobsTogether):  # pyright: ignore[reportUnnecessaryIsInstance]  # callers pass anything
             return self._push_flow(job, options, connection)
         if hooks.around_push:
@@ -195,15 +198,15 @@ class QueuePushes(QueueBase):
         with reporting_written(written) if connection is None else nullcontext():
             if not hooks.around_push:
                 self._write_many(jobs, ids, options, connection, written)
-                return written
-            for some, each in as_pushes(jobs, ids):
-                within_hooks(
-                    partial(_definitions, some),
-                    self.name,
-                    options,
-                    partial(self._write_many, some, each, connection=connection, written=written),
-                )
-        return written
+            else:
+                for some, each in as_pushes(jobs, ids):
+                    within_hooks(
+                        partial(_definitions, some),
+                        self.name,
+                        options,
+                        partial(self._write_many, some, each, connection=connection, written=written),
+                    )
+        return self._after_write(written)
 
     def _write_many(
         self,
@@ -327,6 +330,7 @@ class QueuePushes(QueueBase):
             connection is None
             and isinstance(job, (BoundJob, Job))
             and not hooks.around_push
+            and self._inline is None
             and getattr(self.push, "__func__", None) is _PUSH
             and "eta" not in options
             and "at" not in options

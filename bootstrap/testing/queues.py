@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from contextlib import contextmanager
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from callboard.backends.executors.runs.django_db import uses_django
 from callboard.connections import stand_in
@@ -13,22 +13,18 @@ from callboard.core.checks import whole
 from callboard.core.errors import InvalidArgument, QueueError
 from callboard.core.execution.stop_signal import put_up, stop_sign, take_down
 from callboard.queue import DEFAULT_QUEUE, Queue
+from callboard.queue.base import InlineRunner
 from callboard.testing.clock import FakeClock
 from callboard.testing.engine import RecordingStore
 from callboard.testing.event_loops import in_running_loop
 from callboard.testing.report import Report
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Generator, Iterable
+    from collections.abc import Callable, Generator
 
-    from callboard.bulk import BulkReport
-    from callboard.core.definitions.definition import BoundJob
-    from callboard.core.job import Job
     from callboard.core.messages import Done, Message
     from callboard.core.ports import JobStore
-    from callboard.pushes.job_template import JobsTogether
 
-T = TypeVar("T")
 MAX_JOBS: Final = 100_000
 """The default maximum of waiting jobs in a test queue."""
 _CHECKS_MAX = 1_000_000
@@ -58,8 +54,8 @@ def memory_queue(
 def as_default(queue: Queue) -> Generator[Queue]:
     """Make a queue the default for `function.push`, `connect()` and `Client()` within a `with` block.
 
-    This applies to the whole process, and overrides `configure` and the environment. `connect(url)` and `Client(url)`
-    are not affected.
+    This applies to the whole process, and overrides `configure` and the environment. Queues that were opened earlier
+    without an address use it too. `connect(url)` and `Client(url)` are not affected.
 
     Args:
         queue: The queue to use, usually from `memory_queue`.
@@ -155,6 +151,8 @@ def store_of(queue: Queue) -> RecordingStore:
 class InlineQueue(Queue):
     """A queue that runs each job, and the jobs that it pushes, before `push` returns. Get one from `inline`.
 
+    A job's exception is recorded in `report` rather than raised.
+
     Attributes:
         report: All runs so far.
     """
@@ -171,6 +169,7 @@ class InlineQueue(Queue):
         super().__init__(store, "memory://inline", name, whole=whole)
         self.report = Report() if report is None else report
         self._order = partial(self._run_after, self._order)
+        self._inline = InlineRunner(self._run, in_running_loop)
 
     def _run_after(
         self, apply: Callable[[JobStore, str, Message], Done], store: JobStore, url: str, command: Message
@@ -190,109 +189,6 @@ class InlineQueue(Queue):
             An inline queue that shares this one's report.
         """
         return InlineQueue(store_of(self), name, whole=False, report=self.report)
-
-    def push(self, job: Job | BoundJob | JobsTogether, **options: Any) -> str:
-        """Enqueue a job and run it. Its exception is recorded in `report` rather than raised.
-
-        Args:
-            job: A `Job` instance, `function.bind(...)`, or a `Workflow`.
-            **options: Job options, as for `Queue.push`, whose errors also apply.
-
-        Returns:
-            The job's id.
-        """
-        job_id = super().push(job, **options)
-        self._run()
-        return job_id
-
-    def push_many(
-        self, jobs: Iterable[Job | BoundJob], *, ids: Iterable[str] | None = None, **options: Any
-    ) -> list[str]:
-        """Enqueue several jobs and run them. Their exceptions are recorded in `report` rather than raised.
-
-        Args:
-            jobs: `Job` instances or results of `function.bind(...)`.
-            ids: One id for each job. By default, they are generated.
-            **options: Job options, as for `Queue.push_many`, whose errors also apply.
-
-        Returns:
-            The jobs' ids, in order.
-        """
-        pushed = super().push_many(jobs, ids=ids, **options)
-        self._run()
-        return pushed
-
-    def send(
-        self,
-        job_id: str,
-        name: str,
-        value: object = True,  # noqa: FBT002 - a value
-        *,
-        connection: object = None,
-        exclusive: bool = False,
-        by: str = "",
-        reason: str = "",
-    ) -> bool:
-        """Send an event, and run the jobs that it wakes.
-
-        Args:
-            job_id: The id that the push returned.
-            name: The event's name.
-            value: Plain data, as for `Queue.send`, whose errors also apply.
-            connection: As for `Queue.send`.
-            exclusive: As for `Queue.send`.
-            by: As for `Queue.send`.
-            reason: As for `Queue.send`.
-
-        Returns:
-            True if it was sent.
-        """
-        sent = super().send(job_id, name, value, connection=connection, exclusive=exclusive, by=by, reason=reason)
-        self._run()
-        return sent
-
-    def post(self, to: str | Job | BoundJob, value: object, **options: Any) -> str:
-        """Post a message, and run the job that takes it. Returns and raises as `Queue.post`.
-
-        Args:
-            to: A job's id, or a job with a serial key.
-            value: Plain data.
-            **options: As for `Queue.post`.
-        """
-        reader = super().post(to, value, **options)
-        self._run()
-        return reader
-
-    def rerun(self, flow_id: str, step: str) -> None:
-        """Run a durable job or a workflow again from a step, now.
-
-        Args:
-            flow_id: The id of the job or workflow.
-            step: The step's name, as for `Queue.rerun`, whose errors also apply.
-        """
-        super().rerun(flow_id, step)
-        self._run()
-
-    def fork(self, job_id: str, step: str | None = None, *, id: str | None = None) -> str:  # noqa: A002 - as in a push
-        """Fork a job, and run the fork now. Returns and raises as `Queue.fork`.
-
-        Args:
-            job_id: The id of an ended job.
-            step: The step to start again from.
-            id: The fork's id.
-        """
-        fork_id = super().fork(job_id, step, id=id)
-        self._run()
-        return fork_id
-
-    def _bulk(self, *args: Any, **kwargs: Any) -> BulkReport:
-        report = super()._bulk(*args, **kwargs)
-        self._run()
-        return report
-
-    async def _beside(self, connection: object, push: Callable[[object], T]) -> T:
-        with in_running_loop():
-            return await super()._beside(connection, push)
 
     def _run(self) -> None:
         """Run the waiting jobs, one at a time. Within a job this runs nothing, and the outer drain continues."""

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from callboard import connections
+from callboard import Queue, connections, testing
 from callboard.config.drivers import redis_address
 from callboard.core.errors import InvalidArgument
 
@@ -54,6 +54,7 @@ def test_each_driver_takes_its_own_default_queue(monkeypatch, name, start):
     monkeypatch.setenv("QUEUE_DATABASE_CONNECTION", "sqlite:///jobs.db")
     monkeypatch.setenv("QUEUE_REDIS_QUEUE", "of-redis")
     monkeypatch.setenv("QUEUE_DATABASE_QUEUE", "of-database")
-    monkeypatch.setattr(connections, "connect", lambda url, queue: (url[: len(start)], queue))
-    assert connections.driver(name) == (start, f"of-{name}")
-    assert connections.driver(name, queue="given") == (start, "given")
+    monkeypatch.setattr(connections, "open_unnamed", lambda url: Queue(testing.memory_queue().store, url))
+    assert connections.driver(name).url.startswith(start)
+    assert connections.driver(name).name == f"of-{name}"
+    assert connections.driver(name, queue="given").name == "given"
