@@ -73,6 +73,11 @@ class JobContext(NamedTuple):
     at_most_once: bool = False
     serial: str | None = None
 
+    @property
+    def id(self) -> str:
+        """The job's id, the same as `job_id`."""
+        return self.job_id
+
     def step(self, name: str, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
         """Run a function as a durable step: store its result, and reuse that on later attempts.
 

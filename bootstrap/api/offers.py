@@ -126,6 +126,9 @@ def _is_internal(definition: JobDefinition) -> bool:
 
 
 def _definition_of(job: object) -> JobDefinition:
+    definition = getattr(job, "definition", None)
+    if getattr(definition, "overrides", None) is not None:
+        raise InvalidJob(f"jobs lists {job!r} with using(), whose options the API would not apply: give them to @job")
     if isinstance(job, type):
         for name in registry.names():
             if registry.get(name).target is job:

@@ -131,6 +131,7 @@ class Batches:
 
     Attributes:
         delays_s: The delays of the jobs read so far.
+        has_unique: True if one of those has a unique key.
     """
 
     def __init__(
@@ -168,12 +169,8 @@ class Batches:
         self._unwritten: deque[list[_Checked]] = deque()
         """The writes passed to the store and not yet confirmed."""
         self.delays_s: set[float] = set()
+        self.has_unique = False
         self._read_ahead()
-
-    @property
-    def has_unique(self) -> bool:
-        """True if one of the jobs read so far has a unique key."""
-        return any(template.is_unique for template, _ in self._templates.values())
 
     def write(self, push: Push, written: list[str], *, joined: bool) -> list[str]:
         """Write all jobs and return their ids. Raises as Queue.push, and whatever the generator raises.
@@ -248,6 +245,8 @@ class Batches:
     def _template_of(self, definition: JobDefinition) -> JobTemplate:
         found = self._templates.get(id(definition))
         if found is None:
+            if len(self._templates) >= AHEAD_MAX:  # each job of a generator may have its own options
+                self._templates.clear()
             found = self._templates[id(definition)] = self._template(definition), definition
             if found[0].debounce_s is not None:
                 raise refuse_debounced(definition.name, "in push_many", "push each by itself")
@@ -258,6 +257,7 @@ class Batches:
                     job=definition.name,
                 )
             self.delays_s.add(found[0].delay_s)
+            self.has_unique |= found[0].is_unique
         return found[0]
 
     def __iter__(self) -> Iterator[Sequence[NewJob]]:

@@ -5,14 +5,14 @@ from __future__ import annotations
 from contextlib import ExitStack
 from typing import TYPE_CHECKING, Any
 
+from callboard.core.definitions.definition import JobDefinition
 from callboard.core.definitions.hooks import Push, hooks
-from callboard.core.definitions.options import headers_of
+from callboard.core.definitions.options import JobOptions, headers_of
 from callboard.core.storage.push_errors import after_push
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
-    from callboard.core.definitions.definition import JobDefinition
     from callboard.core.definitions.job_spec import JobSpec
 
 
@@ -33,13 +33,15 @@ def within_hooks(
     if not hooks.around_push:
         return write(options)
     jobs = definitions()
-    named = options.get("queue") or next((job.options.queue for job in jobs), None) or queue
+    own = [job.own_options for job in jobs if isinstance(job, JobDefinition)] or [JobOptions()]
+    shared_headers = own[0].headers if all(one.headers == own[0].headers for one in own) else None
+    named = options.get("queue") or own[0].queue or next((job.options.queue for job in jobs), None) or queue
     given = options.get("headers")
     push = Push(
         tuple(dict.fromkeys(job.name for job in jobs)),
         str(named),
         len(jobs),
-        {} if given is None else dict(headers_of(given) or {}),
+        (shared_headers or {}) | ({} if given is None else headers_of(given) or {}),
     )
     written: list[str] = []
     with after_push(written), ExitStack() as stack:  # a hook may use the store as it exits

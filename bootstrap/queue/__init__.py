@@ -38,6 +38,13 @@ if TYPE_CHECKING:
 __all__ = ["DEFAULT_QUEUE", "Queue", "bound_job", "template_of"]
 
 DEFAULT_QUEUE = "default"
+_RQ_METHODS = {
+    "enqueue": "push(function.bind(...))",
+    "enqueue_in": "later(delay, function.bind(...))",
+    "enqueue_at": "later(when, function.bind(...))",
+    "enqueue_many": "push_many([function.bind(...), ...])",
+    "fetch_job": "job(job_id)",
+}
 
 
 def _nobody(_store: JobStore) -> None:
@@ -183,3 +190,11 @@ class Queue(QueueMessages, QueueControl, QueueResults, QueueViews):
     def __repr__(self) -> str:
         """Show the address without its password."""
         return f"<Queue {self.name!r} on {mask_url(self.url)}>"
+
+    if not TYPE_CHECKING:  # or they would accept any attribute
+
+        def __getattr__(self, name: str) -> object:
+            """Name the counterpart of a method of RQ's queue."""
+            if name not in _RQ_METHODS:
+                return object.__getattribute__(self, name)
+            raise AttributeError(f"a callboard queue has no {name}(): write queue.{_RQ_METHODS[name]}")

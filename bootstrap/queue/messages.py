@@ -145,6 +145,7 @@ class QueueMessages(QueuePushes):
             raise InvalidArgument("a post can't join a transaction: push a job with connection=, and let it post")
         if isinstance(to, str):
             return self._after_write(post(self.store, lookup_id(to), value, id))
+        bound_job(to).definition.refuse_single("in a post")
         (reader_id,) = within_hooks(
             lambda: [bound_job(to).definition],
             self.name,

@@ -14,6 +14,7 @@ from callboard.backends.clock import tag_time_us
 from callboard.config.addresses import mask_url
 from callboard.core.definitions.definition import BoundJob, JobDefinition
 from callboard.core.definitions.hooks import hooks
+from callboard.core.definitions.instance_options import overrides_in
 from callboard.core.definitions.options import PUSH_OPTIONS, JobOptions, PushOptions, due_in, parse_options, patterns_in
 from callboard.core.errors import Conflict, InvalidArgument, InvalidJob
 from callboard.core.job import Job, job_here
@@ -63,7 +64,7 @@ class QueuePushes(QueueBase):
     ) -> str:
         """Enqueue a job and return its id. It is durable when this returns or, with `connection`, when you commit.
 
-        Options override those of the job's class or decorator. Durations are seconds or a timedelta. A Workflow takes
+        Options override those of the job and its definition. Durations are seconds or a timedelta. A Workflow takes
         only queue, delay, eta, priority, unique, expires, result_ttl, tags, limit, tenant, headers and id.
 
         Args:
@@ -295,10 +296,15 @@ class QueuePushes(QueueBase):
         """
         bound = bound_job(job)
         definition = bound.definition
+        if (overrides := definition.overrides) is not None and overrides.single:
+            options = overrides.with_single(options)
+            definition = definition.using(overrides._replace(single={}))
         given = due_in(options, self._clock(connection)) if options else options
         key = _template_key(definition.name, given) if given else definition.name
         if key is not None and (scope := _inherited_scope()) is not None:
             key = (key, scope)
+        if key is not None and overrides is not None:
+            key = (key, id(definition))
         known = self._templates.get(key)
         if known is None or known[0] is not definition:
             known = definition, template_of(definition, given, self.name)
@@ -332,8 +338,7 @@ class QueuePushes(QueueBase):
             and not hooks.around_push
             and self._inline is None
             and getattr(self.push, "__func__", None) is _PUSH
-            and "eta" not in options
-            and "at" not in options
+            and not _has_eta(job, options)
         ):
             return await writes_of(self.store).apush(self.store, partial(self.prepare, job, options), self._finish_push)
         return await self._push_beside(connection, lambda given: self.push(job, connection=given, **options))
@@ -390,6 +395,12 @@ _show_options(QueuePushes.apush)
 _PUSH = QueuePushes.push
 
 
+def _has_eta(job: Job | BoundJob, options: Mapping[str, Any]) -> bool:
+    overrides = job.definition.overrides if isinstance(job, BoundJob) else overrides_in(job)
+    given = options if overrides is None else overrides.with_single(options)
+    return "eta" in given or "at" in given
+
+
 def _inherited_scope() -> str | None:
     return None if (caller := job_here()) is None else caller.headers.get(SCOPE_HEADER)
 
@@ -397,6 +408,9 @@ def _inherited_scope() -> str | None:
 def template_of(definition: JobDefinition, given: Mapping[str, Any], queue: str) -> JobTemplate:
     """Build the template for one push's jobs of this definition. Raises UnknownOption, InvalidArgument."""
     parsed = parse_options(given) if given else _NO_OPTIONS
+    if definition.overrides is not None:
+        definition.refuse_single("in push_many, a workflow or a child job")
+        parsed = definition.overrides.under(parsed)
     options = parsed.over(definition.options)
     if (scope := _inherited_scope()) is not None:
         options = parse_options({"headers": {**(options.headers or {}), SCOPE_HEADER: scope}}).over(options)

@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
     from callboard.core.context import JobContext
+    from callboard.core.limits.key_spec import Tenant
     from callboard.core.records import JobRecord, NewJob
 
 _LOG: Final = logging.getLogger(__name__)
@@ -47,7 +48,11 @@ def new_id(parent: JobContext) -> str:
 
 def check(what: object, called: str) -> None:
     """Raise InvalidArgument if `what` can't run as a child job."""
-    if not _is_workflow(what) and (definition := bound_job(what).definition).options.unique is not None:
+    if _is_workflow(what):
+        return
+    definition = bound_job(what).definition
+    definition.refuse_single(f"in {called}")
+    if definition.own_options.unique or definition.options.unique:
         raise InvalidArgument(
             f"{called} can't start {definition.name!r}, which is unique: another job may hold its "
             "key; take `unique` off the job, and give it to the pushes that need it"
@@ -87,11 +92,27 @@ def _as_workflow(
         flow, given = what, dict(options)
     else:
         job = bound_job(what)
-        own: dict[str, Any] = {"result_ttl": as_default_ttl(RESULT_TTL_S), **options}
+        own = dict(options)
+        if job.definition.own_options.result_ttl_s is None:
+            own.setdefault("result_ttl", as_default_ttl(RESULT_TTL_S))
         flow, given = Workflow(job.definition.plain_name).add(ONLY_STEP, job, **own), {}
-    if parent.tenant and "tenant" not in options and not all(one.options.tenant for one in flow.definitions):
+    if parent.tenant and "tenant" not in options and _inherits_tenant(flow, parent.tenant, called):
         given["tenant"] = parent.tenant
     return flow, given
+
+
+def _inherits_tenant(flow: JobsTogether, tenant: Tenant, called: str) -> bool:
+    """Return True if a job of the child has no tenant. Raises InvalidArgument if another one would lose its own."""
+    definitions = flow.definitions
+    if all(one.own_options.tenant or one.options.tenant for one in definitions):
+        return False
+    for one in definitions:
+        if one.own_options.tenant not in (None, tenant):
+            raise InvalidArgument(
+                f"{called}: the workflow inherits this job's tenant, which would replace that of {one.name!r}: "
+                "give that tenant to its step, flow.add(..., tenant=...)"
+            )
+    return True
 
 
 def _with_tags_of(parent: JobContext, jobs: Sequence[NewJob]) -> list[NewJob]:

@@ -61,11 +61,19 @@ class FlowPush:
         return [self._plan(step, waits=waits) for step in self._steps]
 
     def _plan(self, step: AddedStep, *, waits: bool) -> StepPlan:
-        definitions = {job.definition.name: job.definition for job in step.jobs}.values()
+        definitions = {
+            (job.definition.name, id(job.definition.overrides)): job.definition for job in step.jobs
+        }.values()
         templates = [template_of(one, {**self._shared, **step.options}, "") for one in definitions]
         limited = bool(self._options.limit) or any(one.limited for one in templates)  # admitted once its step begins
         first = At.WAITS if waits or limited or step.after else At.OPEN
         delay_s = max((one.delay_s for one in templates), default=0.0)
+        has_own_delay = any(one.own_options.delay_s is not None for one in definitions)
+        if first is At.WAITS and has_own_delay and any(one.delay_s != delay_s for one in templates):
+            raise InvalidArgument(
+                f"the jobs of step {step.name!r} start together, so they can't have different delays: "
+                "add a step for each delay"
+            )
         start_s = self._start_s(step) if first is At.WAITS else 0.0
         return StepPlan(
             step.name,
@@ -129,7 +137,7 @@ class FlowPush:
         packer = body_packer()
         for job in step.jobs:
             definition = job.definition
-            own_keys = given.get("limit") or definition.options.limit
+            own_keys = given.get("limit") or definition.own_options.limit or definition.options.limit
             template = templates.get(id(definition))
             if template is None:
                 template = templates[id(definition)] = template_of(

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import inspect
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.definitions.annotations import AS_ANNOTATED, Annotations
 from callboard.core.definitions.argument_fit import lacking, more_needs
-from callboard.core.definitions.calls import copied, fields_of, made_with
+from callboard.core.definitions.calls import BY_DECORATOR, copied, fields_of, made_with
+from callboard.core.definitions.ignored_options import warn_of_instance
+from callboard.core.definitions.instance_options import overrides_in
 from callboard.core.definitions.job_spec import CronEntry, JobSpec
+from callboard.core.definitions.on_failure import failure_arguments
 from callboard.core.definitions.options import PUSH_OPTIONS, JobOptions
 from callboard.core.errors import InvalidArgument, TimeLimitExceeded
 from callboard.core.records.jobs import record
@@ -20,6 +23,11 @@ if TYPE_CHECKING:
     from callboard.core.definitions.argument_fit import InnerCall
     from callboard.core.definitions.calls import Callee
     from callboard.core.definitions.limit import Limit
+    from callboard.core.definitions.overrides import Overrides
+
+_NO_OPTIONS: Final = JobOptions()
+_COPIES_MAX: Final = 1_024
+_copies: Final[dict[object, JobDefinition]] = {}
 
 
 class JobDefinition(NamedTuple):
@@ -42,6 +50,8 @@ class JobDefinition(NamedTuple):
         strict: A warning fails the job permanently.
         record_arguments: Its steps' records have a short form of their arguments.
         limits: The limits that it declares for its keys.
+        on_failure: A function's handler of a permanent failure.
+        overrides: In the copy that `using` returns, the options of one job.
     """
 
     name: str
@@ -64,6 +74,31 @@ class JobDefinition(NamedTuple):
     strict: bool = False
     record_arguments: bool = False
     limits: tuple[Limit, ...] = ()
+    on_failure: Callable[..., Any] | None = None
+    overrides: Overrides | None = None
+
+    def using(self, overrides: Overrides) -> JobDefinition:
+        """Return a copy with a job's own options. Equal ones give the same copy, so that its jobs share a batch."""
+        if overrides.single:
+            return self._replace(overrides=overrides)
+        key = id(self.options), overrides.key  # the copy keeps that identity from being reused
+        found = _copies.get(key)
+        if found is None:
+            if len(_copies) >= _COPIES_MAX:
+                _copies.clear()
+            found = self._replace(overrides=overrides)
+            _copies[key] = found
+        return found
+
+    @property
+    def own_options(self) -> JobOptions:
+        """The options from `using` or the constructor, without the definition's."""
+        return _NO_OPTIONS if self.overrides is None else self.overrides.options
+
+    def refuse_single(self, where: str) -> None:
+        """Raise InvalidArgument if the job has its own id or eta."""
+        if self.overrides is not None:
+            self.overrides.refuse_single(self.name, where)
 
     @property
     def target(self) -> Any:
@@ -101,12 +136,15 @@ class JobDefinition(NamedTuple):
         return BoundJob(self, arguments, by_place)
 
     def bind_instance(self, job: Any) -> BoundJob:
-        """Bind the job to the current fields of a Job instance."""
+        """Bind the job to the current fields of a Job instance, and to the options of its constructor."""
+        warn_of_instance(job)
+        overrides = overrides_in(job)
+        definition = self if overrides is None else self.using(overrides)
         arguments, call = fields_of(job), made_with(job)
         if call is None:
-            return BoundJob(self, arguments)
+            return BoundJob(definition, arguments)
         first, _ = self.callee.bind(*call)
-        return BoundJob(self, arguments, first=None if _alike(first, arguments) else first)
+        return BoundJob(definition, arguments, first=None if _alike(first, arguments) else first)
 
     def call(self, body: Body) -> Any:
         """Call the function. For an async job, return the coroutine to await."""
@@ -114,6 +152,13 @@ class JobDefinition(NamedTuple):
         if callee.outer is None and callee.parameters is not None:  # as in bind
             return callee.target(**body.arguments)
         return callee.call(body.arguments, body.by_place)
+
+    def call_on_failure(self, error: Exception, body: Body) -> Any:
+        """Call the function's `on_failure`, if it still has one. For an async one, return the coroutine to await."""
+        if self.on_failure is None:
+            return None
+        outer = self.callee.outer if body.by_place == BY_DECORATOR else None
+        return self.on_failure(error, **failure_arguments(outer or self.signature, body.arguments))
 
     def lacks(self, body: Body) -> str:
         """Return the arguments' first unmet need (`signature_compat.py`), or an empty string if they fit."""
@@ -183,7 +228,7 @@ class JobDefinition(NamedTuple):
         shown = ", ".join(f"{name}=..." for name in options)
         return (
             f". {' and '.join(options)} belong{'s' if len(options) == 1 else ''} to the push: "
-            f"queue.push({self.origin[1]}.bind(...), {shown}), where callboard.connect() is the default queue"
+            f"queue.push({self.origin[1]}.bind(...), {shown}), or {self.origin[1]}.using({shown}).push(...)"
         )
 
     def spec(self) -> JobSpec:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import warnings
 from dataclasses import dataclass, fields, replace
 from datetime import datetime, timedelta
+from numbers import Number
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypedDict, cast
 
@@ -24,7 +25,7 @@ from callboard.core.definitions.limit import Limit, with_plain_keys
 from callboard.core.errors import InvalidArgument, UnknownOption
 from callboard.core.limits.key_spec import HOW_TO_LIMIT, KEY_MAX, Tenant, costs_of, keys_of, looks_like_rate, tenant_of
 from callboard.core.records import Backoff, UniqueUntil
-from callboard.core.records.jobs import record
+from callboard.core.records.jobs import UNSET_FACTOR, record
 from callboard.core.text.printable import quoted
 
 if TYPE_CHECKING:
@@ -214,14 +215,23 @@ def check_single_attempt(max_attempts: int | None) -> None:
 def backoff_of(value: object) -> Backoff:
     """Return a validated Backoff from seconds, a timedelta or a Backoff. Raises InvalidArgument."""
     if not isinstance(value, Backoff):
-        return Backoff(seconds(value, "retry_after"))
-    seconds(value.base_s, "backoff base_s")
-    seconds(value.cap_s, "backoff cap_s")
-    if not 1.0 <= value.factor <= FACTOR_MAX:
-        raise InvalidArgument(f"backoff factor must be 1 to 100, not {value.factor!r}")
-    if not 0.0 <= value.jitter <= 1.0:
-        raise InvalidArgument(f"backoff jitter must be 0 to 1, not {value.jitter!r}")
-    return Backoff(*(float(number) for number in value))
+        return Backoff(seconds(value, "retry_after"), factor=1.0)
+    for name, least, most in (("factor", 1.0, FACTOR_MAX), ("jitter", 0.0, 1.0)):
+        number = getattr(value, name)
+        if not isinstance(number, Number) or not least <= cast("float", number) <= most:
+            raise InvalidArgument(f"backoff {name} must be {least:g} to {most:g}, not {number!r}")
+    base_s = seconds(value.base_s, "backoff base_s")
+    return Backoff(base_s, float(value.factor), seconds(value.cap_s, "backoff cap_s"), float(value.jitter))
+
+
+def warn_if_constant(retry_after: object) -> None:
+    """Warn of a Backoff that a program has made without a factor: elsewhere, a backoff grows by default."""
+    if isinstance(retry_after, Backoff) and retry_after.factor is UNSET_FACTOR:
+        warnings.warn(
+            f"Backoff({retry_after.base_s}) has no factor, so its delay never grows: give it factor=2 to double the "
+            "delay, or factor=1 to keep it constant",
+            stacklevel=2,
+        )
 
 
 def headers_of(value: object) -> dict[str, str] | None:
@@ -528,6 +538,17 @@ NOT_RESERVED: Final = frozenset(JOB_OPTIONS) - {
 
 A program's class may use such a name for something else, as in `limit = 100`.
 """
+DECORATOR_OPTIONS: Final = (*JOB_OPTIONS, "name", "version", "cron", "on_failure")
+"""All that `@job` takes."""
+FOREIGN_NAMES: Final = {
+    **dict.fromkeys(("max_retries", "retries", "max_tries", "tries"), "max_attempts"),
+    **dict.fromkeys(("backoff", "retry_backoff", "retry_delay", "default_retry_delay"), "retry_after"),
+    **dict.fromkeys(("time_limit", "soft_time_limit"), "timeout"),
+    "countdown": "delay",
+    "queue_name": "queue",
+    "rate_limit": "limit",
+}
+"""The option for each of its names in Celery, RQ, Dramatiq or Laravel."""
 STORED: Final = tuple(option for option in OPTIONS.values() if option.field and not option.body)
 CARRIED: Final = tuple(option for option in OPTIONS.values() if option.body)
 
@@ -590,7 +611,7 @@ def parse_options(
         given = {**given, "limit": with_plain_keys(given["limit"], is_definition=is_definition)}
     found: dict[str, Any] = {}
     for name, value in given.items():
-        if name not in allowed:
+        if name not in allowed or name not in OPTIONS:
             raise _unknown(what, name, allowed)
         option = OPTIONS[name]
         if type(value) is DelayUntil:
@@ -603,6 +624,7 @@ def parse_options(
         check_single_attempt(found.get("max_attempts"))
     for key in filter(looks_like_rate, found.get("limit") or ()):
         warnings.warn(f"limit={key!r} is the name of a key, and sets no rate: {HOW_TO_LIMIT}", stacklevel=2)
+    warn_if_constant(given.get("retry_after"))
     return JobOptions(**found)
 
 
@@ -615,7 +637,14 @@ def _unknown(what: str, name: str, allowed: Iterable[str]) -> UnknownOption:
     words = name.lower().split("_")
     if "limit" in allowed and not {"rate", "ratelimit", "throttle", "concurrency", "concurrent"}.isdisjoint(words):
         return UnknownOption(f"{what} has no option {name!r}: {HOW_TO_LIMIT}")
-    near = did_you_mean(name, allowed)
+    if name in {"timezone", "time_zone", "tz"}:
+        return UnknownOption(
+            f"{what} has no option {name!r}: a time zone belongs to a schedule, as in "
+            '@job(cron=callboard.Cron("0 9 * * *", timezone="Europe/Berlin")), or to the datetime of an eta'
+        )
+    near = did_you_mean(FOREIGN_NAMES.get(name, name), allowed)
+    if name in DECORATOR_OPTIONS and name not in PUSH_OPTIONS:
+        near = " (it belongs in the job's definition)"
     if "time" in words and "limit" in words and "timeout" in allowed:
         near = " (did you mean 'timeout'?)"
     return UnknownOption(f"{what} has no option {name!r}{near}; it has {', '.join(allowed)}")
@@ -629,6 +658,14 @@ def check_options(holder: object, options: Iterable[Option]) -> None:
             option.check(value)
 
 
+def start_option(given: Mapping[str, Any]) -> str | None:
+    """Return which of `delay`, `eta` and `at` is given, or None. Raises InvalidArgument if several are."""
+    named = [name for name in ("delay", "eta", "at") if given.get(name) is not None]
+    if len(named) > 1:
+        raise InvalidArgument(f"{' and '.join(named)} both say when the job may start: leave one out")
+    return named[0] if named else None
+
+
 def due_in(given: Mapping[str, Any], now_ms: Callable[[], int]) -> Mapping[str, Any]:
     """Return a push's options with `eta` or `at` converted to a delay, by the clock that makes jobs due.
 
@@ -637,14 +674,12 @@ def due_in(given: Mapping[str, Any], now_ms: Callable[[], int]) -> Mapping[str, 
     """
     if "eta" not in given and "at" not in given:
         return given
-    named = [name for name in ("delay", "eta", "at") if given.get(name) is not None]
-    if len(named) > 1:
-        raise InvalidArgument(f"{' and '.join(named)} both say when the job may start: leave one out")
-    if named in ([], ["delay"]):
+    name = start_option(given)
+    if name is None or name == "delay":
         return given
-    when: datetime = OPTIONS[named[0]].check(given[named[0]])
+    when: datetime = OPTIONS[name].check(given[name])
     eta_ms = round(when.timestamp() * 1000)
     ahead_s = (eta_ms - now_ms()) / 1000
     if ahead_s > DELAY_MAX_S:
-        raise InvalidArgument(f"{named[0]} must be within ten years, not {when.isoformat(' ')}")
-    return {**given, named[0]: None, "delay": DelayUntil(ahead_s, eta_ms) if ahead_s > 0 else 0.0}
+        raise InvalidArgument(f"{name} must be within ten years, not {when.isoformat(' ')}")
+    return {**given, name: None, "delay": DelayUntil(ahead_s, eta_ms) if ahead_s > 0 else 0.0}

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import math
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from callboard.core.checks import DELAY_MAX_S
+from callboard.core.records import Backoff
 
-if TYPE_CHECKING:
-    from callboard.core.records import Backoff
-
+DEFAULT_MAX_ATTEMPTS: Final = 3
+DEFAULT_BACKOFF: Final = Backoff(60.0, factor=1.0)
 _GROWTH_MAX: Final = 700.0
 """About the logarithm of the largest float. Only a tiny base can grow this much without reaching the cap."""
 

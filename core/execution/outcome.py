@@ -14,7 +14,7 @@ import math
 from typing import Final, NamedTuple
 
 from callboard.core.checks import DELAY_MAX_S
-from callboard.core.definitions.retry import backoff
+from callboard.core.definitions.retry import DEFAULT_BACKOFF, DEFAULT_MAX_ATTEMPTS, backoff
 from callboard.core.error_record import UNREADABLE, encode_error, read_error
 from callboard.core.errors import Snooze
 from callboard.core.execution.runs import EndKind, RunEnd
@@ -30,15 +30,13 @@ UNKNOWN_JOB_DELAY_S: Final = 5.0
 Other such jobs become unroutable: see `core/leader/unroutable.py`.
 """
 
-_BACKOFF: Final = Backoff(60.0)
-
 
 class QueueDefaults(NamedTuple):
     """The settings that apply if neither the push nor the job's definition gives a value."""
 
-    max_attempts: int = 3
+    max_attempts: int = DEFAULT_MAX_ATTEMPTS
     timeout_s: float = 300.0
-    backoff: Backoff = _BACKOFF
+    backoff: Backoff = DEFAULT_BACKOFF
 
 
 _UNCHARGED: Final = {

@@ -18,8 +18,8 @@ class PushJobs(Message, frozen=True):
     """Push these jobs; answered with Pushed, which has an id for each.
 
     Attributes:
-        jobs: Up to 1,000 of what `Queue.push` takes: `Job` instances, `function.bind(...)` and workflows. For a job
-            with options, give the record that `queue.prepare(job, options)` returns.
+        jobs: Up to 1,000 of what `Queue.push` takes: `Job` instances, `function.bind(...)` and workflows. A job
+            keeps the options of its constructor or of `using`.
     """
 
     jobs: tuple[NewJob, ...]

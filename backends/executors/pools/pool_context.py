@@ -101,6 +101,7 @@ class PoolContext:
         self.host = host
         self.kind = options.kind
         self.queues = options.queues
+        self.retries = options.retries
         self.lock = threading.Condition()
         self.jobs = PoolJobs(host.options.timeout_s)
         self.links: list[ProcessLink] = []

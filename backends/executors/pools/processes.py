@@ -255,6 +255,7 @@ class WorkerProcesses:
             link.standby_for is not None and not self._single,
             context.queues,
             options.pass_through is not None,
+            retries=context.retries,
         )
         context.host.fork(link, settings)
 

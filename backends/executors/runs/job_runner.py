@@ -19,6 +19,8 @@ from callboard.core.body import Body, plain_arguments, read_body
 from callboard.core.checks import from_now
 from callboard.core.context import JobContext
 from callboard.core.definitions.argument_fit import refused
+from callboard.core.definitions.instance_options import set_in_force
+from callboard.core.definitions.retry import DEFAULT_BACKOFF, DEFAULT_MAX_ATTEMPTS
 from callboard.core.definitions.signature_compat import fault, mark
 from callboard.core.durable.steps import describe_replayed
 from callboard.core.error_record import error_record, read_error
@@ -37,13 +39,13 @@ from callboard.core.execution.error_groups import decisive, only_sleeps, parts_o
 from callboard.core.execution.result import RESULT_MAX_BYTES, encode_returned, lost_result
 from callboard.core.execution.runs import Discard, EndKind
 from callboard.core.job import FailedJobError
-from callboard.core.records import ErrorRecord, Step, TakenJob, Token
+from callboard.core.records import Backoff, ErrorRecord, Step, TakenJob, Token
 from callboard.core.registry import registry
 from callboard.core.storage.ids import id_after, is_fresh, is_member
 from callboard.core.text.terminal import last_drawn, plain_line
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
+    from collections.abc import Awaitable, Callable, Sequence
 
     from callboard.backends.executors.shared_memory import SharedState
     from callboard.core.definitions.definition import JobDefinition
@@ -61,6 +63,7 @@ _OURS: Final = tuple(
         "batching.py",
         "backends/interpreter/",
         "core/definitions/definition.py",
+        "core/definitions/instance_options.py",
         "testing/",
         "celery",
         "django/task_jobs.py",
@@ -385,12 +388,25 @@ class Run(Execution):
                 self.unreadable = error
                 self._refuse_replay()
                 raise
+        error = FailedJobError(*read_error(self.job.error or b"")) if self.is_failed_hook else None
         if not definition.is_class:
-            return None if self.job.step == Step.FAILED_HOOK else definition.call(body)
+            return definition.call(body) if error is None else definition.call_on_failure(error, body)
         self.instance = definition.instance(body)
-        if self.job.step == Step.FAILED_HOOK:
-            return self.instance.failed(FailedJobError(*read_error(self.job.error or b"")))
-        return self.instance.handle()
+        set_in_force(self.instance, self._options_in_force(body))
+        return self.instance.handle() if error is None else self.instance.failed(error)
+
+    def _options_in_force(self, body: Body) -> dict[str, Any]:
+        job = self.batch.job
+        max_attempts, backoff = self.batch.runs.retries
+        return {
+            "queue": job.queue,
+            "max_attempts": job.max_attempts or max_attempts,
+            "timeout": self.batch.timeout_s,
+            "retry_after": Backoff(*(job.backoff or backoff)),  # a worker process receives a list
+            "priority": job.priority,
+            "at_most_once": job.at_most_once,
+            "tags": tuple(body.options.get("tags", ())),
+        }
 
     def _refuse_replay(self) -> None:
         """Have nothing undone for arguments that an earlier run may have accepted."""
@@ -598,6 +614,7 @@ class Runs:
         self.reports_state = reports_state
         self.executor, self.memory = executor, memory
         self.before_program: Callable[[JobContext], None] = lambda _: None
+        self.retries: tuple[int, Sequence[float]] = (DEFAULT_MAX_ATTEMPTS, DEFAULT_BACKOFF)  # the pool's
         self.async_slots = 0  # those that share an event loop
         self.extend = extend
         self.log_event = log_event

@@ -89,6 +89,7 @@ class ProcessSettings(NamedTuple):
         is_standby: Another process still has that slot.
         queues: The queues of its pool, which select its hooks.
         passes_through: The node wants every line of output as it is.
+        retries: The pool's `max_attempts` and the fields of its backoff.
     """
 
     kind: str
@@ -100,6 +101,7 @@ class ProcessSettings(NamedTuple):
     is_standby: bool
     queues: Sequence[str] = ()
     passes_through: bool = False
+    retries: tuple[int, Sequence[float]] | None = None
 
 
 class CompletionReporter:
@@ -168,6 +170,8 @@ class WorkerProcess:
             executor=settings.kind,
             memory=memory,
         )
+        if settings.retries is not None:
+            self.runs.retries = settings.retries
         self.completions = CompletionReporter(self.channel, memory)
         self.waiting: deque[Queued] = deque()
         self.reader = FrameReader()

@@ -116,3 +116,29 @@ async def batches() -> None:
     assert_type(callboard.current_job().step("score", score, "text"), float)
     score(["text"])  # type: ignore[arg-type]  # pyright: ignore[reportArgumentType]
     await store("row")  # type: ignore[arg-type]  # pyright: ignore[reportArgumentType]
+
+
+class Export(callboard.Job):
+    table: str
+    limit: int  # a field, though an option has this name
+
+
+def tell_support(error: callboard.FailedJobError, **arguments: object) -> None:
+    print(error.kind, arguments, callboard.current_job().id)
+
+
+@callboard.job(on_failure=tell_support)
+def refund(order: int) -> None:
+    print(order)
+
+
+def options_of_one_job() -> None:
+    Resize("a.png", 400, queue="urgent", max_attempts=3, limit="disk", id="a")
+    Export("orders", 10, priority=1)
+    Export(table="orders", limit=10)
+    Resize("a.png", priority="high")  # type: ignore[arg-type]  # pyright: ignore[reportArgumentType]
+    Resize(1, priority=1)  # type: ignore[arg-type]  # pyright: ignore[reportArgumentType]
+    Resize("a.png", priorty=1)  # type: ignore[call-arg]  # pyright: ignore[reportCallIssue]
+    assert_type(refund.using(queue="urgent").push(1), str)
+    refund.using(queue="urgent").push("1")  # type: ignore[arg-type]  # pyright: ignore[reportArgumentType]
+    refund.using(priority="high")  # type: ignore[arg-type]  # pyright: ignore[reportArgumentType]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import datetime as dt
+import inspect
 import re
 from dataclasses import fields, replace
 from zoneinfo import ZoneInfo
@@ -11,6 +12,7 @@ import pytest
 
 import callboard
 from callboard.core.cluster.command_check import check_job
+from callboard.core.definitions import option_keywords
 from callboard.core.definitions.options import (
     CARRIED,
     JOB_OPTIONS,
@@ -172,3 +174,10 @@ def test_the_clock_is_asked_only_where_it_is_needed():
 def test_a_cron_entry_has_no_single_instant_and_no_single_id(option):
     with pytest.raises(UnknownOption, match=f"no option '{option}'"):
         callboard.Scheduler(memory_queue()).add(log_call.bind("x"), "@daily", **{option: "x"})
+
+
+def test_type_checkers_know_each_option_as_a_keyword_of_the_constructor():
+    source = inspect.getsource(option_keywords)
+    assert dict(re.findall(r'_option_(\w+): (.+) = _keyword\(\s*alias="\1"', source)) == {
+        name: kind.__forward_arg__ for name, kind in PushOptions.__annotations__.items()
+    }

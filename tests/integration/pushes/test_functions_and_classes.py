@@ -1,0 +1,158 @@
+"""What functions and classes can both do, and the warnings and hints for what has no effect."""
+
+from __future__ import annotations
+
+from datetime import timedelta
+from decimal import Decimal
+
+import pytest
+
+import callboard
+from callboard import testing
+from callboard.core.registry import registry
+
+pytestmark = pytest.mark.filterwarnings("error::UserWarning")
+
+
+@pytest.fixture(autouse=True)
+def queue(monkeypatch):
+    monkeypatch.setattr(registry, "_jobs", {})
+    with testing.as_default(testing.memory_queue()) as made:
+        yield made
+
+
+def define(**attributes):
+    return type("Report", (callboard.Job,), {"handle": lambda _: None, **attributes})
+
+
+def nothing(order: int = 0) -> None:
+    """Do nothing."""
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_on_failure_gets_the_error_and_the_arguments_after_the_last_attempt(queue, is_async):
+    calls = []
+
+    def tell(error, **arguments):
+        calls.append((error.kind, arguments, callboard.current_job().id))
+
+    async def atell(error, **arguments):
+        tell(error, **arguments)
+
+    @callboard.job(max_attempts=2, on_failure=atell if is_async else tell)
+    def charge(amount: Decimal, currency: str = "EUR", **more: int) -> None:
+        raise LookupError(amount, currency, more)
+
+    job_id = charge.push(Decimal("1.5"), order=3)
+    testing.drain(queue)
+    assert not calls
+    testing.drain(queue, delayed=True)
+    assert calls == [("LookupError", {"amount": Decimal("1.5"), "currency": "EUR", "order": 3}, job_id)]
+    assert queue.job(job_id).state == "failed"
+
+
+@pytest.mark.parametrize(
+    "handler", ["tell", lambda _error: None, lambda order, **_: order, lambda _, order: (yield order)]
+)
+def test_an_on_failure_that_could_not_run_is_refused(handler):
+    with pytest.raises(callboard.UsageError, match="on_failure"):
+        callboard.job(on_failure=handler)(nothing)
+
+
+def runs_in_a_day():
+    clock = testing.FakeClock()
+    queue = testing.memory_queue(clock)
+    clock.advance(86_400)
+    return len(testing.drain(queue).completed)
+
+
+def test_a_class_declares_cron():
+    define(job_cron=["0 3 * * *", callboard.Cron("0 9 * * *", timezone="Asia/Shanghai")])
+    assert runs_in_a_day() == 2
+    with pytest.raises(callboard.InvalidJob, match="without arguments"):
+        define(job_cron="@daily", __annotations__={"day": int})
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "meant"),
+    [
+        ("cron", "0 3 * * *", "job_cron"),
+        ("cron", callboard.Cron("0 3 * * *"), "job_cron"),
+        ("strict", True, "job_strict"),
+        ("version", "2", "job_version"),
+        ("max_retries", 5, "max_attempts"),
+        ("max_attemps", 5, "max_attempts"),
+        ("qeueu", "emails", "queue"),
+        ("job_timeout", 5, "timeout"),
+        ("on_failure", nothing, "failed"),
+    ],
+)
+def test_an_ignored_attribute_warns_once_and_stays_ignored(name, value, meant):
+    with pytest.warns(UserWarning, match=rf"Report.{name} is an ordinary attribute: .* {meant}\b") as told:
+        made = define(**{name: value})
+    assert [one.filename for one in told] == [__file__]
+    type("Derived", (made,), {})
+    assert runs_in_a_day() == 0
+    define(**{name: value, meant: nothing if meant == "failed" else None})
+
+
+def test_other_attributes_and_fields_get_no_warning():
+    define(relay="smtp", limit=100, version=2, TIMEOUT=3, task="x", cron="", __annotations__={"cron": str})
+
+
+def test_an_option_assigned_on_an_instance_warns_once_and_stays_its_own(queue):
+    class Fetch(callboard.Job):
+        def __post_init__(self):
+            self.timeout = 5
+            self.limit = 100
+
+        def handle(self):
+            return [self.timeout, self.context.timeout_s]
+
+    with pytest.warns(UserWarning, match=r"Fetch\(..., timeout=...\)"):
+        queue.push(Fetch())
+    job_id = queue.push(Fetch())
+    testing.drain(queue)
+    assert queue.result(job_id) == [5, 300]
+
+
+def test_an_option_assigned_on_a_function_warns():
+    job = callboard.job(nothing)
+    with pytest.warns(UserWarning, match="using"):
+        job.queue = "emails"
+
+
+def test_methods_of_other_queues_get_a_hint_and_stay_absent(queue):
+    job = callboard.job(nothing)
+    for holder, name, hint in [
+        (job, "delay", "nothing.push"),
+        (job, "apply_async", "nothing.using"),
+        (job, "s", "nothing.bind"),
+        (job, "other", "no attribute 'other'"),
+        (queue, "enqueue", "queue.push"),
+    ]:
+        with pytest.raises(AttributeError, match=hint):
+            getattr(holder, name)
+
+
+@pytest.mark.parametrize(
+    ("name", "said"),
+    [("colour", "it has .*cron, on_failure"), ("timezone", r"Cron\("), ("retries", "mean 'max_attempts'")],
+)
+def test_an_unknown_option_names_what_works(name, said):
+    with pytest.raises(callboard.UnknownOption, match=said):
+        callboard.job(**{name: 1})(nothing)
+
+
+def test_a_backoff_without_a_factor_warns_and_stays_constant():
+    with pytest.warns(UserWarning, match="factor=2"):
+        job = callboard.job(retry_after=callboard.Backoff(2))(nothing)
+    assert job.definition.options.backoff.factor == 1
+    job.using(retry_after=callboard.Backoff(2, factor=1.0)).using(retry_after=2).push()
+
+
+def test_a_backoff_takes_timedeltas_and_names_a_wrong_value():
+    backoff = callboard.Backoff(timedelta(seconds=2), 2, timedelta(minutes=1))
+    assert callboard.job(retry_after=backoff)(nothing).definition.options.backoff == (2, 2, 60, 0)
+    with pytest.raises(callboard.InvalidArgument, match="jitter"):
+        callboard.job(retry_after=backoff._replace(jitter=timedelta(seconds=1)))(nothing)
