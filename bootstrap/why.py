@@ -16,12 +16,15 @@ from callboard.core.errors import CodecError, QueueError
 from callboard.core.leader.stored_outliers import read_outliers
 from callboard.core.leader.unroutable import is_unroutable
 from callboard.core.lifecycle import LIVE
+from callboard.core.limits.aging import aged_heads
 from callboard.core.limits.key_capacity import BATCH
 from callboard.core.limits.permits import is_prefetched, keys_awaited
 from callboard.core.limits.stored_admission import job_with_turn
-from callboard.core.limits.wait_lists import key_of_list, serial_key, serial_of_list, spec_of
+from callboard.core.limits.wait_lists import has_priorities, key_of_list, serial_key, serial_of_list, spec_of
 from callboard.core.limits.wait_reason import WaitingJob, describe_turn
+from callboard.core.monitoring.competing_backlogs import competing_backlogs
 from callboard.core.monitoring.family import ChildView, describe_progress
+from callboard.core.monitoring.runnable import read_sample
 from callboard.core.monitoring.waits import key_waits, read_keys
 from callboard.core.monitoring.why import WaitContext, why
 from callboard.core.records import JobState, UnroutableJobs
@@ -44,8 +47,13 @@ if TYPE_CHECKING:
     from callboard.core.records import JobRecord
 
 
-def reason_of(client: Client, row: JobRecord, history: History | None = None, *, hints: bool = True) -> Reason:
-    """Explain a job's state. See `backlogs_s` for `history`, `WaitContext` for `hints`. Raises StoreUnavailable."""
+def reason_of(
+    client: Client, row: JobRecord, history: History | None = None, *, hints: bool = True, names_backlogs: bool = True
+) -> Reason:
+    """Explain a job's state. Raises StoreUnavailable.
+
+    See `backlogs_s` for `history`, and `WaitContext` for `hints`. `names_backlogs` reveals other tenants' keys.
+    """
     store = client.store
     (counts,) = store.counts([row.queue])
     unroutable = (
@@ -67,7 +75,7 @@ def reason_of(client: Client, row: JobRecord, history: History | None = None, *,
         outliers=read_outliers(store, fence.epoch, (view.session for view in sessions)),
         ends_ms=None if ends_s is None else ends_s * 1000,
         plan=plan,
-        waiting=_waiting_job(store, row),
+        waiting=_waiting_job(store, row, counts.aging_s, now_ms),
         hours=openings(store, [row.queue]).get(row.queue),
         asleep=_asleep(store, row),
         steps_asleep=tuple(steps_asleep),
@@ -77,6 +85,8 @@ def reason_of(client: Client, row: JobRecord, history: History | None = None, *,
         hints=hints,
     )
     reason = why(row, context)
+    if names_backlogs:
+        reason = _with_backlogs(store, row, context, reason)
     if not (context.remedy and context.remedy.is_refused):
         reason = _with_refused(store, row, context, _with_ending(store, row, reason))
     if messages := read_inbox(store, row).summary:
@@ -89,6 +99,16 @@ def reason_of(client: Client, row: JobRecord, history: History | None = None, *,
                 return reason._replace(sentence=trouble)
         return why(row, replace(context, stepped_down=_last_step_down(client)))
     return reason
+
+
+def _with_backlogs(store: JobStore, row: JobRecord, context: WaitContext, reason: Reason) -> Reason:
+    """Add the backlogs that compete for the slot which a job waits for."""
+    has_room = context.waiting is not None and context.waiting.lacks_slot_in == row.queue
+    lacks_slot = reason.code in {"no_room", "queued"} or (has_room and reason.code in {"key", "serial", "tenant"})
+    if not lacks_slot or not context.counts.delayed or not (backlogs := competing_backlogs(store, row.queue)):
+        return reason
+    share = "Backlogs take turns, and leave every second free slot to later jobs of their priority"
+    return reason._replace(sentence=f"{reason.sentence}. {share}: {', '.join(backlogs)}")
 
 
 def _with_refused(store: JobStore, row: JobRecord, context: WaitContext, reason: Reason) -> Reason:
@@ -150,11 +170,13 @@ def _turn_before(store: JobStore, row: JobRecord) -> str:
     return "" if holder is None or holder == row.id else holder
 
 
-def _waiting_job(store: JobStore, row: JobRecord) -> WaitingJob | None:
+def _waiting_job(store: JobStore, row: JobRecord, aging_s: float | None, now_ms: int) -> WaitingJob | None:
     """Return the job's position in an admission wait list. A workflow's job has none while it waits for its step."""
     if not row.list_name.startswith(FOR_ADMISSION):
         return None
     first = store.first_waiters(row.list_name, BATCH)
+    if aging_s is not None and has_priorities(row.list_name):
+        first = tuple(aged_heads(store, {row.list_name: first}, {row.queue: aging_s}, now_ms)[row.list_name])
     ahead = next((at for at, one in enumerate(first) if one.id == row.id), len(first))
     own = spec_of(first[ahead].key_spec).keys if ahead < len(first) else ()
     key = key_of_list(row.list_name) or ""
@@ -178,6 +200,7 @@ def _waiting_job(store: JobStore, row: JobRecord) -> WaitingJob | None:
         spec_of(row.key_spec or b"").cost(key),
         spec_of(first[0].key_spec if first else b"").cost(key),
         max(others, default=1),
+        next(iter(read_sample(store, {row.list_name: 1}).by_queue()), ""),
     )
 
 

@@ -15,6 +15,7 @@ from callboard.core.leader.deferred_acks import left_in_batches
 from callboard.core.leader.round_writes import RoundWrite
 from callboard.core.lifecycle import LIVE
 from callboard.core.limits.admission import UNSURVEYED_MAX, Admission
+from callboard.core.limits.aging import aged_heads
 from callboard.core.limits.free_slots import free_slots
 from callboard.core.limits.permits import FREE, KEYLESS
 from callboard.core.limits.prefetch_rules import prefetches_any_job
@@ -50,7 +51,7 @@ CHECK_S: Final = 60.0
 Pruning does not appear in the change feed, and a migrated store may hold ends that never did.
 """
 SLOTS_S: Final = 5.0
-"""Cache lifetime of the nodes' slot counts. It is one second while jobs wait for an inactive queue."""
+"""Cache lifetime of the nodes' slot counts. It is one second while jobs wait for an inactive queue or a slot."""
 DELAYED_MAX: Final = 50
 """Maximum delayed key holders read per sweep. Each takes a request."""
 RECORDS_MAX: Final = 100
@@ -100,6 +101,7 @@ class AdmissionControl:
         """Seconds for which the next round may wait, whatever changes arrive."""
         self._slots: dict[str, int] = {}
         self._aging_s: dict[str, float] = {}
+        self._queues_with_waiters: Collection[str] = ()
         self._has_old_nodes = True
         self._slots_ms = self._checked_ms = -math.inf
         self.next_s: float | None = None
@@ -215,11 +217,12 @@ class AdmissionControl:
         admission.prefetch.taken_over(rows.values())
         # Include throttling reports, which count only while the job holds its keys.
         waiting = [one for one in feed if one.state in {JobState.DELAYED, JobState.RUNNING} and one.job_id != LIMITED]
+        throttled = _throttled(admission, rows, waiting)
         steps = _steps_for_changes(admission, rows, waiting, now_ms)
         stopped = admission.stopped(now_ms) if reloads else set[str]()
         if is_new_state:
             stopped |= admission.prefetch.with_exclusive_keys()
-        steps += self._stop(admission, _throttled(admission, rows, waiting) | stopped, steps, now_ms)
+        steps += self._stop(admission, throttled | stopped, steps, now_ms)
         steps += [] if steps or more else self._still_delayed(admission, now_ms)
         self.has_only_released = bool(steps)
         if steps:  # apply these alone first: a job that restarts just now keeps its keys
@@ -266,7 +269,8 @@ class AdmissionControl:
 
         The `stalled` queues have admitted jobs that may be withdrawn.
         """
-        slots = self._slots_of(now_ms, at_once=admission.resting or bool(stalled))
+        slots = self._slots_of(now_ms, at_once=admission.resting or bool(stalled or admission.waiting.deferred.queues))
+        admission.set_queues_with_waiters(self._queues_with_waiters)
         admission.set_aging(self._aging_s)
         admission.is_leader_idle = self.is_leader_idle
         admission.set_old_nodes(has_old_nodes=self._has_old_nodes)
@@ -282,7 +286,8 @@ class AdmissionControl:
             free[queue] = max(0, free[queue] - survey.ready[queue])
         heads = self._store.read_wait_lists(asks).heads if asks else ()
         ready = {ask.list_name: head for ask, head in zip(asks, heads, strict=True)}
-        admission.free_slots.begin_round(free, ready, free_slots(seen) if offered else None)
+        contested = free.keys() & {*survey.ready, *admission.waiting.queues_awaited}
+        admission.free_slots.begin_round(free, ready, free_slots(seen) if offered else None, contested)
         admission.prefetch.found_ready(ready)
 
     def _clean_up(self, admission: Admission, epoch: Epoch, now_ms: int) -> None:
@@ -402,20 +407,16 @@ class AdmissionControl:
             steps.extend(new)
 
         for part in _requests(admission.wants(now_ms, self._slots)):
-            is_known = all(
-                list_name in known and (jobs <= HEAD_JOBS or len(known[list_name]) < HEAD_JOBS)
-                for list_name, jobs in part
-            )
-            heads = [known[list_name][:jobs] for list_name, jobs in part] if is_known else heads_of(self._store, part)
+            heads = self._read_heads(admission, part, known, now_ms)
             self._keys.load_rows(
                 admission,
-                (row for row in chain(*heads) if row.list_name != ADMIT_LATER or row.position <= now_ms),
+                (row for row in chain(*heads.values()) if row.list_name != ADMIT_LATER or row.position <= now_ms),
                 now_ms,
             )
-            for (wait_list, jobs), rows in zip(part, heads, strict=True):
+            for wait_list, jobs in part:
                 if wait_list not in joined:  # otherwise this round adds jobs that the read missed
-                    admission.waiting.seen(wait_list, jobs, len(rows))
-            lists = zip((wait_list for wait_list, _ in part), heads, strict=True)
+                    admission.waiting.seen(wait_list, jobs, len(heads[wait_list]))
+            lists = ((wait_list, heads[wait_list]) for wait_list in admission.in_order(heads, now_ms))
             for of_tenants, group in groupby(lists, lambda one: one[0].startswith(TENANT)):
                 if of_tenants:
                     record(
@@ -426,7 +427,25 @@ class AdmissionControl:
                     continue
                 for wait_list, rows in group:
                     record(self._admit_from(admission, wait_list, rows, _Decided(moved, joined), now_ms))
+        for wait_list, position in joined.items():  # the reads have missed these jobs
+            admission.waiting.resume_if_first(wait_list, position)
         return steps
+
+    def _read_heads(
+        self,
+        admission: Admission,
+        wanted: Sequence[tuple[str, int]],
+        known: Mapping[str, tuple[LimitedRow, ...]],
+        now_ms: int,
+    ) -> dict[str, Sequence[LimitedRow]]:
+        """Return the next jobs of these wait lists. The `known` heads were read with the change feed."""
+        is_known = all(one in known and (jobs <= HEAD_JOBS or len(known[one]) < HEAD_JOBS) for one, jobs in wanted)
+        found = [known[one][:jobs] for one, jobs in wanted] if is_known else heads_of(self._store, wanted)
+        heads: dict[str, Sequence[LimitedRow]] = {one: rows for (one, _), rows in zip(wanted, found, strict=True)}
+        if self._aging_s:
+            aging = {one: rows for one, rows in heads.items() if admission.may_age(one, len(rows))}
+            heads.update(aged_heads(self._store, aging, self._aging_s, now_ms))
+        return heads
 
     def _admit_from(
         self, admission: Admission, wait_list: str, rows: Sequence[LimitedRow], decided: _Decided, now_ms: int
@@ -557,6 +576,7 @@ class AdmissionControl:
                         slots[share.queue] += pool.report.slots
             counts = self._store.counts() if slots else ()
             self._aging_s = {count.queue: count.aging_s for count in counts if count.aging_s is not None}
+            self._queues_with_waiters = {count.queue for count in counts if count.delayed}
             paused = [count.queue for count in counts if count.paused]
             self._slots = dict(slots) | dict.fromkeys((*paused, *closed_of(openings(self._store))), 0)
         return self._slots

@@ -21,7 +21,7 @@ from callboard.core.checks import NAME_MAX, single_values
 from callboard.core.durable.children import children_of
 from callboard.core.durable.events import REASON_MAX, Reach, checked_reply, read_question
 from callboard.core.errors import JobFailed, NotFound, QueueError, QueueFull, ResultLost, ResultTimeout
-from callboard.core.grants import Link
+from callboard.core.grants import ApiToken, Link
 from callboard.core.kv.values import NUMBER_MAX
 from callboard.core.lifecycle import LIVE
 from callboard.core.messages import CancelJob
@@ -39,7 +39,6 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine
 
     from callboard.api.service import ApiCall, T
-    from callboard.core.grants import ApiToken
     from callboard.core.records import JobRecord
 
 _TOO_LATE: Final = "This was already answered, or its time is over."
@@ -267,7 +266,9 @@ async def cancel(call: ApiCall) -> Response:
 def why(call: ApiCall) -> Response:
     """Return the reason for the job's state."""
     job = _job(call)
-    return json_response(Why(job.state.name.lower(), *reason_of(call.service.client, job)))
+    sees_all_jobs = isinstance(call.grant, ApiToken) and call.grant.tenant is None
+    reason = reason_of(call.service.client, job, names_backlogs=sees_all_jobs)
+    return json_response(Why(job.state.name.lower(), *reason))
 
 
 @_in_thread

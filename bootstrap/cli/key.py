@@ -14,15 +14,16 @@ from callboard.cli.tables import table
 from callboard.config.sources import Config
 from callboard.core.checks import did_you_mean
 from callboard.core.limits.stops import describe_stop
+from callboard.core.limits.wait_reason import start_command
 from callboard.core.messages import StopKey
-from callboard.core.text.printable import count, printable
-from callboard.reads.key_usage import key_uses
+from callboard.core.records import KeyStop
+from callboard.core.text.printable import count, printable, span
+from callboard.reads.key_usage import VIEWS_MAX, key_uses, throttled_keys
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Mapping, Sequence
 
     from callboard.core.limits.waiter_counts import TenantWait
-    from callboard.core.records import KeyStop
     from callboard.reads.key_usage import KeyView
 
 
@@ -49,13 +50,19 @@ def list_keys(*, tenants: bool, as_json: bool, **flags: Any) -> None:
       callboard key list --json
       callboard key list --tenants
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
-    uses = key_uses(client_of(Config(flags)).store)
+    store = client_of(Config(flags)).store
+    uses = key_uses(store)
+    throttled = throttled_keys(store, uses)
+    if unlisted := [name for name in throttled if not any(KeyStop(one.name).covers(name) for one in uses.views)]:
+        uses = key_uses(store, uses.waits, unlisted)
     tenant_waits = uses.waits.tenants or ()
     if as_json:
-        echo_json([_tenant_dict(one) for one in tenant_waits] if tenants else [_key_dict(one) for one in uses.views])
+        keys = [_key_dict(one) | _throttled_dict(one, throttled) for one in uses.views]
+        echo_json([_tenant_dict(one) for one in tenant_waits] if tenants else keys)
     else:
         if not tenants:
             _echo_keys(uses.views, uses.waits.keys.now_ms)
+            _echo_throttled(throttled, uses.keys.now_ms)
         if tenant_waits:
             _echo_tenants(tenant_waits, apart=bool(uses.views) and not tenants)
         elif tenants and uses.waits.tenants is not None:
@@ -86,6 +93,20 @@ def _echo_keys(views: Sequence[KeyView], now_ms: int) -> None:
     for one in views:
         if one.stop is not None:
             echo(f"{printable(one.name)} is {describe_stop(one.stop, now_ms)}")
+
+
+def _echo_throttled(throttled: Mapping[str, int], now_ms: int) -> None:
+    for name in list(throttled)[:VIEWS_MAX]:
+        left = span(throttled[name] - now_ms)
+        echo(printable(f"{name} is throttled by a job for {left} more; `{start_command(name)}` ends that"))
+    if len(throttled) > VIEWS_MAX:
+        hint(f"At least {len(throttled) - VIEWS_MAX:,} more keys are throttled.")
+
+
+def _throttled_dict(view: KeyView, throttled: Mapping[str, int]) -> dict[str, Any]:
+    covers = KeyStop(view.name).covers
+    found = [{"key": name, "until": instant(until_ms)} for name, until_ms in throttled.items() if covers(name)]
+    return {"throttled": found} if found else {}
 
 
 def _echo_tenants(tenants: Sequence[TenantWait], *, apart: bool) -> None:
@@ -178,7 +199,7 @@ def _parse_until(text: str) -> datetime:
 @click.argument("name", metavar="KEY")
 @common_options
 def start(name: str, *, as_json: bool, **flags: Any) -> None:
-    """End the stop of a key or key prefix. Its jobs start again, under its previous limits.
+    """End the stop or `Throttled` pause of a key or key prefix. Its jobs start again, under its previous limits.
 
     \b
       callboard key start stripe

@@ -373,13 +373,13 @@ class ClientCommands(ClientNodes):
         self.order(StopKey(key, until_ms=until_ms, reason=reason, replace=replace))
 
     def start_key(self, key: str) -> bool:
-        """End a stop set by `stop_key`. A stop of a prefix that covers the key still applies.
+        """End a stop by `stop_key`, or a pause by `Throttled`. A stop of a prefix that covers the key still applies.
 
         Args:
             key: The key or prefix, as given to `stop_key`.
 
         Returns:
-            True if there was such a stop.
+            True if there was such a stop or pause.
         """
         return bool(self.order(StopKey(key, stopped=False)).count)
 

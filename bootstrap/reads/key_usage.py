@@ -7,12 +7,13 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.checks import PAGE_MAX
-from callboard.core.kv.values import InList
+from callboard.core.kv.values import ByIds, InList
 from callboard.core.limits.declared import LimitSources
 from callboard.core.limits.key_capacity import limit_of
 from callboard.core.limits.permits import keys_in_use
-from callboard.core.limits.stored_admission import HOLDS
+from callboard.core.limits.stored_admission import HOLDS, SPENT
 from callboard.core.limits.stored_declared import read_sources
+from callboard.core.limits.stored_stops import throttled_in
 from callboard.core.limits.wait_lists import KEY, asked_ms_of, key_of_list, spec_of
 from callboard.core.limits.waiter_counts import Names, narrowed
 from callboard.core.monitoring.waits import key_waits, read_keys
@@ -105,6 +106,16 @@ class KeyUses:
     def behind(self, name: str) -> int:
         """Count the jobs that wait for a key or for a prefix's keys, however those are listed."""
         return sum(one.waiting for one in self.views if KeyStop(name).covers(one.name))
+
+
+def throttled_keys(store: JobStore, uses: KeyUses) -> dict[str, int]:
+    """Return until when keys are throttled: those with the most waiting jobs, and up to 1,000 with rate windows."""
+    now_ms = uses.keys.now_ms
+    keys = {*(one.name for one in uses.views), *filter(None, map(key_of_list, uses.waits.heads))}
+    listed, others = store.read_entries(
+        [ByIds(SPENT, sorted(keys)), InList(SPENT, limit=PAGE_MAX, first=now_ms)]
+    ).entries
+    return throttled_in((*listed, *others), now_ms)
 
 
 def bare_view(name: str, keys: Keys) -> KeyView:

@@ -15,19 +15,20 @@ Each tenant has its own wait list. Its jobs are admitted for free slots (`free_s
 from the tenant served least for its weight. Jobs that then lack a key wait in their tenant's list for that key, whose
 capacity is shared in the same way.
 
-Other jobs are admitted as soon as their keys have capacity. One that then gets no slot, while others wait for its key,
-is withdrawn (`holder_checks.py`) to a slot list. That list's jobs are admitted only for free slots, too.
+Other jobs are admitted as soon as their keys have capacity, unless they are a backlog (`backlogs.py`) in a busy queue.
+One that then gets no slot, while others wait for its key, is withdrawn (`holder_checks.py`). From then on its list's
+jobs are admitted only for free slots, too.
 
 An admitted job ranks in its queue by the time at which it became due, not by that of its admission.
 """
 
 from __future__ import annotations
 
-from collections import Counter
-from itertools import chain, islice, pairwise
+from itertools import chain, pairwise
 from typing import TYPE_CHECKING, Final
 
-from callboard.core.limits.free_slots import FreeSlots, needs_slot
+from callboard.core.limits.backlogs import Turn
+from callboard.core.limits.free_slots import FreeSlots
 from callboard.core.limits.holder_checks import HolderChecks, can_be_withdrawn, is_unroutable
 from callboard.core.limits.key_capacity import BATCH, KeyCapacity, Reservations
 from callboard.core.limits.key_spec import pack_key_spec
@@ -55,6 +56,7 @@ from callboard.core.limits.wait_lists import (
     SHARE,
     TENANT,
     asked_ms_of,
+    has_priorities,
     is_slot_list,
     key_of_list,
     position_of,
@@ -97,13 +99,13 @@ class Admission:
         self._emptied: set[str] = set()  # queues that had admitted jobs since no job last waited for a key
         self._positions: dict[str, int] = {}  # where they return to, if they don't start
         self._keyless: set[str] = set()  # unroutable ones that have given up their keys
-        self.free_slots = FreeSlots()
+        self._throttled_ms: dict[str, int] = {}  # the jobs that have raised `Throttled`, and until when
         self._checks = HolderChecks()
         self._passed_on: dict[str, int] = {}  # by wait list: jobs that its last read only moved to other lists
-        self._tenants_holders: Counter[str] | None = None  # by queue, once this round needs them
+        self._queues_with_waiters: Collection[str] = ()
         self._batch_sizes: dict[str, int] = {}  # by queue, for as long as tenants wait there
         self.has_deferred = False
-        """True if this round has deferred a tenant's list, so that another tenant may get its slots."""
+        """True if this round has deferred a list, so that another one may get its slots or its key."""
         self.is_leader_idle = False
         """True if the leader knows in this round that no job is ready."""
         self.reservations = Reservations()
@@ -111,6 +113,7 @@ class Admission:
         self.prefetch = KeyPrefetch(self.capacity, self.reservations, enabled=prefetches)
         self.serial = SerialKeys(view.tickets, is_partial=view.lacks_tickets)
         self.waiting = WaitingJobs(view, self.serial, self.prefetch)
+        self.free_slots = FreeSlots(self.waiting.backlogs.admitted)
         self._keys = KeyTurns(self.waiting, self.capacity, self.prefetch, self.reservations, self.free_slots)
         self.serial.defer_open()
         self._has_nodes = prefetches
@@ -123,6 +126,7 @@ class Admission:
     def keep_positions(self, before: Admission) -> None:
         """Take over the admitted jobs' places in their wait lists, which the store lacks, from before a reload."""
         self._positions = {job_id: at for job_id, at in before._positions.items() if job_id in self._inside}
+        self._throttled_ms = {job_id: at for job_id, at in before._throttled_ms.items() if job_id in self._inside}
 
     # Store reads and writes
 
@@ -135,12 +139,15 @@ class Admission:
             tenants_lists = waiting.queue_shares[queue].first_lists(UNSURVEYED_MAX + 1)
             if not 0 < sum(waiting.lengths[one] for one in tenants_lists) <= self._room_without_survey(queue):
                 return True
+        backlogs = waiting.backlogs.lacked_slots if self.is_leader_idle else waiting.backlogs
         keys = (
             key
             for key in waiting.open
-            if self.prefetch.is_routed(key) or any(one.startswith(SHARE) for one in waiting.of_key[key])
+            if self.prefetch.is_routed(key)
+            or any(one.startswith(SHARE) or one in backlogs for one in waiting.of_key[key])
         )
-        if self.prefetch.needs_ready_jobs:
+        serial_keys = (key for key in self.serial.open if self.serial.first_of(key) not in self._inside)
+        if self.prefetch.needs_ready_jobs or any(SERIAL + key in backlogs for key in serial_keys):
             return True
         return bool(waiting.inactive) or any(self._keys.room(key, now_ms) > 0 for key in keys)
 
@@ -165,7 +172,8 @@ class Admission:
             self._slots = dict(slots)
             for row in [row for row in self.waiting.blockers.values() if not self._serves(spec_of(row.key_spec).queue)]:
                 self.waiting.unblock(row.id)
-        self.prefetch.unplanned, self._tenants_holders = [], None
+            self._resume_mixed_lists()
+        self.prefetch.unplanned = []
         self.has_deferred = False
         self._keys.resume_lists(now_ms)
         served = [(wait_list, BATCH) for wait_list in self.waiting.inactive if self._serves(wait_list[len(RESTS) :])]
@@ -186,6 +194,36 @@ class Admission:
             if jobs > 0
         ]
 
+    def in_order(self, heads: Mapping[str, Sequence[LimitedRow]], now_ms: int) -> list[str]:
+        """See `KeyTurns.in_order`."""
+        return self._keys.in_order(heads, now_ms)
+
+    def may_age(self, wait_list: str, jobs_read: int) -> bool:
+        """Return whether aging may change a list's first jobs.
+
+        A list keeps its stored order while one of its jobs has a reservation, which could block an aged job before it.
+        """
+        has_several = max(jobs_read, self.waiting.lengths[wait_list]) > 1
+        return has_several and has_priorities(wait_list) and wait_list not in self.reservations.wait_lists.values()
+
+    def set_queues_with_waiters(self, queues: Collection[str]) -> None:
+        """Record the queues that may have jobs in wait lists."""
+        if queues != self._queues_with_waiters:
+            self._queues_with_waiters = queues
+            self._resume_mixed_lists()
+
+    def _may_hold_up_others(self, queue: str) -> bool:
+        """Return whether a key's list may have jobs of another active queue, which must not wait for this one."""
+        return any(other != queue and self._serves(other) for other in self._queues_with_waiters)
+
+    def _resume_mixed_lists(self) -> None:
+        """Resume the keys' own lists that may hold up other queues, so that their jobs move to slot lists."""
+        deferred = self.waiting.deferred
+        queues = set(filter(self._may_hold_up_others, deferred.queues))
+        for wait_list, first in list(deferred.first_jobs.items()) if queues else ():
+            if first.queue in queues and key_of_list(wait_list) is not None and not is_slot_list(wait_list):
+                self.waiting.resume(wait_list)
+
     def set_old_nodes(self, *, has_old_nodes: bool) -> None:
         """Record whether any node may be of a version that prefetches only some jobs."""
         self.prefetch.rules.has_old_nodes = has_old_nodes
@@ -203,7 +241,7 @@ class Admission:
         specs = self._inside.values()
         self.capacity.evict(lambda: {key for spec in specs for key in spec.keys}.union(self.waiting.of_key))
         self.serial.evict(lambda: {spec.serial for spec in specs if spec.serial})
-        if not self.waiting.of_key or len(self._emptied) > _QUEUES_MAX:
+        if not (self.waiting.of_key or self.serial.waiting) or len(self._emptied) > _QUEUES_MAX:
             self._emptied.clear()
         for queue in self._batch_sizes.keys() - set(self.waiting.queues_awaited):
             del self._batch_sizes[queue]
@@ -270,7 +308,7 @@ class Admission:
             if spec is None or job_id in self._keyless:
                 return False
             has_turn = spec.tenant is not None and spec.queue in queues and spec.queue in self._slots
-            return has_turn or any(map(self.waiting.is_awaited, spec.keys))
+            return has_turn or any(key in self.waiting.of_key for key in spec.keys)
 
         return self._checks.due(is_awaited, now_ms)
 
@@ -319,10 +357,11 @@ class Admission:
         if spec.serial and state is JobState.COMPLETED:
             self.serial.completed(row.id, spec.serial, now_ms)
         position = self._position_of(row)
+        is_throttled = now_ms < self._throttled_ms.get(row.id, 0)  # its keys delay it, so it can wait in its place
         self._leave(row)
         if state is not JobState.DELAYED:
             return AdmissionStep(row, GONE, 0, self.serial.release(row.id))
-        if not is_sent_back:
+        if not (is_sent_back or is_throttled):
             return self.waiting.move(row, ADMIT_LATER, due_ms)
         if row.position & KEYLESS:
             self._checks.rerouted(row.id, now_ms)
@@ -397,10 +436,15 @@ class Admission:
             by_due_time = position_of(spec, job.due_ms, woken=has_woken)
             # Leaders up to 1.2.0 made a job due when they admitted it, which may be after the pushes of later ones.
             self._positions[row.id] = min((by_due_time, *(one.position for one in behind)))
+        turn = self.waiting.backlogs.admitted.get(row.id, Turn(now_ms, is_first=True))
+        if row.id in self.waiting.backlogs.admitted:
+            self.free_slots.refund(spec.queue)
         position = self._take_back(row, now_ms)
         if spec.keys:
-            key = next(filter(self.waiting.is_awaited, spec.keys), spec.keys[0])
-            return self.waiting.move(row, slot_list_of(spec, key), position)
+            key = next((key for key in spec.keys if key in self.waiting.of_key), spec.keys[0])
+            step = self.waiting.move(row, self._list_for_slot(spec, key), position)
+            self.waiting.backlogs.await_slot(step.list_name, turn)
+            return step
         step = self.waiting.move(row, wait_list_of(spec, None), position)
         self.waiting.queue_shares[spec.queue].refund(step.list_name)
         return step
@@ -409,6 +453,8 @@ class Admission:
         """Block a throttled job's keys until `until_ms`, and return the jobs admitted for those keys."""
         keys = spec_of(row.key_spec).keys
         self.capacity.throttle(keys, until_ms)
+        if keys:
+            self._throttled_ms[row.id] = until_ms
         return [job_id for key in keys for job_id in (*self.capacity.held.get(key, ()), *self.prefetch.awaiting(key))]
 
     def stopped(self, now_ms: int) -> set[str]:
@@ -442,6 +488,8 @@ class Admission:
         else:
             if not self.waiting.lengths[ADMIT_LATER]:
                 self.waiting.later_ms = None
+        if any(step.list_name == ADMITTED for step in steps):
+            self.waiting.mark_backlog(steps[0].row.list_name)
         return steps
 
     def admit_in_turns(self, heads: Sequence[Sequence[LimitedRow]], now_ms: int) -> list[AdmissionStep]:
@@ -460,16 +508,37 @@ class Admission:
 
     def give_turn(self, key: str, rows: Sequence[LimitedRow], now_ms: int) -> list[AdmissionStep]:
         """Decide on the first jobs of a serial key's wait list: one gets the turn, and others may follow it."""
+        if rows and self.serial.first_of(key) in {None, rows[0].id}:
+            rows = self._with_slots(rows, now_ms)
+        else:
+            self.waiting.deferred.remove(SERIAL + key)
         batch = self.serial.next_batch(key, rows, self._inside)
         steps = [self._admit_or_move(row, now_ms)._replace(ticket=ticket) for row, ticket in batch[:1]]
+        due_ms = asked_ms_of(rows[0].position) if rows else 0
         for (before, _), (row, ticket) in pairwise(batch):
+            if row.position != before.position:  # tokens follow due times, and a ticket may be later than the next push
+                due_ms = max(due_ms + 1, asked_ms_of(row.position))
             spec = spec_of(row.key_spec)
-            step = self._admit_job(row, PREFETCHED, position_of(spec, asked_ms_of(row.position)), now_ms)
+            step = self._admit_job(row, PREFETCHED, position_of(spec, due_ms), now_ms)
             follower = row._replace(key_spec=pack_key_spec(spec._replace(follows=before.id)))
             steps.append(step._replace(row=follower, ticket=ticket))
         if len(batch) > 1:
             self.prefetch.keep_together(len(batch))
+        self.waiting.mark_backlog(SERIAL + key)
         return steps
+
+    def _with_slots(self, rows: Sequence[LimitedRow], now_ms: int) -> Sequence[LimitedRow]:
+        """Return those of a serial key's next jobs that may leave its list. Without any, the list is deferred."""
+        first = rows[0]
+        spec = spec_of(first.key_spec)
+        position = position_of(spec, asked_ms_of(first.position))
+        # A tenant's job waits for its slot in its tenant's list.
+        needs_slot = spec.tenant is None and self._serves(spec.queue) and self._needs_slot(first, spec)
+        if needs_slot and not self.free_slots.has_slot(spec, position):
+            self.waiting.defer(first, self.free_slots.rank_of(spec, position), now_ms)
+            return ()
+        self.waiting.deferred.remove(first.list_name)
+        return rows[:1] if self._others_lack_slots(spec, position) else rows
 
     def lend_turn(self, key: str, row: LimitedRow, now_ms: int) -> AdmissionStep:
         """Give a turn that nobody uses to a job from anywhere in the key's wait list."""
@@ -492,8 +561,8 @@ class Admission:
         if spec.tenant is not None and not had_turn:
             return self.waiting.move(row, wait_list_of(spec, None), position)
         if row.list_name.startswith(TENANT) and not self.free_slots.has_slot(spec, position):
-            return self._await_slot(row, spec, position)
-        wait_list = self._list_before_keys(row, spec, now_ms) if spec.keys else None
+            return self._await_slot(row, spec, position, now_ms)
+        wait_list = self._list_before_keys(row, spec, position, now_ms) if spec.keys else None
         if wait_list is None:
             return self._try_keys(row, spec, position, now_ms)
         self.reservations.drop(row.id)  # the wait may be long
@@ -501,7 +570,7 @@ class Admission:
             return AdmissionStep(row, wait_list, row.position)
         return self.waiting.move(row, wait_list, position)
 
-    def _list_before_keys(self, row: LimitedRow, spec: KeySpec, now_ms: int) -> str | None:
+    def _list_before_keys(self, row: LimitedRow, spec: KeySpec, position: int, now_ms: int) -> str | None:
         """Return the list in which a job must wait whatever capacity its keys have, if any."""
         if not self._serves(spec.queue):
             return RESTS + spec.queue
@@ -511,6 +580,14 @@ class Admission:
         for key in spec.keys if own is None else (own,):  # earlier jobs of its key and queue may wait for a slot
             if (slot_list := slot_list_of(spec, key)) in self.waiting.lengths and slot_list != row.list_name:
                 return slot_list
+        for key in spec.keys if self.waiting.deferred.queues else ():
+            wait_list = self._list_of(spec, key)
+            first = self.waiting.deferred.first_jobs.get(wait_list)
+            if key == own or first is None or first.queue != spec.queue:
+                continue
+            # Jobs of one push share a position. They pass their keys' lists in the order of the keys.
+            if first.position < position or (first.position == position and key > (own or "")):
+                return wait_list
         return None
 
     def _list_of(self, spec: KeySpec, key: str | None) -> str:
@@ -519,18 +596,36 @@ class Admission:
             return slot_list
         return wait_list_of(spec, key)
 
-    def _await_slot(self, row: LimitedRow, spec: KeySpec, position: int) -> AdmissionStep:
+    def _list_for_slot(self, spec: KeySpec, key: str) -> str:
+        """Return the list in which a job waits for both a key and a slot."""
+        return slot_list_of(spec, key) if self._may_hold_up_others(spec.queue) else self._list_of(spec, key)
+
+    def _needs_slot(self, row: LimitedRow, spec: KeySpec) -> bool:
+        """Return whether a waiting job is admitted only for a free slot."""
+        backlogs = self.waiting.backlogs
+        if spec.tenant is not None or is_slot_list(row.list_name) or row.list_name in backlogs.lacked_slots:
+            return True
+        return row.list_name in backlogs and spec.queue in self.free_slots.contested and row.id not in self.reservations
+
+    def _others_lack_slots(self, spec: KeySpec, position: int) -> bool:
+        """Return whether a job must not take over its predecessor's slot, as others wait for their share."""
+        return self.free_slots.rivals_need_all(spec, position) or spec.queue in self.waiting.queues_awaited
+
+    def _await_slot(self, row: LimitedRow, spec: KeySpec, position: int, now_ms: int) -> AdmissionStep:
         """Let a job wait for a slot in a list that holds up no job which could have one."""
         self.reservations.drop(row.id)
         rank = self.free_slots.rank_of(spec, position)
         if row.list_name.startswith(TENANT):
             if self.free_slots.room(spec.queue) and rank >= self.free_slots.rank_limit(spec.queue):
-                self.waiting.defer(row, rank)
+                self.waiting.defer(row, rank, now_ms)
                 self.has_deferred = True
-        elif is_slot_list(row.list_name):
-            self.waiting.defer(row, rank)
-        else:
-            return self.waiting.move(row, slot_list_of(spec, key_of_list(row.list_name) or spec.keys[0]), position)
+            return AdmissionStep(row, row.list_name, row.position)
+        key = key_of_list(row.list_name) or spec.keys[0]
+        wait_list = self._list_for_slot(spec, key)
+        if wait_list != row.list_name:
+            return self.waiting.move(row, wait_list, position)
+        self.waiting.defer(row, rank, now_ms)
+        self.has_deferred |= not self.free_slots.room(spec.queue) and self.waiting.is_awaited(key)
         return AdmissionStep(row, row.list_name, row.position)
 
     def _try_keys(self, row: LimitedRow, spec: KeySpec, position: int, now_ms: int) -> AdmissionStep:
@@ -545,7 +640,7 @@ class Admission:
             or (self.waiting.has_costs(key, spec.cost(key)) and self._is_out_of_turn(row, key, position))
             or self.prefetch.goes_first(key, spec.cost(key), now_ms)
         ]
-        has_slot = not needs_slot(row, spec) or self.free_slots.has_slot(spec, position)
+        has_slot = not self._needs_slot(row, spec) or self.free_slots.has_slot(spec, position)
         if (own := key_of_list(row.list_name)) is not None and own in lacks:
             self.waiting.block(own, row)
             has_room = has_slot or self.free_slots.ranks_in_time(spec, position)
@@ -558,8 +653,8 @@ class Admission:
             )
             return self.waiting.move(row, wait_list, position)
         # Key and slot may never be free at once. So after missing a slot, one job takes the key and awaits the next.
-        if not has_slot and row.list_name not in self._keys.had_slot:
-            return self._await_slot(row, spec, position)
+        if spec.keys and not has_slot and row.list_name not in self._keys.had_slot:
+            return self._await_slot(row, spec, position, now_ms)
         self._keys.had_slot.discard(row.list_name)
         if permit == PENDING and (not_before_ms := self.prefetch.rules.not_before_ms(spec, now_ms)):
             row = row._replace(key_spec=pack_key_spec(spec._replace(not_before_ms=not_before_ms)))
@@ -574,9 +669,9 @@ class Admission:
         spec, prefetch = spec_of(row.key_spec), self.prefetch
         if not prefetch.takes(full_key, spec.cost(full_key), now_ms):
             return None
-        has_rivals = spec.tenant is not None and self.free_slots.rivals(spec, position) > 0
-        if has_rivals and self._tenants_exceed_share(spec.queue):
-            return None  # handovers would keep the other half from the ready jobs
+        if self._others_lack_slots(spec, position):
+            prefetch.want(full_key, 0)
+            return None
         for key in spec.keys:
             if self.waiting.has_costs(key, spec.cost(key)) and self._is_out_of_turn(row, key, position):
                 return None
@@ -590,16 +685,6 @@ class Admission:
         row = row._replace(key_spec=pack_key_spec(spec))
         # Without UNTOUCHED, an at_most_once job would start when its permit is revoked, or on an older node.
         return self._admit_job(row, PREFETCHED | UNTOUCHED | self._permit_for(spec), position, now_ms)
-
-    def _tenants_exceed_share(self, queue: str) -> bool:
-        """Return whether tenants' jobs of the keys that prefetch have over half of a queue's slots."""
-        if self._tenants_holders is None:
-            self._tenants_holders = Counter()
-            for key in self.prefetch.wanted_keys:
-                holders = islice(self.capacity.held.get(key, ()), self.capacity.limit(key).running)  # others have ended
-                specs = (self._inside[job_id] for job_id in holders)
-                self._tenants_holders.update(spec.queue for spec in specs if spec.tenant is not None)
-        return 2 * self._tenants_holders[queue] > self._slots.get(queue, 0)
 
     def _is_awaited(self, key: str) -> bool:
         """Return whether jobs wait for a key, in its wait lists or on nodes."""
@@ -625,10 +710,15 @@ class Admission:
     def _admit_job(self, row: LimitedRow, flags: int, position: int, now_ms: int) -> AdmissionStep:
         """Admit a job. `position` is that for a list of keys or tenants, and has the job's due time."""
         spec = spec_of(row.key_spec)
-        self.prefetch.admitted(row, flags, self.free_slots.rank_of(spec, position), now_ms)
+        needs_slot = self._needs_slot(row, spec)
+        self.prefetch.admitted(row, flags, self.free_slots.rank_of(spec, position), now_ms, needs_slot=needs_slot)
+        if needs_slot or row.list_name in self.waiting.backlogs:
+            turn = self.waiting.backlogs.use_turn(row.list_name, row.id, now_ms)
+            if not row.list_name.startswith(TENANT):
+                self.waiting.deferred.had_turn(spec.queue, is_first=turn.is_first)
         if spec.serial:
             self.serial.admitted(row.id, spec.serial, now_ms)
-        if needs_slot(row, spec):
+        if needs_slot:
             self.free_slots.take(
                 spec, from_key=not row.list_name.startswith(TENANT), is_prefetched=is_prefetched(flags)
             )
@@ -737,6 +827,8 @@ class Admission:
             return
         self.plain.pop(row.id, None)
         self._positions.pop(row.id, None)
+        self._throttled_ms.pop(row.id, None)
+        self.waiting.backlogs.admitted.pop(row.id, None)
         self._keyless.discard(row.id)
         self._checks.left(row.id)
         if row.id in self._retried:

@@ -3,6 +3,9 @@
 A tenant's job is admitted only if it would be assigned at once. So each slot goes to the tenant whose turn it is when
 the slot becomes free, and no admitted job stands in a later tenant's way. A slot counts as free here if its pool has
 capacity for another job: that includes what the pool prefetches for slots that are about to be free.
+
+The same holds for a backlog under a key or serial key (`backlogs.py`), while other jobs wait for its queue's slots.
+Tenants and backlogs together leave every second free slot to later ready jobs.
 """
 
 from __future__ import annotations
@@ -12,14 +15,14 @@ from collections import Counter
 from math import inf
 from typing import TYPE_CHECKING, Final
 
-from callboard.core.limits.wait_lists import asked_ms_of, has_woken, is_slot_list
+from callboard.core.limits.wait_lists import asked_ms_of, has_woken
 from callboard.core.storage.placement import AGING_STRICT_S, rank, woken_rank
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Collection, Container, Mapping, Sequence
 
     from callboard.core.limits.key_spec import KeySpec
-    from callboard.core.records import LimitedRow, SessionId, Survey, Waiter
+    from callboard.core.records import SessionId, Survey, Waiter
 
 FREE_MAX: Final = 1_000
 """The most slots of a queue that one round fills."""
@@ -37,15 +40,14 @@ def free_slots(survey: Survey, extra: Mapping[tuple[SessionId, str], int] | None
     return {queue: min(slots, FREE_MAX) for queue, slots in free.items()}
 
 
-def needs_slot(row: LimitedRow, spec: KeySpec) -> bool:
-    """Return whether a waiting job is admitted only for a free slot."""
-    return spec.tenant is not None or is_slot_list(row.list_name)
-
-
 class FreeSlots:
     """One round's account of free slots. Between rounds it remembers whose turn is next in each queue."""
 
-    def __init__(self) -> None:
+    def __init__(self, from_backlogs: Container[str] = ()) -> None:
+        """Keep a live view of the jobs that were admitted from backlogs."""
+        self._from_backlogs = from_backlogs
+        self.contested: Collection[str] = ()
+        """The surveyed queues in which jobs wait for slots, as ready ones or in wait lists."""
         self.aging_s: Mapping[str, float] = {}
         """The aging of the queues that have one."""
         self._free: Mapping[str, int] = {}
@@ -53,8 +55,8 @@ class FreeSlots:
         self.ready: Mapping[str, Sequence[Waiter]] = {}
         """The first ready jobs of the queues that have both ready jobs and free slots."""
         self._taken: Counter[str] = Counter()
-        self._by_tenants: Counter[str] = Counter()
-        self._passed: dict[str, str] = {}  # by queue: the first ready job when a tenant's job last went ahead of it
+        self._by_backlogs: Counter[str] = Counter()
+        self._passed: dict[str, str] = {}  # by queue: the first ready job when a waiting job last went ahead of it
         self._owed: set[str] = set()  # queues where that job still waits, and so gets an odd slot
         self._keys_next: set[str] = set()
 
@@ -63,15 +65,22 @@ class FreeSlots:
         free: Mapping[str, int],
         ready: Mapping[str, Sequence[Waiter]],
         for_any_job: Mapping[str, int] | None = None,
+        contested: Collection[str] = (),
     ) -> None:
         """Record each surveyed queue's free slots, and up to as many of its first ready jobs.
 
         `for_any_job` has the free slots without the room for prefetched jobs, which later ready jobs can't take.
         """
-        self._free, self.ready, self._for_any_job = free, ready, for_any_job or {}
+        self._free, self.ready, self._for_any_job = free, ready, for_any_job or free
         self._taken.clear()
-        self._by_tenants.clear()
-        self._owed = {queue for queue, jobs in ready.items() if jobs and jobs[0].id == self._passed.get(queue)}
+        self._by_backlogs.clear()
+        self.contested = contested
+        # A backlog's job is still ready if another queue of its pool got the slot. It has the backlogs' turn.
+        self._owed = {
+            queue
+            for queue, jobs in ready.items()
+            if jobs and (jobs[0].id == self._passed.get(queue) or jobs[0].id in self._from_backlogs)
+        }
 
     def is_surveyed(self, queue: str) -> bool:
         """Return whether this round knows the queue's free slots."""
@@ -99,11 +108,11 @@ class FreeSlots:
         """Return whether a job that is admitted now gets a slot. Without a survey that is assumed."""
         if not self.ranks_in_time(spec, position):
             return False
-        rivals = 0 if spec.tenant is None else self.rivals(spec, position)
-        return not rivals or self._is_tenants_turn(spec.queue, rivals)
+        rivals = self.rivals(spec, position)
+        return not rivals or self._is_backlogs_turn(spec.queue, rivals)
 
     def ranks_in_time(self, spec: KeySpec, position: int) -> bool:
-        """Return `has_slot` without regard to the share of tenants."""
+        """Return `has_slot` without regard to the share of later jobs."""
         return not self.is_surveyed(spec.queue) or self.rank_of(spec, position) < self.rank_limit(spec.queue)
 
     def rivals(self, spec: KeySpec, position: int) -> int:
@@ -113,14 +122,18 @@ class FreeSlots:
         priority_offset = self.rank_of(spec, position) - asked_ms_of(position)
         return bisect_right(ready, priority_offset, key=lambda job: job.position - job.due_ms)
 
-    def _is_tenants_turn(self, queue: str, rivals: int) -> bool:
+    def rivals_need_all(self, spec: KeySpec, position: int) -> bool:
+        """Return whether a job has `rivals`, and at least as many as the queue has free slots."""
+        return self.rivals(spec, position) >= max(1, self._for_any_job.get(spec.queue, 0))
+
+    def _is_backlogs_turn(self, queue: str, rivals: int) -> bool:
         """Leave half of the slots to ready jobs, however new, unless their priority is lower.
 
-        Otherwise one tenant's backlog would hold up all later jobs that have no tenant.
+        Otherwise a backlog of a tenant or under a key would hold up all later jobs.
         """
-        free = self._for_any_job.get(queue) or self._free[queue]
+        free = self._for_any_job[queue]
         half = (free + (queue in self._owed)) // 2
-        return self._by_tenants[queue] < free - min(rivals, half)
+        return self._by_backlogs[queue] < free - min(rivals, half)
 
     def take(self, spec: KeySpec, *, from_key: bool, is_prefetched: bool = False) -> None:
         """Count a job that was admitted for a free slot, from a key's wait list or from its tenant's."""
@@ -128,14 +141,18 @@ class FreeSlots:
         if not self.is_surveyed(queue):
             return
         self._taken[queue] += 1
-        if spec.tenant is not None and not is_prefetched:
-            self._by_tenants[queue] += 1
+        if not is_prefetched:
+            self._by_backlogs[queue] += 1
             if ready := self.ready.get(queue):
                 self._passed[queue] = ready[0].id
         if from_key:
             self._keys_next.discard(queue)
         else:
             self._keys_next.add(queue)
+
+    def refund(self, queue: str) -> None:
+        """Return the backlogs' turn, since their job has not got the slot."""
+        self._passed.pop(queue, None)
 
     def keys_go_first(self, queue: str) -> bool:
         """Return whether the wait lists of keys get the queue's next slots before those of tenants. They take turns."""

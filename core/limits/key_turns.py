@@ -2,21 +2,46 @@
 
 from __future__ import annotations
 
+from enum import IntEnum, auto
+from math import inf
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.limits.key_capacity import BATCH
-from callboard.core.limits.wait_lists import key_of_list
+from callboard.core.limits.wait_lists import (
+    KEY,
+    RESTS,
+    SERIAL,
+    TENANT,
+    key_of_list,
+    position_of,
+    queue_of_list,
+    spec_of,
+)
+from callboard.core.storage.wait_lists import ADMIT_LATER
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Mapping, Sequence
 
     from callboard.core.limits.free_slots import FreeSlots
     from callboard.core.limits.key_capacity import KeyCapacity, Reservations
     from callboard.core.limits.prefetch import KeyPrefetch
     from callboard.core.limits.waiting_jobs import WaitingJobs
+    from callboard.core.records import LimitedRow
 
 ROUND_MAX: Final = 1_000
 """Approximate maximum of jobs admitted by key per operation, which must finish well within the leader's lease."""
+
+
+class _Stage(IntEnum):
+    """The order in which a round serves wait lists that compete for slots."""
+
+    RESUMED_QUEUES = auto()
+    URGENT_KEYS = auto()
+    TENANTS_BEFORE_KEYS = auto()
+    KEYS = auto()
+    DUE_JOBS = auto()
+    SERIAL_KEYS_AFTER_DUE_JOBS = auto()
+    TENANTS_AFTER_KEYS = auto()
 
 
 class KeyTurns:
@@ -36,7 +61,7 @@ class KeyTurns:
         self._reservations = reservations
         self._free_slots = free_slots
         self.had_slot: set[str] = set()
-        """The slot lists that missed a slot because their key was full."""
+        """The deferred lists that missed a slot because their key was full."""
 
     def next_lists(self, now_ms: int) -> Iterator[tuple[str, int]]:
         """Yield the next wait lists and job counts for keys with capacity.
@@ -81,12 +106,57 @@ class KeyTurns:
         waiting, deferred = self._waiting, self._waiting.deferred
         for queue in list(deferred.queues):
             rank_limit, room = self._free_slots.rank_limit(queue), self._free_slots.room(queue)
-            while wait_list := deferred.first_before(queue, rank_limit, of_tenants=True):
+            while wait_list := deferred.next_tenant(queue, rank_limit):
                 waiting.resume(wait_list)
-            while room and (wait_list := deferred.first_before(queue, rank_limit, of_tenants=False)):
-                wait_list = waiting.least_served(wait_list, rank_limit)
+            while room and (wait_list := deferred.next_key(queue, rank_limit)):
+                if (key := key_of_list(wait_list)) is not None:
+                    wait_list = waiting.least_served(wait_list, rank_limit)
                 waiting.resume(wait_list)
-                if self._capacity.room(key_of_list(wait_list) or "", now_ms) > 0:
+                if key is None or self._capacity.room(key, now_ms) > 0:
                     room -= 1
                 else:
                     self.had_slot.add(wait_list)
+
+    def in_order(self, heads: Mapping[str, Sequence[LimitedRow]], now_ms: int) -> list[str]:
+        """Return the lists that a round has read, in the order in which they get the free slots.
+
+        Keys go by priority, then by how long they have waited for a slot. Together they take turns with the tenants.
+        """
+        if not self._free_slots.contested:
+            return list(heads)
+        first_jobs = {wait_list: rows[0] for wait_list, rows in heads.items() if rows}
+        tenants = [spec_of(row.key_spec) for one, row in first_jobs.items() if one.startswith(TENANT)]
+        tenants_priority = max((spec.priority for spec in tenants), default=inf)
+        order: dict[str, tuple[_Stage, int]] = {}
+        for wait_list, row in first_jobs.items():
+            stage = self._stage_of(row, tenants_priority, has_due_jobs=ADMIT_LATER in heads)
+            place = stage, self._turn_rank(row, now_ms) if stage in {_Stage.URGENT_KEYS, _Stage.KEYS} else 0
+            group = _group_of(wait_list)
+            order[group] = min(place, order.get(group, place))
+        return sorted(heads, key=lambda wait_list: order.get(_group_of(wait_list), (_Stage.KEYS, 0)))
+
+    def _stage_of(self, row: LimitedRow, tenants_priority: float, *, has_due_jobs: bool) -> _Stage:
+        wait_list = row.list_name
+        if wait_list.startswith(RESTS):
+            return _Stage.RESUMED_QUEUES
+        if wait_list == ADMIT_LATER:
+            return _Stage.DUE_JOBS
+        if wait_list.startswith(TENANT):
+            keys_go_first = self._free_slots.keys_go_first(queue_of_list(wait_list))
+            return _Stage.TENANTS_AFTER_KEYS if keys_go_first else _Stage.TENANTS_BEFORE_KEYS
+        if has_due_jobs and wait_list.startswith(SERIAL) and wait_list not in self._waiting.backlogs.turns:
+            return _Stage.SERIAL_KEYS_AFTER_DUE_JOBS  # one of those may belong before the list's first job
+        spec = spec_of(row.key_spec)
+        return _Stage.URGENT_KEYS if spec.tenant is None and spec.priority > tenants_priority else _Stage.KEYS
+
+    def _turn_rank(self, row: LimitedRow, now_ms: int) -> int:
+        """Return `FirstJob.turn_rank`. A list that has not waited for a slot is behind those that have."""
+        spec = spec_of(row.key_spec)
+        turn = self._waiting.backlogs.turns.get(row.list_name)
+        return self._free_slots.rank_of(spec, position_of(spec, now_ms + 1 if turn is None else turn.since_ms))
+
+
+def _group_of(wait_list: str) -> str:
+    """Return one name for all lists of a key. They stay in the order of their tenants' shares."""
+    key = key_of_list(wait_list)
+    return wait_list if key is None else KEY + key

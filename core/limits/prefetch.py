@@ -11,7 +11,6 @@ from __future__ import annotations
 from collections import Counter
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from callboard.core.limits.free_slots import needs_slot
 from callboard.core.limits.handover import OVERTAKE_MAX_S, PER_HOLDER_MAX
 from callboard.core.limits.permits import ASKS, FREE, GAVE, is_prefetched, keys_awaited, promoted
 from callboard.core.limits.prefetch_routing import (
@@ -91,11 +90,6 @@ class KeyPrefetch:
     def keys(self) -> Collection[str]:
         """The keys that have prefetched jobs."""
         return self._of_key.keys()
-
-    @property
-    def wanted_keys(self) -> Collection[str]:
-        """The keys that are to have prefetched jobs."""
-        return self._wanted.keys()
 
     def of(self, key: str) -> Collection[str]:
         """Return a key's prefetched jobs, oldest first."""
@@ -200,7 +194,7 @@ class KeyPrefetch:
         holders = {job_id for key in keys for job_id in self._capacity.held.get(key, ())}
         return self._routing.room(survey, holders, self._jobs)
 
-    def admitted(self, row: LimitedRow, flags: int, rank: int, now_ms: int) -> None:
+    def admitted(self, row: LimitedRow, flags: int, rank: int, now_ms: int, *, needs_slot: bool = False) -> None:
         """Record any admitted job for the next plan, and the time if it has keys."""
         spec = spec_of(row.key_spec)
         key = keys_awaited(spec)[0] if spec.keys and is_prefetched(flags) else None
@@ -210,7 +204,7 @@ class KeyPrefetch:
             self._routable[key] -= 1
         if key is None and self._reuses_slots and self._backlog is not None and spec.queue in self._backlog.ready:
             key = next((one for one in spec.keys if one in self._reuses_slots), None)
-        self.unplanned.append(Admitted(row.id, spec.queue, rank, key, needs_slot=needs_slot(row, spec)))
+        self.unplanned.append(Admitted(row.id, spec.queue, rank, key, needs_slot=needs_slot))
 
     def keep_together(self, jobs: int) -> None:
         """Route the last `jobs` admitted jobs to one pool."""

@@ -9,7 +9,7 @@ list.
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from itertools import islice
+from itertools import chain, islice
 from operator import attrgetter, itemgetter
 from typing import TYPE_CHECKING, Final
 
@@ -93,6 +93,11 @@ class SerialKeys:
     def has_more(self) -> bool:
         """True if keys are left for the next round."""
         return bool(self._open or self._unread)
+
+    @property
+    def open(self) -> Iterable[str]:
+        """The keys whose wait lists the next round may read."""
+        return chain(self._open, self._later, self._unread)
 
     @property
     def waiting(self) -> Collection[str]:

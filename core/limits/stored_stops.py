@@ -16,6 +16,7 @@ from callboard.core.errors import InvalidArgument
 from callboard.core.kv.compare_and_set import GUARD, ask_guard, decide_and_write, hold_guard, move_guard
 from callboard.core.kv.store import scan
 from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect, InList, Put
+from callboard.core.limits.key_capacity import RateWindow
 from callboard.core.limits.permits import UNTOUCHED, USED, without_permit
 from callboard.core.limits.stops import describe_stop, ends_ms
 from callboard.core.limits.stored_admission import (
@@ -23,11 +24,13 @@ from callboard.core.limits.stored_admission import (
     HOLDS,
     LIMIT,
     RELOAD,
+    SPENT,
     STOP,
     STOPS,
     is_shut,
     limit_in,
     put_flags,
+    put_spent,
     stop_in,
     topics_for,
     write_limit,
@@ -35,7 +38,7 @@ from callboard.core.limits.stored_admission import (
 from callboard.core.limits.wait_lists import spec_of
 from callboard.core.messages import Done, StopKey
 from callboard.core.records import KeyStop
-from callboard.core.storage.job_states import IDS_MAX
+from callboard.core.storage.job_states import IDS_MAX, in_parts
 from callboard.core.text.printable import printable, span
 
 if TYPE_CHECKING:
@@ -65,13 +68,15 @@ def stop_in_force(store: KvStore, key: str) -> StopKey:
 
 
 def order_stop(store: KvStore, command: StopKey) -> Done:
-    """Apply a validated command. Its count is 0 if there was no stop to end, or a longer one remains.
+    """Apply a validated command. Its count is 0 if there was no stop or throttle to end, or a longer one remains.
 
     Raises:
         InvalidArgument: The stop's end is in the past or too far ahead, or too many keys are stopped.
     """
     if not command.stopped:
-        return _rewrite(store, partial(_start, command.key), command.key)
+        started = _rewrite(store, partial(_start, command.key), command.key)
+        had_throttle = _end_throttles(store, command.key)
+        return Done(started.count or int(had_throttle), started.text)
     done = _rewrite(store, partial(_stop, command), command.key)
     _revoke_permits(store, KeyStop(command.key))
     return done
@@ -132,6 +137,40 @@ def _start(key: str, found: Found) -> tuple[Change | None, Done]:
     prefixes = ", ".join(stop.key for stop in stops.values() if stop.covers(key))
     had = any(entry.id == key for entry in found.entries[1])
     return _change(found, stops), Done(int(had), prefixes and f"it stays stopped with its key prefix {prefixes}")
+
+
+def throttled_in(windows: Sequence[KvEntry], now_ms: int) -> dict[str, int]:
+    """Return the throttled keys among these rate windows, each with the end of its pause."""
+    until_ms = {entry.id: RateWindow.unpack(entry.data).until_ms for entry in windows}
+    return {key: at_ms for key, at_ms in until_ms.items() if at_ms > now_ms}
+
+
+def _end_throttles(store: KvStore, name: str) -> bool:
+    """End the pauses that `Throttled` has put on a key or on a prefix's keys, and return whether there were any."""
+    keys = [name]
+    if name.endswith("*"):
+        now_ms = store.read_entries([]).now_ms
+        keys = [key for page in scan(store, SPENT, IDS_MAX, name[:-1]) for key in throttled_in(page, now_ms)]
+    ended = [
+        decide_and_write(store, [ByIds(SPENT, part)], _unthrottle, "the rate windows of keys", durable=True)
+        for part in in_parts(sorted(set(keys)))
+    ]
+    return any(ended)
+
+
+def _unthrottle(found: Found) -> tuple[Change | None, bool]:
+    """Keep the starts that count for a rate. The guard keeps the leader from storing its own copy again."""
+    writes: list[Put] = []
+    expects: list[Expect] = []
+    for entry in found.entries[0]:
+        window = RateWindow.unpack(entry.data)
+        if window.until_ms > found.now_ms:
+            window.until_ms = 0
+            writes.append(put_spent(entry.id, window.pack()))
+            expects.append(Expect(SPENT, entry.id, entry.version))
+    if not writes:
+        return None, False
+    return Change([*writes, move_guard(ADMISSION_GUARD)], expects, feed_items=RELOAD), True
 
 
 def _change(found: Found, stops: Mapping[str, KeyStop], *puts: Put) -> Change | None:

@@ -1,7 +1,7 @@
 """The wait lists of jobs that await admission: their names, and the position of a new job.
 
 There is a list per key, tenant in a queue, tenant under a key, serial key and inactive queue, and one for delayed jobs.
-Jobs that have waited for a slot get a *slot list* for their key and queue, so that other queues' jobs can pass them.
+Jobs that wait for a slot get a *slot list* for their key and queue, if other queues' jobs may have to pass them.
 The store puts a new job into its list at once, and reports only counts per list to the leader. A hundred thousand jobs
 thus make a few hundred change feed entries, and delay no others.
 """
@@ -135,6 +135,16 @@ def position_of(spec: KeySpec, asked_ms: int, *, woken: bool = False) -> int:
 def asked_ms_of(position: int) -> int:
     """Return the due time in a position; 0 for a job that returned to the head, and whose due time is unknown."""
     return position % _WOKEN_MS
+
+
+def next_level(position: int) -> int:
+    """Return the position at which the next lower priority begins. Woken jobs count as a priority of their own."""
+    return position - asked_ms_of(position) + _WOKEN_MS
+
+
+def has_priorities(wait_list: str) -> bool:
+    """Return whether a wait list is in the order of `position_of`."""
+    return wait_list.startswith((KEY, SHARE, TENANT, RESTS))
 
 
 def has_woken(position: int) -> bool:

@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from callboard.core.limits.key_capacity import BATCH, RateWindow, limit_of, needed
 from callboard.core.limits.stops import Stops, describe_stop
 from callboard.core.limits.wait_lists import (
-    is_slot_list,
     key_of_list,
     queue_of_slot_list,
     resting_queue,
@@ -76,6 +75,7 @@ class WaitingJob(NamedTuple):
         turn: The job that has the turn of its serial key, or empty.
         cost: Its cost under the key of its wait list. `first_cost` is that of the list's first job.
         others_cost: The highest cost seen among other tenants' first jobs. Tenants' tokens must not learn it.
+        lacks_slot_in: The queue of the list's first job, if that job's keys have room; otherwise empty.
     """
 
     wait_list: str
@@ -87,6 +87,7 @@ class WaitingJob(NamedTuple):
     cost: int = 1
     first_cost: int = 1
     others_cost: int = 1
+    lacks_slot_in: str = ""
 
 
 def describe_limit(limit: KeyLimit | None) -> str:
@@ -108,10 +109,15 @@ def short_period_warning(limit: KeyLimit | None) -> str:
     )
 
 
+def start_command(key: str) -> str:
+    """Return the command that ends a key's stop or throttling."""
+    return f"callboard key start {shlex.join(['--', key] if key.startswith('-') else [key])}"
+
+
 def describe_turn(key: str, holder: str) -> str:
     """Return the sentence for a job that waits for the turn of a serial key."""
     if not holder:
-        return f"it waits for the turn of serial key {key}, which the leader passes on within a second"
+        return f"it waits for the turn of serial key {key}, which the leader passes on once a slot is free"
     return (
         f"it waits for the turn of serial key {key}, which job {holder} has until it ends "
         f"(`callboard why {shlex.quote(holder)}`)"
@@ -127,8 +133,7 @@ def describe_wait(where: WaitingJob, now_ms: int, *, hints: bool = True) -> tupl
         if (stop := stops.last(one)) is None:
             continue
         prefix = "" if stop.key == one else f", with all of {stop.key},"
-        argument = shlex.join(["--", stop.key] if stop.key.startswith("-") else [stop.key])
-        hint = f"; `callboard key start {argument}` starts it now" * hints
+        hint = f"; `{start_command(stop.key)}` starts it now" * hints
         text = f"key {one}{prefix} is {describe_stop(stop, now_ms)}{hint}"
         if where.wait_list != ADMIT_LATER or where.position <= now_ms:
             return "stopped", text
@@ -164,11 +169,12 @@ def _explain_key(key: str, where: WaitingJob, now_ms: int, *, hints: bool) -> st
     spent = RateWindow.unpack(known[key].spent) if key in known else RateWindow()
     if now_ms < spent.until_ms:
         left_ms = spent.until_ms - now_ms
-        return f"key {key} was throttled by a job: nothing starts under it for {span(left_ms)}"
+        remedy = f"; `{start_command(key)}` ends that" * hints
+        return f"key {key} was throttled by a job: nothing starts under it for {span(left_ms)}{remedy}"
     hint = f"; `callboard limit --key {shlex.quote(key)} --running N` changes that" * hints
     if 0 in {limit.running, limit.rate}:
         return f"key {key} lets no job start, because its limit is 0{hint}"
-    if max(where.cost, where.first_cost, where.others_cost) > 1:
+    if max(where.cost, where.first_cost, where.others_cost) > 1 and not where.lacks_slot_in:
         return _explain_cost(key, where, limit, spent, now_ms)
     if limit.rate is not None and spent.room(limit, now_ms) == 0:
         return (
@@ -179,9 +185,9 @@ def _explain_key(key: str, where: WaitingJob, now_ms: int, *, hints: bool) -> st
 
 
 def _explain_capacity(key: str, where: WaitingJob, limit: KeyLimit, hint: str) -> str:
-    if is_slot_list(where.wait_list):
+    if queue := where.lacks_slot_in or queue_of_slot_list(where.wait_list):
         return (
-            f"it needs a free slot in queue {queue_of_slot_list(where.wait_list)} and capacity under key {key} "
+            f"it needs a free slot in queue {queue} and capacity under key {key} "
             f"({describe_limit(limit)}) together, and holds neither while it waits"
         )
     if limit.rate is not None:

@@ -8,11 +8,13 @@ from heapq import heappop, heappush
 from math import inf, nextafter
 from typing import TYPE_CHECKING, Final
 
+from callboard.core.limits.backlogs import Backlogs, Turn
 from callboard.core.limits.deferred_lists import DeferredLists, FirstJob
 from callboard.core.limits.wait_lists import (
     KEY,
     RESTS,
     TENANT,
+    asked_ms_of,
     key_of_list,
     queue_of_list,
     serial_of_list,
@@ -153,6 +155,7 @@ class WaitingJobs:
         self.queue_shares: dict[str, FairShares] = {}
         self.key_shares: dict[str, FairShares] = {}
         self.deferred = DeferredLists()
+        self.backlogs = Backlogs()
         self.blockers: dict[str, LimitedRow] = {}
         """By key, the job whose turn it is, but whose cost does not fit yet. Cheaper jobs must not pass it."""
         self._blocked_keys: dict[str, str] = {}  # by job
@@ -162,6 +165,13 @@ class WaitingJobs:
         self._ended = 0
         for wait_list, jobs in sorted(view.lines.items()):
             self.add(wait_list, view.later_ms, jobs)
+            if jobs > 1:
+                self.mark_backlog(wait_list)
+
+    def mark_backlog(self, wait_list: str) -> None:
+        """Count the jobs that are left in the list of a key or serial key as a backlog."""
+        if wait_list in self.lengths and (key_of_list(wait_list) or serial_of_list(wait_list)):
+            self.backlogs.add(wait_list)
 
     def any_due(self, now_ms: int) -> bool:
         """Return whether a delayed job is due."""
@@ -216,6 +226,8 @@ class WaitingJobs:
     def ended(self, job_id: str) -> None:
         """Record that a job of an unknown wait list has ended."""
         self.unblock(job_id)
+        if (wait_list := self.deferred.by_first_job.get(job_id)) is not None:
+            self.resume(wait_list)  # the next job may be of another queue
         self.overcounts = True
         self._ended += 1
 
@@ -251,26 +263,42 @@ class WaitingJobs:
         elif wait_list not in self.lengths:
             self._begin(wait_list)
         elif wait_list in self.deferred:
-            if position < self.deferred.first_jobs[wait_list].position:
-                self.resume(wait_list)
+            self.resume_if_first(wait_list, position)
         else:
             self._unblock_list(wait_list, position + 1)
         self.lengths[wait_list] += jobs
 
-    def defer(self, row: LimitedRow, rank: int) -> None:
-        """Take a list of a tenant or a key out of the turns, until the queue has a slot for its first job."""
-        if row.list_name in self.lengths:
-            self._unblock_list(row.list_name)
-            self._shares_of(row.list_name).ends(row.list_name)
-            self.deferred.add(row.list_name, FirstJob(spec_of(row.key_spec).queue, rank, row.position))
-            self._close_if_deferred(key_of_list(row.list_name))
+    def defer(self, row: LimitedRow, rank: int, now_ms: int) -> None:
+        """Stop reading the list of a tenant, key or serial key, until the queue has a slot for its first job."""
+        wait_list = row.list_name
+        if wait_list not in self.lengths:
+            return
+        spec = spec_of(row.key_spec)
+        turn = Turn(now_ms)
+        if not wait_list.startswith(TENANT):  # tenants take turns by their weights
+            turn = self.backlogs.await_slot(wait_list, turn)
+        turn_rank = rank - asked_ms_of(row.position) + turn.since_ms
+        first = FirstJob(row.id, spec.queue, spec.priority, rank, row.position, turn_rank, turn.is_first)
+        self.deferred.add(wait_list, first)
+        if serial_of_list(wait_list) is None:
+            self._unblock_list(wait_list)
+            self._shares_of(wait_list).ends(wait_list)
+            self._close_if_deferred(key_of_list(wait_list))
 
     def resume(self, wait_list: str) -> None:
         """Let a deferred list take turns again."""
         self.deferred.remove(wait_list)
+        if (serial := serial_of_list(wait_list)) is not None:
+            self._serial.reopen(serial)
+            return
         self._shares_of(wait_list).begins(wait_list)
         if (key := key_of_list(wait_list)) is not None:
             self.open[key] = None
+
+    def resume_if_first(self, wait_list: str, position: int) -> None:
+        """Resume a deferred list if a job has joined it before its first one."""
+        if wait_list in self.deferred and position < self.deferred.first_jobs[wait_list].position:
+            self.resume(wait_list)
 
     def least_served(self, wait_list: str, rank_limit: float) -> str:
         """Return the deferred list with the next turn, of those with this list's key and queue that rank in time."""
@@ -323,6 +351,7 @@ class WaitingJobs:
             return
         self.inactive.pop(wait_list, None)
         self.deferred.remove(wait_list)
+        self.backlogs.drop(wait_list)
         if wait_list.startswith(TENANT):
             self.queue_shares[queue_of_list(wait_list)].ends(wait_list)
         elif (key := serial_of_list(wait_list)) is not None:

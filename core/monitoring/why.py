@@ -231,6 +231,8 @@ def _waiting(job: JobRecord, context: WaitContext) -> Reason:
         advice = describe_remedy(flow, remedy, hints=context.hints) if remedy and beyond_flow else ""
         text = describe_waiting(job.id, context.plan, advice, hints=context.hints)
     else:
+        if context.waiting.lacks_slot_in == job.queue and (paused := _paused(job, context)):
+            return paused
         text = describe_wait(context.waiting, context.now_ms, hints=context.hints)
     return _no_leader(job, context) or Reason(*text)
 

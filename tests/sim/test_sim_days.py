@@ -45,14 +45,18 @@ def test_the_slot_of_a_retrying_job_goes_to_its_keys_next_job_before_later_ones(
     plan.push("keyed", 0, [(1.2, 0.01)] * 6, limit="api", between="retry", gap_s=12)
     plan.push("later", 2, [1.2] * 3)  # by then the pool knows the durations, and prefetches none
     notes, _ = SimulatedDay(plan, 1, monkeypatch).play()
-    assert [note.number for note in notes if note.what == "start"][:6] == list(range(6))
+    assert [note.number for note in notes if note.what == "start"][:3] == [0, 1, 2]
 
 
-def test_later_jobs_get_slots_although_a_tenants_key_could_keep_them_all(monkeypatch):
+@pytest.mark.parametrize("long_jobs", [0, 3])
+@pytest.mark.parametrize("options", [{"limit": "api"}, {"limit": "api", "tenant": "acme"}], ids="-".join)
+def test_later_jobs_get_slots_although_handovers_could_keep_them_all(monkeypatch, options, long_jobs):
     plan = Plan(1)
-    plan.join(2)
+    plan.join(2 + long_jobs)
     plan.limits["api"] = Limit(running=2)
-    plan.push("backlog", 0, [0.1] * 60, limit="api", tenant="acme")
+    plan.push("backlog", 0, [0.1] * 100, **options)
     plan.push("later", 1, [0.1])
+    for _ in range(long_jobs):
+        plan.push("long", 0, [6], name="other")
     notes, _ = SimulatedDay(plan, 1, monkeypatch).play()
-    assert [note.number for note in notes if note.what == "start"].index(60) < 50, "its pool may pass it for a second"
+    assert [note.number for note in notes if note.what == "start"].index(100) < 50, "its pool may pass it for a second"

@@ -6,93 +6,20 @@ from collections import Counter
 from typing import TYPE_CHECKING
 
 import pytest
-from admissionkit import Leader, stop
-from storekit import job
+from admissionkit import stop
+from slotkit import Cluster
 
-from callboard.actors.leader import workflows
 from callboard.core.leader import unroutable
-from callboard.core.leader.assignment import Credits, plan
 from callboard.core.limits.holder_checks import CHECK_MS, REROUTE_MAX_MS
-from callboard.core.limits.key_spec import KeySpec, Tenant, pack_key_spec
 from callboard.core.limits.permits import AGAIN_S
 from callboard.core.limits.start_permits import take_permits
 from callboard.core.limits.wait_reason import WaitingJob, describe_wait
 from callboard.core.monitoring.demand import demand
 from callboard.core.monitoring.waits import read_waits
-from callboard.core.records import JobState, KeyLimit, OutcomeKind, PoolReport, QueueLimits, QueueShare
+from callboard.core.records import JobState, KeyLimit, OutcomeKind, QueueLimits
 
 if TYPE_CHECKING:
     from storekit import Rig
-
-
-class Cluster(Leader):
-    """A leader and one node, which starts whatever it is assigned. A job's id names it."""
-
-    def __init__(self, rig: Rig, **slots: int) -> None:
-        """Give the node a pool for each keyword: the names of its queues, joined by `_`."""
-        super().__init__(rig)
-        self.session = rig.node(known=("app.work",))
-        self.running, self.started, self._credits = {}, [], Credits()
-        self.scale(**slots)
-
-    def scale(self, *, prefetch=0, **slots):
-        pools = [
-            PoolReport(name, tuple(map(QueueShare, name.split("_"))), count, count + prefetch)
-            for name, count in slots.items()
-        ]
-        self._queues = [share.queue for pool in pools for share in pool.queues]
-        self.rig.store.report(self.session, pools)
-
-    def push(self, name, jobs=1, *, queue="q", key=None, tenant=None, serial="", priority=0, **options):
-        spec = KeySpec(queue, (key,) if key else (), tenant and Tenant(tenant), priority, serial=serial)
-        gate = pack_key_spec(spec) if key or tenant or serial else None
-        self.rig.clock.advance(0.01)
-        self.rig.store.push([job(f"{name}{n}", queue, priority=priority, gate=gate, **options) for n in range(jobs)])
-        self.round()
-
-    def round(self):
-        """Admit and assign, as the Dispatcher does."""
-        goes_on = True
-        while goes_on:
-            done = workflows.advance(self.rig.store, self.rig.epoch, 500, admission=self.admission_control)
-            goes_on = done.goes_on
-            if done.ready or not goes_on:
-                self._assign()
-
-    def _assign(self):
-        store = self.rig.store
-        decided, self._credits = plan(
-            store.survey(self.rig.epoch, 100),
-            self._credits,
-            max_batch=100,
-            awaited=self.admission_control.queues_awaited,
-        )
-        store.assign(self.rig.epoch, decided)
-        for taken in store.take(self.session, self._queues):
-            self.running[taken.id] = taken
-            self.started.append(taken.id)
-
-    def wait(self, checks=2):
-        """Let time pass, with a round at each check of the admitted jobs."""
-        for _ in range(checks):
-            self.rig.clock.advance(CHECK_MS / 1000)
-            self.round()
-
-    def end(self, *job_ids, kind=OutcomeKind.COMPLETED, **more):
-        for job_id in job_ids:
-            assert not self.rig.finish(self.session, self.running.pop(job_id), kind, **more).stale
-        self.round()
-
-    def run(self, jobs, *, slowly=False):
-        """End the oldest running job so many times, and return the first letters of those that start."""
-        before = len(self.started)
-        for _ in range(jobs):
-            self.wait(2 if slowly else 0)
-            self.end(next(iter(self.running)))
-        return "".join(job_id[0] for job_id in self.started[before:])
-
-    def ready(self):
-        return sorted(one.id for one in self.rig.store.jobs(JobState.READY, None, 1_000))
 
 
 # Tenants
@@ -239,7 +166,7 @@ def test_a_job_that_gets_its_key_ranks_by_its_push(rig: Rig, options):
     cluster = Cluster(rig, q=1)
     cluster.push("keyed", 3, **options)
     cluster.push("plain", 3)
-    assert cluster.run(4) == "kkpp"
+    assert cluster.run(4) == "kpkp"
     last = rig.record("keyed2")
     assert last.due_ms == last.pushed_ms, "its wait counts from there"
 
@@ -270,6 +197,7 @@ def stalled(rig: Rig, limit: int = 1) -> Cluster:
     """Return a cluster whose five jobs with a key wait in a slot list, behind a running job."""
     rig.store.set_key("api", KeyLimit(running=limit))
     cluster = Cluster(rig, q=1, idle=1)
+    cluster.push("reminder", queue="idle", key="api", delay_s=3_600)
     cluster.push("report")
     cluster.push("sync", 5, key="api")
     cluster.wait()
@@ -285,7 +213,7 @@ def test_withdrawn_jobs_keep_their_order_and_their_place(rig: Rig, leader):
     if leader == "a new one":
         cluster.admission_control.begin()
     cluster.run(8, slowly=True)
-    assert cluster.started[1:] == [*(f"sync{n}" for n in range(5)), "plain0", "plain1", "later0"]
+    assert cluster.started[1:] == ["sync0", "plain0", "sync1", "plain1", "sync2", "sync3", "sync4", "later0"]
 
 
 def test_a_job_that_1_2_0_has_admitted_keeps_its_place_when_it_gives_up_its_key(rig: Rig, monkeypatch):

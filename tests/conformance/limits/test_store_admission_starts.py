@@ -116,7 +116,7 @@ def test_throttle_holds_back_admitted_jobs(rig: Rig):
     assert take_permits(rig.store, [given]).refused
     rig.clock.advance(4)
     assert leader.settle() == 2, "those that were taken back have not counted"
-    assert [rig.state(one) for one in "cde"] == [S.READY, S.READY, S.WAITING]
+    assert [rig.state(one) for one in "acd"] == [S.READY, S.READY, S.WAITING]
 
 
 def test_a_short_pause_gives_the_key_to_who_waits(rig: Rig):

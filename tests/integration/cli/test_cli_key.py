@@ -10,6 +10,9 @@ from kit import eventually
 
 from callboard.control.commands import this_user
 from callboard.core.errors import InvalidArgument
+from callboard.core.kv.values import Change
+from callboard.core.limits.key_capacity import RateWindow
+from callboard.core.limits.stored_admission import put_spent
 
 
 @pytest.mark.slow
@@ -52,6 +55,18 @@ def test_a_shorter_stop_ends_a_longer_one_only_if_it_says_so(tmp_path, caplog):
         assert "--replace" in output.err
         place.ok("key", "stop", "bank", "--for", "1h", "--replace")
         assert client.stopped_keys()["bank"].until_ms is not None
+
+
+def test_a_throttled_key_is_listed_and_can_be_started(tmp_path):
+    place = Place(tmp_path)
+    with place.client as client:
+        window = RateWindow(until_ms=client.store.store_now_ms() + 86_400_000)
+        client.store.apply_changes([Change([put_spent("api:7", window.pack())])])
+    assert "api:7 is throttled by a job" in place.ok("key", "list")
+    (row,) = place.run("key", "list", "--json").json
+    assert [one["key"] for one in row["throttled"]] == ["api:7"]
+    assert "api:7 starts again" in place.ok("key", "start", "api:7")
+    assert "throttled" not in place.ok("key", "list")
 
 
 def test_wrong_or_doubtful_input_is_reported(tmp_path):
