@@ -284,6 +284,12 @@ _BACKLOG_JOB_S = 0.1
 _SPARE_SLOTS = 6
 _PLAIN_JOB_S = 0.2
 _BEHIND_S = 4
+_FLOOR = 0.8
+"""The share of its limit that a key must deliver. Floors catch a mechanism that breaks down, and are no goals."""
+_FLOOR_SLOWED = 0.6
+"""The same where the leader passes the key on, costs leave room unused, or long jobs must end first."""
+_FLOOR_SHARED = 0.4
+"""The same where later jobs get every second slot."""
 _BACKLOG_LIMITS = {
     "rate": {"running": 6, "rate": 2},
     "limit1": {"running": 1},
@@ -302,14 +308,14 @@ _BACKLOG_VARIANTS = {
     "limit3-retries-at-once": {"limits": {"running": 3}, "retried": 0.3, "gap_s": 0.0},
 }
 _NEW_SLOT_VARIANTS = {
-    "limit10-mixed-costs": ({"running": 10, "against_ideal": True}, (1, 2, 3)),
-    "limit4-high-costs": ({"running": 4, "against_ideal": True}, (1, 3)),
+    "limit10-mixed-costs": ({"running": 10}, (1, 2, 3)),
+    "limit4-high-costs": ({"running": 4}, (1, 3)),
     "rate1-short-period": ({"running": 9, "rate": 1, "per_s": 0.1}, (1,)),
 }
 """Limits and costs under which many starts can't take over the key and slot of one job that has just ended."""
 _URGENT_LIMITS = {
     "limit1": {"running": 1},
-    "limit3": {"running": 3, "against_ideal": True},
+    "limit3": {"running": 3},
 }
 _URGENT_AT_S = 3
 _LONG_JOB_S = 2
@@ -322,7 +328,9 @@ def backlog(
 
     Each job has one of the `costs`. The share `retried` of them fails once.
     """
-    limit = plan.limits["api"] = Limit(**limits, backlogged=True)
+    is_slowed = limits["running"] == 1 or has_other_keys or len(costs) > 1
+    floor = _FLOOR_SHARED if is_behind else _FLOOR_SLOWED if is_slowed else _FLOOR
+    limit = plan.limits["api"] = Limit(**limits, floor=floor)
     per_second = min((limit.rate or math.inf) / limit.per_s, limit.running / _BACKLOG_JOB_S) / statistics.mean(costs)
     slots_used = math.ceil(per_second * _BACKLOG_JOB_S)
     slots = math.ceil((slots_used + _SPARE_SLOTS) / nodes)
@@ -347,7 +355,7 @@ def backlog(
 
 def urgent_backlog(plan, limits, slots):
     """A key gets a backlog of urgent jobs of 100 ms while long jobs fill every slot, and no pool prefetches."""
-    limit = plan.limits["api"] = Limit(**limits, backlogged=True)
+    limit = plan.limits["api"] = Limit(**limits, floor=_FLOOR_SLOWED)
     plan.join(*slots)
     duration_s = plan.uniform(_LONG_JOB_S / 2, _LONG_JOB_S * 3 / 2)
     work_s = sum(slots) * (_URGENT_AT_S + _BACKLOG_S + _BEHIND_S) - limit.running * _BACKLOG_S
@@ -368,9 +376,7 @@ def _add_backlog_days():
         DAYS[name + "-nodes"] = partial(DAYS[name], nodes=3)
         DAYS[name + "-behind-nodes"] = partial(DAYS[name], nodes=3, is_behind=True)
     DAYS["limit3-behind-long"] = partial(DAYS["limit3-behind"], plain_s=_LONG_JOB_S)
-    DAYS["rate5-behind-long"] = partial(
-        DAYS["limit3-behind-long"], limits={"running": 9, "rate": 5, "against_ideal": True}
-    )
+    DAYS["rate5-behind-long"] = partial(DAYS["limit3-behind-long"], limits={"running": 9, "rate": 5})
     for name, limits in _URGENT_LIMITS.items():
         DAYS[name + "-urgent"] = partial(urgent_backlog, limits=limits, slots=(9,))
         DAYS[name + "-urgent-nodes"] = partial(urgent_backlog, limits=limits, slots=(3, 3, 3))

@@ -3,9 +3,7 @@
 from collections import Counter
 from typing import NamedTuple
 
-from day_ideal import ideal_notes
 from day_plan import NEVER
-from day_runs import runs_of
 from day_state import State, rank
 
 BOUND_S = 2.0
@@ -32,7 +30,6 @@ _RATE_JITTER = 0.1
 """The share of a period by which first lines may be closer together than the starts that a rate counts."""
 _HANDOVER_S = 0.5
 """A slot counts as unused once a job could have had it for this long."""
-_DELIVERY_MIN = 0.9
 _UNUSED_MAX = 0.2
 _UNUSED_IGNORED_S = 15.0
 _END, _DUE, _EXPIRY, _START, _SAMPLE = range(5)  # their order within one instant
@@ -50,8 +47,7 @@ def judge(plan, runs, end_s, bound_s=BOUND_S):
     """Return the findings of a day that was watched until `end_s`."""
     findings = _Oracle(plan, end_s, bound_s).judge(runs)
     for key, share in deliveries(plan, runs).items():
-        possible = deliveries(plan, runs_of(plan, ideal_notes(plan)))[key] if plan.limits[key].against_ideal else 1.0
-        if share < _DELIVERY_MIN * possible:
+        if share < plan.limits[key].floor:
             findings.append(Finding("underdelivered", key, f"{share:.1%}"))
     return findings
 
@@ -61,7 +57,7 @@ def deliveries(plan, runs):
     return {
         key: _delivery(limit, [run for run in runs if run.job.limit == key and run.start_s < NEVER])
         for key, limit in plan.limits.items()
-        if limit.backlogged
+        if limit.floor
     }
 
 

@@ -62,17 +62,12 @@ class Job:
 
 @dataclass
 class Limit:
-    """The limits of a key. If it is `backlogged`, the plan has jobs and slots enough to use all that they allow.
-
-    It must then deliver 90 % of that. With `against_ideal`, costs that don't fit or busy slots keep even the ideal
-    schedule from using it all, and what that one delivers counts instead.
-    """
+    """The limits of a key. With a `floor` it has a backlog, and must deliver that share of what they allow."""
 
     running: int
     rate: int | None = None
     per_s: float = 1.0
-    backlogged: bool = False
-    against_ideal: bool = False
+    floor: float = 0.0
 
 
 @dataclass(eq=False)

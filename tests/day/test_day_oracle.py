@@ -63,16 +63,16 @@ BROKEN = [  # the finding, a plan, the starts of a right schedule, and those of 
     ("overtaken", with_later_push({"limit": "api"}, {}), (0, 4, 7), (0, 7, 4)),
     ("overtaken", with_later_push({"tenant": "quiet"}, {"tenant": "noisy"}), (0, 4, 7), (0, 7, 4)),
     ("unused", small_day(20, [1] * 20), [0.6] * 20, [1.9] * 20),
-    ("underdelivered", small_day(2, [1] * 3, Limit(running=1, backlogged=True)), (0, 1.1, 2.2), (0, 1.1, 2.3)),
+    ("underdelivered", small_day(2, [1] * 3, Limit(running=1, floor=0.9)), (0, 1.1, 2.2), (0, 1.1, 2.3)),
     (
         "underdelivered",
-        small_day(2, [0.1] * 4, Limit(running=9, rate=2, backlogged=True)),
+        small_day(2, [0.1] * 4, Limit(running=9, rate=2, floor=0.9)),
         (0, 0, 1.1, 1.1),
         (0, 0, 1.1, 1.2),
     ),
     (
         "underdelivered",
-        small_day(1, [1] * 4, Limit(running=2, backlogged=True, against_ideal=True)),
+        small_day(1, [1] * 4, Limit(running=2, floor=0.45)),
         (0, 1.1, 2.2, 3.3),
         (0, 1.1, 2.2, 3.4),
     ),
@@ -92,7 +92,7 @@ def test_an_ideal_schedule_has_no_finding(name):
     plan = plan_of(name, seed=1)
     notes = ideal_notes(plan)
     assert kinds_found(plan, notes) == set()
-    share_min = 0.75 if any(limit.against_ideal for limit in plan.limits.values()) else 0.96
+    share_min = 0.75 if name.startswith(("limit10-mixed", "limit4-high", "limit3-urgent", "rate5-behind")) else 0.96
     assert all(share > share_min for share in deliveries(plan, runs_of(plan, notes)).values())
 
 

@@ -36,7 +36,8 @@ def test_a_day_has_no_finding(name, seed, monkeypatch):
 @pytest.mark.slow
 def test_a_limit_delivers_while_a_retry_awaits_its_placement(monkeypatch):
     monkeypatch.setattr("callboard.actors.leader.outliers.OutlierDetector.steers", lambda _: True)
-    test_a_day_has_no_finding("limit3-behind-nodes", 1, monkeypatch)
+    monkeypatch.setattr("day_kinds._FLOOR_SHARED", 0.9)  # its jobs are urgent, and so share no slots
+    test_a_day_has_no_finding("limit3-retries-behind-nodes", 1, monkeypatch)
 
 
 def test_the_slot_of_a_retrying_job_goes_to_its_keys_next_job_before_later_ones(monkeypatch):
