@@ -44,6 +44,7 @@ from callboard.core.limits.permits import (
     USED,
     is_permit_taken,
     is_prefetched,
+    without_late_promotion,
     without_permit,
 )
 from callboard.core.limits.prefetch import KeyPrefetch
@@ -350,6 +351,8 @@ class Admission:
         if state is JobState.DELAYED and due_ms <= now_ms:  # the job may be in its next delay by now
             return None
         spec = spec_of(row.key_spec)
+        if state is JobState.DELAYED:
+            row = row._replace(position=without_late_promotion(row.position, spec))
         is_sent_back = state is JobState.DELAYED and row.position & ASKS
         if row.position & PENDING and (not is_sent_back or is_permit_taken(row.position, spec)):
             self.capacity.count_start(row, now_ms)

@@ -98,6 +98,16 @@ def is_permit_taken(flags: int, spec: KeySpec) -> bool:
     return bool(spec.permit_owner) or flags & (USED | UNTOUCHED) == USED
 
 
+def without_late_promotion(flags: int, spec: KeySpec) -> int:
+    """Return a delayed job's flags as its node left them, if the leader's promotion has overwritten those.
+
+    Unless it is at_most_once, a promoted job whose permit has no owner has not started.
+    """
+    if is_promoted(flags) and spec.may_wait and not spec.permit_owner:
+        return flags | ASKS | UNTOUCHED
+    return flags
+
+
 def keys_awaited(spec: KeySpec) -> tuple[str, ...]:
     """Return the keys that a prefetched job waits for."""
     return spec.awaited_keys or spec.keys

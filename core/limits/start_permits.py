@@ -176,6 +176,11 @@ def return_permit(store: KvStore, job_id: str, version: int) -> None:
 
 def return_prefetched_permits(store: KvStore, runs: Sequence[Held]) -> None:
     """Release the permits of prefetched executions that will never start, so that they use none of their rates."""
+    if not _try_return(store, runs):  # the leader may just have given one its key
+        _try_return(store, runs)
+
+
+def _try_return(store: KvStore, runs: Sequence[Held]) -> bool:
     entries = holds_of(store, [run.id for run in runs])
     changes: list[Change] = []
     for run in runs:
@@ -183,8 +188,7 @@ def return_prefetched_permits(store: KvStore, runs: Sequence[Held]) -> None:
         if entry is not None and (spec := spec_of(entry.data)).permit_owner == _owner(run.token):
             put = put_holds(run.id, pack_key_spec(spec._replace(permit_owner="")), entry.position | UNTOUCHED)
             changes.append(Change([put], [Expect(HOLDS, run.id, entry.version)]))
-    if changes:
-        store.apply_changes(changes)
+    return not changes or all(store.apply_changes(changes).done)
 
 
 def report_started(store: KvStore, ages_s: Mapping[Held, float]) -> None:

@@ -206,6 +206,21 @@ def test_a_job_is_not_prefetched_while_other_jobs_fill_its_second_key(rig: Rig):
     assert prefetched(rig) == "e"
 
 
+def test_a_job_that_leaves_its_node_as_it_gets_its_key_keeps_its_place_and_uses_no_rate(rig: Rig):
+    busy = Busy(rig, limit=KeyLimit(2, rate=6, per_s=3_600))
+    run = busy.runs["e"]
+    assert busy.leave("e") == "waits"
+    (read_by_leader,) = rig.store.holders(["e"])
+    assert take_permits(rig.store, [run], {run.token}).refused
+    return_prefetched_permits(rig.store, [run.held])
+    rig.store.apply_changes([Change([put_flags("e", promoted(read_by_leader.position))])])
+    rig.succeed(busy.session, run, OutcomeKind.SNOOZED, delay_s=AGAIN_S)
+    busy.complete("c")
+    busy.complete("d")
+    busy.leader.settle()
+    assert line_of(rig, "e") == ADMITTED
+
+
 def test_jobs_of_equal_cost_hand_it_over(rig: Rig):
     busy = Busy(rig, with_costs(NAMES, 3), KeyLimit(8))
     assert actions(busy, "cdef") == ["starts", "starts", "waits", "waits"]
