@@ -223,7 +223,7 @@ def a_limit_counts_runs(real, store, epoch, limit):
 
 
 @instead_of(Table, "first_of", living.test_unroutable_jobs_of_a_batch_wait_in_push_order)
-def unroutable_jobs_are_in_arrival_order(_real, found, line, limit):
+def unroutable_jobs_are_in_arrival_order(_real, found, line, limit, _from_position=None):
     return list(found.wait_lists.get(line, {}).values())[:limit]
 
 
