@@ -114,7 +114,7 @@ def _row(snapshot: Snapshot, queue: QueueView, held: Stuck | None, place: Place)
         waiting_text(queue),
         snapshot.age(queue.waits.since_ms),
         queue.busy if queue.slots else "",
-        rate_text(line.completed),
+        rate_text(snapshot, line.completed),
         _chart(line.completed, place.columns),
         printable(forecast),
         place.columns,

@@ -60,9 +60,9 @@ def waiting_text(*queues: QueueView) -> str:
     return f"{jobs:,}{'+' * any(one.waits.at_least for one in queues)}" if jobs else ""
 
 
-def rate_text(completed: Sequence[int]) -> str:
+def rate_text(snapshot: Snapshot, completed: Sequence[int]) -> str:
     """Format the mean of the last minutes' completed jobs, or return "" for none."""
-    mean = round(sum(completed[-_RATE_MINUTES:]) / _RATE_MINUTES)
+    mean = round(sum(completed[-_RATE_MINUTES:]) / max(1, snapshot.history.minutes_with_data(_RATE_MINUTES)))
     return f"{mean:,}" if mean else ""
 
 
