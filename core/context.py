@@ -31,6 +31,8 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 P = ParamSpec("P")
+_OVERSHOOT_MAX: Final = 2.0
+"""A fraction up to this may come from a total that was estimated too low."""
 PROGRESS_MESSAGE_MAX: Final = 500
 """The maximum length of a progress message, in characters."""
 
@@ -557,7 +559,8 @@ class JobContext(NamedTuple):
         """Report the job's progress, as often as you like. `queue.job` and `callboard job` show the latest report.
 
         Args:
-            fraction: The completed share, clamped to 0.0 to 1.0. The default, None, means unknown.
+            fraction: The completed share, clamped to 0.0 to 1.0. The default, None, means unknown. A percentage or a
+                count gets the warning `progress_not_fraction`.
             message: A description, truncated to 500 characters.
 
         Raises:
@@ -573,7 +576,8 @@ class JobContext(NamedTuple):
             >>> queue.job(job_id).progress
             (1.0, 'page 3')
         """
-        self.report({"fraction": _fraction(fraction), "message": progress_message(str(message))})
+        fields = {"fraction": _fraction(fraction), "message": progress_message(str(message))}
+        self.report(fields | {"is_count": True} if _is_count(fraction, message) else fields)
 
 
 def _awaited_signal(timeout: float | timedelta | None) -> tuple[StopSignal | None, float | None]:
@@ -587,6 +591,11 @@ def _awaited_signal(timeout: float | timedelta | None) -> tuple[StopSignal | Non
 def progress_message(text: str) -> str:
     """Truncate and sanitise a progress message for storage."""
     return storable(text[:PROGRESS_MESSAGE_MAX])[:PROGRESS_MESSAGE_MAX]
+
+
+def _is_count(fraction: float | None, message: object) -> bool:
+    """Return True for `progress(50)` and `progress(1, 100)`."""
+    return fraction is not None and (fraction > _OVERSHOOT_MAX or (type(fraction) is int and type(message) is int))
 
 
 def _fraction(value: object) -> float | None:

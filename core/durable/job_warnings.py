@@ -35,6 +35,7 @@ WarningCode = Literal[
     "kind_changed",
     "left_running",
     "messages_reordered",
+    "progress_not_fraction",
     "provider_refused",
     "push_dropped",
     "result_lost",
@@ -154,6 +155,11 @@ WARNINGS: Final[dict[WarningCode, Rule]] = {
         warns="no other job can share its call of a [batched function](models-reference.md#where-the-function-runs); "
         "only in the log, once for each worker process",
         remedy="use `--executor QUEUE=thread`; in an async job, await `acall`",
+    ),
+    "progress_not_fraction": Rule(
+        warns="the job calls `progress(50)` or `progress(5, 100)`, which show as 100 %; "
+        "only in the log, once for each worker process",
+        remedy="write `progress(done / total)`",
     ),
     "messages_reordered": Rule(
         warns="a fork or rerun may get its [messages](inbox.md) out of order. The original had cancelled a wait for a "

@@ -162,6 +162,8 @@ class Run(Execution):
 
         def report(fields: dict[str, Any]) -> None:
             self.reported = True
+            if fields.pop("is_count", False):
+                batch.runs.warn_of_count(job.name, token)
             batch.runs.progress(token, fields)
 
         context = JobContext(
@@ -620,6 +622,14 @@ class Runs:
         self.log_event = log_event
         self.progress = progress
         self.process = os.getpid()
+        self._warned_of_count: set[str] = set()
+
+    def warn_of_count(self, name: str, token: Token) -> None:
+        """Log that a job gives `progress` a count or a percentage, once for each name."""
+        if name not in self._warned_of_count:
+            self._warned_of_count.add(name)
+            message = "progress takes a fraction, and shows 1 or more as 100 %: write progress(done / total)"
+            self.log_event("job.warning", token, {"code": "progress_not_fraction", "subject": name, "message": message})
 
     def begin(self, job: TakenJob, started_ns: int, timeout_s: float) -> Run | Ending:
         """Prepare a single job, as `Batch.begin` does."""

@@ -14,7 +14,7 @@ from collections import deque
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 from callboard.backends.executors.wire import PASSED_LINE_MAX_BYTES, FromProcess, frame
-from callboard.backends.executors.worker_process.log_records import PrintedRecord, current_record, watch_records
+from callboard.backends.interpreter.log_records import PrintedRecord, current_record, watch_records
 from callboard.backends.system import LINUX
 from callboard.core.events import level_name
 from callboard.core.execution.output_limit import OutputLimit, record_texts

@@ -45,6 +45,11 @@ def flaky():
     if (attempt := callboard.current_job().attempt) < 3:
         raise ConnectionError(f"away {attempt}")
 
+@callboard.job(name="counts")
+def counts(given: list):
+    for _ in range(3):
+        callboard.current_job().progress(*given)
+
 @callboard.job(name="mail", queue="emails")
 def mail():
     pass
@@ -57,10 +62,10 @@ def place(tmp_path):
     return Place(tmp_path)
 
 
-def run(place, name, *flags, **env):
+def run(place, name, *flags, arguments=None, **env):
     """Run a job on a new node, and return its id and the node's whole log."""
     with place.node("--queue", "default:1", *flags, app="records", **env) as node:
-        job_id = place.client.push_named(name, {})
+        job_id = place.client.push_named(name, arguments or {})
         place.client.queue.result(job_id, timeout=60)
     return job_id, node.events
 
@@ -129,3 +134,13 @@ def test_a_node_names_its_apps_unserved_queues(place):
         with place.node("--queue", "emails:1", app="records") as second:
             pass
     assert not named(second.events, "node.app_unserved")
+
+
+@pytest.mark.parametrize(
+    ("executor", "given", "warnings"),
+    [("process", [50], 1), ("thread", [5, 100], 1), ("asyncio", [1, 100], 1), ("process", [1.01, "done"], 0)],
+)
+def test_progress_as_a_count_warns_once(place, executor, given, warnings):
+    job_id, events = run(place, "counts", "--executor", executor, arguments={"given": given})
+    assert [one["code"] for one in named(events, "job.warning")] == ["progress_not_fraction"] * warnings
+    assert place.client.queue.job(job_id).progress[0] == 1.0

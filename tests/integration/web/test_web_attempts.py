@@ -11,12 +11,12 @@ from clikit import Place
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]  # a browser on a busy machine
 APP = """
-import callboard, logging, os, time
+import callboard, os, time
 
 @callboard.job(max_attempts=3, retry_after=0)
 def send(failures: int, until: str = "."):
     if (attempt := callboard.current_job().attempt) <= failures:
-        logging.getLogger("shop").error("no answer\\nfrom the server")
+        time.sleep(0.02)
         raise ConnectionError(f"<b>refused</b> {attempt} " + "x" * 200)
     while not os.path.exists(until):
         time.sleep(0.02)
