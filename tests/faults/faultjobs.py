@@ -121,7 +121,7 @@ def decided(go: str, first_succeeds: bool) -> None:  # noqa: FBT001 - an argumen
         raise PermanentError("the older result" if first else "the newer result")
 
 
-@job(max_attempts=3, retry_after=Backoff(0.05))
+@job(max_attempts=3, retry_after=Backoff(0.05, factor=1))
 def kills_its_process(after: float) -> None:
     """End as after a fault in C code."""
     with evidence():
@@ -129,7 +129,7 @@ def kills_its_process(after: float) -> None:
         os.kill(os.getpid(), signal.SIGKILL)
 
 
-@job(max_attempts=3, retry_after=Backoff(0.05))
+@job(max_attempts=3, retry_after=Backoff(0.05, factor=1))
 def kills_its_node(after: float) -> None:
     """End the node's own process."""
     with evidence():
