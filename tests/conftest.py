@@ -19,6 +19,7 @@ import hypothesis
 import leftovers
 import pytest
 import runfolder
+from hypothesis.internal.conjecture import providers
 from kit import ROOT, eventually, in_ci
 from servers.host import Host
 
@@ -81,11 +82,14 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_collection() -> Generator[None, Any, Any]:
+def pytest_collection(session: pytest.Session) -> Generator[None, Any, Any]:
     """Thousands of tests stay to the end: the garbage collector need not go through them, now or at any time later.
 
     It then looks less often than by default, which was a tenth of what a simulation takes.
     """
+    if session.config.option.tier == "commit":
+        # Hypothesis would parse every loaded module for constants to try: 8 s in a new clone. No setting stops it.
+        providers.is_local_module_file = lambda _: False
     gc.disable()
     try:
         return (yield)
@@ -216,6 +220,8 @@ class _Hosted:
 
         self._mark = uuid.uuid4().hex
         self.host = Host(str(folder), {**os.environ, leftovers.MARK: self._mark})
+        if config.option.tier in {"commit", "ci", "quick"} and not (config.option.file_or_dir or config.option.keyword):
+            self.host.start_early()
         self._loaded = loadedtests.load(config)
 
     def end(self) -> list[leftovers.Process]:

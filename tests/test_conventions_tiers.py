@@ -13,7 +13,7 @@ from kit import ROOT
 from tiers import extra, rules
 from tiers.cases import CLUSTER_BACKENDS, EXECUTORS, IMPLEMENTATIONS, STORES
 from tiers.features import FEATURES, is_about
-from tiers.plugin import COLLECTED
+from tiers.plugin import CHOICE
 
 SHARED = sorted({*STORES, *CLUSTER_BACKENDS} - {"memory", "sealed"})
 """Those that several processes can use."""
@@ -35,26 +35,25 @@ def promises():
 def collected(pytestconfig):
     if [(pytestconfig.invocation_params.dir / arg).resolve() for arg in pytestconfig.args] != [ROOT / "tests"]:
         pytest.skip("it needs all tests: pytest -k conventions_tiers")
-    return pytestconfig.stash[COLLECTED]
+    return pytestconfig.stash[CHOICE].collected
 
 
 @pytest.fixture(scope="module")
-def quick(collected):
-    ids = rules.quick(collected)
-    return [case for case in collected if case.id in ids]
+def chosen(collected):
+    return rules.of_tier(collected, "commit")
 
 
 def runs_on(cases, folder):
     return {name for case in cases if case.folder == folder for name in case.runs_on}
 
 
-def test_the_contracts_run_on_each_store_backend_and_executor(quick):
-    assert runs_on(quick, "conformance") >= {*STORES, *CLUSTER_BACKENDS}
-    assert runs_on(quick, "integration") >= set(EXECUTORS)
+def test_the_contracts_run_on_each_store_backend_and_executor(chosen):
+    assert runs_on(chosen, "conformance") >= {*STORES, *CLUSTER_BACKENDS}
+    assert runs_on(chosen, "integration") >= set(EXECUTORS)
 
 
-def test_a_leader_is_killed_on_each_store_and_backend(quick):
-    assert runs_on([case for case in quick if "test_fault_failover" in case.file], "faults") >= set(SHARED)
+def test_a_leader_is_killed_on_each_store_and_backend(chosen):
+    assert runs_on([case for case in chosen if "test_fault_failover" in case.file], "faults") >= set(SHARED)
 
 
 def test_each_store_and_backend_of_the_source_is_known():
@@ -63,18 +62,24 @@ def test_each_store_and_backend_of_the_source_is_known():
     assert packages - {"sql", "server", "migration"} <= IMPLEMENTATIONS
 
 
-def test_each_feature_has_cases(quick):
-    assert [name for name in FEATURES if not any(is_about(case, name) for case in quick)] == []
+def test_each_feature_has_cases(chosen):
+    assert [name for name in FEATURES if not any(is_about(case, name) for case in chosen)] == []
 
 
-def test_each_promise_has_cases(quick):
-    files = {PurePath(case.file).name for case in quick}
+def test_each_promise_has_cases(chosen):
+    files = {PurePath(case.file).name for case in chosen}
     assert {"G1", "G17", "S1", "S9"} <= promises().keys()
     assert [number for number, named in promises().items() if not named & files] == []
 
 
-def test_the_slices_are_all_the_rest(collected, quick):
-    chosen = set(quick)
-    rest = [case for case in collected if case not in chosen]
-    sliced = [case.id for number in range(extra.SLICES) for case in extra.slice_of(rest, number)]
-    assert sorted(sliced) == sorted(case.id for case in rest)
+@pytest.mark.parametrize(
+    "name", ["test_web_browser.py", "test_sim_protocol.py::test_every_promise_holds", "test_upgrade_stored.py"]
+)
+def test_a_browser_the_simulation_and_released_data_have_cases(chosen, name):
+    assert any(case.name.startswith(name) for case in chosen)
+
+
+def test_each_case_is_in_one_tier_or_slice(collected, chosen):
+    rest = rules.of_tier(collected, "rest")
+    parts = [chosen, rules.of_tier(collected, "ci"), *(extra.slice_of(rest, number) for number in range(extra.SLICES))]
+    assert sorted(case.id for part in parts for case in part) == sorted(case.id for case in collected)

@@ -4,10 +4,7 @@ import os
 import subprocess
 import sys
 
-import pytest
 
-
-@pytest.mark.smoke
 def test_every_mutant_applies(tmp_path):
     env = os.environ | {"PYTHONPATH": os.pathsep.join(sys.path), "FAULT_FOLDER": str(tmp_path), "FAULT_NODE": "a"}
     done = subprocess.run([sys.executable, "-m", "check_plants"], env=env, capture_output=True, text=True, check=False)

@@ -8,10 +8,12 @@ server ends with the thread that started it.
 from __future__ import annotations
 
 import json
+import os
 import selectors
 import socket
 import subprocess
 import sys
+import threading
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any
@@ -20,6 +22,7 @@ import pytest
 
 _ASK_S = 180.0  # one server is started after the other
 _END_S = 60.0
+_KINDS = ("redis", "postgresql", "mariadb", "etcd", "consul", "zookeeper", "mysql")
 _LINE = 4_096
 
 
@@ -38,6 +41,17 @@ class Host:
             start_new_session=True,  # a Ctrl-C is for the run, which then ends it
         )
         self._process.stdout.readline()  # it listens
+
+    def start_early(self) -> None:
+        """Have all servers fetched and started in the background, since collecting the tests leaves a core idle."""
+        threading.Thread(target=self._ask_for_all, daemon=True).start()
+
+    def _ask_for_all(self) -> None:
+        for kind in _KINDS:
+            if not os.environ.get(f"CALLBOARD_TEST_{kind.upper()}_URL"):
+                # The tests that need this server get the same answer, and report it.
+                with suppress(OSError, pytest.skip.Exception, pytest.fail.Exception):
+                    ask(self.address, kind)
 
     def close(self) -> None:
         """End the servers, and it."""

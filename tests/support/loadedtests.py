@@ -1,4 +1,4 @@
-"""The processes of a run are forks of one that has collected its tests: else each would take 4 s of CPU for that.
+"""The processes of a run are forks of one that has collected and chosen its tests.
 
 `python loadedtests.py SOCKET` is what xdist starts as if it were a Python; it stands for the fork, which ends with it.
 """
@@ -23,9 +23,10 @@ if TYPE_CHECKING:
 def load(config: pytest.Config) -> commandhost.Host:
     """Collect the tests in a process of its own, and have xdist use forks of it; end the run where that fails."""
     import pytest  # noqa: PLC0415 - who only stands for a fork needs none of it
+    from tiers.plugin import arguments  # noqa: PLC0415 - as above
 
     try:
-        host = commandhost.Host("loadedtests", *config.args)
+        host = commandhost.Host("loadedtests", *arguments(config))
     except commandhost.NotLoadedError as error:
         pytest.exit(f"the tests can't be collected:\n{error}", pytest.ExitCode.INTERRUPTED)
     python = shlex.join([sys.executable, __file__, host.address])
@@ -39,7 +40,7 @@ def collect(args: tuple[str, ...]) -> None:
 
     with redirect_stdout(StringIO()) as reported:
         code = pytest.main([*args, "--collect-only", "-qq", "-n", "0", "-p", "no:cacheprovider"])
-    if code:
+    if code not in {pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED}:
         sys.stdout.write(reported.getvalue().partition("\n\n")[2])  # behind the files that are as they should be
         sys.exit(code)
     if strategies := sys.modules.get("hypothesis.strategies"):

@@ -1,1 +1,1 @@
-"""Which tests run when: `make test`, the rest of `make test-all`, and CI's part of the rest. See tests/README.md."""
+"""Which tests run when: before a commit, in CI, and before a release. See tests/README.md."""

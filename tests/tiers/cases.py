@@ -22,6 +22,7 @@ class Case:
         runs_on: the stores, cluster backends and executors among its parameters.
         slow: whether a marker `slow` holds for it.
         smoke: whether a marker `smoke` does.
+        quick: whether a marker `quick` does.
         mutant: whether it plants a bug, and so tests a test.
     """
 
@@ -30,10 +31,21 @@ class Case:
     slow: bool = False
     smoke: bool = False
     mutant: bool = False
+    quick: bool = False
 
     @property
     def function(self) -> str:
         return self.id.partition("[")[0]
+
+    @property
+    def name(self) -> str:
+        """The function without its folder, such as test_a.py::test_b. Test files have unique names."""
+        return self.function.rpartition("/")[2]
+
+    @property
+    def variant(self) -> str:
+        """The name, and what it runs on."""
+        return " ".join((self.name, *self.runs_on))
 
     @property
     def file(self) -> str:
@@ -48,12 +60,14 @@ def case_of(item: pytest.Item) -> Case:
     """Return the case of a collected test."""
     params = item.callspec.params if hasattr(item, "callspec") else {}
     runs_on = tuple(value for value in params.values() if type(value) is str and value in IMPLEMENTATIONS)
-    of_mutants = "mutants" in item.path.name and item.name != "test_every_mutant_applies"
+    applies_mutants = item.name == "test_every_mutant_applies"
+    of_mutants = "mutants" in item.path.name and not applies_mutants
     return Case(
         item.nodeid,
         runs_on,
         slow=_holds(item, "slow", runs_on),
-        smoke=_holds(item, "smoke", runs_on),
+        smoke=applies_mutants or _holds(item, "smoke", runs_on),
+        quick=_holds(item, "quick", runs_on),
         mutant=of_mutants or bool(params.get("mutant")),
     )
 

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from collections.abc import Generator
 
 DURATIONS = Path(__file__).with_name("durations.json")
-"""For each file, the mean seconds of its cases that are not in `make test`."""
+"""For each file, the mean seconds of its slow cases."""
 _SHOWN = 20
 _SHOWN_MIN_S = 1.0
 

@@ -1,4 +1,4 @@
-"""CI's part of the tests that are not in `make test`: a slice that rotates, and those of the changed files."""
+"""CI's part of the slow tests: a slice, and those of the changed files."""
 
 from __future__ import annotations
 

@@ -10,16 +10,17 @@ import pytest
 
 from tiers import costs, extra, rules, untested
 from tiers.cases import Case, case_of
+from tiers.choice import Choice, OnlyChosen
 from tiers.features import FEATURES, is_about
 
-COLLECTED: pytest.StashKey[list[Case]] = pytest.StashKey()
-"""All cases, before any was deselected."""
+CHOICE: pytest.StashKey[Choice] = pytest.StashKey()
+_CHOOSING = ("tier", "feature", "slice", "changed_since")
 _SUMMARY: pytest.StashKey[list[str]] = pytest.StashKey()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     add = parser.getgroup("tiers", "which of callboard's tests run").addoption
-    add("--tier", choices=("quick", "rest"), help="those of `make test`, or all others")
+    add("--tier", choices=rules.TIERS, help="commit is `make test`, quick is commit and ci, and rest is all others")
     add("--feature", choices=list(FEATURES), metavar="NAME", help=f"those of a feature: {', '.join(FEATURES)}")
     add("--slice", type=int, metavar="N", help=f"one of {extra.SLICES} parts, by N modulo {extra.SLICES}")
     add("--changed-since", metavar="COMMIT", help="a bounded choice for what has changed since; adds to --slice")
@@ -27,30 +28,49 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     add("--untested-to", type=Path, metavar="FILE", help="write a line there on the servers that went untested")
 
 
+def arguments(config: pytest.Config) -> list[str]:
+    """Return the arguments with which another run of pytest makes the same choice."""
+    values = {name: getattr(config.option, name) for name in _CHOOSING}
+    return [
+        *config.args,
+        *(f"--{name.replace('_', '-')}={value}" for name, value in values.items() if value is not None),
+        *(f"--ignore={path}" for path in config.option.ignore or ()),
+        *(f"--ignore-glob={pattern}" for pattern in config.option.ignore_glob or ()),
+    ]
+
+
 def pytest_configure(config: pytest.Config) -> None:
     record = config.option.record_durations and not hasattr(config, "workerinput")  # the first process has them all
     config.pluginmanager.register(costs.Costs(record=record))
     config.stash[_SUMMARY] = []
+    if hasattr(config, "workerinput") and Choice.latest:  # a fork of the process that made it: see loadedtests.py
+        config.stash[CHOICE] = Choice.latest
+        if not any("::" in argument for argument in config.args):  # pytest must find a test that is named
+            config.pluginmanager.register(OnlyChosen(Choice.latest))
     if config.option.changed_since:
         _changed_paths(config.rootpath, config.option.changed_since)  # an unknown commit is refused before collecting
 
 
 @pytest.hookimpl(tryfirst=True)  # before -k and -m: they shall not change which case stands for a function
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    cases = config.stash[COLLECTED] = [case_of(item) for item in items]
-    chosen = {case.id for case in _choose(config, cases)}
-    if len(chosen) < len(items):
-        config.hook.pytest_deselected(items=[item for item in items if item.nodeid not in chosen])
-        items[:] = [item for item in items if item.nodeid in chosen]
+    if CHOICE not in config.stash:
+        cases = [case_of(item) for item in items]
+        chosen = {case.id for case in _choose(config, cases)}
+        config.stash[CHOICE] = Choice.latest = Choice(
+            cases, {case.id for case in cases} - chosen, config.stash[_SUMMARY]
+        )
+    choice = config.stash[CHOICE]
+    if left_out := [item for item in items if item.nodeid in choice.left_out]:
+        config.hook.pytest_deselected(items=left_out)
+        items[:] = [item for item in items if item.nodeid not in choice.left_out]
     if hasattr(config, "workeroutput"):
-        config.workeroutput["tiers"] = config.stash[_SUMMARY]
+        config.workeroutput["tiers"] = choice.summary
 
 
 def _choose(config: pytest.Config, cases: list[Case]) -> list[Case]:
     option, summary = config.option, config.stash[_SUMMARY]
     if option.tier:
-        quick = rules.quick(cases)
-        chosen = [case for case in cases if (case.id in quick) == (option.tier == "quick")]
+        chosen = rules.of_tier(cases, option.tier)
         summary.append(f"--tier {option.tier}: {len(chosen)} of {len(cases)} cases")
         cases = chosen
     if option.feature:
@@ -100,7 +120,7 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     option = terminalreporter.config.option
     if option.untested_to and not hasattr(terminalreporter.config, "workerinput"):
         reasons = [str(report.longrepr) for report in terminalreporter.stats.get("skipped", ())]
-        option.untested_to.write_text(untested.summary(reasons, quick=option.tier == "quick"))
+        option.untested_to.write_text(untested.summary(reasons))
     if summary := terminalreporter.config.stash[_SUMMARY]:
         terminalreporter.section("chosen")
         terminalreporter.write_line("\n".join(summary))

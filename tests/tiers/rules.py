@@ -1,21 +1,25 @@
-"""Which cases `make test` runs; `make test-all` runs the others, too. tests/README.md has the rules as a table."""
+"""Which tier a case is in. tests/README.md has the rules in words."""
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import TYPE_CHECKING
 from zlib import crc32
 
 from tiers.cases import EXECUTORS
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Collection, Sequence
 
     from tiers.cases import Case
 
+TIERS = ("commit", "ci", "quick", "rest")
+MEASURED = Path(__file__).with_name("measured.txt")
 SLOW_FOLDERS = ("faults", "upgrade", "systems")
 WHOLE_FOLDERS = ("unit", "actors", "scenarios", "sim")
 """Their parameters are values: a store's name there starts no server."""
 IN_PROCESS = frozenset(("memory", "sqlite"))
+_SQL_AND_LUA = frozenset((("sqlite",), ("redis",)))
 CORE_FEATURES = frozenset(
     f"test_store_{name}.py"
     for name in (
@@ -62,9 +66,40 @@ CORE_FEATURES = frozenset(
 """Tests of features that are written once, on top of store operations which other files test on each server."""
 
 
+def of_tier(cases: Sequence[Case], tier: str) -> list[Case]:
+    """Return the cases of one of TIERS."""
+    ids = quick(cases)
+    if tier in {"commit", "ci"}:
+        cases = [case for case in cases if case.id in ids]
+        ids = commit(cases, set(MEASURED.read_text().splitlines()))
+    return [case for case in cases if (case.id in ids) == (tier in {"commit", "quick"})]
+
+
+def commit(quick_cases: Sequence[Case], measured: Collection[str]) -> set[str]:
+    """Return the ids of the cases that `make test` runs, given the lines of MEASURED."""
+    functions: dict[str, list[Case]] = {}
+    for case in quick_cases:
+        if f"- {case.name}" not in measured:
+            functions.setdefault(case.function, []).append(case)
+    chosen = {case.id for case in quick_cases if case.smoke or f"+ {case.variant}" in measured}
+    return chosen | {case.id for of_function in functions.values() for case in _once(of_function)}
+
+
+def _once(cases: list[Case]) -> list[Case]:
+    """Return a function's cases on its first implementation, and for the stores' contract also on SQLite and Redis."""
+    first = cases[0]
+    if first.folder in WHOLE_FOLDERS:
+        return cases
+    wanted = {first.runs_on}
+    is_contract = first.folder == "conformance" and first.file.rpartition("/")[2] not in CORE_FEATURES
+    if is_contract and _SQL_AND_LUA.issubset(case.runs_on for case in cases):
+        wanted |= _SQL_AND_LUA
+    return [case for case in cases if case.runs_on in wanted or not case.runs_on]
+
+
 def quick(cases: Sequence[Case]) -> set[str]:
-    """Return the ids of the cases that `make test` runs."""
-    chosen = {case.id for case in cases if case.smoke and not case.mutant}
+    """Return the ids of the cases that each run of CI has."""
+    chosen = {case.id for case in cases if (case.smoke or case.quick) and not case.mutant}
     functions: dict[str, list[Case]] = {}
     for case in cases:
         if not (case.slow or case.mutant or case.folder in SLOW_FOLDERS or _on_mysql(case)):
@@ -73,7 +108,7 @@ def quick(cases: Sequence[Case]) -> set[str]:
 
 
 def _on_mysql(case: Case) -> bool:
-    """Return whether a case needs MySQL. MariaDB runs most of the same code, and stands for it in `make test`."""
+    """Return whether a case needs MySQL. MariaDB runs most of the same code, and stands for it in the quick tests."""
     return "mysql" in case.runs_on and case.folder not in WHOLE_FOLDERS
 
 

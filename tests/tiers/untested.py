@@ -13,11 +13,8 @@ def skip_reason(server: str, cause: str) -> str:
     return f"no {server} server: {cause}"
 
 
-def summary(skip_reasons: list[str], *, quick: bool) -> str:
-    """Return a line that names each missing server, and for the quick tier the store that it leaves out."""
+def summary(skip_reasons: list[str]) -> str:
+    """Return a line that names each missing server."""
     skipped = Counter(found[1] for reason in skip_reasons if (found := _NO_SERVER.search(reason)))
     missing = ", ".join(f"{server} ({count} skipped)" for server, count in sorted(skipped.items()))
-    sentences = [f"NOT TESTED, for lack of a server: {missing}."] if missing else []
-    if quick:
-        sentences.append("MySQL is left to make test-all.")
-    return " ".join(sentences)
+    return f"NOT TESTED, for lack of a server: {missing}." if missing else ""

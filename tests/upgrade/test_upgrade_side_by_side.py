@@ -172,7 +172,7 @@ class Work:
 @pytest.mark.parametrize(
     ("kind", "old_source"),
     [
-        pytest.param("postgresql", NEIGHBOURS[4], marks=pytest.mark.smoke),
+        pytest.param("postgresql", NEIGHBOURS[4], marks=pytest.mark.quick),
         ("redis", NEIGHBOURS[4]),
         ("postgresql", NEIGHBOURS[3]),
         ("redis", NEIGHBOURS[3]),

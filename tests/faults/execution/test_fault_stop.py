@@ -17,7 +17,7 @@ STOPS, JOBS, JOB_S = (20, 1_000, 0.005) if FULL else (3, 250, 0.02)
 IN_ORDER = ["elector.stepped_down", "heartbeat.session_closed"]
 
 
-@pytest.mark.smoke
+@pytest.mark.quick
 @on_short_stores
 def test_sigterm_under_load_repeats_nothing_and_charges_nothing(fleet, kind):
     made = fleet(kind=kind, slots=2)

@@ -52,7 +52,7 @@ def push_limited(nodes, jobs, job_s=JOB_S):
     return nodes.queue.push_many((faultjobs.work.bind(job_s) for _ in range(jobs)), limit="three")
 
 
-@pytest.mark.smoke("sqlite")
+@pytest.mark.quick("sqlite")
 @pytest.mark.parametrize("kind", KINDS if FULL else ("sqlite", "redis"))
 def test_a_limit_holds_and_leaks_nothing_whoever_dies(fleet, kind):
     nodes = fleet(kind=kind, slots=4)

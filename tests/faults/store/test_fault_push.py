@@ -69,7 +69,7 @@ def push_under_kills(nodes, mutant):
     return pushing, killed
 
 
-@pytest.mark.smoke
+@pytest.mark.quick
 @pytest.mark.parametrize("mutant", ["", "push_acknowledged_before_commit"])
 def test_an_acknowledged_push_survives_kill_9_and_a_repeated_one_makes_no_duplicate(fleet, caught, mutant):
     def check():

@@ -83,7 +83,7 @@ def _evidence_bytes(folder):
     return sum(path.stat().st_size for path in folder.glob("evidence-*.txt"))
 
 
-@pytest.mark.smoke("sqlite")
+@pytest.mark.quick("sqlite")
 @pytest.mark.parametrize("kind", KINDS if FULL else ("sqlite", "redis"))
 def test_workflows_lose_and_double_nothing_whoever_dies(fleet, kind):
     nodes = fleet(kind=kind, slots=2)

@@ -361,9 +361,7 @@ def test_a_missing_server_is_named_in_the_summary(monkeypatch) -> None:
     monkeypatch.setattr(packages, "_found", {"redis": Missing("apt-get update: no network")})
     with pytest.raises(pytest.skip.Exception) as skipped:
         servers.redis()
-    assert untested.summary([str(skipped.value)] * 2, quick=False) == (
-        "NOT TESTED, for lack of a server: redis (2 skipped)."
-    )
+    assert untested.summary([str(skipped.value)] * 2) == ("NOT TESTED, for lack of a server: redis (2 skipped).")
 
 
 @pytest.mark.parametrize(

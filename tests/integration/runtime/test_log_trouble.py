@@ -120,7 +120,8 @@ def test_a_log_that_can_be_written_again_says_how_much_it_lost():
     assert json.loads(ready)["event"] == "node.ready"
 
 
-def test_log_buffer_for_a_stalled_reader_is_bounded_and_flushed_at_exit():
+def test_log_buffer_for_a_stalled_reader_is_bounded_and_flushed_at_exit(monkeypatch):
+    monkeypatch.setattr("callboard.runtime.log_writer.END_S", 60.0)  # a busy machine needs seconds for so many events
     count = WAITING_MAX + 100
     reader, writer = os.pipe()
     with os.fdopen(reader) as lines, os.fdopen(writer, "w") as stream, ThreadPoolExecutor(1) as thread:
@@ -130,8 +131,8 @@ def test_log_buffer_for_a_stalled_reader_is_bounded_and_flushed_at_exit():
             log.emit("worker:a", "job.output", line=number)
         reading = thread.submit(lines.read)
         log.close()
-        assert not log.hangs
         stream.close()
+        assert not log.hangs
         events = [json.loads(line) for line in reading.result().splitlines()]
     lost = sum(event["events"] for event in events if event["event"] == "node.log_lost")
     kept = [event["line"] for event in events if event["event"] == "job.output"][1:]

@@ -13,16 +13,18 @@ from callboard.core.events import EVENTS, LEFT_OUT, level_of, without_words
 FOLDERS = ("actors", "bootstrap", "backends")
 COMMON_FIELDS = ("epoch", "job", "token", "queue")
 PREFIXES = tuple(sorted({name.partition(".")[0] + "." for name in EVENTS}))
+ABOUT_EVENTS = re.compile(rf"""emit\(|["']({"|".join(map(re.escape, PREFIXES))})""")
 
 
 @pytest.fixture(scope="module")
 def code():
-    """(path, node) of all constants and calls, parsed once for all tests and let go after them."""
+    """(path, node) of the constants and calls in files that may emit events, parsed once for all tests."""
     return [
         (path, node)
         for folder in FOLDERS
         for path in (ROOT / folder).rglob("*.py")
-        for node in ast.walk(ast.parse(path.read_text()))
+        if ABOUT_EVENTS.search(text := path.read_text())
+        for node in ast.walk(ast.parse(text))
         if isinstance(node, ast.Constant | ast.Call)
     ]
 

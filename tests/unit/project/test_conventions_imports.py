@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import re
 from graphlib import CycleError, TopologicalSorter
 
 import grimp
@@ -14,6 +15,8 @@ PARTS = {"core", "actors", "backends"}
 
 def strangers(source: str) -> list[str]:
     """Imports from callboard that come from none of PARTS."""
+    if not re.search(rf"(from|import) +callboard\b(?!\.({'|'.join(PARTS)})\b)|import .*, *callboard", source):
+        return []  # parsing all files takes seconds
     found = []
     for node in ast.walk(ast.parse(source)):
         match node:

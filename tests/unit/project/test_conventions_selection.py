@@ -10,7 +10,7 @@ from collections import Counter
 
 import pytest
 from kit import ROOT
-from tiers import extra, rules
+from tiers import extra, probes, rules, worth
 from tiers.cases import EXECUTORS, Case
 from tiers.features import features_of
 
@@ -50,12 +50,66 @@ def test_a_test_runs_on_one_executor_and_each_gets_its_share():
         ("integration", {"slow": True, "smoke": True}, True),
         ("unit", {"mutant": True}, False),
         ("faults", {}, False),
+        ("faults", {"quick": True}, True),
         ("faults", {"smoke": True}, True),
         ("faults", {"smoke": True, "mutant": True}, False),
     ],
 )
 def test_a_test_is_quick_unless_a_marker_or_its_folder_says_otherwise(folder, marks, is_quick):
     assert bool(rules.quick([Case(f"tests/{folder}/test_x.py::test_y", **marks)])) == is_quick
+
+
+@pytest.mark.parametrize(
+    ("file", "lines", "expected"),
+    [
+        ("integration/test_x.py", [], "memory"),
+        ("conformance/test_store_durable.py", [], "memory"),
+        ("conformance/test_x.py", [], "memory sqlite redis"),
+        ("unit/test_x.py", [], "memory sqlite mariadb redis"),
+        ("unit/test_x.py", ["- test_x.py::test_y"], ""),
+        ("integration/test_x.py", ["+ test_x.py::test_y mariadb"], "memory mariadb"),
+        ("integration/test_x.py", ["- test_x.py::test_y", "+ test_x.py::test_y redis"], "redis"),
+    ],
+)
+def test_make_test_runs_a_function_once_unless_a_measurement_says_otherwise(file, lines, expected):
+    cases = matrix(f"{file}::test_y", ("memory", "sqlite", "mariadb", "redis"), "a")
+    assert [case.runs_on[0] for case in cases if case.id in rules.commit(cases, lines)] == expected.split()
+
+
+def test_smoke_outranks_a_measurement():
+    cases = matrix("faults/test_x.py::test_y", ("sqlite", "redis"), smoke=True)
+    assert len(rules.commit(cases, ["- test_x.py::test_y"])) == len(cases)
+
+
+def test_a_costly_test_stays_only_for_branches_that_no_cheaper_one_reaches():
+    many = 2**100 - 1
+    costs = {"cheap": (0.01, 0), "first": (1, many), "same": (2, many), "adds_one": (1, 1 << 100)}
+    measures = {Case(f"tests/integration/test_x.py::{name}"): worth.Measure(*cost) for name, cost in costs.items()}
+    on_stores = matrix("integration/test_x.py::stores", ("memory", "redis"), "a")
+    measures |= dict(zip(on_stores, (worth.Measure(0.01, 0), worth.Measure(0.05, 1 << 101)), strict=True))
+    assert worth.renewed("# why\n- test_x.py::cheap\n- test_z.py::other\n", measures).splitlines() == [
+        "# why",
+        "- test_x.py::adds_one",
+        "- test_x.py::same",
+        "+ test_x.py::stores redis",
+        "- test_z.py::other",
+    ]
+
+
+def test_probes_record_the_branches_of_a_process_that_is_killed(tmp_path):
+    function = 'def f(x):\n    "Doc."\n    if x:\n        return 1\n    return 2\n'
+    (tmp_path / "probed.py").write_text(f"import os\n{function}f(f.__doc__ != 'Doc.')\nos.kill(os.getpid(), 9)\n")
+    probes.install(tmp_path, tmp_path / "reached")
+    subprocess.run([sys.executable, "-m", "probed"], cwd=tmp_path, check=False)
+    assert list((tmp_path / "reached").read_bytes()) == [0, 1, 1]  # the inner branch comes first
+
+
+def test_each_measured_test_exists():
+    paths = {path.name: path for path in (ROOT / "tests").rglob("test_*.py")}
+    named = re.findall(r"^[+-] (\S+\.py)\S*::(\w+)", rules.MEASURED.read_text(), re.MULTILINE)
+    gone = [name for file, name in named if file not in paths or f"def {name}(" not in paths[file].read_text()]
+    assert named
+    assert not gone, f"rename or delete their lines in {rules.MEASURED}"
 
 
 def test_any_eight_slices_in_a_row_have_each_case_once_and_equal_shares_of_a_file():
@@ -96,9 +150,9 @@ def test_a_large_change_is_bounded_with_files_in_turn_and_says_what_is_left_out(
 
 
 def test_ci_counts_the_same_slices_and_nothing_is_run_a_second_time():
-    script = (ROOT / ".ci" / "run").read_text()
+    script = (ROOT / ".ci" / "run").read_text() + (ROOT / "Makefile").read_text()
     assert f"% {extra.SLICES}))" in script
-    assert not re.findall(r"--last-failed|--lf\b|--reruns", script + (ROOT / "Makefile").read_text())
+    assert not re.findall(r"--last-failed|--lf\b|--reruns", script)
 
 
 MARKED = """
@@ -155,9 +209,7 @@ def test_other(): pytest.skip("no browser")
 
 def test_a_run_names_the_servers_that_it_lacked(tmp_path):
     run_pytest(tmp_path, WITHOUT_SERVERS, "--tier", "quick", "--untested-to=line")
-    assert (tmp_path / "line").read_text() == (
-        "NOT TESTED, for lack of a server: etcd (1 skipped), redis (1 skipped). MySQL is left to make test-all."
-    )
+    assert (tmp_path / "line").read_text() == ("NOT TESTED, for lack of a server: etcd (1 skipped), redis (1 skipped).")
 
 
 def test_a_marker_that_names_no_store_is_refused(tmp_path):

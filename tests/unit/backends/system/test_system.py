@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ast
 import os
+import re
 import select
 import signal
 import subprocess
@@ -99,6 +100,8 @@ ASKED = {"os", "signal", "socket", "select", "time"}
 
 def questions(source: str) -> list[str]:
     """Return the places where the source probes the system or the Python build."""
+    if not re.search(rf"\.platform|attr\(\s*({'|'.join(ASKED)})\b", source):  # parsing all files takes seconds
+        return []
     found = []
     for node in ast.walk(ast.parse(source)):
         match node:
