@@ -482,4 +482,4 @@ class ClientCommands(ClientNodes):
     @property
     def failed(self) -> FailedList:
         """The failed jobs (dead-letter queue) of all queues: `list`, `retry`, `retry_all`, `forget`, `flush`."""
-        return FailedList(self.store, None, self.order)
+        return FailedList(self.store, None, self.order, lambda: self.store)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from functools import partial
 from typing import TYPE_CHECKING, Self
 
 from callboard.config.addresses import mask_url
@@ -135,7 +134,12 @@ class Queue(QueueMessages, QueueControl, QueueResults, QueueViews):
     @property
     def failed(self) -> FailedList:
         """The failed jobs (dead-letter queue): `list`, `retry`, `retry_all`, `forget`, `flush`."""
-        return FailedList(self.store, None if self._whole else self.name, partial(self._order, self.store, self.url))
+        return FailedList(
+            self.store,
+            None if self._whole else self.name,
+            lambda command: self._order(self.store, self.url, command),
+            lambda: self.store,
+        )
 
     def stats(self) -> QueueStats:
         """Return job counts for the whole store or, after `named`, for that queue."""

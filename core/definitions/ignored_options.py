@@ -20,8 +20,6 @@ _IN_CLASS: Final = {
 }
 """The attribute by which a class sets each argument of `@job`."""
 _NEED_PREFIX: Final[dict[str, type]] = {
-    "name": str,
-    "version": str,
     "cron": object,
     "strict": bool,
     "record_arguments": bool,
@@ -43,6 +41,8 @@ def warn_of_class(cls: type[Any]) -> None:
             remedy = "to react to a permanent failure, define failed(self, error)"
         elif name in {"timezone", "job_timezone"} and isinstance(getattr(cls, "job_cron", None), str):
             remedy = "write job_cron = callboard.Cron(..., timezone=...)"
+        elif name == "rate_limit" and own.keys().isdisjoint({"limit", "job_limit"}):
+            remedy = "for a rate, write limit = callboard.Limit(key, rate=...); otherwise set job_limit = None"
         elif (meant := _meant(name, vars(base)[name])) is not None and meant not in own:
             remedy = f"for the option, name it {meant}; otherwise set {meant} = {'()' if meant in _EMPTY else None}"
         else:
@@ -72,7 +72,7 @@ def _meant(name: str, value: object) -> str | None:
     known = [one for one in _IN_CLASS if name != plain or one not in {"name", "version"}]
     near = difflib.get_close_matches(plain, known, 1, _SIMILARITY_MIN)
     near += [one for one in known if one[0] == plain[:1] and sorted(one) == sorted(plain)]  # swapped letters
-    return _IN_CLASS[near[0]] if near else None
+    return _IN_CLASS[near[0]] if near and _takes(near[0], value) else None
 
 
 def warn_of_instance(job: Any) -> None:
@@ -81,7 +81,7 @@ def warn_of_instance(job: Any) -> None:
         return
     cls: type[Any] = job.__class__
     for name in sorted(_ASSIGNED.intersection(vars(job)) - {field.name for field in dataclasses.fields(cls)}):
-        if not _may_be_option(name, vars(job)[name]):
+        if (name in NOT_RESERVED or name == "eta") and not _takes(name, vars(job)[name]):
             continue
         plain = name.removeprefix("job_")
         if plain in PUSH_OPTIONS:
@@ -91,11 +91,11 @@ def warn_of_instance(job: Any) -> None:
         _warn_once(cls, f"{name} was assigned on an instance of {cls.__name__}, which sets no option: {remedy}")
 
 
-def _may_be_option(name: str, value: object) -> bool:
-    """Return False for a name that classes are free to use, with a value that the option does not take."""
-    if name in NOT_RESERVED or name == "eta":
+def _takes(option: str, value: object) -> bool:
+    """Return False if the option would refuse the value, which is then meant as something else."""
+    if option in OPTIONS:
         try:
-            OPTIONS[name].check(value)
+            OPTIONS[option].check(value)
         except InvalidArgument:
             return False
     return True

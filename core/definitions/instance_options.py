@@ -69,7 +69,7 @@ class _OptionAttribute:
 
     def __get__(self, job: object, cls: type[Any]) -> Any:
         declared = getattr(super(self._owner, cls), self._name) if self._value is _INHERITED else self._value
-        if job is None:
+        if job is None or inspect.getattr_static(cls, self._name) is not self:  # read through `super()`
             return declared
         _, running = _in_force.get(id(job), (None, None))
         if running is not None and running.get(self._name) is not None:

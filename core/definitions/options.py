@@ -546,7 +546,6 @@ FOREIGN_NAMES: Final = {
     **dict.fromkeys(("time_limit", "soft_time_limit"), "timeout"),
     "countdown": "delay",
     "queue_name": "queue",
-    "rate_limit": "limit",
 }
 """The option for each of its names in Celery, RQ, Dramatiq or Laravel."""
 STORED: Final = tuple(option for option in OPTIONS.values() if option.field and not option.body)

@@ -79,7 +79,7 @@ def test_a_class_declares_cron():
         ("cron", "0 3 * * *", "job_cron"),
         ("cron", callboard.Cron("0 3 * * *"), "job_cron"),
         ("strict", True, "job_strict"),
-        ("version", "2", "job_version"),
+        ("rate_limit", "5/m", "job_limit"),
         ("max_retries", 5, "max_attempts"),
         ("max_attemps", 5, "max_attempts"),
         ("qeueu", "emails", "queue"),
@@ -97,7 +97,18 @@ def test_an_ignored_attribute_warns_once_and_stays_ignored(name, value, meant):
 
 
 def test_other_attributes_and_fields_get_no_warning():
-    define(relay="smtp", limit=100, version=2, TIMEOUT=3, task="x", cron="", __annotations__={"cron": str})
+    define(
+        relay="smtp",
+        limit=100,
+        name="Monthly report",
+        version="v2",
+        tag="a",
+        delays=[1, 2],
+        TIMEOUT=3,
+        task="x",
+        cron="",
+        __annotations__={"cron": str},
+    )
 
 
 def test_an_option_assigned_on_an_instance_warns_once_and_stays_its_own(queue):
@@ -120,6 +131,7 @@ def test_an_option_assigned_on_a_function_warns():
     job = callboard.job(nothing)
     with pytest.warns(UserWarning, match="using"):
         job.queue = "emails"
+    job.delay = job.push
 
 
 def test_methods_of_other_queues_get_a_hint_and_stay_absent(queue):

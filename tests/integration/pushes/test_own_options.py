@@ -260,3 +260,18 @@ def test_the_values_in_force_end_with_the_instance():
     assert job.priority == 3
     del job
     assert key not in instance_options._in_force
+
+
+def test_super_gives_the_value_of_the_base_class(queue):
+    class Base(callboard.Job, abstract=True):
+        retry_after = 10
+
+    class OwnGrowing(Base):
+        def retry_after(self, attempt):
+            return super().retry_after * attempt
+
+        def handle(self):
+            raise LookupError
+
+    queue.push(OwnGrowing())
+    assert [run.delay_s for run in testing.drain(queue, delayed=True).retried] == [10, 20]

@@ -117,3 +117,16 @@ def test_a_worker_started_in_a_test_leaves_the_real_store_alone_and_says_so():
             assert not real.sessions()
         early.push(early_double.bind(2))
         assert len(testing.drain(queue).completed) == 1
+
+
+@pytest.mark.usefixtures("url")
+def test_a_failed_list_that_was_kept_is_the_tests():
+    @callboard.job(max_attempts=1)
+    def early_failure() -> None:
+        raise LookupError
+
+    failed = callboard.connect().failed
+    with testing.inline(allow_failures=True):
+        job_id = early_failure.push()
+        assert [job.id for job in failed.list()] == [job_id]
+    assert not list(failed.list())
