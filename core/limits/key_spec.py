@@ -23,8 +23,8 @@ COST_MAX: Final = 1_000_000_000
 WEIGHT_MAX: Final = 1_000.0
 _SPEC_MAX_BYTES: Final = 8_192
 HOW_TO_LIMIT: Final = (
-    'give the job a key, limit="api", and set its rate or concurrency with `callboard limit --key '
-    "api --rate 2 --per 1 --running 10` or Client.limit_key"
+    'define the job with limit=callboard.Limit("api", rate=2, per=1, running=10); or give it a key, limit="api", and '
+    "use `callboard limit --key api --rate 2 --per 1 --running 10` or Client.limit_key"
 )
 _RATE: Final = (
     r"(?i)\s*\d+(?:\.\d+)?\s*(?:/|per\b)\s*(?:\d+\s*)?"
