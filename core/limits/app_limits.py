@@ -10,6 +10,7 @@ from callboard.core.kv.values import InList
 from callboard.core.limits.declared import Declaration, LimitSources
 from callboard.core.limits.stored_admission import HOLDS
 from callboard.core.limits.stored_declared import declared_keys, read_sources, update_sources
+from callboard.core.limits.stored_stops import revoke_permits
 from callboard.core.limits.wait_lists import spec_of
 from callboard.core.records import KeyStop, ListHead
 from callboard.core.storage.wait_lists import FOR_ADMISSION
@@ -41,14 +42,17 @@ def store_limits(store: JobStore, app: App) -> StoredLimits:
     for spec in app.specs:
         for key, limit in spec.limits.items():
             own.setdefault(key, []).append(Declaration(app.owner(spec), limit))
-    before = read_sources(store, declared_keys(store))
+    before = read_sources(store, sorted({*own, *declared_keys(store)}))
     now_ms = store.store_now_ms()
     after = update_sources(
-        store, {*own, *before}, lambda key, sources: sources.redeclared(own.get(key, ()), app.replaces, now_ms)
+        store, before, lambda key, sources: sources.redeclared(own.get(key, ()), app.replaces, now_ms)
     )
+    for key in own:
+        if _has_rate(after[key]) and not _has_rate(before[key]):  # jobs admitted until now would not count against it
+            revoke_permits(store, KeyStop(key))
     displaced = {
         key: last
-        for key in own.keys() & before.keys()
+        for key in own
         for last in before[key].declarations[-1:]
         if last.limit != after[key].code and not app.replaces(last.owner)
     }
@@ -58,6 +62,10 @@ def store_limits(store: JobStore, app: App) -> StoredLimits:
         store, removed, lambda _, sources: sources if sources.declarations else LimitSources(None, sources.override)
     )
     return StoredLimits({key: after[key] for key in sorted(own)}, displaced, removed)
+
+
+def _has_rate(sources: LimitSources) -> bool:
+    return sources.in_force is not None and sources.in_force.rate is not None
 
 
 def _superseded(app: App, undeclared: Collection[str]) -> set[str]:

@@ -78,7 +78,7 @@ def order_stop(store: KvStore, command: StopKey) -> Done:
         had_throttle = _end_throttles(store, command.key)
         return Done(started.count or int(had_throttle), started.text)
     done = _rewrite(store, partial(_stop, command), command.key)
-    _revoke_permits(store, KeyStop(command.key))
+    revoke_permits(store, KeyStop(command.key))
     return done
 
 
@@ -189,8 +189,8 @@ def _change(found: Found, stops: Mapping[str, KeyStop], *puts: Put) -> Change | 
     return Change([*writes, move_guard(STOPS) if stops else Drop(GUARD, STOPS)], expects, feed_items=RELOAD)
 
 
-def _revoke_permits(store: KvStore, stop: KeyStop) -> None:
-    """Revoke the start permits under a stopped key, so that nodes and leaders of any version start none of its jobs.
+def revoke_permits(store: KvStore, stop: KeyStop) -> None:
+    """Revoke the start permits under a key, so that on any version its jobs start only after a new admission.
 
     A concurrent write to an entry means that a node or the leader has already taken that permit.
     """

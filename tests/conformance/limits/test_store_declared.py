@@ -12,6 +12,7 @@ from callboard.core.codec import encode
 from callboard.core.kv.kinds import DECLARED
 from callboard.core.kv.values import Change, InList, Put
 from callboard.core.limits.declared import limit_of_rate
+from callboard.core.limits.start_permits import take_permits
 from callboard.core.limits.stored_admission import LIMIT, limit_in
 from callboard.core.limits.stored_declared import declared_keys, override_limit, read_sources, update_sources
 from callboard.core.messages import SetKeyLimit, StopKey
@@ -36,6 +37,17 @@ def test_a_leader_admits_by_the_newest_declaration(rig):
     entries = rig.store.read_entries([InList(DECLARED), InList(LIMIT)]).entries
     deploy(rig, 3, "account:*")
     assert rig.store.read_entries([InList(DECLARED), InList(LIMIT)]).entries == entries, "a restart writes nothing"
+
+
+@pytest.mark.parametrize("had_rate", [False, True])
+def test_a_job_admitted_before_its_key_had_a_rate_is_admitted_again(rig, had_rate):
+    rated = spec("shop:charge", limits={"k": KeyLimit(None, 1, 60.0)})
+    if had_rate:
+        start(rig.store, "shop", rated)
+    rig.store.push(limited("a"))
+    Leader(rig).settle()
+    start(rig.store, "shop", rated)
+    assert bool(take_permits(rig.store, rig.get(rig.node(), 1)).refused) is not had_rate
 
 
 @pytest.mark.parametrize("override", [2, 0, 9])

@@ -41,7 +41,7 @@ OLD_LEADER = patching(stops.test_a_leader_that_knows_no_stops_lets_nobody_in, na
 BUGS: dict[str, tuple[Plant, Check]] = {
     "the leader lets in all the same": (replaced(Stops, "of", lambda *_: None), PROMISE),
     "it never ends": (replaced(KeyStop, "holds", lambda *_: True), PROMISE),
-    "a node starts what it was given": (replaced(recorded, "_revoke_permits", lambda *_: None), PROMISE),
+    "a node starts what it was given": (replaced(recorded, "revoke_permits", lambda *_: None), PROMISE),
     "what is ready stays so": (
         replaced(Admission, "stopped", lambda *_: set()),
         stops.test_at_most_once_job_is_requeued_unharmed,
