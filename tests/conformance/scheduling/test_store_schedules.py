@@ -74,7 +74,7 @@ def test_unreadable_entry_is_reported_and_hides_no_other(rig: Rig):
         {"job": replace(TEMPLATE, body=b"\xc0")},
         {"job": replace(TEMPLATE, priority=1)},
     ],
-    ids=str,
+    ids="-".join,
 )
 def test_a_change_beside_its_cron_expression_loses_no_tick(rig: Rig, change: dict[str, object]):
     rig.store.put_schedule(ROW)
