@@ -1,65 +1,35 @@
-"""Grouping of the lines that a logging handler prints for one record.
+"""Detection of the log record for which a handler is writing to a stream.
 
-A handler of our own would change the app's logging: `basicConfig` does nothing once the root logger has one. So the
-app's handlers, filters and formats decide what is printed, and a patch only notes where each record begins and ends.
+A handler of our own would turn the app's `basicConfig` off. A wrapper would add a frame, which misleads handlers that
+count frames to find the caller, as loguru's does. So this reads the argument of `logging`'s own `handle`.
 """
 
 from __future__ import annotations
 
-import functools
-import logging
-import threading
-from contextvars import ContextVar
+import inspect
 from typing import TYPE_CHECKING, Final
 
 from callboard.backends.interpreter import patches
+from callboard.backends.interpreter.imported import imported
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from logging import LogRecord
 
-    Handle = Callable[[logging.Handler, logging.LogRecord], object]
-
-
-class PrintedRecord:
-    """A record that a handler is handling.
-
-    Attributes:
-        lines: What the handler has printed, by stream.
-        thread: The handler's thread, until it returns. Threads and tasks that it starts inherit this object.
-    """
-
-    def __init__(self, record: logging.LogRecord) -> None:
-        self.record = record
-        self.lines: dict[str, list[bytes]] = {}
-        self.thread: int | None = threading.get_ident()
+_FRAMES_MAX: Final = 25
+"""The most frames between a handler and its write. This bounds the cost of a plain `print`."""
 
 
-_current: Final[ContextVar[PrintedRecord | None]] = ContextVar("callboard_log_record", default=None)
-
-
-def current_record() -> PrintedRecord | None:
+def current_record() -> LogRecord | None:
     """Return the record that the calling thread is handling, if any."""
-    printed = _current.get()
-    return printed if printed is not None and printed.thread == threading.get_ident() else None
-
-
-def watch_records(on_printed: Callable[[PrintedRecord], None]) -> None:
-    """Call `on_printed` after each handler that has printed lines."""
-
-    def wrap(original: Handle) -> Handle:
-        @functools.wraps(original)
-        def handle(self: logging.Handler, record: logging.LogRecord) -> object:
-            outer = _current.get()
-            printed = PrintedRecord(record)
-            try:
-                _current.set(printed)
-                return original(self, record)
-            finally:
-                printed.thread = None  # before any call, at which a timeout could strike
-                _current.set(outer)
-                if printed.lines:
-                    on_printed(printed)
-
-        return handle
-
-    patches.install("logging:Handler", wrap, owner=logging.Handler)
+    logging = imported("logging")
+    if logging is None or patches.is_disabled("logging"):
+        return None
+    frame = inspect.currentframe()
+    for _ in range(_FRAMES_MAX):
+        if frame is None:
+            break
+        if frame.f_globals is logging.__dict__ and frame.f_code.co_name == "handle":
+            record: LogRecord | None = frame.f_locals.get("record")
+            return record
+        frame = frame.f_back
+    return None

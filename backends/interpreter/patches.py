@@ -84,9 +84,10 @@ PATCHES: Final = {
         },
     ),
     "logging": Patch(
-        "Makes what a handler prints for a log record one event, with the record's level.",
+        "Makes what a handler prints for a log record one event, with the record's level. "
+        "It replaces no function, but reads the record from the stack.",
         "Each line of a record is an event of level info.",
-        {"logging:Handler": ("handle",)},
+        {},
     ),
     "async_timeouts": Patch(
         "Stores the deadline of an asyncio or AnyIO timeout around a step or a wait, on any class of event loop.",
@@ -102,6 +103,7 @@ PATCHES: Final = {
 _enabled: Final = {target: names for patch in PATCHES.values() for target, names in patch.targets.items()}
 _installed: Final[dict[tuple[object, str], tuple[object, object]]] = {}
 """By owner and name: the original, which is None if it is inherited, and its replacement."""
+_disabled: Final[set[str]] = set()
 _users: Final[set[object]] = set()
 _users_lock: Final = threading.Lock()
 
@@ -109,7 +111,13 @@ _users_lock: Final = threading.Lock()
 def configure(disabled: Iterable[str]) -> None:
     """Turn these patches off in a worker process. The others stay for its lifetime, once they are installed."""
     _users.add("process")
-    _enabled.update({target: () for name in disabled for target in PATCHES[name].targets})
+    _disabled.update(disabled)
+    _enabled.update({target: () for name in _disabled for target in PATCHES[name].targets})
+
+
+def is_disabled(name: str) -> bool:
+    """Return True if this patch is turned off."""
+    return name in _disabled
 
 
 def install(target: str, wrap: Callable[[Any], object], *only: str, owner: object = None) -> None:

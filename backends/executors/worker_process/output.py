@@ -14,10 +14,10 @@ from collections import deque
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 from callboard.backends.executors.wire import PASSED_LINE_MAX_BYTES, FromProcess, frame
-from callboard.backends.interpreter.log_records import PrintedRecord, current_record, watch_records
+from callboard.backends.interpreter.log_records import current_record
 from callboard.backends.system import LINUX
 from callboard.core.events import level_name
-from callboard.core.execution.output_limit import OutputLimit, record_texts
+from callboard.core.execution.output_limit import RECORD_MAX, OutputLimit, record_texts
 from callboard.core.job import end_job, job_here, log_fields
 from callboard.core.text.printable import storable
 from callboard.core.text.terminal import Redraws, plain_line
@@ -25,6 +25,7 @@ from callboard.core.text.terminal import Redraws, plain_line
 if TYPE_CHECKING:
     import socket
     from collections.abc import Callable, Sequence
+    from logging import LogRecord
 
     from callboard.core.context import JobContext
     from callboard.core.job import Running
@@ -141,7 +142,6 @@ class Output:
                 stream, encoding="utf-8", errors="backslashreplace", newline="\n", write_through=True
             )
             setattr(sys, name, text)
-        watch_records(self._emit_record)
         faulthandler.enable(2)  # before the app, so that a library's own handlers, such as a JVM's, come first
 
     def connect(self, channel: Channel, lines_per_s: int, line_max: int, *, passes_through: bool = False) -> None:
@@ -161,13 +161,21 @@ class Output:
             _write_all(fd, data)
             return
         token, lines = self._of_caller()
-        *whole, rest = lines.redraws.split(lines.partial.pop(stream, b"") + data, time.monotonic())
+        data = lines.partial.pop(stream, b"") + data
+        record = current_record() if b"\n" in data else None
+        if record is not None and not data.endswith(b"\n") and len(data) <= RECORD_MAX:
+            lines.partial[stream] = data  # a handler that uses `print` writes the last newline separately
+            return
+        *whole, rest = lines.redraws.split(data, time.monotonic())
         rest_max = PASSED_LINE_MAX_BYTES if self._passes_through else self._line_max
         while len(rest) > rest_max:
             whole.append(rest[:rest_max])
             rest = rest[rest_max:]
         if rest:
             lines.partial[stream] = rest
+        if record is not None:
+            self._emit_record(token, lines, stream, whole, record)
+            return
         for line in whole:
             self._emit(token, lines, stream, line)
 
@@ -243,23 +251,25 @@ class Output:
         if fields is not None:
             self._log_event("job.progress", token, fields)
 
-    def _emit(self, token: Token | None, lines: _Lines, stream: str, line: bytes) -> None:
+    def _pass_through(self, stream: str, line: bytes) -> None:
         if self._passes_through and self._channel is not None:
             for start in range(0, max(len(line), 1), PASSED_LINE_MAX_BYTES):
                 self._channel.post(frame(FromProcess.LINE, stream, line[start : start + PASSED_LINE_MAX_BYTES]))
-        if (printed := current_record()) is not None:
-            printed.lines.setdefault(stream, []).append(line)
-            return
+
+    def _emit(self, token: Token | None, lines: _Lines, stream: str, line: bytes) -> None:
+        self._pass_through(stream, line)
         for start in range(0, max(len(line), 1), self._line_max):
             self._admit(token, lines, stream=stream, line=plain_line(line[start : start + self._line_max]))
 
-    def _emit_record(self, printed: PrintedRecord) -> None:
-        token, lines = self._of_caller()
-        level = level_name(printed.record.levelno or 0)  # `logging.makeLogRecord` leaves it None
-        logger = storable(str(printed.record.name)[:_LOGGER_MAX])
-        for stream, parts in printed.lines.items():
-            for text in record_texts([plain_line(part) for part in parts]):
-                self._admit(token, lines, stream=stream, level=level, logger=logger, line=text)
+    def _emit_record(
+        self, token: Token | None, lines: _Lines, stream: str, parts: Sequence[bytes], record: LogRecord
+    ) -> None:
+        for part in parts:
+            self._pass_through(stream, part)
+        level = level_name(record.levelno or 0)  # `logging.makeLogRecord` leaves it None
+        logger = storable(str(record.name)[:_LOGGER_MAX])
+        for text in record_texts([plain_line(part) for part in parts]):
+            self._admit(token, lines, stream=stream, level=level, logger=logger, line=text)
 
     def _admit(self, token: Token | None, lines: _Lines, **own: str) -> None:
         fields = {**log_fields(), **lines.whose, **own}

@@ -26,7 +26,7 @@ def is_ours(function):
     return code is not None and "interpreter" in code.co_filename
 
 def patched(quantifier):
-    return [patch for patch in PATCHES if quantifier(is_ours(getattr(owner, function))
+    return [patch for patch in PATCHES if PATCHES[patch].targets and quantifier(is_ours(getattr(owner, function))
             for name, owner, function in FUNCTIONS if name == patch and hasattr(owner, function))]
 
 async def program():
@@ -60,7 +60,8 @@ def python(folder, *arguments):
 @pytest.mark.slow
 @pytest.mark.parametrize(("half", "method"), [(0, "auto"), (1, "spawn")])
 def test_a_node_installs_all_but_the_disabled_patches(tmp_path, half, method):
-    disabled, kept = list(PATCHES)[half::2], list(PATCHES)[1 - half :: 2]
+    names = [name for name, patch in PATCHES.items() if patch.targets]
+    disabled, kept = names[half::2], names[1 - half :: 2]
     place = Place(tmp_path)
     (tmp_path / "app.py").write_text(APP)
     with place.node("--start-method", method, *(f"--disable-patch={name}" for name in disabled), app="app") as node:

@@ -18,6 +18,15 @@ if os.environ.get("OWN_LOGGING"):
     logging.basicConfig(level="DEBUG", format="%(levelname)s %(message)s", handlers=handlers)
 log = logging.getLogger("shop")
 
+class CountsFrames(logging.Handler):
+    def emit(self, record):
+        print(sys._getframe(6).f_code.co_name, self.format(record))
+
+@callboard.job(name="intercepted")
+def intercepted():
+    log.addHandler(CountsFrames())
+    log.error("one\\ntwo")
+
 @callboard.job(name="rows")
 def rows():
     print("printed")
@@ -99,6 +108,11 @@ def test_the_apps_own_handlers_and_format_stay(place, method):
     ]
     assert records[0]["line"] == "DEBUG detail"
     assert "\n".join(one["line"] for one in records) in (place.folder / "own.log").read_text()
+
+
+def test_a_handler_that_counts_frames_finds_the_job(place):
+    _, events = run(place, "intercepted")
+    assert [(one["level"], one["line"]) for one in named(events, "job.output")] == [("error", "intercepted one\ntwo")]
 
 
 def test_without_the_patch_a_record_is_lines(place):
