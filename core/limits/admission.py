@@ -29,7 +29,7 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.core.limits.backlogs import Turn
 from callboard.core.limits.free_slots import FreeSlots
-from callboard.core.limits.holder_checks import HolderChecks, can_be_withdrawn, is_unroutable
+from callboard.core.limits.holder_checks import DEPLOY_MAX_MS, HolderChecks, can_be_withdrawn, is_unroutable
 from callboard.core.limits.key_capacity import BATCH, KeyCapacity, Reservations
 from callboard.core.limits.key_spec import pack_key_spec
 from callboard.core.limits.key_turns import KeyTurns
@@ -426,7 +426,8 @@ class Admission:
         """
         spec = spec_of(row.key_spec)
         if is_unroutable(job):
-            if not spec.keys or self._checks.awaits_reroute(row.id, now_ms):
+            keeps_lock = self.prefetch.rules.is_exclusive(spec) and now_ms < job.pushed_ms + DEPLOY_MAX_MS
+            if not spec.keys or keeps_lock or self._checks.awaits_reroute(row.id, now_ms):
                 return None
             self._release_keys(row.id, spec)
             self._keyless.add(row.id)

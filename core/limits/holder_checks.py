@@ -23,6 +23,8 @@ READY_MAX_MS: Final = 400
 """Time for which an admitted job may wait for a slot while others wait for what it holds."""
 REROUTE_MAX_MS: Final = 3_000
 """The same for a job that waits for a node, if one that defines it has already asked for it."""
+DEPLOY_MAX_MS: Final = 600_000
+"""Time from its push for which a job keeps a lock while it waits for a node, so that a deploy swaps no jobs."""
 JOBS_MAX: Final = 1_000
 """The most jobs that one check reads. The next check begins with the others."""
 _HOOK_EVENTS: Final = frozenset({Event.FAIL_TO_HOOK.value, Event.LOSE_ONCE_TO_HOOK.value})

@@ -10,7 +10,7 @@ from admissionkit import stop
 from slotkit import Cluster
 
 from callboard.core.leader import unroutable
-from callboard.core.limits.holder_checks import CHECK_MS, REROUTE_MAX_MS
+from callboard.core.limits.holder_checks import CHECK_MS, DEPLOY_MAX_MS, REROUTE_MAX_MS
 from callboard.core.limits.permits import AGAIN_S
 from callboard.core.limits.start_permits import take_permits
 from callboard.core.limits.wait_reason import WaitingJob, describe_wait
@@ -66,6 +66,7 @@ def test_jobs_on_a_stopping_node_take_no_slots_of_another(rig: Rig):
 @pytest.mark.parametrize("shared", [{"tenant": "acme"}, {"key": "api"}], ids="".join)
 def test_jobs_that_no_node_defines_hold_up_no_others(rig: Rig, shared):
     cluster = Cluster(rig, q=1)
+    rig.store.set_key("api", KeyLimit(running=2))
     cluster.push("unknown", 4, **shared)
     cluster.push("mail", **shared)
     for number in range(4):
@@ -73,10 +74,25 @@ def test_jobs_that_no_node_defines_hold_up_no_others(rig: Rig, shared):
     assert list(cluster.running) == ["mail0"]
 
 
+def test_an_unroutable_job_keeps_a_lock_for_the_time_of_a_deploy(rig: Rig):
+    cluster = Cluster(rig, q=2)
+    cluster.push("new", 2, key="account")
+    cluster.push("mail", key="account")
+    cluster.end("new0", kind=OutcomeKind.NOT_KNOWN)
+    rig.clock.advance(DEPLOY_MAX_MS / 1000 - 5)
+    cluster.wait()
+    assert not cluster.running
+    rig.clock.advance(5)
+    cluster.wait()
+    cluster.end("new1", kind=OutcomeKind.NOT_KNOWN)
+    assert list(cluster.running) == ["mail0"]
+
+
 def test_an_unroutable_job_gets_its_key_back_before_it_starts(rig: Rig):
     cluster = Cluster(rig, q=2)
     cluster.push("new", key="api")
     cluster.push("mail", 2, key="api")
+    rig.clock.advance(DEPLOY_MAX_MS / 1000)
     cluster.end("new0", kind=OutcomeKind.NOT_KNOWN)
 
     def reroute():

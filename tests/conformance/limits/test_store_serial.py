@@ -90,6 +90,20 @@ def test_batches_grow_and_end_before_a_job_that_cannot_follow(rig: Rig, cluster:
     assert cluster.drain() == "a bc def g"
 
 
+def test_a_follower_that_has_returned_gets_a_smaller_token_than_later_jobs(rig: Rig, cluster: Cluster):
+    cluster.allow_batches()
+    rig.store.push(serial(*"abcdefgh"))
+    for _ in range(2):
+        cluster.end(cluster.take())
+    assert cluster.take() == "defg"
+    cluster.end("def")
+    assert take_permits(rig.store, [cluster.runs["g"]], {cluster.runs["g"].token}).refused
+    cluster.end("g", OutcomeKind.SNOOZED, delay_s=AGAIN_S)
+    rig.clock.advance(0.01)
+    assert sorted(cluster.take()) == ["g", "h"]
+    assert cluster.runs["g"].token < cluster.runs["h"].token
+
+
 def test_followers_that_return_keep_their_order_across_leaders(rig: Rig, cluster: Cluster):
     cluster.allow_batches()
     rig.store.push(serial(*"abcdefgh"))
