@@ -208,7 +208,7 @@ def test_fields_with_the_names_of_options_stay_arguments(queue):
 
 
 def test_a_class_with_its_own_init_takes_options(queue):
-    class OwnInit(callboard.Job):
+    class InitWithOptions(callboard.Job):
         path: str
 
         def __init__(self, path):
@@ -217,7 +217,7 @@ def test_a_class_with_its_own_init_takes_options(queue):
         def handle(self):
             return self.path
 
-    job_id = queue.push(OwnInit("a", timeout=timedelta(seconds=4), queue="files"))
+    job_id = queue.push(InitWithOptions("a", timeout=timedelta(seconds=4), queue="files"))
     testing.drain(queue).assert_no_failures()
     assert (queue.job(job_id).queue, queue.result(job_id)) == ("files", "in/a")
 
