@@ -75,7 +75,13 @@ def test_job_pushed_after_the_leaders_death_does_not_wait_for_its_session_to_end
     dead = nodes.kill(nodes.leader())
     killed_s = boot_s()
     ids = set(nodes.queue.push_many(faultjobs.noop.bind() for _ in range(20)))  # more than the other one has room for
-    done = within(lambda: ids <= {run.job for run in nodes.history().runs}, 30.0)
+
+    def all_ran():
+        return ids <= {run.job for run in nodes.history().runs}
+
+    # A leader resigns when its store stalls. Then the dead node is not the previous leader, and may get jobs.
+    bit(within(all_ran, 10.0) or not nodes.history().named("elector.stepped_down"), "a leader resigned")
+    done = within(all_ran, 20.0)
     bit(not nodes.file.ended(dead.session), "its session was over")
     hold(done, "G7", "jobs wait for a leader that is dead")
     last_s = max(run.start_s for run in nodes.history().runs if run.job in ids) - killed_s
