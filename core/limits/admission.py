@@ -25,6 +25,7 @@ An admitted job ranks in its queue by the time at which it became due, not by th
 from __future__ import annotations
 
 from itertools import chain, pairwise
+from math import inf
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.limits.backlogs import Turn
@@ -83,6 +84,10 @@ _SLOTS_POLL_MS: Final = 250
 """Interval for surveys while jobs wait for slots. Only the end of an admitted job appears in the change feed."""
 _INACTIVE_POLL_MS: Final = 1_000
 """Interval for rechecking an inactive queue while jobs with keys or tenants wait for it."""
+_THROTTLES_IN_PLACE_MAX: Final = 2
+"""A job that raises `Throttled` more often goes to the back. It may be the cause, and would stop its key for good."""
+_DEFERRED_MAX: Final = 1_000
+"""With so many deferred lists, no job leaves the list of a shared key to begin another one."""
 _QUEUES_MAX: Final = 100
 """Queues with tenants beyond which the idle ones are forgotten."""
 
@@ -101,6 +106,7 @@ class Admission:
         self._positions: dict[str, int] = {}  # where they return to, if they don't start
         self._keyless: set[str] = set()  # unroutable ones that have given up their keys
         self._throttled_ms: dict[str, int] = {}  # the jobs that have raised `Throttled`, and until when
+        self._throttles: dict[str, int] = {}  # how often, until they end
         self._checks = HolderChecks()
         self._passed_on: dict[str, int] = {}  # by wait list: jobs that its last read only moved to other lists
         self._queues_with_waiters: Collection[str] = ()
@@ -128,6 +134,7 @@ class Admission:
         """Take over the admitted jobs' places in their wait lists, which the store lacks, from before a reload."""
         self._positions = {job_id: at for job_id, at in before._positions.items() if job_id in self._inside}
         self._throttled_ms = {job_id: at for job_id, at in before._throttled_ms.items() if job_id in self._inside}
+        self._throttles = before._throttles
 
     # Store reads and writes
 
@@ -363,6 +370,7 @@ class Admission:
         is_throttled = now_ms < self._throttled_ms.get(row.id, 0)  # its keys delay it, so it can wait in its place
         self._leave(row)
         if state is not JobState.DELAYED:
+            self._throttles.pop(row.id, None)
             return AdmissionStep(row, GONE, 0, self.serial.release(row.id))
         if not (is_sent_back or is_throttled):
             return self.waiting.move(row, ADMIT_LATER, due_ms)
@@ -387,6 +395,7 @@ class Admission:
     def ended_waiting(self, job_id: str) -> None:
         """Record the end of a job that held no keys."""
         self.reservations.drop(job_id)
+        self._throttles.pop(job_id, None)
         self.waiting.ended(job_id)
 
     def pass_turn(self, job_id: str) -> AdmissionStep | None:
@@ -457,7 +466,8 @@ class Admission:
         """Block a throttled job's keys until `until_ms`, and return the jobs admitted for those keys."""
         keys = spec_of(row.key_spec).keys
         self.capacity.throttle(keys, until_ms)
-        if keys:
+        self._throttles[row.id] = self._throttles.get(row.id, 0) + 1
+        if keys and self._throttles[row.id] <= _THROTTLES_IN_PLACE_MAX:
             self._throttled_ms[row.id] = until_ms
         return [job_id for key in keys for job_id in (*self.capacity.held.get(key, ()), *self.prefetch.awaiting(key))]
 
@@ -589,6 +599,8 @@ class Admission:
             first = self.waiting.deferred.first_jobs.get(wait_list)
             if key == own or first is None or first.queue != spec.queue:
                 continue
+            if own is not None and self._concurrency_of(own) < self._concurrency_of(key):
+                continue  # it would only come back
             # Jobs of one push share a position. They pass their keys' lists in the order of the keys.
             if first.position < position or (first.position == position and key > (own or "")):
                 return wait_list
@@ -601,8 +613,23 @@ class Admission:
         return wait_list_of(spec, key)
 
     def _list_for_slot(self, spec: KeySpec, key: str) -> str:
-        """Return the list in which a job waits for both a key and a slot."""
-        return slot_list_of(spec, key) if self._may_hold_up_others(spec.queue) else self._list_of(spec, key)
+        """Return the list in which a job waits for both a key and a slot.
+
+        A long list moves before another queue has a job in it, which would have to wait for all the moves.
+        """
+        wait_list = self._list_of(spec, key)
+        moves_early = len(self._slots) > 1 and self.waiting.lengths[wait_list] > BATCH
+        return slot_list_of(spec, key) if moves_early or self._may_hold_up_others(spec.queue) else wait_list
+
+    def _key_for_slot(self, row: LimitedRow, spec: KeySpec) -> str:
+        """Return the key under which a job waits for a slot: its narrowest, such as its customer's."""
+        own = key_of_list(row.list_name) or spec.keys[0]
+        narrowest = min((own, *spec.keys), key=self._concurrency_of)
+        is_bounded = narrowest in self.waiting.of_key or len(self.waiting.deferred.first_jobs) < _DEFERRED_MAX
+        return narrowest if is_bounded else own
+
+    def _concurrency_of(self, key: str) -> float:
+        return self.capacity.limit(key).running or inf
 
     def _needs_slot(self, row: LimitedRow, spec: KeySpec) -> bool:
         """Return whether a waiting job is admitted only for a free slot."""
@@ -624,9 +651,10 @@ class Admission:
                 self.waiting.defer(row, rank, now_ms)
                 self.has_deferred = True
             return AdmissionStep(row, row.list_name, row.position)
-        key = key_of_list(row.list_name) or spec.keys[0]
+        key = self._key_for_slot(row, spec)
         wait_list = self._list_for_slot(spec, key)
         if wait_list != row.list_name:
+            self.waiting.backlogs.await_slot(wait_list, Turn(now_ms, is_first=key not in self.waiting.of_key))
             return self.waiting.move(row, wait_list, position)
         self.waiting.defer(row, rank, now_ms)
         self.has_deferred |= not self.free_slots.room(spec.queue) and self.waiting.is_awaited(key)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from enum import IntEnum, auto
-from math import inf
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.limits.key_capacity import BATCH
@@ -12,6 +11,7 @@ from callboard.core.limits.wait_lists import (
     RESTS,
     SERIAL,
     TENANT,
+    asked_ms_of,
     key_of_list,
     position_of,
     queue_of_list,
@@ -42,6 +42,10 @@ class _Stage(IntEnum):
     DUE_JOBS = auto()
     SERIAL_KEYS_AFTER_DUE_JOBS = auto()
     TENANTS_AFTER_KEYS = auto()
+    LESS_URGENT_KEYS = auto()
+
+
+_STAGES_OF_KEYS: Final = frozenset({_Stage.URGENT_KEYS, _Stage.KEYS, _Stage.LESS_URGENT_KEYS})
 
 
 class KeyTurns:
@@ -125,17 +129,17 @@ class KeyTurns:
         if not self._free_slots.contested:
             return list(heads)
         first_jobs = {wait_list: rows[0] for wait_list, rows in heads.items() if rows}
-        tenants = [spec_of(row.key_spec) for one, row in first_jobs.items() if one.startswith(TENANT)]
-        tenants_priority = max((spec.priority for spec in tenants), default=inf)
+        of_tenants = [row for wait_list, row in first_jobs.items() if wait_list.startswith(TENANT)]
+        best_tenants = {queue_of_list(row.list_name): row for row in sorted(of_tenants, key=self._rank, reverse=True)}
         order: dict[str, tuple[_Stage, int]] = {}
         for wait_list, row in first_jobs.items():
-            stage = self._stage_of(row, tenants_priority, has_due_jobs=ADMIT_LATER in heads)
-            place = stage, self._turn_rank(row, now_ms) if stage in {_Stage.URGENT_KEYS, _Stage.KEYS} else 0
+            stage = self._stage_of(row, best_tenants, has_due_jobs=ADMIT_LATER in heads)
+            place = stage, self._turn_rank(row, now_ms) if stage in _STAGES_OF_KEYS else 0
             group = _group_of(wait_list)
             order[group] = min(place, order.get(group, place))
         return sorted(heads, key=lambda wait_list: order.get(_group_of(wait_list), (_Stage.KEYS, 0)))
 
-    def _stage_of(self, row: LimitedRow, tenants_priority: float, *, has_due_jobs: bool) -> _Stage:
+    def _stage_of(self, row: LimitedRow, best_tenants: Mapping[str, LimitedRow], *, has_due_jobs: bool) -> _Stage:
         wait_list = row.list_name
         if wait_list.startswith(RESTS):
             return _Stage.RESUMED_QUEUES
@@ -146,8 +150,18 @@ class KeyTurns:
             return _Stage.TENANTS_AFTER_KEYS if keys_go_first else _Stage.TENANTS_BEFORE_KEYS
         if has_due_jobs and wait_list.startswith(SERIAL) and wait_list not in self._waiting.backlogs.turns:
             return _Stage.SERIAL_KEYS_AFTER_DUE_JOBS  # one of those may belong before the list's first job
+        return self._stage_beside(row, best_tenants.get(spec_of(row.key_spec).queue))
+
+    def _stage_beside(self, row: LimitedRow, tenants_job: LimitedRow | None) -> _Stage:
+        """Return a key's stage. It takes turns with the tenants at equal priority, and otherwise goes by rank."""
         spec = spec_of(row.key_spec)
-        return _Stage.URGENT_KEYS if spec.tenant is None and spec.priority > tenants_priority else _Stage.KEYS
+        if tenants_job is None or spec.tenant is not None or spec.priority == spec_of(tenants_job.key_spec).priority:
+            return _Stage.KEYS
+        return _Stage.URGENT_KEYS if self._rank(row) < self._rank(tenants_job) else _Stage.LESS_URGENT_KEYS
+
+    def _rank(self, row: LimitedRow) -> int:
+        spec = spec_of(row.key_spec)
+        return self._free_slots.rank_of(spec, position_of(spec, asked_ms_of(row.position)))
 
     def _turn_rank(self, row: LimitedRow, now_ms: int) -> int:
         """Return `FirstJob.turn_rank`. A list that has not waited for a slot is behind those that have."""

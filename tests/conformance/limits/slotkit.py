@@ -36,7 +36,7 @@ class Cluster(Leader):
         self.rig.store.report(self.session, pools)
 
     def push(self, name, jobs=1, *, queue="q", key=None, tenant=None, serial="", priority=0, **options):
-        spec = KeySpec(queue, (key,) if key else (), tenant and Tenant(tenant), priority, serial=serial)
+        spec = KeySpec(queue, tuple(key.split()) if key else (), tenant and Tenant(tenant), priority, serial=serial)
         gate = pack_key_spec(spec) if key or tenant or serial else None
         self.rig.clock.advance(0.01)
         self.rig.store.push([job(f"{name}{n}", queue, priority=priority, gate=gate, **options) for n in range(jobs)])

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from itertools import product
 from types import SimpleNamespace
 
 import pytest
@@ -75,8 +76,20 @@ def test_a_stream_of_new_keys_leaves_a_backlog_its_turns(rig):
     assert "a" in cluster.run(4, slowly=True)
 
 
-@pytest.mark.parametrize("kind", ["key", "serial"])
-@pytest.mark.parametrize("others", ["key", "serial", "tenant"])
+@pytest.mark.parametrize("shared", ["api", "stripe"])  # before and after the customers' keys
+def test_customers_take_turns_under_a_shared_key(rig, shared):
+    rig.store.set_key(shared, KeyLimit(running=3))
+    cluster = Cluster(rig, q=1)
+    for name in "abcde":
+        cluster.push(name, 12, key=f"{shared} customer:{name}")
+    assert set(cluster.run(10, slowly=True)) == set("abcde")
+    cluster.push("new", key=f"{shared} customer:new")
+    assert "n" in cluster.run(2, slowly=True)
+
+
+@pytest.mark.parametrize(
+    ("kind", "others"), [pair for pair in product(("key", "serial", "tenant"), repeat=2) if set(pair) != {"tenant"}]
+)
 def test_an_urgent_backlog_shares_nothing(rig, kind, others):
     cluster = with_backlogs(rig, others, slots=1)
     cluster.push("plain", 3)
@@ -109,6 +122,15 @@ def test_a_keys_jobs_stay_in_its_own_list_until_another_queue_has_waiting_jobs(r
     cluster.wait()
     assert "charge0" in cluster.running
     assert is_slot_list(line_of(rig, "sync0"))
+
+
+def test_a_long_list_moves_aside_before_another_queue_needs_its_key(rig, monkeypatch):
+    monkeypatch.setattr("callboard.core.limits.admission.BATCH", 5)
+    cluster = Cluster(rig, q=1, idle=1)
+    cluster.push("report")
+    cluster.push("sync", 9, key="api")
+    cluster.wait()
+    assert is_slot_list(line_of(rig, "sync8"))
 
 
 def test_a_serial_key_goes_on_in_another_queue_when_its_next_job_is_cancelled(rig):
@@ -184,6 +206,16 @@ def test_starting_a_key_ends_its_throttling(rig, name, running):
     assert order_stop(rig.store, StopKey(name, stopped=False)).count == len(running)
     cluster.round()
     assert list(cluster.running) == running
+
+
+def test_a_job_that_is_always_throttled_goes_to_the_back(rig):
+    cluster = Cluster(rig, q=1)
+    cluster.push("call", 2, key="api")
+    for _ in range(3):
+        rig.store.throttle("call0", 0.7)
+        cluster.end("call0", kind=OutcomeKind.SNOOZED, delay_s=0.7)
+        cluster.wait()
+    assert cluster.started == ["call0", "call0", "call0", "call1"]
 
 
 def test_starting_a_throttled_key_does_not_refill_its_rate(rig):
