@@ -31,6 +31,7 @@ CORE_FEATURES = frozenset(
         "admission_turns",
         "admission_waits",
         "approvals",
+        "backlogs",
         "causes",
         "celery_runs",
         "cron_flows",
