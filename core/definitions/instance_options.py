@@ -7,7 +7,7 @@ import functools
 import inspect
 import weakref
 from datetime import timedelta
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from callboard.core.definitions.options import JOB_OPTIONS, NOT_RESERVED, PUSH_OPTIONS
 from callboard.core.definitions.overrides import Overrides, overrides_of
@@ -99,5 +99,5 @@ def _like(declared: object, value: Any) -> object:
     if isinstance(declared, int) and isinstance(value, float) and value.is_integer():
         value = int(value)
     elif type(declared) is list:
-        value = list(value)
+        value = list(cast("tuple[str, ...]", value))
     return declared if declared == value else value  # such as a member of a StrEnum

@@ -245,7 +245,7 @@ def _set_beside_stops(key: str, limit: KeyLimit | None, found: Found) -> tuple[C
 
 def heads_of(store: WaitListStore, wanted: Sequence[ListHead | tuple[str, int]]) -> list[tuple[LimitedRow, ...]]:
     """Read the heads of several wait lists, given as (list, count), in one request."""
-    found = store.read_wait_lists([ListHead(*one) for one in wanted]).heads
+    found = store.read_wait_lists([one if isinstance(one, ListHead) else ListHead(*one) for one in wanted]).heads
     return [
         tuple(LimitedRow(one.id, wait_list, one.position, one.key_spec or b"") for one in first)
         for (wait_list, *_), first in zip(wanted, found, strict=True)

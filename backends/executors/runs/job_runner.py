@@ -390,12 +390,12 @@ class Run(Execution):
                 self.unreadable = error
                 self._refuse_replay()
                 raise
-        error = FailedJobError(*read_error(self.job.error or b"")) if self.is_failed_hook else None
+        failure = FailedJobError(*read_error(self.job.error or b"")) if self.is_failed_hook else None
         if not definition.is_class:
-            return definition.call(body) if error is None else definition.call_on_failure(error, body)
+            return definition.call(body) if failure is None else definition.call_on_failure(failure, body)
         self.instance = definition.instance(body)
         set_in_force(self.instance, self._options_in_force(body))
-        return self.instance.handle() if error is None else self.instance.failed(error)
+        return self.instance.handle() if failure is None else self.instance.failed(failure)
 
     def _options_in_force(self, body: Body) -> dict[str, Any]:
         job = self.batch.job
