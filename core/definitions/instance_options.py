@@ -9,7 +9,7 @@ import weakref
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Final, cast
 
-from callboard.core.definitions.options import JOB_OPTIONS, NOT_RESERVED, PUSH_OPTIONS
+from callboard.core.definitions.options import JOB_OPTIONS, NOT_RESERVED, PUSH_OPTIONS, unknown_option
 from callboard.core.definitions.overrides import Overrides, overrides_of
 from callboard.core.records import Backoff
 
@@ -27,9 +27,11 @@ _in_force: Final[dict[int, tuple[object, Mapping[str, Any]]]] = {}
 def taking_options(cls: type[Any]) -> Callable[..., None]:
     """Return the class's `__init__`, extended by the options whose names it does not take itself."""
     init: Callable[..., None] = cls.__init__
-    if any(one.kind is one.VAR_KEYWORD for one in inspect.signature(init).parameters.values()):
+    parameters = inspect.signature(init).parameters
+    if any(one.kind is one.VAR_KEYWORD for one in parameters.values()):
         return init
-    names = frozenset(PUSH_OPTIONS) - {field.name for field in dataclasses.fields(cls)}
+    fields = [field.name for field in dataclasses.fields(cls)]
+    names = frozenset(PUSH_OPTIONS).difference(fields)
 
     @functools.wraps(init)
     def take_options(self: Any, /, *args: Any, **kwargs: Any) -> None:
@@ -38,9 +40,16 @@ def taking_options(cls: type[Any]) -> Callable[..., None]:
             earlier = overrides_in(self)  # the caller's, if this is a subclass's call of `super().__init__`
             if earlier is not None:
                 given |= {name: value for name, value in vars(self)[_GIVEN].items() if value is not None}
-            vars(self)[_OVERRIDES] = overrides_of(given, cls.__name__)
+            vars(self)[_OVERRIDES] = overrides_of(given, cls.__name__, fields)
             vars(self)[_GIVEN] = given
-        init(self, *args, **kwargs)
+        try:
+            init(self, *args, **kwargs)
+        except TypeError as error:
+            unknown = next((name for name in kwargs if name not in parameters), None)
+            if unknown is None:
+                raise
+            hint = unknown_option(cls.__name__, unknown, dict.fromkeys((*fields, *PUSH_OPTIONS))).message
+            raise TypeError(f"{error}: {hint}") from None
 
     return take_options
 

@@ -611,7 +611,7 @@ def parse_options(
     found: dict[str, Any] = {}
     for name, value in given.items():
         if name not in allowed or name not in OPTIONS:
-            raise _unknown(what, name, allowed)
+            raise unknown_option(what, name, allowed)
         option = OPTIONS[name]
         if type(value) is DelayUntil:
             found.update(value._asdict())
@@ -627,7 +627,7 @@ def parse_options(
     return JobOptions(**found)
 
 
-def _unknown(what: str, name: str, allowed: Iterable[str]) -> UnknownOption:
+def unknown_option(what: str, name: str, allowed: Iterable[str]) -> UnknownOption:
     """Build the error for an unknown option.
 
     Other queues take a rate or a concurrency as an option. Suggesting `limit` for those would turn the number into a

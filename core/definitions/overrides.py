@@ -5,11 +5,18 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from callboard.core.definitions.options import OPTIONS, PUSH_OPTIONS, JobOptions, parse_options, start_option
+from callboard.core.definitions.options import (
+    OPTIONS,
+    PUSH_OPTIONS,
+    JobOptions,
+    has_patterns,
+    parse_options,
+    start_option,
+)
 from callboard.core.errors import InvalidArgument
 
 if TYPE_CHECKING:
-    from collections.abc import Hashable, Mapping
+    from collections.abc import Collection, Hashable, Mapping
 
 _OF_SINGLE_PUSH: Final = tuple(name for name in PUSH_OPTIONS if not OPTIONS[name].field)
 
@@ -53,9 +60,15 @@ class Overrides(NamedTuple):
             )
 
 
-def overrides_of(given: Mapping[str, Any], what: str, earlier: Overrides | None = None) -> Overrides:
+def overrides_of(
+    given: Mapping[str, Any], what: str, arguments: Collection[str], earlier: Overrides | None = None
+) -> Overrides:
     """Validate a job's own options, and put them over `earlier` ones. Raises UnknownOption, InvalidArgument."""
     options = parse_options(given, what=what)
+    if has_patterns(options):
+        from callboard.core.definitions.argument_keys import refuse_placeholders  # noqa: PLC0415 - rarely needed
+
+        refuse_placeholders(options, arguments, what)
     start_option(given)
     if earlier is not None:
         options = earlier.under(options)

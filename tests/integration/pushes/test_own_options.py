@@ -275,3 +275,22 @@ def test_super_gives_the_value_of_the_base_class(queue):
 
     queue.push(OwnGrowing())
     assert [run.delay_s for run in testing.drain(queue, delayed=True).retried] == [10, 20]
+
+
+@pytest.mark.parametrize("option", ["unique", "limit", "serial", "tenant", "tags"])
+def test_braces_that_name_an_argument_are_refused(queue, make, option):
+    def with_key(key):
+        return make(**{option: [key] if option == "tags" else key})
+
+    with pytest.raises(InvalidArgument, match=r"f-string, f'r:\{number\}'"):
+        with_key("r:{number}")
+    queue.push(with_key("r:{numbers}"))
+    assert len(pushed(queue)) == 1
+
+
+@pytest.mark.parametrize(("typed", "meant"), [("max_retries", "max_attempts"), ("qeueu", "queue"), ("numbr", "number")])
+def test_an_unknown_keyword_of_a_constructor_gets_a_hint(typed, meant):
+    with pytest.raises(TypeError, match=f"unexpected keyword argument '{typed}'.*did you mean '{meant}'"):
+        OwnClass(1, **{typed: 3})
+    with pytest.raises(TypeError, match=r"argument: 'number'$"):
+        OwnClass(queue="emails")
