@@ -55,6 +55,17 @@ def test_a_key_is_shown_with_its_placeholders_limit(place, store):
     assert "'account:*'" in place.run("limit", "--key", "account:{id}", "--reset").err
 
 
+def test_a_reset_says_when_it_changes_nothing(place, store):
+    def reset(key):
+        return place.run("limit", "--key", key, "--reset").err
+
+    start(store, "shop", spec("shop:charge", limits={"stripe": KeyLimit(2)}))
+    place.client.limit_key("stripe", running=5)
+    assert "nothing to reset: key 'strpe' has no limit of its own (did you mean 'stripe'?)" in reset("strpe")
+    assert "nothing to reset" not in reset("stripe")
+    assert "nothing to reset: key 'stripe' has its code's limit" in reset("stripe")
+
+
 def test_an_entry_is_named_without_its_expression(place, store):
     start(store, "shop", spec("shop:report", cron="0 3 * * *"), spec("shop:reports", cron=["@daily", "@hourly"]))
     for job_id in (place.ok("schedule", "run", "report").strip(), place.client.run_entry("report")):
