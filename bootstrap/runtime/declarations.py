@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from callboard.core.definitions.ownership import APP_PREFIX, Owner, without_version
+from callboard.core.definitions.ownership import APP_PREFIX, owner_of
 from callboard.core.errors import QueueFull
 from callboard.core.limits.app_limits import store_limits
 from callboard.core.limits.wait_reason import short_period_warning
@@ -26,7 +26,7 @@ def store_declarations(store: JobStore, app: App, emit: Callable[..., None]) -> 
 
 
 def _store_limits(store: JobStore, app: App, emit: Callable[..., None]) -> None:
-    declared, displaced, removed = store_limits(store, app)
+    declared, displaced, removed, inherited = store_limits(store, app)
     if declared or removed:
         emit("node", "node.limits", keys=len(declared), removed=removed)
     for key, sources in declared.items():
@@ -41,25 +41,24 @@ def _store_limits(store: JobStore, app: App, emit: Callable[..., None]) -> None:
                 f"of {other.owner.program}. The node that starts last wins: give them one limit, or different keys"
             )
             emit("node", "node.declaration_warning", text=text)
+    for key, kept in inherited.items():
+        text = (
+            f"key {key} keeps {limit_text(kept.limit)} from job {kept.owner.job} of {kept.owner.program}, though the "
+            "code here has no Limit for it. If it is outdated, declare one, or set one by `callboard limit --key`"
+        )
+        emit("node", "node.declaration_warning", text=text)
 
 
 def _store_cron_entries(store: JobStore, app: App, emit: Callable[..., None]) -> None:
-    def is_replaced(row: ScheduleRow) -> bool:
-        return app.replaces(_owner_of(row))
-
-    rows = {
-        row.name: row._replace(module=spec.module, app_queues=app.owner(spec).app_queues)
-        for spec in app.specs
-        for row in rows_of([spec])
-    }
+    rows = {row.name: row._replace(module=spec.module) for spec in app.specs for row in rows_of([spec])}
     stored = {row.name: row for row in store.schedules()}
     for old in stored.values():
-        if not is_replaced(old) and (text := _conflict(app, old, is_overwritten=old.name in rows)):
-            emit("node", "node.declaration_warning", text=text)
-    if not rows and not any(map(is_replaced, stored.values())):
+        if old.program.startswith(APP_PREFIX) and (text := _warning(app, old, rows.get(old.name))):
+            emit("node", "node.declaration_warning", text=f"cron entry {old.name} of {old.program} {text}")
+    if not rows and not any(map(app.replaces_entry, stored.values())):
         return
     try:
-        removed = sync_entries(store, app.program, list(rows.values()), stored, is_replaced)
+        removed = sync_entries(store, app.program, list(rows.values()), stored, app.replaces_entry)
     except QueueFull as error:  # start anyway: only running jobs can drain the queue
         emit("node", "node.schedules_kept", error=error.message)
         return
@@ -69,23 +68,17 @@ def _store_cron_entries(store: JobStore, app: App, emit: Callable[..., None]) ->
             emit("node", "node.schedule_moved", entry=row.name, before=before.timezone, now=row.timezone)
 
 
-def _conflict(app: App, other: ScheduleRow, *, is_overwritten: bool) -> str:
-    """Return the warning about another app's entry, or an empty string."""
-    if not other.program.startswith(APP_PREFIX):
-        return ""
-    is_own_job = app.defines(_owner_of(other))
-    if is_overwritten and not is_own_job:
-        return (
-            f"cron entry {other.name} of {other.program}, for queue {other.job.queue}, is replaced by this app's. "
-            "If both are needed, give the jobs different names"
-        )
-    if is_own_job and not is_overwritten:
-        return (
-            f"cron entry {other.name} of {other.program} fires job {other.job.name}, whose code here lacks it. "
-            f"If it is outdated, run `callboard schedule remove {other.name}`"
-        )
+def _warning(app: App, old: ScheduleRow, new: ScheduleRow | None) -> str:
+    """Return what happens to an entry that may be another app's, or an empty string. `new` takes its name."""
+    is_replaced = app.replaces_entry(old)
+    if new is not None:
+        if is_replaced or (old.job.queue == new.job.queue and old.module in {"", new.module}):
+            return ""
+        return "is replaced by this app's. If both are needed, give the jobs different names"
+    if not is_replaced and app.resembles(owner_of(old)):
+        return f"stays, though the code here lacks it. If it is outdated, run `callboard schedule remove {old.name}`"
+    if is_replaced and old.program != app.program:
+        return f"is removed, since job {old.job.name} has another schedule here. If both are needed, list both in cron="
+    if is_replaced and all(old.job.queue != (spec.options.queue or "default") for spec in app.specs):
+        return "is removed, and no job here has its queue. If it is another app's, give the apps different --app names"
     return ""
-
-
-def _owner_of(row: ScheduleRow) -> Owner:
-    return Owner(without_version(row.job.name), row.job.queue, row.program, row.module, row.app_queues)

@@ -29,11 +29,13 @@ class StoredLimits(NamedTuple):
         declared: The app's keys.
         displaced: For some of those, another app's different declaration, which applied until now.
         removed: The keys that have no limit from code any more.
+        inherited: Declarations that apply to its plain keys, and may be left from an earlier release.
     """
 
     declared: dict[str, LimitSources]
     displaced: dict[str, Declaration]
     removed: list[str]
+    inherited: dict[str, Declaration]
 
 
 def store_limits(store: JobStore, app: App) -> StoredLimits:
@@ -61,7 +63,13 @@ def store_limits(store: JobStore, app: App) -> StoredLimits:
     update_sources(
         store, removed, lambda _, sources: sources if sources.declarations else LimitSources(None, sources.override)
     )
-    return StoredLimits({key: after[key] for key in sorted(own)}, displaced, removed)
+    inherited = {
+        key: last
+        for key in sorted(_superseded(app, after.keys() - own.keys()))
+        for last in after[key].declarations[-1:]
+        if after[key].override is None and app.resembles(last.owner)
+    }
+    return StoredLimits({key: after[key] for key in sorted(own)}, displaced, removed, inherited)
 
 
 def _has_rate(sources: LimitSources) -> bool:

@@ -76,8 +76,8 @@ _DEFAULTS: Final = {field.name: field.default for field in fields(NewJob)}
 def entry_put(row: ScheduleRow) -> Put:
     """Return the write that stores a cron entry."""
     data = {name: getattr(row, name) for name in _ENTRY} | {"job": job_data(row.job)}
-    if row.app_queues:
-        data |= {"module": row.module, "app_queues": row.app_queues}
+    if row.module:
+        data["module"] = row.module
     return _put(row, data | {"steps": _steps_data(row.steps)} if row.steps else data)
 
 
@@ -116,7 +116,6 @@ def entry_of(stored: KvEntry) -> ScheduleRow:
             last_tick_ms=stored.position,
             steps=tuple(job_in({"unique_until": UniqueUntil.DONE, **one}) for one in found.get("steps", ())),
             module=str(found.get("module", "")),
-            app_queues=tuple(map(str, found.get("app_queues", ()))),
             **{name: found[name] for name in _ENTRY},
         )
     except (CodecError, AttributeError, TypeError, LookupError, ValueError) as error:

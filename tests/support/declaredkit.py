@@ -18,10 +18,9 @@ def spec(path, *, queue="default", cron=None, limits=None, keys=()):
     return JobSpec(name, options=options, cron=entries, module=module, limits=limits)
 
 
-def start(store, modules, *specs, serves=None):
+def start(store, modules, *specs):
     """Store what a node with these `--app` modules and jobs would, and return its events by name."""
     events = {}
-    served = serves or {one.options.queue for one in specs} or {"default"}
-    app = App(program_of(modules.split()), specs, served)
+    app = App(program_of(modules.split()), specs)
     store_declarations(store, app, lambda _actor, event, **fields: events.update({event: fields}))
     return events
