@@ -174,7 +174,8 @@ def _explain_key(key: str, where: WaitingJob, now_ms: int, *, hints: bool) -> st
     hint = f"; `callboard limit --key {shlex.quote(key)} --running N` changes that" * hints
     if 0 in {limit.running, limit.rate}:
         return f"key {key} lets no job start, because its limit is 0{hint}"
-    if max(where.cost, where.first_cost, where.others_cost) > 1 and not where.lacks_slot_in:
+    lacks_only_slot = where.lacks_slot_in and where.others_cost <= where.first_cost
+    if max(where.cost, where.first_cost, where.others_cost) > 1 and not lacks_only_slot:
         return _explain_cost(key, where, limit, spent, now_ms)
     if limit.rate is not None and spent.room(limit, now_ms) == 0:
         return (

@@ -36,6 +36,7 @@ PURE = {
     "math",
     "msgpack",
     "msgspec",
+    "numbers",
     "operator",
     "re",
     "shlex",
@@ -48,6 +49,7 @@ PURE = {
     "typing",
     "unicodedata",
     "warnings",  # of a job as it is defined
+    "weakref",  # forgets the options of an instance that has run
     "zlib",  # checksums
     "zoneinfo",  # reads the time zone's rules, which change with releases, not with time
 }
