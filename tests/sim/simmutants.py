@@ -21,11 +21,16 @@ CAUGHT_BY = {
     "a_drained_node_is_not_recorded": 3,
     "a_held_range_is_started_again": 12,
     "a_holder_costs_one": 2,
+    "a_job_is_prefetched_for_a_lock": 25,
     "a_job_overtakes_one_that_is_ready": 76,
     "a_job_starts_before_its_rate_has_room": 9,
     "a_job_takes_over_from_a_cheaper_one": 11,
+    "a_job_that_gives_up_its_key_goes_to_the_back": 25,
+    "a_job_that_waits_for_new_code_gives_up_its_lock": 15,
     "a_late_dispatch_restarts_a_job": 8,
     "a_leader_never_checks_its_trust": 4,
+    "a_limit_is_never_lowered": 80,
+    "a_pause_recalls_nothing": 25,
     "a_prefetched_job_counts_against_no_rate": 9,
     "a_queue_with_hours_has_a_dispatch_rule": 2,
     "a_range_begins_with_its_assignment": 12,
@@ -37,6 +42,9 @@ CAUGHT_BY = {
     "a_session_that_ended_is_not_replaced": 59,
     "a_silent_node_is_given_jobs": 13,
     "a_start_costs_one": 7,
+    "a_stop_recalls_nothing": 25,
+    "a_unique_key_is_free_once_a_node_has_the_job": 80,
+    "a_unique_key_outlasts_its_job": 15,
     "a_woken_job_does_not_check_the_time": 23,
     "all_jobs_of_a_range_have_one_id": 12,
     "all_that_was_taken_is_charged": 4,
@@ -55,6 +63,7 @@ CAUGHT_BY = {
     "executors_ignore_the_lease": 1,
     "failed_steps_are_done": 2,
     "finish_by_id_alone": 12,
+    "followers_are_assigned_in_reverse": 160,
     "freed_jobs_are_not_recorded": 1,
     "instants_are_decided_at_each_run": 5,
     "known_ids_are_pushed_again": 1,
@@ -133,14 +142,16 @@ def check_apply(mutants):
             mutant(patch.setattr)
 
 
-def expect_caught(mutant, patch, seeds=SEEDS):
-    """With the bug in it, a promise breaks within so many seeds."""
+def expect_caught(mutant, patch, seeds=SEEDS, message=""):
+    """With the bug in it, a promise breaks within so many seeds. Only a violation with `message` counts."""
     mutant(patch.setattr)
     for seed in dict.fromkeys((CAUGHT_BY.get(mutant.__name__, seeds[0]), *seeds)):
         try:
             simulate(seed, STEPS)
         except Violation as violation:
             reason = str(violation).partition("\n")[0]
+            if message not in reason:
+                continue
             sys.stdout.write(f"{mutant.__name__} is caught by seed {seed}: {reason}\n")
             return
     pytest.fail(f"{mutant.__name__} survived {len(seeds)} seeds")

@@ -18,6 +18,7 @@ from callboard.actors.dispatcher import Dispatcher
 from callboard.actors.worker import Worker
 from callboard.core.limits import loaded_keys, stored_admission
 from callboard.testing import simulate
+from callboard.testing.simulation.locked_jobs import has_locks
 
 STEPS = int(os.environ.get("SIM_STEPS", "2000"))
 FIRST, _, END = os.environ.get("SIM_SEEDS", "100").rpartition(":")
@@ -92,6 +93,19 @@ def test_the_faults_take_effect():
         "round",
         "ends a run",
     )
+    assert [what for what in needed if not happened[what]] == []
+
+
+def test_every_promise_holds_while_an_operator_acts_at_random():
+    happened = happened_in(next(filter(has_locks, range(100))))
+    assert any(what.startswith("orders ") for what in happened)
+
+
+@pytest.mark.slow
+def test_the_operator_takes_each_action():
+    happened = sum(map(happened_in, filter(has_locks, range(100))), Counter())
+    commands = ("SetPaused", "StopKey", "SetKeyLimit", "CancelJob", "Scale", "DrainNode")
+    needed = (*(f"orders {command}" for command in commands), "is confirmed", "deploys", "does not define")
     assert [what for what in needed if not happened[what]] == []
 
 

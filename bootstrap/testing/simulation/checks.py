@@ -14,14 +14,18 @@ from typing import TYPE_CHECKING, Any
 from callboard.core.cluster.election import margin_s
 from callboard.core.errors import QueueError
 from callboard.core.execution.runs import EndKind
-from callboard.core.records import Epoch, JobState, OutcomeKind, SessionId, Step, TakenJob, Token
+from callboard.core.records import CancelResult, Epoch, JobState, OutcomeKind, SessionId, Step, TakenJob, Token
 from callboard.core.storage.ids import FLOW_NAME, flow_of, is_member
 
+from .command_checks import CommandChecks
 from .entity_checks import EntityChecks
 from .limit_checks import LimitChecks
+from .lock_checks import LockChecks
+from .locked_jobs import ADDED
 from .outliers import Outage
 from .sleeper_checks import SleeperChecks
 from .snapshots import RowSnapshot, snapshot_of, touched
+from .unique_checks import UniqueChecks
 from .workflow_checks import FlowChecks
 
 if TYPE_CHECKING:
@@ -94,6 +98,9 @@ class Checks:
         self.limits = LimitChecks(store, self.rows, self.need)
         self.entities = EntityChecks(store, self.rows, self.need)
         self.sleepers = SleeperChecks(world, self.need)
+        self.locks = LockChecks(self.rows, self.need)
+        self.unique = UniqueChecks(self.locks, self.need)
+        self.commands = CommandChecks(self.rows, self.need)
 
     def fail(self, what: str) -> None:
         self.world.tell("CHECK", "VIOLATION", what)
@@ -189,6 +196,8 @@ class Checks:
         self.need(marked or not job.careful, "{} starts {} before the store has its mark", node, job.id)
         self.limits.started(job.id)
         self.entities.started(job.id)
+        self.locks.started(job.id, job.token)
+        self.commands.started(self.store._table.by_id[job.id].job, job.token)
         self.starts[job.token] = job.id
         self.runs[job.id] += 1
         self.handles[job.id] += 1
@@ -198,9 +207,14 @@ class Checks:
     def ended(self, node: str, job: TakenJob, kind: EndKind) -> None:
         """Record the end of a run."""
         self.world.tell(node, "ended", f"{job.id} {kind.name}")
-        self.limits.ended(job.id, job.token)
+        self.locks.ended(job.id, job.token, kind)
         if kind is EndKind.COMPLETED:
             self.completed.add(job.token)
+
+    def not_defined(self, node: str, job: TakenJob) -> None:
+        """Record that a node's code lacks a job."""
+        self.world.tell(node, "does not define", job.id)
+        self.locks.not_defined(job.id)
 
     def keeps(self, node: str, kept: Sequence[SessionView], real: Sequence[SessionView]) -> None:
         """Check that the leader's session cache matches the store, apart from heartbeat counters."""
@@ -219,8 +233,21 @@ class Checks:
         except QueueError:
             self._compare(f"refused {call.name}", None)
             raise
+        self._answered(call.name, call.details, result)
         self.after(caller, call.name, call.details, result)
         return result
+
+    def _answered(self, name: str, args: Any, result: Any) -> None:
+        """Show the checks of unique keys what a client was told, if it has named its arguments."""
+        if name == "push" and args:
+            for job, returned_id in zip(args, result.ids, strict=True):
+                self.unique.pushed(job, returned_id, self.store.store_now_ms())
+        elif name == "cancel" and args and result is not CancelResult.TOO_LATE:
+            self.unique.release(args[0])
+
+    def unread_changes(self) -> set[int]:
+        """Return the numbers of the change feed's records that no leader has processed."""
+        return set(self.store._table.feed)
 
     def after(self, caller: str, name: str, details: Any, result: Any = None) -> None:
         """Check an operation that the store has accepted."""
@@ -300,6 +327,8 @@ class Checks:
             self.flows.changed(job_id, old, new)
             self.limits.changed(job_id, old, new)
             self.entities.changed(job_id, old, new)
+            self.locks.changed(row.job, new.state)
+            self.unique.changed(job_id, new.state)
         if len(table) != len(rows):
             self.fail(f"{name} lost {rows.keys() - {row.job.id for row in table.values()}}")
         if changed or name == "round":
@@ -454,13 +483,15 @@ def _admitted(_checks: Checks, old: RowSnapshot | None, new: RowSnapshot, *_: An
     return old is not None and old.limited and (old.state, new.state) in change and _same_counters(old, new)
 
 
-def _assigned(checks: Checks, old: RowSnapshot | None, new: RowSnapshot, _: Any, newest: Token, _id: str) -> bool:
+def _assigned(checks: Checks, old: RowSnapshot | None, new: RowSnapshot, _: Any, newest: Token, job_id: str) -> bool:
     if old is None or new.token is None:
         return False
     checks.newest = max(checks.newest, new.token)
     fresh = new.token > newest and new.token not in checks.issued
     checks.issued.add(new.token)
-    return old.state is S.READY and new.state in HELD and fresh and _same_counters(old, new) and not new.started
+    is_rerouted = old.state is S.DELAYED and checks.store._table.by_id[job_id].job.name == ADDED
+    is_due = old.state is S.READY or is_rerouted
+    return is_due and new.state in HELD and fresh and _same_counters(old, new) and not new.started
 
 
 def _moved_and_assigned(checks: Checks, old: RowSnapshot | None, new: RowSnapshot, *more: Any) -> bool:
@@ -506,6 +537,8 @@ def _finished(
     if kind is OutcomeKind.HANDED_BACK:
         _cut_off(checks, old, job_id)
         return old.state in HELD and new.state in {S.READY, S.CANCELLED} and _same_counters(old, new)
+    if kind is OutcomeKind.NOT_KNOWN:
+        return old.token not in checks.starts and new.state in {S.DELAYED, S.CANCELLED} and _same_counters(old, new)
     if kind is OutcomeKind.ASLEEP:
         pardoned = cancelled or _same_counters(old._replace(losses=0, doubts=0), new)
         return old.state is S.RUNNING and new.state in {S.DELAYED, S.READY, S.CANCELLED} and pardoned
@@ -573,7 +606,7 @@ RULES: dict[str, Any] = {
     "end_session": _released,
     "close_session": _released,
     "cancel": _cancelled,
-    "pause": _withdrawn,
+    "set_paused": _withdrawn,
     "retry": _retried,
     "fire_ticks": _written,
     "add_steps": _written,

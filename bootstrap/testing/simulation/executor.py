@@ -164,6 +164,10 @@ class SimulatedExecutor:
             self._world.tell(node.name, "may not start", job.id)
             self._end(RunEnd(job.token, EndKind.NOT_STARTED))
             return
+        if not node.defines(job.name):
+            node.checks.not_defined(node.name, job)
+            self._end(RunEnd(job.token, EndKind.UNKNOWN_JOB))
+            return
         node.checks.started(node.name, job)
         self._running[job.token] = RunningJob(job.token, job.id, job.name, 0, node.boot_s())
         self._world.spawn(self._process, self._run(job))

@@ -10,7 +10,7 @@ from callboard.core.execution.runs import EndKind, RunEnd
 from callboard.core.records import ErrorRecord
 from callboard.core.storage.ids import is_member
 
-from . import entities, limited_jobs, sleepers, workflows
+from . import entities, limited_jobs, locked_jobs, sleepers, workflows
 from .entity_checks import ENTRY
 from .world import ServerCall, Sleep
 
@@ -29,6 +29,14 @@ POISON = "poison"
 """The name of jobs that kill their node."""
 QUICK = "quick"
 """The name of jobs that take no time, so that those of one assignment end together."""
+_THROTTLES_S = {limited_jobs.THROTTLED: 3.0, locked_jobs.REFUSED: 0.5}
+_DURATIONS_S = {
+    POISON: (0.0, 0.0, 0.3),
+    QUICK: (0.0,),
+    limited_jobs.BRIEF: (0.0, 0.02, 0.05, 0.1),
+    locked_jobs.ADDED: locked_jobs.DURATIONS_S,
+    locked_jobs.UPDATE: locked_jobs.DURATIONS_S,
+}
 
 
 def run(node: NodeContext, job: TakenJob, alive: Callable[[], bool]) -> Code:
@@ -38,26 +46,25 @@ def run(node: NodeContext, job: TakenJob, alive: Callable[[], bool]) -> Code:
         return (yield from sleepers.run(node, job, alive, code))
     if node.checks.outage.fails(node.name, job):
         return RunEnd(job.token, EndKind.RAISED, ErrorRecord("OSError", "planned")) if alive() else None
-    short = {POISON: (0.0, 0.0, 0.3), QUICK: (0.0,), limited_jobs.BRIEF: (0.0, 0.02, 0.05, 0.1)}.get(
-        job.name, (0.002, 0.05, 0.3, 1.0)
-    )
+    short = _DURATIONS_S.get(job.name, (0.002, 0.05, 0.3, 1.0))
     yield Sleep(rng.uniform(1.0, 12.0) if job.name == "long" else rng.choice(short))
     while job.name == limited_jobs.SIEGE and not job.losses and not node.checks.limits.relieved and alive():
         yield Sleep(1.0)
-    if job.name == limited_jobs.THROTTLED and rng.random() < 0.5:
-        yield from _throttle(node, job)
+    end = None
+    if job.name in _THROTTLES_S and rng.random() < 0.5:
+        end = yield from _throttle(node, job)
     if not alive():
         return None
     if job.name == POISON:
         node.crash(f"{job.id} killed it")
         return None
-    fine = True
     if job.name == workflows.ADDS:
-        fine = yield from _add_steps(node, job)
+        if not (yield from _add_steps(node, job)):
+            end = RunEnd(job.token, EndKind.RAISED, ErrorRecord("StaleToken", "late"))
         yield Sleep(rng.choice((0.0, 0.3, 3.0)))
     if not alive():
         return None
-    return _how_it_ended(job, rng) if fine else RunEnd(job.token, EndKind.RAISED, ErrorRecord("StaleToken", "late"))
+    return end or _how_it_ended(job, rng)
 
 
 def left_behind(node: NodeContext, job: TakenJob) -> Activity:
@@ -79,12 +86,16 @@ def _add_steps(node: NodeContext, job: TakenJob) -> Generator[ServerCall, Any, b
     return added
 
 
-def _throttle(node: NodeContext, job: TakenJob) -> Activity:
-    """Throttle all jobs that share this job's limit keys."""
+def _throttle(node: NodeContext, job: TakenJob) -> Code:
+    """Throttle all jobs that share this job's limit keys. Return its outcome, if it ends with that."""
+    seconds = _THROTTLES_S[job.name]
     try:
-        yield ServerCall(node.store_server, "throttle", partial(node.store.throttle, job.id, 3.0))
+        yield ServerCall(node.store_server, "throttle", partial(node.store.throttle, job.id, seconds))
     except QueueError as error:
         node.world.tell(node.name, "throttle failed", error)
+    if job.name == locked_jobs.REFUSED:
+        return RunEnd(job.token, EndKind.RAISED, ErrorRecord("Throttled", "planned"), snooze_s=seconds)
+    return None
 
 
 def _how_it_ended(job: TakenJob, rng: random.Random) -> RunEnd:

@@ -22,7 +22,6 @@ if TYPE_CHECKING:
 
     from callboard.backends.store.memory import MemoryStore
     from callboard.core.limits.key_spec import KeySpec
-    from callboard.core.records import Token
 
     from .snapshots import RowSnapshot
 
@@ -42,7 +41,6 @@ class LimitChecks:
         self.relieved = False
         self.specs: dict[str, KeySpec] = {}
         self._held: dict[str, set[str]] = defaultdict(set)
-        self._runs: dict[str, Token | None] = {}  # that have started in a worker process, and not ended
         self._starts: dict[str, deque[tuple[int, str]]] = defaultdict(deque)  # by key: those of the latest period
         self._turn: Counter[str] = Counter()  # by tenant: jobs admitted by this operation
         self._turns: dict[str, int] = {}  # by waiting tenant: other jobs admitted since its last one
@@ -56,7 +54,7 @@ class LimitChecks:
         spec = self.specs[job_id]
         for key in spec.keys:
             self._held[key].discard(job_id)
-            if new.state in HELD and not self._may_be_prefetched(job_id):  # `started` checks the others
+            if new.state in HELD and not self._may_be_prefetched(job_id):  # `LockChecks` has the others
                 self._held[key].add(job_id)
                 self._need(self._fit(self._held[key], key), "{} run at once under {}", self._held[key], key)
         is_admitted = old is not None and old.state is S.WAITING and new.state in {S.READY, *HELD}
@@ -99,17 +97,10 @@ class LimitChecks:
         }
 
     def started(self, job_id: str) -> None:
-        """Check the limits at a job's start. Every start counts towards a rate, despite faults and with no slack."""
+        """Check the rates at a job's start. Every start counts towards a rate, despite faults and with no slack."""
         if job_id not in self.specs:
             return
-        self._runs[job_id] = self._rows[job_id].token
         for key in self.specs[job_id].keys:
-            runs = [
-                one
-                for one, token in self._runs.items()
-                if key in self.specs[one].keys and (self._rows[one].state, self._rows[one].token) == (S.RUNNING, token)
-            ]
-            self._need(self._fit(runs, key), "{} have started under {}, and not ended", runs, key)
             self._check_rate(job_id, key)
 
     def _check_rate(self, job_id: str, key: str) -> None:
@@ -121,11 +112,6 @@ class LimitChecks:
         while now_ms - starts[0][0] >= limit.per_s * 1000:
             starts.popleft()
         self._need(self._fit([one for _, one in starts], key, limit.rate), "{} start in one period", starts)
-
-    def ended(self, job_id: str, token: Token) -> None:
-        """Record the end of a run."""
-        if self._runs.get(job_id) == token:
-            del self._runs[job_id]
 
     def _check_permits(self) -> None:
         """Check that no key has more start permits than its limit, whichever nodes die now."""

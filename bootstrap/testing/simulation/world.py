@@ -320,7 +320,9 @@ def readable(world: World, message: str = "", last: int = 120) -> str:
     """Format the history of the jobs that `message` names, followed by the end of the trace."""
     lines = [f"{at:9.3f}  {who:<6} {what} {detail}".rstrip() for at, who, what, detail in world.story]
     parts = [f"seed {world.seed}, {world.steps} steps, {world.now:.1f} s: {message}"]
-    for job_id in dict.fromkeys(re.findall(r"\b(?:j|w|k|siege|big|small)\d+|cron:\S+Z|\b0{12}f\w{19}", message)):
+    for job_id in dict.fromkeys(
+        re.findall(r"\b(?:j|w|k|siege|big|small)\d+|\b[be]\d-\d+|cron:\S+Z|\b0{12}f\w{19}", message)
+    ):
         history = [_only(line, job_id) for line in lines if re.search(rf"{re.escape(job_id)}\b", line)]
         parts += [f"the story of {job_id}:", *history[-40:]]
     return "\n".join([*parts, f"the last of {len(lines)} events:", *(line[:240] for line in lines[-last:])])
