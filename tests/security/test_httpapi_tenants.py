@@ -264,6 +264,11 @@ def test_tenant_can_not_hold_a_shared_unique_key_by_a_delay(http):
     assert [push(http, "a", "1", delay=delay).status_code for delay in (3600, 0)] == [403, 201]
 
 
+def test_tenant_can_delay_a_job_with_its_own_unique_key(http):
+    define(unique="import:{shop}")
+    assert [push(http, shop, "1", delay=3600).status_code for shop in "aba"] == [201, 201, 200]
+
+
 def test_ids_that_callboard_derives_are_refused(http, queue):
     define()
     derived = push(http, "a", "1", headers={"Idempotency-Key": "k"}).json()["id"]

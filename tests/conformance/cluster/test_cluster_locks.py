@@ -59,6 +59,13 @@ def test_a_released_lock_is_free(rig: ClusterRig):
     assert rig.b.acquire_lock("k", "two", 30.0).number > token.number
 
 
+@pytest.mark.smoke("etcd")
+def test_a_lock_keeps_its_number_however_often_it_is_extended(rig: ClusterRig):
+    tokens = [rig.a.acquire_lock("k", "one", 30.0) for _ in range(3)]
+    assert [token.number for token in tokens] == [tokens[0].number] * 3
+    assert rig.a.release_lock(tokens[-1]) is True
+
+
 def test_a_lock_is_not_released_by_another(rig: ClusterRig):
     token = rig.a.acquire_lock("k", "one", 30.0)
     for forged in (

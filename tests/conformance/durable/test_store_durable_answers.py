@@ -226,6 +226,18 @@ def test_wait_first_with_only_used_events_returns_one_again_with_a_warning(days)
     assert days.result(job_id) == ["add", "add"]
 
 
+@callboard.job(name="answers.race")
+def race():
+    current_job().receive("ok")
+    return current_job().wait_first("race", {"ok": event("ok"), "nap": nap.bind()})[0]
+
+
+def test_wait_first_with_a_used_event_waits_for_its_child(days):
+    days.queue.send(job_id := days.queue.push(race.bind()), "ok")
+    settle(days)
+    assert (days.result(job_id), warnings(days, job_id)) == ("nap", [])
+
+
 @callboard.job(name="answers.twice")
 def twice():
     return [current_job().wait_first("first", {"ok": event("ok")})[1], current_job().receive("ok")]

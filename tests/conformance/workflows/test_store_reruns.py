@@ -124,6 +124,17 @@ def test_also_if_it_still_runs_at_the_retry(days: Days):
     assert days.result(flow_id) == 2
 
 
+def test_failure_handler_runs_again_after_a_retry_of_one_of_two_failed_jobs(days: Days):
+    BROKEN.update("ab")
+    flow = Workflow().add("load", [load.bind("a"), load.bind("b")])
+    flow_id = days.queue.push(flow.add("report", tell.bind(), after="load", always=True))
+    days.work()
+    BROKEN.clear()
+    days.queue.failed.retry(f"{flow_id}~load~0")
+    days.work()
+    assert DONE == [("tell", None), "a", ("tell", None)]
+
+
 def test_impossible_rerun_is_refused(days: Days):
     flow_id = days.queue.push(Workflow().add("find", find.bind()))
     days.work()

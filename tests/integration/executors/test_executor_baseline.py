@@ -165,6 +165,7 @@ def test_the_retry_of_a_killed_job_is_refused_its_allocation(tmp_path):
 
 
 @pytest.mark.linux
+@pytest.mark.smoke
 def test_a_reserve_that_was_set_stays(tmp_path):
     app = app_with(tmp_path, MEMORY)
     with running("process", 1, app=app, child_memory_max_mb=100, child_memory_reserve_mb=256) as rig:

@@ -10,6 +10,7 @@ import pytest
 
 import callboard
 from callboard import current_job, testing
+from callboard.cli.main import run
 from callboard.core.errors import Conflict
 from callboard.core.monitoring.changes import read_changes, words_of
 from callboard.why import reason_of
@@ -176,6 +177,16 @@ def test_dry_run_reports_the_same_and_only_the_action_is_audited(queue):
     assert asyncio.run(queue.afork_all(step="b", on_progress=seen.append)) == preview
     assert ([*preview.done], [*preview.skipped], [*preview.refused], len(seen)) == ([done], [asleep], [undone], 3)
     assert [words_of(one).did for one in read_changes(queue.store).changes] == ["forked 1 job in {}"]
+
+
+def test_command_reports_a_refused_job_and_fails_though_it_forks_the_others(queue, capsys, monkeypatch):
+    monkeypatch.setattr("callboard.cli.selection.client_of", lambda _: callboard.Client())  # the store in memory
+    ran(queue, "b")
+    undone = ran(queue, "b undo fail")
+    assert run(["fork", "--all", "--step", "b", "--yes"]) == 1
+    out, err = capsys.readouterr()
+    assert "1 job forked; 1 refused" in out
+    assert undone in err
 
 
 def test_async_twins_rerun_and_cancel_only_what_matches(queue):

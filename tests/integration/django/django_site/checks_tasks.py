@@ -1,7 +1,8 @@
 """callboard as the backend of Django's Tasks, within Django's own tests."""
 # ruff: noqa: PT009, PT027 - Django runs these, not pytest
 
-from datetime import datetime, timedelta
+from datetime import UTC, datetime, timedelta
+from unittest import mock
 
 from django.test import TestCase, override_settings
 from django.utils import timezone
@@ -136,6 +137,17 @@ class Ran(WithQueue):
         self.assertTrue(result.errors[0].traceback.endswith("shelf.tasks.Refused: no: never\n"))
         self.assertNotIn("task_jobs.py", result.errors[0].traceback)
         self.assertEqual([name for name, _, _, status in self.received if status is FAILED], ["task_finished"])
+
+    def test_retries_move_the_last_attempt_and_not_the_start(self):
+        # No start is shown as earlier than the enqueue, so Django needs the queue's time.
+        now = datetime.fromtimestamp(self.queue.store.store_now_ms() / 1000, UTC)
+        with mock.patch.object(timezone, "now", return_value=now):
+            result = tasks.refuse.enqueue("no")
+        testing.drain(self.queue, max_jobs=1)
+        result.refresh()
+        first_at = result.last_attempted_at
+        self.assertEqual(self.ran(result).started_at, first_at)
+        self.assertGreater(result.last_attempted_at, first_at)
 
     def test_django_s_log_has_the_error(self):
         with self.assertLogs(task_api.signals.logger, "ERROR") as logs:
