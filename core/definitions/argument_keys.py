@@ -25,7 +25,7 @@ from callboard.core.limits.key_spec import COST_MAX, KEY_MAX, keys_of, merge_cos
 from callboard.core.text.printable import quoted
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Mapping, Sequence
+    from collections.abc import Callable, Mapping, Sequence
 
     from callboard.core.body import Body
     from callboard.core.definitions.definition import JobDefinition
@@ -126,17 +126,6 @@ def with_patterns(definition: JobDefinition) -> JobDefinition:
     )
     _check(definition, known)
     return definition
-
-
-def refuse_placeholders(options: JobOptions, arguments: Collection[str], what: str) -> None:
-    """Raise InvalidArgument if a literal key or tag has the name of one of the job's arguments in braces."""
-    for key in keys_in(options):
-        for name in _IN_BRACES.findall(key):
-            if name in arguments:
-                raise InvalidArgument(
-                    f"{what} does not fill in the argument {name}, so all such jobs would share {key!r}: "
-                    f"write an f-string, f{key!r}, or put the option in the job's definition"
-                )
 
 
 def _each(

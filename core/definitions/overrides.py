@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -10,6 +11,7 @@ from callboard.core.definitions.options import (
     PUSH_OPTIONS,
     JobOptions,
     has_patterns,
+    keys_in,
     parse_options,
     start_option,
 )
@@ -60,15 +62,24 @@ class Overrides(NamedTuple):
             )
 
 
+def _refuse_placeholders(options: JobOptions, arguments: Collection[str], what: str) -> None:
+    """Raise InvalidArgument if a literal key or tag has the name of one of the job's arguments in braces."""
+    for key in keys_in(options):
+        for name in arguments:
+            if re.search(rf"\{{{name}\b", key):
+                raise InvalidArgument(
+                    f"{what} does not fill in the argument {name}, so all such jobs would share {key!r}: "
+                    f"write an f-string, f{key!r}, or put the option in the job's definition"
+                )
+
+
 def overrides_of(
     given: Mapping[str, Any], what: str, arguments: Collection[str], earlier: Overrides | None = None
 ) -> Overrides:
     """Validate a job's own options, and put them over `earlier` ones. Raises UnknownOption, InvalidArgument."""
     options = parse_options(given, what=what)
     if has_patterns(options):
-        from callboard.core.definitions.argument_keys import refuse_placeholders  # noqa: PLC0415 - rarely needed
-
-        refuse_placeholders(options, arguments, what)
+        _refuse_placeholders(options, arguments, what)
     start_option(given)
     if earlier is not None:
         options = earlier.under(options)
