@@ -109,6 +109,7 @@ class Admission:
         self._throttles: dict[str, int] = {}  # how often, until they end
         self._checks = HolderChecks()
         self._passed_on: dict[str, int] = {}  # by wait list: jobs that its last read only moved to other lists
+        self._returning_from: dict[str, int] = {}  # by queue that is active again: the first position in its list
         self._queues_with_waiters: Collection[str] = ()
         self._batch_sizes: dict[str, int] = {}  # by queue, for as long as tenants wait there
         self.has_deferred = False
@@ -182,6 +183,7 @@ class Admission:
                 self.waiting.unblock(row.id)
             self._resume_mixed_lists()
         self.prefetch.unplanned = []
+        self._returning_from.clear()
         self.has_deferred = False
         self._keys.resume_lists(now_ms)
         served = [(wait_list, BATCH) for wait_list in self.waiting.inactive if self._serves(wait_list[len(RESTS) :])]
@@ -591,7 +593,16 @@ class Admission:
         if stopped := self.capacity.stops.first(spec.keys, now_ms):
             return self._list_of(spec, stopped)
         own = key_of_list(row.list_name)
-        for key in spec.keys if own is None else (own,):  # earlier jobs of its key and queue may wait for a slot
+        if row.list_name.startswith(RESTS):
+            self._returning_from.setdefault(spec.queue, position)
+        elif own is not None and position >= self._returning_from.get(spec.queue, inf):
+            return row.list_name  # an earlier job of its key may still be on its way back from the pause
+        return self._list_of_earlier_jobs(row, spec, position)
+
+    def _list_of_earlier_jobs(self, row: LimitedRow, spec: KeySpec, position: int) -> str | None:
+        """Return another list in which earlier jobs of this one's keys and queue wait for a slot, if any."""
+        own = key_of_list(row.list_name)
+        for key in spec.keys if own is None else (own,):
             if (slot_list := slot_list_of(spec, key)) in self.waiting.lengths and slot_list != row.list_name:
                 return slot_list
         for key in spec.keys if self.waiting.deferred.queues else ():
@@ -654,7 +665,9 @@ class Admission:
         key = self._key_for_slot(row, spec)
         wait_list = self._list_for_slot(spec, key)
         if wait_list != row.list_name:
-            self.waiting.backlogs.await_slot(wait_list, Turn(now_ms, is_first=key not in self.waiting.of_key))
+            # A first job's turn goes by its age, so that it loses nothing by each wait for another of its keys.
+            turn = Turn(now_ms) if key in self.waiting.of_key else Turn(asked_ms_of(position), is_first=True)
+            self.waiting.backlogs.await_slot(wait_list, turn)
             return self.waiting.move(row, wait_list, position)
         self.waiting.defer(row, rank, now_ms)
         self.has_deferred |= not self.free_slots.room(spec.queue) and self.waiting.is_awaited(key)

@@ -133,6 +133,18 @@ def test_a_long_list_moves_aside_before_another_queue_needs_its_key(rig, monkeyp
     assert is_slot_list(line_of(rig, "sync8"))
 
 
+def test_a_new_job_does_not_pass_those_that_return_from_a_pause(rig, monkeypatch):
+    monkeypatch.setattr("callboard.core.limits.admission.BATCH", 2)
+    cluster = Cluster(rig, q=2)
+    rig.store.set_paused("q", paused=True)
+    cluster.push("other", 4, key="other")
+    cluster.push("first", key="api")
+    rig.store.set_paused("q", paused=False)
+    rig.clock.advance(2)
+    cluster.push("second", key="api")
+    assert cluster.started == ["other0", "first0"]
+
+
 def test_a_serial_key_goes_on_in_another_queue_when_its_next_job_is_cancelled(rig):
     cluster = Cluster(rig, q=1, idle=1)
     cluster.push("sync", 2, serial="s")
