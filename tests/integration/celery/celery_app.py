@@ -22,6 +22,8 @@ logger = get_task_logger(__name__)
 
 def record(*words: object) -> None:
     """A line in a file that the test reads."""
+    if Path("setup.cfg").exists():  # a later test's Worker loads this module too, and runs its signals in the work tree
+        return
     with Path("calls.txt").open("a") as file:
         file.write(" ".join(map(str, words)) + "\n")
 
