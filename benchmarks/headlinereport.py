@@ -42,7 +42,8 @@ _PAGE = """\
 # Results
 
 `make bench` gives callboard and its peers the same work, and writes this page. [How to run it, and what makes it
-fair](README.md). Engines promise different things, which no figure shows: see the [comparison](../docs/comparison.md).
+fair](README.md). Engines promise different things, which no figure shows: see the \
+[comparison](../docs/index.md#compared-with-celery-dramatiq-rq-temporal-dbos-and-restate).
 
 ## Wins and losses
 
@@ -70,7 +71,8 @@ These are all other losses in the tables below, also to queues of other language
 
 Ten slots; `process` is callboard's default executor. For jobs/s, a backlog is pushed in bulk, and then the workers
 start. Jobs of 10 ms sleep. Latency and memory are those of idle workers; PSS counts shared memory once.
-callboard stores jobs that are [pushed together](../docs/jobs.md#bulk-enqueue) in one row. If you push one by one, go by
+callboard stores jobs that are [pushed together](../docs/jobs/jobs.md#bulk-enqueue) in one row. If you push one \
+by one, go by
 [the next section](#single-jobs-and-steps).
 
 {queues}

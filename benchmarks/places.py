@@ -21,7 +21,7 @@ from servers.process import free_port
 
 __all__ = ["DATABASE", "DISK", "KINDS", "Places", "free_port"]
 KINDS = ("redis", "redis-everysec", "sqlite", "postgresql", "mariadb", "mysql")
-"""redis syncs each write to the disk before it answers, as docs/stores.md has it; redis-everysec each second."""
+"""redis syncs each write to the disk before it answers, as the manual advises; redis-everysec each second."""
 DATABASE = "bench"
 _OPTIONS = {
     "postgresql": {

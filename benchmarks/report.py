@@ -71,7 +71,7 @@ _REAL_TEXT = """\
 Empty jobs are pushed one by one while the workers are stopped. Timing starts when they resume. CPU is that of the
 workers and the server, until half a second after the last job. A key lets one job run at a time. `process` is
 callboard's default executor. DBOS polls its two queues every 10 ms, and its waits keep their thread;
-callboard's give up the slot, except for a [short child](../docs/sagas.md#child-jobs)."""
+callboard's give up the slot, except for a [short child](../docs/durable/sagas.md#child-jobs)."""
 _ADMISSION_TEXT = """\
 Two baselines show what keys and tenants cost at least. *No admission* runs plain jobs, but assigns no more at a time
 than 100 with keys, or 1,000 with tenants.
@@ -82,7 +82,7 @@ _BYTES_HEAD = ["", "bytes of a waiting job"]
 _BYTES_TEXT = """\
 By how much an empty store grows for each no-op job of a bulk push: on Redis the memory without buffers, elsewhere the
 pages of all tables and indexes. In callboard, a job that is pushed alone
-[takes far more](../docs/stores-reference.md#single-jobs-in-redis)."""
+[takes far more](../docs/reference/servers.md#single-jobs-in-redis)."""
 _PARTS_HEAD = ["begun, UTC", "commit", "seed", "load", "command"]
 _PARTS_TEXT = """\
 These results were measured in parts, one after the other. Where a later part measured a queue again, only that one
@@ -126,7 +126,8 @@ SLEEPERS_HEAD = [
 APP_HEAD = ["runs on", "tasks/s", "CPU a task, ms", "pushes/s", "CPU a push, ms", "PSS, MiB"]
 APP_COLUMNS = (("app rate", 0), ("app cpu", 2), ("app push", 0), ("app push cpu", 2), ("app pss", 0))
 APP_TEXT = """\
-The same app on Celery's prefork worker and on [a node](../docs/celery.md), each with four processes and no results,
+The same app on Celery's prefork worker and on [a node](../docs/integrations/celery.md), each with four \
+processes and no results,
 drains a backlog of empty tasks. One Redis, which syncs each second, is broker or store. CPU includes the server's."""
 CALLS_TEXT = """\
 The callers are tasks of one async program. Each starts a job, waits for its result, checks it, and calls again.
@@ -141,7 +142,7 @@ _SCRIPTS = (
         ["store", "20 slots, jobs/s", "a limit of 20, jobs/s", "ratio"],
         """\
 Two nodes run jobs of 80 ms: in turns on 20 slots, and under a
-[limit key](../docs/limits-reference.md#brief-jobs) that lets 20
+[limit key](../docs/reference/jobs.md#brief-jobs) that lets 20
 run. At a ratio of 1, the limit is fully used.""",
     ),
     (

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 class Patch(NamedTuple):
-    """A row of `docs/patches.md`. `targets` has the names of its functions, by "module" or "module:Class"."""
+    """A row of `docs/reference/workers.md`. `targets` has the names of its functions, by "module" or "module:Class"."""
 
     purpose: str
     if_disabled: str

@@ -1,6 +1,6 @@
 """Celery's API on callboard: change `from celery import ...` to `from callboard.celery import ...`.
 
-See docs/celery-copy.md for what works, differs or is refused. `callboard celery check` reports that for a
+See docs/reference/celery.md for what works, differs or is refused. `callboard celery check` reports that for a
 project.
 """
 

@@ -1,1 +1,1 @@
-"""callboard as the broker, pool and result backend of the package `celery`. See docs/celery.md."""
+"""callboard as the broker, pool and result backend of the package `celery`. See docs/integrations/celery.md."""

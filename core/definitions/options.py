@@ -339,7 +339,7 @@ OPTIONS: Final = {
             "delay_s",
             default="0",
             flag="--in",
-            in_code=": [`later`](jobs.md#delayed-jobs) with a duration",
+            in_code=": [`later`](../jobs/jobs.md#delayed-jobs) with a duration",
             workflow="either",
         ),
         Option(
@@ -397,7 +397,7 @@ OPTIONS: Final = {
             lambda v: flag(v, "strict"),
             default="False",
             of_push=False,
-            in_code="; see [what changes](warnings.md#strict-jobs)",
+            in_code="; see [what changes](durable.md#strict-jobs)",
         ),
         Option(
             "record_arguments",
@@ -406,7 +406,7 @@ OPTIONS: Final = {
             lambda v: flag(v, "record_arguments"),
             default="False",
             of_push=False,
-            in_code="; see [inspect a run](steps.md#inspect-a-run)",
+            in_code="; see [inspect a run](../durable/durable.md#inspect-a-run)",
         ),
         Option(
             "unique",
@@ -415,7 +415,7 @@ OPTIONS: Final = {
             unique_of,
             "unique",
             takes="string, `Unique`",
-            in_code="; see [unique jobs](unique.md)",
+            in_code="; see [unique jobs](../jobs/pushing.md#unique-jobs-deduplication-debounce-and-replacement)",
             workflow="whole",
         ),
         Option(
@@ -425,7 +425,7 @@ OPTIONS: Final = {
             lambda v: flag(v, "at_most_once"),
             "at_most_once",
             default="False",
-            in_code="; see [at most once](idempotency.md#at-most-once)",
+            in_code="; see [at most once](../guarantees.md#at-most-once)",
             workflow="step",
         ),
         Option(
@@ -444,7 +444,7 @@ OPTIONS: Final = {
             lambda v: seconds(v, "result_ttl"),
             "result_ttl_s",
             default="3600",
-            in_code="; see [results](results.md)",
+            in_code="; see [results](../jobs/jobs.md#results-and-cancelling)",
             workflow="either",
         ),
         Option(
@@ -455,7 +455,7 @@ OPTIONS: Final = {
             "tags",
             "t",
             flag="--tag",
-            in_code=", in `context.tags`; see [find a job](jobs.md#find-a-job-by-tag)",
+            in_code=", in `context.tags`; see [find a job](../jobs/jobs.md#find-a-job-by-tag)",
             workflow="either",
         ),
         Option(
@@ -466,7 +466,7 @@ OPTIONS: Final = {
             "limit",
             "l",
             flag="--limit",
-            in_code="; one, a list, or a dict with costs; see [limits](limits.md)",
+            in_code="; one, a list, or a dict with costs; see [limits](../jobs/limits.md)",
             workflow="either",
         ),
         Option(
@@ -477,7 +477,7 @@ OPTIONS: Final = {
             "tenant",
             "n",
             takes="string, `Tenant`",
-            in_code="; see [fair shares](limits.md#multi-tenant-fairness)",
+            in_code="; see [fair shares](../jobs/limits.md#multi-tenant-fairness)",
             workflow="inherited",
         ),
         Option(
@@ -488,7 +488,7 @@ OPTIONS: Final = {
             "serial",
             "o",
             takes="string",
-            in_code="; see [entities](entities.md)",
+            in_code="; see [entities](../jobs/limits.md#entities-ordered-jobs-with-state)",
             workflow="step",
         ),
         Option(

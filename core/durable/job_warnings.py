@@ -76,8 +76,7 @@ class Rule(NamedTuple):
 
 WARNINGS: Final[dict[WarningCode, Rule]] = {
     "arguments_changed": Rule(
-        refuses="passes other arguments in a replay; it is refused only by [one "
-        "rule](durable-reference.md#changed-arguments)"
+        refuses="passes other arguments in a replay; it is refused only by [one rule](#changed-arguments)"
     ),
     "step_options_ignored": Rule(
         refuses="calls a `@callboard.step` function directly, behind a lambda or within another step"
@@ -99,21 +98,21 @@ WARNINGS: Final[dict[WarningCode, Rule]] = {
     "write_outside_transaction": Rule(
         refuses="is about to write through a second of a transactional session's `binds`"
     ),
-    "context_not_restored": Rule(refuses="can't restore [an agent's context](agents-reference.md#context-and-deps)"),
+    "context_not_restored": Rule(refuses="can't restore [an agent's context](#context-and-deps)"),
     "event_reused": Rule(
         refuses="takes one event in two waits",
-        strict="waits for [an event of its own](durable-reference.md#one-answer-for-each-job) if another job has "
-        "taken the first",
+        strict="waits for [an event of its own](#one-answer-for-each-job) if another job has taken the first",
     ),
     "error_incomplete": Rule(
-        refuses="[replays an error](durable-reference.md#errors-in-a-replay) that has lost its class, or a text that "
-        "it needs"
+        refuses="[replays an error](#errors-in-a-replay) that has lost its class, or a text that it needs"
     ),
     "stream_reordered": Rule(
-        refuses="[emits](streams.md#retries-and-rollbacks) other values in a replay, before a finished step's pieces"
+        refuses="[emits](../durable/messages.md#retries-and-rollbacks) other values in a replay, before a "
+        "finished step's pieces"
     ),
     "push_dropped": Rule(
-        refuses="pushes [under an id or unique key that it holds itself](unique.md#a-job-that-pushes-its-successor)",
+        refuses="pushes [under an id or unique key that it holds "
+        "itself](../jobs/pushing.md#a-job-that-pushes-its-successor)",
         warns="the job returned after it caught one failed push of concurrent children, and another one has failed",
         remedy="use `gather(..., return_exceptions=True)` to see each error",
     ),
@@ -122,7 +121,7 @@ WARNINGS: Final[dict[WarningCode, Rule]] = {
         remedy="use `job.compensate` for cleanup that must happen",
     ),
     "left_running": Rule(
-        warns="a stop [leaves a task or program running](retries.md#programs-after-a-timeout)",
+        warns="a stop [leaves a task or program running](../jobs/retries.md#programs-after-a-timeout)",
         remedy="end it in a `finally` block",
     ),
     "step_overran": Rule(
@@ -134,25 +133,26 @@ WARNINGS: Final[dict[WarningCode, Rule]] = {
         remedy="push a new job for the work that is left",
     ),
     "child_outlives_parent": Rule(
-        warns="the job completed before a [bound child](sagas.md#child-jobs), which goes on",
+        warns="the job completed before a [bound child](../durable/sagas.md#child-jobs), which goes on",
         remedy="await the child, or use the policy `cancel_always`",
     ),
     "kind_changed": Rule(
-        warns="new code uses a stored name for [another kind of call](durable-reference.md#changed-kinds-of-call), "
+        warns="new code uses a stored name for [another kind of call](#changed-kinds-of-call), "
         "which begins as a new one",
         remedy="give the new call its own name",
     ),
     "stream_not_replayed": Rule(
-        warns="a replay has not repeated pieces that were [emitted](streams.md) outside a step while it ran, so "
+        warns="a replay has not repeated pieces that were "
+        "[emitted](../durable/messages.md#streaming-from-a-job) outside a step while it ran, so "
         "readers have lost them",
         remedy="emit them within the step",
     ),
     "result_lost": Rule(
-        warns="the job completed, but its [result](results.md) could not be stored",
+        warns="the job completed, but its [result](../jobs/jobs.md#results-and-cancelling) could not be stored",
         remedy="return less, or plain data; set `result_ttl=0` if nobody reads it",
     ),
     "batch_not_shared": Rule(
-        warns="no other job can share its call of a [batched function](models-reference.md#where-the-function-runs); "
+        warns="no other job can share its call of a [batched function](jobs.md#where-the-function-runs); "
         "only in the log, once for each worker process",
         remedy="use `--executor QUEUE=thread`; in an async job, await `acall`",
     ),
@@ -162,21 +162,25 @@ WARNINGS: Final[dict[WarningCode, Rule]] = {
         remedy="write `progress(done / total)`",
     ),
     "messages_reordered": Rule(
-        warns="a fork or rerun may get its [messages](inbox.md) out of order. The original had cancelled a wait for a "
+        warns="a fork or rerun may get its [messages](../durable/messages.md) out of order. The original had "
+        "cancelled a wait for a "
         "message. That wait begins again and may get a new message, while later waits keep their older ones",
         remedy="if the order matters, push a new job and post the messages again",
     ),
     "child_order_unknown": Rule(
-        warns="a [fork or rerun](repair.md) from one child of a `gather` may repeat fewer children than you expect. It "
+        warns="a [fork or rerun](../durable/deploys.md#fork-and-rerun) from one child of a `gather` may repeat "
+        "fewer children than you expect. It "
         "should repeat those that ended later, but they were pruned, so their order is unknown and their results stay",
         remedy="restart from an earlier step, or push a new job",
     ),
     "compensation_not_copied": Rule(
-        warns="a [fork](repair.md) lacks a compensation that a kept step registered within itself",
+        warns="a [fork](../durable/deploys.md#fork-and-rerun) lacks a compensation that a kept step registered "
+        "within itself",
         remedy="if the fork fails, undo that work yourself",
     ),
     "chat_turn_dropped": Rule(
-        warns="a turn is not in the [chat's history](agents.md#chat-history), since it exceeds `max_bytes` even when "
+        warns="a turn is not in the [chat's history](../integrations/agents.md#chat-history), since it exceeds "
+        "`max_bytes` even when "
         "shortened",
         remedy="raise `max_bytes`",
     ),
@@ -190,27 +194,17 @@ WARNINGS: Final[dict[WarningCode, Rule]] = {
     ),
     "unreadable": Rule(warns="its stored warnings can't be decoded", remedy="look for `job.warning` in the log"),
     "child_not_undone": Rule(
-        strict="[undoes its completed bound children](durable-reference.md#undo-a-completed-child) if it does not "
+        strict="[undoes its completed bound children](#undo-a-completed-child) if it does not "
         "complete, and the losers of a race",
         remark="for a loser",
     ),
-    "turn_not_kept": Rule(
-        strict="[keeps its serial key's turn](durable-reference.md#how-a-job-ends) until it is undone"
-    ),
-    "step_not_retried": Rule(
-        strict="[calls a failed step again](durable-reference.md#steps-that-fail) after `RetryLater` in its handler"
-    ),
-    "child_not_retried": Rule(
-        strict="fails at once if it does not catch [a child's failure](durable-reference.md#children)"
-    ),
-    "provider_refused": Rule(
-        strict="fails at once if [a provider refuses its key or quota](agents-reference.md#errors-and-rate-limits)"
-    ),
-    "timeout_ignored": Rule(
-        strict="can't return after [its timeout](durable-reference.md#cancel-timeout-and-snooze)", remark="in the log"
-    ),
+    "turn_not_kept": Rule(strict="[keeps its serial key's turn](#how-a-job-ends) until it is undone"),
+    "step_not_retried": Rule(strict="[calls a failed step again](#steps-that-fail) after `RetryLater` in its handler"),
+    "child_not_retried": Rule(strict="fails at once if it does not catch [a child's failure](#children)"),
+    "provider_refused": Rule(strict="fails at once if [a provider refuses its key or quota](#errors-and-rate-limits)"),
+    "timeout_ignored": Rule(strict="can't return after [its timeout](#cancel-timeout-and-snooze)", remark="in the log"),
 }
-"""Every warning that a job can get. `make docs` writes the tables of `docs/warnings.md` from it."""
+"""Every warning that a job can get. `make docs` writes the tables of `docs/reference/durable.md` from it."""
 
 
 class JobWarning(NamedTuple):

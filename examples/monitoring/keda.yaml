@@ -1,5 +1,5 @@
 # KEDA starts and ends nodes by how many jobs could run now. The Service is in examples/deployment/kubernetes.yaml.
-# It asks the nodes, so one stays. To scale to zero, ask `callboard web --monitor` instead: see docs/fleet.md.
+# It asks the nodes, so one stays. To scale to zero, ask `callboard web --monitor` instead: see docs/production/clusters.md.
 apiVersion: keda.sh/v1alpha1
 kind: ScaledObject
 metadata:

@@ -23,7 +23,7 @@ def page(laptop, name, without=()):
 
 
 def fastapi_page(laptop):
-    return page(laptop, "docs/frameworks.md", without=("## Starlette", "## Litestar", "## Flask"))
+    return page(laptop, "docs/integrations/frameworks.md", without=("## Starlette", "## Litestar", "## Flask"))
 
 
 def test_the_first_example(laptop):

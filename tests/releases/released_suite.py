@@ -28,7 +28,7 @@ PUBLIC = re.compile(
     r"callboard(\.(testing|messages|web|django|sentry|tracing|pydantic_ai|openai_agents|celery"
     r"|core\.errors))?"
 )
-"""The modules of docs/api.md, and the one that defines the public errors."""
+"""The modules of docs/reference/api.md, and the one that defines the public errors."""
 OF_THE_MANUAL = re.compile(r"test_docs_\w+|test_\w+_manual")
 IN_PROCESS = re.compile(r"testing\.(drain|inline)\(|open_lab")
 EXCLUSIONS = tomllib.loads((HERE / "exclusions.toml").read_text())["exclude"]

@@ -22,10 +22,19 @@ class Page(NamedTuple):
     commands: list[str]
 
 
+def examples(file: str) -> dict[str, str]:
+    """Return the parts of a page by name: `page.md`, and `page.md:NAME` from each `<!-- example: NAME -->` on.
+
+    The code of each part runs by itself.
+    """
+    first, *rest = re.split(r"(?m)^<!-- example: (\S+) -->$", (MANUAL / file).read_text(encoding="utf-8"))
+    return {file: first} | {f"{file}:{name}": text for name, text in zip(rest[::2], rest[1::2], strict=True)}
+
+
 def text_of(name: str) -> str:
-    """Return a page or, for `page.md#Its heading`, one section."""
-    file, _, heading = name.partition("#")
-    text = (MANUAL / file).read_text(encoding="utf-8")
+    """Return a part of a page or, for `page.md#Its heading`, one section."""
+    part, _, heading = name.partition("#")
+    text = examples(part.partition(":")[0])[part]
     return text.split(f"\n## {heading}\n")[1].partition("\n## ")[0] if heading else text
 
 

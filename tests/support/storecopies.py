@@ -1,4 +1,4 @@
-"""Copies of stores, made and restored as docs/stores.md says."""
+"""Copies of stores, made and restored as docs/production/stores.md says."""
 
 from __future__ import annotations
 

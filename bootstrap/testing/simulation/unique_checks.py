@@ -1,4 +1,4 @@
-"""The invariant of unique keys: a push returns the holder's id for just as long as `docs/unique.md` says."""
+"""The invariant of unique keys: a push returns the holder's id for just as long as `docs/jobs/pushing.md` says."""
 
 from __future__ import annotations
 

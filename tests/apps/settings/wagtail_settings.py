@@ -1,4 +1,4 @@
-"""The project of `wagtail start`, on PostgreSQL, with a front-end cache and the two lines of docs/django.md."""
+"""The project of `wagtail start`, on PostgreSQL, with a front-end cache and the two lines of the Django guide."""
 
 import os
 

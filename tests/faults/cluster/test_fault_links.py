@@ -30,7 +30,7 @@ WORK_S = 1.0
 RESET_EVERY, RESETS, RESET_S = 100, 15 if FULL else 3, 60.0
 ROUND_TRIP_S, JITTER_S, SLOW_S = 0.5, 0.4, 30.0
 SLOW_LEASE_TTL_S = 10 * ROUND_TRIP_S
-"""As docs/stores-reference.md asks for."""
+"""As docs/reference/servers.md asks for."""
 
 
 class Links:

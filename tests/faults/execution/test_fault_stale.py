@@ -12,7 +12,7 @@ from kit import eventually
 ROUNDS = 50 if FULL else 3
 SLOTS = 2
 IDLE_S = 3.0
-"""The time for which a server lets a transaction of a stopped node lock others out (docs/stores-reference.md)."""
+"""The time for which a server lets a transaction of a stopped node lock others out (docs/reference/servers.md)."""
 MODES = ("a finish is on its way", "results wait in the node", "the children stand still too")
 """The ways in which a resumed node may report its old jobs; only the first is certain to show."""
 

@@ -1,7 +1,7 @@
 """A store half a second away: everything goes slower, and nothing breaks.
 
 A call is one round trip on Redis, one or two on PostgreSQL and MariaDB (test_round_trips.py counts
-them); the lease is the ten round trips that docs/stores-reference.md asks for.
+them); the lease is the ten round trips that docs/reference/servers.md asks for.
 """
 
 import faultjobs

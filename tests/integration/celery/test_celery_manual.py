@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING
 
 import pytest
 from clikit import Place
-from kit import ROOT
+from manualkit import text_of
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-PAGE = (ROOT / "docs" / "celery-copy.md").read_text()
+PAGE = text_of("reference/celery.md:celery-copy")
 FILES = {
     "__init__.py": "",
     "celery.py": """

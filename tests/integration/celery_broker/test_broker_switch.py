@@ -1,4 +1,4 @@
-"""docs/celery-switch.md with real brokers and Celery's own worker: there and back, and what can be left behind."""
+"""The manual's switch with real brokers and Celery's own worker: there and back, and what can be left behind."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from kit import ROOT, eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.linux, pytest.mark.timeout(400)]
 
-GUIDE = (ROOT / "docs" / "celery-switch.md").read_text()
+GUIDE = "".join((ROOT / "docs" / folder / "celery.md").read_text() for folder in ("integrations", "reference"))
 NEXT_WEEK = datetime.now(UTC).replace(microsecond=0) + timedelta(days=7)
 TASKS = """
 import os, time

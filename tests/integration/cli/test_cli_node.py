@@ -275,7 +275,7 @@ def test_events_go_to_a_file_of_the_format_asked_for(place):
 
 
 def test_a_log_file_can_be_copied_and_truncated_while_the_node_writes(place):
-    """As logrotate does with copytruncate: docs/deployment.md says so."""
+    """As logrotate does with copytruncate: docs/production/deployment.md says so."""
     log = place.folder / "node.log"
     node = NodeProcess(place.folder, ("--app", "shop", "--log-file", "node.log"), place.env)
     try:

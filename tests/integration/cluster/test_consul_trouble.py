@@ -30,7 +30,7 @@ service_prefix "callboard-" { policy = "write" }
 session_prefix "" { policy = "write" }
 node_prefix "" { policy = "read" }
 """
-"""As in docs/clusters-reference.md."""
+"""As in docs/reference/servers.md."""
 
 
 @pytest.fixture

@@ -1,4 +1,4 @@
-"""docs/django.md as its reader does it: a new project, three lines, one command; asked through HTTP."""
+"""docs/integrations/django.md as its reader does it: a new project, three lines, one command; asked through HTTP."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 pytestmark = pytest.mark.slow
 
-PAGE = (ROOT / "docs" / "django.md").read_text()
+PAGE = (ROOT / "docs" / "integrations/django.md").read_text()
 WAIT_S = 100.0
 TASKS = 500
 TOKEN = "t" * 32  # Django wants the same in a cookie and a header

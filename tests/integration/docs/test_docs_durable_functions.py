@@ -1,4 +1,4 @@
-"""The code of docs/durable.md runs on each store and executor, and in the testing kit, where weeks pass at once."""
+"""The code of docs/durable/ runs on each store and executor, and in the testing kit, where weeks pass at once."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from callboard.stores import migrate_store
 
 pytestmark = pytest.mark.slow
 
-PAGE = read("durable.md", "sagas.md", "workflows.md#Wait for an event", "durable-reference.md")
+PAGE = read("durable/durable.md", "durable/sagas.md", "durable/workflows.md#Wait for an event", "reference/durable.md")
 WEEKS = """
 from dunning import collect
 from orders import fulfil

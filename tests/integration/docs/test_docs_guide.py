@@ -2,7 +2,8 @@
 
 Before a block, `<!-- file: NAME -->` makes a file of it. Other Python blocks are one script a page, in order. Lines of
 console blocks that begin with `$` are run after them, but for a node, which is started before and goes on.
-Settings of other programs are blocks of their kind (`CONFIGURATION`).
+Settings of other programs are blocks of their kind (`CONFIGURATION`). `<!-- example: NAME -->` begins a part
+that runs as a page of its own.
 """
 
 from __future__ import annotations
@@ -17,7 +18,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 from kit import ROOT, eventually
-from manualkit import MANUAL, Page, read
+from make_site import manual_pages
+from manualkit import MANUAL, Page, examples, read, text_of
 from servers import shared
 
 import callboard
@@ -28,13 +30,24 @@ if TYPE_CHECKING:
 
 pytestmark = pytest.mark.slow
 
-WITH_SERVERS = {"frameworks.md", "durable.md"}  # test_web_frameworks.py and test_docs_durable_functions.py do it
-WITH_SERVERS |= {"sagas.md", "durable-reference.md"}  # they go on from durable.md
-WITH_SERVERS |= {"http.md", "http-reference.md"}  # test_httpapi_clients.py
-WITH_SERVERS |= {"agents.md", "testing-agents.md"}  # test_agents.py
-PAGES = ["../README.md", *sorted({path.name for path in MANUAL.glob("*.md")} - WITH_SERVERS)]
-PAGES = [name for name in PAGES if not (ROOT / "tests/integration/docs" / f"test_docs_{name[:-3]}.py").exists()]
-"""A page with a test file of its own, such as the tutorial, is left to that."""
+TESTED_ELSEWHERE = {
+    "tutorial.md",
+    "actors.md",
+    "durable/durable.md",  # test_docs_durable_functions.py, with the next two
+    "durable/sagas.md",
+    "reference/durable.md",
+    "durable/messages.md:streams",
+    "durable/deploys.md:repair",
+    "integrations/models.md",
+    "integrations/frameworks.md",  # test_web_frameworks.py
+    "integrations/http.md",  # test_httpapi_clients.py, with the next
+    "reference/web.md",
+    "integrations/agents.md",  # test_agents.py, with the next
+    "integrations/agents.md:testing-agents",
+}
+PAGES = [
+    name for file in ("../README.md", *manual_pages(ROOT)) for name in examples(file) if name not in TESTED_ELSEWHERE
+]
 RUN_S = 60
 
 
@@ -87,7 +100,7 @@ def node_leads(folder: Path) -> bool:
 @pytest.fixture
 def database(name: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     """For pages whose apps need one."""
-    if "DATABASE_URL" not in (MANUAL / name).read_text(encoding="utf-8"):
+    if "DATABASE_URL" not in text_of(name):
         yield
         return
     with shared.database("postgresql", prepare_nothing) as url:
@@ -119,7 +132,7 @@ def test_the_page_s_code_runs(name: str, folder: Path, background: list[subproce
 
 
 def test_the_first_steps_lead_somewhere(folder: Path, background: list[subprocess.Popen[bytes]]):
-    page = read("start.md")
+    page = read("jobs/queues.md")
     lay_out(page, folder)
     with (folder / "node.log").open("wb") as log:
         background.append(subprocess.Popen(words(page.background[0]), cwd=folder, stdout=log, stderr=log))
@@ -134,10 +147,10 @@ def test_the_first_steps_lead_somewhere(folder: Path, background: list[subproces
 
 
 def test_the_tables_name_what_there_is():
-    text = (MANUAL / "testing.md").read_text()
+    text = (MANUAL / "jobs/testing.md").read_text()
     for name in callboard.testing.__all__:
         assert f"`{name}" in text or name in {"InlineQueue", "PushedJob"}, name
-    reference = (MANUAL / "reference.md").read_text()
+    reference = (MANUAL / "reference/settings.md").read_text()
     source = "".join(
         (ROOT / "bootstrap" / name).read_text()
         for name in ("connections.py", "config/drivers.py", "config/environment_keys.py")

@@ -30,7 +30,7 @@ with callboard.Worker(queue, config):
 @pytest.mark.slow
 @pytest.mark.timeout(900)
 def test_the_guide_s_code_works(tmp_path):
-    for name, text in read("models.md").files.items():
+    for name, text in read("integrations/models.md").files.items():
         (tmp_path / name).write_text(text)
     done = subprocess.run(
         [sys.executable, "-c", PROGRAM],

@@ -1,4 +1,4 @@
-"""docs/repair.md: its three commands repair 50 of 200 jobs on a real node, and touch no other."""
+"""docs/durable/deploys.md: its three commands repair 50 of 200 jobs on a real node, and touch no other."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ import sys
 import pytest
 from clikit import Place
 from kit import eventually
-from manualkit import MANUAL, read
+from manualkit import read, text_of
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
-PAGE = read("repair.md")
-OUTPUTS = re.findall(r"^\$ .*\n((?:(?!\$ |```).*\n)*)", (MANUAL / "repair.md").read_text(), re.MULTILINE)
+PAGE = read("durable/deploys.md:repair")
+OUTPUTS = re.findall(r"^\$ .*\n((?:(?!\$ |```).*\n)*)", text_of("durable/deploys.md:repair"), re.MULTILINE)
 ORDERS, COMPLETED = range(1, 201), range(1, 49)
 
 

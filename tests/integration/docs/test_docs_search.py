@@ -19,24 +19,24 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200)]
 
 BUILD_S = 900
 PAGE_OF = {
-    "concurrency": "limits",
-    "rate limit": "limits",
-    "multi-tenant": "limits",
-    "retry": "retries",
-    "backoff": "retries",
-    "dead letter": "retries",
-    "priority": "jobs",
-    "idempotency": "idempotency",
-    "periodic": "scheduling",
-    "durable": "durable|steps",
-    "saga": "sagas",
-    "signal": "durable|patterns",
-    "webhook": "durable",
-    "fan-out": "workflows",
-    "batching": "models|patterns",
-    "cancel in progress": "patterns|unique",
-    "graceful shutdown": "deployment",
-    "streaming": "streams",
+    "concurrency": "jobs/limits",
+    "rate limit": "jobs/limits",
+    "multi-tenant": "jobs/limits",
+    "retry": "jobs/retries",
+    "backoff": "jobs/retries",
+    "dead letter": "jobs/retries",
+    "priority": "jobs/(jobs|queues)",
+    "idempotency": "guarantees",
+    "periodic": "jobs/scheduling",
+    "durable": "durable/durable",
+    "saga": "durable/sagas",
+    "signal": "durable/(durable|messages)",
+    "webhook": "durable/durable",
+    "fan-out": "durable/workflows",
+    "batching": "integrations/models|durable/messages",
+    "cancel in progress": "durable/messages|jobs/pushing",
+    "graceful shutdown": "production/deployment",
+    "streaming": "durable/messages",
     "push_many": "api/queue",
 }
 DIALOG = "[...document.body.children].find(one => one.shadowRoot)?.shadowRoot"
@@ -95,7 +95,7 @@ def test_each_word_leads_to_its_page_first_or_second(browser, address):
 def test_pages_show_their_pictures_and_fit_a_phone(browser, address):
     browser.size(*PHONE)
     try:
-        for page in ("board", "comparison", "api/queue"):
+        for page in ("production/dashboard", "index", "api/queue"):
             browser.open(f"{address}/{page}.html")
             assert browser.run("return [...document.images].every(one => one.naturalWidth)"), page
             assert browser.run("return document.documentElement.scrollWidth <= innerWidth"), page
@@ -103,8 +103,13 @@ def test_pages_show_their_pictures_and_fit_a_phone(browser, address):
         browser.size(*WIDE)
 
 
+def test_a_former_address_leads_to_its_section(browser, address):
+    browser.open(f"{address}/retries.html#timeouts")
+    eventually(lambda: browser.run("return location.href").endswith("/jobs/retries.html#timeouts"), WAIT_S, "it moves")
+
+
 def test_each_public_name_has_its_entry(site):
-    subjects = runpy.run_path(str(ROOT / "docs" / "make_site.py"))["subjects"](ROOT)
+    subjects = runpy.run_path(str(ROOT / "tools" / "docs" / "make_site.py"))["subjects"](ROOT)
     entries = {name for page in (site / "api").glob("*.html") for name in re.findall(r' id="(.*?)"', page.read_text())}
     assert {"callboard.Queue.push", *(name for names in subjects.values() for name in names)} - entries == set()
 
@@ -124,14 +129,15 @@ def test_links_lead_somewhere_and_nothing_is_loaded_from_other_hosts(site):
 @pytest.mark.parametrize(("anchor", "argument"), [("wrong", "job"), ("api", "wrong")])
 def test_a_wrong_anchor_or_docstring_fails_the_build(anchor, argument, tmp_path):
     shutil.copytree(ROOT / "docs", tmp_path / "docs", ignore=shutil.ignore_patterns("*.md", "internals", "pictures"))
-    (tmp_path / "docs" / "index.md").write_text(f"# Shop\n\nSee [the API](api.md#{anchor}).\n")
-    (tmp_path / "docs" / "api.md").write_text("# API\n")
+    (tmp_path / "docs" / "index.md").write_text(f"# Shop\n\nSee [the API](reference/api.md#{anchor}).\n")
+    (tmp_path / "docs" / "reference/api.md").write_text("# API\n")
+    shutil.copytree(ROOT / "tools/docs", tmp_path / "tools/docs")
     (tmp_path / "bootstrap").mkdir()
     (tmp_path / "bootstrap" / "__init__.py").write_text(
         f'def push(job: str):\n    """Push.\n\n    Args:\n        {argument}: A job.\n    """\n'
     )
     done = subprocess.run(
-        [ROOT / ".venv/site/bin/python", "docs/make_site.py", "site"],
+        [ROOT / ".venv/site/bin/python", "tools/docs/make_site.py", "site"],
         cwd=tmp_path,
         capture_output=True,
         text=True,

@@ -64,7 +64,7 @@ def run(folder, files, app, executor, script):
 
 @pytest.mark.parametrize("executor", ["process", "thread", "asyncio"])
 def test_the_page_on_streams(tmp_path, executor):
-    page = read("streams.md")
+    page = read("durable/messages.md:streams")
     assert page.script.count("assert ") >= 3
     run(tmp_path, page.files, "articles", executor, page.script)
 
@@ -77,7 +77,7 @@ def test_transactional_steps_with_sqlalchemy_and_django(tmp_path, executor):
         db.execute("CREATE TABLE bookings (trip)")
         run(
             tmp_path,
-            {**read("durable.md", "sagas.md", "durable-reference.md").files, "trips_app.py": DJANGO},
+            {**read("durable/durable.md", "durable/sagas.md", "reference/durable.md").files, "trips_app.py": DJANGO},
             "trips_app",
             executor,
             BOOK,

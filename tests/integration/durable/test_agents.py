@@ -111,7 +111,9 @@ def test_pyright_accepts_the_adapters(tmp_path):
 
 @pytest.mark.slow
 def test_the_manual_s_tests_of_agents_pass(tmp_path):
-    for name, text in (read("agents.md").files | read("testing-agents.md").files).items():
+    for name, text in (
+        read("integrations/agents.md").files | read("integrations/agents.md:testing-agents").files
+    ).items():
         (tmp_path / name).write_text(text)
     assert "3 passed" in python("-m", "pytest", "-q", folder=tmp_path)
 
@@ -119,7 +121,7 @@ def test_the_manual_s_tests_of_agents_pass(tmp_path):
 @pytest.mark.slow
 @pytest.mark.parametrize("executor", ["process", "thread", "asyncio"])
 def test_the_manual_and_run_sync_on_a_node(tmp_path, executor):
-    page, place = read("agents.md"), Place(tmp_path)
+    page, place = read("integrations/agents.md"), Place(tmp_path)
     for name, text in {**page.files, "every.py": APP}.items():
         (tmp_path / name).write_text(text)
     pushes = "import every; print(every.billing.settle.push('go'), every.plain.push())"

@@ -165,7 +165,7 @@ def test_a_hook_is_a_function():
 
 @pytest.mark.slow
 def test_the_manuals_hook_reports_an_error_to_sentry_before_the_process_ends(tmp_path):
-    page = (ROOT / "docs" / "hooks.md").read_text()
+    page = (ROOT / "docs" / "integrations/frameworks.md").read_text()
     app = tmp_path / "errors.py"
     app.write_text(page.partition("<!-- file: errors.py -->\n```python\n")[2].partition("```")[0])
     received = []

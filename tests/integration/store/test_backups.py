@@ -1,4 +1,4 @@
-"""The copies that docs/stores.md names, made while jobs are pushed and run; restored, all goes on."""
+"""The copies that docs/production/stores.md names, made while jobs are pushed and run; restored, all goes on."""
 
 from __future__ import annotations
 

@@ -14,7 +14,8 @@ from typing import TYPE_CHECKING
 import httpx
 import pytest
 from djangokit import environment, python_with, running
-from kit import ROOT, eventually, require
+from kit import eventually, require
+from manualkit import text_of
 from servers.process import free_port
 
 import callboard
@@ -28,9 +29,7 @@ FILE = re.compile(r"<!-- file: (\S+) -->\n```\w+\n(.*?)^```$", re.DOTALL | re.MU
 COMMAND = re.compile(r"^(?:callboard|uvicorn|flask|curl) .*$", re.MULTILINE)
 SERVERS = ("uvicorn", "flask --app shop run")
 SECTIONS = dict(
-    re.findall(
-        r"^## ([^\n]*)\n(.*?)(?=^## |\Z)", (ROOT / "docs" / "frameworks.md").read_text(), re.DOTALL | re.MULTILINE
-    )
+    re.findall(r"^## ([^\n]*)\n(.*?)(?=^## |\Z)", text_of("integrations/frameworks.md"), re.DOTALL | re.MULTILINE)
 )
 READS = {
     "fastapi": ("FastAPI", "Tests"),

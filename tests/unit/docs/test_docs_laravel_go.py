@@ -10,7 +10,7 @@ import callboard
 
 
 def test_each_python_name_is_public():
-    cells = re.findall(r"(?m)^\|.*\|(.*)\|$", (ROOT / "docs" / "laravel-go.md").read_text())
+    cells = re.findall(r"(?m)^\|.*\|(.*)\|$", (ROOT / "docs" / "reference/laravel-go.md").read_text())
     names = re.findall(r"`(\w+)(?:\.(\w+))?(?:\([^`]*\))?`", "\n".join(cells))
     assert len(names) > 60
     for name, attribute in names:

@@ -18,6 +18,7 @@ PAGES = sorted(
 )
 CODE = re.compile(r"^```.*?^```|`[^`\n]*`", re.DOTALL | re.MULTILINE)
 FILE = re.compile(r"`((?:core|actors|backends|bootstrap|tests|docs|benchmarks)/[\w/.*-]+|test_\w+\.py)`")
+PROMISE = re.compile(r"\b[GS]\d+\b")
 LINK = re.compile(r"\]\((?!\w+:)([^)#\s]*)(?:#([^)\s]*))?\)")
 
 
@@ -71,11 +72,11 @@ def rows(text: str) -> list[list[str]]:
 
 
 def test_each_promise_has_its_tests_in_the_internals():
-    checks = (ROOT / "docs" / "security-reference.md").read_text().partition("## What callboard checks")[2]
-    promised = rows((ROOT / "docs" / "guarantees.md").read_text()) + rows(checks)
+    pages = "".join((ROOT / "docs" / name).read_text() for name in ("guarantees.md", "reference/servers.md"))
+    promised = set(PROMISE.findall(pages))
     tested = rows((ROOT / "docs" / "internals" / "promises.md").read_text())
     assert promised
-    assert [row[0] for row in tested] == [row[0] for row in promised]
+    assert {row[0] for row in tested if PROMISE.fullmatch(row[0])} == promised
     assert [row for row in tested if not FILE.search(row[-1])] == []
 
 

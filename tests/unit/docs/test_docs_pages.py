@@ -7,7 +7,7 @@ import runpy
 import pytest
 from kit import ROOT
 
-PAGES = runpy.run_path(str(ROOT / "docs" / "make.py"))["PAGES"]
+PAGES = runpy.run_path(str(ROOT / "tools" / "docs" / "make.py"))["PAGES"]
 
 
 @pytest.mark.parametrize("name", sorted(PAGES))

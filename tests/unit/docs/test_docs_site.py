@@ -12,7 +12,7 @@ from kit import ROOT
 
 import callboard
 
-site = SimpleNamespace(**runpy.run_path(str(ROOT / "docs" / "make_site.py")))
+site = SimpleNamespace(**runpy.run_path(str(ROOT / "tools" / "docs" / "make_site.py")))
 
 
 @pytest.fixture
@@ -23,7 +23,7 @@ def root(tmp_path):
             "docs/index.md": b"# shop\n\nA small\nshop.\n\n## Jobs\n\n| [Old](old.md) | its subject |\n",
             "docs/old.md": b"# Old\n[a](../examples/a/README.md#run) [b](internals/b.md#why) `[c](c.md)` [`d`](new.md)",
             "docs/new.md": b"# A new page\n",
-            "docs/api.md": b"# API\n| Queues | `Old` |\n",
+            "docs/reference/api.md": b"# API\n| Queues | `Old` |\n",
             "docs/internals/b.md": b"",
             "examples/a/README.md": b"[back](../../docs/old.md) [code](run.py)",
             "examples/a/run.py": b"",
@@ -45,8 +45,16 @@ def test_every_public_name_is_in_the_reference_once():
 
 def test_llms_txt_links_to_every_page():
     linked = set(re.findall(r"\]\((\S+\.md)\)", site.llms_txt(ROOT)))
-    assert {page.name for page in (ROOT / "docs").glob("*.md")} - linked == {"index.md"}
+    assert set(site.manual_pages(ROOT)) - linked == {"index.md"}
     assert linked <= site.collect(ROOT).keys()
+
+
+def test_former_addresses_lead_to_pages_and_replace_none():
+    pages = {page.replace(".md", ".html") for page in site.manual_pages(ROOT)}
+    targets = {old: re.search(r'href="(.*?)"', text.decode())[1] for old, text in site.redirects(ROOT).items()}
+    assert targets["board.html"] == "production/dashboard.html"
+    assert set(targets.values()) <= pages
+    assert not targets.keys() & pages
 
 
 def test_a_page_or_name_that_nobody_listed_is_in_the_site(root):

@@ -128,7 +128,7 @@ def test_any_eight_slices_in_a_row_have_each_case_once_and_equal_shares_of_a_fil
         ("backends/store/migration/redis_jobs.py", "migration"),
         ("bootstrap/web/redaction.py", "web"),
         ("core/limits/wait_lists.py", "limits"),
-        ("docs/jobs.md", "docs"),
+        ("docs/jobs/jobs.md", "docs"),
     ],
 )
 def test_a_file_belongs_to_its_feature(path, feature):

@@ -78,7 +78,7 @@ def test_invalid_schema_is_refused(schema: str):
 
 def test_the_manuals_rights_cover_the_tables_of_later_migrations(url: str):
     """Its SQL is run by the tables' owner, on those of an older version."""
-    page = (ROOT / "docs" / "stores-reference.md").read_text()
+    page = (ROOT / "docs" / "reference/servers.md").read_text()
     manual = re.search(r"```sql\n(CREATE ROLE .*?)```", page, re.DOTALL)
     at, role = urlsplit(url), f"worker_{urlsplit(url).path[-12:]}"
     load("postgresql", url)

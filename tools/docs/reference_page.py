@@ -1,0 +1,252 @@
+"""The reference pages of commands, settings and events, from the help texts and tables in the code."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+import click
+
+from callboard.cli.main import cli
+from callboard.cli.options import EXIT_CODES
+from callboard.config.sources import SETTINGS
+from callboard.core.definitions.options import OPTIONS, Kind
+from callboard.core.events import EVENTS
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+WIDTH: Final = 100
+COMMON: Final = {"store", "cluster", "as_json"}
+"""Options that nearly every command has: the page explains them once."""
+
+
+def commands_page() -> str:
+    """Return the page of commands."""
+    root = click.Context(
+        cli,
+        info_name="callboard",
+        terminal_width=WIDTH,
+        max_content_width=WIDTH,
+        help_option_names=cli.context_settings["help_option_names"],
+    )  # commands cache these
+    commands = "\n".join(
+        f"{'#' * (ctx.command_path.count(' ') + 1)} {ctx.command_path}\n\n{_block(ctx)}" for ctx in _contexts(root)
+    )
+    return _COMMANDS.format(commands=commands)
+
+
+def settings_page() -> str:
+    """Return the page of settings."""
+    settings = "\n".join(
+        f"| `{setting.name}` | {f'`{setting.flag}`' if setting.flag else '-'} | `{setting.variable}` | "
+        f"{setting.meaning.replace('|', chr(92) + '|')} | {f'`{setting.default}`' if setting.default else '-'} |"
+        for setting in SETTINGS.values()
+    )
+    return _SETTINGS.format(settings=settings)
+
+
+def events_page() -> str:
+    """Return the page of events."""
+    events = "\n".join(f"| `{name}` | {doc.level} | {doc.meaning} |" for name, doc in sorted(EVENTS.items()))
+    return _EVENTS.format(events=events)
+
+
+def options_table() -> str:
+    """Return the table of job options, for the page about jobs."""
+    rows = "\n".join(
+        f"| `{option.name}` | {'yes' if option.of_push else ''} | {'yes' if option.of_job else ''} | "
+        f"{option.takes or _TAKES[option.kind]} | {option.default} | {option.meaning}{option.in_code} |"
+        for option in OPTIONS.values()
+    )
+    return f"{OPTIONS_HEAD}\n|---|---|---|---|---|---|\n{rows}\n"
+
+
+OPTIONS_HEAD: Final = "| option | of the push | of the job | takes | default | |"
+_TAKES: Final[dict[Kind, str]] = {
+    "name": "string",
+    "key": "string",
+    "seconds": "seconds, `timedelta`",
+    "whole": "number",
+    "flag": "bool",
+    "words": "list of strings",
+    "pairs": "dict of strings",
+    "instant": "aware `datetime`",
+    "classes": "an exception class or a tuple of them",
+}
+
+
+def _contexts(parent: click.Context) -> Iterator[click.Context]:
+    command = parent.command
+    if not isinstance(command, click.Group) or command.name == "node":  # `node drain` is `drain`
+        return
+    for name in command.list_commands(parent):
+        found = command.get_command(parent, name)
+        if found is not None:
+            ctx = click.Context(found, info_name=name, parent=parent, terminal_width=WIDTH, max_content_width=WIDTH)
+            yield ctx
+            yield from _contexts(ctx)
+
+
+def _block(ctx: click.Context) -> str:
+    """Return a command's help, without the parts common to all commands."""
+    command, formatter = ctx.command, ctx.make_formatter()
+    command.format_usage(ctx, formatter)
+    command.format_help_text(ctx, formatter)
+    options = [option for option in command.params if isinstance(option, click.Option) and option.name not in COMMON]
+    if command.name == "node":  # each of them is a setting
+        formatter.write_paragraph()
+        formatter.write_text("Options: all settings that have a flag, and --reload.")
+    elif options:
+        with formatter.section("Options"):
+            formatter.write_dl([record for option in options if (record := option.get_help_record(ctx)) is not None])
+    if isinstance(command, click.Group):
+        command.format_commands(ctx, formatter)
+    if more := (command.epilog or "").removeprefix(EXIT_CODES).strip():
+        formatter.write_paragraph()
+        formatter.write_text(f"Exit code {more}")
+    text = "\n".join(line.rstrip() for line in formatter.getvalue().splitlines())
+    return f"```text\n{text}\n```\n"
+
+
+_COMMANDS: Final = """# Commands
+
+<!-- `make docs` writes this page from the code. -->
+
+Commands find the store and the cluster by the [settings](settings.md). Almost all of them take:
+
+| option | |
+|---|---|
+| `--store URL`, `--cluster URL` | another store or cluster backend than the settings name |
+| `--json` | print JSON, for scripts |
+| `-h`, `--help` | show the help |
+
+| exit code | |
+|---|---|
+| 0 | done |
+| 1 | the command failed |
+| 2 | usage error |
+| 3 | a server or file can't be reached |
+
+**A node's name** is what `callboard node --node-id n1` gives it, and what `callboard status` shows under NODE. Other
+commands take that name: `callboard drain n1`, `callboard scale emails 5 --node n1` (or `--node-id n1`).
+
+If a command has done its work but can't print the result (a full disk, say), it still ends with 0 and prints the result
+to standard error. So a script that retries failures never pushes a job twice. A command that only shows something ends
+with 1 in that case.
+
+For completion with Tab, run `eval "$(_CALLBOARD_COMPLETE=bash_source callboard)"`. For other shells, write `zsh_source`
+or `fish_source` instead.
+
+{commands}"""
+
+_SETTINGS: Final = """# Settings
+
+<!-- `make docs` writes this page from the code. -->
+
+A setting comes from its flag, else from its environment variable, else from a file in the working directory:
+`callboard.toml`, or the table `[tool.callboard]` in `pyproject.toml` (not both). Times are in seconds, or have
+a unit: `10s`, `5m`, `1h30m`. `callboard doctor` shows each value and where it comes from.
+
+| in a file | flag | variable | meaning | default |
+|---|---|---|---|---|
+{settings}
+
+A list is an array in a file, a repeated flag on the command line, and words separated by spaces in a variable:
+
+```toml
+# callboard.toml
+app = ["myapp.jobs"]
+store = "sqlite:///jobs.db"
+queues = ["emails:10", "reports=1,default=3:4"]
+stop_grace = 60
+```
+
+```text
+CALLBOARD_QUEUES="emails:10 default:4" callboard node --app myapp.jobs
+```
+
+**Queues.** `emails:10` is a pool of ten slots for one queue. `reports=1,default=3:4` is a pool of four slots for two
+queues, served by weight: one to three. Without a number, a pool has five slots. A node has up to 200 pools, and
+each has processes of its own.
+
+**Secrets.** An address with a password is refused as a flag, because every user of the machine can read the arguments
+of a process. Put the address into `CALLBOARD_STORE`, or into a file of mode 0600 that `store_file` names. A file that
+belongs to root may have mode 0440, as container platforms mount it. The same holds for `cluster` and `cluster_file`,
+and for `cluster_key`, which has no flag at all. A `callboard.toml` that contains a secret is such a file itself.
+
+**Typing errors.** An unknown key in a file is an error, with a suggestion. `callboard doctor` reports unknown variables
+that begin with `CALLBOARD_`.
+
+**Debugging.** `CALLBOARD_DEBUG=1` shows a traceback where a command would print one line.
+
+## Variables of programs
+
+`callboard.connect()` and `function.push` use the same store as nodes in the same working directory:
+from `CALLBOARD_STORE` or `CALLBOARD_STORE_FILE`, else from the settings file. A node that a program starts
+(`callboard.Worker`, `callboard.DistributedQueue`) finds its cluster the same way, and takes all other settings from the
+code.
+
+Nodes, their jobs and programs all read `CALLBOARD_PAYLOAD_KEY`, or the file of mode 0600 that
+`CALLBOARD_PAYLOAD_KEY_FILE` names. It [encrypts what jobs carry](../production/security.md#a-payload-key), and \
+has no flag and no key
+in a settings file. Nor has `CALLBOARD_RESULTS`, the folder or address of [large \
+results](../jobs/jobs.md#large-results).
+`CALLBOARD_API_KEY` (or `CALLBOARD_API_KEY_FILE`) and `CALLBOARD_API_URL`, for the [HTTP \
+API](../integrations/http.md), are likewise
+read only from the environment.
+
+Programs can also name their store by these variables, which a [driver](#other-names) reads:
+
+| variable | default | |
+|---|---|---|
+| `QUEUE_DRIVER` | `database` | the driver of `connect()` and `function.push`: `memory`, `database` or `redis` |
+| `QUEUE_MEMORY_MAX_JOBS` | 1000 | how many jobs may wait or run at once; a push beyond that raises `QueueFull` |
+| `QUEUE_DATABASE_CONNECTION` | `default` | an address; `default` means the store that nodes here use |
+| `QUEUE_DATABASE_QUEUE` | `default` | the default queue; if set, stats and health count that queue alone |
+| `QUEUE_DATABASE_TABLE` | `jobs` | prefix of the tables: `foo` makes `foo_packs`, `foo_queues` and so on; \
+`jobs` makes `callboard_packs` and so on. Up to 31 of a-z, 0-9 and `_` |
+| `QUEUE_REDIS_HOST` | `localhost` | a host, or the path of a Unix socket |
+| `QUEUE_REDIS_PORT`, `QUEUE_REDIS_DB`, `QUEUE_REDIS_PASSWORD` | 6379, 0, none | |
+| `QUEUE_REDIS_QUEUE` | `default` | as `QUEUE_DATABASE_QUEUE` |
+
+**Nodes and commands ignore the `QUEUE_*` variables.** Give them the same store by its address, with the table in it:
+`callboard node --app myapp.jobs --store 'sqlite:///jobs.db?table=foo'`. `callboard doctor` points out variables that
+are set and ignored.
+
+## Other names
+
+The manual says [`connect`](../jobs/jobs.md#connect-to-a-queue) for your queue, and \
+[`later`](../jobs/jobs.md#delayed-jobs) for a job that waits. These
+work, too:
+
+| name | |
+|---|---|
+| `callboard.configure(address)` | as `connect(address)`, and makes that store the process's default, whatever \
+variables and files say. If the server can't be reached, it raises an error, but the address still holds: later \
+pushes try again |
+| `callboard.driver()`, `driver(queue="emails")` | the same as `connect()`, `connect(queue="emails")` |
+| `callboard.driver("database")`, `"redis"`, `"memory"` | the queue that the `QUEUE_*` variables above describe |
+| the [options](jobs.md#options) `delay`, `eta` and `at`; `--in`, `--eta` and `--at` of \
+`callboard push` | `later` |
+
+`Client.queue` is the queue of a client's store. `Client.push`, `push_named` and the message `PushJobs` also push.
+A `Client` itself [runs admin commands and queries \
+nodes](../production/operating.md#operate-from-a-program).
+"""
+
+_EVENTS: Final = """# Events
+
+<!-- `make docs` writes this page from the code. -->
+
+Nodes log events as JSON lines, or as coloured text on a terminal. Every event has the fields `time`, `level`,
+`event`, `actor` and `node`; `epoch` while its node leads; `job`, `token` and `queue` where they apply. In the table,
+further fields follow the colon.
+
+Events of level `info` summarise batches. Events of level `debug` are about single jobs. They are written only while
+somebody follows them (`callboard events --follow`), or if the node's log level is `debug`. A log of level `info`
+also has up to 100 retries a second and, as text, up to 20 ends of single jobs a second.
+
+| event | level | meaning, and further fields |
+|---|---|---|
+{events}
+"""
