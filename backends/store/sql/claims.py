@@ -19,7 +19,6 @@ if TYPE_CHECKING:
     from callboard.core.execution.prefetch import ByteBudget
 
     from .changes import WaitRow
-    from .columns import TakenColumns
     from .range_cuts import Key
     from .tx import Call, Tx
 
@@ -162,8 +161,8 @@ def free_start_keys(tx: Tx, chosen: Sequence[Chosen]) -> None:
     free_keys(tx, [(run[5], run[6]) for run in chosen if run[5] is not None and frees_at_start(run[7])])
 
 
-def assigned_rows(tx: Tx, chosen: Sequence[Chosen]) -> list[list[TakenColumns]]:
-    """Return the rows of assigned ranges for their node. They are valid after the commit."""
+def assigned_rows(tx: Tx, chosen: Sequence[Chosen]) -> list[list[Any]]:
+    """Return the columns of each assigned range's `TakenRow`. They are valid after the commit."""
     return [tx.ask(*call) for call in calls_for_keys(tx, "leader.assigned", [*map(_KEY, chosen)])] if chosen else []
 
 

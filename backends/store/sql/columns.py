@@ -5,8 +5,8 @@ from __future__ import annotations
 import json
 import os
 from functools import lru_cache
-from operator import itemgetter
-from typing import TYPE_CHECKING, Final
+from operator import attrgetter
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.kv.values import NUMBER_MAX
 from callboard.core.lifecycle import attempt_number
@@ -23,42 +23,45 @@ _STORED_MAX: Final = 1 << 62
 _STEPS: Final = (Step.HANDLE, Step.FAILED_HOOK)
 _UNREADABLE: Final = BatchOptions(at_most_once=True)
 
-TakenColumns = tuple[
-    int,
-    str,
-    str,
-    str,
-    bytes,
-    bytes,
-    int,
-    str | None,
-    int,
-    int,
-    int,
-    int,
-    int,
-    bytes | None,
-    int,
-    int,
-    int,
-    int | None,
-    int | None,
-    int,
-    int,
-    int,
-    int,
-]
-"""An assigned range.
 
-Columns: pack, id, name, queue, body (single jobs only), options, pushed_ms, unique_key, attempts, losses, doubts, step,
-due_ms, error, batch size, whether it has limits, whether this is its first run, the expiry time that applies to this
-run, priority, epoch, hand, first, till.
-"""
-OPTIONS: Final = 5
-UNIQUE_KEY: Final = 7
-JOBS: Final = 14
-ASSIGNMENT: Final = 20
-"""Indexes into `TakenColumns`."""
+class TakenRow(NamedTuple):
+    """An assigned range of jobs: the columns of the SQL part `taken`. The defaults describe a single job's first run.
+
+    Attributes:
+        batch_id: The job's id, or the id from which those of a larger batch are counted.
+        body: Only for a single job. The bodies of a larger batch are read once for all its ranges.
+        expires_ms: The expiry time that applies to this run.
+        first: The index in the batch of the range's first job.
+        till: The index after its last job.
+    """
+
+    batch: int
+    batch_id: str
+    name: str
+    queue: str
+    body: bytes
+    options: bytes
+    pushed_ms: int
+    unique_key: str | None = None
+    attempts: int = 0
+    losses: int = 0
+    doubts: int = 0
+    step: int = 0
+    due_ms: int = 0
+    error: bytes | None = None
+    batch_size: int = 1
+    is_limited: int = 0
+    is_first_run: int = 1
+    expires_ms: int | None = None
+    priority: int | None = None
+    epoch: int = 0
+    assignment: int = 0
+    first: int = 0
+    till: int = 1
+
+
+token_order: Final = attrgetter("epoch", "assignment", "first")
+"""The key that sorts `TakenRow`s by fencing token."""
 
 
 def id_in(batch_id: str, jobs: int, position: int) -> str:
@@ -76,74 +79,45 @@ def storable(number: int) -> int:
     return max(-_STORED_MAX, min(number, _STORED_MAX))
 
 
-def taken(row: TakenColumns) -> TakenJob:
+def taken(row: TakenRow) -> TakenJob:
     """Convert the first job of a range for its node."""
-    (
-        batch,
-        job_id,
-        name,
-        queue,
-        body,
-        packed,
-        pushed_ms,
-        _,
-        attempts,
-        losses,
-        doubts,
-        step_number,
-        due_ms,
-        error,
-        jobs,
-        limited,
-        first_run,
-        expires_ms,
-        priority,
-        epoch,
-        assignment,
-        at,
-        _,
-    ) = row
-    options, step = options_in(packed), _STEPS[step_number]
-    return TakenJob._make(
+    options = options_in(row.options)
+    step = _STEPS[row.step]
+    return TakenJob._make(  # this runs for each job, and keywords take several times as long
         (
-            batch * BATCH_SPAN + at,
-            id_at(job_id, at) if jobs > 1 else job_id,
-            Token(epoch, assignment * ASSIGNMENT_SPAN + at),
-            name,
-            queue,
-            body,
-            attempt_number(attempts, step),
-            losses,
+            row.batch * BATCH_SPAN + row.first,
+            id_in(row.batch_id, row.batch_size, row.first),
+            Token(row.epoch, row.assignment * ASSIGNMENT_SPAN + row.first),
+            row.name,
+            row.queue,
+            row.body,
+            attempt_number(row.attempts, step),
+            row.losses,
             step,
             options.max_attempts,
             options.timeout_s,
             options.backoff,
-            error,
+            row.error,
             options.has_failed_hook,
-            pushed_ms,
-            doubts,
+            row.pushed_ms,
+            row.doubts,
             options.at_most_once,
             options.result_ttl_ms > 0,
-            due_ms,
-            options.sealed_name or name,
-            bool(limited),
-            bool(first_run),
+            row.due_ms,
+            options.sealed_name or row.name,
+            bool(row.is_limited),
+            bool(row.is_first_run),
             b"",
-            expires_ms or 0,
+            row.expires_ms or 0,
             None,
-            priority,
+            row.priority,
         )
     )
 
 
-def piece_of(row: TakenColumns, first: int, till: int) -> TakenColumns:
-    """Narrow the row to a part of its range."""
-    return (*row[:-2], first, till)
-
-
-def by_token(rows: Iterable[TakenColumns]) -> list[TakenColumns]:
+def by_token(rows: Iterable[TakenRow]) -> list[TakenRow]:
     """Sort rows by fencing token."""
-    return sorted(rows, key=itemgetter(-4, -3, -2))
+    return sorted(rows, key=token_order)
 
 
 def frees_at_start(options: bytes) -> bool:

@@ -9,7 +9,7 @@ from callboard.core.records import AssignedRange, ErrorRecord, Held, Outcome, Ou
 from callboard.core.storage.batches import pack_options, split_pieces, unpack_options
 from callboard.core.storage.ids import split_id
 
-from .columns import JOBS, OPTIONS, piece_of, taken
+from .columns import taken
 from .tx import Part, Tx
 
 if TYPE_CHECKING:
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
     from callboard.core.records import FinishReceipt, SessionId
 
-    from .columns import TakenColumns
+    from .columns import TakenRow
 
 
 class Damaged(str):
@@ -42,14 +42,14 @@ def ask_bodies(tx: Tx, batches: Collection[int]) -> list[tuple[int, bytes]]:
     return tx.ask("finding.bodies", tx.array(list(batches))) if batches else []
 
 
-def _assigned_range(row: TakenColumns, shared: Mapping[int, bytes]) -> AssignedRange | None:
+def _assigned_range(row: TakenRow, shared: Mapping[int, bytes]) -> AssignedRange | None:
     """Convert a range for its node. Return None if its ids, name, options or bodies are unreadable."""
-    if type(row[1]) is Damaged or type(row[2]) is Damaged or unpack_options(row[OPTIONS]) is None:
+    if type(row.batch_id) is Damaged or type(row.name) is Damaged or unpack_options(row.options) is None:
         return None
     job = taken(row)
-    if row[JOBS] == 1:
-        return AssignedRange(job, (row[4],))
-    bodies = split_pieces(shared.get(row[0], b""), row[JOBS], *row[-2:])
+    if row.batch_size == 1:
+        return AssignedRange(job, (row.body,))
+    bodies = split_pieces(shared.get(row.batch, b""), row.batch_size, row.first, row.till)
     return None if bodies is None or split_id(job.id) is None else AssignedRange(job._replace(body=bodies[0]), bodies)
 
 
@@ -62,10 +62,10 @@ class DamagedPart(Part):
     def finish(self, session: SessionId, outcomes: Sequence[Outcome]) -> FinishReceipt:
         raise NotImplementedError
 
-    def _intact_jobs(self, session: SessionId, rows: Sequence[TakenColumns], shared: Mapping[int, bytes]) -> TakenJobs:
+    def _intact_jobs(self, session: SessionId, rows: Sequence[TakenRow], shared: Mapping[int, bytes]) -> TakenJobs:
         """Return the intact jobs. Damaged ones fail permanently, under an id that an operator can type."""
         ranges: list[AssignedRange] = []
-        damaged: list[TakenColumns] = []
+        damaged: list[TakenRow] = []
         for row in rows:
             if (assigned := _assigned_range(row, shared)) is None:
                 damaged.append(row)
@@ -74,9 +74,13 @@ class DamagedPart(Part):
         if damaged:
             with self._write_tx() as tx:
                 for row in damaged:
-                    tx.run("damaged.free_keys", row[0])
-                    tx.run("damaged.mend", str(row[1]), str(row[2]), _without_hook(row[OPTIONS]), row[0])
-            jobs = [(taken(piece_of(row, at, at + 1)), _error(row)) for row in damaged for at in range(*row[-2:])]
+                    tx.run("damaged.free_keys", row.batch)
+                    tx.run("damaged.mend", str(row.batch_id), str(row.name), _without_hook(row.options), row.batch)
+            jobs = [
+                (taken(row._replace(first=at, till=at + 1)), _error(row))
+                for row in damaged
+                for at in range(row.first, row.till)
+            ]
             self.finish(
                 session,
                 [
@@ -96,12 +100,12 @@ def _without_hook(packed: bytes) -> bytes:
     return packed if options is None else pack_options(options._replace(has_failed_hook=False))
 
 
-def _error(row: TakenColumns) -> bytes:
+def _error(row: TakenRow) -> bytes:
     found = [
         f"its {what} in the store is not UTF-8 ({text})"
-        for what, text in (("id", row[1]), ("name", row[2]))
+        for what, text in (("id", row.batch_id), ("name", row.name))
         if type(text) is Damaged
     ]
-    part = "options" if unpack_options(row[OPTIONS]) is None else "batch id or arguments"
+    part = "options" if unpack_options(row.options) is None else "batch id or arguments"
     what = found[0] if found else f"its {part} in the store can't be read"
     return encode_error(ErrorRecord("DamagedRow", f"{what}: {_CAUSE}"))

@@ -71,7 +71,7 @@ callboard_notes n WHERE n.id = CASE WHEN p.jobs > 1 THEN {part counted_id} ELSE 
 -- name: node
 (SELECT s.node FROM callboard_sessions s WHERE s.session = h.session)
 
--- `TakenColumns`, from an assignment h and `taken_joins`.
+-- `TakenRow`, from an assignment h and `taken_joins`.
 -- name: taken
 h.pack, p.id, p.name, h.queue, CASE WHEN p.jobs = 1 THEN p.bodies END, p.options, p.pushed_ms, p.unique_key,
 coalesce(l.attempts, 0), coalesce(l.losses, 0), coalesce(l.doubts, 0), coalesce(l.step, 0), coalesce(l.due_ms, p.due_ms),

@@ -15,7 +15,7 @@ from pymysql.err import MySQLError
 from callboard.backends.forks import renew_in_children
 from callboard.backends.notifier import Notifier, keep_connected
 from callboard.backends.socket_notifier import SocketNotifier
-from callboard.backends.store.sql.columns import ASSIGNMENT, taken
+from callboard.backends.store.sql.columns import TakenRow, taken
 from callboard.backends.store.sql.mariadb.connection import READ_TIMEOUT_S, MariadbConnection
 from callboard.backends.store.sql.mariadb.errors import code_of
 from callboard.backends.store.sql.mariadb.listener import Listener, key_of
@@ -268,8 +268,8 @@ class DispatchedJobs:
             except QueueError as error:
                 _LOG.debug("could not read the jobs dispatched to session %d: %s", self._session, error)
                 return
-            for row in given:
-                self._last = row[ASSIGNMENT]
+            for row in map(TakenRow._make, given):
+                self._last = row.assignment
                 self._callback(taken(row))
 
     def _last_assignment(self) -> int:

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from callboard.backends.store.sql.columns import ASSIGNMENT, OPTIONS, UNIQUE_KEY, by_token, frees_at_start
+from callboard.backends.store.sql.columns import TakenRow, by_token, frees_at_start
 from callboard.core.errors import StoreUnavailable
 from callboard.core.execution.prefetch import TAKE_MAX_BYTES
 from callboard.core.leader.dispatch_rules import by_queue
@@ -24,7 +24,6 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
     from typing import Any
 
-    from callboard.backends.store.sql.columns import TakenColumns
     from callboard.core.records import Epoch, Plan, SessionId, SessionView
 
     from .database import Database
@@ -45,7 +44,7 @@ class Assigned(NamedTuple):
     """
 
     jobs: Counter[SessionId]
-    taken: list[TakenColumns]
+    taken: list[TakenRow]
     is_complete: bool = False
     last_assignment: int = 0
 
@@ -130,7 +129,7 @@ class ArrivalAssigner:
 
     def _decode(self, rows: Iterable[Any], take_for: SessionId | None) -> Assigned:
         jobs: Counter[SessionId] = Counter()
-        taken: list[TakenColumns] = []
+        taken: list[TakenRow] = []
         is_complete = True
         last_assignment = 0
         for row in rows:
@@ -138,13 +137,13 @@ class ArrivalAssigner:
             if session is None:
                 is_complete = is_complete and not arrived
                 continue
-            job: TakenColumns = row[3:-1]
+            job = TakenRow._make(row[3:-1])
             jobs[session] += 1
-            last_assignment = max(last_assignment, job[ASSIGNMENT])
+            last_assignment = max(last_assignment, job.assignment)
             if is_running and session == take_for:
                 taken.append(job)
-            if job[UNIQUE_KEY] is not None:
-                self._learn(job[OPTIONS])
+            if job.unique_key is not None:
+                self._learn(job.options)
         return Assigned(jobs, by_token(taken), is_complete, last_assignment)
 
     def _learn(self, options: bytes) -> None:

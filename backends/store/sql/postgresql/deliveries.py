@@ -15,13 +15,12 @@ import threading
 from base64 import b64decode
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from callboard.backends.store.sql.columns import TakenRow
 from callboard.core.leader.direct_dispatch import beats
 from callboard.core.records import SessionId
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
-
-    from callboard.backends.store.sql.columns import TakenColumns
 
 DELIVERED: Final = "delivered-"
 """The start of a payload's topic. The session, the queue and the jobs follow."""
@@ -38,7 +37,7 @@ class Delivered(NamedTuple):
     batch: int
     epoch: int
     assignment: int
-    row: TakenColumns | None
+    row: TakenRow | None
 
 
 def listening_sessions(rows: Iterable[Any], now_ms: int) -> set[SessionId]:
@@ -69,10 +68,25 @@ def _delivered(queue: str, fields: Sequence[Any]) -> Delivered:
         return Delivered(queue, batch, epoch, assignment, None)
     job_id, name, body, options, pushed_ms, attempts, losses, doubts, step, due_ms = fields[3:13]
     is_limited, is_first_run, expires_ms, priority = fields[13:17]  # later versions may add fields
-    row: TakenColumns = (
-        *(batch, job_id, name, queue, b64decode(body), b64decode(options), pushed_ms, None),
-        *(attempts, losses, doubts, step, due_ms, None, 1, is_limited, is_first_run, expires_ms, priority),
-        *(epoch, assignment, 0, 1),
+    row = TakenRow(
+        batch=batch,
+        batch_id=job_id,
+        name=name,
+        queue=queue,
+        body=b64decode(body),
+        options=b64decode(options),
+        pushed_ms=pushed_ms,
+        attempts=attempts,
+        losses=losses,
+        doubts=doubts,
+        step=step,
+        due_ms=due_ms,
+        is_limited=is_limited,
+        is_first_run=is_first_run,
+        expires_ms=expires_ms,
+        priority=priority,
+        epoch=epoch,
+        assignment=assignment,
     )
     return Delivered(queue, batch, epoch, assignment, row)
 

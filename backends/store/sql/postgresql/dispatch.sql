@@ -74,7 +74,7 @@ SELECT pg_advisory_xact_lock({part assignment_lock}) IS NULL FROM set_config('lo
 --   ?13  options whose unique keys outlast the start
 --   ?14  the shared channel                  ?15 to ?17  a test's time, the store's id, the schema version
 -- Each row has the number of arrived jobs. Then follow an assigned job's session, whether it is running, and its
--- `TakenColumns`. If no job was assigned, one row has nulls there.
+-- `TakenRow`. If no job was assigned, one row has nulls there.
 -- name: assign_arrivals
 WITH arrived AS MATERIALIZED (
     SELECT pack, till, row_number() OVER () AS turn FROM (

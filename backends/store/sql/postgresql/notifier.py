@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.backends.forks import renew_in_children
 from callboard.backends.notifier import Notifier, SubscriptionHandle
-from callboard.backends.store.sql.columns import taken
+from callboard.backends.store.sql.columns import TakenRow, taken
 from callboard.core.leader.direct_dispatch import GIVEN
 from callboard.core.records import Arrival, SessionId
 from callboard.core.storage.batches import unpack_options
@@ -316,30 +316,18 @@ def decode_dispatch(text: str) -> TakenJob | None:
     priority = later[1] if len(later) > 1 else None
     if unpack_options(b64decode(options)) is None:
         return None
-    return taken(
-        (
-            int(batch),
-            job_id,
-            name,
-            queue,
-            b64decode(body),
-            b64decode(options),
-            pushed_ms,
-            None,
-            0,
-            0,
-            0,
-            0,
-            due_ms,
-            None,
-            1,
-            0,
-            1,
-            expires_ms,
-            priority,
-            int(epoch),
-            int(assignment),
-            0,
-            1,
-        )
+    row = TakenRow(
+        batch=int(batch),
+        batch_id=job_id,
+        name=name,
+        queue=queue,
+        body=b64decode(body),
+        options=b64decode(options),
+        pushed_ms=pushed_ms,
+        due_ms=due_ms,
+        expires_ms=expires_ms,
+        priority=priority,
+        epoch=int(epoch),
+        assignment=int(assignment),
     )
+    return taken(row)
