@@ -8,9 +8,9 @@ from __future__ import annotations
 
 import zlib
 from hashlib import sha256
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
-from callboard.core.celery_broker.messages import BodyReference, check_size, decode_message, decompress
+from callboard.core.celery_broker.messages import BodyReference, check_size, decompress
 from callboard.core.celery_broker.names import job_id_of
 from callboard.core.errors import CodecError
 from callboard.core.execution.large_results import PART_BYTES
@@ -18,8 +18,6 @@ from callboard.core.kv.kinds import CELERY_MESSAGE, DATA
 from callboard.core.kv.values import ByIds, Change, Drop, Put
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
-
     from callboard.core.celery_broker.messages import Message
     from callboard.core.kv.store import KvStore
 
@@ -58,11 +56,6 @@ class LargeBody:
     def discard(self, store: KvStore) -> None:
         """Delete the staged body of a job that was refused."""
         store.apply_changes([Change([Drop(CELERY_MESSAGE, part_id) for part_id in self._parts])])
-
-
-def load_message(store: KvStore, arguments: Mapping[str, Any]) -> Message:
-    """Return the message in a job's arguments, with its body. Raises CodecError."""
-    return with_body(store, decode_message(arguments))
 
 
 def with_body(store: KvStore, message: Message) -> Message:
