@@ -12,12 +12,12 @@ from callboard.backends.clock import tag_time_us
 from callboard.backends.executors.ports import providers
 from callboard.backends.executors.stop_signal import node_signal
 from callboard.backends.system import NS, boot_ns
+from callboard.core.cluster.versions import Feature, nodes_without
 from callboard.core.durable.history import History
 from callboard.core.durable.history_format import (
     Begun,
     is_result,
     last_calls,
-    reads_small_pages,
     whole,
     with_entries,
 )
@@ -442,9 +442,7 @@ class StepHistory(History):
         return written
 
     def _all_read_small(self) -> bool:
-        self._saw_old_node = self._saw_old_node or not all(
-            reads_small_pages(view.info.version) for view in store_of_jobs().sessions()
-        )
+        self._saw_old_node = self._saw_old_node or bool(nodes_without(Feature.SMALL_PAGES, store_of_jobs().sessions()))
         return not self._saw_old_node
 
     def notify_leader(self, *, returned: bool, at_once: bool = False) -> None:

@@ -13,6 +13,7 @@ from callboard.client.nodes import ClientNodes
 from callboard.control.commands import AdminCommands, carry_out, this_user
 from callboard.core.checks import lookup_id, name_of, seconds, whole
 from callboard.core.cluster.command_check import BY_MAX
+from callboard.core.cluster.versions import Feature, nodes_without
 from callboard.core.errors import InvalidArgument, NotFound, QueueError
 from callboard.core.execution.runs import SLOTS_MAX
 from callboard.core.execution.slots import shares
@@ -295,7 +296,7 @@ class ClientCommands(ClientNodes):
         }
         rule = read_settings(self.store).merged(queue, key, given, reset=reset)
         self.order(SetRetention(queue, key, *rule))
-        if old := [view.info.node for view in self.store.sessions() if view.info.version.startswith(("0.", "1.0."))]:
+        if old := nodes_without(Feature.RETENTION_RULES, self.store.sessions()):
             warnings.warn(
                 f"node {old[0]} is older than 1.1.0: while it leads, it prunes by the default retention, "
                 "and deletes jobs that a longer one would keep; upgrade it",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from callboard.core.cluster.versions import Feature, nodes_without
 from callboard.core.codec import SEALED
 from callboard.core.durable import events
 from callboard.core.durable.children import ask_links
@@ -57,7 +58,7 @@ def send(
             "does not have the payload key that the job was pushed with, or has one and the job has none "
             "(CALLBOARD_PAYLOAD_KEY)"
         )
-    if is_member(job_id) and _has_old_nodes(store):
+    if is_member(job_id) and nodes_without(Feature.WORKFLOW_EVENTS, store.sessions()):
         if reach is Reach.EXCLUSIVE:
             raise Conflict(
                 f"the event {name!r} was not sent: a node of version 1.0 or earlier would not find an event "
@@ -68,13 +69,9 @@ def send(
     return events.send(store, job_id, name, value, connection, reach, reply=reply)
 
 
-def _has_old_nodes(store: JobStore) -> bool:
-    return any(view.info.version.startswith(("0.", "1.0.")) for view in store.sessions())
-
-
 def reach_of_link(store: JobStore, job: JobRecord, name: str) -> Reach:
     """Return who gets an answer by a job's link. A job may have made its link for a later step of its workflow."""
-    if not is_member(job.id) or _has_old_nodes(store):
+    if not is_member(job.id) or nodes_without(Feature.WORKFLOW_EVENTS, store.sessions()):
         return Reach.SHARED
     if job.state not in (*LIVE, JobState.COMPLETED) or may_have_asked(store, job.id, name):
         return Reach.EXCLUSIVE

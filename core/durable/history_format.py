@@ -233,11 +233,6 @@ def has_only_slept(names: Sequence[str], since: str) -> bool:
     )
 
 
-def reads_small_pages(version: str) -> bool:
-    """Return True if a node of this version reads beyond a page of less than 64 KiB."""
-    return not version.startswith(("0.1.", "0.2."))
-
-
 def with_entries(
     pages: Sequence[dict[str, bytes]], new: Mapping[str, bytes], all_read_small: Callable[[], bool] = bool
 ) -> list[dict[str, bytes]]:

@@ -16,6 +16,7 @@ from base64 import b64decode
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.backends.store.sql.columns import TakenRow
+from callboard.core.cluster.versions import Feature, supports
 from callboard.core.leader.direct_dispatch import beats
 from callboard.core.records import SessionId
 
@@ -25,8 +26,6 @@ if TYPE_CHECKING:
 DELIVERED: Final = "delivered-"
 """The start of a payload's topic. The session, the queue and the jobs follow."""
 _PAYLOAD: Final = re.compile(DELIVERED + r"([0-9]{1,14}) (\S+)\n(.*)", re.DOTALL)
-_VERSION: Final = re.compile(r"([0-9]+)\.([0-9]+)")
-_FIRST_VERSION: Final = (1, 3)
 _RECONCILED_MAX: Final = 10_000
 
 
@@ -47,8 +46,7 @@ def listening_sessions(rows: Iterable[Any], now_ms: int) -> set[SessionId]:
         for session, version, heard_ms, ttl_s in rows
         if heard_ms is not None
         and beats(now_ms - heard_ms, ttl_s * 1000)
-        and (numbers := _VERSION.match(version)) is not None
-        and (int(numbers[1]), int(numbers[2])) >= _FIRST_VERSION
+        and supports(version, Feature.DELIVERIES, if_unknown=False)
     }
 
 
