@@ -31,7 +31,8 @@ SELECT coalesce((SELECT max(pack) FROM callboard_packs), 0), (SELECT min(n) FROM
         WHERE relation = 'callboard_news'::regclass AND mode = 'RowExclusiveLock'
             AND database = (SELECT oid FROM pg_database WHERE datname = current_database()))
 
--- Each of the others replaces the statement in its name. Its own parameters follow those of that statement.
+-- Each of the others replaces the statement in its name. Its own parameters follow those of that statement;
+-- see `BOUNDED_FORMS` in bounded_statements.py.
 -- name: feed.first
 SELECT n, id, state, CASE WHEN state = 3 OR id >= '~' THEN data ELSE substr(data, 1, 1) END
 FROM callboard_news WHERE n >= ?2::bigint ORDER BY n LIMIT ?1

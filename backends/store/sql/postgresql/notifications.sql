@@ -21,7 +21,7 @@ WHERE EXISTS (SELECT 1 FROM woken) OR (?2::bigint = 1
     AND {part leader_waits})
 
 -- As `wake` for the single jobs with the ids ?1, but it writes nothing: the leader goes on waiting. Returns `Arrival`s.
--- The payload is the sender ?3, and what `encode_arrival` in notifier.py returns.
+-- The payload is the sender ?3, and what `encode_arrival` in payloads.py returns.
 -- name: announce
 SELECT line, first_rank, last_rank, pg_notify({part leader_channel ?2},
     concat(?3::text, ' ', replace(line, ':', '|'), ' ', first_rank, ' ', last_rank, ':leader')) IS NULL

@@ -1,37 +1,32 @@
-"""Notifications through LISTEN and NOTIFY, on a process's shared connection to the database."""
+"""Notifications through LISTEN and NOTIFY, on a process's shared connection to the database.
+
+This is one store's side of it: who listens, what waits to be sent, and what has been received. notify_connection.py has
+the connection and its thread, channels.py the route of each topic, and payloads.py the formats.
+"""
 
 from __future__ import annotations
 
-import json
-import re
 import secrets
 import threading
-from base64 import b64decode
 from collections import deque
 from typing import TYPE_CHECKING, Final
 
 from callboard.backends.forks import renew_in_children
 from callboard.backends.notifier import Notifier, SubscriptionHandle
-from callboard.backends.store.sql.columns import TakenRow, taken
 from callboard.core.leader.direct_dispatch import GIVEN
 from callboard.core.records import Arrival, SessionId
-from callboard.core.storage.batches import unpack_options
 
 from . import channels
 from .arrays import Ints, Texts
 from .deliveries import DELIVERED, Deliveries, decode_delivery
+from .payloads import decode_arrival, encode_topic, split_dispatch, split_payload
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
 
-    from callboard.core.records import TakenJob
-
     from .connection import PostgresqlConnection
 
-SEPARATOR: Final = "\n"
-"""The separator between a dispatched job's topic and its payload."""
 _SESSION: Final = "session-"
-_ARRIVAL: Final = re.compile(r"(\S+) (-?[0-9]{1,18}) (-?[0-9]{1,18})")
 _ARRIVALS_MAX: Final = 100
 """The most queues whose arrivals are kept. Beyond them, the leader looks at all queues."""
 
@@ -78,20 +73,26 @@ class PostgresqlNotifier:
         self.sender = secrets.token_hex(4)
         self._lock = threading.Lock()
         self._unsent: set[str] = set()
-        self._listens = threading.Event()
-        self._routed: dict[str, str] = {}  # the topics that have a channel of their own
-        self._confirmed: dict[str, threading.Event] = {}  # these channels
-        self._left: threading.Event | None = None
-        self._may_have_missed = self._is_listening = self._polls = False
-        self._seen: Mapping[str, str] = {}
-        self._payloads: dict[str, deque[str]] = {}
-        self.deliveries = Deliveries()
+        self._left: threading.Event | None = None  # None until this has joined the connection
+
+        # The state of the connection
+        self._has_tried = threading.Event()  # it has connected or failed to, so `listen` waits no longer
+        self._is_listening = False
+        self._polls = False
+        self._has_listened = False
+        self._routed: dict[str, str] = {}  # by topic: the channel, unless it is the shared one
+        self._confirmed: dict[str, threading.Event] = {}  # by such a channel: LISTEN is active on it
+        self._seen: Mapping[str, str] = {}  # by topic: its value at the last poll
+
+        # Callbacks take no arguments and may be merged, so what a payload carries waits here until it is taken.
         self._arrivals: dict[str, Arrival] | None = {}  # None after a notification that did not name its jobs
+        self._dispatched: dict[str, deque[str]] = {}  # by the topic of a pool
+        self.deliveries = Deliveries()
 
     def listen(self, topic: str, callback: Callable[[], None]) -> SubscriptionHandle:
         """Call `callback` at each notification on `topic`, until the subscription is closed."""
         handle = self._local.listen(topic, callback)
-        confirmed = self._listens
+        confirmed = self._has_tried
         if (channel := channels.channel_of(self.channel, topic)) != self.channel:
             with self._lock:
                 self._routed[topic] = channel
@@ -99,11 +100,12 @@ class PostgresqlNotifier:
         self._join()
         if self._polls or not confirmed.is_set():
             self._wake()
-        self._listens.wait(self._wait_s)
+        # The caller goes on to read the store, and must hear of every change that its read does not see.
+        self._has_tried.wait(self._wait_s)
         if self._is_listening:
             confirmed.wait(self._wait_s)
         if topic == "leader":
-            self._record(None)  # nobody knows what has arrived so far
+            self._add_arrival(None)  # nobody knows what has arrived so far
         return handle
 
     def notify(self, topic: str) -> None:
@@ -119,7 +121,7 @@ class PostgresqlNotifier:
     def notify_local(self, topic: str) -> None:
         """Notify listeners in this process."""
         if topic == "leader":
-            self._record(None)
+            self._add_arrival(None)
         elif topic.startswith(_SESSION):
             self.deliveries.expect_fetch(SessionId(channels.recipient_of(topic)))
         self._local.notify(topic)
@@ -127,16 +129,18 @@ class PostgresqlNotifier:
     def announce_local(self, arrival: Arrival) -> None:
         """Tell a leader in this process of new jobs."""
         if self._local.has("leader"):
-            self._record(arrival)
+            self._add_arrival(arrival)
             self._local.notify("leader")
 
     def take_arrivals(self) -> tuple[Arrival, ...] | None:
         """See `LeaderStore.arrivals`."""
         with self._lock:
-            arrivals, self._arrivals = self._arrivals, {}
+            arrivals = self._arrivals
+            self._arrivals = {}
         return None if arrivals is None else tuple(arrivals.values())
 
-    def _record(self, arrival: Arrival | None) -> None:
+    def _add_arrival(self, arrival: Arrival | None) -> None:
+        """Merge an arrival with those of its queue. None stands for unknown jobs, which only a full round finds."""
         with self._lock:
             if arrival is None or self._arrivals is None or len(self._arrivals) >= _ARRIVALS_MAX:
                 self._arrivals = None
@@ -152,7 +156,7 @@ class PostgresqlNotifier:
 
     def listen_for(self, topic: str, callback: Callable[[str], None]) -> SubscriptionHandle:
         """Subscribe to a topic that starts with `GIVEN`, passing each payload to `callback`."""
-        payloads = self._payloads.setdefault(topic, deque())
+        payloads = self._dispatched.setdefault(topic, deque())
 
         def deliver() -> None:
             while True:
@@ -166,7 +170,7 @@ class PostgresqlNotifier:
 
     def payload(self, topic: str) -> str:
         """Return the NOTIFY payload for a topic. The sender id in it prevents a second local delivery."""
-        return f"{self.sender}:{topic}"
+        return encode_topic(self.sender, topic)
 
     def sending(self, topics: Iterable[str]) -> tuple[str, tuple[object, ...]]:
         """Return the statement that notifies other processes, and its parameters."""
@@ -177,7 +181,8 @@ class PostgresqlNotifier:
 
     def sending_for_committed(self, pending: Sequence[tuple[int, str]]) -> tuple[str, tuple[object, ...]]:
         """Like `sending`, for pairs of a transaction id and a payload without sender. This process is notified too."""
-        ids, payloads = Ints([one for one, _ in pending]), Texts([payload for _, payload in pending])
+        ids = Ints([one for one, _ in pending])
+        payloads = Texts([payload for _, payload in pending])
         return self._statements["notifications.send_for_committed"], (self.channel, ids, payloads)
 
     def is_listening(self) -> bool:
@@ -224,7 +229,8 @@ class PostgresqlNotifier:
     def send_pending(self, connection: PostgresqlConnection) -> None:
         """Send the notifications that wait."""
         with self._lock:
-            topics, self._unsent = self._unsent, set()
+            topics = self._unsent
+            self._unsent = set()
         if topics:
             connection.run(*self.sending(topics))
 
@@ -234,44 +240,53 @@ class PostgresqlNotifier:
 
     def on_notification(self, payload: str) -> None:
         """Handle a received notification. Those on a job's path are handled on this thread, which saves a switch."""
-        header, _, topic = payload.partition(":")
-        sender, _, arrival = header.partition(" ")
+        sender, arrival, body = split_payload(payload)
         if sender == self.sender:
             return
-        if topic == "leader":
-            self._record(decode_arrival(arrival))
-            self._local.call(topic)
-        elif topic.startswith(GIVEN):
-            topic, _, text = topic.rpartition(SEPARATOR)
-            if (payloads := self._payloads.get(topic)) is not None:
-                payloads.append(text)
-                self._local.call(topic)
-        elif topic.startswith(DELIVERED):
-            self._on_delivery(topic)
+        if body == "leader":
+            self._add_arrival(decode_arrival(arrival))
+            self._local.call("leader")
+        elif body.startswith(GIVEN):
+            self._on_dispatch(body)
+        elif body.startswith(DELIVERED):
+            self._on_delivery(body)
         else:
-            self.notify_local(topic)
+            self.notify_local(body)
+
+    def _on_dispatch(self, body: str) -> None:
+        """Pass a job to its pool, if that is in this process."""
+        topic, job = split_dispatch(body)
+        if (jobs := self._dispatched.get(topic)) is not None:
+            jobs.append(job)
+            self._local.call(topic)
 
     def _on_delivery(self, text: str) -> None:
         """Keep a round's jobs for `take`, and wake their node's Workers. Reconciliation finds unreadable ones."""
-        if (delivery := decode_delivery(text)) is not None and self._local.has(topic := f"{_SESSION}{delivery[0]}"):
-            self.deliveries.add(*delivery)
+        if (delivery := decode_delivery(text)) is None:
+            return
+        session, jobs = delivery
+        topic = f"{_SESSION}{session}"
+        if self._local.has(topic):
+            self.deliveries.add(session, jobs)
             self._local.call(topic)
 
     def connected(self, *, polls: bool) -> None:
         """Record that LISTEN is active or, if `polls`, that `poll` will be called repeatedly."""
         self._polls = polls
         if not polls:
-            missed, self._may_have_missed = sorted(self._local.topics()) if self._may_have_missed else [], True
-            for topic in missed:  # it may have been notified while disconnected
-                self.notify_local(topic)
+            if self._has_listened:  # any topic may have been notified while the connection was down
+                for topic in sorted(self._local.topics()):
+                    self.notify_local(topic)
+            self._has_listened = True
             self._is_listening = True
-        self._listens.set()
+        self._has_tried.set()
 
     def poll(self, connection: PostgresqlConnection) -> bool | None:
         """Poll once. Return whether it found work, or None if there are no listeners."""
         topics = self._local.topics()
         found = channels.watch(connection, self._statements, topics)
-        before, self._seen = self._seen, {topic: value for topic, value in found.items() if topic in topics}
+        before = self._seen
+        self._seen = {topic: value for topic, value in found.items() if topic in topics}
         changed = [topic for topic, value in self._seen.items() if value != before.get(topic)]
         for topic in changed:
             self.notify_local(topic)
@@ -279,55 +294,13 @@ class PostgresqlNotifier:
 
     def silent(self) -> None:
         """Record that notifications are no longer received."""
-        self._is_listening = self._polls = False
-        self._listens.set()  # subscribers fall back to polling
+        self._is_listening = False
+        self._polls = False
+        self._has_tried.set()  # subscribers fall back to polling
 
     def left(self) -> None:
         """Record the subscriber's removal. Its pending notifications were sent if the server was reachable."""
-        self._is_listening = self._polls = False
+        self._is_listening = False
+        self._polls = False
         if self._left is not None:
             self._left.set()
-
-
-def encode_arrival(arrival: Arrival) -> str:
-    """Return the payload that announces new jobs, without a sender.
-
-    The arrival stands before the first colon, where a leader of 1.2.0 takes it for a part of the sender.
-    """
-    return f" {arrival.queue.replace(':', '|')} {arrival.first_rank} {arrival.last_rank}:leader"
-
-
-def decode_arrival(text: str) -> Arrival | None:
-    """Return the arrival in a payload's header, if it has one."""
-    if (found := _ARRIVAL.fullmatch(text)) is None:
-        return None
-    queue, first_rank, last_rank = found.groups()
-    return Arrival(queue.replace("|", ":"), int(first_rank), int(last_rank))
-
-
-def decode_dispatch(text: str) -> TakenJob | None:
-    """Decode a job that `dispatch.assign_arrivals` has delivered. Later versions may add fields.
-
-    Return None if its options are damaged. The node's next reconciliation then fails it with that reason.
-    """
-    batch, epoch, assignment, encoded = text.split(" ", 3)
-    job_id, name, queue, body, options, pushed_ms, due_ms, *later = json.loads(encoded)
-    expires_ms = later[0] if later else None  # older producers omit these
-    priority = later[1] if len(later) > 1 else None
-    if unpack_options(b64decode(options)) is None:
-        return None
-    row = TakenRow(
-        batch=int(batch),
-        batch_id=job_id,
-        name=name,
-        queue=queue,
-        body=b64decode(body),
-        options=b64decode(options),
-        pushed_ms=pushed_ms,
-        due_ms=due_ms,
-        expires_ms=expires_ms,
-        priority=priority,
-        epoch=int(epoch),
-        assignment=int(assignment),
-    )
-    return taken(row)

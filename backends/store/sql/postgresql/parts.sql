@@ -100,7 +100,7 @@ target AS MATERIALIZED (
             AND (SELECT 1 FROM callboard_hands WHERE session = s.session AND alone = 1 LIMIT 1) IS NULL) IS TRUE
         FOR KEY SHARE SKIP LOCKED) AS live)
 
--- The payload that delivers the job p of an assignment h; see `decode_dispatch` in notifier.py. $1: its due time.
+-- The payload that delivers the job p of an assignment h; see `decode_dispatch` in payloads.py. $1: its due time.
 -- name: delivery
 concat(':given-', h.session, '-', h.pool, chr(10), h.pack, ' ', h.epoch, ' ', h.hand, ' ', json_build_array(
     p.id, p.name, h.queue, encode(p.bodies, 'base64'), encode(p.options, 'base64'), p.pushed_ms, $1, p.expires_ms,
@@ -111,7 +111,7 @@ concat(':given-', h.session, '-', h.pool, chr(10), h.pack, ' ', h.epoch, ' ', h.
 -(pg_backend_pid() + (1 << 22) * (
     floor(extract(epoch FROM clock_timestamp() - transaction_timestamp()) * 10)::bigint % 511)::integer)
 
--- The query of `free` in a single job's push; see single_write.py. It has no row if the general path is needed.
+-- The query of `free` in a single job's push; see single_push.py. It has no row if the general path is needed.
 --   ?1 to ?3  the job's queue, name and priority      ?4, ?13  its due time and position, relative to now
 --   ?5 to ?7  its options, id and body                ?8, ?9   1 and 0 if it waits, 0 and 1 if it is ready
 --   ?10, ?11  the store's id and schema version       ?12      its wait list
@@ -284,7 +284,7 @@ SELECT count(*), bool_or(member OR gated), array_agg(id) FILTER (WHERE (flags & 
     ARRAY(SELECT DISTINCT options FROM fit WHERE ttl_ms IS NULL)
 FROM sure
 
--- For bounded.sql: the last position of the band that contains $1; see `_BAND_MASK` in scan_bounds.py.
+-- For bounded.sql: the last position of the band that contains $1; see `_BAND_MASK` in bounded_statements.py.
 -- name: band_end
 ($1 | ((1::bigint << 40) - 1))
 

@@ -25,8 +25,8 @@ from .arrays import Texts, columns
 from .arrivals import MARGIN_MS
 from .caller_transaction import CallerConnection, run_within, visit
 from .dispatch import GeneralDispatcher, dispatch_calls, fits_notification
-from .notifier import PostgresqlNotifier, encode_arrival
-from .single_write import (
+from .payloads import encode_arrival
+from .single_push import (
     PushedRow,
     PushedWithinRow,
     PushTarget,
@@ -54,6 +54,7 @@ if TYPE_CHECKING:
     from .async_caller import LoopCaller
     from .commit_watcher import CommitWatcher
     from .database import Database
+    from .notifier import PostgresqlNotifier
 
 
 class PostgresqlProducer(DirectDispatchStore):

@@ -1,37 +1,33 @@
-"""Writes that take a single statement: running jobs' starts, steps or completions, the push of one job, a status.
+"""A node's frequent writes as one statement each: jobs' starts, steps and completions, and its status.
 
-If a condition fails for any of them, the statement writes nothing and the general path takes over.
+The general path locks and reads rows, decides in Python, and then writes, which takes several round trips. The
+functions here recognise the usual shape of a write, for which a statement can decide by itself, and return its
+parameters. For any other shape they return nothing. Then, or if the statement refuses, the general path runs.
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, NamedTuple, cast
+from operator import attrgetter
+from typing import TYPE_CHECKING, Final, NamedTuple
 
-from callboard.backends.store.sql.columns import new_version
 from callboard.backends.store.sql.completion import is_completion
-from callboard.backends.store.sql.new_jobs import SingleRow, single_row, unique_period_ms
-from callboard.backends.store.sql.versions import SCHEMA_VERSION
 from callboard.core.kv.kinds import STATE, STEP
 from callboard.core.kv.values import ABSENT, Change, Put
-from callboard.core.leader.due import DUE_TOPIC
-from callboard.core.records import JobState, Outcome
+from callboard.core.records import Outcome
 from callboard.core.storage.assignments import ASSIGNMENT_SPAN
-from callboard.core.storage.batches import options_of, pack_options, shared_of
 from callboard.core.storage.ids import BATCH_SPAN, split_id
-from callboard.core.storage.placement import has_eta, pushed_due_ms, pushed_expiry_ms, pushed_spot, waits_for_others
-from callboard.core.storage.wait_lists import state_in
 
 from .arrays import Blobs, Ints, Texts, transposed
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
-    from callboard.core.records import Completed, Held, NewJob
+    from callboard.core.records import Completed, Held
 
     from .arrays import Array
 
-_WRITE_FIELDS: Final = 3
-"""The fields that a step's change sets: `writes`, `expects` and `run`."""
+_rare_fields: Final = attrgetter(*(name for name in Change._fields if name not in {"writes", "expects", "run"}))
+"""The fields of a change that `kv.write_steps` would ignore. A field that is added to `Change` counts among them."""
 
 
 class StepWrite(NamedTuple):
@@ -54,47 +50,78 @@ class StepWrite(NamedTuple):
 
 
 def step_writes(changes: Sequence[Change]) -> list[StepWrite]:
-    """Return the rows if the changes are pairs that write one page each and test one other entry; else none."""
+    """Return the rows if all changes record steps of distinct jobs; else none.
+
+    A step is a pair of changes. The first writes a page of its job's history, and the second only tests an entry.
+    """
     if len(changes) % 2:
         return []
-    rows = [row for pair in zip(changes[::2], changes[1::2], strict=True) if (row := _step_write(*pair))]
-    return rows if 2 * len({row.job_id for row in rows}) == len(changes) else []
+    pairs = list(zip(changes[::2], changes[1::2], strict=True))
+    rows = [row for write, test in pairs if (row := _step_write(write, test))]
+    return rows if len({row.job_id for row in rows}) == len(pairs) else []
 
 
 def _step_write(write: Change, test: Change) -> StepWrite | None:
-    # Plain tuples are compared, since matching and building records takes several times as long.
-    if write.run is None or not len(write.writes) == len(write.expects) == len(test.expects) == 1:
+    if write.run is None or not _is_one_conditional_write(write) or not _only_tests_absence(test):
         return None
-    (job_id, token), put, (_, page, version, _), other = write.run, write.writes[0], write.expects[0], test.expects[0]
-    if not (
-        isinstance(put, Put)
-        and isinstance(data := put.data, bytes)
-        and put == (STEP, page, data, job_id, 0, True)
-        and write.expects[0] == (STEP, page, version, False)
-        and other == (STEP, other.id, ABSENT, False)
-        and sum(map(bool, write)) == _WRITE_FIELDS
-        and sum(map(bool, test)) == 1
-    ):
+    job_id, token = write.run
+    (put,) = write.writes
+    (expect,) = write.expects
+    if not isinstance(put, Put) or not isinstance(put.data, bytes):
         return None
+    writes_own_page = put.kind == STEP and put.list_name == job_id and put.from_now and put.position == 0
+    expects_that_page = expect.kind == STEP and expect.id == put.id and not expect.unexpired
     assignment, position = divmod(token.seq, ASSIGNMENT_SPAN)
     batch_id, index = split_id(job_id) or (job_id, 0)
-    if index != position or (version == ABSENT and batch_id != job_id):  # a first step may have to split a range
+    may_split_range = expect.version == ABSENT and batch_id != job_id  # a job with entries needs a row of its own
+    if not (writes_own_page and expects_that_page) or index != position or may_split_range:
         return None
-    return StepWrite(job_id, batch_id, position, token.epoch, assignment, page, version, data, other.id)
+    other = test.expects[0].id
+    return StepWrite(job_id, batch_id, position, token.epoch, assignment, put.id, expect.version, put.data, other)
 
 
-def single_runs(runs: Iterable[Held]) -> list[tuple[int, str, int, int]]:
-    """Return each run's batch, id, epoch and assignment, if all are of distinct single jobs; else nothing."""
-    rows: dict[int, tuple[int, str, int, int]] = {}
-    for ref, job_id, (epoch, seq) in runs:
-        if ref % BATCH_SPAN or seq % ASSIGNMENT_SPAN or ref in rows or split_id(job_id):
+def _is_one_conditional_write(change: Change) -> bool:
+    return len(change.writes) == len(change.expects) == 1 and not any(_rare_fields(change))
+
+
+def _only_tests_absence(change: Change) -> bool:
+    if len(change.expects) != 1 or change.writes or change.run or any(_rare_fields(change)):
+        return False
+    (expect,) = change.expects
+    return expect.kind == STEP and expect.version == ABSENT and not expect.unexpired
+
+
+class SingleRun(NamedTuple):
+    """The run of a job that has a batch to itself."""
+
+    batch: int
+    job_id: str
+    epoch: int
+    assignment: int
+
+
+def single_runs(runs: Iterable[Held]) -> list[SingleRun]:
+    """Return the rows if all runs are of distinct single jobs; else none."""
+    rows: dict[int, SingleRun] = {}
+    for ref, job_id, token in runs:
+        batch, index = divmod(ref, BATCH_SPAN)
+        assignment, position = divmod(token.seq, ASSIGNMENT_SPAN)
+        shares_batch = index or position or split_id(job_id)
+        if shares_batch or batch in rows:
             return []
-        rows[ref] = ref // BATCH_SPAN, job_id, epoch, seq // ASSIGNMENT_SPAN
+        rows[batch] = SingleRun(batch, job_id, token.epoch, assignment)
     return list(rows.values())
 
 
 class Completions(NamedTuple):
-    """The arrays of `changes.complete_held`, and those that `changes.complete_held_with_states` adds."""
+    """The parameters for completing single jobs.
+
+    Attributes:
+        jobs: The arrays of `changes.complete_held`: each `SingleRun`, its result, and whether it saves a state.
+        keys: The serial keys whose states are saved, in the order in which all transactions lock them.
+        writes: The arrays that `changes.complete_held_with_states` adds: each entry, and the version it must have.
+        batches: The jobs' batches.
+    """
 
     jobs: list[Array]
     keys: list[str]
@@ -125,134 +152,7 @@ def completions(outcomes: Sequence[Outcome | Completed]) -> Completions | None:
         jobs,
         keys,
         transposed((Texts, Texts, Blobs, Texts, Ints, Ints), writes) if writes else [],
-        [batch for batch, *_ in runs],
-    )
-
-
-# The push of a single job as one statement, in a transaction of its own or in a caller's. In any unusual case the
-# statement writes nothing and the general path takes over: an existing id or key; a new, limited or full queue;
-# another database.
-
-
-class PushedRow(NamedTuple):
-    """The row of the SQL part `push_single`."""
-
-    live_jobs: int | None
-    has_rule: bool
-
-
-class PushedWithinRow(NamedTuple):
-    """The row of the SQL part `push_within`. Without a `transaction_id`, nothing was written."""
-
-    live_jobs: int | None
-    transaction_id: int | None
-    is_serializable: bool
-    position: int
-
-
-class PushTarget(NamedTuple):
-    """What a single job's push must know of its store.
-
-    Attributes:
-        store_id: The id of the opened store.
-        aging_s: The store's default aging.
-        jobs_max: The queue's job limit, or None while the queue is far below it.
-        now_ms: The time, or None for the server's.
-    """
-
-    store_id: str
-    aging_s: float
-    jobs_max: int | None
-    now_ms: int | None
-
-
-def is_standalone(job: NewJob) -> bool:
-    """Return whether a job belongs to no batch and waits for no other job, as `push_within` requires."""
-    return not waits_for_others(job) and split_id(job.id) is None
-
-
-def is_plain(job: NewJob) -> bool:
-    """Return whether `push_single` writes all that the job needs: it knows no unique keys, expiry or eta."""
-    return job.unique is None and job.expires_s is None and job.eta_ms is None and is_standalone(job)
-
-
-def is_refused(job: NewJob, aging_ms: int | None, max_depth: int | None) -> bool:
-    """Return whether the statement would write nothing to a queue with these settings."""
-    return max_depth is not None or (aging_ms is not None and job.priority != 0)
-
-
-def topic_of(job: NewJob) -> str:
-    """Return the topic by which the leader learns of the job."""
-    if job.key_spec is not None:
-        return "flows"
-    return DUE_TOPIC if job.delay_s > 0 else "leader"
-
-
-def push_call(job: NewJob, target: PushTarget) -> tuple[str, tuple[object, ...]]:
-    """Return the name and the parameters of the cheapest statement for a job for which `is_plain` is true."""
-    row = cast("SingleRow", single_row(shared_of(job), target.aging_s))
-    if target.jobs_max is not None:
-        name = "producer.push_single"
-    elif row.state is JobState.READY:
-        name = "producer.push_single_ready"
-    else:
-        name = "producer.push_single_waiting"
-    return name, _push_values(job, row, target)
-
-
-def push_within_call(job: NewJob, target: PushTarget, *, must_count: bool) -> tuple[str, tuple[object, ...]]:
-    """Return the same for a caller's transaction. `must_count` counts the queue's jobs even at SERIALIZABLE."""
-    wait_list, position = pushed_spot(job, 0, target.aging_s)
-    row = SingleRow(wait_list, position, pushed_due_ms(job, 0), state_in(wait_list), pack_options(options_of(job)))
-    return "producer.push_within" if job.unique is None else "producer.push_unique_within", (
-        *_push_values(job, row, target),
-        int(must_count),
-        int(bool(job.eta_ms) and has_eta(job)),
-        pushed_expiry_ms(job, 0),
-        None if job.expires_s is None else new_version(),
-        job.unique,
-        unique_period_ms(job),
-    )
-
-
-def _push_values(job: NewJob, row: SingleRow, target: PushTarget) -> tuple[object, ...]:
-    """Return the parameters of the SQL part `queue_for_single`."""
-    is_ready = row.state is JobState.READY
-    return (
-        job.queue,
-        job.name,
-        job.priority,
-        row.due_ms or 0,
-        row.options,
-        job.id,
-        job.body,
-        int(not is_ready),
-        int(is_ready),
-        target.store_id,
-        SCHEMA_VERSION,
-        row.list_name,
-        row.position,
-        target.jobs_max,
-        job.key_spec,
-        target.now_ms,
-    )
-
-
-def group_row(job: NewJob, aging_s: float) -> tuple[object, ...]:
-    """Return the row of `producer.push_group` for a job for which `is_plain` is true."""
-    row = cast("SingleRow", single_row(shared_of(job), aging_s))
-    return (
-        job.id,
-        job.queue,
-        job.name,
-        job.priority,
-        job.body,
-        job.gate,
-        row.options,
-        row.list_name,
-        row.position,
-        row.due_ms,
-        int(row.state is JobState.READY),
+        [run.batch for run in runs],
     )
 
 
@@ -261,9 +161,12 @@ def status_write(changes: Sequence[Change]) -> tuple[str, bytes, int | None] | N
     if len(changes) != 1 or changes[0] != Change(changes[0].writes):
         return None
     match changes[0].writes:
-        case [Put("status", boot_id, bytes(data), "", 0, True)]:
+        case [Put("status", boot_id, bytes(data), list_name="", position=0, from_now=True)]:
             return boot_id, data, None
-        case [Put("status", boot_id, bytes(data), "", 0, True), Put("member", member, None, "", ttl_ms, True)]:
+        case [
+            Put("status", boot_id, bytes(data), list_name="", position=0, from_now=True),
+            Put("member", member, data=None, list_name="", position=ttl_ms, from_now=True),
+        ]:
             return (boot_id, data, ttl_ms) if member == boot_id else None
         case _:
             return None

@@ -13,7 +13,7 @@ from kit import eventually
 from storekit import WAIT_S, ids, info, job, pools
 from storeplaces import PLACES, rigs
 
-from callboard.backends.store.sql.postgresql.notifier import decode_arrival, encode_arrival
+from callboard.backends.store.sql.postgresql.payloads import decode_arrival, encode_arrival
 from callboard.core.records import Arrival, DirectDispatch, JobState, Plan, PoolReport, QueueShare, UniqueUntil
 
 LOCK = "SELECT pg_advisory_xact_lock('callboard_hands'::regclass::oid::integer, -1)"

@@ -12,6 +12,8 @@ from storekit import WAIT_S, ids, job
 from storeplaces import PLACES, rigs
 
 from callboard.backends.store.sql.postgresql import scan_bounds
+from callboard.backends.store.sql.postgresql.bounded_statements import BOUNDED_FORMS
+from callboard.backends.store.sql.postgresql.dialect import postgresql_dialect
 from callboard.backends.store.sql.postgresql.scan_bounds import FeedBound
 from callboard.core.durable.events import WakeRequest, put_call
 from callboard.core.durable.sagas import read_due
@@ -48,6 +50,7 @@ def rig(tmp_path, monkeypatch):
     """A leader that has admitted a tenant's job, and has bounded its scans beside an open snapshot."""
     monkeypatch.setattr(scan_bounds, "CHECK_S", 0.0)
     monkeypatch.setattr(scan_bounds, "CHECK_SCANS", 0)
+    monkeypatch.setattr(scan_bounds, "XID_MARGIN", 0)
     monkeypatch.setattr(scan_bounds, "LIFETIME_S", 600.0)
     with ExitStack() as cleanup:
         rig = rigs(PLACES["postgresql"], tmp_path, cleanup)
@@ -128,6 +131,11 @@ def test_no_statement_on_a_jobs_path_passes_the_dead_rows(rig, monkeypatch):
     unbounded = costly_statements(rig, monkeypatch, run_jobs)
     assert unbounded >= {"feed.first", "leader.choose", "leader.held", "leader.next_due", "leader.next_expiry"}
     assert unbounded >= {"kv.in_lists", "kv.in_wait_list", "board.head"}
+
+
+def test_each_bounded_form_is_listed_and_stands_for_a_statement():
+    statements = postgresql_dialect("callboard_", "").statements
+    assert {name for name in statements if f"bounded.{name}" in statements} == set(BOUNDED_FORMS)
 
 
 def test_new_jobs_keep_their_order_whatever_their_priority(rig):

@@ -1,0 +1,97 @@
+r"""The payloads of notifications. Most are built in SQL, and nodes of other releases read them, so they can't change.
+
+Each is `HEADER:BODY`. By the sender's id in the header, a process skips what it has already delivered to itself.
+
+| what it says | payload | written by |
+|---|---|---|
+| something has changed | `SENDER:TOPIC` | `encode_topic` |
+| a queue has new jobs | `SENDER QUEUE FIRST_RANK LAST_RANK:leader` | `notifications.announce`, `encode_arrival` |
+| a pool gets this job | `:given-SESSION-POOL\nJOB` | the SQL part `delivery` |
+| a node gets a round's jobs | `:delivered-SESSION QUEUE\nJOBS` | `dispatch.deliver`; see deliveries.py |
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from base64 import b64decode
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from callboard.backends.store.sql.columns import TakenRow, taken
+from callboard.core.records import Arrival
+from callboard.core.storage.batches import unpack_options
+
+if TYPE_CHECKING:
+    from callboard.core.records import TakenJob
+
+_ARRIVAL: Final = re.compile(r"(\S+) (-?[0-9]{1,18}) (-?[0-9]{1,18})")
+
+
+class Payload(NamedTuple):
+    """The parts of a payload. `sender` and `arrival` may be empty."""
+
+    sender: str
+    arrival: str
+    body: str
+
+
+def split_payload(text: str) -> Payload:
+    """Split a payload of any format."""
+    header, _, body = text.partition(":")
+    sender, _, arrival = header.partition(" ")
+    return Payload(sender, arrival, body)
+
+
+def encode_topic(sender: str, topic: str) -> str:
+    """Return the payload that only wakes a topic's listeners."""
+    return f"{sender}:{topic}"
+
+
+def encode_arrival(arrival: Arrival) -> str:
+    """Return the payload that announces new jobs, without a sender.
+
+    The arrival stands before the first colon, where a leader of 1.2.0 takes it for a part of the sender.
+    """
+    return f" {arrival.queue.replace(':', '|')} {arrival.first_rank} {arrival.last_rank}:leader"
+
+
+def decode_arrival(text: str) -> Arrival | None:
+    """Return the arrival in a payload's header, if it has one."""
+    if (found := _ARRIVAL.fullmatch(text)) is None:
+        return None
+    queue, first_rank, last_rank = found.groups()
+    return Arrival(queue.replace("|", ":"), int(first_rank), int(last_rank))
+
+
+def split_dispatch(body: str) -> tuple[str, str]:
+    """Return the topic of a job's pool, and the text for `decode_dispatch`."""
+    topic, _, job = body.rpartition("\n")
+    return topic, job
+
+
+def decode_dispatch(text: str) -> TakenJob | None:
+    """Decode a job that was sent to a pool. Later versions may add fields.
+
+    Return None if its options are damaged. The node's next reconciliation then fails it with that reason.
+    """
+    batch, epoch, assignment, encoded = text.split(" ", 3)
+    job_id, name, queue, body, options, pushed_ms, due_ms, *later = json.loads(encoded)
+    expires_ms = later[0] if later else None  # older producers omit these
+    priority = later[1] if len(later) > 1 else None
+    if unpack_options(b64decode(options)) is None:
+        return None
+    row = TakenRow(
+        batch=int(batch),
+        batch_id=job_id,
+        name=name,
+        queue=queue,
+        body=b64decode(body),
+        options=b64decode(options),
+        pushed_ms=pushed_ms,
+        due_ms=due_ms,
+        expires_ms=expires_ms,
+        priority=priority,
+        epoch=int(epoch),
+        assignment=int(assignment),
+    )
+    return taken(row)
