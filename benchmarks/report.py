@@ -228,7 +228,7 @@ _LEADER_HEAD = [
 ]
 _LEADER_TEXT = """\
 How many single jobs can one leader assign? Medians on one Redis, with simulated nodes of 10 slots each, for 10 of 100
-queues. [Why there is one leader](../docs/internals/decisions/assigning.md#one-leader)."""
+queues. [Why there is one leader](../docs/internals/leader.md#one-leader)."""
 _FAILOVER_TEXT = """\
 The time until the store has accepted another leader, among three idle nodes with a lease of 2 s. The default lease is
 5 s. A lost leader is frozen, so the others wait for its lease to end. One that stops gets SIGTERM, which is measured

@@ -1,6 +1,6 @@
 """One run of an AI agent within a job: its step names, its text in the stream, and its approvals.
 
-`callboard.pydantic_ai` and `callboard.openai_agents` share this. `docs/internals/agents.md` has the reasons.
+`callboard.pydantic_ai` and `callboard.openai_agents` share this. `docs/internals/integrations.md` has the reasons.
 """
 
 from __future__ import annotations

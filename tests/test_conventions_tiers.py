@@ -23,7 +23,7 @@ def promises():
     """Return the names of each promise's test files; a row without a number belongs to the one above."""
     files, number = {}, ""
     for first, tests in re.findall(
-        r"^\|([^|]*)\|[^|]*\|([^|]*)\|$", (ROOT / "docs/internals/promises.md").read_text(), re.MULTILINE
+        r"^\|([^|]*)\|[^|]*\|([^|]*)\|$", (ROOT / "docs/internals/testing.md").read_text(), re.MULTILINE
     ):
         number = first.strip() or number
         if re.fullmatch(r"[GS]\d+", number):

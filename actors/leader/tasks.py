@@ -1,4 +1,4 @@
-"""The list of the leader's periodic tasks. `docs/internals/leader-tasks.md` says what each does."""
+"""The list of the leader's periodic tasks. `docs/internals/leader.md` says what each does."""
 
 from typing import Final
 

@@ -1,4 +1,4 @@
-"""The single path of all admin commands. See docs/internals/commands.md."""
+"""The single path of all admin commands. See docs/internals/cluster.md."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """The check that a key made of a caller's arguments stays within the tenant and jobs of its token.
 
 A key is read back by the most specific patterns that fit it. That depends on its text alone, so no two tenants own the
-same key, and stored keys need no change. `docs/internals/decisions/http.md` has the reasons.
+same key, and stored keys need no change. `docs/internals/integrations.md` has the reasons.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The rule by which a starting node replaces the cron entries and limits that code has declared.
 
-See docs/internals/decisions/cron.md.
+See docs/internals/leader.md.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The stored inbox of a job or a serial key. `docs/internals/inbox.md` has the rules.
+"""The stored inbox of a job or a serial key. `docs/internals/durable.md` has the rules.
 
 Its entries are in one list, the `inbox_id`: the job's id, or a digest of the key, which its readers' ids contain.
 """

@@ -1,4 +1,4 @@
-"""The table of durable primitives. `docs/internals/adding-a-wait.md` explains each cell, and how to add a row."""
+"""The table of durable primitives. `docs/internals/extending.md` explains each cell, and how to add a row."""
 
 from __future__ import annotations
 

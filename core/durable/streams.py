@@ -1,4 +1,4 @@
-"""The stream of a job: numbered chunks of pieces, and a head. `docs/internals/streams.md` has the rules.
+"""The stream of a job: numbered chunks of pieces, and a head. `docs/internals/durable.md` has the rules.
 
 | kind | id | data |
 |---|---|---|

@@ -1,1 +1,1 @@
-"""Erasure of all that the store holds of one customer. See docs/internals/decisions/erase.md."""
+"""Erasure of all that the store holds of one customer. See docs/internals/storage.md."""

@@ -1,4 +1,4 @@
-"""The errors that stop a run. `docs/internals/decisions/durable.md` has the reasons."""
+"""The errors that stop a run. `docs/internals/durable.md` has the reasons."""
 
 from __future__ import annotations
 

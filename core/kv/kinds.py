@@ -158,6 +158,6 @@ KINDS: Final = {
     "file_owners": Kind(Owner.CLUSTER, End.REPLACED),
     "migration": Kind(Owner.CLUSTER, End.AFTER_USE),
 }
-"""`docs/internals/kv.md` says what each holds."""
+"""`docs/internals/storage.md` names the files that define them."""
 OF_A_JOB: Final = tuple(name for name, kind in KINDS.items() if kind.end is End.WITH_JOB)
 """Kinds whose list is a job's id. They are deleted when it is pruned, purged or forgotten. Writers must name it."""

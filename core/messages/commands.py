@@ -1,4 +1,4 @@
-"""Admin commands and their announcement: tags 82 to 86, 105, 110 to 123. See docs/internals/commands.md."""
+"""Admin commands and their announcement: tags 82 to 86, 105, 110 to 123. See docs/internals/cluster.md."""
 
 from __future__ import annotations
 

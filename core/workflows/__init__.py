@@ -1,1 +1,1 @@
-"""Workflows: jobs that depend on other jobs. See docs/internals/workflows.md."""
+"""Workflows: jobs that depend on other jobs. See docs/internals/durable.md."""

@@ -1,7 +1,7 @@
 """Workflow progress: from a plan and its jobs' changes to the next plan and a store update ("move").
 
 Only the leader decides this, one workflow at a time. It may safely decide twice, because the store applies an update
-only if the workflow is unchanged since it was read. See `docs/internals/workflows.md`.
+only if the workflow is unchanged since it was read. See `docs/internals/durable.md`.
 
 A step begins when all its dependencies are done; an `always` step begins when they have ended in any way. Dependents of
 a failed step don't begin, and other steps continue. The workflow ends when no step can continue.

@@ -1,4 +1,4 @@
-"""The rules of docs/internals/durable-rules.md as an interpreter. It imports nothing of callboard.
+"""The rules of docs/internals/durable.md as an interpreter. It imports nothing of callboard.
 
 It has no store, no clock and no leader. A sleep passes in place, and a child is a call. Comments name the rules.
 """

@@ -1,4 +1,4 @@
-"""The rules of a serial key's inbox (I3 to I7 of docs/internals/durable-rules.md). It imports nothing of callboard.
+"""The rules of a serial key's inbox (I3 to I7 of docs/internals/durable.md). It imports nothing of callboard.
 
 A reader takes `count` messages, and then acts on the last: it completes, continues as new, or fails once.
 """

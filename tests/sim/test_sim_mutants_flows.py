@@ -1,4 +1,4 @@
-"""The simulator notices when a rule of workflows is left out. `docs/internals/workflows.md` has them by number.
+"""The simulator notices when a rule of workflows is left out. `docs/internals/durable.md` has them by number.
 
 Random faults hardly ever meet a late copy of a move, or rule 3: `test_store_mutants_flows.py` has those.
 """

@@ -1,4 +1,4 @@
-"""The simulator notices when a rule of serial keys is left out. `docs/internals/entities.md` has them by number."""
+"""The simulator notices when a rule of serial keys is left out. `docs/internals/limits.md` has them by number."""
 
 from __future__ import annotations
 

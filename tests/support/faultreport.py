@@ -46,7 +46,7 @@ def page(outcomes: Iterable[Outcome], started_s: float, took_s: float) -> str:
     lines = [
         "# The last whole run of the fault tests",
         "",
-        "Written by `make faults`: real processes and servers, with full loads. docs/internals/promises.md says what",
+        "Written by `make faults`: real processes and servers, with full loads. docs/internals/testing.md says what",
         "each test shows.",
         "",
         f"{at} UTC, {took_s / 60:.0f} minutes, {machine}: {_describe(found)}.",

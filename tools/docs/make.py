@@ -71,7 +71,7 @@ def tasks_page() -> str:
         for (owner, timer), tasks in TASKS.items()
         for task in tasks
     ]
-    return with_rows((DOCS / "internals/leader-tasks.md").read_text(), "| timer | task | work |", rows)
+    return with_rows((DOCS / "internals/leader.md").read_text(), "| timer | task | work |", rows)
 
 
 def example_unit() -> str:
@@ -97,7 +97,7 @@ PAGES = {
     "internals/lifecycle.md": document,
     "reference/workers.md": patches_page,
     "reference/durable.md": warnings_page,
-    "internals/leader-tasks.md": tasks_page,
+    "internals/leader.md": tasks_page,
     "../examples/deployment/callboard.service": example_unit,
     "../examples/deployment/Containerfile": example_container,
 }

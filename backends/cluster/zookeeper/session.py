@@ -45,7 +45,7 @@ SESSION_MIN_S: Final = 1.0
 _RETRY: Final = {"max_tries": -1, "delay": 0.05, "backoff": 2, "max_jitter": 0.4, "max_delay": 1.0}
 _WATCH_XID: Final = -1
 _SILENT_SHARE: Final = 0.7
-"""The fraction of its timeout for which a session may safely be silent: see docs/internals/decisions/zookeeper.md."""
+"""The fraction of its timeout for which a session may safely be silent: see docs/internals/cluster.md."""
 _DOUBT_SHARE: Final = 0.5
 _LOG: Final = logging.getLogger(__name__)
 _clock = SystemClock()

@@ -1,4 +1,4 @@
-"""The steps of `callboard copy`, the same for every pair of stores. See docs/internals/decisions/copy.md."""
+"""The steps of `callboard copy`, the same for every pair of stores. See docs/internals/storage.md."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reading and writing batches in the current Redis layout. docs/internals/decisions/redis.md lists the keys."""
+"""Reading and writing batches in the current Redis layout. docs/internals/stores.md lists the keys."""
 
 from __future__ import annotations
 

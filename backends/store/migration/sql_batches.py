@@ -1,4 +1,4 @@
-"""Reading and writing batches in the current SQL tables. docs/internals/tables.md describes them."""
+"""Reading and writing batches in the current SQL tables. docs/internals/storage.md describes them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Inboxes on each store. The rules are in docs/internals/inbox.md."""
+"""Inboxes on each store. The rules are in docs/internals/durable.md."""
 
 from __future__ import annotations
 

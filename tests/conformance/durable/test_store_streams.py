@@ -1,4 +1,4 @@
-"""Streams, and the results of single steps, on each store. The rules are in docs/internals/streams.md."""
+"""Streams, and the results of single steps, on each store. The rules are in docs/internals/durable.md."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Round trips per operation: a proxy counts them, so that no clock decides.
 
-With a server half a second away this is what an operation costs; see docs/internals/decisions/sql.md.
+With a server half a second away this is what an operation costs; see docs/internals/stores.md.
 """
 
 from __future__ import annotations

@@ -74,7 +74,7 @@ def rows(text: str) -> list[list[str]]:
 def test_each_promise_has_its_tests_in_the_internals():
     pages = "".join((ROOT / "docs" / name).read_text() for name in ("guarantees.md", "reference/servers.md"))
     promised = set(PROMISE.findall(pages))
-    tested = rows((ROOT / "docs" / "internals" / "promises.md").read_text())
+    tested = rows((ROOT / "docs" / "internals" / "testing.md").read_text().partition("## The tests behind")[2])
     assert promised
     assert {row[0] for row in tested if PROMISE.fullmatch(row[0])} == promised
     assert [row for row in tested if not FILE.search(row[-1])] == []

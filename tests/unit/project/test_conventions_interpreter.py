@@ -22,7 +22,7 @@ def test_the_page_names_each_read_outside_the_folder():
         for path in (ROOT / part).rglob("*.py")
         if path.parent != ROOT / "backends/interpreter" and (names := set(INTERNALS.findall(path.read_text())))
     }
-    table = (ROOT / "docs/internals/interpreter.md").read_text().partition("## Exceptions")[2]
+    table = (ROOT / "docs/internals/workers.md").read_text().partition("## The interpreter's internals")[2]
     assert found == {path: set(names.split("`, `")) for path, names in re.findall(r"\| `(.+?)` \| `(.+?)` \|", table)}
 
 

@@ -1,4 +1,4 @@
--- The fields of lists that several scripts read; docs/internals/decisions/redis.md describes the stored ones. Any
+-- The fields of lists that several scripts read; docs/internals/stores.md describes the stored ones. Any
 -- comment may declare fields in this form. The loader replaces each use, such as `Batch.queue`, with its index.
 -- Batch = {number, at, jobs, queue, name, priority, due, pushed, expires, unique, key_spec, options, wait_list, bodies}
 -- Options = {_, _, _, has_hook, once, result_ttl, unique_until}; see core/storage/batches.py

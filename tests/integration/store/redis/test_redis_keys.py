@@ -1,4 +1,4 @@
-"""The Redis store's keys match docs/internals/decisions/redis.md, and none is left behind."""
+"""The Redis store's keys match docs/internals/stores.md, and none is left behind."""
 
 from __future__ import annotations
 

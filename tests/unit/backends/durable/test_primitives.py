@@ -51,7 +51,7 @@ def test_no_cell_is_empty(name):
 
 
 def test_each_cell_is_required_and_explained():
-    page = (ROOT / "docs/internals/adding-a-wait.md").read_text()
+    page = (ROOT / "docs/internals/extending.md").read_text()
     assert not PrimitiveSpec._field_defaults | Wording._field_defaults
     assert not [cell for cell in (*PrimitiveSpec._fields, *Wording._fields) if f"`{cell}`" not in page]
 

@@ -77,7 +77,7 @@ def operations(contract) -> set[str]:
 
 
 def test_the_contract_does_not_grow():
-    assert operations(StoreOperations) - OPERATIONS == set(), "what is new is a note: see docs/internals/kv.md"
+    assert operations(StoreOperations) - OPERATIONS == set(), "what is new is a note: see docs/internals/storage.md"
 
 
 @pytest.mark.parametrize("store", [MemoryStore, SqliteStore, PostgresqlStore, MariadbStore, RedisStore])
@@ -92,7 +92,7 @@ def test_store_implements_each_primitive_and_no_composed_operation(store):
 
 def test_each_feature_file_is_on_the_kv_page():
     root = ROOT
-    named = set(re.findall(r"`(?:core/)?([\w/]+\.py)`", (root / "docs/internals/kv.md").read_text()))
+    named = set(re.findall(r"`(?:core/)?([\w/]+\.py)`", (root / "docs/internals/storage.md").read_text()))
     features = {
         file.relative_to(root / "core").as_posix()
         for file in (root / "core").rglob("*.py")
