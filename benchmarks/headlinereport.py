@@ -17,7 +17,7 @@ from summary import Figure
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from results import Results
+    from results import Cells, Results
 
 PLOTS = tuple(plot for plot in report.PLOTS if plot[1] in {"drain", "latency", "memory"})
 _STORES = {"redis": "Redis", "postgresql": "PostgreSQL", "sqlite": "SQLite"}
@@ -42,22 +42,19 @@ _PAGE = """\
 # Results
 
 `make bench` gives callboard and its peers the same work, and writes this page. [How to run it, and what makes it
-fair](README.md). Engines promise different things, which no figure shows: see the \
-[comparison](../docs/index.md#compared-with-celery-dramatiq-rq-temporal-dbos-and-restate).
+fair](README.md). Engines promise different things, which no figure shows: see the [comparison](../docs/index.md).
 
 ## Wins and losses
 
-callboard beside the best other for Python in the tables below, on PostgreSQL unless a row names a store. Medians,
-rounded; \\* marks a single measurement, and *level* is within a tenth. The longer your jobs, the less these matter.
-[An ordinary day](#an-ordinary-day) comes first. A backlog's rate says how fast workers get through jobs that already
-wait, not how fast you can push. For the backlog from single pushes, the others count with theirs from a bulk push.
-Calls/s are those of 64 callers.
+The main figures beside the best other for Python, and the worst losses to any peer. They are rounded medians, on
+PostgreSQL unless a row names a store; \\* marks a single measurement, and *level* is within a tenth. The longer your
+jobs, the less these matter. A backlog's rate says how fast workers get through jobs that already wait, not how fast
+you can push. For the backlog from single pushes, the others count with theirs from a bulk push.
 
 {summary}
 
-These are all other losses in the tables below, also to queues of other languages:
-
-{other_losses}
+In the tables below, ▼ marks each figure in which callboard is over a tenth behind a peer.
+[The method](#method) says which version each part has measured.
 
 {ordinary_day}
 
@@ -109,6 +106,28 @@ to run; on a shared host, rates can differ by a factor of two.
 Versions: {versions}.
 
 `make bench ARGS=--all` measures more queues, stores and loads.
+
+## Measured separately
+
+`make bench` does not renew these. They were measured before version 1.4.0.
+
+**Batched functions.** 320 concurrent requests each push a job and await it. The job embeds 8 to 12 words with
+all-MiniLM-L6-v2 (ONNX, one thread). Medians and ranges of seven turns, by `benchmarks/batching.py`, on two cores that
+had other work too. The model pads each text to the longest of its batch, so with long or uneven texts a CPU may save
+nothing. No GPU was measured.
+
+| jobs | model calls | CPU of the node and PostgreSQL, s | commits |
+|---|---|---|---|
+| unbatched, `process`, 2 slots | 320 | 5.0 (4.8-5.7) | 667 |
+| unbatched, `thread`, 32 slots | 320 | 4.1 (3.9-4.3) | 411 |
+| `size=32, wait=0.01`, `thread`, 32 slots | 22 | 2.3 (2.1-3.4) | 158 |
+| the same with `acall` and `asyncio` | 20 | 2.6 (2.0-3.3) | 141 |
+
+**Start methods.** A node with four slots whose app uses pandas takes 161 MiB forked, and 301 MiB spawned. That is the
+sum of `Pss` in `/proc/PID/smaps_rollup` after eight small jobs, with Python 3.11 on x86-64.
+
+**What a limit delivers.** With free slots, spare CPU and jobs of 100 ms on PostgreSQL, a key uses about nine tenths of
+its limit or rate, by `make day ARGS="'limit*' 'rate*'"`. A limit of 1 is unused for 10 to 30 ms after each job.
 """
 
 
@@ -121,28 +140,37 @@ def write(results: Results, folder: Path) -> None:
 def page(results: Results) -> str:
     """Return the page as Markdown."""
     versions = results.about["servers"] | results.about["versions"]
+    rows = _day_figures() | _call_figures(results) | _backlog_figures()
+    cells = [figure._replace(title=f"{row}: {figure.title}") for row, figures in rows.items() for figure in figures]
+    losses = frozenset((figure.ours, figure.measure) for figure in summary.losses(results, cells))
     text = _PAGE.format(
-        summary=summary.table(results),
-        other_losses=summary.other_losses(results, _day_figures() | _call_figures(results) | _backlog_figures()),
-        ordinary_day=steadyreport.section(results),
+        summary=summary.table(results, summary.selection(results, cells)),
+        ordinary_day=steadyreport.section(results, losses),
         failover=report.failover(results),
         one_leader=report.one_leader(results),
         calls_text=report.CALLS_TEXT,
-        calls=_calls(results),
-        queues="\n\n".join(_table(results, _STORES[place], names, _QUEUE_COLUMNS) for place, names in QUEUES.items()),
+        calls=_calls(results, losses),
+        queues="\n\n".join(
+            _table(results, losses, _STORES[place], names, _QUEUE_COLUMNS) for place, names in QUEUES.items()
+        ),
         plots="\n".join(f"![{title}](plots/{file}.svg)" for _, file, title, _ in PLOTS),
         loads=_table(
-            results, "PostgreSQL", ("load-postgresql", "load-dbos", "remote-postgresql", "remote-dbos"), _LOAD_COLUMNS
+            results,
+            losses,
+            "PostgreSQL",
+            ("load-postgresql", "load-dbos", "remote-postgresql", "remote-dbos"),
+            _LOAD_COLUMNS,
         ),
         app_text=report.APP_TEXT,
-        app=report.table(results, "", report.APP_HEAD, report.APP_COLUMNS, group=APP),
+        app=report.table(results, "", report.APP_HEAD, report.APP_COLUMNS, group=APP, losses=losses),
         repetitions=results.about["repetitions"],
         parts=measure.table(
-            ["parts", "begun, UTC", "commit", "load at the start", "machine"],
+            ["parts", "begun, UTC", "version", "commit", "load at the start", "machine"],
             [
                 [
                     ", ".join(sorted(groups_of(part["names"]))),
                     part["started"],
+                    part["version"],
                     part["commit"],
                     f"{part['load']:.1f}",
                     part["machine"],
@@ -158,7 +186,7 @@ def page(results: Results) -> str:
 def _day_figures() -> dict[str, list[Figure]]:
     """Return a figure for each of callboard's cells in the tables of an ordinary day, by row."""
     return {
-        f"{table.title}: {BY_NAME[ours].title}": [
+        f"{table.title} ({BY_NAME[ours].title})": [
             Figure(title, ours, table.peers, f"{table.load.name} {unit}", less=True)
             for unit, title in steady.COLUMNS.items()
         ]
@@ -199,13 +227,15 @@ def _backlog_figures() -> dict[str, list[Figure]]:
     }
 
 
-def _table(results: Results, store: str, names: tuple[str, ...], columns: tuple[tuple[str, str, int], ...]) -> str:
+def _table(
+    results: Results, losses: Cells, store: str, names: tuple[str, ...], columns: tuple[tuple[str, str, int], ...]
+) -> str:
     """Tabulate these contenders, without empty rows and columns."""
     columns = tuple(column for column in columns if any(results.of(name, column[1]) for name in names))
     rows = [
         [
             report.title_of(BY_NAME[name]).replace(f", {store}", "").replace(f", {store.lower()}", ""),
-            *(measure.spread(results.of(name, metric), digits) for _, metric, digits in columns),
+            *(steadyreport.cell(results, name, metric, losses, digits) for _, metric, digits in columns),
         ]
         for name in names
         if results.values.get(name)
@@ -213,13 +243,15 @@ def _table(results: Results, store: str, names: tuple[str, ...], columns: tuple[
     return measure.table([store, *(column[0] for column in columns)], rows) if rows else f"{store} was not measured."
 
 
-def _calls(results: Results) -> str:
+def _calls(results: Results, losses: Cells) -> str:
     if not any(map(results.values.get, ENGINES)):
         return report.NOT_MEASURED
     children = results.about["size"]["single"]
-    many = [_call_row(results, f"`{load.name}`: {load.title}", load, calls.MANY, "rate", "ms") for load in calls.LOADS]
-    lone = [_call_row(results, f"`{load.name}`", load, 1, "ms", "rate") for load in calls.LOADS]
-    lone.append(_call_row(results, f"{children:,} {calls.GATHER.title}", calls.GATHER, children, "ms", "rate"))
+    many = [
+        _call_row(results, losses, f"`{load.name}`: {load.title}", load, calls.MANY, "rate") for load in calls.LOADS
+    ]
+    lone = [_call_row(results, losses, f"`{load.name}`", load, 1, "ms") for load in calls.LOADS]
+    lone.append(_call_row(results, losses, f"{children:,} {calls.GATHER.title}", calls.GATHER, children, "ms"))
     engines, costs = ["callboard", "Restate", "DBOS"], ["CPU, ms", "statements", "commits"]
     return "\n\n".join(
         [
@@ -230,14 +262,15 @@ def _calls(results: Results) -> str:
     )
 
 
-def _call_row(results: Results, title: str, load: calls.Load, count: int, first: str, second: str) -> list[str]:
+def _call_row(results: Results, losses: Cells, title: str, load: calls.Load, count: int, first: str) -> list[str]:
     def medians(unit: str) -> str:
-        values = (results.median(name, calls.metric(load.name, count, unit)) for name in ENGINES)
-        return " / ".join("-" if value is None else f"{value:,.{measure.digits_for([value])}f}" for value in values)
+        metric = calls.metric(load.name, count, unit)
+        values = (results.median(name, metric) for name in ENGINES)
+        text = " / ".join("-" if value is None else f"{value:,.{measure.digits_for([value])}f}" for value in values)
+        return measure.marked(text, is_loss=(ENGINES[0], metric) in losses)
 
-    turns = (results.of(name, calls.metric(load.name, count, first)) for name in ENGINES)
     return [
         title,
-        *(measure.spread(values, measure.digits_for(values)) for values in turns),
-        *map(medians, (second, "cpu", "statements", "commits")),
+        *(steadyreport.cell(results, name, calls.metric(load.name, count, first), losses) for name in ENGINES),
+        *(medians(unit) for unit in _CALL_COLUMNS if unit != first),
     ]

@@ -96,6 +96,11 @@ def spread(values: list[float], digits: int = 0) -> str:
     return f"{middle:,.{digits}f} ({min(values):,.{digits}f}-{max(values):,.{digits}f})"
 
 
+def marked(cell: str, *, is_loss: bool) -> str:
+    """Return a table's cell, with a mark if callboard is behind there."""
+    return f"▼ {cell}" if is_loss else cell
+
+
 def digits_for(values: list[float]) -> int:
     """Return how many decimals show at least two digits of these values."""
     return sum(min(values, default=0) < bound for bound in (10, 1))

@@ -17,7 +17,7 @@ from works import HTTP, WORKS
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from results import Results
+    from results import Cells, Results
 
 PLACES = (
     ("redis", "Redis that writes to the disk before it answers"),
@@ -458,6 +458,7 @@ def table(
     *,
     group: str = MAIN,
     baselines: bool = False,
+    losses: Cells = frozenset(),
 ) -> str:
     """Tabulate the contenders that have one of these values, on one store or, if `place` is empty, on all."""
     rows = []
@@ -466,7 +467,10 @@ def table(
             continue
         if (not place or one.place == place) and any(results.of(one.name, name) for name, _ in columns):
             rows.append(
-                [title_of(one), *(measure.spread(results.of(one.name, name), digits) for name, digits in columns)]
+                [
+                    title_of(one),
+                    *(steadyreport.cell(results, one.name, name, losses, digits) for name, digits in columns),
+                ]
             )
     return measure.table(head, rows) if rows else NOT_MEASURED
 

@@ -11,7 +11,9 @@ from typing import Any
 from contenders import SCRIPTS, groups_of
 
 Values = dict[str, list[float]]
-_OF_A_PART = ("command", "started", "commit", "seed", "load", "machine")
+Cells = frozenset[tuple[str, str]]
+"""Cells of the tables, by contender and measure."""
+_OF_A_PART = ("command", "started", "version", "commit", "seed", "load", "machine")
 
 
 @dataclass
@@ -113,7 +115,7 @@ class Results:
         return statistics.median(found) if found else None
 
     def origin(self, group: str, key: str) -> str:
-        """Return the commits or the machine of a group's results; empty if it has none."""
+        """Return the versions, the commits or the machine of a group's results; empty if it has none."""
         return ", ".join(dict.fromkeys(part[key] for part in self.parts if group in groups_of(part["names"])))
 
     def save(self, path: Path) -> None:

@@ -48,6 +48,7 @@ from trial import Size, Trial
 from works import HTTP
 
 from callboard.core.errors import QueueError
+from callboard.version import VERSION
 
 HERE = Path(__file__).resolve().parent
 FULL = Size(drain_s=1.0, single=1_000, pings=100, later=100_000, limit_s=1.0, end_s=60.0)
@@ -335,6 +336,7 @@ def _about(options: argparse.Namespace, arguments: list[str]) -> dict[str, objec
         "started": _now(),
         "command": shlex.join(["python", "benchmarks/run.py", *arguments]),
         "seed": options.seed,
+        "version": VERSION,
         "commit": _commit(),
         "load": os.getloadavg()[0],
         "repetitions": options.repetitions,

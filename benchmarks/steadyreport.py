@@ -9,7 +9,7 @@ from contenders import BY_NAME
 from steady import BEFORE_SNAPSHOT, BUSY, COLUMNS, LIGHT, SNAPSHOT, TENANTS, Load
 
 if TYPE_CHECKING:
-    from results import Results
+    from results import Cells, Results
 
 
 class Table(NamedTuple):
@@ -50,19 +50,28 @@ commands, and commits are writes to its log. The peers on PostgreSQL run corouti
 does. `process` is its default executor. The Celery app has a process for each slot, and stores no results."""
 
 
-def section(results: Results) -> str:
+def section(results: Results, losses: Cells = frozenset()) -> str:
     """Return the section as Markdown, without the tables that were not measured."""
     tables = [
-        measure.table([table.title, *COLUMNS.values()], rows) for table in TABLES if (rows := _rows(results, table))
+        measure.table([table.title, *COLUMNS.values()], rows)
+        for table in TABLES
+        if (rows := _rows(results, table, losses))
     ]
     return "\n\n".join(["## An ordinary day", _TEXT, *(tables or ["Not measured in this run."])])
 
 
-def _rows(results: Results, table: Table) -> list[list[str]]:
+def _rows(results: Results, table: Table, losses: Cells) -> list[list[str]]:
     rows = []
     for name in (*table.ours, *table.peers):
-        columns = [results.of(name, f"{table.load.name} {unit}") for unit in COLUMNS]
-        if any(columns):
+        metrics = [f"{table.load.name} {unit}" for unit in COLUMNS]
+        if any(results.of(name, metric) for metric in metrics):
             title = f"**{BY_NAME[name].title}**" if name in table.ours else BY_NAME[name].title
-            rows.append([title, *(measure.spread(values, measure.digits_for(values)) for values in columns)])
+            rows.append([title, *(cell(results, name, metric, losses) for metric in metrics)])
     return rows
+
+
+def cell(results: Results, name: str, metric: str, losses: Cells, digits: int | None = None) -> str:
+    """Return a contender's median and range, marked if it is a loss."""
+    values = results.of(name, metric)
+    text = measure.spread(values, measure.digits_for(values) if digits is None else digits)
+    return measure.marked(text, is_loss=(name, metric) in losses)

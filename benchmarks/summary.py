@@ -11,12 +11,13 @@ from contenders import BY_NAME, NODE, STEADY
 from headline import ENGINES, QUEUES
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Iterable
 
     from results import Results
 
 LEVEL = 1.1
 """Smaller ratios are within the noise."""
+_WORST_SHOWN = 2
 
 
 class Figure(NamedTuple):
@@ -25,7 +26,8 @@ class Figure(NamedTuple):
     Attributes:
         less: less is better.
         peer_measure: a further measure in which peers may compete.
-        readme: the README shows it, too.
+        readme: the README and the summary always show it.
+        summary: the summary always shows it.
     """
 
     title: str
@@ -35,6 +37,7 @@ class Figure(NamedTuple):
     less: bool = False
     peer_measure: str = ""
     readme: bool = False
+    summary: bool = False
 
 
 class Comparison(NamedTuple):
@@ -87,9 +90,9 @@ FIGURES = (
     _day("100 jobs/s, 2 ms away: median wait, ms", steadyreport.FAR, "p50"),
     _day("100 Celery tasks/s on nodes, Redis: median wait, ms", steadyreport.CELERY, "p50"),
     _day("400 Celery tasks/s on nodes, Redis: median wait, ms", steadyreport.BUSY_CELERY, "p50"),
-    _queues("backlog of 10 ms jobs: jobs/s", "Redis", "drain sleep 10 ms", readme=True),
+    _queues("backlog of 10 ms jobs: jobs/s", "Redis", "drain sleep 10 ms", summary=True),
     *(
-        _queues("backlog of empty jobs from a bulk push: jobs/s", store, "drain noop", readme=store == "Redis")
+        _queues("backlog of empty jobs from a bulk push: jobs/s", store, "drain noop")
         for store in ("Redis", "PostgreSQL", "SQLite")
     ),
     # The peers store a row for each job, however it was pushed.
@@ -107,7 +110,7 @@ FIGURES = (
     _dbos("backlog of durable jobs: steps/s, 2 ms away", "backlog steps rate", "remote"),
     _dbos("backlog of empty jobs with 100 limit keys: jobs/s", "backlog keys rate"),
     _dbos("ms until a sleeping job replies", "reply asleep ms", less=True),
-    _calls("awaited calls/s, 64 callers", "plain", readme=True),
+    _calls("awaited calls/s, 64 callers", "plain", summary=True),
     _calls("awaited calls/s with three steps", "steps"),
     _calls("awaited calls/s with state", "entity"),
     _calls("awaited calls/s on one key", "hot"),
@@ -122,7 +125,7 @@ FIGURES = (
     _calls("ms for 1,000 gathered children", calls.GATHER.name, calls.GATHER.children, "ms"),
     Figure("a Celery app's pushes/s, Redis", "app-node", ("app-worker",), "app push"),
     Figure("backlog of a Celery app: tasks/s, Redis", "app-node", ("app-worker",), "app rate"),
-    _queues("workers' MiB", "Redis", "pss", less=True, readme=True),
+    _queues("workers' MiB", "Redis", "pss", less=True),
 )
 
 
@@ -150,9 +153,26 @@ def compare(results: Results, figures: Iterable[Figure] = FIGURES) -> list[Compa
     return found
 
 
-def table(results: Results) -> str:
+def selection(results: Results, cells: Iterable[Figure]) -> list[Figure]:
+    """Return the summary's figures: the chosen ones, the worst losses of the others, and the worst of these cells."""
+    shown = [figure for figure in FIGURES if figure.readme or figure.summary]
+    for candidates in (FIGURES, cells):
+        worst: dict[str, Figure] = {}
+        for figure in losses(results, candidates):
+            if not any((figure.ours, figure.measure) == (one.ours, one.measure) for one in shown):
+                worst.setdefault(figure.measure, figure)  # two executors often share a loss
+        shown += list(worst.values())[:_WORST_SHOWN]
+    return shown
+
+
+def losses(results: Results, figures: Iterable[Figure]) -> list[Figure]:
+    """Return the figures in which callboard is behind, the worst first."""
+    return [one.figure for one in sorted(compare(results, figures), key=lambda one: one.advantage) if one.loses]
+
+
+def table(results: Results, figures: Iterable[Figure] = FIGURES) -> str:
     """Return the comparisons as a Markdown table: an ordinary day, then the others from win to loss."""
-    every = compare(results)
+    every = compare(results, figures)
     day = [one for one in every if BY_NAME[one.figure.ours].group == STEADY]
     others = sorted((one for one in every if one not in day), key=lambda one: -one.advantage)
     return measure.table(
@@ -161,43 +181,40 @@ def table(results: Results) -> str:
     )
 
 
-def other_losses(results: Results, rows: Mapping[str, Iterable[Figure]]) -> str:
-    """Return a table of the losses in these rows of figures that `table` does not show."""
-    shown = {(one.figure.ours, one.figure.measure) for one in compare(results) if one.loses}
-    found = []
-    for title, figures in rows.items():
-        losses = [
-            f"{one.figure.title}: {one.ours} against {one.theirs}"
-            for one in compare(results, figures)
-            if one.loses and (one.figure.ours, one.figure.measure) not in shown
-        ]
-        if losses:
-            found.append([title, "; ".join(losses)])
-    return measure.table(["", "callboard is also behind in"], found) if found else "There are none."
-
-
 def update_readme(text: str, results: Results) -> str:
     """Return the README with its section of figures renewed: the chosen ones, and the largest loss of the others."""
-    every = compare(results)
-    losses = sorted((one for one in every if one.loses and not one.figure.readme), key=lambda one: one.advantage)
+    chosen = [figure for figure in FIGURES if figure.readme]
+    shown = compare(results, chosen + losses(results, (figure for figure in FIGURES if not figure.readme))[:1])
     rows = [
         [
             one.figure.title,
             f"**{one.ours}**" if one.wins else one.ours,
             f"**{one.theirs}**" if one.loses else one.theirs,
         ]
-        for one in [*(one for one in every if one.figure.readme), *losses[:1]]
+        for one in shown
     ]
     figures = measure.table(["PostgreSQL, unless named", "callboard", "best other for Python"], rows)
-    names = list(dict.fromkeys(part["commit"] for part in results.parts))
-    commits = f"commit {names[0]}" if len(names) == 1 else f"commits {' and '.join(names)}"
     single = "; \\* measured once" if "\\*" in figures else ""
     start = text.index("## Figures\n")
     return (
         f"{text[:start]}## Figures\n\n{figures}\n\n"
-        f"Medians by `make bench` on {results.about['cores']} cores, at {commits}{single}.\n"
+        f"Medians by `make bench` on {results.about['cores']} cores{single}.\n"
+        f"{_origins(results, shown)}\n"
         "[All wins and losses, and the method](benchmarks/RESULTS.md).\n" + text[text.index("\n## ", start) :]
     )
+
+
+def _origins(results: Results, shown: list[Comparison]) -> str:
+    """Return a sentence that says on which version each row was measured."""
+    rows: dict[str, list[str]] = {}
+    for number, one in enumerate(shown, 1):
+        group = BY_NAME[one.figure.ours].group
+        origin = f"version {results.origin(group, 'version')} (commit {results.origin(group, 'commit')})"
+        rows.setdefault(origin, []).append(str(number))
+    if len(rows) == 1:
+        return f"All are of {next(iter(rows))}."
+    parts = (f"{origin} for row{'s' * (len(numbers) > 1)} {', '.join(numbers)}" for origin, numbers in rows.items())
+    return f"Measured on {', and on '.join(parts)}."
 
 
 def _machine(results: Results, contender: str) -> str:

@@ -9,6 +9,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from clikit import Place
 from examplekit import run_example, running
 from manualkit import MANUAL, read
 from servers import shared
@@ -49,7 +50,7 @@ def test_the_readme_s_script_shows_the_workers_scale(tmp_path):
     (tmp_path / "myjobs.py").write_text(files["myjobs.py"])
     in_place_of_ctrl_c = "        if event['event'] == 'worker.scaled': break\n"
     (tmp_path / "tour.py").write_text(files["tour.py"] + in_place_of_ctrl_c)
-    with running("tour.py", folder=tmp_path) as tour:
+    with Place(tmp_path).node(app="myjobs"), running("tour.py", folder=tmp_path) as tour:
         assert "worker:default worker.scaled" in tour.wait()
 
 

@@ -150,7 +150,8 @@ def test_summary_compares_with_the_best_python_queue_and_computes_the_losses():
         r"| workers' MiB, Redis | 1,200 | 10\* (Dramatiq) | **behind, 120 x** |",
     ]
     readme = summary.update_readme(README, results)
-    assert r"| ms from push to start, Redis | 30 | **10\* (Dramatiq)** |" in readme
+    assert r"| workers' MiB, Redis | 1,200 | **10\* (Dramatiq)** |" in readme
+    assert "ms from push to start" not in readme
     assert "single pushes/s" not in readme
 
 
@@ -204,6 +205,8 @@ def test_renewing_a_part_keeps_the_other_figures(bench, tmp_path):
     assert after.of("steady-asyncio", "light p50") == [5.0]
     for text in (summary.table(after), summary.update_readme(README, after)):
         assert text.index("median wait") < text.index("backlog of")
+    after.parts[-1] |= {"version": "9.0.0", "commit": "new"}
+    assert "version 9.0.0 (commit new) for rows 1, 2" in summary.update_readme(README, after)
 
 
 @pytest.mark.parametrize(
@@ -215,11 +218,15 @@ def test_renewing_a_part_keeps_the_other_figures(bench, tmp_path):
         ("app-node-late", "app-worker-late", "app pss", 1),
     ],
 )
-def test_a_loss_in_any_table_is_in_the_summary(ours, peer, name, theirs):
+def test_a_loss_in_any_table_is_marked_and_the_worst_is_in_the_summary(ours, peer, name, theirs):
     results = load(PEERS.parent / "results.json")
     results.values.setdefault(ours, {})[name] = [770_000.0] * 2
     results.values.setdefault(peer, {})[name] = [theirs]
-    assert "770,000 against" in headlinereport.page(results).partition("\n## An ordinary day")[0]
+    top, _, tables = headlinereport.page(results).partition("\n## An ordinary day")
+    assert "| 770,000 |" in top
+    assert "▼ 770,000" in tables
+    results.values[ours][name] = [theirs] * 2
+    assert headlinereport.page(results).count("| ▼") == tables.count("| ▼") - 1
 
 
 def test_an_open_snapshot_is_measured_only_by_its_name():
@@ -325,6 +332,7 @@ def about(command, **other):
         "machine": "m",
         "load": 0.1,
         "command": command,
+        "version": "1.0.0",
         "commit": f"at-{command}",
         "seed": 1,
         "repetitions": 2,
