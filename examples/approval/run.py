@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from pathlib import Path
 
 import click
@@ -21,7 +20,7 @@ ANSWERED_S = 3_600.0
     "--work",
     type=click.Path(file_okay=False, path_type=Path),
     default=HERE / "work",
-    help="Folder for the book and the jobs' store.",
+    help="Folder for the book.",
 )
 @click.option("--claims", type=click.IntRange(1, 10_000), default=3, show_default=True)
 @click.option("--wait", type=click.FloatRange(0), default=2.0, show_default=True, help="Seconds that you have.")
@@ -29,22 +28,22 @@ def main(work: Path, claims: int, wait: float) -> None:
     """Push the claims, answer some, and say what came of each."""
     work = work.resolve()
     work.mkdir(parents=True, exist_ok=True)
-    for old in [*work.glob("jobs.db*"), *work.glob("book.txt")]:
-        old.unlink()
-    store, book = f"sqlite:///{work / 'jobs.db'}", str(work / "book.txt")
-    queue = callboard.connect(store)
-    answers = {f"claim:{number}": (True, False, None)[number % 3] for number in range(claims)}
-    with callboard.Worker(queue, callboard.WorkerConfig(concurrency=2, log_level="error")):
-        for number, (claim_id, answer) in enumerate(answers.items()):
-            deadline_s = wait if answer is None else ANSWERED_S
-            queue.push(jobs.claim.bind(f"person {number}", 20 + number, book, deadline_s, PAYDAY_S), id=claim_id)
-        for claim_id, answer in answers.items():
-            if answer is None:
-                click.echo(f"yours, for {wait:g} s: callboard send {claim_id} approved --store {shlex.quote(store)}")
-            else:
-                queue.send(claim_id, "approved", answer)  # it is kept if the job does not wait yet
-        for claim_id, outcome in zip(answers, queue.results(list(answers)), strict=True):
-            click.echo(f"{claim_id}: {outcome}")
+    book = work / "book.txt"
+    book.unlink(missing_ok=True)
+    queue = callboard.connect()
+    ids = []
+    for number in range(claims):
+        answer = (True, False, None)[number % 3]
+        deadline_s = wait if answer is None else ANSWERED_S
+        claim_id = jobs.claim.push(f"person {number}", 20 + number, str(book), deadline_s, PAYDAY_S)
+        ids.append(claim_id)
+        if answer is None:
+            click.echo(f"yours, for {wait:g} s: callboard send {claim_id} approved")
+        else:
+            queue.send(claim_id, "approved", answer)  # it is kept if the job does not wait yet
+    click.echo("Waiting for the node in this folder: callboard node --app jobs")
+    for number, outcome in enumerate(queue.results(ids)):
+        click.echo(f"person {number}: {outcome}")
     click.echo(f"what was done, each thing once, is in {book}")
 
 

@@ -6,6 +6,7 @@ import os
 import secrets
 import select
 import signal
+import subprocess
 import sys
 import termios
 import time
@@ -25,8 +26,7 @@ if TYPE_CHECKING:
 HERE = Path(__file__).resolve().parent
 LOOK_S = 0.1
 TELL_S = 1.0
-LEASE_S = 2.0
-BEAT_S = 1.0
+NODE = "callboard node --app jobs --lease-ttl 2 --session-ttl 4 --stop-grace 5 --log-level error"
 WAIT_S = 120.0
 """How long the jobs may take beyond the time that they work."""
 
@@ -34,14 +34,16 @@ WAIT_S = 120.0
 class Show:
     """The nodes of this run, what was seen of them, and what is said about it."""
 
-    def __init__(self, nodes: list[callboard.DistributedQueue], done: Path, count: int) -> None:
+    def __init__(
+        self, client: callboard.Client, nodes: dict[str, subprocess.Popen[bytes]], done: Path, count: int
+    ) -> None:
         """Nothing was seen yet."""
-        self.alive = {node.node_id: node for node in nodes}
+        self.alive = nodes
         self.leaders: list[tuple[int, str]] = []
         self.killed_s: float | None = None
         self._done = done
         self._count = count
-        self._pids: dict[str, int] = {}
+        self._client = client
         self._started_s = time.monotonic()
         self._told_s = 0.0
 
@@ -54,33 +56,36 @@ class Show:
         return sum(1 for _ in self._done.iterdir())
 
     def look(self) -> str | None:
-        """Ask a living node; the leader, if it is alive."""
-        asked = next(iter(self.alive.values()))
-        for info in asked.cluster_nodes():
-            self._pids[info.node] = info.pid
-        stats = asked.distributed_stats()
-        leader = stats.leader if stats.leader in self.alive else None
-        if leader is not None and (stats.epoch, leader) not in self.leaders:
-            self.leaders.append((stats.epoch, leader))
+        """Print what has changed, and return the leader if it is alive."""
+        for name, process in self.alive.items():
+            if process.poll() is not None:
+                raise callboard.QueueError(f"{name} has ended with exit code {process.returncode}")
+        status = self._client.status()
+        leader = status.leader if status.leader in self.alive else None
+        if leader is not None and (status.epoch, leader) not in self.leaders:
+            self.leaders.append((status.epoch, leader))
             after = "" if self.killed_s is None else f", {time.monotonic() - self.killed_s:.1f} s after the kill"
             self.killed_s = None
-            self.say(f"{leader} leads: epoch {stats.epoch}{after}")
+            self.say(f"{leader} leads: epoch {status.epoch}{after}")
         if time.monotonic() - self._told_s >= TELL_S:
             self._told_s = time.monotonic()
-            self.say(f"{leader or 'nobody'} leads, {stats.nodes} sessions, {self.done()} of {self._count} jobs done")
+            self.say(
+                f"{leader or 'nobody'} leads, {len(status.nodes)} sessions, {self.done()} of {self._count} jobs done"
+            )
         return leader
 
     def kill(self, leader: str | None) -> bool:
         """Kill the leader with kill -9, unless it is the last node; whether that is settled."""
-        if leader is None or leader not in self._pids:
+        if leader is None:
             return False
         if len(self.alive) == 1:
             self.say(f"{leader} is the last node: it is let live")
             return True
-        del self.alive[leader]
-        os.kill(self._pids[leader], signal.SIGKILL)
+        process = self.alive.pop(leader)
+        process.kill()
+        process.wait()
         self.killed_s = time.monotonic()
-        self.say(f"{leader} (process {self._pids[leader]}) is killed")
+        self.say(f"{leader} (process {process.pid}) is killed")
         return True
 
 
@@ -112,16 +117,21 @@ def main(
     done = prepare(work.resolve())
     store = store or f"sqlite:///{work.resolve() / 'jobs.db'}"
     run = secrets.token_hex(2)  # a store that others use too stays theirs
+    queue_name = f"cluster-example-{run}"
+    os.environ["CALLBOARD_STORE"] = store  # not a flag, since `ps` would show its password
+    if cluster:
+        os.environ["CALLBOARD_CLUSTER"] = cluster
     try:
-        made = [
-            make_node(f"node{number}-{run}", f"cluster-example-{run}", store, cluster) for number in range(1, nodes + 1)
-        ]
+        queue = callboard.connect(store, queue=queue_name)
         with ExitStack() as ending:
-            for node in made:
-                ending.enter_context(node)
-            show = Show(made, done, count)
-            show.say(f"{nodes} nodes are there: {', '.join(show.alive)}")
-            ids = made[0].push_many(jobs.leave_a_line.bind(number, str(done), seconds) for number in range(count))
+            client = ending.enter_context(callboard.Client())
+            names = [f"node{number}-{run}" for number in range(1, nodes + 1)]
+            show = Show(client, {name: ending.enter_context(node(name, queue_name)) for name in names}, done, count)
+            show.say(f"{nodes} nodes start: {', '.join(names)}")
+            while set(names) - {one.node for one in client.status().nodes}:
+                show.look()
+                time.sleep(LOOK_S)
+            ids = queue.push_many(jobs.leave_a_line.bind(number, str(done), seconds) for number in range(count))
             watch(show, ids, kill_leader_after, WAIT_S + count * seconds)
             show.say("the nodes stop")
     except KeyboardInterrupt:
@@ -141,21 +151,15 @@ def prepare(work: Path) -> Path:
     return done
 
 
-def make_node(name: str, queue: str, store: str, cluster: str | None) -> callboard.DistributedQueue:
-    """A node as a process of its own: it dies with this program, or before it, and then stays dead."""
-    worker = callboard.WorkerConfig(log_level="error", stop_grace=5, restarts=0)
-    return callboard.DistributedQueue(
-        callboard.DistributedConfig(
-            node_id=name,
-            store=store,
-            cluster=cluster,
-            queue=queue,
-            election_timeout=LEASE_S,
-            heartbeat_interval=BEAT_S,
-            worker_count=4,
-            worker=worker,
-        )
-    )
+@contextmanager
+def node(name: str, queue: str) -> Iterator[subprocess.Popen[bytes]]:
+    """Run `callboard node` until the block ends."""
+    command = [sys.executable, "-m", *NODE.split(), "--node-id", name, "--queue", f"{queue}:4"]
+    with subprocess.Popen(command, cwd=HERE, stdin=subprocess.DEVNULL) as process:  # noqa: S603 - our own command
+        try:
+            yield process
+        finally:
+            process.terminate()
 
 
 def watch(show: Show, ids: list[str], kill_leader_after: float | None, wait_s: float) -> None:

@@ -11,8 +11,8 @@ from urllib.request import ProxyHandler, build_opener
 import callboard
 from callboard import Workflow, result
 
-SITE = "site"
-"""The key of all jobs that ask the site."""
+SITE = callboard.Limit("site", running=8, rate=200, per=1)
+"""The limit of all jobs that ask the site."""
 DIRECT = build_opener(ProxyHandler({}))
 
 

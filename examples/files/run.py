@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-import os
 import random
-import signal
 import sys
-import threading
 from pathlib import Path
 
 import click
@@ -16,7 +13,6 @@ from PIL import Image, ImageDraw
 import callboard
 
 HERE = Path(__file__).resolve().parent
-LOOK_S = 0.1
 PICTURES = (".jpg", ".jpeg", ".png", ".gif", ".webp", ".bmp", ".tiff")
 SEED = 7
 
@@ -27,15 +23,14 @@ SEED = 7
     "--work",
     type=click.Path(file_okay=False, path_type=Path),
     default=HERE / "work",
-    help="Folder for the thumbnails and the jobs' store.",
+    help="Folder for the thumbnails.",
 )
 @click.option("--count", type=click.IntRange(1, 1_000), default=40, show_default=True, help="Pictures to paint.")
 def main(pictures: Path | None, work: Path, count: int) -> None:
-    """Push a job for each picture, start a node, and say what came of it."""
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    """Push a job for each picture, and say what came of it."""
     work = work.resolve()
     (work / "thumbnails").mkdir(parents=True, exist_ok=True)
-    for old in [*work.glob("jobs.db*"), *work.glob("thumbnails/*.jpg")]:
+    for old in work.glob("thumbnails/*.jpg"):
         old.unlink()
     if pictures is None:
         pictures = work / "pictures"
@@ -44,42 +39,26 @@ def main(pictures: Path | None, work: Path, count: int) -> None:
     if not sources:
         click.echo(f"there is no picture in {pictures}", err=True)
         sys.exit(2)
-    try:
-        queue = run(f"sqlite:///{work / 'jobs.db'}", sources, work / "thumbnails")
-    except KeyboardInterrupt:
-        sys.exit(130)
-    sys.exit(summary(queue, sources, work / "thumbnails"))
+    make_all(sources, work / "thumbnails")
 
 
-def run(store: str, sources: list[Path], target: Path) -> callboard.Queue:
-    """Make all thumbnails."""
-    queue = callboard.connect(store, queue="thumbnails")
-    config = callboard.WorkerConfig(concurrency=len(os.sched_getaffinity(0)), log_level="error")
-    with callboard.Worker(queue, config) as worker:
-        queue.push_many(jobs.make_thumbnail.bind(str(path.resolve()), str(thumbnail(target, path))) for path in sources)
-        look = threading.Event()
-        with click.progressbar(length=len(sources), label="Thumbnails", show_pos=True) as bar:
-            while bar.pos < len(sources):
-                stats = queue.stats()
-                bar.update(stats.completed_jobs + stats.failed_jobs - bar.pos)
-                look.wait(LOOK_S)
-                worker.pool.stats()  # raises when the node has ended
-    return queue
-
-
-def thumbnail(target: Path, source: Path) -> Path:
-    """Where a picture's thumbnail goes."""
-    return target / f"{source.name}.jpg"
-
-
-def summary(queue: callboard.Queue, sources: list[Path], target: Path) -> int:
-    """Say what came of it; the exit code."""
-    made = [path for path in sources if thumbnail(target, path).exists()]
-    failed = queue.failed.list(1_000)
-    click.echo(f"\n{len(sources)} files: {len(made)} thumbnails in {target}, {len(failed)} failed.")
-    for job in sorted(failed, key=lambda job: str(job.arguments["source"])):
+def make_all(sources: list[Path], target: Path) -> None:
+    """Push the jobs, wait for them, and print those that failed."""
+    queue = callboard.connect()
+    ids = queue.push_many(
+        jobs.make_thumbnail.bind(str(path.resolve()), str(target / f"{path.name}.jpg")) for path in sources
+    )
+    click.echo("Waiting for the node in this folder: callboard node --app jobs --queue thumbnails")
+    failed = []
+    with click.progressbar(ids, label="Thumbnails", show_pos=True) as bar:
+        for job_id in bar:
+            try:
+                queue.result(job_id)
+            except callboard.JobFailed:
+                failed.append(queue.job(job_id))
+    click.echo(f"\n{len(ids)} files: {len(ids) - len(failed)} thumbnails in {target}, {len(failed)} failed.")
+    for job in failed:
         click.echo(f"  {Path(job.arguments['source']).name}: {job.error_kind}: {job.error}")
-    return 0 if len(made) + len(failed) == len(sources) else 1
 
 
 def paint_all(folder: Path, count: int) -> None:

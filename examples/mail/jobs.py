@@ -12,6 +12,7 @@ import callboard
 PERMANENT_FROM = 500
 """SMTP replies from here on are final; those below ask to come again."""
 SMTP_TIMEOUT_S = 10
+DEFAULT_PORT = "8025"
 
 
 class Mail(callboard.Job, abstract=True):
@@ -47,7 +48,9 @@ class Mail(callboard.Job, abstract=True):
         message.set_content(self.body())
         try:
             with smtplib.SMTP(
-                os.environ.get("MAIL_HOST", "127.0.0.1"), int(os.environ.get("MAIL_PORT", "25")), timeout=SMTP_TIMEOUT_S
+                os.environ.get("MAIL_HOST", "127.0.0.1"),
+                int(os.environ.get("MAIL_PORT", DEFAULT_PORT)),
+                timeout=SMTP_TIMEOUT_S,
             ) as server:
                 server.send_message(message)
         except smtplib.SMTPRecipientsRefused as error:

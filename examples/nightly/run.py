@@ -18,7 +18,7 @@ HERE = Path(__file__).resolve().parent
     "--work",
     type=click.Path(file_okay=False, path_type=Path),
     default=HERE / "work",
-    help="Folder for the shops' files, the report and the jobs' store.",
+    help="Folder for the shops' files and the report.",
 )
 @click.option("--parts", type=click.IntRange(1, 1_000), default=10, show_default=True, help="Shops.")
 @click.option("--broken", type=click.IntRange(0), default=1, show_default=True, help="Shops whose files are broken.")
@@ -26,15 +26,14 @@ def main(work: Path, parts: int, broken: int) -> None:
     """Write the cron entry, run it now, and say how each step went."""
     work = work.resolve()
     shops = prepare(work, parts, broken)
-    store = f"sqlite:///{work / 'jobs.db'}"
-    queue = callboard.connect(store)
+    queue = callboard.connect()
     scheduler = callboard.Scheduler(queue)
     scheduler.add(jobs.nightly(shops, work), "0 3 * * *", name="nightly", unique="nightly")
     scheduler.sync("nightly")
-    config = callboard.WorkerConfig(concurrency=2, log_level="error")
-    with callboard.Worker(queue, config), callboard.Client(store) as client:
+    with callboard.Client() as client:
         flow_id = client.run_entry("nightly")
-        (outcome,) = queue.results([flow_id], return_exceptions=True)
+    click.echo("Waiting for the node in this folder: callboard node --app jobs")
+    (outcome,) = queue.results([flow_id], return_exceptions=True)
     click.echo(f"workflow {flow_id}")
     for step in queue.steps(flow_id).values():
         click.echo(f"  {step.name}: {step.done} of {step.jobs} done, {step.failed} failed")
@@ -47,7 +46,7 @@ def main(work: Path, parts: int, broken: int) -> None:
 def prepare(work: Path, parts: int, broken: int) -> list[Path]:
     """A file for each shop, and nothing of an earlier run."""
     work.mkdir(parents=True, exist_ok=True)
-    for old in [*work.glob("jobs.db*"), *work.glob("shop-*.txt"), *work.glob("sum.txt"), *work.glob("report.txt")]:
+    for old in [*work.glob("shop-*.txt"), *work.glob("sum.txt"), *work.glob("report.txt")]:
         old.unlink()
     shops = [work / f"shop-{number}.txt" for number in range(parts)]
     for number, path in enumerate(shops):

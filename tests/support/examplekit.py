@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import importlib.util
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -13,11 +14,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import leftovers
+from clikit import Place
 from kit import ROOT, eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from contextlib import AbstractContextManager
+
+    from clikit import NodeProcess
 
 EXAMPLES = ROOT / "examples"
 RUN_S = 100.0
@@ -79,6 +83,20 @@ def run_example(name: str, *args: str, code: int = 0, folder: Path | None = None
     """Run an example to its end; its output."""
     with started(name, *args, folder=folder) as example:
         return example.wait(code)
+
+
+def node_of(name: str, folder: Path) -> AbstractContextManager[NodeProcess]:
+    """Run the node that an example's README asks for, in this folder."""
+    readme = (EXAMPLES / name / "README.md").read_text()
+    (flags,) = re.findall(r"^    callboard node --app jobs(.*)$", readme, re.MULTILINE)
+    (folder / "jobs.py").write_text((EXAMPLES / name / "jobs.py").read_text())
+    return Place(folder).node(*flags.split(), app="jobs")
+
+
+def run_with_node(name: str, folder: Path, *args: str, code: int = 0) -> str:
+    """Run an example to its end beside its node, and return its output."""
+    with node_of(name, folder):
+        return run_example(name, *args, code=code, folder=folder)
 
 
 def load_jobs(name: str) -> Any:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 import pytest
-from examplekit import load_jobs, run_example
+from examplekit import load_jobs, run_example, run_with_node
 from PIL import Image
 
 from callboard import testing
@@ -19,7 +19,7 @@ BROKEN = ["broken-cut.jpg", "broken-empty.png", "broken-text.gif"]
 
 
 def test_every_picture_gets_a_thumbnail_and_broken_files_fail(tmp_path: Path):
-    output = run_example("files", "--work", str(tmp_path), "--count", "12")
+    output = run_with_node("files", tmp_path, "--work", str(tmp_path), "--count", "12")
     thumbnails = sorted((tmp_path / "thumbnails").iterdir())
     sources = sorted(path for path in (tmp_path / "pictures").iterdir() if path.name not in BROKEN)
     assert [path.name for path in thumbnails] == [f"{path.name}.jpg" for path in sources]
@@ -38,7 +38,7 @@ def test_a_folder_of_one_s_own_is_taken_as_it_is(tmp_path: Path):
     own.mkdir()
     Image.new("RGBA", (400, 100), (255, 0, 0, 128)).save(own / "see-through.png")
     (own / "notes.txt").write_text("no picture's name")
-    output = run_example("files", str(own), "--work", str(tmp_path / "work"))
+    output = run_with_node("files", tmp_path, str(own), "--work", str(tmp_path / "work"))
     assert "1 files: 1 thumbnails" in output
     with Image.open(tmp_path / "work" / "thumbnails" / "see-through.png.jpg") as small:
         assert small.size == (160, 40)

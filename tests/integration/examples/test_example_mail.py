@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import email
 import smtplib
+import socket
 from typing import TYPE_CHECKING, Self
 
 import pytest
-from examplekit import load_jobs, run_example
+from examplekit import load_jobs, node_of, run_example
 
 import callboard
 from callboard import testing
@@ -17,8 +18,12 @@ if TYPE_CHECKING:
 
 
 @pytest.mark.slow
-def test_mails_arrive_once_the_server_is_there_and_refused_ones_fail_for_good(tmp_path: Path):
-    output = run_example("mail", "--work", str(tmp_path))
+def test_mails_arrive_once_the_server_is_there_and_refused_ones_fail_for_good(tmp_path: Path, monkeypatch):
+    with socket.create_server(("127.0.0.1", 0)) as probe:
+        monkeypatch.setenv("MAIL_PORT", str(probe.getsockname()[1]))
+    monkeypatch.setenv("MAIL_BOUNCES", str(tmp_path / "bounces.txt"))
+    with node_of("mail", tmp_path) as node:
+        output = run_example("mail", "--work", str(tmp_path), folder=tmp_path)
     mails = [email.message_from_bytes(path.read_bytes()) for path in (tmp_path / "mails").glob("*.eml")]
     assert sorted(str(mail["To"]) for mail in mails) == [
         "ada@example.org",
@@ -29,14 +34,13 @@ def test_mails_arrive_once_the_server_is_there_and_refused_ones_fail_for_good(tm
     assert "https://shop.example/reset/8b1f" in next(
         mail.get_payload() for mail in mails if mail["To"] == "barbara@example.org"
     )
-    assert output.count("Connection refused") >= 6
-    assert output.count("attempt 1 of") == 6
-    assert "451 4.7.1 greylisted" in output
+    assert output.count("Connection refused") == 6
+    assert "451 4.7.1 greylisted" in str(node.events)
     assert "6 mails: 4 sent, 2 given up." in output
     assert (tmp_path / "bounces.txt").read_text() == (
         "nobody@refused.example\tPermanentError: 550 5.1.1 no such user\n" * 2
     )
-    queue = callboard.connect(f"sqlite:///{tmp_path}/jobs.db")
+    queue = callboard.connect(f"sqlite:///{tmp_path}/callboard.db")
     assert {job.error for job in queue.failed.list()} == {"550 5.1.1 no such user"}
     queue.close()
 
