@@ -68,7 +68,7 @@ In the tables below, ▼ marks each figure in which callboard is over a tenth be
 
 Ten slots; `process` is callboard's default executor. For jobs/s, a backlog is pushed in bulk, and then the workers
 start. Jobs of 10 ms sleep. Latency and memory are those of idle workers; PSS counts shared memory once.
-callboard stores jobs that are [pushed together](../docs/jobs/jobs.md#bulk-enqueue) in one row. If you push one \
+callboard stores jobs that are [pushed together](../docs/jobs/pushing.md#bulk-enqueue) in one row. If you push one \
 by one, go by
 [the next section](#single-jobs-and-steps).
 

@@ -339,7 +339,7 @@ OPTIONS: Final = {
             "delay_s",
             default="0",
             flag="--in",
-            in_code=": [`later`](../jobs/jobs.md#delayed-jobs) with a duration",
+            in_code=": [`later`](../jobs/pushing.md#delayed-jobs) with a duration",
             workflow="either",
         ),
         Option(
@@ -415,7 +415,7 @@ OPTIONS: Final = {
             unique_of,
             "unique",
             takes="string, `Unique`",
-            in_code="; see [unique jobs](../jobs/pushing.md#unique-jobs-deduplication-debounce-and-replacement)",
+            in_code="; see [unique jobs](../jobs/pushing.md#unique-jobs)",
             workflow="whole",
         ),
         Option(
@@ -444,7 +444,7 @@ OPTIONS: Final = {
             lambda v: seconds(v, "result_ttl"),
             "result_ttl_s",
             default="3600",
-            in_code="; see [results](../jobs/jobs.md#results-and-cancelling)",
+            in_code="; see [results](../jobs/jobs.md#results)",
             workflow="either",
         ),
         Option(

@@ -111,8 +111,7 @@ WARNINGS: Final[dict[WarningCode, Rule]] = {
         "finished step's pieces"
     ),
     "push_dropped": Rule(
-        refuses="pushes [under an id or unique key that it holds "
-        "itself](../jobs/pushing.md#a-job-that-pushes-its-successor)",
+        refuses="pushes [under an id or unique key that it holds itself](jobs.md#unique-keys)",
         warns="the job returned after it caught one failed push of concurrent children, and another one has failed",
         remedy="use `gather(..., return_exceptions=True)` to see each error",
     ),
@@ -121,7 +120,7 @@ WARNINGS: Final[dict[WarningCode, Rule]] = {
         remedy="use `job.compensate` for cleanup that must happen",
     ),
     "left_running": Rule(
-        warns="a stop [leaves a task or program running](../jobs/retries.md#programs-after-a-timeout)",
+        warns="a stop [leaves a task or program running](workers.md#programs-after-a-timeout)",
         remedy="end it in a `finally` block",
     ),
     "step_overran": Rule(
@@ -148,11 +147,11 @@ WARNINGS: Final[dict[WarningCode, Rule]] = {
         remedy="emit them within the step",
     ),
     "result_lost": Rule(
-        warns="the job completed, but its [result](../jobs/jobs.md#results-and-cancelling) could not be stored",
+        warns="the job completed, but its [result](../jobs/jobs.md#results) could not be stored",
         remedy="return less, or plain data; set `result_ttl=0` if nobody reads it",
     ),
     "batch_not_shared": Rule(
-        warns="no other job can share its call of a [batched function](jobs.md#where-the-function-runs); "
+        warns="no other job can share its call of a [batched function](jobs.md#batched-functions); "
         "only in the log, once for each worker process",
         remedy="use `--executor QUEUE=thread`; in an async job, await `acall`",
     ),

@@ -23,7 +23,7 @@ def page(laptop, name, without=()):
 
 
 def fastapi_page(laptop):
-    return page(laptop, "docs/integrations/frameworks.md", without=("## Starlette", "## Litestar", "## Flask"))
+    return page(laptop, "docs/integrations/frameworks.md", without=("## Flask", "## Hooks"))
 
 
 def test_the_first_example(laptop):
@@ -83,7 +83,8 @@ def test_fastapi_with_a_node(laptop):
 
 @pytest.mark.slow
 def test_fastapi_with_one_process_less(laptop):
-    text = fastapi_page(laptop)
+    fastapi_page(laptop)
+    text = page(laptop, "docs/reference/workers.md")
     (lines,) = re.findall(r"^```text\n( +with callboard\.Worker.*?)^```$", text, re.DOTALL | re.MULTILINE)
     web = (laptop.folder / "web.py").read_text(encoding="utf-8")
     laptop.write("web.py", web.replace("    yield\n", lines, 1))

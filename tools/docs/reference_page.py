@@ -190,7 +190,7 @@ Nodes, their jobs and programs all read `CALLBOARD_PAYLOAD_KEY`, or the file of 
 `CALLBOARD_PAYLOAD_KEY_FILE` names. It [encrypts what jobs carry](../production/security.md#a-payload-key), and \
 has no flag and no key
 in a settings file. Nor has `CALLBOARD_RESULTS`, the folder or address of [large \
-results](../jobs/jobs.md#large-results).
+results](jobs.md#large-results).
 `CALLBOARD_API_KEY` (or `CALLBOARD_API_KEY_FILE`) and `CALLBOARD_API_URL`, for the [HTTP \
 API](../integrations/http.md), are likewise
 read only from the environment.
@@ -215,8 +215,8 @@ are set and ignored.
 
 ## Other names
 
-The manual says [`connect`](../jobs/jobs.md#connect-to-a-queue) for your queue, and \
-[`later`](../jobs/jobs.md#delayed-jobs) for a job that waits. These
+The manual says [`connect`](../jobs/pushing.md#connect-to-a-queue) for your queue, and \
+[`later`](../jobs/pushing.md#delayed-jobs) for a job that waits. These
 work, too:
 
 | name | |

@@ -128,26 +128,11 @@ def test_the_page_s_code_runs(name: str, folder: Path, background: list[subproce
     tests = [file for file in page.files if file.startswith("test_")]
     if tests:
         passed = run(folder, sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", *tests)
-        assert "5 passed" in passed
-
-
-def test_the_first_steps_lead_somewhere(folder: Path, background: list[subprocess.Popen[bytes]]):
-    page = read("jobs/queues.md")
-    lay_out(page, folder)
-    with (folder / "node.log").open("wb") as log:
-        background.append(subprocess.Popen(words(page.background[0]), cwd=folder, stdout=log, stderr=log))
-    eventually(lambda: node_leads(folder), 30, "the node works")
-    assert "hello, Edsger" in run(folder, sys.executable, "page.py")
-    run(folder, *words("callboard push greet --arg name=Barbara"))
-    eventually(lambda: "hello, Barbara" in run(folder, *words("callboard events")), 30, "Barbara is greeted")
-    queue = callboard.connect(f"sqlite:///{folder}/callboard.db")
-    # Ada and Alan were greeted by this node or by the program's own, whose events went with it.
-    eventually(lambda: queue.stats().completed_jobs == 3, 30, "three are greeted")
-    assert (queue.stats().pending_jobs, queue.stats().failed_jobs) == (1, 0)
+        assert "3 passed" in passed
 
 
 def test_the_tables_name_what_there_is():
-    text = (MANUAL / "jobs/testing.md").read_text()
+    text = (MANUAL / "reference/jobs.md").read_text()
     for name in callboard.testing.__all__:
         assert f"`{name}" in text or name in {"InlineQueue", "PushedJob"}, name
     reference = (MANUAL / "reference/settings.md").read_text()

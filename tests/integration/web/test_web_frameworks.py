@@ -28,14 +28,13 @@ ORDERS = 20
 FILE = re.compile(r"<!-- file: (\S+) -->\n```\w+\n(.*?)^```$", re.DOTALL | re.MULTILINE)
 COMMAND = re.compile(r"^(?:callboard|uvicorn|flask|curl) .*$", re.MULTILINE)
 SERVERS = ("uvicorn", "flask --app shop run")
-SECTIONS = dict(
-    re.findall(r"^## ([^\n]*)\n(.*?)(?=^## |\Z)", text_of("integrations/frameworks.md"), re.DOTALL | re.MULTILINE)
-)
+PAGES = text_of("integrations/frameworks.md") + text_of("../examples/frameworks/README.md")
+SECTIONS = dict(re.findall(r"^## ([^\n]*)\n(.*?)(?=^## |\Z)", PAGES, re.DOTALL | re.MULTILINE))
 READS = {
     "fastapi": ("FastAPI", "Tests"),
     "starlette": ("FastAPI", "Starlette", "Tests"),
     "litestar": ("Litestar", "Tests"),
-    "flask": ("Flask",),
+    "flask": ("Flask", "Flask with an application factory"),
 }
 """The sections behind the common one; a later file takes the place of an earlier one of its name."""
 FAILS = {

@@ -121,7 +121,7 @@ for cookies in (known, stranger, {}):
 
 @pytest.mark.slow
 def test_the_manual_s_way_into_django(tmp_path):
-    page = (ROOT / "docs" / "production/dashboard.md").read_text()
+    page = (ROOT / "examples/frameworks/README.md").read_text()
     block = re.search(r"<!-- file: asgi.py -->\n```python\n(.*?)```", page, re.DOTALL)
     (tmp_path / "asgi.py").write_text(block[1])
     (tmp_path / "urls.py").write_text(

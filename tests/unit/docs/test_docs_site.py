@@ -49,6 +49,12 @@ def test_llms_txt_links_to_every_page():
     assert linked <= site.collect(ROOT).keys()
 
 
+@pytest.mark.parametrize(("prefixes", "words_max"), [(("tutorial", "jobs/"), 8_000), ("", 70_000)])
+def test_the_manual_stays_short(prefixes, words_max):
+    pages = [page for page in site.manual_pages(ROOT) if page.startswith(prefixes)]
+    assert 0 < sum(len(site.read(ROOT / "docs" / page).split()) for page in pages) <= words_max
+
+
 def test_former_addresses_lead_to_pages_and_replace_none():
     pages = {page.replace(".md", ".html") for page in site.manual_pages(ROOT)}
     targets = {old: re.search(r'href="(.*?)"', text.decode())[1] for old, text in site.redirects(ROOT).items()}
