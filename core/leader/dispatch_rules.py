@@ -28,6 +28,8 @@ SEARCHED_QUEUES_MAX: Final = 50
 """The most queues that a store searches for jobs to assign by rules. With more, a survey finds them sooner."""
 JOBS_MAX: Final = 100
 """The most jobs that one operation assigns by rules. More are a backlog, which full rounds assign in larger batches."""
+ARRIVAL_MARGIN_MS: Final = 1_000
+"""The ranks read on each side of the announced ones, so that jobs keep their order if a notification is late."""
 
 
 class _Candidate(NamedTuple):

@@ -1,7 +1,7 @@
 """Plays the plans of `make day` on the simulation's nodes, in virtual time. No fault is injected.
 
 The simulation's own checks read every row after each operation, which thousands of jobs can't afford. Here the day's
-oracle judges instead, by what the jobs note.
+oracle judges instead, by what the jobs note. With an odd seed the leader waits as on PostgreSQL.
 """
 
 from __future__ import annotations
@@ -12,13 +12,13 @@ from day_plan import CRON, NEVER, UNDEPLOYED
 from day_runs import Note
 
 from callboard.backends.executors.pools.pending_jobs import _precedes
-from callboard.backends.store.memory import MemoryStore
 from callboard.core.config import PoolConfig
 from callboard.core.execution.prefetch import Expectations
 from callboard.core.execution.runs import EndKind, RunEnd
 from callboard.core.limits.key_spec import KeySpec, Tenant, merge_costs, pack_key_spec
 from callboard.core.records import Desired, ErrorRecord, KeyLimit, NewJob, QueueShare, TakenJobs
 from callboard.testing.simulation import executor, node
+from callboard.testing.simulation.announcing_store import new_store
 from callboard.testing.simulation.lease import Lease
 from callboard.testing.simulation.machine import Machine
 from callboard.testing.simulation.notifier import SimulatedNotifier
@@ -81,8 +81,7 @@ class SimulatedDay:
         self._plan, self.notes, self._ended = plan, [], set()
         self.world = world = _LanWorld(seed, CALM)
         notifier = SimulatedNotifier(world)
-        self._store = MemoryStore(max_jobs=100_000, clock=world)
-        self._store._notifier = notifier
+        self._store = new_store(notifier, 100_000, world, announces=seed % 2 == 1)
         world.execute = lambda _caller, call: call.operation()
         checks, server, lease = _NoChecks(self._store), Server("store"), Lease(world, notifier)
         self._nodes = {}

@@ -87,12 +87,19 @@ class MemoryBase:
                 )
         direct = dispatches and table.waiting and len(new) == len(jobs) and may_dispatch(jobs)
         listened = self._notifier.topics() if direct else ()
+        rows: list[JobRow] = []
         for job in new.values():
             target = dispatch_target(table, job.queue, now_ms, listened) if listened and job.id == jobs[-1].id else None
             row = table.insert(job, now_ms)
+            rows.append(row)
             if target is not None:
                 self._notifier.notify(dispatch_job(table, row, target, now_ms))
-        return PushReceipt(tuple(ids), len(new), self._wake_leader(table))
+        return PushReceipt(tuple(ids), len(new), self._notify_of_push(table, rows))
+
+    def _notify_of_push(self, table: Table, rows: Sequence[JobRow]) -> bool:
+        """Return whether the leader was notified of these new jobs. The simulation's store announces them."""
+        del rows
+        return self._wake_leader(table)
 
     def _wake_leader(self, table: Table, *, room: bool = False) -> bool:
         """Notify the waiting leader if a job became ready in a queue that it saw empty.

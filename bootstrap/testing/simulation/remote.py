@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, cast
 from callboard.core.records import Characteristics, outcomes_in
 from callboard.core.workflows.stored_plans import FlowStore
 
+from .announcing_store import AnnouncingStore
 from .checks import FENCED
 from .world import ServerCall
 
@@ -16,9 +17,10 @@ if TYPE_CHECKING:
 
     from callboard.core.kv.values import Change
     from callboard.core.ports import Subscription
-    from callboard.core.records import Epoch, FlowMove, SessionId, SessionView, Survey, TakenJob, Term
+    from callboard.core.records import Arrival, Epoch, FlowMove, SessionId, SessionView, Survey, TakenJob, Term
 
     from .node_context import NodeContext
+    from .notifier import Listener
 
 
 class RemoteStore:
@@ -36,6 +38,7 @@ class RemoteStore:
         self.characteristics = node.store.characteristics._replace(direct_dispatch=node.world.seed % 8 != 1)
         self.before: Callable[[str], None] | None = None
         self.surveyed: tuple[SessionView, ...] = ()
+        self._as_leader: Listener | None = None
 
     def __getattr__(self, name: str) -> Callable[..., Any]:
         return partial(self._ask, name, getattr(self._store, name))
@@ -84,7 +87,10 @@ class RemoteStore:
 
     def listen(self, topic: str, callback: Callable[[], None]) -> Subscription:
         self._node.notifier.listener = self._process
-        return self._store.listen(topic, callback)
+        listener = self._node.notifier.listen(topic, callback)
+        if topic == "leader" and isinstance(self._store, AnnouncingStore):
+            self._as_leader = listener
+        return listener
 
     def subscribe_dispatch(self, session: SessionId, pool: str, callback: Callable[[TakenJob], None]) -> Subscription:
         self._node.notifier.listener = self._process
@@ -93,8 +99,8 @@ class RemoteStore:
     def notify(self, topic: str) -> None:
         self._store.notify(topic)
 
-    def arrivals(self) -> None:
-        return None
+    def arrivals(self) -> tuple[Arrival, ...] | None:
+        return None if self._as_leader is None else self._as_leader.take_arrivals()
 
     def notifications_reliable(self) -> bool:
         return self._is_reliable

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from callboard.backends.store.sql.columns import TakenRow, by_token, frees_at_start
 from callboard.core.errors import StoreUnavailable
 from callboard.core.execution.prefetch import TAKE_MAX_BYTES
-from callboard.core.leader.dispatch_rules import by_queue
+from callboard.core.leader.dispatch_rules import ARRIVAL_MARGIN_MS, by_queue
 
 from .arrays import Blobs, Ints, Texts
 from .errors import is_lock_timeout
@@ -28,8 +28,6 @@ if TYPE_CHECKING:
 
     from .database import Database
 
-MARGIN_MS: Final = 1_000
-"""The ranks read on each side of the announced ones, so that jobs keep their order if a notification is late."""
 _OPTIONS_MAX: Final = 16
 
 
@@ -105,8 +103,8 @@ class ArrivalAssigner:
             values = (
                 *epoch,
                 arrival.queue,
-                arrival.first_rank - MARGIN_MS,
-                arrival.last_rank + MARGIN_MS,
+                arrival.first_rank - ARRIVAL_MARGIN_MS,
+                arrival.last_rank + ARRIVAL_MARGIN_MS,
                 plan.by_rules // len(plan.arrivals),
                 TAKE_MAX_BYTES // len(plan.arrivals),
                 Ints([rule.session for rule in rules]),

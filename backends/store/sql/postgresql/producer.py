@@ -17,12 +17,12 @@ from callboard.backends.store.sql.statements import texts_of
 from callboard.backends.store.sql.tx import again
 from callboard.backends.store.sql.versions import SCHEMA_VERSION
 from callboard.core.errors import QueueError
+from callboard.core.leader.dispatch_rules import ARRIVAL_MARGIN_MS
 from callboard.core.leader.due import DUE_TOPIC
 from callboard.core.records import Arrival, PushReceipt
 from callboard.core.storage.batches import firsts_in
 
 from .arrays import Texts, columns
-from .arrivals import MARGIN_MS
 from .caller_transaction import CallerConnection, run_within, visit
 from .dispatch import GeneralDispatcher, dispatch_calls, fits_notification
 from .payloads import encode_arrival
@@ -218,7 +218,7 @@ class PostgresqlProducer(DirectDispatchStore):
         payload = f":{topic_of(job)}"
         if topic_of(job) == "leader":
             # Rounded, so that a loop of pushes shares one notification. The leader's margin makes up for it.
-            rank = found.position - found.position % MARGIN_MS
+            rank = found.position - found.position % ARRIVAL_MARGIN_MS
             payload = encode_arrival(Arrival(job.queue, rank, rank))
         self._commits.watch(found.transaction_id, (payload,), 1)
         return self._single_receipt(job, found.live_jobs, notified=False)
