@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
+from dataclasses import dataclass, field, replace
 from itertools import chain, groupby, islice, takewhile
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -40,7 +41,6 @@ from callboard.core.storage.wait_lists import ADMIT_LATER
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping, Sequence
 
-    from callboard.actors.leader.round_writer import RoundWriter
     from callboard.core.kv.values import KvEntry, WriteResult
     from callboard.core.ports import JobStore
     from callboard.core.records import Epoch, JobChange, Plan, Survey
@@ -73,16 +73,48 @@ class _Decided(NamedTuple):
     joined: Mapping[str, int]
 
 
-class AdmissionControl:
-    """The driver of admission rounds. Used only by the leader's own thread."""
+@dataclass
+class AdmissionRound:
+    """Admission's part of one round, from `release_keys` through `admit` to `finish`.
 
-    def __init__(
-        self, store: JobStore, *, prefetches: bool = True, survey: Callable[[Epoch], Survey] | None = None
-    ) -> None:
-        """Start with no state. `prefetches` is passed to `Admission`; `survey` returns the nodes that may get jobs."""
+    Attributes:
+        admission: The leader's state. It returns to `AdmissionControl` only if the store applies all steps.
+        feed: The items of the change feed that the round's write acknowledges.
+        has_more: Further items wait in the feed.
+        steps: The decisions so far.
+        may_admit: False if the steps must be stored before any job is admitted.
+        needs_survey: Free slots matter for the jobs that may be admitted.
+        heads: The first jobs of the wait lists that were read with the feed.
+        unstarted: The admitted jobs that no node has, although others wait for their keys or turns.
+        wait_lists: The number of wait lists before any job was admitted.
+        write: The changes that store the steps.
+        is_resent: The write is that of an earlier round, which got no answer.
+    """
+
+    admission: Admission
+    epoch: Epoch
+    now_ms: int
+    feed: Sequence[JobChange]
+    has_more: bool
+    steps: list[AdmissionStep]
+    may_admit: bool = False
+    needs_survey: bool = False
+    heads: Mapping[str, tuple[LimitedRow, ...]] = field(default_factory=dict[str, tuple[LimitedRow, ...]])
+    unstarted: Sequence[LimitedRow] = ()
+    wait_lists: int = 0
+    write: RoundWrite = field(default_factory=RoundWrite)
+    is_resent: bool = False
+
+
+class AdmissionControl:
+    """Admission's stages of a round, and its state between rounds. Used only by the leader's own thread.
+
+    Store errors propagate.
+    """
+
+    def __init__(self, store: JobStore, *, prefetches: bool = True) -> None:
+        """Start with no state. `prefetches` is passed to `Admission`."""
         self._store = store
-        self._read_survey = survey or (lambda epoch: store.survey(epoch, READ_MAX))
-        self._survey: Survey | None = None  # this round's, if it has made one
         self.has_backlog = False
         """True if waiting jobs competed with ready ones in the last survey."""
         self.is_leader_idle = False
@@ -91,7 +123,7 @@ class AdmissionControl:
         """True if the last round has only released keys, and left the other changes to the next."""
         self._prefetches = prefetches
         self._admission: Admission | None = None
-        self._unanswered: RoundWrite | None = None
+        self._unanswered: AdmissionRound | None = None
         self._suspects: set[str] = set()
         """Jobs that hold keys but appear not to be running."""
         self._delayed: dict[str, int] = {}
@@ -184,34 +216,32 @@ class AdmissionControl:
     def plan(self, survey: Survey, decide: Callable[[Survey], Plan]) -> Plan:
         return decide(survey) if self._admission is None else self._admission.plan(survey, decide)
 
-    def advance(
+    # The stages of a round
+
+    def release_keys(
         self,
-        writer: RoundWriter,
+        epoch: Epoch,
         feed: Sequence[JobChange],
         *,
         more: bool = False,
         read_ms: int | None = None,
         heads: Iterable[Sequence[KvEntry]] = (),
         survey: Survey | None = None,
-    ) -> bool:
-        """Process the changes read at store time `read_ms`, and commit the round. Store errors propagate.
+    ) -> AdmissionRound:
+        """Release the keys of the jobs that have ended or must wait, by the changes read at store time `read_ms`.
 
         `more` means that further changes wait. `heads` answers `heads_wanted`. A `survey` must be older than
         the read of the changes.
-
-        Returns:
-            Whether another round should follow at once.
         """
         if self._unanswered is not None:
-            self._answered(writer, self._unanswered)
-            return True
-        self._survey = survey
+            # That write may still take effect, so a different one could admit jobs on top of it.
+            return replace(self._unanswered, is_resent=True, may_admit=False, needs_survey=False)
         rows, now_ms = self._rows_of(feed, read_ms)
         self._counter.drop_erased(feed)
         reloads = [one for one in feed if one.job_id == LIMITED and one.state is JobState.RUNNING]
         self._is_used |= bool(feed)
         is_new_state = self._admission is None
-        admission = self._take_state(writer.epoch, now_ms, reload=bool(reloads))
+        admission = self._take_state(epoch, now_ms, reload=bool(reloads))
         if unread := [job_id for job_id in admission.prefetch.ids if job_id not in rows]:
             rows |= self._rows(unread)[0]
         admission.prefetch.taken_over(rows.values())
@@ -226,29 +256,83 @@ class AdmissionControl:
         steps += [] if steps or more else self._still_delayed(admission, now_ms)
         self.has_only_released = bool(steps)
         if steps:  # apply these alone first: a job that restarts just now keeps its keys
-            self._carry_out(admission, writer, [*waiting, *reloads] if stopped else waiting, steps)
-            return True
+            return AdmissionRound(admission, epoch, now_ms, [*waiting, *reloads] if stopped else waiting, more, steps)
         self._keys.load_tickets_of(
             admission, (one.job_id.removeprefix(LIMITED) for one in feed if _ended_waiting(one, rows))
         )
         steps = _steps_for_changes(admission, rows, self._current(feed, rows), now_ms)
         steps += [] if more else self._sweep(admission, steps, now_ms)
         steps = self.kept_turns.advance(admission, steps, feed, now_ms)
-        admission.prefetch.begin_round(self._survey)
+        admission.prefetch.begin_round(survey)
         steps += admission.prefetch.promote(rows, admission.waiting.of_key, now_ms)
-        wait_lists = len(admission.waiting.lengths)
-        unstarted = self._unstarted(admission, steps, now_ms)
-        self._find_free_slots(admission, writer.epoch, {spec_of(row.key_spec).queue for row in unstarted}, now_ms)
-        steps += self._admit(admission, steps, now_ms, {} if reloads else heads_in(heads))
-        steps += self._withdraw(admission, unstarted, now_ms)
-        steps += self._requeue(admission, steps, now_ms)
-        self.gather_s = 0.0 if more else _gather_s(admission, steps)
-        self._carry_out(admission, writer, feed, steps)
-        if self._admission is not None and not more:
-            self._clean_up(admission, writer.epoch, now_ms)
+        part = AdmissionRound(admission, epoch, now_ms, feed, more, steps, may_admit=True)
+        part.heads = {} if reloads else heads_in(heads)  # after a reload they are older than the state
+        part.wait_lists = len(admission.waiting.lengths)
+        part.unstarted = self._unstarted(admission, steps, now_ms)
+        self._update_queues(part)
+        part.needs_survey = self._prefetches and (bool(part.unstarted) or admission.needs_survey(now_ms))
+        return part
+
+    def admit(self, part: AdmissionRound, survey: Survey | None) -> None:
+        """Admit the next jobs of the wait lists, and set the part's `write`. If it `needs_survey`, one is required."""
+        if part.is_resent:
+            part.write = part.write._replace(survey=None)
+            return
+        admission = part.admission
+        if part.may_admit:
+            self._find_free_slots(admission, survey if part.needs_survey else None, part.now_ms)
+            part.steps += self._admit(admission, part.steps, part.now_ms, part.heads)
+            part.steps += self._withdraw(admission, part.unstarted, part.now_ms)
+            part.steps += self._requeue(admission, part.steps, part.now_ms)
+            self.gather_s = 0.0 if part.has_more else _gather_s(admission, part.steps)
+        spent = admission.capacity.spent()
+        if not (part.feed or part.steps or spent):
+            return
+        self._keys.wrote_windows(len(spent))
+        admitted = [step for step in part.steps if step.list_name == ADMITTED != step.row.list_name]
+        unsurveyed_max = 0 if admission.serial.waiting or admission.prefetch.keys else UNSURVEYED_MAX
+        part.write = RoundWrite(
+            admission_changes(admission.version, [one.n for one in part.feed], part.steps, spent),
+            Counter(spec_of(step.row.key_spec).queue for step in admitted),
+            route=admission.plan,
+            survey=survey,
+            needs_survey=len(admitted) > unsurveyed_max,
+            permits=tuple((step.row.id, step.row.key_spec) for step in admitted if step.position == FREE),
+            has_prefetched=any(step.row.id in admission.prefetch.ids for step in admitted),
+        )
+        self._unanswered = part
+
+    def finish(self, part: AdmissionRound, written: WriteResult | None) -> bool:
+        """Record the result of the round's write, and return whether another round should follow at once."""
+        self._unanswered = None
+        if part.is_resent:
+            return True  # either copy may have been applied, so the state is read anew
+        if written is None or not part.write.changes or self._record_result(part, written):
+            self._admission = part.admission
+        if not part.may_admit:
+            return True
+        if self._admission is not None and not part.has_more:
+            self._clean_up(part.admission, part.epoch, part.now_ms)
+        return self._schedule_next(part)
+
+    def _record_result(self, part: AdmissionRound, written: WriteResult) -> bool:
+        """Return whether the store has applied all steps. A conflict forces a reload of the state."""
+        acks = [one.n for one in part.feed]
+        receipt = admission_receipt(part.admission.version, acks, part.steps, part.write.result_in(written))
+        self._counter.count(part.steps, receipt.moved)
+        if receipt.version is None or len(receipt.moved) < len({step.row.id for step in part.steps}):
+            return False
+        part.admission.version = receipt.version
+        return True
+
+    def _schedule_next(self, part: AdmissionRound) -> bool:
+        """Set `next_s`, and return whether work is left for a round at once."""
+        admission = part.admission
+        now_ms = part.now_ms
+        steps = part.steps
         next_ms = min(filter(None, (admission.next_ms(now_ms), admission.next_check_ms(now_ms))), default=None)
         self.next_s = None if next_ms is None else max(0.0, (next_ms - now_ms) / 1000)
-        emptied = len(admission.waiting.lengths) < wait_lists  # an empty list may have used up the turns of others
+        emptied = len(admission.waiting.lengths) < part.wait_lists  # an empty list may have used up others' turns
         if (
             self._admission is None
             or self._suspects
@@ -264,22 +348,25 @@ class AdmissionControl:
         )
         return has_requeued or ((bool(steps) or emptied or admission.has_deferred) and admission.has_room(now_ms))
 
-    def _find_free_slots(self, admission: Admission, epoch: Epoch, stalled: Collection[str], now_ms: int) -> None:
-        """Survey the nodes if free slots matter in this round, and read the ready jobs that compete for them.
+    # Their reads
 
-        The `stalled` queues have admitted jobs that may be withdrawn.
-        """
-        slots = self._slots_of(now_ms, at_once=admission.resting or bool(stalled or admission.waiting.deferred.queues))
+    def _update_queues(self, part: AdmissionRound) -> None:
+        """Tell the state what is known of the queues and their nodes."""
+        admission = part.admission
+        awaits_slots = bool(part.unstarted or admission.waiting.deferred.queues)
+        self._slots_of(part.now_ms, at_once=admission.resting or awaits_slots)
         admission.set_queues_with_waiters(self._queues_with_waiters)
         admission.set_aging(self._aging_s)
         admission.is_leader_idle = self.is_leader_idle
         admission.set_old_nodes(has_old_nodes=self._has_old_nodes)
-        if not self._prefetches or not (stalled or admission.needs_survey(now_ms)):
+
+    def _find_free_slots(self, admission: Admission, survey: Survey | None, now_ms: int) -> None:
+        """Count the survey's free slots, and read the ready jobs that compete for them."""
+        if survey is None:
             admission.free_slots.begin_round({}, {})
             return
-        self._survey = survey = self._survey or self._read_survey(epoch)
         seen, offered = admission.prefetch.without_prefetched(survey), admission.prefetch.offer_room(survey, now_ms)
-        free = {queue: 0 if slots.get(queue) == 0 else jobs for queue, jobs in free_slots(seen, offered).items()}
+        free = {queue: 0 if self._slots.get(queue) == 0 else jobs for queue, jobs in free_slots(seen, offered).items()}
         known = admission.queues
         asks = [ListHead(queue, free[queue]) for queue in survey.ready if free.get(queue) and queue in known]
         for queue in survey.ready.keys() & free.keys() - known:  # without their ranks, ready jobs go first
@@ -335,7 +422,7 @@ class AdmissionControl:
         return [admission.requeue(row, now_ms) for row, state in self._holders(idle) if state is JobState.READY]
 
     def _take_state(self, epoch: Epoch, now_ms: int, *, reload: bool) -> Admission:
-        """Take the state, which `_carry_out` restores on success. `reload` reloads it after an admin command."""
+        """Take the state, which `finish` restores on success. `reload` reloads it after an admin command."""
         admission, self._admission = self._admission, None  # after a failed round, the state is unknown
         read = admission is None or reload
         if admission is None or reload:
@@ -351,43 +438,6 @@ class AdmissionControl:
             tidy_stops(self._store)  # its changes arrive through the change feed
         self._counter.turn(admission, epoch, now_ms)
         return admission
-
-    def _carry_out(
-        self, admission: Admission, writer: RoundWriter, feed: Sequence[JobChange], steps: Sequence[AdmissionStep]
-    ) -> None:
-        """Store the steps, and assign the admitted jobs with them. A conflict forces a reload of the state."""
-        spent = admission.capacity.spent()
-        if feed or steps or spent:
-            self._keys.wrote_windows(len(spent))
-            acks = [one.n for one in feed]
-            admitted = [step for step in steps if step.list_name == ADMITTED != step.row.list_name]
-            prefetched = admission.prefetch.ids
-            write = RoundWrite(
-                admission_changes(admission.version, acks, steps, spent),
-                Counter(spec_of(step.row.key_spec).queue for step in admitted),
-                route=admission.plan,
-                survey=self._survey,
-                needs_survey=len(admitted)
-                > (0 if admission.serial.waiting or admission.prefetch.keys else UNSURVEYED_MAX),
-                permits=tuple((step.row.id, step.row.key_spec) for step in admitted if step.position == FREE),
-                has_prefetched=any(step.row.id in prefetched for step in admitted) if prefetched else False,
-            )
-            receipt = admission_receipt(admission.version, acks, steps, self._answered(writer, write))
-            self._counter.count(steps, receipt.moved)
-            if receipt.version is None or len(receipt.moved) < len({step.row.id for step in steps}):
-                return
-            admission.version = receipt.version
-        self._admission = admission
-
-    def _answered(self, writer: RoundWriter, write: RoundWrite) -> WriteResult:
-        """Store a write, and keep it to be resent, with a new plan, until the store answers.
-
-        An unanswered write may still take effect, so a different one could admit jobs on top of it.
-        """
-        self._unanswered = write._replace(survey=None)
-        written = writer.commit(write)
-        self._unanswered = None
-        return written
 
     def _admit(
         self,

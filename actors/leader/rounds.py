@@ -10,6 +10,7 @@ from callboard.actors.framework.base import DISPATCHER, WORKER, Actor, Component
 from callboard.actors.leader.assigner import Assigner
 from callboard.actors.leader.outliers import OutlierDetector
 from callboard.actors.leader.unroutable import Rerouter
+from callboard.actors.leader.workflows import Flows
 from callboard.core.errors import QueueFull
 from callboard.core.leader import assignment, outliers
 from callboard.core.leader.dispatch import Dispatch, NextAction
@@ -51,7 +52,7 @@ if TYPE_CHECKING:
     from callboard.actors.framework.base import Parts
     from callboard.actors.leader.failure_detector import FailureDetector
     from callboard.actors.leader.leadership import LeaderHealth
-    from callboard.actors.leader.workflows import Flows
+    from callboard.actors.leader.workflows import FeedRound
     from callboard.core.kv.values import WriteResult
     from callboard.core.leader.round_writes import RoundWrite
     from callboard.core.ports import JobStore
@@ -204,17 +205,16 @@ class Rounds(Component):
         actor: Actor,
         health: LeaderHealth,
         detector: FailureDetector,
-        flows: Flows,
         *,
-        trusted: Callable[[], bool],
+        may_assign: Callable[[], bool],
         poll_again: Callable[[], None],
         reroute_s: float,
     ) -> None:
-        """Keep the callbacks: `trusted` checks the term, and `poll_again` is called when a round sets `due_at_s`."""
+        """Keep the callbacks: `may_assign` checks the term, and `poll_again` follows a change of `due_at_s`."""
         super().__init__(actor)
         parts = actor.parts
-        self._health, self._detector, self._flows = health, detector, flows
-        self._trusted, self._poll_again = trusted, poll_again
+        self._health, self._detector, self._flows = health, detector, Flows(parts)
+        self._may_assign, self._poll_again = may_assign, poll_again
         self.delivery = Delivery(actor)
         self.state = Dispatch()
         self._credits = assignment.Credits()
@@ -226,7 +226,6 @@ class Rounds(Component):
         self._outliers = OutlierDetector(parts)
         self._sessions: tuple[SessionView, ...] = ()
         self.due_at_s = self._polled_s = 0.0
-        self._assigning_writes = 0
         self._assigned_s = -math.inf
         self._rules: dict[str, list[DirectDispatch]] = {}  # by queue, as of the last wait
         self._backlogged: Collection[str] = ()  # as of the last wait
@@ -234,6 +233,7 @@ class Rounds(Component):
 
     def begin(self) -> None:
         """Discard the state of the previous term."""
+        self._flows.begin()
         self._credits = assignment.Credits()
         self.session_cache.begin()
         self._rerouter = Rerouter(self.parts, self._reroute_s, self.assigner)
@@ -294,7 +294,7 @@ class Rounds(Component):
         """Make due jobs ready, survey the store, and assign."""
         self._promote(epoch)
         survey = self._survey(epoch)
-        if self._trusted():
+        if self._may_assign():
             self._reroute(epoch, survey)
             if self.now() >= self.hours.until_s:  # a queue may have closed during the store calls
                 self.later(POLL_GAP_S, Round())
@@ -310,27 +310,57 @@ class Rounds(Component):
         """
         if not self._flows.admission.competes_in(survey):
             return False
-        writes = self._assigning_writes
         seen = self._record_survey(survey)
-        next_s = self._flows.advance(epoch, self.assigner.most, seen)
-        if self._flows.admission.has_only_released and self._assigning_writes == writes:
+        has_assigned = self._run(epoch, seen)
+        if self._flows.admission.has_only_released and not has_assigned:
             self._health.report_progress()
-            next_s = self._flows.advance(epoch, self.assigner.most, seen)
-        self.later(next_s, FlowsDue())
-        return self._assigning_writes > writes
+            has_assigned = self._run(epoch, seen)
+        self.later(self._flows.next_s, FlowsDue())
+        return has_assigned
+
+    def process_feed(self, epoch: Epoch) -> float:
+        """Run a round for the change feed, and return the seconds until the next."""
+        if self._flows.is_due(epoch):
+            self._run(epoch, None)
+        return self._flows.next_s
+
+    def _run(self, epoch: Epoch, survey: Survey | None) -> bool:
+        """Run one round, and return whether it has assigned."""
+        survey, feed = self._read(epoch, survey)
+        if feed is None:
+            return False
+        feed.advance_workflows(self.assigner.most)
+        feed.release_keys(survey)
+        feed.admit(self.survey_nodes(epoch) if survey is None and feed.needs_survey else survey)
+        write = feed.writer.pending
+        has_jobs = bool(write.admitted or write.readies_others)
+        awaits_steering = self._outliers.steers() and not write.has_prefetched
+        if has_jobs:
+            written = self._write_and_assign(epoch, write, awaits_steering=awaits_steering)
+        else:
+            written = self.parts.store.apply_changes(write.changes, epoch) if write.changes else None
+        self._flows.finish(feed, written)
+        return has_jobs and not awaits_steering
+
+    def _read(self, epoch: Epoch, survey: Survey | None) -> tuple[Survey | None, FeedRound | None]:
+        admission = self._flows.admission
+        may_wait = survey is None
+        if survey is None and admission.has_backlog:
+            survey = self.survey_nodes(epoch)
+            admission.update_backlog(survey)
+            may_wait = not admission.has_backlog
+        return survey, self._flows.read(epoch, self.assigner.most, may_wait=may_wait, is_idle=self.state.rests)
 
     def survey_nodes(self, epoch: Epoch) -> Survey:
         """Return a survey with only the sessions that may receive jobs."""
         return self._record_survey(self._survey(epoch))
 
-    def write_and_assign(self, epoch: Epoch, write: RoundWrite, *, may_assign: bool) -> WriteResult:
+    def _write_and_assign(self, epoch: Epoch, write: RoundWrite, *, awaits_steering: bool) -> WriteResult:
         """Store changes and assign the jobs that they make ready, in one operation. Another round gets any others."""
-        awaits_steering = self._outliers.steers() and not write.has_prefetched
-        self._assigning_writes += not awaits_steering
         then = NextAction.ROUND  # also without an answer, since no notification announces these jobs
         try:
             plan, others = (Plan(), 0) if awaits_steering else self._plan_for(epoch, write)
-            if not (may_assign and self._trusted() and self.now() < self.hours.until_s):
+            if not (self._may_assign() and self.now() < self.hours.until_s):
                 plan = Plan()
             receipt = self.assigner.assign(epoch, plan._replace(changes=write.changes), self.delivery.session)
             is_applied = all(receipt.written.done)  # if not, an unanswered request may have left jobs ready

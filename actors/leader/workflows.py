@@ -7,7 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.actors.framework.base import DISPATCHER
-from callboard.actors.leader.admission import GATHER_S, AdmissionControl
+from callboard.actors.leader.admission import GATHER_S, READ_MAX, AdmissionControl
 from callboard.actors.leader.inboxes import check_inboxes, inboxes_to_check
 from callboard.actors.leader.round_writer import RoundWriter
 from callboard.actors.leader.sagas import Logged, check_sagas, follow_dependents
@@ -33,8 +33,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Sequence
 
     from callboard.actors.framework.base import Parts
-    from callboard.core.kv.values import Cursor
-    from callboard.core.leader.round_writes import Assign
+    from callboard.actors.leader.admission import AdmissionRound
+    from callboard.core.kv.values import Cursor, WriteResult
     from callboard.core.ports import JobStore
     from callboard.core.records import Epoch, FlowChanges, FlowMove, Survey
 
@@ -106,7 +106,7 @@ def advance(
     admission: AdmissionControl | None = None,
     checks: RoutineChecks | None = None,
 ) -> Advanced:
-    """Run one round, which costs one read if nothing has changed. Store errors propagate.
+    """Run a round that assigns no job, as without a cluster. Store errors propagate.
 
     Args:
         store: The cluster's store.
@@ -116,7 +116,12 @@ def advance(
         admission: Admits jobs with keys or tenants, whose changes share the feed.
         checks: Paces the routine checks. Without it, all plans that are due are checked, and no parked saga.
     """
-    return _process(store, epoch, limit, _read(store, epoch, limit, again, admission, checks), admission, checks)
+    feed = FeedRound(store, epoch, _read(store, epoch, limit, again, admission, checks), admission, checks)
+    feed.advance_workflows(limit)
+    feed.release_keys(None)
+    feed.admit(store.survey(epoch, READ_MAX) if feed.needs_survey else None)
+    changes = feed.writer.pending.changes
+    return feed.finish(store.apply_changes(changes, epoch) if changes else None)
 
 
 def _read(
@@ -136,43 +141,93 @@ def _read(
     )
 
 
-def _process(  # noqa: PLR0913 - a round's inputs
-    store: JobStore,
-    epoch: Epoch,
-    limit: int,
-    found: FlowChanges,
-    admission: AdmissionControl | None,
-    checks: RoutineChecks | None,
-    *,
-    assign: Assign | None = None,
-    concluded: Collection[str] = (),
-    survey: Survey | None = None,
-) -> Advanced:
-    """Decide on what a round has read, and store that in one write. With `assign`, it also assigns jobs."""
-    writer, logged = RoundWriter(store, epoch, assign), list[Logged]()
-    if inbox_ids := inboxes_to_check(found):  # before their ends are acknowledged, and their wake-up requests deleted
-        logged = check_inboxes(store, epoch, inbox_ids)[1]
-    wake(store, writer, found, concluded)  # no later than the acknowledgement of a child's end
-    done = _advance_flows(store, writer, limit, found, checks)
-    asked = [one for one in found.feed if one.job_id.startswith(LIMITED)]
-    goes_on = done.goes_on or bool(inbox_ids)
-    if admission is not None and (asked or admission.is_due(found.now_ms)):
-        goes_on |= admission.advance(
-            writer, asked, more=found.more, read_ms=found.now_ms, heads=found.heads, survey=survey
+class FeedRound:
+    """What one round does about its read of the change feed. The round calls the methods in their order.
+
+    Attributes:
+        writer: The changes that the round is to store.
+        admitting: Admission's part, unless it has nothing to do.
+    """
+
+    def __init__(
+        self,
+        store: JobStore,
+        epoch: Epoch,
+        found: FlowChanges,
+        admission: AdmissionControl | None,
+        checks: RoutineChecks | None = None,
+        concluded: Collection[str] = (),
+    ) -> None:
+        """Decide nothing yet. `concluded` has children whose completion is known to wake nobody."""
+        self._store = store
+        self._epoch = epoch
+        self._found = found
+        self._admission = admission
+        self._checks = checks
+        self._concluded = concluded
+        self._done = Advanced(0, frozenset(), goes_on=False)
+        self.writer = RoundWriter(store, epoch)
+        self.admitting: AdmissionRound | None = None
+
+    def advance_workflows(self, limit: int) -> None:
+        """Wake the jobs whose events have come, and start up to `limit` next jobs of workflows."""
+        # Inboxes come first: the write acknowledges their ends, and deletes their wake-up requests.
+        inbox_ids = inboxes_to_check(self._found)
+        logged = check_inboxes(self._store, self._epoch, inbox_ids)[1] if inbox_ids else []
+        wake(self._store, self.writer, self._found, self._concluded)  # no later than a child's end is acknowledged
+        done = _advance_flows(self._store, self.writer, limit, self._found, self._checks)
+        self._done = done._replace(goes_on=done.goes_on or bool(inbox_ids), logged=logged)
+
+    def release_keys(self, survey: Survey | None) -> None:
+        """See `AdmissionControl.release_keys`."""
+        found = self._found
+        limited = [one for one in found.feed if one.job_id.startswith(LIMITED)]
+        if self._admission is not None and (limited or self._admission.is_due(found.now_ms)):
+            self.admitting = self._admission.release_keys(
+                self._epoch, limited, more=found.more, read_ms=found.now_ms, heads=found.heads, survey=survey
+            )
+
+    @property
+    def needs_survey(self) -> bool:
+        """True if `admit` needs to know the free slots."""
+        return self.admitting is not None and self.admitting.needs_survey
+
+    def admit(self, survey: Survey | None) -> None:
+        """See `AdmissionControl.admit`."""
+        if self._admission is None or self.admitting is None:
+            return
+        self._admission.admit(self.admitting, survey)
+        if self.admitting.write.changes:
+            self.writer.add(self.admitting.write)
+        else:
+            goes_on = self._admission.finish(self.admitting, None)
+            self._done = self._done._replace(goes_on=self._done.goes_on or goes_on)
+            self.admitting = None
+
+    def finish(self, written: WriteResult | None) -> Advanced:
+        """Record the result of the round's write, if it had one, and check the sagas that are due."""
+        found = self._found
+        goes_on = self._done.goes_on
+        if self._admission is not None and self.admitting is not None:
+            goes_on |= self._admission.finish(self.admitting, written)
+        logged = [*self._done.logged, *self._check_sagas()]
+        due_ms = [call.position for call in found.calls[:1]]
+        if found.saga_ms is not None:
+            due_ms.append(found.saga_ms)
+        return self._done._replace(
+            ready=self.writer.ready + (0 if written is None else written.ready),
+            goes_on=goes_on or any(at_ms <= found.now_ms for at_ms in due_ms),
+            next_s=min(((at_ms - found.now_ms) / 1000 for at_ms in due_ms if at_ms > found.now_ms), default=None),
+            logged=logged,
         )
-    writer.flush()
-    if found.saga_ms is not None and checks is not None:
-        checks.check_sagas(store, epoch)
-    if found.saga_ms is not None and found.saga_ms <= found.now_ms:
-        logged += check_sagas(store, epoch, None if admission is None else admission.kept_turns)
-    due_ms = [*(call.position for call in found.calls[:1]), *([] if found.saga_ms is None else [found.saga_ms])]
-    next_s = min(((at_ms - found.now_ms) / 1000 for at_ms in due_ms if at_ms > found.now_ms), default=None)
-    return done._replace(
-        ready=writer.ready,
-        goes_on=goes_on or any(at_ms <= found.now_ms for at_ms in due_ms),
-        next_s=next_s,
-        logged=logged,
-    )
+
+    def _check_sagas(self) -> Sequence[Logged]:
+        due_ms = self._found.saga_ms
+        if due_ms is not None and self._checks is not None:
+            self._checks.check_sagas(self._store, self._epoch)
+        if due_ms is None or due_ms > self._found.now_ms:
+            return ()
+        return check_sagas(self._store, self._epoch, None if self._admission is None else self._admission.kept_turns)
 
 
 def _advance_flows(
@@ -229,18 +284,21 @@ def settle(store: JobStore, epoch: Epoch, limit: int, admission: AdmissionContro
 
 
 class Flows:
-    """The driver of workflow and admission rounds. Used only by its Dispatcher's thread."""
+    """The leader's reader of the change feed, which decides when the feed is worth a round.
 
-    def __init__(
-        self, parts: Parts, assign: Assign, survey: Callable[[Epoch], Survey], is_idle: Callable[[], bool]
-    ) -> None:
-        """Start with no state. `survey` returns the nodes that may get jobs, and `is_idle` whether no job is ready."""
+    Used only by its Dispatcher's thread. Store errors propagate.
+
+    Attributes:
+        next_s: The seconds until the feed is to be read again, as of the last call.
+    """
+
+    def __init__(self, parts: Parts) -> None:
         self._parts = parts
         self._again: frozenset[str] = frozenset()
-        self.admission = AdmissionControl(parts.store, survey=survey)
+        self.admission = AdmissionControl(parts.store)
         self._checks = RoutineChecks(parts.clock.boot_s)
         self._gathers_until_s = 0.0
-        self._assign, self._survey, self._is_idle = assign, survey, is_idle
+        self.next_s = 0.0
         self._concluded: Collection[str] = ()
         self._defers_until_s = math.inf
         self._due_s = 0.0  # when the next round is due without changes
@@ -251,41 +309,41 @@ class Flows:
         self._due_s = 0.0
         self._concluded = ()
 
-    def advance(self, epoch: Epoch, limit: int, survey: Survey | None = None) -> float:
-        """Run one round, and return the seconds until the next. Store errors propagate.
+    def is_due(self, epoch: Epoch) -> bool:
+        """Return whether a notification or the timer of the feed is to start a round now."""
+        left_s = self._gathers_until_s - self._parts.clock.boot_s()
+        if left_s > 0:
+            self.next_s = max(left_s, GATHER_S)
+        else:
+            self.next_s = self._idle_s(epoch) if self.admission.has_backlog else 0.0
+        if not self.next_s:
+            self._due_s = 0.0  # also if the round fails
+        return not self.next_s
 
-        Changes that start no job may wait for others, unless the free slots of a `survey` are about to be filled.
+    def read(self, epoch: Epoch, limit: int, *, may_wait: bool, is_idle: bool) -> FeedRound | None:
+        """Read up to `limit` changes. With `may_wait`, return None if they start no job and can wait for others.
+
+        `is_idle` means that the leader knows that no job is ready.
         """
-        if survey is None and (left_s := self._gathers_until_s - self._parts.clock.boot_s()) > 0:
-            return max(left_s, GATHER_S)
-        if survey is None and self.admission.has_backlog and (left_s := self._idle_s(epoch)) > 0:
-            return left_s
-        self._due_s = 0.0  # also after an error
-        again, self._again = self._again, frozenset()
-        may_wait = survey is None and not again
-        if survey is None and self.admission.has_backlog:
-            survey = self._survey(epoch)
-            self.admission.update_backlog(survey)
-            may_wait = may_wait and not self.admission.has_backlog
+        self._due_s = 0.0  # also if the round fails
+        again = self._again
+        self._again = frozenset()
         found = _read(self._parts.store, epoch, limit, again, self.admission, self._checks)
-        if may_wait and (left_s := self._defer_s(found)) > 0:
-            return max(left_s, GATHER_S)
+        if may_wait and not again and (left_s := self._defer_s(found)) > 0:
+            self.next_s = max(left_s, GATHER_S)
+            return None
         self._defers_until_s = math.inf
-        self.admission.is_leader_idle = self._is_idle()
-        concluded, self._concluded = self._concluded, ()
-        done = _process(
-            self._parts.store,
-            epoch,
-            limit,
-            found,
-            self.admission,
-            self._checks,
-            assign=self._assign,
-            concluded=concluded,
-            survey=survey,
-        )
+        self.admission.is_leader_idle = is_idle
+        feed = FeedRound(self._parts.store, epoch, found, self.admission, self._checks, self._concluded)
+        self._concluded = ()
+        return feed
+
+    def finish(self, feed: FeedRound, written: WriteResult | None) -> None:
+        """Log what a round has stored, and set `next_s`."""
+        done = feed.finish(written)
         self._again = done.again
-        self._gathers_until_s, self.admission.gather_s = self._parts.clock.boot_s() + self.admission.gather_s, 0.0
+        self._gathers_until_s = self._parts.clock.boot_s() + self.admission.gather_s
+        self.admission.gather_s = 0.0
         for flow, end in done.ended:
             if end in (FlowEnd.CONCLUDE, FlowEnd.GIVE_UP):
                 state = "completed" if end is FlowEnd.CONCLUDE else "failed"
@@ -297,10 +355,8 @@ class Flows:
             self._concluded = unawaited(self._parts.store, children)
         poll_s = POLL_S if self._parts.store.notifications_reliable() else self._parts.config.poll_s
         next_s = min(one for one in (self.admission.next_s, done.next_s, poll_s) if one is not None)
-        if done.goes_on:
-            return 0.0
-        self._due_s = self._parts.clock.boot_s() + next_s
-        return next_s
+        self.next_s = 0.0 if done.goes_on else next_s
+        self._due_s = self._parts.clock.boot_s() + self.next_s
 
     def _idle_s(self, epoch: Epoch) -> float:
         """Return the seconds until the next round, if a look at the change feed finds no reason for one now.

@@ -83,7 +83,8 @@ def _redis_round(store: Any, room_after: Callable[[int, int], int]) -> int:
 
 def serve() -> None:
     """Be a node whose leader admits by bare statements."""
-    from callboard.actors.leader.workflows import POLL_S, Flows  # noqa: PLC0415 - the agent needs none of this
+    from callboard.actors.leader.rounds import Rounds  # noqa: PLC0415 - the agent needs none of this
+    from callboard.actors.leader.workflows import POLL_S  # noqa: PLC0415 - as above
     from callboard.cli.main import main  # noqa: PLC0415 - as above
     from callboard.core.limits.free_slots import FREE_MAX  # noqa: PLC0415 - as above
     from callboard.core.limits.wait_lists import KEY  # noqa: PLC0415 - as above
@@ -97,13 +98,13 @@ def serve() -> None:
         unfinished -= ends
         return max(0, (keys or FREE_MAX) - unfinished)
 
-    def advance(flows: Any, *_: object) -> float:
+    def advance(rounds: Any, *_: object) -> float:
         nonlocal unfinished
-        store = flows._parts.store  # noqa: SLF001 - it stands in for a method
+        store = rounds.parts.store
         if jobs := admit(store, partial(room_after, store)):
             getattr(store, "_notify_after_commit", store.notify)("leader")
         unfinished += jobs
         return POLL_S
 
-    Flows.advance = advance
+    Rounds.process_feed = advance
     main()

@@ -8,9 +8,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
     from callboard.core.kv.values import Change, WriteResult
-    from callboard.core.records import Epoch, Plan, Survey
-
-    Assign = Callable[[Epoch, "RoundWrite"], WriteResult]
+    from callboard.core.records import Plan, Survey
 
 MOVES_MAX: Final = 2_000
 """Parts that together move more jobs get a write each, which must finish well within the leader's lease."""
@@ -42,6 +40,10 @@ class RoundWrite(NamedTuple):
     def moved(self) -> set[str]:
         """The jobs that it may move."""
         return {move.job_id for change in self.changes for move in change.moves}
+
+    def result_in(self, written: WriteResult) -> WriteResult:
+        """Return this part's result, given that of a write which ended with it."""
+        return written._replace(done=written.done[len(written.done) - len(self.changes) :])
 
 
 def combined(first: RoundWrite, second: RoundWrite) -> RoundWrite | None:

@@ -50,31 +50,31 @@ def key(bench, monkeypatch):
 
 
 def test_a_batch_needs_no_leader(bench, key, monkeypatch):
-    monkeypatch.setattr(Flows, "advance", lambda *_: 1.0)
+    monkeypatch.setattr(Flows, "read", lambda self, *_, **__: setattr(self, "next_s", 1.0))
     key.may_end.set()
     bench.wait_completed(7)
     assert key.began[:7] == IDS[:7]
 
 
 def test_the_completions_of_a_batch_share_one_write_of_the_leader(bench, key, monkeypatch):
-    writes, read, defer_s, carry_out = [], set(), Flows._defer_s, AdmissionControl._carry_out
+    writes, read, defer_s, finish = [], set(), Flows._defer_s, AdmissionControl.finish
 
     def on_read(self, found):
         read.update(one.job_id for one in found.feed)
         return defer_s(self, found)
 
-    def on_write(self, admission, writer, feed, steps):
-        writes.append([one.job_id for one in feed])
-        carry_out(self, admission, writer, feed, steps)
+    def on_write(self, part, written):
+        writes.append([one.job_id for one in part.feed])
+        return finish(self, part, written)
 
     def run(job):
         eventually(lambda: f"~j{IDS.index(job.id) - 1}" in read, 20.0, "the leader has read the last completion")
 
     monkeypatch.setattr("callboard.actors.leader.workflows.DEFER_MS", 600_000)
     monkeypatch.setattr(Flows, "_defer_s", on_read)
-    monkeypatch.setattr(AdmissionControl, "_carry_out", on_write)
+    monkeypatch.setattr(AdmissionControl, "finish", on_write)
     for node in bench.nodes:  # as after a round that saw ready jobs: that backlog is over, and must not count
-        node._parts.directory.ref("dispatcher")._actor_weakref()._flows.admission.has_backlog = True
+        node._parts.directory.ref("dispatcher")._actor_weakref()._rounds._flows.admission.has_backlog = True
     key.then = run
     key.may_end.set()
     bench.wait_completed(len(IDS))

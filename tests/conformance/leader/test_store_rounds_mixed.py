@@ -46,18 +46,17 @@ def finish_ready(days):
 
 
 def one_round(days, before_write=list):
-    """Return the jobs that each write of a round has assigned."""
-    store, epoch, assigned = days.rig.store, days.rig.epoch, []
-
-    def assign(_epoch, write):
-        before_write()
-        plan = Plan((Assignment(days.session, "q", "q", 10),), changes=write.changes)
-        receipt = store.assign(epoch, plan, days.session)
-        assigned.append({job.id for job in receipt.taken})
-        return receipt.written
-
-    workflows._process(store, epoch, 500, store.read_feed(epoch, 500), days.admission_control, None, assign=assign)
-    return assigned
+    """Return the jobs that a round's write has assigned, if it makes any ready."""
+    store, epoch = days.rig.store, days.rig.epoch
+    feed = workflows.FeedRound(store, epoch, store.read_feed(epoch, 500), days.admission_control)
+    feed.advance_workflows(500)
+    feed.release_keys(None)
+    feed.admit(store.survey(epoch, 500))
+    before_write()
+    write = feed.writer.pending
+    receipt = store.assign(epoch, Plan((Assignment(days.session, "q", "q", 10),), changes=write.changes), days.session)
+    feed.finish(receipt.written)
+    return [{job.id for job in receipt.taken}] if write.admitted or write.readies_others else []
 
 
 def request_wake_up(days, job_id):
@@ -126,4 +125,6 @@ def test_many_wake_ups_take_several_writes(days, monkeypatch):
     for job_id in ids:
         request_wake_up(days, job_id)
     monkeypatch.setattr(wakeups, "in_parts", lambda items, size=2, split=wakeups.in_parts: split(items, size))
-    assert (list(map(len, one_round(days))), wake_up_calls(days)) == ([2, 1], ())
+    ready_early = []
+    assigned = one_round(days, lambda: ready_early.append(days.rig.counts().ready))
+    assert (ready_early, assigned, wake_up_calls(days)) == ([2], [set(ids)], ())

@@ -129,14 +129,14 @@ def test_job_with_a_stopped_key_blocks_no_other(rig: Rig):
 def test_decision_made_before_the_stop_admits_nobody(rig: Rig, monkeypatch: pytest.MonkeyPatch):
     rig.store.push(limited("a"))
     leader = Leader(rig)
-    answered = leader.admission_control._answered
+    admit = leader.admission_control.admit
 
     def late(*operation: Any) -> Any:
         monkeypatch.undo()
+        admit(*operation)
         stop(rig)
-        return answered(*operation)
 
-    monkeypatch.setattr(leader.admission_control, "_answered", late)
+    monkeypatch.setattr(leader.admission_control, "admit", late)
     assert leader.settle() == 0
 
 

@@ -210,7 +210,13 @@ def test_a_planted_bug_fails_its_test(rule: str, place: str, tmp_path: Path, mon
 
 def operation_forgotten(patch: Patch) -> None:
     """The next act is decided though the last one got no answer, and that one is still heeded."""
-    patch.setattr(leader_admission.AdmissionControl, "_answered", lambda _self, writer, write: writer.commit(write))
+    admit = leader_admission.AdmissionControl.admit
+
+    def admit_and_forget(self, *args):
+        admit(self, *args)
+        self._unanswered = None
+
+    patch.setattr(leader_admission.AdmissionControl, "admit", admit_and_forget)
     without(memory_kv, expects=())(patch)
 
 
@@ -234,11 +240,11 @@ def keys_given_back_with_others(patch: Patch) -> None:
 
 def first_poll_believed(patch: Patch) -> None:
     """A key holder that is not running counts as ended, though its feed item may be unread."""
-    advance = leader_admission.AdmissionControl.advance
+    release_keys = leader_admission.AdmissionControl.release_keys
     patch.setattr(
         leader_admission.AdmissionControl,
-        "advance",
-        lambda self, writer, feed, **_: advance(self, writer, feed, more=False),
+        "release_keys",
+        lambda self, epoch, feed, **_: release_keys(self, epoch, feed, more=False),
     )
 
 
