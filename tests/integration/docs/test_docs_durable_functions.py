@@ -72,7 +72,7 @@ def python(place, script):
 
 @pytest.mark.parametrize("executor", ["process", "thread", "asyncio"])
 def test_the_page_on_a_node(place, url, executor):
-    python(place, PAGE.script.replace('"sqlite:///orders.db"', repr(url)))
+    python(place, PAGE.script.replace("connect()", f"connect({url!r})"))
     queue = callboard.connect(url)
     try:
         with place.node("--executor", executor, app="defined"):

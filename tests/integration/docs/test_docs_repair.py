@@ -33,7 +33,7 @@ def test_three_commands_repair_exactly_the_wrong_jobs(tmp_path):
     (tmp_path / "billing.py").write_text(source)
     with place.node(app="billing"):
         program = (
-            "import billing, callboard\nfor order in range(1, 201): callboard.driver().push("
+            "import billing, callboard\nfor order in range(1, 201): callboard.connect().push("
             "billing.credit.bind(order, 86_400 * (order > 48)), id=f'order:{order}')"
         )
         subprocess.run([sys.executable, "-c", program], cwd=tmp_path, env=place.env, check=True)
