@@ -46,9 +46,11 @@ if TYPE_CHECKING:
 CHECK_S: Final = 5.0
 """Minimum interval between looks at the oldest snapshot."""
 CHECK_SCANS: Final = 200
-"""A look is also only made after so many scans. With fewer, their dead rows don't matter."""
+"""A look also takes so many scans or moved jobs. With fewer, their dead rows don't matter."""
+_LOOKS_AHEAD: Final = 2
+"""The further looks that a burst of jobs earns, since it takes two to tell that a snapshot stays open."""
 XID_MARGIN: Final = 200
-"""A snapshot is old if it was so many transactions behind at the previous look already."""
+"""A snapshot is old if it was open at the previous look, and is more than so many transactions behind."""
 LIFETIME_S: Final = 2.0
 """Bounds end if no poll has renewed them for this long."""
 _MARGIN_MS: Final = 250
@@ -141,6 +143,10 @@ class ScanBounds(threading.local):
         """Count an operation of the leader that reads a list from its start."""
         self._scans += 1
 
+    def count_moved(self, jobs: int) -> None:
+        """Count jobs that have left a list. A burst leaves thousands of dead rows within a few scans."""
+        self._scans += jobs
+
     def lift(self) -> None:
         """Use the usual statements until `renew`."""
         self._bounds = None
@@ -151,7 +157,7 @@ class ScanBounds(threading.local):
         now_s = time.monotonic()
         if now_s >= self._checked_s + CHECK_S and (self._is_wanted or self._scans >= CHECK_SCANS):
             self._checked_s = now_s
-            self._scans = 0
+            self._scans = min(max(0, self._scans - CHECK_SCANS), _LOOKS_AHEAD * CHECK_SCANS)
             self._is_wanted = self._has_old_snapshot(read)
         if self._is_wanted:
             self._until_s = now_s + LIFETIME_S
@@ -161,11 +167,11 @@ class ScanBounds(threading.local):
             self._last_batch = None
 
     def _has_old_snapshot(self, read: Callable[..., AbstractContextManager[Tx]]) -> bool:
-        """Return whether a snapshot from well before the last look is still open."""
+        """Return whether a snapshot from before the last look is still open."""
         with read(("bounded.horizon",)) as tx:
             next_xid, age = tx.run("bounded.horizon").fetchone()
         oldest_xid: int = next_xid - age
-        is_old = oldest_xid < self._next_xid - XID_MARGIN
+        is_old: bool = oldest_xid < self._next_xid and age > XID_MARGIN
         self._next_xid = next_xid
         return is_old
 

@@ -212,6 +212,20 @@ def test_an_expired_job_is_not_assigned(rig):
     assert (assign(rig), rig.state("a")) == ([], JobState.CANCELLED)
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("delay_s", [0.0, 1.0], ids=["assigned", "promoted"])
+def test_one_burst_beside_a_writing_transaction_starts_the_bounds(rig, monkeypatch, delay_s):
+    rig.report.execute("COMMIT; BEGIN; SELECT txid_current()")
+    monkeypatch.setattr(scan_bounds, "CHECK_SCANS", 3)
+    rig.store._scan_bounds.reset()
+    rig.other.push([job(name, delay_s=delay_s) for name in "abcdef"])
+    rig.clock.advance(delay_s)
+    assert (rig.store.promote_due(rig.epoch, 6).moved or len(assign(rig, 6))) == 6
+    for _ in range(3):
+        rig.store.poll(rig.epoch)
+    assert rig.store._scan_bounds.are_set
+
+
 def test_the_bounds_end_with_the_snapshot_and_with_the_polls(rig, monkeypatch):
     monkeypatch.setattr(scan_bounds, "LIFETIME_S", 0.0)
     rig.store.poll(rig.epoch)
