@@ -155,8 +155,10 @@ class Heartbeat(Actor):
     def _send_beat(self, session: SessionId) -> BeatAnswered:
         """Advance the session's heartbeat counter, on the I/O thread."""
         started_s, reports = self.now(), tuple(self._reports.values())
+        status = None if self._status is None else self._status.for_heartbeat(session)
+        store = self.parts.store
         try:
-            reply = self.parts.store.beat(session, reports)
+            reply = store.beat(session, reports) if status is None else store.beat(session, reports, status)
         except SessionEnded:
             return BeatAnswered(started_s, ended=True)
         except QueueError as error:
@@ -169,6 +171,7 @@ class Heartbeat(Actor):
             reply.waiting,
             reply.running,
             unreadable=reply.unreadable,
+            with_status=status is not None,
         )
 
     @handles(BeatAnswered)
@@ -217,7 +220,7 @@ class Heartbeat(Actor):
             self._failing = False
             self.emit("heartbeat.store_back")
         self._extend(message.started_boot_s, message.waiting + message.running)
-        self._join()
+        self._join(with_status_at_s=message.started_boot_s if message.with_status else None)
         if message.desired != self._desired:
             self._desired = message.desired
             self.parts.directory.tell_all(WORKER, DesiredChanged(message.desired))
@@ -232,11 +235,11 @@ class Heartbeat(Actor):
         if message.waiting:
             self.parts.directory.tell_all(WORKER, Notified())
 
-    def _join(self) -> None:
+    def _join(self, *, with_status_at_s: float | None = None) -> None:
         if self._status is None or not self._status.renews_membership:
             self.tell(CLUSTER, JoinCluster(self.parts.info, MEMBER_SHARE * self.parts.config.session_ttl_s))
         if self._status is not None and self._session is not None:
-            self._status.heartbeat_sent(self._session)
+            self._status.heartbeat_sent(self._session, with_status_at_s=with_status_at_s)
 
     def _extend(self, started_s: float, held: int = 0) -> None:
         ttl_s = self.parts.config.session_ttl_s

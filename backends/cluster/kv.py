@@ -179,6 +179,8 @@ class KvCluster(ClusterBase):
             mine.renewed(written.version, started_s)
         if written.done[0]:
             self._written = term, written.version
+            if self.in_node_store:
+                self._follower.renewed(started_s + ttl_s)
         return written.done[0]
 
     def _resign(self, term: Term) -> None:

@@ -98,6 +98,7 @@ class Follower:
         self._watchers: tuple[Following, ...] = ()
         self._seen: object = _NOTHING
         self._deliver_at_s = -math.inf
+        self._renewed_until_s = -math.inf
         self._failing: type[Exception] | None = None
 
     def subscribe(self, callback: Callable[[bytes], None], after: int) -> Following:
@@ -120,6 +121,10 @@ class Follower:
         with self._wake:
             self._notified = True
             self._wake.notify()
+
+    def renewed(self, until_s: float) -> None:
+        """Record that the only watched lease lasts at least until this monotonic time, so its expiry needs no poll."""
+        self._renewed_until_s = until_s
 
     def forget(self, following: Following) -> None:
         """Remove a subscription or watch."""
@@ -156,6 +161,7 @@ class Follower:
             with self._wake:
                 if self._notified:
                     self._deliver_at_s = -math.inf
+                    self._renewed_until_s = -math.inf  # the lease may have changed hands
                 self._notified = False
                 if self._closed:
                     return
@@ -170,12 +176,15 @@ class Follower:
             if time.monotonic() >= self._deliver_at_s or not self._is_listening():  # else only a lease is due
                 self._deliver()
                 self._deliver_at_s = time.monotonic() + REST_S
+            elif (left_s := min(self._renewed_until_s, self._deliver_at_s) - time.monotonic()) > 0.0:
+                return left_s
             wait_s = self._watch()
         except Exception as error:  # noqa: BLE001 - nobody would start the thread again; a bug is logged
             if self._failing is not type(error):
                 bug = None if isinstance(error, ClusterUnavailable) else error
                 _LOG.warning("the cluster backend can't be followed, trying again: %s", error, exc_info=bug)
             self._failing = type(error)
+            self._renewed_until_s = -math.inf  # the failed poll may have been for a notification
             return max(self._poll_s, POLL_S)
         if self._failing is not None:
             _LOG.info("the cluster backend can be followed again")

@@ -144,6 +144,29 @@ def renewal(term: Term, version: int, machine: str) -> Change:
     return Change((_term(term, machine),), (Expect(TERM, TERM, version, unexpired=True),))
 
 
+class Renewal(NamedTuple):
+    """A `renewal` as a server needs it for one conditional write. `version` is the one that the entry must have."""
+
+    version: int
+    ttl_ms: int
+    data: bytes
+
+
+def renewal_in(changes: Sequence[Change]) -> Renewal | None:
+    """Return the renewal if the changes are exactly one `renewal`."""
+    if len(changes) != 1:
+        return None
+    (change,) = changes
+    match change.writes, change.expects:
+        case (
+            [Put("term", "term", bytes(data), list_name="", position=ttl_ms, from_now=True)],
+            [Expect("term", "term", version, unexpired=True)],
+        ) if change == Change(change.writes, change.expects):
+            return Renewal(version, ttl_ms, data)
+        case _:
+            return None
+
+
 def resignation(version: int) -> Change:
     """Return the change that ends the term whose entry has this version."""
     return Change((Drop(TERM, TERM),), (Expect(TERM, TERM, version),), notify=(TOPIC,))

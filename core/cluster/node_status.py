@@ -1,4 +1,4 @@
-"""The status that a node stores after each heartbeat, so that clients need not ask it.
+"""The status that a node stores at each heartbeat, so that clients need not ask it.
 
 The entry has the node's boot id, and the time of the write as its position. That it exists also tells others that the
 node answers `node_requests`, and listens on PostgreSQL's separate channels.
@@ -60,10 +60,15 @@ class StoredStatus(NamedTuple):
 
 
 def put_status(status: NodeStatus, last_epoch: int, keys: ClusterKeys) -> Put:
-    """Return the write of a node's status. `last_epoch` is the last in which it has led, or 0."""
+    """Return the write of a node's status; see `encode_status`."""
+    return Put(STATUS, status.boot_id, encode_status(status, last_epoch, keys), from_now=True)
+
+
+def encode_status(status: NodeStatus, last_epoch: int, keys: ClusterKeys) -> bytes:
+    """Return the signed data of a node's status. `last_epoch` is the last in which it has led, or 0."""
     running = tuple((_digest(job_id), "", pool, pid, seconds) for job_id, _, pool, pid, seconds in status.running)
     data = encode_message(structs.replace(status, epoch=max(status.epoch, last_epoch), running=running))
-    return Put(STATUS, status.boot_id, keys.signed(data, f"{STATUS} {status.boot_id}"), from_now=True)
+    return keys.signed(data, f"{STATUS} {status.boot_id}")
 
 
 def read_statuses(store: KvStore, views: Sequence[SessionView], keys: ClusterKeys) -> dict[str, StoredStatus]:

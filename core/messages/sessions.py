@@ -80,6 +80,7 @@ class BeatAnswered(Control, frozen=True):
         error: The reason for a failure; otherwise empty.
         broken: The failure is permanent: the store was replaced, is corrupt or is too new.
         unreadable: As in `BeatReply`.
+        with_status: The node's status was stored in the same write.
     """
 
     started_boot_s: float
@@ -92,6 +93,7 @@ class BeatAnswered(Control, frozen=True):
     error: str = ""
     broken: bool = False
     unreadable: str = ""
+    with_status: bool = False
 
 
 @message(53)

@@ -15,6 +15,7 @@ from callboard.core.storage.wait_list_reads import WaitListStore
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Sequence
 
+    from callboard.core.cluster.status_write import StatusWrite
     from callboard.core.ports.clock import Subscription
     from callboard.core.records import (
         Arrival,
@@ -209,8 +210,10 @@ class NodeStore(Protocol):
         """
         ...
 
-    def beat(self, session: SessionId, pools: Sequence[PoolReport]) -> BeatReply:
+    def beat(self, session: SessionId, pools: Sequence[PoolReport], status: StatusWrite | None = None) -> BeatReply:
         """Record a heartbeat: increment the session's counter and replace its pool reports.
+
+        `status` is stored in the same write.
 
         Raises:
             SessionEnded: The leader ended it.

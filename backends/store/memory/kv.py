@@ -73,7 +73,7 @@ class KvOperations(MemoryBase):
         done = tuple(holds(change, facts) for change in changes)
         held = list(compress(changes, done))
         self._push(table, held, now_ms)  # first: it may be refused
-        version = _write(table, writes_of(held, now_ms))
+        version = write_entries(table, writes_of(held, now_ms))
         for change in held:
             for n in change.acks:
                 table.feed.pop(n, None)
@@ -146,7 +146,7 @@ def _facts(table: Table, changes: Sequence[Change], now_ms: int) -> Facts:
     return Facts(now_ms, entries, jobs, table.feed, feed_of)
 
 
-def _write(table: Table, writes: Writes) -> int:
+def write_entries(table: Table, writes: Writes) -> int:
     """Apply the writes, and return the new entries' version."""
     entries, version = table.entries, table.entries.next_version()
     for sweep in writes.sweeps:

@@ -9,6 +9,7 @@ from callboard.core.execution.prefetch import ByteBudget
 from callboard.core.execution.run_entries import put_progress
 from callboard.core.execution.slots import DESIRED, EVERY_NODE, overrides_of
 from callboard.core.kv.kinds import PROGRESS, STATE
+from callboard.core.kv.rules import writes_of
 from callboard.core.kv.values import ABSENT, ByIds, KvEntry
 from callboard.core.leader.direct_dispatch import dispatch_topic
 from callboard.core.leader.unroutable import pack_known
@@ -32,11 +33,13 @@ from callboard.core.storage.history import has_slept, runs_in
 from callboard.core.storage.placement import Spot
 
 from .base import MemoryBase
+from .kv import write_entries
 from .rows import SessionRow
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Sequence
 
+    from callboard.core.cluster.status_write import StatusWrite
     from callboard.core.ports import Subscription
     from callboard.core.records import Completed, NodeInfo, Outcome, PoolReport, TakenJob
     from callboard.core.records.jobs import StateSave
@@ -71,7 +74,7 @@ class NodeOperations(MemoryBase):
             self._replace_pools(table, row, pools)
             return row.session
 
-    def beat(self, session: SessionId, pools: Sequence[PoolReport]) -> BeatReply:
+    def beat(self, session: SessionId, pools: Sequence[PoolReport], status: StatusWrite | None = None) -> BeatReply:
         """Increment the session's heartbeat counter and replace its pool reports."""
         with self._lock:
             table = self._open()
@@ -79,6 +82,8 @@ class NodeOperations(MemoryBase):
             row.counter += 1
             row.heartbeat_ms = self._now_ms()
             self._replace_pools(table, row, pools)
+            if status is not None:
+                write_entries(table, writes_of([status.as_change()], row.heartbeat_ms))
             node = row.info.node
             queues = {share.queue for pool in row.pools.values() for share in pool.queues}
             entries = table.entries.find(ByIds(DESIRED, (EVERY_NODE, node)), row.heartbeat_ms)

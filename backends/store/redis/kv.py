@@ -8,6 +8,7 @@ from itertools import repeat
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.store import refusals
+from callboard.core.cluster.leases import renewal_in
 from callboard.core.kv.rules import check, jobs_with_entries
 from callboard.core.kv.values import AckChanges, ByIds, Drop, Found, KvEntry, Scan, Sweep, Waiters, WriteResult
 from callboard.core.leader.direct_dispatch import may_dispatch_child
@@ -55,6 +56,8 @@ class KvPart(Part):
         """Apply the changes whose conditions hold."""
         del durable  # the server's appendfsync decides
         check(changes)
+        if epoch is None and (renewal := renewal_in(changes)) is not None:
+            return write_result(self._call("renew_term", *renewal))
         script_name = "kv_write_moves" if any(change.moves for change in changes) else "kv_write"
         try:
             answer = self._call(

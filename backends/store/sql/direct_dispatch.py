@@ -1,17 +1,23 @@
-"""What SQL servers share for direct dispatch: the record that a node is alive and listens for jobs."""
+"""What SQL servers share: their clock, an idle leader's single statements, and the record that a node listens."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from functools import cached_property
+from typing import TYPE_CHECKING, Any
 
+from callboard.core.cluster.leases import Renewal, renewal_in
 from callboard.core.errors import QueueError
+from callboard.core.kv.values import Change, WriteResult
+from callboard.core.leader.poll_cache import Digest, PollCache
 
+from .columns import new_version
 from .store import SqlStore
+from .versions import SCHEMA_VERSION
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Sequence
 
-    from callboard.core.records import SessionId
+    from callboard.core.records import Epoch, LeaderPoll, SessionId
 
     from .tx import StoreRow, Tx
 
@@ -25,8 +31,46 @@ class DirectDispatchStore(SqlStore):
     """This process's sessions that listen for directly dispatched jobs."""
 
     def _now_ms(self, row: StoreRow) -> int:
-        server_ms: int = row.clock[0]
+        return self._store_ms(row.clock[0])
+
+    def _store_ms(self, server_ms: int) -> int:
         return server_ms if self._time_ms is None else self._time_ms(server_ms)
+
+    def _guard_values(self) -> tuple[int | None, str, int]:
+        """Return what a single-statement write takes instead of reading the store row: a test's time, id, version."""
+        return None if self._time_ms is None else self._time_ms(0), self._store_id, SCHEMA_VERSION
+
+    def poll(self, epoch: Epoch) -> LeaderPoll:
+        """Poll. While nothing changes, that takes one statement."""
+        return self._polls.poll(epoch, self._read_digest, self._full_poll)
+
+    @cached_property
+    def _polls(self) -> PollCache:
+        return PollCache()
+
+    def _read_digest(self, _sessions: Sequence[SessionId]) -> Digest | None:
+        if (row := self._read_alone(self._dialect.statements["leader.digest"])) is None:
+            return None
+        value, counters, server_ms = row
+        return Digest(int(value), [int(one) for one in (counters or "").split()], self._store_ms(server_ms))
+
+    def _read_alone(self, statement: str) -> Any:
+        """Return a query's first row or None, without a transaction and without reading the store row."""
+        raise NotImplementedError
+
+    def apply_changes(
+        self, changes: Sequence[Change], epoch: Epoch | None = None, *, durable: bool = False
+    ) -> WriteResult:
+        """Apply changes. A term's renewal takes one statement; if that refuses, the general path finds out why."""
+        if epoch is None and (renewal := renewal_in(changes)) is not None:
+            version = new_version()
+            if (now_ms := self._renew_term(renewal, version)) is not None:
+                return WriteResult((True,), version, now_ms)
+        return super().apply_changes(changes, epoch, durable=durable)
+
+    def _renew_term(self, renewal: Renewal, version: int) -> int | None:
+        """Run `kv.renew_term`, and return the store's time if it has written."""
+        raise NotImplementedError
 
     def _is_listening(self) -> bool:
         """Return True if this process receives notifications while the server is reachable."""

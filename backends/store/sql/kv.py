@@ -160,7 +160,7 @@ class KvPart(Part):
         facts = _facts(tx, reads, jobs, others)
         done = tuple(holds(change, facts) for change in changes)
         held, version = list(compress(changes, done)), new_version()
-        _write(tx, held, version)
+        write_entries(tx, held, version)
         if acks := [n for change in held for n in change.acks]:
             tx.do("feed.drop", tx.array(acks))
         tx.feed += [(job_id, int(state), data) for change in held for job_id, state, data in change.feed_items]
@@ -256,7 +256,8 @@ def _facts(tx: Tx, reads: Sequence[Call], jobs: NamedJobs, others: Sequence[Call
     return Facts(tx.now_ms, entries, job_facts, in_feed, feed_of)
 
 
-def _write(tx: Tx, changes: Sequence[Change], version: int) -> None:
+def write_entries(tx: Tx, changes: Sequence[Change], version: int) -> None:
+    """Write and delete the entries of changes whose conditions hold."""
     sweeps, drops, puts = writes_of(changes, tx.now_ms)
     for sweep in sweeps:
         if sweep.prefix:

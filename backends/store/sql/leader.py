@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from callboard.backends.store import refusals
 from callboard.core.cluster.fencing import next_number
 from callboard.core.leader.backlog import READ_MAX, Backlog
+from callboard.core.leader.poll_cache import FullPoll
 from callboard.core.records import (
     Epoch,
     IsolatedJob,
@@ -82,10 +83,15 @@ class LeaderPart(Part):
             return Survey(session_views(tx), ready, isolated)
 
     def poll(self, epoch: Epoch) -> LeaderPoll:
+        return self._full_poll(epoch, with_digest=False).poll
+
+    def _full_poll(self, epoch: Epoch, /, *, with_digest: bool) -> FullPoll:
+        """Read all that a poll reports. `leader.digest` must cover whatever is read here."""
+        digest: list[Call] = [("leader.digest",)] if with_digest else []
         next_list: Call = "board.next_list", *span_of(UNROUTABLE)
         next_times: tuple[Call, ...] = ("leader.next_due",), ("leader.next_expiry",)
         with self._read_tx(
-            ("leader.idle_queues",), ("leader.isolated",), *next_times, next_list, ("leader.entries",), *VIEWS
+            ("leader.idle_queues",), ("leader.isolated",), *next_times, next_list, ("leader.entries",), *VIEWS, *digest
         ) as tx:
             tx.fenced(epoch)
             ready = any(has_ready for _, _, has_ready in tx.run("leader.idle_queues").fetchall())
@@ -93,7 +99,7 @@ class LeaderPart(Part):
             found = [tx.run(*call).fetchone()[0] for call in next_times]
             instants_ms = [at_ms for at_ms in found if at_ms is not None]
             cron_version, first_change, wake_ms = tx.run("leader.entries").fetchone()
-            return LeaderPoll(
+            poll = LeaderPoll(
                 sessions=session_views(tx),
                 ready=ready,
                 due_s=max(0, min(instants_ms) - tx.now_ms) / 1000 if instants_ms else math.inf,
@@ -101,6 +107,8 @@ class LeaderPart(Part):
                 entries="" if cron_version is None else str(cron_version),
                 has_changes=first_change is not None or (wake_ms is not None and wake_ms <= tx.now_ms),
             )
+            value = next((int(value) for call in digest for value, _, _ in tx.run(*call)), None)
+            return FullPoll(poll, tx.now_ms, value, math.inf if wake_ms is None else wake_ms)
 
     def arrivals(self) -> tuple[Arrival, ...] | None:
         """Return None: notifications do not say which jobs have arrived."""

@@ -1,10 +1,12 @@
 """The thread that follows a cluster backend: outages, closing, and what it does not do."""
 
 import threading
+import time
 
 import pytest
 from kit import eventually
 
+from callboard.backends.cluster import subscriptions
 from callboard.backends.cluster.subscriptions import Follower
 from callboard.core.errors import ClusterUnavailable
 
@@ -134,3 +136,25 @@ def test_a_message_that_is_to_be_left_out_is_passed_over(source, follower):
     source.messages += [(1, b"one"), (2, None), (3, b"three")]
     follower.subscribe(got.append, 0)
     assert eventually(lambda: len(got) == 2 and got, WAIT_S, "the others arrive") == [b"one", b"three"]
+
+
+def test_a_lease_that_was_renewed_here_is_polled_only_at_its_end_or_a_notification(source, monkeypatch):
+    monkeypatch.setattr(subscriptions, "started", lambda *_: None)  # the test is the thread
+    monkeypatch.setattr(subscriptions, "REST_S", 3_600.0)
+    follower = Follower(source, "test-follower", is_listening=lambda: True)
+    follower.watch(lambda: None)
+    follower._round()
+    follower.renewed(time.monotonic() + 600)
+    assert (follower._round() <= 600, source.polls) == (True, 1)
+    follower.renewed(time.monotonic())
+    follower._round()
+    assert source.polls == 2
+    follower.renewed(time.monotonic() + 600)
+    follower.notify()
+    source.polled.clear()
+    thread = threading.Thread(target=follower._run)
+    thread.start()
+    was_polled = source.polled.wait(WAIT_S)
+    follower.close()
+    thread.join()
+    assert was_polled

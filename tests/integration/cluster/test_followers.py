@@ -182,3 +182,10 @@ def test_an_idle_follower_holds_two_connections_and_can_lead_without_a_third(tmp
                 WAIT_S,
                 "the term is renewed",
             )
+
+
+def test_heartbeat_status_and_membership_are_one_transaction(client, tmp_path):
+    writers = """SELECT DISTINCT n.xmin = s.xmin FROM callboard_sessions s
+        JOIN callboard_notes n ON n.id = s.boot_id AND n.kind IN ('status', 'member')"""
+    with two_nodes(client, tmp_path, "--session-ttl", "8", "--lease-ttl", "600"):
+        eventually(lambda: edit(client.url, writers) == [(True,)], WAIT_S, "each node's rows have one writer")

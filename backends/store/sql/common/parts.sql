@@ -183,3 +183,25 @@ q.ready
 -- The queue settings that a push reads. The last column is the direct dispatch target, if a waiting leader set one.
 -- name: queue
 queue, aging_ms, max_depth, NULL FROM callboard_queues
+
+-- For `leader.digest` on servers: all that the leader's poll reads except the heartbeat counters, as distinct texts.
+-- name: polled_facts
+SELECT concat_ws(' ', 'fence', schema_version, store_id, epoch, owner,
+    'due', (SELECT min(place) FROM callboard_waits WHERE line = '/later'),
+    'unroutable', (SELECT min(line) FROM callboard_waits WHERE line > '/shelf ' AND line < '/shelf!'),
+    'expiry', (SELECT min(place) FROM callboard_notes {by callboard_notes_line} WHERE kind = 'expires' AND line = ''),
+    'wake', (SELECT min(place) FROM callboard_notes {by callboard_notes_line} WHERE kind = 'wakes' AND line = ''),
+    'cron', (SELECT version FROM callboard_notes WHERE kind = 'guard' AND id = 'cron'),
+    'feed', (SELECT min(n) FROM callboard_news)) AS fact
+FROM callboard_store WHERE one = 1
+UNION ALL SELECT concat_ws(' ', 'queue', q.queue, {part has_ready}) FROM callboard_queues q WHERE q.paused = 0
+UNION ALL SELECT DISTINCT line FROM callboard_waits WHERE line >= '/alone ' AND line < '/alone!'
+UNION ALL SELECT concat_ws(' ', 'session', s.session, s.host, s.pid, s.version, s.socket, s.started_ms, s.ttl_s,
+    EXISTS (SELECT 1 FROM callboard_notes d WHERE d.kind = 'draining' AND d.id = s.node),
+    (SELECT 'isolating' FROM callboard_hands h {by callboard_hands_alone}
+        WHERE h.session = s.session AND h.alone = 1 LIMIT 1),
+    p.position, p.pool, p.queues, p.slots, p.capacity)
+FROM callboard_sessions s LEFT JOIN callboard_pools p ON p.session = s.session WHERE s.ended_ms IS NULL
+UNION ALL SELECT concat_ws(' ', 'held', h.session, h.queue, sum(h.held))
+FROM callboard_sessions s JOIN callboard_held h ON h.session = s.session
+WHERE s.ended_ms IS NULL GROUP BY h.session, h.queue HAVING sum(h.held) > 0

@@ -32,3 +32,9 @@ WHERE g.kind = ? AND g.line >= ? AND g.line < ? AND g.place <= ?
 
 -- name: sweep_jobs
 {delete callboard_notes callboard_notes_line} WHERE g.kind = ? AND g.line {texts ?}
+
+-- A `Renewal` (?1 to ?3), with the new version ?4. If the term was still in force, LAST_INSERT_ID is the time.
+-- name: renew_term
+UPDATE callboard_notes {by PRIMARY} SET version = ?4, line = '', place = last_insert_id({part now_ms ?5}) + ?2, data = ?3
+WHERE kind = 'term' AND id = 'term' AND version = ?1 AND place > {part now_ms ?5}
+    AND (SELECT store_id = ?6 AND schema_version <= ?7 FROM callboard_store WHERE one = 1)

@@ -29,3 +29,10 @@ WITH chosen (turn, pack, first, till, plain) AS (VALUES ?9)
 SELECT ?1, ?2, ?3, ?4, ?5, ?6, ?7, last_insert_id() + chosen.turn, chosen.pack, chosen.first, chosen.till,
     chosen.plain AND l.pack IS NULL
 FROM chosen {beside callboard_lives l pack = chosen.pack AND l.place = chosen.first}
+
+-- A `Digest`; see core/leader/poll_cache.py. A proxy may send this lone query to a replica, which returns no row.
+-- name: digest
+SELECT (SELECT bit_xor(CAST(conv(left(sha2(fact, 256), 15), 16, 10) AS UNSIGNED)) FROM ({part polled_facts}) AS facts),
+    (SELECT group_concat(counter ORDER BY session SEPARATOR ' ') FROM callboard_sessions WHERE ended_ms IS NULL),
+    CAST(unix_timestamp(sysdate(3)) * 1000 AS SIGNED)
+FROM callboard_store WHERE one = 1 AND concat(@@read_only) IN ('0', 'OFF') AND NOT @@innodb_read_only

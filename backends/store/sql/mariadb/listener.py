@@ -14,7 +14,7 @@ from callboard.backends.notifier import keep_connected
 from callboard.backends.store.sql.mariadb.connection import MariadbConnection
 from callboard.backends.store.sql.mariadb.errors import is_gone
 from callboard.backends.store.sql.mariadb.literals import Many
-from callboard.backends.store.sql.poll_interval import LIVELY_S, POLL_MAX_S, POLL_MIN_S, PollInterval
+from callboard.backends.store.sql.poll_interval import LIVELY_S, POLL_MIN_S, PollInterval, is_of_node
 from callboard.backends.threads import started
 from callboard.core.errors import QueueError
 from callboard.core.leader.due import DUE_TOPIC
@@ -71,6 +71,7 @@ class Listener:
         self._seen: dict[str, int] = {}
         self._callers: int | None = 0 if callers else None
         self._lively_s = time.monotonic()
+        self._paused_s = 0.0
         self._polls_until_s = 0.0
         self._is_down = False
         self._closed = False
@@ -182,27 +183,32 @@ class Listener:
         pace, callers_s = PollInterval(), 0.0
         while not self._closed:
             begun_s = time.monotonic()
-            self._poll_once(connection)
-            took_s = time.monotonic() - begun_s
-            if self._callers is not None and time.monotonic() >= callers_s:
-                callers_s = time.monotonic() + _CALLERS_S
-                self._check_caller_pushes(connection.run(self._statements["notifications.callers"]).fetchone()[0])
+            if self._callers is not None and begun_s >= callers_s:
+                callers_s = begun_s + _CALLERS_S
+                rows = self._poll_once(connection, "notifications.sent_and_callers")
+                self._check_caller_pushes(next(number for key, number, _ in rows if not key))
+            else:
+                self._poll_once(connection)
             self.is_listening = True
-            self._pause(pace, took_s)
+            self._pause(pace, time.monotonic() - begun_s)
 
     def _pause(self, pace: PollInterval, took_s: float = 0.0) -> None:
+        lively = self._lively_s >= self._paused_s
+        self._paused_s = time.monotonic()
+        pause_s = pace.next_s(lively=lively, took_s=took_s, is_node=is_of_node(self._local.topics()))
         with self._changed:
-            lively = time.monotonic() - self._lively_s < POLL_MAX_S
-            self._changed.wait_for(lambda: self._closed, pace.next_s(lively=lively, took_s=took_s))
+            self._changed.wait_for(lambda: self._closed, pause_s)
 
     def _listened(self) -> list[str]:
         return [*self._local.topics(), self.own]
 
-    def _poll_once(self, connection: MariadbConnection) -> None:
-        """Poll once for notifications."""
+    def _poll_once(self, connection: MariadbConnection, name: str = "notifications.sent") -> list[Any]:
+        """Poll once for notifications, and return the statement's rows."""
         topics = self._listened()
         keys = Many(key_of(topic) for topic in topics)
-        self._deliver_new(topics, connection.run(self._statements["notifications.sent"], (keys,)).fetchall())
+        rows = connection.run(self._statements[name], (keys,)).fetchall()
+        self._deliver_new(topics, rows)
+        return rows
 
     def _wait(self, connection: MariadbConnection) -> bool:
         """Wait for a notification on the server. Return False if the server can't do that."""

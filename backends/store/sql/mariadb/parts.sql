@@ -35,3 +35,7 @@ FROM callboard_queues q
 -- name: grid
 (SELECT t.value AS pack, places.value AS place
     FROM (SELECT t.value FROM {each ints ?2}) AS places STRAIGHT_JOIN {each ints ?1}) AS k
+
+-- The time at which the statement began, unless a test gives $1.
+-- name: now_ms
+coalesce($1, CAST(unix_timestamp(now(3)) * 1000 AS SIGNED))

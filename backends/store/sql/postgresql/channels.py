@@ -9,6 +9,7 @@ import re
 from typing import TYPE_CHECKING, Final
 
 from callboard.backends.store.sql.job_locks import names_of
+from callboard.backends.store.sql.poll_interval import is_of_node
 
 from .arrays import Ints, Texts
 
@@ -45,7 +46,7 @@ def is_of_work(topic: str) -> bool:
 
 def is_follower(topics: Collection[str]) -> bool:
     """Return True for the topics of a node that neither leads nor awaits a job."""
-    return "nodes" in topics and not any(topic in _OF_LEADER or topic.startswith(JOB) for topic in topics)
+    return is_of_node(topics) and _OF_LEADER.isdisjoint(topics)
 
 
 def watch(connection: PostgresqlConnection, statements: Mapping[str, str], topics: set[str]) -> Mapping[str, str]:

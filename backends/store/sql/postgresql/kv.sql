@@ -82,3 +82,10 @@ not_plain AS (
     WHERE pack = ANY (ARRAY(SELECT pack FROM sure WHERE version = 0)) AND (plain = 1) IS TRUE
         AND EXISTS (SELECT 1 FROM sure WHERE version = 0))
 SELECT job_id, now_ms, (SELECT o.version FROM callboard_notes o WHERE o.id = other AND o.kind || '' = 'step') FROM sure
+
+-- A `Renewal` (?1 to ?3), with the new version ?4. Returns the time if the term was still in force.
+-- name: renew_term
+WITH clock AS MATERIALIZED (SELECT {part now_ms ?5} AS now_ms WHERE {part same_store ?6 ?7})
+UPDATE callboard_notes SET version = ?4::bigint, line = '', place = now_ms + ?2::bigint, data = ?3::bytea FROM clock
+WHERE id = 'term' AND kind || '' = 'term' AND version = ?1::bigint AND place > now_ms
+RETURNING now_ms

@@ -7,35 +7,33 @@ SELECT pg_advisory_xact_lock(to_regclass('callboard_hands')::oid::integer, t.tur
 FROM unnest(?1::bigint[]) AS t (turn)
 
 -- The usual heartbeat. It returns no row, and writes nothing, if the pools have changed or a job is to be stopped.
+-- ?4 to ?6 are a `StatusWrite`, unless ?4 is empty, and ?7 is the version for its entries.
 -- name: plain_beat
 WITH held AS MATERIALIZED (SELECT pack, first, till, plain, taken_ms FROM callboard_hands WHERE session = ?1::bigint),
 beaten AS (
     UPDATE callboard_sessions SET counter = counter + 1,
-        heard_ms = CASE WHEN ?3::bigint = 1 THEN {part now_ms ?4} ELSE heard_ms END
-    WHERE session = ?1::bigint AND ended_ms IS NULL AND {part same_store ?5 ?6}
+        heard_ms = CASE WHEN ?3::bigint = 1 THEN {part now_ms ?8} ELSE heard_ms END
+    WHERE session = ?1::bigint AND ended_ms IS NULL AND {part same_store ?9 ?10}
         AND ?2::text[] = ARRAY(
             SELECT concat_ws(' ', pool, queues, slots, capacity) FROM callboard_pools
             WHERE session = ?1::bigint ORDER BY position)
         AND NOT EXISTS (
             SELECT 1 FROM held h {beside callboard_lives l pack = h.pack AND l.place = h.first}
             WHERE h.plain = 0 AND (l.flags & 1) <> 0)
-    RETURNING node)
+    RETURNING node),
+clock AS MATERIALIZED (SELECT {part now_ms ?8} AS now_ms FROM beaten WHERE ?4::text <> ''),
+{part status_writes ?4 ?5 ?6 ?7}
 SELECT d.id, d.data, EXISTS (SELECT 1 FROM callboard_notes WHERE kind = 'draining' AND id = b.node), h.waiting, h.running
 FROM beaten b {beside callboard_notes d kind = 'desired' AND d.id IN ('*', b.node)}, (
     SELECT coalesce(sum(till - first) FILTER (WHERE taken_ms IS NULL), 0)::bigint AS waiting,
         coalesce(sum(till - first) FILTER (WHERE taken_ms IS NOT NULL), 0)::bigint AS running
     FROM held) AS h
 
--- A node's status and, unless ?3 is null, its membership.
+-- A `StatusWrite` that follows its heartbeat.
 -- name: put_status
 WITH clock AS MATERIALIZED (SELECT {part now_ms ?5} AS now_ms WHERE {part same_store ?6 ?7}),
-member AS (
-    UPDATE callboard_notes SET version = ?4::bigint, place = now_ms + ?3::bigint FROM clock
-    WHERE id = ?1::text AND kind || '' = 'member' AND ?3::bigint IS NOT NULL)
-INSERT INTO callboard_notes (kind, id, version, line, place, data)
-SELECT 'status', ?1::text, ?4::bigint, '', now_ms, ?2::bytea FROM clock
-ON CONFLICT (id, kind) DO UPDATE SET version = excluded.version, place = excluded.place, data = excluded.data
-RETURNING place
+{part status_writes ?1 ?2 ?3 ?4}
+SELECT now_ms FROM clock
 
 -- Marks the starts of single jobs, and returns those that run with these tokens.
 -- name: mark_singles

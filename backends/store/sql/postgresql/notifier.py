@@ -234,6 +234,10 @@ class PostgresqlNotifier:
         if topics:
             connection.run(*self.sending(topics))
 
+    def topics(self) -> set[str]:
+        """Return the topics that have listeners."""
+        return self._local.topics()
+
     def is_follower(self) -> bool:
         """Return True if its polls may become rare while nothing happens."""
         return channels.is_follower(self._local.topics())

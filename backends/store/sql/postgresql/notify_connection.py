@@ -17,7 +17,7 @@ import psycopg
 
 from callboard.backends.forks import renew_in_children
 from callboard.backends.notifier import keep_connected
-from callboard.backends.store.sql.poll_interval import PollInterval
+from callboard.backends.store.sql.poll_interval import PollInterval, is_of_node
 from callboard.backends.system import readable
 from callboard.backends.threads import started
 from callboard.backends.waker import Waker
@@ -167,6 +167,7 @@ class NotifyConnection:
             pause_s = pace.next_s(
                 lively=True in found,
                 took_s=time.monotonic() - begun_s,
+                is_node=is_of_node({topic for one in self._subscribers for topic in one.topics()}),
                 is_follower=any(one.is_follower() for one in self._subscribers),
             )
             _wait(_PING_S if set(found) == {None} else pause_s, waker)

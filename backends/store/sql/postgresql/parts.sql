@@ -336,3 +336,13 @@ SELECT session, queue, jobs::bigint FROM (
     WHERE s.ended_ms IS NULL) AS served
 CROSS JOIN LATERAL (SELECT {part held_count served.session served.queue} AS jobs OFFSET 0) AS counted
 WHERE jobs > 0
+
+-- Stores the `StatusWrite` $1 to $3 with the version $4, if `clock` has a row.
+-- name: status_writes
+member AS (
+    UPDATE callboard_notes SET version = $4::bigint, place = now_ms + $3::bigint FROM clock
+    WHERE id = $1::text AND kind || '' = 'member' AND $3::bigint <> 0),
+status AS (
+    INSERT INTO callboard_notes (kind, id, version, line, place, data)
+    SELECT 'status', $1::text, $4::bigint, '', now_ms, $2::bytea FROM clock
+    ON CONFLICT (id, kind) DO UPDATE SET version = excluded.version, place = excluded.place, data = excluded.data)

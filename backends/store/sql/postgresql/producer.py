@@ -15,7 +15,6 @@ from callboard.backends.store.sql.dialect import CommitUncertain
 from callboard.backends.store.sql.direct_dispatch import DirectDispatchStore
 from callboard.backends.store.sql.statements import texts_of
 from callboard.backends.store.sql.tx import again
-from callboard.backends.store.sql.versions import SCHEMA_VERSION
 from callboard.core.errors import QueueError
 from callboard.core.leader.dispatch_rules import ARRIVAL_MARGIN_MS
 from callboard.core.leader.due import DUE_TOPIC
@@ -286,10 +285,6 @@ class PostgresqlProducer(DirectDispatchStore):
         if live_jobs is not None:
             self._bound.record(job.queue, live_jobs + 1)
         return PushReceipt((job.id,), 1, notified)
-
-    def _guard_values(self) -> tuple[int | None, str, int]:
-        """Return what a single-statement write takes instead of reading the store row: a test's time, id, version."""
-        return None if self._time_ms is None else self._time_ms(0), self._store_id, SCHEMA_VERSION
 
     def _record_assignment(self, rows: list[Any]) -> None:
         self._last_assignment = max(self._last_assignment, rows[0][0])

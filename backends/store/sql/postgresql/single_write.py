@@ -11,6 +11,7 @@ from operator import attrgetter
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.backends.store.sql.completion import is_completion
+from callboard.core.cluster.status_write import StatusWrite
 from callboard.core.kv.kinds import STATE, STEP
 from callboard.core.kv.values import ABSENT, Change, Put
 from callboard.core.records import Outcome
@@ -156,17 +157,17 @@ def completions(outcomes: Sequence[Outcome | Completed]) -> Completions | None:
     )
 
 
-def status_write(changes: Sequence[Change]) -> tuple[str, bytes, int | None] | None:
-    """Return the boot id, status and membership TTL in ms, if the changes are just what follows a heartbeat."""
+def status_write(changes: Sequence[Change]) -> StatusWrite | None:
+    """Return the `StatusWrite` if the changes are exactly its `as_change`."""
     if len(changes) != 1 or changes[0] != Change(changes[0].writes):
         return None
     match changes[0].writes:
         case [Put("status", boot_id, bytes(data), list_name="", position=0, from_now=True)]:
-            return boot_id, data, None
+            return StatusWrite(boot_id, data, 0)
         case [
             Put("status", boot_id, bytes(data), list_name="", position=0, from_now=True),
             Put("member", member, data=None, list_name="", position=ttl_ms, from_now=True),
         ]:
-            return (boot_id, data, ttl_ms) if member == boot_id else None
+            return StatusWrite(boot_id, data, ttl_ms) if member == boot_id and ttl_ms else None
         case _:
             return None

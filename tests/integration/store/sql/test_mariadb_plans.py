@@ -49,6 +49,7 @@ TEXTS = {
     "topic": "leader",
     "kind": "expires",
     "pool": "pool",
+    "store_id": "another",
 }
 FILL = (
     """INSERT INTO callboard_packs (pack, due_ms, pushed_ms, at, jobs, priority, id, queue, name, options, bodies)

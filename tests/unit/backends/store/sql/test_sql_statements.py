@@ -74,6 +74,8 @@ ROUNDS = {
 }
 LACKS = {
     "sqlite": {
+        "leader.digest",
+        "kv.renew_term",
         "notifications.wake",
         "notifications.missed",
         "notifications.send",
@@ -124,7 +126,7 @@ LACKS = {
 }
 """Statements that only others need."""
 LACKS = {
-    name: lacks | {"notifications.callers", "producer.last_inserted", "producer.inserted_from"}
+    name: lacks | {"notifications.sent_and_callers", "producer.last_inserted", "producer.inserted_from"}
     for name, lacks in LACKS.items()
 } | {"mysql": LACKS["mariadb"] | {"notifications.wait"}}
 
