@@ -371,7 +371,7 @@ CONTENDERS = (
     *(_everysec(one) for one in (*_OURS[:2], *_REDIS_PEERS) if one.name not in _SLOW),
 )
 BY_NAME = {one.name: one for one in CONTENDERS}
-SCRIPTS = ("growth", "leader", "failover", "startup", "streams", "backlogs", "keys", "sleepers", "api")
+SCRIPTS = ("growth", "leader", "failover", "idle", "startup", "streams", "backlogs", "keys", "sleepers", "api")
 """The scripts that a run includes beside the contenders."""
 
 

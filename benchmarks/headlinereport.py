@@ -93,6 +93,8 @@ With *+2 ms*, a proxy delays each round trip.
 
 {failover}
 
+{idle}
+
 {one_leader}
 
 ## Method
@@ -147,6 +149,7 @@ def page(results: Results) -> str:
         summary=summary.table(results, summary.selection(results, cells)),
         ordinary_day=steadyreport.section(results, losses),
         failover=report.failover(results),
+        idle=report.idle(results),
         one_leader=report.one_leader(results),
         calls_text=report.CALLS_TEXT,
         calls=_calls(results, losses),

@@ -78,6 +78,12 @@ class Places:
         ways.get(kind, _fresh_redis)(server)
         return str(server.url if kind.startswith("redis") else server.url_of(DATABASE))
 
+    def behind_pgbouncer(self) -> str:
+        """Start a pooler of transactions, and return the address of PostgreSQL's place through it."""
+        server = self._server("postgresql")
+        pooler = self._ending.enter_context(closing(servers.pgbouncer(server))).start()
+        return str(server.url_of(DATABASE)).replace(f":{server.port}/", f":{pooler.port}/")
+
     def used_bytes(self, kind: str, url: str) -> int:
         """The room that the place at this address takes, with indexes: Redis's memory, the others' pages."""
         if kind == "sqlite":

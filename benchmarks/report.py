@@ -229,6 +229,10 @@ _LEADER_HEAD = [
 _LEADER_TEXT = """\
 How many single jobs can one leader assign? Medians on one Redis, with simulated nodes of 10 slots each, for 10 of 100
 queues. [Why there is one leader](../docs/internals/leader.md#one-leader)."""
+_IDLE_TEXT = """\
+One node with the default settings and a cron entry that is not due, counted by the server for a minute after a quiet
+one. Redis's figure includes the commands within scripts, which some providers bill. PostgreSQL does not count a
+prepared `BEGIN` or `COMMIT`, nor MariaDB the checks within its wait for notifications."""
 _FAILOVER_TEXT = """\
 The time until the store has accepted another leader, among three idle nodes with a lease of 2 s. The default lease is
 5 s. A lost leader is frozen, so the others wait for its lease to end. One that stops gets SIGTERM, which is measured
@@ -523,6 +527,8 @@ def _own(results: Results) -> list[str]:
         parts += ["## One leader", "", *_LEADER_TEXT.splitlines(), "", measure.table(_LEADER_HEAD, results.leader), ""]
     if results.failover:
         parts += [failover(results), ""]
+    if results.idle:
+        parts += [idle(results), ""]
     return parts
 
 
@@ -531,6 +537,12 @@ def one_leader(results: Results) -> str:
     head = ["nodes", "assigned, jobs/s", "idle nodes: calls/s"]
     rows = [[row[_LEADER_HEAD.index(title)] for title in head] for row in results.leader]
     return "\n\n".join(["## One leader", _LEADER_TEXT, measure.table(head, rows) if rows else NOT_MEASURED])
+
+
+def idle(results: Results) -> str:
+    """Return the section on an idle node."""
+    table = measure.table(["store", "statements/s", "commits/s"], results.idle) if results.idle else NOT_MEASURED
+    return f"## An idle node\n\n{_IDLE_TEXT}\n\n{table}"
 
 
 def failover(results: Results) -> str:

@@ -29,6 +29,7 @@ class Results:
         growth: the rows of growth.py.
         leader: the rows of leader.py.
         failover: the rows of failover.py.
+        idle: the rows of idle.py.
         streams: the rows of streams.py.
         backlogs: the rows of backlogs.py.
         keys: the rows of keys.py.
@@ -46,6 +47,7 @@ class Results:
     growth: list[list[str]] = field(default_factory=list)
     leader: list[list[str]] = field(default_factory=list)
     failover: list[list[str]] = field(default_factory=list)
+    idle: list[list[str]] = field(default_factory=list)
     streams: list[list[str]] = field(default_factory=list)
     backlogs: list[list[str]] = field(default_factory=list)
     keys: list[list[str]] = field(default_factory=list)

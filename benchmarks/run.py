@@ -1,6 +1,6 @@
 """callboard and its peers on the same work, in turns. Starts its servers itself, and installs the peers at first use.
 
-Without options, it measures the published figures within 25 minutes, and writes RESULTS.md, plots/, results.json and
+Without options, it measures the published figures within 30 minutes, and writes RESULTS.md, plots/, results.json and
 the README's figures. With options that change what is measured, it writes into build/bench, or --output.
 """
 
@@ -142,6 +142,7 @@ def _script_arguments(options: argparse.Namespace) -> dict[str, tuple[str, ...]]
         "growth": QUICK_GROWTH if quick else GROWTH,
         "leader": (),
         "failover": ("--freezes", "1") if quick else (),
+        "idle": ("--stores", "postgresql", "redis", "--settle-s", "5", "--seconds", "10") if quick else (),
         "streams": ("--repetitions", repetitions),
         "backlogs": stores,
         "keys": ("--turns", repetitions, *stores),

@@ -247,6 +247,13 @@ def test_all_loads_of_an_ordinary_day_are_measured():
 
 @pytest.mark.slow
 @pytest.mark.linux
+def test_an_idle_node_is_measured():
+    ((store, *rates),) = runpy.run_path(str(PEERS.parent / "idle.py"))["rows"](["pgbouncer"], 1, 0.0, 6.0)
+    assert (store, [float(rate) > 0 for rate in rates]) == ("PostgreSQL behind PgBouncer", [True, True])
+
+
+@pytest.mark.slow
+@pytest.mark.linux
 def test_failover_is_measured():
     with places.Places() as empty:
         backend, *times_s = runpy.run_path(str(PEERS.parent / "failover.py"))["row"](empty, "redis", 1)
@@ -419,7 +426,7 @@ def test_the_places_and_the_scripts_are_all_of_a_run():
         "@sqlite",
         "@postgresql",
         "@mariadb,@mysql",
-        "growth,leader,failover,startup",
+        "growth,leader,failover,idle,startup",
         "streams,backlogs,keys,sleepers,api",
         "@restate",
     ]
