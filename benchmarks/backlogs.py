@@ -27,6 +27,7 @@ from callboard.core.limits.key_spec import KeySpec, Tenant, pack_key_spec
 from callboard.core.limits.start_permits import take_permits
 from callboard.core.records import (
     Assignment,
+    LeaderWait,
     NewJob,
     NodeInfo,
     Outcome,
@@ -95,7 +96,7 @@ class Cluster:
             self.push(ROUND_MAX)
         begun_s = time.perf_counter()
         settle(self._store, self._epoch, PUSH_MAX, self._admission)
-        plan = Plan((Assignment(self._session, queue, queue, ROUND_MAX),))
+        plan = Plan((Assignment(self._session, queue, queue, ROUND_MAX),), wait=LeaderWait.END)
         jobs = list(self._store.assign(self._epoch, plan, self._session).taken)
         take_permits(self._store, [job for job in jobs if job.limited])
         self._store.finish(self._session, [Outcome(job.held, OutcomeKind.COMPLETED) for job in jobs])

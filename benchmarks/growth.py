@@ -31,6 +31,7 @@ from callboard.backends.clock import SystemClock
 from callboard.core.records import (
     Assignment,
     Held,
+    LeaderWait,
     NewJob,
     NodeInfo,
     Outcome,
@@ -87,7 +88,9 @@ class Place:
         """Look, and assign so many; seconds."""
         started_s = time.perf_counter()
         self.store.survey(self.epoch, ASSIGN_BATCH_MAX)
-        receipt = self.store.assign(self.epoch, Plan((Assignment(self.session, self.queue, self.queue, count),)))
+        receipt = self.store.assign(
+            self.epoch, Plan((Assignment(self.session, self.queue, self.queue, count),), wait=LeaderWait.END)
+        )
         took_s = time.perf_counter() - started_s
         if receipt.assigned != {self.session: count}:
             sys.exit(f"{count} jobs were to be assigned: {receipt}")

@@ -20,7 +20,7 @@ from pathlib import Path
 from statistics import median
 from typing import TYPE_CHECKING
 
-from callboard.actors.leader.rounds import SessionCache
+from callboard.actors.leader.session_cache import SessionCache
 from callboard.backends.clock import SystemClock
 from callboard.core.config import NodeConfig
 from callboard.core.leader.assignment import Credits, plan

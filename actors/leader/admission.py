@@ -11,15 +11,16 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from callboard.actors.leader.kept_turns import KeptTurns
 from callboard.actors.leader.key_loader import KeyLoader
 from callboard.actors.leader.waiter_counts import WaiterCounter
+from callboard.core.cluster.versions import Feature, nodes_without
 from callboard.core.kv.values import Waiters
 from callboard.core.leader.deferred_acks import left_in_batches
+from callboard.core.leader.placement import Admitted, Constraints
 from callboard.core.leader.round_writes import RoundWrite
 from callboard.core.lifecycle import LIVE
 from callboard.core.limits.admission import UNSURVEYED_MAX, Admission
 from callboard.core.limits.aging import aged_heads
 from callboard.core.limits.free_slots import free_slots
 from callboard.core.limits.permits import FREE, KEYLESS
-from callboard.core.limits.prefetch_rules import prefetches_any_job
 from callboard.core.limits.serial import KEPT
 from callboard.core.limits.stored_admission import (
     STARTED,
@@ -31,7 +32,7 @@ from callboard.core.limits.stored_admission import (
     holders_now,
 )
 from callboard.core.limits.stored_stops import tidy_stops
-from callboard.core.limits.wait_lists import TENANT, serial_of_list, spec_of, unpack_joined
+from callboard.core.limits.wait_lists import TENANT, serial_of_list, unpack_joined
 from callboard.core.records import ADMITTED, GONE, AdmissionStep, JobState, LimitedRow, ListHead
 from callboard.core.scheduling.opening_hours import closed_of, openings
 from callboard.core.storage.change_feed import LIMITED
@@ -39,11 +40,11 @@ from callboard.core.storage.job_states import IDS_MAX, in_parts, states_of
 from callboard.core.storage.wait_lists import ADMIT_LATER
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping, Sequence
+    from collections.abc import Collection, Container, Iterable, Iterator, Mapping, Sequence
 
     from callboard.core.kv.values import KvEntry, WriteResult
     from callboard.core.ports import JobStore
-    from callboard.core.records import Epoch, JobChange, Plan, Survey
+    from callboard.core.records import Epoch, JobChange, NamedAssignment, Survey
 
 CHECK_S: Final = 60.0
 """Interval between sweeps for key holders that have ended or vanished.
@@ -184,12 +185,6 @@ class AdmissionControl:
             and (admission.next_ms(now_ms) or until_ms) >= until_ms
         )
 
-    @property
-    def queues_awaited(self) -> Collection[str]:
-        """The active queues for whose slots jobs wait in admission."""
-        queues = () if self._admission is None else self._admission.waiting.queues_awaited
-        return [queue for queue in queues if self._slots.get(queue)]
-
     def update_backlog(self, survey: Survey) -> None:
         """Set `has_backlog` from a survey."""
         self.has_backlog = self._admission is not None and any(map(self._admission.competes_for, survey.ready))
@@ -213,8 +208,21 @@ class AdmissionControl:
         """See `KeyPrefetch.without_prefetched`."""
         return survey if self._admission is None else self._admission.prefetch.without_prefetched(survey)
 
-    def plan(self, survey: Survey, decide: Callable[[Survey], Plan]) -> Plan:
-        return decide(survey) if self._admission is None else self._admission.plan(survey, decide)
+    def constraints(self, survey: Survey, admitted: Sequence[Admitted] = ()) -> Constraints:
+        """Return what placement must know of keys and tenants. The survey does not count the `admitted` jobs yet."""
+        if (admission := self._latest_state()) is None:
+            return Constraints()
+        awaited = [queue for queue in admission.waiting.queues_awaited if self._slots.get(queue)]
+        return Constraints(admitted, admission.affinity(survey, admitted), awaited)
+
+    def placed(self, jobs: Sequence[NamedAssignment]) -> None:
+        """Record where the store has assigned jobs."""
+        if jobs and (admission := self._latest_state()) is not None:
+            admission.placed(jobs)
+
+    def _latest_state(self) -> Admission | None:
+        """Return the state with all decisions so far, even if the store has yet to confirm them."""
+        return self._admission if self._unanswered is None else self._unanswered.admission
 
     # The stages of a round
 
@@ -263,7 +271,7 @@ class AdmissionControl:
         steps = _steps_for_changes(admission, rows, self._current(feed, rows), now_ms)
         steps += [] if more else self._sweep(admission, steps, now_ms)
         steps = self.kept_turns.advance(admission, steps, feed, now_ms)
-        admission.prefetch.begin_round(survey)
+        admission.prefetch.surveyed(survey)
         steps += admission.prefetch.promote(rows, admission.waiting.of_key, now_ms)
         part = AdmissionRound(admission, epoch, now_ms, feed, more, steps, may_admit=True)
         part.heads = {} if reloads else heads_in(heads)  # after a reload they are older than the state
@@ -276,11 +284,10 @@ class AdmissionControl:
     def admit(self, part: AdmissionRound, survey: Survey | None) -> None:
         """Admit the next jobs of the wait lists, and set the part's `write`. If it `needs_survey`, one is required."""
         if part.is_resent:
-            part.write = part.write._replace(survey=None)
             return
         admission = part.admission
         if part.may_admit:
-            self._find_free_slots(admission, survey if part.needs_survey else None, part.now_ms)
+            self._find_free_slots(admission, survey if part.needs_survey else None)
             part.steps += self._admit(admission, part.steps, part.now_ms, part.heads)
             part.steps += self._withdraw(admission, part.unstarted, part.now_ms)
             part.steps += self._requeue(admission, part.steps, part.now_ms)
@@ -293,13 +300,11 @@ class AdmissionControl:
         unsurveyed_max = 0 if admission.serial.waiting or admission.prefetch.keys else UNSURVEYED_MAX
         part.write = RoundWrite(
             admission_changes(admission.version, [one.n for one in part.feed], part.steps, spent),
-            Counter(spec_of(step.row.key_spec).queue for step in admitted),
-            route=admission.plan,
-            survey=survey,
+            tuple(admission.newly_admitted),
             needs_survey=len(admitted) > unsurveyed_max,
             permits=tuple((step.row.id, step.row.key_spec) for step in admitted if step.position == FREE),
-            has_prefetched=any(step.row.id in admission.prefetch.ids for step in admitted),
         )
+        admission.newly_admitted.clear()
         self._unanswered = part
 
     def finish(self, part: AdmissionRound, written: WriteResult | None) -> bool:
@@ -354,28 +359,29 @@ class AdmissionControl:
         """Tell the state what is known of the queues and their nodes."""
         admission = part.admission
         awaits_slots = bool(part.unstarted or admission.waiting.deferred.queues)
-        self._slots_of(part.now_ms, at_once=admission.resting or awaits_slots)
+        self._read_queues(part.now_ms, at_once=admission.resting or awaits_slots)
         admission.set_queues_with_waiters(self._queues_with_waiters)
         admission.set_aging(self._aging_s)
         admission.is_leader_idle = self.is_leader_idle
         admission.set_old_nodes(has_old_nodes=self._has_old_nodes)
 
-    def _find_free_slots(self, admission: Admission, survey: Survey | None, now_ms: int) -> None:
+    def _find_free_slots(self, admission: Admission, survey: Survey | None) -> None:
         """Count the survey's free slots, and read the ready jobs that compete for them."""
         if survey is None:
             admission.free_slots.begin_round({}, {})
             return
-        seen, offered = admission.prefetch.without_prefetched(survey), admission.prefetch.offer_room(survey, now_ms)
-        free = {queue: 0 if self._slots.get(queue) == 0 else jobs for queue, jobs in free_slots(seen, offered).items()}
+        seen = admission.prefetch.without_prefetched(survey)
+        free = {queue: 0 if self._slots.get(queue) == 0 else jobs for queue, jobs in free_slots(seen).items()}
         known = admission.queues
-        asks = [ListHead(queue, free[queue]) for queue in survey.ready if free.get(queue) and queue in known]
+        # One more shows whether a ready job, and not a prefetched one, should get the slot of a key's holder.
+        to_read = {queue: jobs + admission.prefetch.has_targets for queue, jobs in free.items()}
+        asks = [ListHead(queue, to_read[queue]) for queue in survey.ready if to_read.get(queue) and queue in known]
         for queue in survey.ready.keys() & free.keys() - known:  # without their ranks, ready jobs go first
             free[queue] = max(0, free[queue] - survey.ready[queue])
         heads = self._store.read_wait_lists(asks).heads if asks else ()
         ready = {ask.list_name: head for ask, head in zip(asks, heads, strict=True)}
         contested = free.keys() & {*survey.ready, *admission.waiting.queues_awaited}
-        admission.free_slots.begin_round(free, ready, free_slots(seen) if offered else None, contested)
-        admission.prefetch.found_ready(ready)
+        admission.free_slots.begin_round(free, ready, contested)
 
     def _clean_up(self, admission: Admission, epoch: Epoch, now_ms: int) -> None:
         """After a stored round, drop emptied wait lists that no round reads, such as a paused queue's, and old keys."""
@@ -612,14 +618,14 @@ class AdmissionControl:
             if job is not None and job.state is JobState.DELAYED and job.due_ms:
                 yield row, job.due_ms
 
-    def _slots_of(self, now_ms: int, *, at_once: bool) -> Mapping[str, int]:
-        """Return the cluster's slots by queue; 0 for a paused or closed queue."""
+    def _read_queues(self, now_ms: int, *, at_once: bool) -> None:
+        """Renew the cached settings and slots of the queues. A paused or closed one has no slots."""
         if now_ms - self._slots_ms >= (1.0 if at_once else SLOTS_S) * 1000:
             slots: Counter[str] = Counter()
             sessions = self._store.sessions()
             if sessions or not self._prefetches:  # a cluster's first leader may not have opened its session yet
                 self._slots_ms = now_ms
-            self._has_old_nodes = not sessions or not all(prefetches_any_job(view.info.version) for view in sessions)
+            self._has_old_nodes = not sessions or bool(nodes_without(Feature.PREFETCH_ANY_JOB, sessions))
             for view in sessions:
                 for pool in view.pools:
                     for share in pool.report.queues:
@@ -629,7 +635,6 @@ class AdmissionControl:
             self._queues_with_waiters = {count.queue for count in counts if count.delayed}
             paused = [count.queue for count in counts if count.paused]
             self._slots = dict(slots) | dict.fromkeys((*paused, *closed_of(openings(self._store))), 0)
-        return self._slots
 
 
 def _not_running(holders: Iterable[tuple[LimitedRow, JobState]]) -> Iterator[LimitedRow]:

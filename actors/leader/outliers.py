@@ -10,8 +10,9 @@ from callboard.core.errors import CodecError
 from callboard.core.execution.run_reports import RETRY_S, RUNS, digest, report_in
 from callboard.core.kv.values import InList
 from callboard.core.leader import outliers, retry_placement
+from callboard.core.leader.placement import Constraints, ReadyRetry
 from callboard.core.leader.stored_outliers import ASK_OUTLIERS, Outlier, outliers_change, outliers_in
-from callboard.core.records import Assignment, ListHead, SessionId
+from callboard.core.records import ListHead, NamedAssignment, SessionId
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Sequence
@@ -143,39 +144,58 @@ class OutlierDetector:
                 )
 
     def steers(self) -> bool:
-        """Return whether a retry or a trial is due, which only a full round can place."""
+        """Return whether a retry or a trial is due, which dispatch rules would not place."""
         times_s = *self._retry_s.values(), *self._trial_s.values()
         return bool(times_s) and self._parts.clock.boot_s() >= min(times_s)
 
-    def steer(self, plan: Plan, survey: Survey, closed: Collection[SessionId]) -> Plan:
-        """Add the trials that are due to a plan, and move its retries. `survey` includes the held pools."""
+    def with_trials_and_retries(
+        self, constraints: Constraints, survey: Survey, closed: Collection[SessionId]
+    ) -> Constraints:
+        """Find the trials and retries among the first ready jobs. `survey` includes the held pools."""
         now_s = self._parts.clock.boot_s()
         pools = outliers.open_pools(view for view in survey.sessions if view.session not in closed)
-        trials = self._due_trials(survey, pools, now_s)
-        queues = sorted(
-            {
-                *trials,
-                *(
-                    one.queue
-                    for one in plan.assignments
-                    if now_s >= self._retry_s.get(one.queue, math.inf)
-                    and survey.ready[one.queue] <= retry_placement.READY_MAX
-                ),
-            }
-        )
-        if not queues:
-            return plan
-        heads = self._parts.store.read_wait_lists([ListHead(one, retry_placement.READY_MAX) for one in queues]).heads
-        healthy = {key: pool for key, pool in pools.items() if key not in self.held}
-        for queue, waiters in zip(queues, heads, strict=True):
-            trial = self._trial(trials[queue], queue, waiters[0].id, now_s) if queue in trials and waiters else ()
-            head = [self._retries.get(digest(one.id)) for one in waiters]
-            plan = retry_placement.steered(plan, queue, head[len(trial) :], healthy, now_s)
-            plan = plan._replace(assignments=trial + plan.assignments)
-            planned = sum(one.jobs for one in plan.assignments if one.queue == queue)
-            self._placed.update(one.retry.token for one in head[:planned] if one is not None)
-        self._find_due(now_s)
-        return plan
+        due_trials = self._due_trials(survey, pools, now_s)
+        with_retries = {
+            queue
+            for pool in pools.values()
+            if pool.held < pool.report.capacity
+            for queue in outliers.queues_of(pool)
+            if now_s >= self._retry_s.get(queue, math.inf)
+            and 0 < survey.ready.get(queue, 0) <= retry_placement.READY_MAX
+        }
+        trials: list[NamedAssignment] = []
+        retries: dict[str, list[ReadyRetry]] = {}
+        for queue, job_ids in self._first_jobs(sorted({*due_trials, *with_retries}), constraints).items():
+            if queue in due_trials and job_ids and self._begins_trial(due_trials[queue], job_ids[0], now_s):
+                trials.append(NamedAssignment(*due_trials[queue], queue, job_ids.pop(0)))
+            retries[queue] = [
+                ReadyRetry(job_id, ahead, failed.pool, failed.may_wait(now_s))
+                for ahead, job_id in enumerate(job_ids)
+                if (failed := self._retries.get(digest(job_id))) is not None
+            ]
+        return constraints._replace(trials=trials, retries=retries)
+
+    def _first_jobs(self, queues: Sequence[str], constraints: Constraints) -> dict[str, list[str]]:
+        """Return the ids of the queues' first jobs, ready or just admitted, without those that follow their keys."""
+        asks = [ListHead(queue, retry_placement.READY_MAX) for queue in queues]
+        heads = self._parts.store.read_wait_lists(asks).heads if asks else ()
+        ranks = {queue: {job.id: job.position for job in head} for queue, head in zip(queues, heads, strict=True)}
+        for job in constraints.admitted:
+            if job.queue in ranks and not (job.awaited_key or job.batch_key):
+                ranks[job.queue][job.id] = job.rank
+        return {queue: sorted(rank_of, key=rank_of.__getitem__) for queue, rank_of in ranks.items()}
+
+    def planned(self, constraints: Constraints, plan: Plan) -> None:
+        """Stop looking for the retries that a plan assigns."""
+        named = {job.job_id for job in plan.named}
+        job_ids = set(named)
+        for queue, retries in constraints.retries.items():
+            jobs = sum(one.jobs for one in plan.assignments if one.queue == queue)
+            jobs += sum(retry.id in named for retry in retries)
+            job_ids.update(retry.id for retry in retries if retry.jobs_ahead < jobs)
+        failed_runs = (self._retries.get(digest(job_id)) for job_id in job_ids)
+        self._placed.update(failed.retry.token for failed in failed_runs if failed is not None)
+        self._find_due(self._parts.clock.boot_s())
 
     def _due_trials(self, survey: Survey, pools: dict[PoolId, PoolView], now_s: float) -> dict[str, PoolId]:
         """Return a pool for each queue whose first job may be a trial. A pool's queues take turns."""
@@ -188,11 +208,13 @@ class OutlierDetector:
         self._trials += bool(trials)
         return trials
 
-    def _trial(self, key: PoolId, queue: str, job_id: str, now_s: float) -> tuple[Assignment, ...]:
-        job, name = self._parts.store.job(job_id), self.held[key].name
+    def _begins_trial(self, key: PoolId, job_id: str, now_s: float) -> bool:
+        """Return whether a job may be a pool's trial, and set the time of the next."""
+        job = self._parts.store.job(job_id)
+        name = self.held[key].name
         self._trial_s[key] = now_s + outliers.TRIAL_S[0]
         if job is None or not outliers.may_be_trial(job, is_retry=digest(job_id) in self._retries):
-            return ()
+            return False
         if job.name == name or self._reports[key].is_failing:  # else the search for a job of that type goes on
             self._trial_s[key] = now_s + self._suspects[key, name].pause_s
-        return (Assignment(*key, queue, 1),)
+        return True

@@ -9,8 +9,8 @@ from callboard.actors.framework.base import DISPATCHER
 from callboard.core.definitions.retry import next_pause_s
 from callboard.core.definitions.signature_compat import A_FUNCTION, in_words
 from callboard.core.leader import unroutable
+from callboard.core.leader.pools import with_extra_capacity
 from callboard.core.leader.unroutable import awaited
-from callboard.core.limits.prefetch_routing import with_extra_capacity
 from callboard.core.records import JobState, PageMark
 
 if TYPE_CHECKING:

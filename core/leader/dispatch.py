@@ -1,29 +1,39 @@
 """The leader's state machine between dispatch rounds. `actors/leader/rounds.py` runs it.
 
-A round reads the ready counts and assigns jobs. If nothing was assigned, the leader waits, and the store notifies it
-when that may have changed (`LeaderStore.assign`). Jobs of closed queues don't count as ready.
+Each plan says whether the leader waits afterwards. While it does, the store notifies it when another round may assign
+something (`LeaderStore.assign`). Jobs of closed queues don't count as ready.
 
-| event | from | to |
+| the round leaves | the wait | the phase |
 |---|---|---|
-| a full round assigned jobs | any | BUSY |
-| a full round assigned a few jobs, and the store reports that the wait goes on | any | IDLE or BLOCKED |
-| a plan with changes assigned all jobs that they made ready | IDLE | IDLE |
-| dispatch rules assigned all new jobs | IDLE or BLOCKED | the same |
-| none were assigned, and jobs are ready | any | BLOCKED |
-| none were assigned, and none is ready | any | IDLE |
-| woken by any other notification, a poll, due jobs, an ended session, a new term or a queue opening | any | BUSY |
+| no ready job | begins | IDLE |
+| a backlog, after assigning a few jobs or none | begins | BLOCKED |
+| a backlog, after assigning many jobs or on the only node | ends | BUSY |
+| what the current wait was begun for | is kept | the same |
+
+A notification that the dispatch rules don't settle makes the leader BUSY, as do a poll, due jobs, an ended session, a
+new term and a queue's opening.
 """
 
 from __future__ import annotations
 
 from collections import Counter
 from enum import Enum
+from types import MappingProxyType
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from callboard.core.records import Survey
+from callboard.core.leader.dispatch_rules import (
+    JOBS_MAX,
+    SEARCHED_QUEUES_MAX,
+    by_queue,
+    dispatch_rules,
+    sharing_pools_with,
+)
+from callboard.core.records import LeaderWait, Plan, Survey
 
 if TYPE_CHECKING:
-    from callboard.core.records import AssignReceipt, Plan, SessionId
+    from collections.abc import Collection, Mapping
+
+    from callboard.core.records import AssignReceipt, DirectDispatch, SessionId
 
 FEW_JOBS: Final = 32
 """A round of more jobs ends the wait, so that the next one follows at once and the nodes send no notifications."""
@@ -40,9 +50,28 @@ class Phase(Enum):
 class NextAction(Enum):
     """The action that follows a round."""
 
-    WAIT = "ask the store for a notification"
     ROUND = "another round, at once"
+    ROUND_SOON = "another round after a moment, since the store has refused all jobs of this one"
+    SURVEY = "a look for slots that became free before the wait began, which has notified nobody"
     NOTHING = "wait for the next message"
+
+
+class Conditions(NamedTuple):
+    """What a round's wait depends on, apart from its survey and plan.
+
+    Attributes:
+        most: The most jobs that a survey counts in a queue, and that a plan assigns.
+        own: The session of the leader's node.
+        closed: The queues outside their opening hours. The store takes their jobs for a backlog.
+        without_rules: The queues that need a round for each job.
+        has_just_assigned: A round has assigned jobs since the last poll was due.
+    """
+
+    most: int
+    own: SessionId | None = None
+    closed: frozenset[str] = frozenset()
+    without_rules: frozenset[str] = frozenset()
+    has_just_assigned: bool = False
 
 
 class Dispatch(NamedTuple):
@@ -50,10 +79,14 @@ class Dispatch(NamedTuple):
 
     Attributes:
         seen: The last survey, restricted to sessions that may receive jobs.
+        rules: The dispatch rules of the last wait, by queue.
+        backlogged: The queues in which the last wait has left jobs.
     """
 
     phase: Phase = Phase.BUSY
     seen: Survey = Survey((), {})
+    rules: Mapping[str, list[DirectDispatch]] = MappingProxyType({})
+    backlogged: frozenset[str] = frozenset()
 
     # Queries
 
@@ -80,45 +113,67 @@ class Dispatch(NamedTuple):
 
     def woken(self) -> Dispatch:
         """Stop waiting, because there may be jobs to assign."""
-        return Dispatch(Phase.BUSY, self.seen)
+        return Dispatch(Phase.BUSY, self.seen, self.rules, self.backlogged)
 
     def surveyed(self, seen: Survey) -> Dispatch:
         """Record a new survey of the sessions."""
-        return Dispatch(self.phase, seen)
+        return Dispatch(self.phase, seen, self.rules, self.backlogged)
 
-    def assigned(self, receipt: AssignReceipt) -> Dispatch:
-        """Record the store's receipt for a full round's plan, which may have been empty."""
-        if any(receipt.assigned.values()):
+    def after(self, plan: Plan, receipt: AssignReceipt) -> Dispatch:
+        """Record what a round's plan has done to the wait."""
+        if plan.wait is LeaderWait.KEEP:
+            return self
+        if plan.wait is LeaderWait.END:
             return self.woken()
-        return Dispatch(Phase.IDLE if receipt.idle else Phase.BLOCKED, self.seen)
-
-    def still_waiting(self, backlogged: frozenset[str]) -> Dispatch:
-        """Record that the wait has outlasted a round, which has left jobs in these queues."""
-        return Dispatch(Phase.BLOCKED if backlogged else Phase.IDLE, self.seen)
+        phase = Phase.IDLE if receipt.idle else Phase.BLOCKED
+        return Dispatch(phase, self.seen, by_queue(plan.dispatch_rules), plan.backlogged or frozenset())
 
     # Decisions
 
-    def left_by(self, plan: Plan, *, most: int, own: SessionId | None) -> frozenset[str] | None:
-        """Return the queues in which a plan leaves jobs, or None if the wait should not outlast its round."""
-        if plan.jobs > FEW_JOBS or plan.jobs >= most or self.seen.isolated:
-            return None
-        left = Counter(self.seen.ready)
-        for assignment in plan.assignments:
-            left[assignment.queue] -= assignment.jobs
-        backlogged = frozenset(+left)
-        return None if backlogged and self.hears_of_room(own) else backlogged
+    def plan_by_rules(self, queues: Collection[str], most: int) -> Plan:
+        """Return the plan that fills free slots from these queues. It is empty if they need a survey."""
+        if not 0 < len(queues) <= SEARCHED_QUEUES_MAX or any(queue not in self.rules for queue in queues):
+            return Plan(wait=LeaderWait.KEEP)
+        rules = tuple(rule for queue in queues for rule in self.rules[queue])
+        return Plan(dispatch_rules=rules, by_rules=min(JOBS_MAX, most), wait=LeaderWait.KEEP)
 
-    def after_plan(self, *, planned: int, given: int, ready: int, most: int, own: SessionId | None) -> NextAction:
-        """Return the next action after `given` jobs were assigned; `most` caps both survey and plan."""
-        if given == ready < most:
-            return NextAction.WAIT  # all surveyed jobs are assigned, and the store detects newer ones
-        if not given:
-            return NextAction.NOTHING
-        pools_are_full = planned <= given < most and not self.seen.isolated
-        if pools_are_full and self.hears_of_room(own):
-            return NextAction.NOTHING
-        return NextAction.ROUND
+    def with_wait(self, plan: Plan, ready: Mapping[str, int], conditions: Conditions) -> Plan:
+        """Add to a plan for these `ready` jobs whether the leader waits afterwards, and with which rules."""
+        left = frozenset(Counter(ready) - plan.jobs_by_queue())
+        needs_no_notification = bool(left) and self.hears_of_room(conditions.own)
+        is_busy = self._may_assign_more(plan, conditions) or (bool(left) and plan.jobs > FEW_JOBS)
+        if not plan.empty and (needs_no_notification or is_busy):
+            return plan._replace(wait=LeaderWait.END)
+        if needs_no_notification and conditions.has_just_assigned:
+            # A wait would cost two writes, and end at once. A later poll begins it, if no job ends.
+            return plan._replace(wait=LeaderWait.KEEP)
 
-    def after_changes(self, *, given: int, ready: int) -> NextAction:
-        """Return the next action after a plan with changes. A wait goes on if no job was left ready."""
-        return NextAction.NOTHING if self.rests and given == ready else NextAction.ROUND
+        excluded = conditions.without_rules | sharing_pools_with(self.seen, left)
+        rules = dispatch_rules(self.seen, conditions.own, excluded)
+        backlogged = left | conditions.closed
+        if self.waits and backlogged == self.backlogged and by_queue(rules) == self.rules:
+            # If the store has ended this wait, its notification is on the way.
+            return plan._replace(wait=LeaderWait.KEEP)
+        return plan._replace(wait=LeaderWait.BEGIN, dispatch_rules=rules, backlogged=backlogged)
+
+    def _may_assign_more(self, plan: Plan, conditions: Conditions) -> bool:
+        """Return whether another round might find both jobs and room, although nothing has changed."""
+        return plan.jobs >= conditions.most or bool(self.seen.isolated)
+
+    def next_action(self, plan: Plan, receipt: AssignReceipt, conditions: Conditions) -> NextAction:
+        """Return what follows a round."""
+        assigned = sum(receipt.assigned.values())
+        if assigned < plan.jobs and not plan.by_rules:
+            return NextAction.ROUND if assigned or plan.changes else NextAction.ROUND_SOON
+        if plan.wait is LeaderWait.END:
+            awaits_workers = self.hears_of_room(conditions.own) and not self._may_assign_more(plan, conditions)
+            return NextAction.NOTHING if awaits_workers else NextAction.ROUND
+        if plan.wait is LeaderWait.KEEP or receipt.idle:
+            return NextAction.NOTHING
+        if plan.backlogged == conditions.closed:
+            return NextAction.ROUND  # jobs have come since the survey
+        # Long after the last assignment, this was a poll's round, and the leader has been waiting all along.
+        may_miss_slots = conditions.has_just_assigned and not (
+            receipt.still_waits or self.hears_of_room(conditions.own)
+        )
+        return NextAction.SURVEY if may_miss_slots else NextAction.NOTHING

@@ -5,10 +5,11 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
+    from collections.abc import Sequence
 
     from callboard.core.kv.values import Change, WriteResult
-    from callboard.core.records import Plan, Survey
+    from callboard.core.leader.placement import Admitted
+    from callboard.core.records import AssignReceipt
 
 MOVES_MAX: Final = 2_000
 """Parts that together move more jobs get a write each, which must finish well within the leader's lease."""
@@ -18,28 +19,29 @@ class RoundWrite(NamedTuple):
     """Changes, to be stored with the assignment of the jobs that they make ready.
 
     Attributes:
-        admitted: The number of admitted jobs by queue.
+        admitted: The jobs with keys or tenants that become ready.
         readies_others: Woken jobs or those of workflows become ready. The leader does not know their queues.
-        route: Makes the plan, given a survey that includes the admitted jobs, and the usual planner.
         needs_survey: The pools' current capacities matter, even if the leader is idle.
-        survey: The survey by which the jobs were admitted, if any. The plan then needs no other.
-        has_prefetched: Some of the admitted jobs are prefetched for a key. Only this write's plan can route them.
         permits: The ids and key specs of admitted jobs that may start at once.
     """
 
     changes: tuple[Change, ...] = ()
-    admitted: Mapping[str, int] | None = None
+    admitted: Sequence[Admitted] = ()
     readies_others: bool = False
-    route: Callable[[Survey, Callable[[Survey], Plan]], Plan] | None = None
     needs_survey: bool = False
     permits: tuple[tuple[str, bytes], ...] = ()
-    survey: Survey | None = None
-    has_prefetched: bool = False
 
     @property
     def moved(self) -> set[str]:
         """The jobs that it may move."""
         return {move.job_id for change in self.changes for move in change.moves}
+
+    def leaves_jobs(self, receipt: AssignReceipt, *, is_surveyed: bool) -> bool:
+        """Return whether it may have made jobs ready that its plan has neither assigned nor knowingly left."""
+        if not all(receipt.written.done) and (self.admitted or self.readies_others):
+            return True  # an earlier copy, which got no answer, may have
+        foreseen = len(self.admitted) if is_surveyed else sum(receipt.assigned.values())
+        return receipt.written.ready != foreseen
 
     def result_in(self, written: WriteResult) -> WriteResult:
         """Return this part's result, given that of a write which ended with it."""
@@ -53,7 +55,8 @@ def combined(first: RoundWrite, second: RoundWrite) -> RoundWrite | None:
     """
     if not first.changes:
         return second
-    earlier, later = first.moved, second.moved
+    earlier = first.moved
+    later = second.moved
     if earlier and later and (len(earlier) + len(later) > MOVES_MAX or not earlier.isdisjoint(later)):
         return None
     return second._replace(

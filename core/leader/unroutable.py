@@ -22,7 +22,7 @@ from callboard.core.definitions.argument_fit import just_these
 from callboard.core.definitions.signature_compat import AS, FIELD, POSITIONAL, is_need, mark, of_job
 from callboard.core.errors import QueueError
 from callboard.core.leader.waterfill import fill
-from callboard.core.records import Plan, RerouteAssignment
+from callboard.core.records import LeaderWait, Plan, RerouteAssignment
 from callboard.core.storage.payload_keys import UNSEALED, is_mark
 from callboard.core.storage.wait_lists import UNROUTABLE
 
@@ -162,7 +162,7 @@ def reroute(
         given = sum(counts)
         max_batch -= given
         more = more or (bool(pools) and given < group.jobs)
-    return Plan(reroutes=tuple(reroutes)), more
+    return Plan(reroutes=tuple(reroutes), wait=LeaderWait.KEEP), more
 
 
 def unknown(unroutable: UnroutableJobs, sessions: Iterable[SessionView]) -> tuple[UnroutableGroup, ...]:

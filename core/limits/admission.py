@@ -28,8 +28,9 @@ from itertools import chain, pairwise
 from math import inf
 from typing import TYPE_CHECKING, Final
 
+from callboard.core.leader.placement import Admitted, KeyAffinity
 from callboard.core.limits.backlogs import Turn
-from callboard.core.limits.free_slots import FreeSlots
+from callboard.core.limits.free_slots import FreeSlots, spare_capacity
 from callboard.core.limits.holder_checks import DEPLOY_MAX_MS, HolderChecks, can_be_withdrawn, is_unroutable
 from callboard.core.limits.key_capacity import BATCH, KeyCapacity, Reservations
 from callboard.core.limits.key_spec import pack_key_spec
@@ -49,7 +50,6 @@ from callboard.core.limits.permits import (
     without_permit,
 )
 from callboard.core.limits.prefetch import KeyPrefetch
-from callboard.core.limits.prefetch_routing import spare_room
 from callboard.core.limits.serial import SerialKeys
 from callboard.core.limits.wait_lists import (
     NO_TICKET,
@@ -71,10 +71,10 @@ from callboard.core.records import ADMITTED, GONE, AdmissionStep, AdmissionView,
 from callboard.core.storage.wait_lists import ADMIT_LATER
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+    from collections.abc import Collection, Iterable, Mapping, Sequence
 
     from callboard.core.limits.key_spec import KeySpec
-    from callboard.core.records import JobRecord, Plan, Survey
+    from callboard.core.records import JobRecord, NamedAssignment, Survey
 
 _UNSERVED_MAX: Final = 20
 """Tenants' jobs that are admitted while no node serves their queue, so that the queue shows that it needs one."""
@@ -112,6 +112,8 @@ class Admission:
         self._returning_from: dict[str, int] = {}  # by queue that is active again: the first position in its list
         self._queues_with_waiters: Collection[str] = ()
         self._batch_sizes: dict[str, int] = {}  # by queue, for as long as tenants wait there
+        self.newly_admitted: list[Admitted] = []
+        """The jobs that this round has admitted."""
         self.has_deferred = False
         """True if this round has deferred a list, so that another one may get its slots or its key."""
         self.is_leader_idle = False
@@ -152,11 +154,10 @@ class Admission:
         keys = (
             key
             for key in waiting.open
-            if self.prefetch.is_routed(key)
-            or any(one.startswith(SHARE) or one in backlogs for one in waiting.of_key[key])
+            if self.prefetch.wanted(key) or any(one.startswith(SHARE) or one in backlogs for one in waiting.of_key[key])
         )
         serial_keys = (key for key in self.serial.open if self.serial.first_of(key) not in self._inside)
-        if self.prefetch.needs_ready_jobs or any(SERIAL + key in backlogs for key in serial_keys):
+        if any(SERIAL + key in backlogs for key in serial_keys):
             return True
         return bool(waiting.inactive) or any(self._keys.room(key, now_ms) > 0 for key in keys)
 
@@ -182,7 +183,6 @@ class Admission:
             for row in [row for row in self.waiting.blockers.values() if not self._serves(spec_of(row.key_spec).queue)]:
                 self.waiting.unblock(row.id)
             self._resume_mixed_lists()
-        self.prefetch.unplanned = []
         self._returning_from.clear()
         self.has_deferred = False
         self._keys.resume_lists(now_ms)
@@ -387,12 +387,15 @@ class Admission:
         self.capacity.count_start(row, now_ms, ago_ms)
         return AdmissionStep(row, ADMITTED, without_permit(row.position) & ~PENDING)
 
-    def plan(self, survey: Survey, decide: Callable[[Survey], Plan]) -> Plan:
-        """Record the survey's spare capacity, and return `KeyPrefetch.plan`."""
+    def affinity(self, survey: Survey, admitted: Iterable[Admitted]) -> KeyAffinity:
+        """Record the spare capacity for serial batches, and return `KeyPrefetch.affinity` for these new jobs."""
         if self.serial.ids:
-            self.serial.spare = spare_room(survey, self.prefetch.unplanned)
-        ready, self.free_slots.ready = self.free_slots.ready, {}  # this plan outdates them
-        return self.prefetch.plan(survey, decide, ready)
+            self.serial.spare = spare_capacity(survey)
+        return self.prefetch.affinity(survey, {job.awaited_key for job in admitted if job.awaited_key is not None})
+
+    def placed(self, jobs: Iterable[NamedAssignment]) -> None:
+        """Record where the store has assigned jobs."""
+        self.prefetch.placed(job for job in jobs if job.job_id in self._inside)
 
     def ended_waiting(self, job_id: str) -> None:
         """Record the end of a job that held no keys."""
@@ -539,7 +542,8 @@ class Admission:
             follower = row._replace(key_spec=pack_key_spec(spec._replace(follows=before.id)))
             steps.append(step._replace(row=follower, ticket=ticket))
         if len(batch) > 1:
-            self.prefetch.keep_together(len(batch))
+            together = self.newly_admitted[-len(batch) :]
+            self.newly_admitted[-len(batch) :] = [job._replace(batch_key=key) for job in together]
         self.waiting.mark_backlog(SERIAL + key)
         return steps
 
@@ -685,11 +689,9 @@ class Admission:
             or (self.waiting.has_costs(key, spec.cost(key)) and self._is_out_of_turn(row, key, position))
             or self.prefetch.goes_first(key, spec.cost(key), now_ms)
         ]
-        has_slot = not self._needs_slot(row, spec) or self.free_slots.has_slot(spec, position)
         if (own := key_of_list(row.list_name)) is not None and own in lacks:
             self.waiting.block(own, row)
-            has_room = has_slot or self.free_slots.ranks_in_time(spec, position)
-            step = self._try_prefetch(row, own, position, now_ms) if has_room else None
+            step = self._try_prefetch(row, own, position, now_ms)
             return step or AdmissionStep(row, row.list_name, row.position)
         if lacks:
             wait_list = self._list_of(spec, lacks[0])
@@ -697,6 +699,7 @@ class Admission:
                 row, spec, wait_list, [key for key in lacks if not self.capacity.fits_rate(key, spec.cost(key), now_ms)]
             )
             return self.waiting.move(row, wait_list, position)
+        has_slot = not self._needs_slot(row, spec) or self.free_slots.has_slot(spec, position)
         # Key and slot may never be free at once. So after missing a slot, one job takes the key and awaits the next.
         if spec.keys and not has_slot and row.list_name not in self._keys.had_slot:
             return self._await_slot(row, spec, position, now_ms)
@@ -712,7 +715,9 @@ class Admission:
     def _try_prefetch(self, row: LimitedRow, full_key: str, position: int, now_ms: int) -> AdmissionStep | None:
         """Admit the first job of a full key's list as a prefetched one, if it may be."""
         spec, prefetch = spec_of(row.key_spec), self.prefetch
-        if not prefetch.takes(full_key, spec.cost(full_key), now_ms):
+        if not (
+            prefetch.takes(full_key, spec.cost(full_key), now_ms) and self.free_slots.outranks_backlog(spec, position)
+        ):
             return None
         if self._others_lack_slots(spec, position):
             prefetch.want(full_key, 0)
@@ -756,14 +761,15 @@ class Admission:
         """Admit a job. `position` is that for a list of keys or tenants, and has the job's due time."""
         spec = spec_of(row.key_spec)
         needs_slot = self._needs_slot(row, spec)
-        self.prefetch.admitted(row, flags, self.free_slots.rank_of(spec, position), now_ms, needs_slot=needs_slot)
+        awaited_key = self.prefetch.admitted(row.id, spec, flags, now_ms) if spec.keys else None
+        self.newly_admitted.append(Admitted(row.id, spec.queue, self.free_slots.rank_of(spec, position), awaited_key))
         if needs_slot or row.list_name in self.waiting.backlogs:
             turn = self.waiting.backlogs.use_turn(row.list_name, row.id, now_ms)
             if not row.list_name.startswith(TENANT):
                 self.waiting.deferred.had_turn(spec.queue, is_first=turn.is_first)
         if spec.serial:
             self.serial.admitted(row.id, spec.serial, now_ms)
-        if needs_slot:
+        if needs_slot and awaited_key is None:
             self.free_slots.take(
                 spec, from_key=not row.list_name.startswith(TENANT), is_prefetched=is_prefetched(flags)
             )

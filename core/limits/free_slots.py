@@ -22,22 +22,30 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Container, Mapping, Sequence
 
     from callboard.core.limits.key_spec import KeySpec
-    from callboard.core.records import SessionId, Survey, Waiter
+    from callboard.core.records import Survey, Waiter
 
 FREE_MAX: Final = 1_000
 """The most slots of a queue that one round fills."""
 
 
-def free_slots(survey: Survey, extra: Mapping[tuple[SessionId, str], int] | None = None) -> dict[str, int]:
+def free_slots(survey: Survey) -> dict[str, int]:
     """Return how many more jobs the pools take of each queue that they serve. A shared pool counts for each."""
     free: Counter[str] = Counter()
     for view in survey.sessions:
         for pool in view.pools:
             room = 0 if view.draining else max(0, pool.report.capacity - pool.held)
-            room += extra.get((view.session, pool.report.name), 0) if extra else 0
             for share in pool.report.queues:
                 free[share.queue] += room
     return {queue: min(slots, FREE_MAX) for queue, slots in free.items()}
+
+
+def spare_capacity(survey: Survey) -> dict[str, int]:
+    """Return by queue the most jobs that one pool prefetches, less the queue's backlog."""
+    spare: dict[str, int] = {}
+    for report in (pool.report for view in survey.sessions if not view.draining for pool in view.pools):
+        for queue, _ in report.queues:
+            spare[queue] = max(spare.get(queue, 0), report.capacity - report.slots - survey.ready.get(queue, 0))
+    return spare
 
 
 class FreeSlots:
@@ -51,9 +59,8 @@ class FreeSlots:
         self.aging_s: Mapping[str, float] = {}
         """The aging of the queues that have one."""
         self._free: Mapping[str, int] = {}
-        self._for_any_job: Mapping[str, int] = {}
         self.ready: Mapping[str, Sequence[Waiter]] = {}
-        """The first ready jobs of the queues that have both ready jobs and free slots."""
+        """The first ready jobs of the queues in which waiting jobs may compete with them."""
         self._taken: Counter[str] = Counter()
         self._by_backlogs: Counter[str] = Counter()
         self._passed: dict[str, str] = {}  # by queue: the first ready job when a waiting job last went ahead of it
@@ -61,17 +68,11 @@ class FreeSlots:
         self._keys_next: set[str] = set()
 
     def begin_round(
-        self,
-        free: Mapping[str, int],
-        ready: Mapping[str, Sequence[Waiter]],
-        for_any_job: Mapping[str, int] | None = None,
-        contested: Collection[str] = (),
+        self, free: Mapping[str, int], ready: Mapping[str, Sequence[Waiter]], contested: Collection[str] = ()
     ) -> None:
-        """Record each surveyed queue's free slots, and up to as many of its first ready jobs.
-
-        `for_any_job` has the free slots without the room for prefetched jobs, which later ready jobs can't take.
-        """
-        self._free, self.ready, self._for_any_job = free, ready, for_any_job or free
+        """Record each surveyed queue's free slots, and as many of its first ready jobs, or one more."""
+        self._free = free
+        self.ready = ready
         self._taken.clear()
         self._by_backlogs.clear()
         self.contested = contested
@@ -106,14 +107,16 @@ class FreeSlots:
 
     def has_slot(self, spec: KeySpec, position: int) -> bool:
         """Return whether a job that is admitted now gets a slot. Without a survey that is assumed."""
-        if not self.ranks_in_time(spec, position):
+        if self.is_surveyed(spec.queue) and self.rank_of(spec, position) >= self.rank_limit(spec.queue):
             return False
         rivals = self.rivals(spec, position)
         return not rivals or self._is_backlogs_turn(spec.queue, rivals)
 
-    def ranks_in_time(self, spec: KeySpec, position: int) -> bool:
-        """Return `has_slot` without regard to the share of later jobs."""
-        return not self.is_surveyed(spec.queue) or self.rank_of(spec, position) < self.rank_limit(spec.queue)
+    def outranks_backlog(self, spec: KeySpec, position: int) -> bool:
+        """Return whether a job ranks before the ready jobs for which no slot is left. Only then may it be named."""
+        ready = self.ready.get(spec.queue, ())
+        room = self.room(spec.queue)
+        return len(ready) <= room or self.rank_of(spec, position) < ready[room].position
 
     def rivals(self, spec: KeySpec, position: int) -> int:
         """Count those of the queue's first ready jobs whose priority is no lower than this job's."""
@@ -124,14 +127,14 @@ class FreeSlots:
 
     def rivals_need_all(self, spec: KeySpec, position: int) -> bool:
         """Return whether a job has `rivals`, and at least as many as the queue has free slots."""
-        return self.rivals(spec, position) >= max(1, self._for_any_job.get(spec.queue, 0))
+        return self.rivals(spec, position) >= max(1, self._free.get(spec.queue, 0))
 
     def _is_backlogs_turn(self, queue: str, rivals: int) -> bool:
         """Leave half of the slots to ready jobs, however new, unless their priority is lower.
 
         Otherwise a backlog of a tenant or under a key would hold up all later jobs.
         """
-        free = self._for_any_job[queue]
+        free = self._free[queue]
         half = (free + (queue in self._owed)) // 2
         return self._by_backlogs[queue] < free - min(rivals, half)
 

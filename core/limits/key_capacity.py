@@ -321,15 +321,6 @@ class KeyCapacity:
         """Return whether a key has a rate limit."""
         return self.limit(key).rate is not None
 
-    def has_short_period(self, key: str) -> bool:
-        """Return whether a key has a rate whose jobs can't be admitted a whole lookahead before their starts."""
-        limit = self.limit(key)
-        return limit.rate is not None and _period_ms(limit) < self._lookahead_ms(limit)
-
-    def unstarted(self, key: str) -> Collection[str]:
-        """Return the jobs that count against a key's rate, and whose starts no node has reported."""
-        return self._pending.jobs.get(key, {}).keys()
-
     def rate_room(self, key: str, now_ms: int) -> int:
         """Return the capacity that a key's rate limit, throttling and stops allow."""
         return self._rate_room(key, self.limit(key), now_ms)

@@ -4,6 +4,13 @@ Passing a key from one job to the next through the leader takes nine store calls
 the key over on its node (`handover.py`). That pays off, and the wait is short, only for short jobs. So a key gains one
 prefetched job per short job, up to its concurrency limit, and loses half of them after a long job. Jobs so short that
 the leader may not replace one while the next runs get up to four times as many.
+
+A prefetched job goes through these steps, which are the sections of `KeyPrefetch`:
+
+1. Each end of a holder adjusts its key's target (`released`).
+2. The job is admitted if the key is below that target (`takes`).
+3. Placement sends it to a pool of the key's holders (`affinity`).
+4. It becomes a holder: by a handover on its node (`taken_over`), or else by the leader (`promote`).
 """
 
 from __future__ import annotations
@@ -11,28 +18,21 @@ from __future__ import annotations
 from collections import Counter
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from callboard.core.leader.placement import KeyAffinity
+from callboard.core.leader.pools import Pool, pool_views, without_prefetched
 from callboard.core.limits.handover import OVERTAKE_MAX_S, PER_HOLDER_MAX
 from callboard.core.limits.permits import ASKS, FREE, GAVE, is_prefetched, keys_awaited, promoted
-from callboard.core.limits.prefetch_routing import (
-    Admitted,
-    Needs,
-    Pool,
-    PrefetchRouting,
-    is_isolating,
-    pool_views,
-    with_extra_capacity,
-    with_more_held,
-)
+from callboard.core.limits.prefetch_routing import PrefetchRouting
 from callboard.core.limits.prefetch_rules import PrefetchRules
 from callboard.core.limits.wait_lists import spec_of
 from callboard.core.records import ADMITTED, AdmissionStep, JobState, LimitedRow
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+    from collections.abc import Collection, Iterable, Mapping
 
     from callboard.core.limits.key_capacity import KeyCapacity, Reservations
     from callboard.core.limits.key_spec import KeySpec
-    from callboard.core.records import Plan, Survey, Waiter
+    from callboard.core.records import NamedAssignment, Survey
 
 BRIEF_MS: Final = 1_000
 """Bound of a short job, from admission until its end is processed. It doubles for one that had to wait for another."""
@@ -44,8 +44,6 @@ PREFETCHED_MAX: Final = 1_000
 """Maximum prefetched jobs across all keys. The leader reads their entries in every round."""
 _HOLDERS_PER_SLOT_MAX: Final = 3
 """With more, their jobs wait for slots and not for keys, and prefetching only adds writes."""
-_SLOT_SOON_MS: Final = 350
-"""Under a short period, the next job waits for the slot of one that ends so soon after its admission."""
 _DRAIN_AFTER_MS: Final = 300
 """How long free capacity is kept for a prefetched job before prefetching pauses. Handovers may never free enough."""
 
@@ -67,19 +65,15 @@ class KeyPrefetch:
         self._reservations = reservations
         self._enabled = enabled
         self.rules = PrefetchRules(capacity, reservations)
-        self._routing = PrefetchRouting()
-        self.unplanned: list[Admitted] = []  # admitted in this round
+        self._pools = PrefetchRouting()
         self._jobs: dict[str, _Prefetched] = {}
         self._of_key: dict[str, dict[str, int]] = {}  # their costs, in order of admission
         self._wanted: dict[str, int] = {}
-        self._reuses_slots: set[str] = set()  # keys with a short period, whose next jobs go to their holders' pools
         self._lacks_slots = False  # for the holders of the keys in `_wanted`, as of the last plan
-        self._since_ms: dict[str, int] = {}
+        self._since_ms: dict[str, int] = {}  # when each job with keys was admitted
         self._waited: set[str] = set()  # the admitted jobs that are or were prefetched
         self._backlog: Survey | None = None  # this round's survey, if it shows a backlog
-        self._pool_room: Counter[Pool] | None = None  # by that survey, once it is needed
-        self._offered = Counter[Pool]()  # the room that this round counts among its free slots
-        self._routable: dict[str, int] = {}  # by key: the prefetched jobs for which its holders' pools have room
+        self._placeable: Counter[str] = Counter()  # by that survey, the jobs that each key's holders' pools still take
 
     @property
     def ids(self) -> Collection[str]:
@@ -119,19 +113,52 @@ class KeyPrefetch:
                 del self._of_key[job.key]
         return job
 
+    def left(self, job_id: str) -> None:
+        """Forget a job that is no longer admitted."""
+        self._remove(job_id)
+        self._since_ms.pop(job_id, None)
+        self._waited.discard(job_id)
+        self._pools.left(job_id)
+
+    # 1. The keys' targets
+
+    @property
+    def has_targets(self) -> bool:
+        """True if any key is to get prefetched jobs."""
+        return bool(self._wanted)
+
     def wanted(self, key: str) -> int:
         """Return a key's target number of prefetched jobs."""
         return self._wanted.get(key, 0)
 
-    def is_routed(self, key: str) -> bool:
-        """Return whether a key's next jobs are sent to the pools of its holders."""
-        return key in self._wanted or key in self._reuses_slots
+    def want(self, key: str, jobs: int) -> None:
+        """Set a key's target number of prefetched jobs."""
+        if jobs:
+            self._wanted[key] = jobs
+        else:
+            self._wanted.pop(key, None)
+
+    def released(self, row: LimitedRow, state: JobState, awaited: Collection[str], now_ms: int) -> None:
+        """Adjust the target numbers of prefetched jobs when a job releases keys that are `awaited` by others."""
+        spec = spec_of(row.key_spec)
+        for key in spec.keys:
+            if key not in awaited:
+                continue
+            has_waited_in_vain = row.position & (ASKS | GAVE) == ASKS
+            if has_waited_in_vain:
+                self.want(key, self.wanted(key) // 2)
+            elif self.rules.is_eligible(spec):
+                had_no_taker = state in {JobState.DELAYED, JobState.FAILED} and not self.of(key)
+                may_hand_over = state is JobState.COMPLETED or row.position & GAVE or had_no_taker
+                is_useful = may_hand_over and self._gains_by_prefetching(key, now_ms)
+                self.ended(row.id, key, self._holders_max(key) if is_useful else 0, now_ms)
 
     def ended(self, job_id: str, key: str, most: int, now_ms: int) -> None:
         """Move the key's target by one towards `most` (a multiple after a very short run). A long run halves it."""
         if job_id not in self._since_ms:
             return
-        wanted, age_ms = self.wanted(key), now_ms - self._since_ms[job_id]
+        wanted = self.wanted(key)
+        age_ms = now_ms - self._since_ms[job_id]
         brief_ms = 2 * BRIEF_MS if job_id in self._waited else BRIEF_MS
         is_long = age_ms >= (_BRIEF_IN_LINE_MS if wanted > most else brief_ms)
         if age_ms < _VERY_BRIEF_MS:
@@ -141,109 +168,15 @@ class KeyPrefetch:
         elif wanted != most:
             self.want(key, wanted + (1 if wanted < most else -1))
 
-    def left(self, job_id: str) -> None:
-        """Forget a job that is no longer admitted."""
-        self._remove(job_id)
-        self._since_ms.pop(job_id, None)
-        self._waited.discard(job_id)
-        self._routing.left(job_id)
-
-    def want(self, key: str, jobs: int) -> None:
-        """Set a key's target number of prefetched jobs."""
-        if jobs:
-            self._wanted[key] = jobs
-        else:
-            self._wanted.pop(key, None)
-
-    def begin_round(self, survey: Survey | None) -> None:
-        """Record the survey that a round under a backlog begins with."""
-        self._backlog = survey if survey is not None and survey.ready else None
-        self._pool_room, self._routable, self._offered = None, {}, Counter()
-        self._reuses_slots = {key for key in self._reuses_slots if self._backlog and key in self._capacity.held}
-
-    def without_prefetched(self, survey: Survey) -> Survey:
-        """Return a survey in which no pool holds the prefetched jobs, since those use none of its capacity."""
-        if not self._jobs or is_isolating(survey):  # a node that has such jobs is not empty
-            return survey
-        fewer = {pool: -jobs for pool, jobs in self._routing.by_pool(self._jobs).items()}
-        return survey._replace(sessions=with_more_held(survey.sessions, fewer))
-
-    def offer_room(self, survey: Survey, now_ms: int) -> Counter[Pool]:
-        """Return the room for prefetched jobs that pools have in this round. Jobs that rank higher may take it."""
-        to_route = self._routing.left_ready_by_key()
-        to_route.update({key: self._room_of_key(key, now_ms) for key in self._wanted})
-        to_route.update({key: max(0, self._capacity.room(key, now_ms)) for key in sorted(self._reuses_slots)})
-        self._offered = Counter()
-        for key, jobs in (+to_route).items():
-            self._offered.update({pool: min(jobs, most) for pool, most in self._lacking(key).items()})
-        if self._offered:
-            self._offered &= self._room_of_pools(survey)
-        return self._offered
-
-    def found_ready(self, ready: Mapping[str, Sequence[Waiter]]) -> None:
-        """Route the admitted jobs among each queue's first ready ones anew. Their pools may have released them."""
-        for queue, jobs in ready.items() if self._wanted else ():
-            for job in jobs:
-                if job.id in self._since_ms and not self._routing.any_left_ready([job.id]):
-                    key = self._jobs[job.id].key if job.id in self._jobs else None
-                    self._routing.leave_ready(Admitted(job.id, queue, job.position, key))
-                    self._pool_room, self._routable, self._offered = None, {}, Counter()
-
-    def _room_of_pools(self, survey: Survey) -> Counter[Pool]:
-        keys = {*self._wanted, *self.keys, *self._reuses_slots}
-        holders = {job_id for key in keys for job_id in self._capacity.held.get(key, ())}
-        return self._routing.room(survey, holders, self._jobs)
-
-    def admitted(self, row: LimitedRow, flags: int, rank: int, now_ms: int, *, needs_slot: bool = False) -> None:
-        """Record any admitted job for the next plan, and the time if it has keys."""
-        spec = spec_of(row.key_spec)
-        key = keys_awaited(spec)[0] if spec.keys and is_prefetched(flags) else None
-        if spec.keys:
-            self._since_ms[row.id] = now_ms
-        if key is not None and key in self._routable:
-            self._routable[key] -= 1
-        if key is None and self._reuses_slots and self._backlog is not None and spec.queue in self._backlog.ready:
-            key = next((one for one in spec.keys if one in self._reuses_slots), None)
-        self.unplanned.append(Admitted(row.id, spec.queue, rank, key, needs_slot=needs_slot))
-
-    def keep_together(self, jobs: int) -> None:
-        """Route the last `jobs` admitted jobs to one pool."""
-        self.unplanned[-jobs:] = [one._replace(in_batch=True) for one in self.unplanned[-jobs:]]
-
-    def plan(self, survey: Survey, decide: Callable[[Survey], Plan], ready: Mapping[str, Sequence[Waiter]]) -> Plan:
-        """Plan with `decide`, but route newly admitted prefetched jobs to the pools that hold their keys.
-
-        `ready` has the first jobs that were ready before, of the queues where they were read.
-        """
-        admitted, self.unplanned = [*self._routing.take_left_ready(), *self.unplanned], []
-        seen, offered, self._offered = self.without_prefetched(survey), self._offered, Counter()
-        self._lacks_slots = bool(self._wanted) and self._has_too_many_holders(survey)
-        has_routes = self.keys or self._wanted or self._reuses_slots or any(one.in_batch for one in admitted)
-        if not admitted or not has_routes:
-            return with_extra_capacity(decide(seen), survey) if self._jobs else decide(seen)
-        lacking = {key: self._lacking(key) for key in {one.follows for one in admitted} if key is not None}
-        holders = {key: self._routing.by_pool(self._capacity.held.get(key, ())) for key in lacking}
-        room = self._room_of_pools(survey) if lacking else Counter[Pool]()
-        plan = self._routing.plan(seen, admitted, Needs(lacking, room, holders, offered), decide, ready)
-        self._pool_room, self._routable = None, {}  # new holders have their pools now
-        return with_extra_capacity(plan, survey)
-
-    def _has_too_many_holders(self, survey: Survey) -> bool:
-        holders = sum(min(len(self._capacity.held.get(key, ())), self._holders_max(key)) for key in self._wanted)
-        return holders > _HOLDERS_PER_SLOT_MAX * sum(view.report.slots for view in pool_views(survey).values())
-
-    @property
-    def needs_ready_jobs(self) -> bool:
-        """True if routing needs the first ready jobs: some are still to be routed, or a holder may be ready again."""
-        return self._routing.has_left_ready or (self._backlog is not None and bool(self._jobs))
-
-    def _lacking(self, key: str) -> Counter[Pool]:
-        if key in self._reuses_slots:
-            unstarted = self._capacity.unstarted(key)
-            return self._routing.lacking(set(self._capacity.held.get(key, ())).difference(unstarted), unstarted)
-        limit, holders = self._holders_max(key), sorted(self._capacity.held.get(key, ()))
-        per_holder = PER_HOLDER_MAX if self.wanted(key) > limit else 1
-        return self._routing.lacking(holders, self.of(key), per_holder, ended=max(0, len(holders) - limit))
+    def _gains_by_prefetching(self, key: str, now_ms: int) -> bool:
+        """Return whether a key's jobs wait for its concurrency limit, and not for its rate or an excess to end."""
+        capacity = self._capacity
+        cost = self.cost(key)
+        if not self._enabled or (not self.of(key) and not capacity.fits_rate_soon(key, cost, now_ms)):
+            return False
+        if self.wanted(key):
+            return True
+        return capacity.room(key, now_ms) >= 0 and not (capacity.has_rate(key) and capacity.fits_concurrency(key, cost))
 
     def cost(self, key: str) -> int:
         """Return the expected cost of the jobs that a key prefetches, which is the mean of its holders."""
@@ -252,6 +185,117 @@ class KeyPrefetch:
     def _holders_max(self, key: str) -> int:
         """Return how many jobs like its holders a key's concurrency limit allows; 0 if it has no such limit."""
         return (self._capacity.limit(key).running or 0) // self.cost(key)
+
+    # 2. Admission
+
+    def surveyed(self, survey: Survey | None) -> None:
+        """Record the survey that a round begins with, if any."""
+        self._backlog = survey if survey is not None and survey.ready else None
+        self._count_placeable()
+
+    def _count_placeable(self) -> None:
+        """Count the jobs that could be placed beside each key's holders. Any new holder changes that."""
+        self._placeable = Counter()
+        if self._backlog is None or not self._wanted:
+            return
+        self._pools.surveyed(self._backlog)
+        limits = self._pool_limits(self._backlog)
+        for key in self._wanted:
+            unassigned = len(self.of(key)) - self._pools.by_pool(self.of(key)).total()
+            self._placeable[key] = (self._lacking(key) & limits).total() - unassigned
+
+    def takes(self, key: str, cost: int, now_ms: int) -> bool:
+        """Return whether a job of this cost is to be prefetched for a key."""
+        if not self.wanted(key) or self._lacks_slots:
+            return False
+        must_wait = not self._capacity.fits_concurrency(key, cost) or bool(self._blockers(key, now_ms))
+        return must_wait and self.room(key, now_ms) > 0
+
+    def room(self, key: str, now_ms: int) -> int:
+        """Return how many more prefetched jobs a key may get."""
+        if not self.wanted(key) or self._lacks_slots or not self._capacity.fits_rate_soon(key, 1, now_ms):
+            return 0
+        # These jobs wait for the key to become free, which handovers would prevent.
+        if self._reservations.any_of(key) or self._blockers(key, now_ms - _DRAIN_AFTER_MS):
+            return 0
+        room = min(self.wanted(key) - len(self.of(key)), PREFETCHED_MAX - len(self._jobs))
+        if self._backlog is not None:
+            # A job in another pool than its key's holders would get the key, and then wait for a slot.
+            room = min(room, self._placeable[key])
+        return max(0, room)
+
+    def admitted(self, job_id: str, spec: KeySpec, flags: int, now_ms: int) -> str | None:
+        """Record the admission of a job with keys, and return the key for which it is prefetched, if any."""
+        self._since_ms[job_id] = now_ms
+        if not is_prefetched(flags):
+            return None
+        key = keys_awaited(spec)[0]
+        self._placeable[key] -= 1
+        return key
+
+    def goes_first(self, key: str, cost: int, now_ms: int) -> bool:
+        """Return whether a prefetched job must get a key before a waiting job of this cost does."""
+        return self._must_follow(key, cost) or bool(self._blockers(key, now_ms))
+
+    def _must_follow(self, key: str, cost: int) -> bool:
+        """Return whether a job of this cost can't run beside some prefetched job. Programs can rely on their order."""
+        if cost == 1 or not self._capacity.is_exclusive(key, cost):  # no prefetched job costs over half of its limit
+            return False
+        costs = (self._jobs[job_id].spec.cost(key) for job_id in self.awaiting(key))
+        return not all(self._capacity.fit_together(key, cost, other) for other in costs)
+
+    def disallowed(self, now_ms: int) -> list[str]:
+        """Return the prefetched jobs that their keys' limits and stops no longer allow."""
+        return [
+            job_id
+            for job_id, job in self._jobs.items()
+            if not self._enabled or not self.rules.may_stay(job.spec, job.flags, now_ms)
+        ]
+
+    def with_exclusive_keys(self) -> set[str]:
+        """Return the jobs that a leader of 1.3.0 has prefetched although their keys work as locks."""
+        return {job_id for job_id, job in self._jobs.items() if self.rules.is_exclusive(job.spec)}
+
+    # 3. Placement
+
+    def affinity(self, survey: Survey, keys: Collection[str]) -> KeyAffinity:
+        """Return what placement needs for a round that has prefetched jobs for these keys."""
+        if not (self._wanted or self._jobs):
+            return KeyAffinity()
+        self._pools.surveyed(survey)
+        self._lacks_slots = self._has_too_many_holders(survey)
+        return KeyAffinity(
+            prefetched=self._pools.by_pool(self._jobs),
+            holders={key: self._pools.by_pool(self._capacity.held.get(key, ())) for key in keys},
+            lacking={key: self._lacking(key) for key in keys},
+            limits=self._pool_limits(survey) if keys else {},
+        )
+
+    def placed(self, jobs: Iterable[NamedAssignment]) -> None:
+        """Record where the store has assigned admitted jobs."""
+        for job in jobs:
+            self._pools.placed(job)
+        self._count_placeable()
+
+    def without_prefetched(self, survey: Survey) -> Survey:
+        """Return a survey in which no pool holds the prefetched jobs."""
+        return without_prefetched(survey, self._pools.by_pool(self._jobs))
+
+    def _pool_limits(self, survey: Survey) -> Counter[Pool]:
+        holders = {job_id for key in {*self._wanted, *self.keys} for job_id in self._capacity.held.get(key, ())}
+        return self._pools.limits(survey, holders, self._jobs)
+
+    def _lacking(self, key: str) -> Counter[Pool]:
+        limit = self._holders_max(key)
+        holders = sorted(self._capacity.held.get(key, ()))
+        per_holder = PER_HOLDER_MAX if self.wanted(key) > limit else 1
+        return self._pools.lacking(holders, self.of(key), per_holder, ended=max(0, len(holders) - limit))
+
+    def _has_too_many_holders(self, survey: Survey) -> bool:
+        holders = sum(min(len(self._capacity.held.get(key, ())), self._holders_max(key)) for key in self._wanted)
+        return holders > _HOLDERS_PER_SLOT_MAX * sum(view.report.slots for view in pool_views(survey).values())
+
+    # 4. Becoming a holder
 
     def taken_over(self, rows: Iterable[LimitedRow]) -> None:
         """Record as key holders the jobs that the store no longer shows as prefetched."""
@@ -275,6 +319,8 @@ class KeyPrefetch:
                     self.taken_over([rows[job_id]._replace(position=flags)])
                 elif job_id in blockers:
                     break
+        if steps:
+            self._count_placeable()
         return steps
 
     def _to_promote(self, key: str, free_slots: Counter[Pool], *, is_awaited: bool) -> list[str]:
@@ -282,16 +328,21 @@ class KeyPrefetch:
         if not self._capacity.fits_concurrency(key, 1):
             return []
         holders = self._capacity.held.get(key, ())
-        jobs = list(dict.fromkeys((*self._without_giver(key), *self._routing.promotion_order(holders, self.of(key)))))
+        jobs = list(dict.fromkeys((*self._without_giver(key), *self._pools.promotion_order(holders, self.of(key)))))
         if free_slots:
-            jobs = list(dict.fromkeys((*self._routing.with_free_slots(free_slots, jobs), *jobs)))
-        return self._routing.with_slots(holders, jobs) if is_awaited else jobs
+            jobs = list(dict.fromkeys((*self._pools.with_free_slots(free_slots, jobs), *jobs)))
+        return self._pools.with_slots(holders, jobs) if is_awaited else jobs
+
+    def _fits(self, job: _Prefetched, now_ms: int) -> bool:
+        has_room = all(self._capacity.fits_concurrency(key, job.spec.cost(key)) for key in keys_awaited(job.spec))
+        return has_room and self.rules.may_start(job.spec, job.flags, now_ms)
 
     def _without_giver(self, key: str) -> list[str]:
         """Return the prefetched jobs that only the leader can give a key with mixed costs, oldest first."""
-        holders, prefetched = self._capacity.holders_costs(key), self._of_key[key]
+        holders = self._capacity.holders_costs(key)
+        prefetched = self._of_key[key]
         has_mixed_costs = len({*holders.values(), *prefetched.values()}) > 1
-        return self._routing.without_giver(holders, prefetched) if has_mixed_costs else []
+        return self._pools.without_giver(holders, prefetched) if has_mixed_costs else []
 
     def _blockers(self, key: str, now_ms: int) -> list[str]:
         """Return the prefetched jobs for which a key's free capacity is kept, so that no cheaper job passes them."""
@@ -302,90 +353,3 @@ class KeyPrefetch:
         if self._since_ms.get(oldest, 0) > late_ms:
             return []
         return [job_id for job_id in self._without_giver(key) if self._since_ms.get(job_id, 0) <= late_ms]
-
-    def goes_first(self, key: str, cost: int, now_ms: int) -> bool:
-        """Return whether a prefetched job must get a key before a waiting job of this cost does."""
-        return self._must_follow(key, cost) or bool(self._blockers(key, now_ms))
-
-    def _must_follow(self, key: str, cost: int) -> bool:
-        """Return whether a job of this cost can't run beside some prefetched job. Programs can rely on their order."""
-        if cost == 1 or not self._capacity.is_exclusive(key, cost):  # no prefetched job costs over half of its limit
-            return False
-        costs = (self._jobs[job_id].spec.cost(key) for job_id in self.awaiting(key))
-        return not all(self._capacity.fit_together(key, cost, other) for other in costs)
-
-    def takes(self, key: str, cost: int, now_ms: int) -> bool:
-        """Return whether a job of this cost is to be prefetched for a key."""
-        if not self.wanted(key) or self._lacks_slots:
-            return False
-        must_wait = not self._capacity.fits_concurrency(key, cost) or bool(self._blockers(key, now_ms))
-        return must_wait and self.room(key, now_ms) > 0
-
-    def _fits(self, job: _Prefetched, now_ms: int) -> bool:
-        has_room = all(self._capacity.fits_concurrency(key, job.spec.cost(key)) for key in keys_awaited(job.spec))
-        return has_room and self.rules.may_start(job.spec, job.flags, now_ms)
-
-    def disallowed(self, now_ms: int) -> list[str]:
-        """Return the prefetched jobs that their keys' limits and stops no longer allow."""
-        return [
-            job_id
-            for job_id, job in self._jobs.items()
-            if not self._enabled or not self.rules.may_stay(job.spec, job.flags, now_ms)
-        ]
-
-    def with_exclusive_keys(self) -> set[str]:
-        """Return the jobs that a leader of 1.3.0 has prefetched although their keys work as locks."""
-        return {job_id for job_id, job in self._jobs.items() if self.rules.is_exclusive(job.spec)}
-
-    def room(self, key: str, now_ms: int) -> int:
-        """Return how many more prefetched jobs a key may get."""
-        room = self._room_of_key(key, now_ms)
-        if not room or self._backlog is None:
-            return room
-        # Under a backlog, a job on another pool than its key's holders would get the key and then wait for a slot.
-        if self._pool_room is None:
-            self._pool_room = self._room_of_pools(self._backlog)
-        if key not in self._routable:
-            routable = (self._lacking(key) & self._pool_room).total()
-            self._routable[key] = max(0, routable - self._routing.unrouted(self.of(key)))
-        return min(room, self._routable[key])
-
-    def _room_of_key(self, key: str, now_ms: int) -> int:
-        """Return `room` without regard to pools: 0 while the key is reserved, or it would never become free."""
-        if not self.wanted(key) or self._lacks_slots:
-            return 0
-        if self._reservations.any_of(key) or not self._capacity.fits_rate_soon(key, 1, now_ms):
-            return 0
-        if self._blockers(key, now_ms - _DRAIN_AFTER_MS):  # none may pass those
-            return 0
-        if self._backlog is not None and self._routing.any_left_ready(self._capacity.held.get(key, ())):
-            return 0  # the key lacks slots, not jobs
-        return max(0, min(self.wanted(key) - len(self.of(key)), PREFETCHED_MAX - len(self._jobs)))
-
-    def released(self, row: LimitedRow, state: JobState, awaited: Collection[str], now_ms: int) -> None:
-        """Adjust the target numbers of prefetched jobs when a job releases keys that are `awaited` by others."""
-        spec = spec_of(row.key_spec)
-        for key in spec.keys:
-            self._reuses_slots.discard(key)
-            if key not in awaited:
-                continue
-            age_ms = now_ms - self._since_ms.get(row.id, 0)
-            has_waited_in_vain = row.position & (ASKS | GAVE) == ASKS
-            if has_waited_in_vain:
-                self.want(key, self.wanted(key) // 2)
-            elif self.rules.is_eligible(spec):
-                had_no_taker = state in {JobState.DELAYED, JobState.FAILED} and not self.of(key)
-                may_hand_over = state is JobState.COMPLETED or row.position & GAVE or had_no_taker
-                is_useful = may_hand_over and self._gains_by_prefetching(key, now_ms)
-                self.ended(row.id, key, self._holders_max(key) if is_useful else 0, now_ms)
-            if age_ms < _SLOT_SOON_MS and not self.wanted(key) and self._capacity.has_short_period(key):
-                self._reuses_slots.add(key)
-
-    def _gains_by_prefetching(self, key: str, now_ms: int) -> bool:
-        """Return whether a key's jobs wait for its concurrency limit, and not for its rate or an excess to end."""
-        capacity, cost = self._capacity, self.cost(key)
-        if not self._enabled or (not self.of(key) and not capacity.fits_rate_soon(key, cost, now_ms)):
-            return False
-        if self.wanted(key):
-            return True
-        return capacity.room(key, now_ms) >= 0 and not (capacity.has_rate(key) and capacity.fits_concurrency(key, cost))

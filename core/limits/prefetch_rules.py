@@ -20,11 +20,6 @@ if TYPE_CHECKING:
     from callboard.core.limits.key_spec import KeySpec
 
 
-def prefetches_any_job(version: str) -> bool:
-    """Return whether a node of this version prefetches the jobs of `PrefetchRules.needs_new_nodes`."""
-    return not version.startswith(("0.", "1.0.", "1.1.", "1.2."))
-
-
 class PrefetchRules:
     """The conditions for prefetching a job, on one leader's account of its keys."""
 

@@ -41,7 +41,7 @@ class Taken(Message, frozen=True):
 
 @message(65)
 class Freed(Coalesced, frozen=True):
-    """Worker to Dispatcher: capacity came free on this node."""
+    """To Dispatcher: capacity came free on this node, or may have on another without a notification."""
 
 
 @message(66)

@@ -124,39 +124,30 @@ class LeaderStore(Protocol):
         ...
 
     def assign(self, epoch: Epoch, plan: Plan, take_for: SessionId | None = None) -> AssignReceipt:
-        """Move the first ready jobs by rank to `assigned` with a new token each; the store issues the tokens.
+        """Apply a plan atomically: its changes, its assignments, and its `wait`.
+
+        **Changes** are applied as by `apply_changes`. The leader is not notified of the jobs that they make ready.
+
+        **Assignments** move ready jobs to `assigned`, each with a new token: first the named jobs, then the first ones
+        by rank. A named job that is not ready in its queue is skipped. Unroutable jobs go in push order. With
+        `by_rules`, each queue's jobs go to the least loaded pools of its rules (`core.leader.dispatch_rules.spread`).
+        With `arrivals` too, the store looks only for those jobs, may refuse any, and always keeps the wait.
 
         A pool never gets more than its free capacity and the plan's `extra_capacity`. Nothing goes to an ended or
-        draining session, or comes from a paused queue. An expired job is cancelled, and the next one is assigned.
+        draining session, or comes from a paused queue. No expired job is assigned.
 
-        A store may deliver a few jobs to a listening node with the notification. They are `running` at once, and that
-        node's `take` returns them like assigned ones.
+        The ready jobs for `take_for` go straight to `running`, and are returned. So may a few that a notification
+        delivers to another node, whose `take` returns them. One call returns `core.execution.prefetch.TAKE_MAX_BYTES`
+        of arguments at most, plus the job that crosses that limit. A store may count other sessions' jobs too.
 
-        Unroutable jobs, whose wait list the plan must name, go in push order and always to `assigned`. The other jobs
-        for `take_for` go straight to `running` and are returned. One call returns at most
-        `core.execution.prefetch.TAKE_MAX_BYTES` of arguments, plus the job that crosses that limit; the rest stay
-        ready. A store that rewrites arguments at each move applies this limit to other sessions too.
+        **A waiting leader** is notified when a queue that had no ready job gets one, and when a node gains capacity for
+        ready jobs. A backlog that is new since its last wait notifies it at once. Any notification may end the wait,
+        except one that announces `arrivals`.
 
-        After a plan that assigned nothing, including an empty one, the leader is waiting. It is notified once, when a
-        job becomes ready in a queue that had none or a node gains capacity for ready jobs, and then not until it waits
-        again. A backlog in one queue does not suppress notifications for another. Jobs that arrived since it last
-        waited notify it at once. A push that announces itself (see `arrivals`) does not end the wait. A store
-        that reports `AssignReceipt.still_waits` may also notify of each gain of capacity for a queue with dispatch
-        rules, without ending the wait.
-
-        With `by_rules`, the ready jobs of each queue in `dispatch_rules` go to the least loaded of its pools
-        (`core.leader.dispatch_rules.spread`). Then the leader waits, as after an empty plan. With `arrivals` too, the
-        store looks only for those jobs, may refuse any of them, and leaves the wait as it is.
-
-        A store with direct dispatch keeps a waiting plan's `dispatch_rules`, not earlier ones. They end when the
-        wait does, as said above, or with a new epoch. None is set while a job waits to run alone. A pushed
-        job that `core.leader.direct_dispatch.may_dispatch` follows its queue's rule, with a new token of this epoch,
-        only if `assign` would give the job to that pool, the pool holds fewer than `most` jobs, the queue has no ready
-        job, and the node sends heartbeats (`core.leader.direct_dispatch.beats`) and is listening (see
-        `subscribe_dispatch`).
-
-        A plan's `changes` are applied first, as by `apply_changes`. Such a plan neither begins nor ends a wait, keeps
-        the direct-dispatch rules, and does not notify the leader of the jobs that it leaves ready.
+        A store with direct dispatch keeps the wait's rules until the wait or the epoch ends, and none while a job waits
+        to run alone. A pushed job that `core.leader.direct_dispatch.may_dispatch` follows its queue's rule if `assign`
+        would give it to that pool, the pool holds fewer than `most` jobs, the queue has no ready job, and the node
+        sends heartbeats (`core.leader.direct_dispatch.beats`) and listens (`subscribe_dispatch`).
         """
         ...
 

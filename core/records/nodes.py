@@ -1,7 +1,9 @@
 """Records of the cluster: terms and locks, sessions and pools, the leader's view of them, and its assignment plans."""
 
+from collections import Counter
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
+from enum import Enum
 from types import MappingProxyType
 from typing import NamedTuple, NewType, TypeVar
 
@@ -199,6 +201,20 @@ class Assignment(NamedTuple):
     jobs: int
 
 
+class NamedAssignment(NamedTuple):
+    """An assignment of one certain ready job to a session's pool, whatever its rank."""
+
+    session: SessionId
+    pool: str
+    queue: str
+    job_id: str
+
+    @property
+    def jobs(self) -> int:
+        """The number of jobs, as in `Assignment`."""
+        return 1
+
+
 class IsolatedAssignment(NamedTuple):
     """An assignment of one isolated job to a session that holds nothing."""
 
@@ -273,22 +289,34 @@ class Arrival(NamedTuple):
     last_rank: int
 
 
-_Request = TypeVar("_Request", Assignment, RerouteAssignment)
+class LeaderWait(Enum):
+    """What a plan does to the leader's wait for a notification, after its assignments; see `LeaderStore.assign`."""
+
+    BEGIN = "begin"
+    """The leader waits, with the plan's dispatch rules in place of any earlier ones."""
+    KEEP = "keep"
+    """A wait goes on with its rules, and none begins."""
+    END = "end"
+    """The leader will look for jobs by itself. It is not notified, and no rule applies."""
+
+
+_Request = TypeVar("_Request", Assignment, NamedAssignment, RerouteAssignment)
 
 
 @former_fields({"shelved": "reroutes", "standing": "dispatch_rules"}, keywords=True)
 class Plan(NamedTuple):
-    """The leader's assignments for one round.
+    """The leader's write for one round: first the changes, then the assignments, then the wait.
 
     Attributes:
+        named: The jobs that need a certain pool. They are assigned in this order, before the others.
+        assignments: The numbers of jobs for each pool, which the store picks by rank.
         dispatch_rules: The pools for new jobs, in this operation with `by_rules`, and while the leader waits.
         changes: Changes to apply first, so that the jobs which they make ready can be assigned. They push no jobs.
         by_rules: The most jobs to assign by the dispatch rules. Such a plan has no other assignments.
         arrivals: With `by_rules`, the only jobs to look for; see `LeaderStore.arrivals`.
-        keeps_wait: The leader expects to assign all ready jobs, so a wait need not end only to begin again.
-        backlogged: For a wait, the queues whose ready jobs the leader knows of and can't assign. A store may then
-            announce the jobs of other queues as arrivals, and let the wait begin. With assignments, the queues in which
-            the leader expects to leave jobs; see `AssignReceipt.still_waits`.
+        wait: Whether the leader waits afterwards.
+        backlogged: For a wait that begins, the queues in which the leader knowingly leaves ready jobs. A store may then
+            announce the jobs of other queues as arrivals. With None, each queue with ready jobs has a backlog.
         extra_capacity: By session and pool, how far assignments and reroutes may exceed a capacity other than 0.
             Jobs that wait on a node for a limit key need no slot there.
     """
@@ -300,9 +328,10 @@ class Plan(NamedTuple):
     changes: tuple[Change, ...] = ()
     by_rules: int = 0
     arrivals: tuple[Arrival, ...] = ()
-    keeps_wait: bool = False
+    wait: LeaderWait = LeaderWait.BEGIN
     backlogged: frozenset[str] | None = None
     extra_capacity: tuple[tuple[SessionId, str, int], ...] = ()
+    named: tuple[NamedAssignment, ...] = ()
 
     def with_extra_capacity(self, requests: Iterable[_Request]) -> list[tuple[_Request, int]]:
         """Return each of its assignments or reroutes with the extra capacity of that pool."""
@@ -312,13 +341,20 @@ class Plan(NamedTuple):
     @property
     def empty(self) -> bool:
         """True if the plan assigns nothing."""
-        return not (self.assignments or self.isolated or self.reroutes or self.by_rules)
+        return not (self.assignments or self.named or self.isolated or self.reroutes or self.by_rules)
 
     @property
     def jobs(self) -> int:
         """The maximum number of jobs that the plan assigns."""
         given = sum(part.jobs for part in self.assignments) + sum(part.jobs for part in self.reroutes)
-        return given + len(self.isolated) + self.by_rules
+        return given + len(self.named) + len(self.isolated) + self.by_rules
+
+    def jobs_by_queue(self) -> Counter[str]:
+        """Count the ready jobs that the plan assigns by name or by number."""
+        jobs = Counter(one.queue for one in self.named)
+        for assignment in self.assignments:
+            jobs[assignment.queue] += assignment.jobs
+        return jobs
 
 
 class AssignReceipt(NamedTuple):
@@ -327,9 +363,11 @@ class AssignReceipt(NamedTuple):
     Attributes:
         assigned: The total number of jobs assigned to each session.
         taken: With `take_for`, that session's jobs, already marked running; otherwise empty.
-        idle: The leader now waits, and no unpaused queue has a ready job. With `arrivals`: none of them is left.
+        idle: A wait has begun, and no unpaused queue has a ready job. With `arrivals`: none of them is left.
         written: The result of the plan's changes.
-        still_waits: The plan has assigned jobs, and an earlier wait with its `backlogged` queues goes on unchanged.
+        still_waits: The wait that was to begin was in force already, so no slot has become free unnoticed.
+            A store may always leave this false.
+        placed: Where the ready jobs with keys or tenants went, by name or not. Empty with `arrivals`.
     """
 
     assigned: dict[SessionId, int]
@@ -337,6 +375,7 @@ class AssignReceipt(NamedTuple):
     idle: bool = False
     written: WriteResult = WriteResult((), 0, 0)
     still_waits: bool = False
+    placed: tuple[NamedAssignment, ...] = ()
 
 
 class Released(NamedTuple):

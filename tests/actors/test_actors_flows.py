@@ -13,6 +13,7 @@ def test_workflows_resume_after_a_late_term_renewal():
     reported = []
     leader = SimpleNamespace(
         _epoch=Epoch(1, "boot-1"),
+        _rounds=SimpleNamespace(process_feed=None),
         _trusted=lambda: False,
         _check_sessions_s=lambda: 0.5,
         later=lambda delay_s, message: reported.append((delay_s, message)),

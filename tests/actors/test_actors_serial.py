@@ -43,7 +43,7 @@ class Key:
 def key(bench, monkeypatch):
     monkeypatch.setattr(serial, "BATCH_MS", 600_000)  # however slow the machine is
     monkeypatch.setattr(handover, "PATIENCE_S", 60.0)
-    monkeypatch.setattr("callboard.core.limits.admission.spare_room", lambda *_: {"default": 4})
+    monkeypatch.setattr("callboard.core.limits.admission.spare_capacity", lambda *_: {"default": 4})
     made = Key(bench)
     yield made
     made.may_end.set()

@@ -8,7 +8,7 @@ from kit import eventually
 
 from callboard.actors.framework.base import HEARTBEAT, WORKER
 from callboard.actors.heartbeat import Heartbeat
-from callboard.actors.leader.rounds import Delivery
+from callboard.actors.leader.delivery import Delivery
 from callboard.actors.pool.intake import Intake
 from callboard.actors.worker import Worker
 from callboard.core.errors import StoreUnavailable

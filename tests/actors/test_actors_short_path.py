@@ -11,6 +11,7 @@ from postgresqlkit import WAIT_S, opened, prepare
 from servers import shared
 
 from callboard.actors.leader.rounds import Rounds
+from callboard.backends.store.sql import leader_wait
 from callboard.backends.store.sql.node import NodePart
 from callboard.core.limits.key_spec import KeySpec, Tenant, pack_key_spec
 
@@ -32,9 +33,9 @@ class Cluster:
         cleanup.callback(bench.close)
         cleanup.callback(lambda: [self.may_end.put(None) for _ in range(20)])
         self.rounds = bench.nodes[0]._parts.directory.ref("dispatcher")._actor_weakref()._rounds
-        eventually(lambda: "default" in self.rounds._rules and self.rounds.state.idle, WAIT_S, "the leader waits")
-        self.record(monkeypatch, Rounds, "_wait")
-        self.record(monkeypatch, Rounds, "survey_nodes")
+        eventually(lambda: "default" in self.rounds.state.rules and self.rounds.state.idle, WAIT_S, "the leader waits")
+        self.record(monkeypatch, leader_wait, "_wait")
+        self.record(monkeypatch, Rounds, "_survey")
         take = NodePart.take
 
         def fetch(*args):
@@ -46,7 +47,7 @@ class Cluster:
 
     def record(self, monkeypatch, owner, name):
         method = getattr(owner, name)
-        monkeypatch.setattr(owner, name, lambda *args: self.calls.append(name) or method(*args))
+        monkeypatch.setattr(owner, name, lambda *args, **more: self.calls.append(name) or method(*args, **more))
 
     def calls_until_start(self, cause):
         """Return the calls that one job needs. A poll may add some, so this is the least of several jobs."""
@@ -70,7 +71,7 @@ def test_a_backlogs_job_takes_one_write_of_the_leader_and_no_fetch(bench, cluste
     made = cluster(1)
     bench.push(9)
     made.started.get(timeout=WAIT_S)
-    assert made.calls_until_start(lambda _number: made.may_end.put(None)) == []
+    assert made.calls_until_start(lambda _number: made.may_end.put(None)) == ["_survey"]
 
 
 def test_a_tenants_job_needs_no_survey_while_most_slots_are_free(bench, cluster, monkeypatch):

@@ -6,7 +6,8 @@ import math
 
 from simmutants import check_apply, each, expect_caught
 
-from callboard.actors.leader import rounds
+from callboard.actors.leader import opening_hours, rounds
+from callboard.core.leader import dispatch
 
 
 def the_leader_sees_jobs_of_closed_queues(patch):
@@ -14,12 +15,12 @@ def the_leader_sees_jobs_of_closed_queues(patch):
 
 
 def a_closing_is_noticed_only_by_the_next_read(patch):
-    patch(rounds, "next_change_s", lambda found: 1e6 if list(found) else math.inf)
+    patch(opening_hours, "next_change_s", lambda found: 1e6 if list(found) else math.inf)
 
 
 def a_queue_with_hours_has_a_dispatch_rule(patch):
-    direct_dispatch = rounds.dispatch_rules
-    patch(rounds, "dispatch_rules", lambda survey, own, _but: direct_dispatch(survey, own))
+    direct_dispatch = dispatch.dispatch_rules
+    patch(dispatch, "dispatch_rules", lambda survey, own, _but: direct_dispatch(survey, own))
 
 
 MUTANTS = (

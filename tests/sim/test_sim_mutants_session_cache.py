@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from simmutants import check_apply, each, expect_caught
 
-from callboard.actors.leader import rounds
+from callboard.actors.leader import session_cache as leader_cache
 from callboard.backends.store.memory import operators
 from callboard.backends.store.memory.table import Changes, Table
 
@@ -36,14 +36,14 @@ def a_drained_node_is_not_recorded(patch):
 
 
 def sessions_that_ended_are_kept(patch):
-    merge = rounds.merge
+    merge = leader_cache.merge
 
     def trusting(kept, survey):
         return merge(kept, survey) or merge(
             kept, survey._replace(live=len({*kept.views, *(view.session for view in survey.sessions)}))
         )
 
-    patch(rounds, "merge", trusting)
+    patch(leader_cache, "merge", trusting)
 
 
 MUTANTS = (

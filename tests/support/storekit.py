@@ -16,6 +16,7 @@ from callboard.core.records import (
     Held,
     IsolatedAssignment,
     JobState,
+    LeaderWait,
     NewJob,
     NodeInfo,
     Outcome,
@@ -135,12 +136,16 @@ class Rig:
 
     def assign(self, session: SessionId, count: int = 1, queue: str = "q", pool: str | None = None) -> AssignReceipt:
         """One assignment."""
-        return self.store.assign(self.epoch, Plan((Assignment(session, pool or queue, queue, count),)))
+        return self.store.assign(
+            self.epoch, Plan((Assignment(session, pool or queue, queue, count),), wait=LeaderWait.END)
+        )
 
     def assign_alone(self, session: SessionId, job_id: str, queue: str = "q") -> AssignReceipt:
         """Assign an isolated job, as the survey names it."""
         (job,) = [one for one in self.store.survey(self.epoch, 100).isolated if one.id == job_id]
-        return self.store.assign(self.epoch, Plan(isolated=(IsolatedAssignment(session, queue, job),)))
+        return self.store.assign(
+            self.epoch, Plan(isolated=(IsolatedAssignment(session, queue, job),), wait=LeaderWait.END)
+        )
 
     def mark_unroutable(self, session: SessionId, *jobs: TakenJob) -> None:
         """The node does not know these."""
@@ -152,7 +157,7 @@ class Rig:
     def reroute(self, session: SessionId, count: int = 1, queue: str = "q", name: str = "app.work") -> AssignReceipt:
         """Assign jobs of one unroutable list to a session."""
         order = RerouteAssignment(session, queue, queue, unroutable_list(queue, name), count)
-        return self.store.assign(self.epoch, Plan(reroutes=(order,)))
+        return self.store.assign(self.epoch, Plan(reroutes=(order,), wait=LeaderWait.END))
 
     def poll(self) -> AssignReceipt:
         """An empty plan: the leader finds nothing to do.

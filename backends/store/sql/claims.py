@@ -5,32 +5,54 @@ On a database server, the choice is sent with the opening of the transaction and
 
 from __future__ import annotations
 
-from operator import itemgetter
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from callboard.core.storage.batches import ref_of
+
 from .changes import free_keys
-from .columns import frees_at_start
+from .columns import frees_at_start, id_in
 from .expiries import drop_expiries
-from .range_cuts import calls_for_keys, do_at
+from .job_locks import if_free, run_of
+from .range_cuts import Locked, Table, calls_for_keys, do_at
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
+    from collections.abc import Callable, Iterable, Mapping, Sequence
 
     from callboard.core.execution.prefetch import ByteBudget
+    from callboard.core.records import NamedAssignment
 
     from .changes import WaitRow
     from .range_cuts import Key
     from .tx import Call, Tx
 
-Chosen = tuple[int, int, int, int, int, str | None, str, bytes, int, int]
-"""A chosen range.
 
-Columns: pack, first, till, batch size, bytes per job, unique key, id and options (both only with a unique key), whether
-it expires, and whether it has limits.
-"""
-_KEY: Final = itemgetter(0, 2)
-_BATCH_JOBS: Final = itemgetter(3)
-_EACH_BYTES: Final = itemgetter(4)
+class Chosen(NamedTuple):
+    """A chosen range, as selected by the SQL part `chosen`.
+
+    Attributes:
+        batch_jobs: The number of jobs in its whole batch.
+        body_bytes: The size of each job's arguments.
+        batch_id: Read only with a unique key or limits.
+        options: Read only with a unique key.
+        is_limited: It has keys or a tenant.
+    """
+
+    batch: int
+    first: int
+    till: int
+    batch_jobs: int
+    body_bytes: int
+    unique_key: str | None
+    batch_id: str
+    options: bytes
+    expires: int
+    is_limited: int
+
+
+_KEY: Final = attrgetter("batch", "till")
+_BATCH_JOBS: Final = attrgetter("batch_jobs")
+_EACH_BYTES: Final = attrgetter("body_bytes")
 _ANY_BYTES: Final = 1 << 62
 _LONG_ROWS: Final = 32
 """A locked multi-job range is awaited only if it is among this many at the head of a wait list."""
@@ -75,42 +97,47 @@ class Choice:
     def skipped(self) -> Key | None:
         """Return the first multi-job range that was skipped because another transaction has locked it."""
         long = self._tx.run(*self._request.long_runs).fetchall()
-        chosen = {(row[0], row[2]) for row in self._chosen()} if long else set[tuple[int, int]]()
+        chosen = set(map(_KEY, self._chosen())) if long else set[tuple[int, int]]()
         return next(((batch, till) for batch, till in long if (batch, till) not in chosen), None)
 
     def add(self, placed: Sequence[WaitRow], known: Mapping[Key, Chosen]) -> None:
         """Include the jobs that this transaction has placed. If the list had no others, the `known` need no read."""
         own = sorted(row for row in placed if row[0] == self._request.wait_list)
         new = [known.get((batch, till)) for _, _, batch, _, till in own]
-        lasting = [row for row in new if row is not None and not row[8]]
+        lasting = [row for row in new if row is not None and not row.expires]
         if known and not self._chosen() and len(lasting) == len(new):
             self._rows = lasting
         else:
-            self._rows, self._alive_ms = None, self._tx.now_ms
+            self._rows = None
+            self._alive_ms = self._tx.now_ms
 
     def jobs(self) -> int:
         """Return the number of chosen jobs that no assignment has taken yet."""
-        return sum(till - first for _, first, till, *_ in self._chosen())
+        return sum(row.till - row.first for row in self._chosen())
 
     def take(self, count: int, budget: ByteBudget | None = None) -> list[Chosen]:
         """Remove up to `count` jobs from the wait list, within the byte budget of `budget`."""
-        rows, whole = self._chosen(), 0
+        rows = self._chosen()
+        whole = 0
         head: list[Chosen] = []
         left_bytes = _ANY_BYTES if budget is None else budget.left_bytes
         singles = rows[: max(0, count)]
         if sum(map(_BATCH_JOBS, singles)) == len(singles) and (size := sum(map(_EACH_BYTES, singles))) < left_bytes:
             # fast path of the loop below
-            whole, count, left_bytes = len(singles), count - len(singles), left_bytes - size
+            whole = len(singles)
+            count -= whole
+            left_bytes -= size
         for row in rows[whole:]:
             if count <= 0 or left_bytes <= 0:
                 break
-            jobs = row[2] - row[1]
-            fit = jobs if jobs <= 1 else min(count, fitting(jobs, row[4], left_bytes))
-            count, left_bytes = count - fit, left_bytes - fit * row[4]
+            jobs = row.till - row.first
+            fit = jobs if jobs <= 1 else min(count, fitting(jobs, row.body_bytes, left_bytes))
+            count -= fit
+            left_bytes -= fit * row.body_bytes
             if fit < jobs:
-                head.append((row[0], row[1], row[1] + fit, *row[3:]))
-                rows[whole] = (row[0], row[1] + fit, *row[2:])
-                self._tx.do("cuts.trim_waits", row[0], row[2], row[1] + fit)
+                head.append(row._replace(till=row.first + fit))
+                rows[whole] = row._replace(first=row.first + fit)
+                self._tx.do("cuts.trim_waits", row.batch, row.till, row.first + fit)
                 break
             whole += 1
         if budget is not None:
@@ -122,10 +149,45 @@ class Choice:
 
     def _chosen(self) -> list[Chosen]:
         if self._rows is None:
-            self._rows = self._lock_sizing.read(
+            found = self._lock_sizing.read(
                 *self._request, lambda rows: self._tx.run(*self._request.choose(rows, self._alive_ms)).fetchall()
             )
+            self._rows = [*map(Chosen._make, found)]
         return self._rows
+
+
+def chosen_by_id(rows: Iterable[Any]) -> dict[str, Chosen]:
+    """Decode the rows of `leader.as_chosen`. Of two jobs with one id, the single one wins over a batch's member."""
+    jobs = [Chosen._make(columns)._replace(batch_id=batch_id) for *columns, batch_id in rows]
+    return {id_in(job.batch_id, job.batch_jobs, job.first): job for job in sorted(jobs, key=_BATCH_JOBS, reverse=True)}
+
+
+def lock_named(
+    tx: Tx, named: Iterable[NamedAssignment], jobs: Mapping[str, Chosen], placed: Iterable[WaitRow]
+) -> dict[str, Locked]:
+    """Return the ranges of those named jobs that are ready, and that no other transaction has locked.
+
+    Most were just `placed` by this transaction, and need no statement.
+    """
+    own = {(wait_list, batch, first, till) for wait_list, _, batch, first, till in placed}
+    ranges: dict[str, Locked] = {}
+    unread: dict[int, NamedAssignment] = {}
+    for request in named:
+        if (job := jobs.get(request.job_id)) is None:
+            continue
+        if (request.queue, job.batch, job.first, job.till) in own and not job.expires:
+            ranges[request.job_id] = Locked(Table.WAITS, job.batch, job.first, job.till)
+        else:
+            unread[ref_of(job.batch, job.first)] = request
+    if not unread:
+        return ranges
+    rows, missed = if_free(tx.array(list(unread)), Table.WAITS).attempt(tx, set())
+    for row in rows:
+        run = run_of(row)
+        is_ready = row.list_name == unread[row.ref].queue and row not in missed
+        if run is not None and is_ready and (run.expires_ms is None or run.expires_ms > tx.now_ms):
+            ranges[unread[row.ref].job_id] = run
+    return ranges
 
 
 def fitting(jobs: int, each_bytes: int, left_bytes: int) -> int:
@@ -136,7 +198,7 @@ def fitting(jobs: int, each_bytes: int, left_bytes: int) -> int:
 def leave(tx: Tx, runs: Sequence[Chosen]) -> None:
     """Remove whole ranges from their wait list."""
     do_at(tx, "cuts.leave_waits", [*map(_KEY, runs)])
-    drop_expiries(tx, [(run[0], run[2]) for run in runs if run[8]])
+    drop_expiries(tx, [_KEY(run) for run in runs if run.expires])
 
 
 class Assignments(NamedTuple):
@@ -153,12 +215,19 @@ class Assignments(NamedTuple):
 
 def may_be_plain(run: Chosen) -> bool:
     """Return True if the range's assignment is plain, provided it has no row in `lives` when it is written."""
-    return run[5] is None and not run[9]
+    return run.unique_key is None and not run.is_limited
 
 
 def free_start_keys(tx: Tx, chosen: Sequence[Chosen]) -> None:
     """Release the unique keys that these jobs hold only until they start."""
-    free_keys(tx, [(run[5], run[6]) for run in chosen if run[5] is not None and frees_at_start(run[7])])
+    free_keys(
+        tx,
+        [
+            (run.unique_key, run.batch_id)
+            for run in chosen
+            if run.unique_key is not None and frees_at_start(run.options)
+        ],
+    )
 
 
 def assigned_rows(tx: Tx, chosen: Sequence[Chosen]) -> list[list[Any]]:

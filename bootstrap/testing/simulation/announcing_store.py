@@ -114,14 +114,13 @@ class AnnouncingStore(MemoryStore):
                     given.append((session, row))
             elif rows:
                 is_complete = False
-        return self._deliver(table, given, take_for)._replace(idle=is_complete)
+        return self._deliver(table, given, take_for)._replace(idle=is_complete, placed=())
 
-    def _set_wait(self, table: Table, epoch: Epoch, plan: Plan, receipt: AssignReceipt) -> AssignReceipt:
-        if receipt.assigned and table.waiting and _backlogged(table) == plan.backlogged:
-            return receipt._replace(still_waits=True)
-        if plan.changes or (receipt.assigned and not plan.by_rules):
-            return super()._set_wait(table, epoch, plan, receipt)
-        known = plan.backlogged if plan.empty else None
+    def _begin_wait(self, table: Table, epoch: Epoch, plan: Plan, receipt: AssignReceipt) -> AssignReceipt:
+        known = plan.backlogged if sum(receipt.assigned.values()) == plan.jobs else None
+        has_same_rules = table.dispatch_rules == (epoch, by_queue(plan.dispatch_rules))
+        if (plan.jobs or known) and table.waiting and has_same_rules and _backlogged(table) == known:
+            return receipt._replace(idle=not known, still_waits=True)
         table.waiting = True
         for name, queue in table.queues.items():
             has_backlog = queue.has_ready() and (known is None or name in known)

@@ -122,7 +122,7 @@ class Checks:
         for session, pool, jobs in plan.extra_capacity:  # the most so far, since a plan may arrive late
             self._extra_capacity[session, pool] = max(jobs, self._extra_capacity[session, pool])
         closes_s, opens_s = self.closed
-        queues = {one.queue for one in plan.assignments} | {one.job.queue for one in plan.isolated}
+        queues = plan.jobs_by_queue().keys() | {one.job.queue for one in plan.isolated}
         self.need(
             "a" not in queues or not closes_s + 0.002 < self.world.now < opens_s - 0.002,
             "{} gives out jobs of a closed queue",

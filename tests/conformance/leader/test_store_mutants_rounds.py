@@ -24,7 +24,7 @@ MUTANTS = {
     "a round ends the wait": (
         rounds.test_the_leader_still_waits_after_a_round,
         "redis",
-        in_lua("assign", "then SET.waiting = nil end", "then end"),
+        in_lua("assign", "== 'end' then SET.waiting", "~= 'begin' then SET.waiting"),
     ),
     "a round notifies its leader": (
         rounds.test_the_leader_still_waits_after_a_round,

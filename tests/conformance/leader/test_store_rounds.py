@@ -15,7 +15,7 @@ from callboard.core.kv.values import Change, Put, Waiters
 from callboard.core.leader.deferred_acks import DEFER_MS, may_defer
 from callboard.core.limits.stored_admission import admission_changes, heads_in
 from callboard.core.limits.wait_lists import KEY
-from callboard.core.records import ADMITTED, AdmissionStep, Assignment, Plan
+from callboard.core.records import ADMITTED, AdmissionStep, Assignment, LeaderWait, Plan
 from callboard.core.records import JobState as S
 
 
@@ -25,6 +25,7 @@ def admitting(rig, session, jobs=20) -> Plan:
     return Plan(
         (Assignment(session, "q", "q", jobs),) if jobs else (),
         changes=admission_changes(rig.store.read_admission(rig.epoch).version, [], steps, {}),
+        wait=LeaderWait.KEEP,
     )
 
 

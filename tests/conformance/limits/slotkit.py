@@ -8,7 +8,8 @@ from admissionkit import Leader
 from storekit import job
 
 from callboard.actors.leader import workflows
-from callboard.core.leader.assignment import Credits, plan
+from callboard.core.leader.assignment import Credits
+from callboard.core.leader.placement import place
 from callboard.core.limits.holder_checks import CHECK_MS
 from callboard.core.limits.key_spec import KeySpec, Tenant, pack_key_spec
 from callboard.core.records import JobState, OutcomeKind, PoolReport, QueueShare
@@ -53,13 +54,9 @@ class Cluster(Leader):
 
     def _assign(self):
         store = self.rig.store
-        decided, self._credits = plan(
-            store.survey(self.rig.epoch, 100),
-            self._credits,
-            max_batch=100,
-            awaited=self.admission_control.queues_awaited,
-        )
-        store.assign(self.rig.epoch, decided)
+        survey = store.survey(self.rig.epoch, 100)
+        plan, self._credits = place(survey, self.admission_control.constraints(survey), self._credits, max_batch=100)
+        self.admission_control.placed(store.assign(self.rig.epoch, plan).placed)
         for taken in store.take(self.session, self._queues):
             self.running[taken.id] = taken
             self.started.append(taken.id)

@@ -164,7 +164,7 @@ MUTANTS: dict[str, tuple[Callable[[Patch], None], Check]] = {
         notifying.test_push_notifies_only_after_an_empty_assign,
     ),
     "token reused": (
-        in_lua("assign", "SET.hand, SET.waiting = exactly(LAST_ASSIGNMENT), '0'", "SET.waiting = '0'"),
+        in_lua("assign", "SET.hand = exactly(LAST_ASSIGNMENT)", ""),
         assigning.test_each_token_is_higher_than_any_before,
     ),
     "losses not counted": (

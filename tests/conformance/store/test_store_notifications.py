@@ -168,7 +168,7 @@ def test_duplicate_push_notifies_nobody(rig: Rig):
 
 def test_an_assignment_that_found_nothing_waits_as_an_empty_plan_does(rig: Rig):
     session = rig.node()
-    assert rig.assign(session).idle is True
+    assert rig.store.assign(rig.epoch, Plan((Assignment(session, "q", "q", 1),))).idle is True
     assert rig.push("a").notified is True
 
 

@@ -18,7 +18,7 @@ from sqlrows import MISPLACED
 from storekit import BOOM, WAIT_S, Rig, held, ids
 from storeplaces import PLACES, rigs
 
-from callboard.backends.store.sql import assign, changes, node, producer, prune, range_cuts
+from callboard.backends.store.sql import changes, leader_wait, node, producer, prune, range_cuts
 from callboard.backends.store.sql import tx as tx_retry
 from callboard.backends.store.sql.claims import FIRST_ROWS, Choice, LockSizing
 from callboard.backends.store.sql.job_locks import JobLocks
@@ -416,7 +416,7 @@ def nothing(*_args: object) -> None:
     """Is left out."""
 
 
-WAIT = assign._wait
+WAIT = leader_wait._wait
 PLANTED = {
     "finished one by one": (
         "sqlite",
@@ -438,7 +438,7 @@ PLANTED = {
     "the leader sleeps": (
         "server",
         check_a_leader_that_passed_a_job_by_does_not_sleep,
-        setting(assign, "_wait", lambda tx, **given: WAIT(tx, **given | {"dry": ()})),
+        setting(leader_wait, "_wait", lambda tx, **given: WAIT(tx, **given | {"dry": ()})),
     ),
     "locked once": (
         "server",

@@ -1,7 +1,7 @@
 """A leader that begins to wait has missed nothing: no poll is needed for what came just before.
 
-A job is taken and ends, and the next one comes, all between the leader's assign and its word that it waits. So nobody
-rings: the leader did not wait yet, and its store knows the queue as one that has jobs.
+A job comes, or a slot becomes free, between the leader's survey and its write. Nobody is notified of that: the leader
+does not wait yet, and its store knows the queue as one that has jobs.
 """
 
 from __future__ import annotations
@@ -12,24 +12,23 @@ import pytest
 from kit import eventually
 from servers import shared
 
+from callboard.actors.leader.rounds import Rounds
 from callboard.backends.clock import SystemClock
 from callboard.config.settings import NodeSettings
-from callboard.core.messages import PollDue
 from callboard.core.records import AssignReceipt, Held, NewJob, NodeInfo, Outcome, OutcomeKind, PoolReport, QueueShare
 from callboard.runtime.node import Node
 from callboard.stores import open_cluster, open_store
 
-POOL = PoolReport("q", (QueueShare("q"),), 10, 10)
+POOL = PoolReport("q", (QueueShare("q"),), 2, 2)
 OTHER = NodeInfo("other", "boot")
 
 
 class Between:
-    """A store that does something once: when the leader has given jobs away, just before it says that it waits."""
+    """A store that does something once: just before the leader assigns jobs."""
 
     def __init__(self, store):
         self.inner = store
         self.operation = None
-        self.gave = False
         self.rests = False  # the leader's last word was that it waits, and nothing is ready
 
     def __getattr__(self, name):
@@ -38,12 +37,11 @@ class Between:
     def assign(self, epoch, plan, take_for=None):
         if plan.by_rules:  # rules begin their wait atomically, so force a full round
             return AssignReceipt({})
-        if plan.empty and self.gave and self.operation is not None:
+        if not plan.empty and self.operation is not None:
             operation, self.operation = self.operation, None
             operation()
         receipt = self.inner.assign(epoch, plan, take_for)
-        self.gave = any(receipt.assigned.values())
-        self.rests = not self.gave and receipt.idle
+        self.rests = receipt.idle
         return receipt
 
 
@@ -55,19 +53,16 @@ def address(kind, folder):
 
 @pytest.fixture(params=["memory", "sqlite", "redis"])
 def store(request, tmp_path, monkeypatch):
-    """The store of a leader that runs no jobs, and whose polls never come once it leads."""
+    """The store of a leader that runs no jobs, and whose polls find nothing once it leads."""
     url, clock = address(request.param, tmp_path), SystemClock()
     between, cluster = Between(open_store(url, clock)), open_cluster(url, clock)
     cluster.register(OTHER, 60.0)  # who neither beats nor is a member gets nothing after a second
     node = Node(NodeSettings(app=(), store=url, pools=(), log_style="off"), store=between, cluster=cluster, clock=clock)
     node.start()
     eventually(lambda: between.fence().epoch, 10.0, "a term")
-    tell = node.parts.directory.tell
-    monkeypatch.setattr(
-        node.parts.directory,
-        "tell",
-        lambda name, message: (name == "dispatcher" and isinstance(message, PollDue)) or tell(name, message),
-    )
+    eventually(lambda: between.rests, 10.0, "the leader waits")
+    monkeypatch.setattr(Rounds, "rests", lambda _self: True)
+    monkeypatch.setattr(Rounds, "polled", lambda *_: None)
     yield between
     node.stop(0.0)
     assert node.wait(20.0) == 0
@@ -75,30 +70,31 @@ def store(request, tmp_path, monkeypatch):
     cluster.close()
 
 
+def push(store, job_ids):
+    store.push([NewJob(job_id, "work", "q", b"") for job_id in job_ids])
+
+
+def take(store, session, count):
+    jobs = []
+    eventually(lambda: jobs.extend(store.take(session, ("q",))) or len(jobs) >= count, 10.0, "the jobs are assigned")
+    return jobs
+
+
 def test_a_job_that_comes_as_the_leader_begins_to_wait_needs_no_poll(store):
     session = store.open_session(OTHER, 60.0, (POOL,))
+    store.operation = lambda: push(store, "b")
+    push(store, "a")
+    assert [job.id for job in take(store, session, 2)] == ["a", "b"]
 
-    def run():
-        jobs = eventually(lambda: store.take(session, ("q",)), 10.0, "a job")
-        store.finish(session, [Outcome(Held(job.ref, job.id, job.token), OutcomeKind.COMPLETED) for job in jobs])
-        return [job.id for job in jobs]
 
-    pushed, ran = [], []
+def test_a_slot_that_becomes_free_as_the_leader_begins_to_wait_needs_no_poll(store):
+    session = store.open_session(OTHER, 60.0, (POOL,))
 
-    def push(name):
-        pushed.append(name)  # before the leader can see it, and push the next
-        store.push([NewJob(name, "work", "q", b"")])
+    def end(job):
+        store.finish(session, [Outcome(Held(job.ref, job.id, job.token), OutcomeKind.COMPLETED)])
 
-    def end_and_push():
-        ran.extend(run())
-        push(f"late{len(pushed)}")
-
-    for number in range(3):
-        eventually(lambda: store.rests, 10.0, "the leader waits")
-        store.operation = end_and_push
-        push(f"first{number}")
-        eventually(lambda: store.operation is None, 10.0, "the leader gave the first away")
-        eventually(lambda number=number: ran[-1:] == [f"first{number}"], 10.0, "it ran")
-        ran.extend(run())
-    assert ran == pushed
-    assert len(ran) == 2 * 3
+    push(store, "abcde")
+    first, second = take(store, session, 2)
+    store.operation = lambda: end(second)
+    end(first)
+    assert [job.id for job in take(store, session, 2)] == ["c", "d"]

@@ -31,6 +31,7 @@ from callboard.core.records import (
     ErrorRecord,
     Held,
     JobState,
+    LeaderWait,
     NewJob,
     NodeInfo,
     Outcome,
@@ -107,13 +108,14 @@ class Counted:
     def plan(self, count: int, *queues: str) -> Plan:
         """So many of each queue to each session."""
         return Plan(
-            tuple(Assignment(session, "p", queue, count) for session in self.sessions for queue in queues or ("q",))
+            tuple(Assignment(session, "p", queue, count) for session in self.sessions for queue in queues or ("q",)),
+            wait=LeaderWait.END,
         )
 
     def running(self, count: int) -> list[Held]:
         """Jobs that the first session runs."""
         self.push(count)
-        self.store.assign(self.epoch, Plan((Assignment(self.sessions[0], "p", "q", count),)))
+        self.store.assign(self.epoch, Plan((Assignment(self.sessions[0], "p", "q", count),), wait=LeaderWait.END))
         return [Held(one.ref, one.id, one.token) for one in self.store.take(self.sessions[0], ("q", "r"))]
 
 
@@ -223,13 +225,16 @@ def test_an_assign_of_any_size(counted, mine):
     assert len(receipts[1].taken) == (4 if mine else 0)
     assign(Plan())  # may find that jobs came since the last poll, and notify: on MariaDB in a round trip of its own
     assert assign(Plan()) <= 2
+    assert assign(counted.plan(1)._replace(wait=LeaderWait.BEGIN)) <= 3
 
 
 def test_rerouting_stays_within_its_round_trips(counted):
     """A read costs one per unroutable list; rerouting costs the same as any assign, and notifies only the node."""
     for queue, name in (("q", "one"), ("q", "two"), ("r", "three")):
         counted.push(4, queue)
-        counted.store.assign(counted.epoch, Plan((Assignment(counted.sessions[0], "p", queue, 4),)))
+        counted.store.assign(
+            counted.epoch, Plan((Assignment(counted.sessions[0], "p", queue, 4),), wait=LeaderWait.END)
+        )
         taken = counted.store.take(counted.sessions[0], ("q", "r"))
         outcomes = [
             Outcome(Held(one.ref, one.id, one.token), OutcomeKind.NOT_KNOWN, shelf=unroutable_list(queue, name))
@@ -239,11 +244,12 @@ def test_rerouting_stays_within_its_round_trips(counted):
     found = []
     assert counted.count(lambda: found.append(counted.store.unroutable_jobs())) == 1 + 3
     plan = Plan(
+        wait=LeaderWait.KEEP,
         reroutes=tuple(
             RerouteAssignment(session, "p", group.queue, group.list_name, 2)
             for group in found[0].groups
             for session in counted.sessions
-        )
+        ),
     )
     receipts = []
     assert counted.count(lambda: receipts.append(counted.store.assign(counted.epoch, plan))) <= 2

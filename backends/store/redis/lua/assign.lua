@@ -1,10 +1,13 @@
 -- needs: placing, queues, delivery
 -- Arg = {epoch, owner, isolated, assignments, take_for (the session that fetches its jobs at once, or 0), expiry_error,
--- unroutable, rules, in_round (see round.lua), by_rules, keeps_wait}. The rows of its lists are the arguments of the
+-- unroutable, rules, named, by_rules, wait (a `LeaderWait`)}. The rows of its lists are the arguments of the
 -- `assign_` functions. `rules` has a list for each queue, of Rule = {session, pool, queue, most}.
 if not leads(A[Arg.epoch], A[Arg.owner]) then return stale() end
 local EPOCH, TAKE_FOR, LAST_ASSIGNMENT = A[Arg.epoch], A[Arg.take_for], tonumber(STORE[Store.last_assignment]) or 0
 local rooms, counts = {}, {}
+local placed = {}  -- the `NamedAssignment`s of the receipt
+-- The stored ranges of the jobs that were assigned by name, as 'whole' or 'part'. They stay listed until `flush`.
+local by_name = {}
 
 -- Defined lazily: few calls expire a job or assign an unroutable one.
 local function mover()
@@ -79,7 +82,9 @@ local function assign_range(r, n, wait_list, session, pool)
   end
   n = math.min(n, left_in(r))
   if session == TAKE_FOR then n = fitting(r, n) end
-  assign(take_next(r, n), session, pool, session == TAKE_FOR)
+  local jobs = take_next(r, n)
+  assign(jobs, session, pool, session == TAKE_FOR)
+  if r.batch[Batch.key_spec] then placed[#placed + 1] = {session, pool, r.queue, jobs.id} end
   return n, left_in(r) == 0
 end
 
@@ -100,9 +105,11 @@ local function assign_ranges(ranges, n, session, pool, queue)
   local moved_here = cmsgpack.pack({queue})
   local seen, plain, others, h, m = 0, 0, 0, #assignments, #moves
   for i, range in ipairs(ranges) do
-    if (takes and LEFT <= 0) or plain + others >= n then break end
+    if (takes and LEFT <= 0) or plain + others >= n or by_name[range] == 'part' then break end
     local batch = batches[i] and peek_batch(batches[i])
-    if batch and not ends[i] and batch[Batch.jobs] == 1 and batch[Batch.expires] == 0 and batch[Batch.queue] == queue
+    if by_name[range] then
+      seen = i
+    elseif batch and not ends[i] and batch[Batch.jobs] == 1 and batch[Batch.expires] == 0 and batch[Batch.queue] == queue
       and (moved[i] == moved_here or not moved[i] and batch[Batch.wait_list] == '')
       and (not lives[i] or never_ran(lives[i])) and batch[Batch.number] == tonumber(cut(range, BATCH_CHARS))
       and cut(range, SPAN_CHARS) == WHOLE then
@@ -112,6 +119,7 @@ local function assign_ranges(ranges, n, session, pool, queue)
       LAST_ASSIGNMENT, plain, h, m = LAST_ASSIGNMENT + 1, plain + 1, h + 2, m + 2
       assignments[h - 1], assignments[h] = format(WHOLE_NUMBER, LAST_ASSIGNMENT), heads[size] .. range .. tails[ttl]
       moves[m - 1], moves[m] = cut(range, KEY_CHARS), where .. packed_number(LAST_ASSIGNMENT)
+      if batch[Batch.key_spec] then placed[#placed + 1] = {session, pool, queue, id_in(range)} end
       if takes then
         start(batch)
         LEFT = LEFT - deliver(range, EPOCH, LAST_ASSIGNMENT, batches[i], batch, lives[i] or false)
@@ -152,8 +160,22 @@ local function assign_ready(session, pool, queue, n, extra_capacity)
     local ranges = first_ranges(key, from, n)
     if #ranges == 0 then return end
     local seen, jobs = assign_ranges(ranges, n, session, pool, queue)
+    if seen + jobs == 0 then return end  -- the rest of a range that a named job has split is for the next plan
     if seen > 0 then POPPED[key] = from + seen end
     n = n - jobs
+  end
+end
+
+-- Assign jobs whatever their ranks, each ByName = {session, pool, queue, id, extra_capacity}.
+local function assign_named(rows)
+  local ids = {}
+  for i, row in ipairs(rows) do ids[i] = row[ByName.id] end
+  for i, r in ipairs(known_by_id(ids)) do
+    local session, pool, queue, _, extra_capacity = unpack(rows[i])
+    local has_room = free(session, pool, queue, extra_capacity) > 0 and (session ~= TAKE_FOR or LEFT > 0)
+    if r and has_room and not expired(r) and assign_range(r, 1, queue, session, pool) > 0 then
+      by_name[(r.whole or r).range] = r.whole and 'part' or 'whole'
+    end
   end
 end
 
@@ -201,13 +223,19 @@ local function assign_unroutable(session, pool, queue, wait_list, n, extra_capac
   end
 end
 
--- Return the new direct dispatch rules by queue: none while an isolated job waits.
+-- Return the names of all queues, and whether an isolated job waits.
+local function read_queues()
+  local names, has_isolated = CALL('SMEMBERS', P .. 'queues'), false
+  for _, name in ipairs(names) do
+    local is_open = not queue_of(name).paused
+    has_isolated = has_isolated or is_open and CALL('ZCARD', P .. 'waits:' .. LIST_ISOLATED .. name) > 0
+  end
+  return names, has_isolated
+end
+
+-- Return the new direct dispatch rules by queue.
 local function dispatch_rules()
   local rules = {}
-  if #A[Arg.rules] == 0 then return rules end
-  for _, name in ipairs(CALL('SMEMBERS', P .. 'queues')) do
-    if not queue_of(name).paused and CALL('ZCARD', P .. 'waits:' .. LIST_ISOLATED .. name) > 0 then return rules end
-  end
   for _, of_queue in ipairs(A[Arg.rules]) do
     local stored = {A[Arg.epoch]}  -- then each pool's session, name and most jobs; 1.2.0 reads only the first pool
     for i, row in ipairs(of_queue) do
@@ -220,21 +248,20 @@ end
 
 -- The leader is idle: record which queues it saw empty, and notify it if one recorded as empty now has jobs. If no job
 -- waits for capacity, `rests` holds the epoch, so that freeing capacity need not scan all queues.
-local function wait()
+local function wait(names, has_isolated)
   even_when_full()
-  local missed, idle, rests, rules = false, true, true, dispatch_rules()
-  for _, name in ipairs(CALL('SMEMBERS', P .. 'queues')) do
+  local missed, idle, rules = false, true, has_isolated and {} or dispatch_rules()
+  for _, name in ipairs(names) do
     local q = queue_of(name)
     local some = not q.paused and CALL('ZCARD', P .. 'waits:' .. name) > 0
     missed = missed or (q.idle and some)
     if q.idle == some then CALL('HSET', P .. 'q:' .. name, 'idle', some and '0' or '1') end
     idle = idle and not some
-    rests = rests and idle and (q.paused or CALL('ZCARD', P .. 'waits:' .. LIST_ISOLATED .. name) == 0)
     local rule = rules[name]
     if rule and q.rule ~= rule then CALL('HSET', P .. 'q:' .. name, 'order', rule) end
     if q.rule and not rule then CALL('HDEL', P .. 'q:' .. name, 'order') end
   end
-  rests = rests and string.format('%.0f', A[Arg.epoch]) or '0'
+  local rests = idle and not has_isolated and string.format('%.0f', A[Arg.epoch]) or '0'
   if CALL('HGET', KEYS[1], 'rests') ~= rests then CALL('HSET', KEYS[1], 'rests', rests) end
   local waits = missed and '0' or '1'
   if STORE[Store.leader_waiting] ~= waits then CALL('HSET', KEYS[1], 'waiting', waits) end
@@ -243,6 +270,7 @@ local function wait()
 end
 
 for _, row in ipairs(A[Arg.isolated]) do assign_isolated(unpack(row)) end
+if A[Arg.named][1] then assign_named(A[Arg.named]) end
 for _, row in ipairs(A[Arg.assignments]) do assign_ready(unpack(row)) end
 for _, row in ipairs(A[Arg.unroutable]) do assign_unroutable(unpack(row)) end
 if A[Arg.by_rules] > 0 then
@@ -255,11 +283,16 @@ for session, n in pairs(counts) do
   assigned[#assigned + 1] = {session, n}
   if session ~= TAKE_FOR then TOPICS['session-' .. session] = true end
 end
-if #assigned > 0 then SET.hand, SET.waiting = exactly(LAST_ASSIGNMENT), '0' end
-if A[Arg.in_round] or A[Arg.keeps_wait] or A[Arg.by_rules] > 0 then SET.waiting = nil end
+if #assigned > 0 then SET.hand = exactly(LAST_ASSIGNMENT) end
+if A[Arg.wait] == 'end' then SET.waiting = '0' end
+local names, has_isolated
+if A[Arg.wait] == 'begin' then names, has_isolated = read_queues() end  -- a damaged key must fail before any write
 if next(POPPED) or #TOUCHED > 0 then
   flush()
   for topic in pairs(TOPICS) do notify(topic) end
+elseif SET.waiting then
+  even_when_full()
+  CALL('HSET', KEYS[1], 'waiting', '0')
 end
-if (#assigned == 0 or A[Arg.by_rules] > 0) and not A[Arg.in_round] then idle = wait() end
-return with_bodies(reply(assigned, OUT, idle))
+if names then idle = wait(names, has_isolated) end
+return with_bodies(reply(assigned, OUT, idle, placed))

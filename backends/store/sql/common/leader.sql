@@ -101,9 +101,9 @@ SELECT {part chosen} FROM (
 {beside callboard_packs p pack = w.pack}
 ORDER BY w.place, w.pack, w.till
 
--- The columns of `choose` for single jobs by id, wherever they are.
+-- The columns of `choose` for single jobs by id, wherever they are, and their batches' ids.
 -- name: as_chosen
-SELECT {part chosen} FROM (SELECT j.pack, j.place AS first, j.place + 1 AS till FROM {part by_ids}) AS w
+SELECT {part chosen}, p.id FROM (SELECT j.pack, j.place AS first, j.place + 1 AS till FROM {part by_ids}) AS w
 {beside callboard_packs p pack = w.pack}
 
 -- name: choose_alone

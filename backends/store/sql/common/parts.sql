@@ -100,7 +100,8 @@ pack {among SELECT p.pack FROM callboard_packs p WHERE p.id {texts ?1}}
 
 -- A `Chosen`, from a range w of a batch p.
 -- name: chosen
-p.pack, w.first, w.till, p.jobs, {part body_bytes}, p.unique_key, CASE WHEN p.unique_key IS NOT NULL THEN p.id END,
+p.pack, w.first, w.till, p.jobs, {part body_bytes}, p.unique_key,
+CASE WHEN p.unique_key IS NOT NULL OR p.gate IS NOT NULL THEN p.id END,
 CASE WHEN p.unique_key IS NOT NULL THEN p.options END, p.expires_ms IS NOT NULL, p.gate IS NOT NULL
 
 -- A `Due`: the columns that rank a due range w among ready jobs. Only a sleeping job (outcome 8) needs its history.

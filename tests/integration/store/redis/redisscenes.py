@@ -13,6 +13,7 @@ from callboard.backends.store.redis import RedisStoreOptions, open_redis
 from callboard.core.records import (
     Assignment,
     Held,
+    LeaderWait,
     NodeInfo,
     Outcome,
     OutcomeKind,
@@ -73,7 +74,9 @@ class Scene:
 
     def run(self, count: int = 1) -> tuple[TakenJob, ...]:
         """The next jobs, running."""
-        return self.store.assign(self.epoch, Plan((Assignment(self.session, "q", "q", count),)), self.session).taken
+        return self.store.assign(
+            self.epoch, Plan((Assignment(self.session, "q", "q", count),), wait=LeaderWait.END), self.session
+        ).taken
 
     def end(self, taken: TakenJob, kind: OutcomeKind = OutcomeKind.COMPLETED, **more: object) -> None:
         """Finish one."""

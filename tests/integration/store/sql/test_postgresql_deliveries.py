@@ -142,11 +142,12 @@ def test_under_a_backlog_no_job_rewrites_a_shared_row(rig, db, cleanup):
     cleanup.enter_context(dispatches(rig, session))
     rig.push("a", "b", "c", "d")
     running, backlog = rig.get_one(session), frozenset({"q"})
-    rig.store.assign(rig.epoch, Plan(dispatch_rules=(DirectDispatch(session, "q", "q", 1),), backlogged=backlog))
+    waiting = Plan(dispatch_rules=(DirectDispatch(session, "q", "q", 1),), backlogged=backlog)
+    rig.store.assign(rig.epoch, waiting)
     notified.get(timeout=WAIT_S)  # the backlog has begun
     versions = "SELECT b.xmin::text, q.xmin::text FROM callboard_bell b, callboard_queues q"
     before = db.execute(versions).fetchall()
-    plan = Plan((Assignment(session, "q", "q", 1),), backlogged=backlog)
+    plan = waiting._replace(assignments=(Assignment(session, "q", "q", 1),))
     for _ in "bc":
         rig.succeed(session, running)
         notified.get(timeout=WAIT_S)

@@ -5,27 +5,13 @@ from __future__ import annotations
 import pytest
 from assignmentkit import session
 
-from callboard.core.leader.dispatch import FEW_JOBS, Dispatch, NextAction, Phase
-from callboard.core.records import Assignment, AssignReceipt, IsolatedJob, Plan, SessionId, Survey
+from callboard.core.leader.dispatch import FEW_JOBS, Conditions, Dispatch, NextAction, Phase
+from callboard.core.records import Assignment, AssignReceipt, IsolatedJob, LeaderWait, Plan, SessionId, Survey
 
 OWN = SessionId(1)
 SEEN = Survey((session(1, ({"a": 1}, 4, 20, 0)),), {})
 ALONE = SEEN._replace(isolated=(IsolatedJob(1, "j", "a"),))
 TWO_NODES = Survey((*SEEN.sessions, session(2, ({"a": 1}, 4, 20, 0))), {})
-
-
-@pytest.mark.parametrize("phase", Phase)
-@pytest.mark.parametrize(
-    ("receipt", "after"),
-    [
-        (AssignReceipt({OWN: 1}), Phase.BUSY),
-        (AssignReceipt({}), Phase.BLOCKED),
-        (AssignReceipt({OWN: 0}), Phase.BLOCKED),
-        (AssignReceipt({}, idle=True), Phase.IDLE),
-    ],
-)
-def test_the_stores_receipt_alone_says_what_follows_an_assign(phase, receipt, after):
-    assert Dispatch(phase, SEEN).assigned(receipt) == (after, SEEN)
 
 
 @pytest.mark.parametrize("phase", Phase)
@@ -38,33 +24,55 @@ def test_only_an_idle_leader_rests_and_not_while_a_job_must_run_alone():
     assert not Dispatch(Phase.IDLE).surveyed(ALONE).rests
 
 
-@pytest.mark.parametrize(
-    ("seen", "planned", "given", "ready", "then"),
-    [
-        (TWO_NODES, 3, 3, 3, NextAction.WAIT),
-        (SEEN, 10, 10, 10, NextAction.ROUND),  # the survey counted no further
-        (TWO_NODES, 3, 3, 5, NextAction.ROUND),
-        (SEEN, 3, 3, 5, NextAction.NOTHING),  # its own Workers tell of room
-        (SEEN, 3, 2, 5, NextAction.ROUND),
-        (ALONE, 3, 3, 5, NextAction.ROUND),
-        (TWO_NODES, 3, 0, 5, NextAction.NOTHING),  # the store notifies, after a plan that gave nothing
-    ],
-)
-def test_plan_result_decides_the_next_action(seen, planned, given, ready, then):
-    assert Dispatch(seen=seen).after_plan(planned=planned, given=given, ready=ready, most=10, own=OWN) is then
+def planned(state, jobs, ready, **conditions):
+    plan = Plan((Assignment(OWN, "a", "a", jobs),) if jobs else ())
+    return state.with_wait(plan, {"a": ready}, Conditions(100, OWN, **conditions))
 
 
 @pytest.mark.parametrize(
-    ("seen", "planned", "ready", "left"),
+    ("seen", "jobs", "ready", "wait", "phase", "then"),
     [
-        (TWO_NODES, 2, {"a": 2}, set()),
-        (TWO_NODES, 2, {"a": 3, "b": 1}, {"a", "b"}),
-        (TWO_NODES, FEW_JOBS + 1, {"a": 99}, None),
-        (SEEN, 2, {"a": 2}, set()),
-        (SEEN, 2, {"a": 3}, None),  # its own Workers tell it of free slots
-        (ALONE, 2, {"a": 2}, None),
+        (TWO_NODES, 0, 0, "BEGIN", "IDLE", "NOTHING"),
+        (TWO_NODES, 99, 99, "BEGIN", "IDLE", "NOTHING"),
+        (TWO_NODES, 0, 5, "BEGIN", "BLOCKED", "SURVEY"),
+        (TWO_NODES, 3, 5, "BEGIN", "BLOCKED", "SURVEY"),
+        (TWO_NODES, FEW_JOBS + 1, 99, "END", "BUSY", "ROUND"),
+        (SEEN, 100, 100, "END", "BUSY", "ROUND"),  # the survey counted no further
+        (SEEN, 3, 5, "END", "BUSY", "NOTHING"),  # its own Workers tell of room
+        (SEEN, 0, 5, "BEGIN", "BLOCKED", "NOTHING"),
+        (ALONE, 3, 3, "END", "BUSY", "ROUND"),
     ],
 )
-def test_a_wait_may_outlast_a_small_round(seen, planned, ready, left):
-    plan = Plan((Assignment(OWN, "a", "a", planned),))
-    assert Dispatch(Phase.BUSY, seen._replace(ready=ready)).left_by(plan, most=100, own=OWN) == left
+def test_what_a_round_leaves_decides_on_the_wait(seen, jobs, ready, wait, phase, then):
+    state = Dispatch(seen=seen)
+    plan = planned(state, jobs, ready)
+    receipt = AssignReceipt({OWN: jobs}, idle=wait == "BEGIN" and jobs == ready)
+    state = state.after(plan, receipt)
+    action = state.next_action(plan, receipt, Conditions(100, OWN, has_just_assigned=True))
+    assert (plan.wait.name, state.phase.name, action.name) == (wait, phase, then)
+
+
+@pytest.mark.parametrize(
+    ("ready", "receipt", "then"),
+    [
+        (5, AssignReceipt({OWN: 3}, still_waits=True), NextAction.NOTHING),
+        (5, AssignReceipt({OWN: 2}), NextAction.ROUND),
+        (5, AssignReceipt({}), NextAction.ROUND_SOON),
+        (3, AssignReceipt({OWN: 3}, idle=False), NextAction.ROUND),
+    ],
+)
+def test_the_receipt_decides_on_the_next_round(ready, receipt, then):
+    state = Dispatch(seen=TWO_NODES)
+    assert state.next_action(planned(state, 3, ready), receipt, Conditions(100, OWN, has_just_assigned=True)) is then
+
+
+def test_a_wait_is_kept_until_its_backlogs_or_rules_change_or_the_leader_is_woken():
+    state = Dispatch(seen=TWO_NODES)
+    state = state.after(planned(state, 0, 5), AssignReceipt({}))
+    assert planned(state, 1, 5).wait is LeaderWait.KEEP
+    others = planned(state, 5, 5), planned(state, 1, 5, without_rules=frozenset("a")), planned(state.woken(), 1, 5)
+    assert {plan.wait for plan in others} == {LeaderWait.BEGIN}
+
+
+def test_a_lone_node_that_drains_a_backlog_begins_no_wait():
+    assert planned(Dispatch(seen=SEEN), 0, 5, has_just_assigned=True).wait is LeaderWait.KEEP

@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from callboard.actors.leader.rounds import SessionCache
+from callboard.actors.leader.session_cache import SessionCache
 from callboard.core.leader.session_cache import KEEP_FROM
 from callboard.core.records import LeaderPoll, NodeInfo, SessionId, SessionView, Survey
 

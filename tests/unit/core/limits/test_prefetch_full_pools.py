@@ -3,20 +3,21 @@
 import pytest
 
 from callboard.core.leader import assignment
+from callboard.core.leader.placement import Admitted, Constraints, place
 from callboard.core.limits.free_slots import FreeSlots
 from callboard.core.limits.key_capacity import KeyCapacity, Reservations
-from callboard.core.limits.key_spec import KeySpec, Tenant, pack_key_spec
-from callboard.core.limits.permits import FREE, PENDING, PREFETCHED
+from callboard.core.limits.key_spec import KeySpec, pack_key_spec
+from callboard.core.limits.permits import FREE, PREFETCHED
 from callboard.core.limits.prefetch import KeyPrefetch
 from callboard.core.limits.wait_lists import position_of
 from callboard.core.records import (
     ADMITTED,
     AdmissionView,
     IsolatedJob,
-    JobState,
     KeyLimit,
     KeyRow,
     LimitedRow,
+    NamedAssignment,
     NodeInfo,
     PoolReport,
     PoolView,
@@ -27,7 +28,6 @@ from callboard.core.records import (
 )
 
 SPEC = KeySpec("q", ("k",), may_wait=True)
-LATER = {"q": [Waiter("plain", "q", 50, 50, None)]}
 
 
 def survey(*held, other_ready=0, other_held=0):
@@ -51,22 +51,26 @@ class Leader:
         self.prefetch = KeyPrefetch(self.capacity, Reservations(), enabled=True)
         self.prefetch.want("k", limits.get("running", 0))
 
-    def assign(self, seen, jobs="", flags=FREE):
-        """Admit these jobs, of which capitals are prefetched, and return the node of each assigned job."""
-        self.prefetch.begin_round(seen)
+    def assign(self, seen, jobs=""):
+        """Admit these jobs before the backlog, and return the node of each assigned job. Capitals are prefetched."""
+        self.prefetch.surveyed(seen)
+        admitted = []
         for job_id in jobs:
-            self.prefetch.admitted(row(job_id), PREFETCHED if job_id.isupper() else flags, 0, 0)
-            if job_id.isupper():
+            key = self.prefetch.admitted(job_id, SPEC, PREFETCHED if job_id.isupper() else FREE, 0)
+            admitted.append(Admitted(job_id, "q", 0, key))
+            if key:
                 self.prefetch.add(job_id, SPEC, PREFETCHED)
             else:
-                self.capacity.hold("k", job_id, flags)
-        self.plan = self.prefetch.plan(
-            seen, lambda one: assignment.plan(one, assignment.Credits(), max_batch=99)[0], LATER
-        )
-        return [one.session for one in self.plan.assignments for _ in range(one.jobs)]
+                self.capacity.hold("k", job_id, FREE)
+        constraints = Constraints(admitted, self.prefetch.affinity(seen, ["k"]))
+        self.plan, _ = place(seen, constraints, assignment.Credits(), max_batch=99)
+        by_rank = [one.session for one in self.plan.assignments for _ in range(one.jobs)]
+        holders = zip(by_rank, filter(str.islower, jobs), strict=False)
+        self.prefetch.placed([*self.plan.named, *(NamedAssignment(node, "p", "q", name) for node, name in holders)])
+        return [*(one.session for one in self.plan.named), *by_rank]
 
     def room(self, seen):
-        self.prefetch.begin_round(seen)
+        self.prefetch.surveyed(seen)
         return self.prefetch.room("k", 0)
 
 
@@ -95,29 +99,17 @@ def test_a_node_with_a_prefetched_job_is_not_empty_for_a_job_that_must_run_alone
     assert not leader.plan.isolated
 
 
-def test_none_is_prefetched_while_a_holder_waits_for_a_slot():
+def test_a_holder_that_waits_for_a_slot_gets_no_prefetched_job():
     leader = Leader(running=2)
     assert leader.assign(survey(3, 4), "ab") == [1]
-    assert leader.room(survey(4, 4)) == 0
-    assert leader.assign(survey(4, 3)) == [2]
-    assert leader.room(survey(4, 4)) == 2
+    assert leader.room(survey(4, 4)) == 1
 
 
 def test_a_holder_that_its_pool_has_released_is_followed_to_its_next_pool():
     leader = Leader(running=1)
     leader.assign(survey(3, 4), "a")
-    leader.prefetch.found_ready({"q": [Waiter("a", "q", 0, 0, None)]})
-    assert leader.assign(survey(4, 3)) == [2]
+    leader.prefetch.placed([NamedAssignment(2, "p", "q", "a")])
     assert leader.assign(survey(4, 4), "B") == [2]
-
-
-def test_a_holder_that_retries_at_once_returns_to_its_pool_if_that_has_room():
-    leader = Leader(running=1)
-    leader.assign(survey(4, 3), "a")
-    leader.assign(survey(4, 4), "B")
-    assert leader.prefetch.needs_ready_jobs
-    leader.prefetch.found_ready({"q": [Waiter("a", "q", 0, 0, None)]})
-    assert leader.assign(survey(3, 4)) == [2, 1]
 
 
 @pytest.mark.parametrize(("other_ready", "other_held", "room"), [(0, 0, 2), (1, 0, 0), (9, 1, 0), (9, 2, 2)])
@@ -137,30 +129,16 @@ def test_a_free_key_goes_to_a_job_whose_pool_has_a_free_slot():
     leader = Leader(running=2)
     assert leader.assign(survey(3, 3), "ab") == leader.assign(survey(4, 4), "CD") == [1, 2]
     leader.capacity.release("k", "b")
-    leader.prefetch.begin_round(survey(5, 4))
+    leader.prefetch.surveyed(survey(5, 4))
     steps = leader.prefetch.promote({job_id: row(job_id, PREFETCHED) for job_id in "CD"}, ["k"], 0)
     assert [step.row.id for step in steps] == ["D"]
 
 
-@pytest.mark.parametrize(("per_s", "took_ms", "nodes"), [(0.1, 200, [2]), (0.1, 900, []), (1.0, 200, [])])
-def test_under_a_short_period_a_job_waits_for_the_slot_of_a_brief_one(per_s, took_ms, nodes):
-    leader = Leader(rate=1, per_s=per_s)
-    leader.assign(survey(3, 4), "a")
-    leader.prefetch.released(row("a"), JobState.COMPLETED, ["k"], took_ms)
-    assert leader.assign(survey(4, 3), "b") == [2]
-    assert leader.assign(survey(4, 4), "c", PENDING) == nodes
-
-
-def test_room_for_prefetched_jobs_is_not_the_half_that_tenants_leave_to_later_jobs():
-    slots, spec = FreeSlots(), SPEC._replace(tenant=Tenant("acme"))
-    position = position_of(spec, 10)
-    later = Waiter("plain", "q", slots.rank_of(SPEC, position_of(SPEC, 50)), 50, None)
-    slots.begin_round({"q": 6}, {"q": [later]}, for_any_job={"q": 2})
-    slots.take(spec, from_key=True, is_prefetched=True)
-    assert slots.has_slot(spec, position)
-    slots.take(spec, from_key=True)
-    assert not slots.has_slot(spec, position)
-    assert slots.ranks_in_time(spec, position)
+@pytest.mark.parametrize(("free", "due_ms", "may_be_named"), [(0, 10, True), (0, 90, False), (1, 90, True)])
+def test_a_prefetched_job_passes_no_ready_one_that_ranks_before_it(free, due_ms, may_be_named):
+    slots = FreeSlots()
+    slots.begin_round({"q": free}, {"q": [Waiter("plain", "q", slots.rank_of(SPEC, position_of(SPEC, 50)), 50, None)]})
+    assert slots.outranks_backlog(SPEC, position_of(SPEC, due_ms)) == may_be_named
 
 
 @pytest.mark.parametrize(("holders", "room"), [(12, 12), (13, 0)])
