@@ -393,7 +393,9 @@ class AdmissionControl:
 
     def _rows_of(self, feed: Sequence[JobChange], read_ms: int | None) -> tuple[dict[str, LimitedRow], int]:
         """Return the rows of changed admitted jobs and of all prefetched jobs, and the time. Most ends need no read."""
-        admission, known, ids = self._admission, dict[str, LimitedRow](), list[str]()
+        admission = self._admission
+        known = dict[str, LimitedRow]()
+        ids = list[str]()
         for one in feed:
             if (
                 admission is not None
@@ -429,7 +431,8 @@ class AdmissionControl:
 
     def _take_state(self, epoch: Epoch, now_ms: int, *, reload: bool) -> Admission:
         """Take the state, which `finish` restores on success. `reload` reloads it after an admin command."""
-        admission, self._admission = self._admission, None  # after a failed round, the state is unknown
+        admission = self._admission
+        self._admission = None  # after a failed round, the state is unknown
         read = admission is None or reload
         if admission is None or reload:
             view = self._store.read_admission(epoch)
@@ -604,7 +607,8 @@ class AdmissionControl:
 
     def _still_delayed(self, admission: Admission, now_ms: int) -> list[AdmissionStep]:
         """Release the keys of jobs still in the same delay as at the last sweep: its report may be lost."""
-        before, self._delayed = self._delayed, {}
+        before = self._delayed
+        self._delayed = {}
         return [
             step
             for row, due_ms in self._due_times(self._holders(before))
@@ -674,7 +678,8 @@ def _requests(wanted: Iterable[tuple[str, int]]) -> Iterator[list[tuple[str, int
         total += jobs
         if total >= READ_MAX:
             yield part
-            part, total = [], 0
+            part = []
+            total = 0
     if part:
         yield part
 

@@ -32,7 +32,8 @@ class Assigner:
 
     def assign(self, epoch: Epoch, plan: Plan, take_for: SessionId | None = None) -> AssignReceipt:
         """Call `LeaderStore.assign`. While arguments are large, local Workers fetch jobs when they have capacity."""
-        config, started_s = self._parts.config, self._parts.clock.boot_s()
+        config = self._parts.config
+        started_s = self._parts.clock.boot_s()
         try:
             receipt = self._parts.store.assign(epoch, plan, None if started_s < self._heavy_until_s else take_for)
             if body_bytes(receipt.taken.ranges) >= TAKE_MAX_BYTES:

@@ -62,7 +62,8 @@ class FailureDetector:
             return  # the backend is slow: keep only one request in flight
         self._absences(sessions)
         self._number += 1
-        self._asked_s, self._sessions = now_s, sessions
+        self._asked_s = now_s
+        self._sessions = sessions
         if not self._parts.directory.tell(CLUSTER, AskMembers(self._number)):
             self._asked_s = None
 

@@ -60,7 +60,8 @@ def inboxes_to_check(found: FlowChanges) -> list[str]:
 
 def check_inboxes(store: JobStore, epoch: Epoch, inbox_ids: Sequence[str]) -> tuple[int, list[Logged]]:
     """Act on those of these inboxes whose reader has ended. Return how many were changed, and the events to log."""
-    changed, errors = 0, dict[str, str]()
+    changed = 0
+    errors = dict[str, str]()
     for part in in_parts(inbox_ids, _BATCH):
         changed += _apply(store, epoch, _decide(store, part, errors), errors)
     if errors:
@@ -86,7 +87,8 @@ def _decide(store: JobStore, inbox_ids: Sequence[str], errors: dict[str, str]) -
         if states.get(reader) not in (LIVE if one.is_of_key else LIVE | FINISHED)
     }
     asks = [ask for one in ended.values() for ask in (ask_messages(one.inbox_id, 1), ask_job(one.inbox_id))]
-    found, changes = store.read_entries(asks).entries if asks else (), dict[str, Change]()
+    found = store.read_entries(asks).entries if asks else ()
+    changes = dict[str, Change]()
     for (reader, inbox), oldest, stored in zip(ended.items(), found[::2], found[1::2], strict=True):
         if not (inbox.is_of_key and (oldest or inbox.continues(states.get(reader)))):
             changes[reader] = inbox.close()

@@ -31,7 +31,8 @@ class KeptTurns:
     """Admission's state from the checks of sagas. A new leader learns it from the next checks."""
 
     def __init__(self, store: JobStore, keys: KeyLoader) -> None:
-        self._store, self._keys = store, keys
+        self._store = store
+        self._keys = keys
         self._over: set[str] = set()  # sagas that were found to need their turn no longer, since the last round
         self._replaced: set[str] = set()  # a new job with such an id may have the turn while it waits for the saga
         self._waiting: dict[str, dict[str, str]] = {}  # by saga: its compensations that wait for a turn, with the key
@@ -74,7 +75,8 @@ class KeptTurns:
             else step
             for step in steps
         ]
-        over, self._over = self._over, set()
+        over = self._over
+        self._over = set()
         steps += [step for job_id in sorted(over) if (step := admission.pass_turn(job_id + KEPT))]
         return steps + self._lend(admission, {step.row.id for step in steps}, now_ms) if self._waiting else steps
 

@@ -50,7 +50,8 @@ class KeyLoader:
 
     def begin(self, admission: Admission, epoch: Epoch, admitted: Iterable[LimitedRow], now_ms: int) -> None:
         """Load the keys of the admitted jobs into a state that was just read."""
-        self._epoch, self._first_prune_ms = epoch, self._first_prune_ms or now_ms + _FIRST_PRUNE_MS
+        self._epoch = epoch
+        self._first_prune_ms = self._first_prune_ms or now_ms + _FIRST_PRUNE_MS
         self.unchecked = list(admission.serial.ids)
         self._may_scan = len(admission.serial.waiting) >= _SCAN_MIN_KEYS
         self.load_rows(admission, admitted, now_ms)
@@ -81,7 +82,8 @@ class KeyLoader:
 
     def _load_all_tickets(self, admission: Admission) -> bool:
         """Try once to load all tickets in pages, and return whether they were few enough."""
-        self._may_scan, waiting = False, admission.serial.waiting
+        self._may_scan = False
+        waiting = admission.serial.waiting
         tickets: list[Ticket] = []
         for page in scan(self._store, stored.TURN, IDS_MAX):
             tickets += stored.tickets_in(page)

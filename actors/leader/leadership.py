@@ -41,7 +41,9 @@ class Leadership(Actor):
     def _follow(self) -> None:
         if self._epoch is not None and self.parts.epoch[0] == self._epoch.number:
             self.parts.epoch[0] = 0  # events of a follower carry no epoch
-        self._term, self._epoch, self._trusted_until_s = None, None, -math.inf
+        self._term = None
+        self._epoch = None
+        self._trusted_until_s = -math.inf
 
     def _store_epoch(self, term: Term) -> Epoch:
         """Begin the term in the store and return its epoch. Idempotent; raises like `begin_term`."""

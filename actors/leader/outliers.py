@@ -58,7 +58,8 @@ class OutlierDetector:
 
     def check(self, epoch: Epoch, sessions: Sequence[SessionView]) -> float:
         """Read the new reports, judge the pools, and return the seconds until the next check."""
-        parts, now_s = self._parts, self._parts.clock.boot_s()
+        parts = self._parts
+        now_s = self._parts.clock.boot_s()
         poll_s = POLL_S if parts.store.notifications_reliable() else parts.config.poll_s
         if len(sessions) <= 1 and not self.held and not self._retries:
             return poll_s
@@ -103,7 +104,8 @@ class OutlierDetector:
 
     def _hold(self, sessions: Sequence[SessionView], nodes: dict[SessionId, str], now_s: float) -> None:
         """Adopt the verdicts, and log those that have changed."""
-        before, pools = self.held, outliers.open_pools(sessions)
+        before = self.held
+        pools = outliers.open_pools(sessions)
         self.held = {
             key: Outlier(key[0], nodes[key[0]], key[1], one.is_ejected, name, one.runs.streak, one.runs.error)
             for key, (name, one) in outliers.held_pools(self._suspects).items()

@@ -60,8 +60,10 @@ class SweepPacer:
     """The pace of a sweep: a page in each interval, and further ones with short pauses while its budget allows."""
 
     def __init__(self, parts: Parts, interval_s: float) -> None:
-        self._clock, self._interval_s = parts.clock, interval_s
-        self._at_s, self._goes_on = parts.clock.boot_s() + interval_s, False
+        self._clock = parts.clock
+        self._interval_s = interval_s
+        self._at_s = parts.clock.boot_s() + interval_s
+        self._goes_on = False
         self.budget = SweepBudget()
 
     def run(self, sweep_page: Callable[[], tuple[bool, bool]]) -> float:
@@ -71,13 +73,15 @@ class SweepPacer:
         """
         if (began_s := self._clock.boot_s()) < self._at_s:
             return self._at_s - began_s if self._goes_on else math.inf
-        self._at_s, self._goes_on = began_s + self._interval_s, False  # also applies after a failure
+        self._at_s = began_s + self._interval_s
+        self._goes_on = False  # also applies after a failure
         more, removed = sweep_page()
         if not self.budget.goes_on(more=more, removed=removed):
             return math.inf
         now_s = self._clock.boot_s()
         pause_s = max(_REST_MIN_S, _PAUSE_FACTOR * (now_s - began_s))
-        self._at_s, self._goes_on = now_s + pause_s, True
+        self._at_s = now_s + pause_s
+        self._goes_on = True
         return pause_s
 
 
@@ -85,7 +89,8 @@ class TagSweep:
     """The tag index cleaner. The pruner calls it only while a batch is due."""
 
     def __init__(self, parts: Parts) -> None:
-        self._parts, self._batches = parts, _FIRST
+        self._parts = parts
+        self._batches = _FIRST
         self.pacer = SweepPacer(parts, 0.0)
 
     def remove(self, epoch: Epoch, retention_s: float) -> float:
@@ -126,7 +131,8 @@ class LargeResults:
         return more, removed
 
     def _remove_files(self, over: Sequence[large_results.Over]) -> None:
-        store, why = self._parts.store, "this node has no CALLBOARD_RESULTS"
+        store = self._parts.store
+        why = "this node has no CALLBOARD_RESULTS"
         try:
             if (files := files_of(store)) is not None:
                 try:
@@ -185,7 +191,8 @@ class Pruner:
 
     def watch_store(self, now: _Pass) -> float:
         """Record that pruning lags, and log the store's warnings. It comes first, so failing batches count as a lag."""
-        store, now_s = self._parts.store, self._parts.clock.boot_s()
+        store = self._parts.store
+        now_s = self._parts.clock.boot_s()
         if self._behind is None or self._behind[0] != now.epoch:
             self._behind = now.epoch, now.time_ms
         if now_s < self._watch_at_s:
@@ -266,12 +273,16 @@ class Pruner:
         return pause_s
 
     def _prune_batch(self, epoch: Epoch) -> float:
-        config, clock, most, scan = self._parts.config, self._parts.clock, self._batch_size, self._scan
+        config = self._parts.config
+        clock = self._parts.clock
+        most = self._batch_size
+        scan = self._scan
         started_s = clock.boot_s()
         self._batch_size = max(batch_size.LEAST, most // 2)  # in case this batch fails, perhaps by taking too long
         removed = self._parts.store.prune(epoch, most, scan)
         check_pruned(self._parts.store, scan.finished.chosen, scan.failed.chosen, epoch)
-        now_s, more = clock.boot_s(), scan.more or removed >= most
+        now_s = clock.boot_s()
+        more = scan.more or removed >= most
         self._batch_size = batch_size.next_size(
             most, removed, now_s - started_s, config.lease_ttl_s, config.assign_batch_max
         )
@@ -280,7 +291,8 @@ class Pruner:
         self._large.pacer.budget.pruned(removed)
         if self._pruned and (not more or now_s - self._logged_s >= config.prune_s):
             self._parts.emit(DISPATCHER, "dispatcher.pruned", jobs=self._pruned)
-            self._pruned, self._logged_s = 0, now_s
+            self._pruned = 0
+            self._logged_s = now_s
         span_s = min(scan.finished.span_s, scan.failed.span_s)
         late_s = min(max(0.0, started_s - self._due_s), _LATE_MAX_S)
         self._due_s = now_s + batch_size.prune_pause_s(now_s - started_s, span_s) - late_s if more else math.inf
@@ -288,7 +300,9 @@ class Pruner:
 
     def expire_states(self, now: _Pass) -> float:
         """Delete the states of serial keys that are older than their retention."""
-        clock, states, cursor = self._parts.clock, 0, now.cursor
+        clock = self._parts.clock
+        states = 0
+        cursor = now.cursor
         started_s = clock.boot_s()
         while True:
             page = expire_states(self._parts.store, now.epoch, self._scan.settings, cursor, now.time_ms)

@@ -70,7 +70,9 @@ class _Check:
     """The writes that carry out one decision."""
 
     def __init__(self, saga: Saga, decision: Decision, now_ms: int) -> None:
-        self.saga, self.decision, self._now_ms = saga, decision, now_ms
+        self.saga = saga
+        self.decision = decision
+        self._now_ms = now_ms
         self.job_id = saga.entry.id
         self.is_undone = ending.needs_undo(saga.facts)
         self.undoes = bool(decision.revoke) or decision.phase is Phase.COMPENSATE
@@ -80,7 +82,8 @@ class _Check:
 
     def change(self) -> Change:
         """Return the change for a decision that undoes nothing."""
-        job_id, decision = self.job_id, self.decision
+        job_id = self.job_id
+        decision = self.decision
         if decision.phase in (Phase.END_REFUSAL, Phase.FORGET):
             return end_refusal(
                 job_id, self.saga.facts.state, self.unchanged, RETURNED if decision.phase is Phase.FORGET else None
@@ -99,7 +102,8 @@ class _Check:
 
     def _next_check(self) -> Put:
         """Return the write that schedules the next check, and records an end in case the job is pruned."""
-        saga, phase = self.saga, self.decision.phase
+        saga = self.saga
+        phase = self.decision.phase
         after_ms = sagas.PARKED_MS if phase is Phase.WATCH else _WAIT_MS
         # Nothing announces that a compensation's child needs the turn, or that a child stored by version 1.0 is undone.
         has_old_child = any(
@@ -115,7 +119,8 @@ class _Check:
 
     def undo(self, store: JobStore, epoch: Epoch) -> bool:
         """Begin to undo children or the job itself, unless the saga has changed. Raises CodecError and QueueFull."""
-        saga, job_id = self.saga, self.job_id
+        saga = self.saga
+        job_id = self.job_id
         if saga.error is not None:
             raise saga.error
         if self.decision.revoke:
@@ -126,7 +131,8 @@ class _Check:
         return self._apply(store, epoch, self._compensations(store, sagas.undo_workflow_id(job_id, saga.entry.version)))
 
     def _apply(self, store: JobStore, epoch: Epoch, change: Change) -> bool:
-        saga, job_id = self.saga, self.job_id
+        saga = self.saga
+        job_id = self.job_id
         if self.is_undone and saga.facts.state is not JobState.FORGOTTEN:
             change = change._replace(
                 writes=[*change.writes, Put(DATA, undone_id(job_id), self._workflow.encode(), job_id)],
@@ -146,7 +152,8 @@ class _Check:
         compensations = [
             sagas.undo_in(entry) for entry in store.read_entries([InList(UNDO, job_id, first=1)]).entries[0]
         ]
-        self._workflow, jobs = flow_id, sagas.workflow_of(flow_id, compensations)
+        self._workflow = flow_id
+        jobs = sagas.workflow_of(flow_id, compensations)
         tags.index(store, jobs)
         return Change(
             [
@@ -161,7 +168,8 @@ class _Check:
 
     def affected(self) -> list[str]:
         """Return the sagas to check next: those that this one waits for or releases, and its parent."""
-        saga, phase = self.saga, self.decision.phase
+        saga = self.saga
+        phase = self.decision.phase
         awaited = saga.facts.dependents if phase is Phase.WAIT else ()
         found = [job_id for one in awaited for job_id in one.ending]
         found += [job_id for one in self.decision.release for step in (*one.kept, one.ending) for job_id in step]

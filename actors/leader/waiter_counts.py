@@ -53,7 +53,8 @@ class WaiterCounter:
 
     def reloaded(self, admission: Admission) -> None:
         """Reset after the leader has reloaded its admission state."""
-        self._names, self._written = Names(admission.capacity.rows.values()), {}
+        self._names = Names(admission.capacity.rows.values())
+        self._written = {}
         self._next_ms = -math.inf
 
     def count(self, steps: Iterable[AdmissionStep], moved: Collection[str]) -> None:
@@ -74,10 +75,12 @@ class WaiterCounter:
 
     def turn(self, admission: Admission, epoch: Epoch, now_ms: int) -> None:
         """Store a finished minute's admitted and waiting counts for the history. Store errors propagate."""
-        minute, self._minute = self._minute, now_ms // MINUTE_MS
+        minute = self._minute
+        self._minute = now_ms // MINUTE_MS
         if minute is None or minute == self._minute:
             return
-        admitted, self._admitted = self._admitted, Counter()
+        admitted = self._admitted
+        self._admitted = Counter()
         lengths: Mapping[str, int] = admission.waiting.lengths
         if admission.waiting.of_key and sum(lengths.values()) < WAITING_MAX:  # `store_counts` corrects larger counts
             lengths = self._store.read_wait_lists([], lengths_of=FOR_ADMISSION).lengths
@@ -105,4 +108,5 @@ class WaiterCounter:
                 for queue, wait in read_sample(self._store, admission.waiting.lengths).by_queue().items()
             ]
             self._store.apply_changes([Change([put_counts(*counted, now_ms, runnable)])], epoch)
-            self._written, self._written_ms = dict(admission.waiting.lengths), now_ms
+            self._written = dict(admission.waiting.lengths)
+            self._written_ms = now_ms

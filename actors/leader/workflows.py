@@ -242,7 +242,8 @@ def _advance_flows(
     moves = decide()
     if asked := [job_id for move in moves for job_id in move.asks]:
         moves = decide(fit_for_rerun(store, asked))
-    updates, sagas = _keeping_results(store, found, moves), list[str]()
+    updates = _keeping_results(store, found, moves)
+    sagas = list[str]()
     if found.saga_ms is not None:
         updates, sagas = follow_dependents(store, found.flows, updates)
     ended = tuple((move.flow, move.end) for move in moves if move.end is not None)
@@ -276,10 +277,14 @@ def _keeping_results(store: JobStore, found: FlowChanges, moves: Sequence[FlowMo
 
 def settle(store: JobStore, epoch: Epoch, limit: int, admission: AdmissionControl | None = None) -> int:
     """Run rounds until no work is left, and return how many jobs became ready. For use without a cluster."""
-    ready, again, goes_on = 0, frozenset[str](), True
+    ready = 0
+    again = frozenset[str]()
+    goes_on = True
     while goes_on:
         done = advance(store, epoch, limit, again, admission)
-        ready, again, goes_on = ready + done.ready, done.again, done.goes_on
+        ready = ready + done.ready
+        again = done.again
+        goes_on = done.goes_on
     return ready
 
 

@@ -13,7 +13,9 @@ class CheckBudget:
 
     def __init__(self, batch: int, interval_s: float, batches_max: int = 1) -> None:
         """Start with the first batch due. Credit is saved up to `batches_max` batches."""
-        self._batch, self._interval_s, self._credit_max = batch, interval_s, batch * batches_max
+        self._batch = batch
+        self._interval_s = interval_s
+        self._credit_max = batch * batches_max
         self._credit = 0
         self._next_s = -math.inf
 
@@ -48,5 +50,6 @@ class SweepBudget:
         """Return whether the next batch follows at once."""
         if not more or removed:
             return more
-        has_credit, self._jobs = self._jobs > 0, max(0, self._jobs - _JOBS_PER_BATCH)
+        has_credit = self._jobs > 0
+        self._jobs = max(0, self._jobs - _JOBS_PER_BATCH)
         return has_credit

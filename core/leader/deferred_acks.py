@@ -47,7 +47,8 @@ def left_in_batches(feed: Iterable[JobChange], serial: SerialKeys) -> int:
     """
     completed: dict[str, set[str]] = {}
     for one in feed:
-        job_id, key = one.job_id.removeprefix(LIMITED), None
+        job_id = one.job_id.removeprefix(LIMITED)
+        key = None
         if one.job_id.startswith(LIMITED) and one.state is JobState.COMPLETED:
             key = serial.key_of(job_id)
         elif one.job_id == LIMITED and one.state is JobState.WAITING and (joined := unpack_joined(one.data)):

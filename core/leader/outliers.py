@@ -169,7 +169,8 @@ def _capped(
     total = Counter[str]()
     for pool in pools.values():
         total.update(dict.fromkeys(queues_of(pool), pool.report.slots))
-    taken, held = Counter[str](), set[PoolId]()
+    taken = Counter[str]()
+    held = set[PoolId]()
     for key, name in sorted(found, key=precedence):
         suspect = found[key, name]
         if not suspect.is_held or key in held:

@@ -46,10 +46,12 @@ def retry_all_failed(
     if not (replaced or forked):
         done = store.retry_all_failed(queue, until_ms=until_ms, told=on_progress)
         return RetriedAll(done.jobs, done.kept)
-    jobs, kept = 0, len(replaced)
+    jobs = 0
+    kept = len(replaced)
     for part in in_parts([job_id for job_id in reversed(failed) if job_id not in replaced and job_id not in forked]):
         done = store.retry_these(dict.fromkeys(part))
-        jobs, kept = jobs + done.jobs, kept + done.kept
+        jobs = jobs + done.jobs
+        kept = kept + done.kept
         if on_progress is not None:
             on_progress(done.jobs)
     wrappers = sum(is_wrapper(job_id, names[job_id]) for job_id in forked)
@@ -58,7 +60,8 @@ def retry_all_failed(
 
 def _failed_names(store: JobStore, queue: str | None, until_ms: int | None) -> dict[str, str]:
     """Return the failed jobs' names by id, newest first."""
-    failed, before = dict[str, str](), None
+    failed = dict[str, str]()
+    before = None
     while page := store.jobs(JobState.FAILED, queue, _PAGE, before):
         failed |= {job.id: job.name for job in page if until_ms is None or (job.finished_ms or 0) <= until_ms}
         before = page[-1].id

@@ -220,7 +220,8 @@ def _possible(body: Body) -> Iterator[str]:
     names = sorted({*arguments, *body.inputs})
     if len(names) <= _NAMED_MAX:
         yield from (just_these(some) for count in range(len(names) + 1) for some in combinations(names, count))
-    args, kwargs = arguments.get("args"), arguments.get("kwargs")
+    args = arguments.get("args")
+    kwargs = arguments.get("kwargs")
     if isinstance(args, list) and isinstance(kwargs, dict):  # a wrapped call
         yield from map(str, kwargs)  # pyright: ignore[reportUnknownArgumentType]
         yield from (f"{POSITIONAL}{len(args) + supplied}" for supplied in (0, 1))  # pyright: ignore[reportUnknownArgumentType]

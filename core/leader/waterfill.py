@@ -44,7 +44,9 @@ def _water_level(amount: int, rates: Sequence[int], levels: Sequence[float], lim
     changes = [(level, rate) for level, rate in zip(levels, rates, strict=True)]
     changes += [(level + limit / rate, -rate) for level, rate, limit in zip(levels, rates, limits, strict=True)]
     changes.sort()
-    poured, width, water = 0.0, 0, changes[0][0]
+    poured = 0.0
+    width = 0
+    water = changes[0][0]
     for level, change in changes:
         rise = width * (level - water)
         if poured + rise >= amount:

@@ -196,8 +196,10 @@ class Admission:
         if self.waiting.any_due(now_ms):
             wanted[ADMIT_LATER] = BATCH
         serial = [(SERIAL + key, jobs) for key, jobs in self.serial.wants(self._inside)]
-        before_keys, after_keys = self._turns(after_keys=False), self._turns(after_keys=True)
-        passed_on, self._passed_on = self._passed_on, {}
+        before_keys = self._turns(after_keys=False)
+        after_keys = self._turns(after_keys=True)
+        passed_on = self._passed_on
+        self._passed_on = {}
         return [
             (wait_list, min(jobs + 2 * passed_on.get(wait_list, 0), BATCH))
             for wait_list, jobs in (*served, *before_keys, *wanted.items(), *after_keys, *serial)
@@ -714,7 +716,8 @@ class Admission:
 
     def _try_prefetch(self, row: LimitedRow, full_key: str, position: int, now_ms: int) -> AdmissionStep | None:
         """Admit the first job of a full key's list as a prefetched one, if it may be."""
-        spec, prefetch = spec_of(row.key_spec), self.prefetch
+        spec = spec_of(row.key_spec)
+        prefetch = self.prefetch
         if not (
             prefetch.takes(full_key, spec.cost(full_key), now_ms) and self.free_slots.outranks_backlog(spec, position)
         ):
@@ -742,7 +745,8 @@ class Admission:
 
     def _is_out_of_turn(self, row: LimitedRow, key: str, position: int) -> bool:
         """Return whether a job would pass others under a key with costs, which can have both room and waiting jobs."""
-        spec, is_listed = spec_of(row.key_spec), key == key_of_list(row.list_name)
+        spec = spec_of(row.key_spec)
+        is_listed = key == key_of_list(row.list_name)
         if not is_listed and not self._may_claim(row, spec):
             return True
         if (blocker := self.waiting.blockers.get(key)) is None:

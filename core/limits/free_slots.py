@@ -93,14 +93,16 @@ class FreeSlots:
 
     def rank_of(self, spec: KeySpec, position: int) -> int:
         """Return the rank that a job at this position of a wait list will have in its queue."""
-        due_ms, aging_s = asked_ms_of(position), self.aging_s.get(spec.queue, AGING_STRICT_S)
+        due_ms = asked_ms_of(position)
+        aging_s = self.aging_s.get(spec.queue, AGING_STRICT_S)
         if has_woken(position):
             return woken_rank(spec.priority, due_ms, due_ms, aging_s)
         return rank(spec.priority, due_ms, aging_s)
 
     def rank_limit(self, queue: str) -> float:
         """Return the rank before which a job gets one of the remaining slots; ready jobs fill them from there on."""
-        room, ready = self.room(queue), self.ready.get(queue, ())
+        room = self.room(queue)
+        ready = self.ready.get(queue, ())
         if not room:
             return -inf
         return ready[room - 1].position if len(ready) >= room else inf

@@ -124,7 +124,8 @@ class PoolKeys:
     def follows(self, token: Token, spec: KeySpec, now_s: float, not_before_s: float = 0.0) -> None:
         """Record a run as prefetched, unless it already is one."""
         if token not in self._prefetched:
-            needs, keys = _key_costs(spec, keys_awaited(spec)), _key_costs(spec, spec.keys)
+            needs = _key_costs(spec, keys_awaited(spec))
+            keys = _key_costs(spec, spec.keys)
             waiter = self._prefetched[token] = _Waiter(needs, keys, now_s, not_before_s)
             self._by_key.setdefault(waiter.first_key, {})[token] = waiter
 

@@ -239,7 +239,8 @@ class KeyCapacity:
         """Add what the store has of these keys. Until then a key appears to have room, so its wait list is read."""
         self.loaded.add(keys)
         if self.lacks_limits:
-            own, prefixes = {row.key: row.limit for row in rows}, {one.key: one for one in rows if "*" in one.key}
+            own = {row.key: row.limit for row in rows}
+            prefixes = {one.key: one for one in rows if "*" in one.key}
             self._limits |= {key: own.get(key) or limit_of(prefixes, key) for key in keys}
         windows = {row.key: RateWindow.unpack(row.spent) for row in rows if row.spent}
         self._spent |= {key: window for key, window in windows.items() if window.ends_ms(self.limit(key)) > now_ms}
@@ -340,7 +341,8 @@ class KeyCapacity:
         if (window := self._spent.get(key)) is None:
             return 0
         limit = self.limit(key)
-        room, wanted = window.room(limit, now_ms), needed(cost, limit.rate) + self._pending.totals.get(key, 0)
+        room = window.room(limit, now_ms)
+        wanted = needed(cost, limit.rate) + self._pending.totals.get(key, 0)
         return 0 if room is None or room >= wanted else window.next_ms(now_ms, (limit.rate or 0) - wanted)
 
     def refill_ms(self, key: str, cost: int | None, now_ms: int) -> int:
@@ -385,5 +387,6 @@ class KeyCapacity:
 
     def spent(self) -> dict[str, bytes]:
         """Return the encoded rate windows that changed since the last call, to be stored."""
-        changed, self._changed = self._changed, set()
+        changed = self._changed
+        self._changed = set()
         return {key: self._spent[key].pack() for key in sorted(changed)}

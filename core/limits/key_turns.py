@@ -72,13 +72,15 @@ class KeyTurns:
 
         Jobs without a tenant count as one tenant.
         """
-        keys, jobs = list(self._waiting.open), 0
+        keys = list(self._waiting.open)
+        jobs = 0
         for at, key in enumerate(keys):
             if jobs >= ROUND_MAX:  # the next round begins with the others
                 for served in filter(self._waiting.open.__contains__, keys[:at]):
                     self._waiting.open[served] = self._waiting.open.pop(served)
                 return
-            wait_lists, has_costs = self._waiting.of_key[key], self._waiting.has_costs(key)
+            wait_lists = self._waiting.of_key[key]
+            has_costs = self._waiting.has_costs(key)
             room = self.room(key, now_ms)
             if (cost := self._waiting.next_cost(key)) > 1:
                 if count := int(self._capacity.fits(key, cost, now_ms)) + self._prefetch.room(key, now_ms):
@@ -107,9 +109,11 @@ class KeyTurns:
 
     def resume_lists(self, now_ms: int) -> None:
         """Resume the deferred lists whose first jobs would get a slot now. Of keys, that is one list for each slot."""
-        waiting, deferred = self._waiting, self._waiting.deferred
+        waiting = self._waiting
+        deferred = self._waiting.deferred
         for queue in list(deferred.queues):
-            rank_limit, room = self._free_slots.rank_limit(queue), self._free_slots.room(queue)
+            rank_limit = self._free_slots.rank_limit(queue)
+            room = self._free_slots.room(queue)
             while wait_list := deferred.next_tenant(queue, rank_limit):
                 waiting.resume(wait_list)
             while room and (wait_list := deferred.next_key(queue, rank_limit)):

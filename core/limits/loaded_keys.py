@@ -33,7 +33,9 @@ class LoadedKeys:
         if max(len(cached), len(self._keys)) <= UNUSED_MAX + 2 * self._used:
             return []
         used = in_use()
-        unused, self._used = [key for key in cached if key not in used], len(used)
+        unused = [key for key in cached if key not in used]
+        self._used = len(used)
         if unused or self.is_partial:
-            self._keys, self.is_partial = used.difference(self.missing(used)), True
+            self._keys = used.difference(self.missing(used))
+            self.is_partial = True
         return unused

@@ -61,7 +61,8 @@ class PrefetchRules:
             is_awaited: Whether other jobs wait for a key.
             now_ms: The store's clock.
         """
-        capacity, cost = self._capacity, spec.cost(full_key)
+        capacity = self._capacity
+        cost = spec.cost(full_key)
         if not self.is_eligible(spec):
             return ()
         if not all(capacity.fits_rate_soon(key, spec.cost(key), now_ms) for key in spec.keys):

@@ -107,7 +107,8 @@ class SerialKeys:
     def defer_open(self) -> None:
         """If many keys are to be read, let those that change from now on go first."""
         if len(self._open) > UNREAD_MIN:
-            self._unread, self._open = self._open, {}
+            self._unread = self._open
+            self._open = {}
 
     def number_of(self, job_id: str, key: str) -> int | None:
         """Return the number of a job's ticket for a key, if it has one."""
@@ -174,7 +175,8 @@ class SerialKeys:
 
     def _may_follow(self, first: LimitedRow, row: LimitedRow, followers: int) -> bool:
         """Return whether a job may join the batch: both need nothing else, and are assigned together."""
-        head, spec = spec_of(first.key_spec), spec_of(row.key_spec)
+        head = spec_of(first.key_spec)
+        spec = spec_of(row.key_spec)
         return (
             spec.may_wait
             and not (spec.keys or spec.tenant or head.keys or head.tenant)

@@ -61,5 +61,6 @@ class SlotReservations:
             else:
                 changes_s.append(start_s - keep_s)
         has_changed = jobs != self.jobs
-        self.jobs, self.next_s = jobs, min(changes_s, default=math.inf)
+        self.jobs = jobs
+        self.next_s = min(changes_s, default=math.inf)
         return has_changed

@@ -69,7 +69,8 @@ def _try_permits(
     if not jobs:
         return []
     found = store.read_entries([ByIds(HOLDS, [job.id for job in jobs])])
-    entries, read_s = {entry.id: entry for entry in found.entries[0]}, clock()
+    entries = {entry.id: entry for entry in found.entries[0]}
+    read_s = clock()
     asked: list[tuple[TakenJob, Start, Change]] = []
     for job in jobs:
         if (entry := entries.get(job.id)) is None:
@@ -98,7 +99,8 @@ def _try_permits(
 
 def _decide(job: TakenJob, entry: KvEntry, wait_s: float, *, is_overdue: bool) -> tuple[Start, Put | None]:
     """Return the action for a job, and the write that must succeed first."""
-    spec, flags = spec_of(entry.data), entry.position
+    spec = spec_of(entry.data)
+    flags = entry.position
     start = start_of(flags, once=job.at_most_once)
     is_stranded = start is Start.FOLLOW and (is_overdue or not (spec.keys or spec.follows))
     has_other_owner = spec.permit_owner and spec.permit_owner != _owner(job.token)
@@ -119,7 +121,8 @@ def _owner(token: Token) -> str:
 
 
 def _record(permits: StartPermit, token: Token, start: Start, entry: KvEntry, version: int) -> None:
-    spec, is_counted = spec_of(entry.data), bool(entry.position & PENDING)
+    spec = spec_of(entry.data)
+    is_counted = bool(entry.position & PENDING)
     if start is Start.ASK:
         permits.refused.append(token)
     elif start is Start.FOLLOW and spec.follows:
@@ -154,7 +157,8 @@ def hand_over(store: KvStore, handovers: Iterable[Handover]) -> None:
         tries = [(chain, change) for chain in left if (change := _handover(chain, entries)) not in refused]
         done = store.apply_changes([change for _, change in tries]).done if tries else ()
         failed = [tried for tried, fine in zip(tries, done, strict=True) if not fine]
-        left, refused = [chain for chain, _ in failed], [change for _, change in failed]
+        left = [chain for chain, _ in failed]
+        refused = [change for _, change in failed]
 
 
 def _handover(chain: Sequence[Held], entries: Mapping[str, KvEntry]) -> Change:

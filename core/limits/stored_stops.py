@@ -111,7 +111,8 @@ def _active(entries: Sequence[KvEntry], now_ms: int) -> dict[str, KeyStop]:
 
 def _stop(command: StopKey, found: Found) -> tuple[Change | None, Done]:
     """Build a stop. It also updates the leader's guard, which voids admissions that are decided but not written."""
-    now_ms, until_ms = found.now_ms, command.until_ms
+    now_ms = found.now_ms
+    until_ms = command.until_ms
     if until_ms is not None and until_ms <= now_ms:
         raise InvalidArgument(f"the stop would have ended {span(now_ms - until_ms)} ago: name a time that is to come")
     if until_ms is not None and until_ms > now_ms + DELAY_MAX_S * 1000:
@@ -178,7 +179,8 @@ def _change(found: Found, stops: Mapping[str, KeyStop], *puts: Put) -> Change | 
     guard, kept, limits = found.entries
     writes: list[Put | Drop] = [*puts, *(Drop(STOP, entry.id) for entry in kept if entry.id not in stops)]
     expects = [hold_guard(STOPS, guard)]
-    entries, active = {entry.id: entry for entry in limits}, list(stops.values())
+    entries = {entry.id: entry for entry in limits}
+    active = list(stops.values())
     for key in sorted({*entries, *stops}):
         limit, was_shut = limit_in(entries[key].data) if key in entries else (None, False)
         if (shut := is_shut(key, limit, active)) != was_shut:

@@ -20,7 +20,9 @@ from callboard.core.storage.wait_lists import ADMIT_LATER, FOR_ADMISSION
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-KEY, TENANT, RESTS = f"{FOR_ADMISSION}key ", f"{FOR_ADMISSION}tenant ", f"{FOR_ADMISSION}rests "
+KEY = f"{FOR_ADMISSION}key "
+TENANT = f"{FOR_ADMISSION}tenant "
+RESTS = f"{FOR_ADMISSION}rests "
 """Wait list prefixes, followed respectively by a key; a queue, a space and a tenant; a queue."""
 SHARE: Final = f"{FOR_ADMISSION}share "
 """Prefix for a tenant under a key. The key's length, a space, the key and the tenant follow: both may have spaces."""

@@ -128,7 +128,8 @@ def describe_wait(where: WaitingJob, now_ms: int, *, hints: bool = True) -> tupl
     """Return why a job waits, as a code for scripts and a sentence. `hints` adds the commands to type."""
     if serial_of_list(where.wait_list) is not None:
         return _explain_unstopped(where, now_ms, hints=hints)
-    stops, key = Stops(where.keys), key_of_list(where.wait_list)
+    stops = Stops(where.keys)
+    key = key_of_list(where.wait_list)
     for one in (key, *where.own) if key is not None else where.own:
         if (stop := stops.last(one)) is None:
             continue

@@ -117,9 +117,11 @@ class FairShares:
     def had_turn(self, wait_list: str, weight: float, cost: int = 1) -> None:
         """Charge a wait list for one turn."""
         self.record_cost(wait_list, cost)
-        usage, waits = self._usage.get(wait_list, 0.0), self._unlist(wait_list)
+        usage = self._usage.get(wait_list, 0.0)
+        waits = self._unlist(wait_list)
         self._now = max(self._now, usage)
-        self._usage[wait_list], self._weights[wait_list] = usage + cost / weight, weight
+        self._usage[wait_list] = usage + cost / weight
+        self._weights[wait_list] = weight
         if waits:
             insort(self._order, (self._usage[wait_list], wait_list))
         else:
@@ -193,13 +195,15 @@ class WaitingJobs:
 
     def block(self, key: str, row: LimitedRow) -> None:
         """Keep a key for the first job of one of its lists, if that costs more than 1 and it is the list's turn."""
-        cost, shares = spec_of(row.key_spec).cost(key), self.key_shares.get(key)
+        cost = spec_of(row.key_spec).cost(key)
+        shares = self.key_shares.get(key)
         had_turn = self._unblock_list(row.list_name)
         if cost > 1 and shares is not None:
             shares.record_cost(row.list_name, cost)
             if had_turn or (key not in self.blockers and shares.is_next(row.list_name)):
                 self.unblock(row.id)
-                self.blockers[key], self._blocked_keys[row.id] = row, key
+                self.blockers[key] = row
+                self._blocked_keys[row.id] = key
 
     def unblock(self, job_id: str) -> None:
         """Reopen the key that is kept for a job, if any."""
@@ -302,7 +306,8 @@ class WaitingJobs:
 
     def least_served(self, wait_list: str, rank_limit: float) -> str:
         """Return the deferred list with the next turn, of those with this list's key and queue that rank in time."""
-        first_jobs, shares = self.deferred.first_jobs, self._shares_of(wait_list)
+        first_jobs = self.deferred.first_jobs
+        shares = self._shares_of(wait_list)
         queue = first_jobs[wait_list].queue
         siblings = [
             one
@@ -367,7 +372,8 @@ class WaitingJobs:
 
     def remove(self, row: LimitedRow, *, admitted: bool = False) -> None:
         """Count a job out of its wait list, and charge its tenant: a turn in the queue or, if admitted, its costs."""
-        wait_list, spec = row.list_name, spec_of(row.key_spec)
+        wait_list = row.list_name
+        spec = spec_of(row.key_spec)
         weight = 1.0 if spec.tenant is None or wait_list.startswith(KEY) else spec.tenant.weight
         if wait_list.startswith(TENANT):
             self.queue_shares[queue_of_list(wait_list)].had_turn(wait_list, weight)
