@@ -142,7 +142,7 @@ class Admission:
     # Store reads and writes
 
     def needs_survey(self, now_ms: int) -> bool:
-        """Return whether this round may admit jobs that need a free slot, or are prefetched to a certain pool."""
+        """Return whether this round may admit jobs that need a free slot, or a pool of their key's holders."""
         waiting = self.waiting
         for queue in waiting.queues_awaited:
             if queue in waiting.deferred.queues:
