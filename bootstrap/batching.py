@@ -59,6 +59,7 @@ def batched(
     size: int = 32,
     wait: float | timedelta = 0,
     split_on_error: bool = True,
+    copy: bool | None = None,
 ) -> Callable[[Item], Coroutine[Any, Any, Result]]: ...
 @overload
 def batched(
@@ -68,9 +69,12 @@ def batched(
     size: int = 32,
     wait: float | timedelta = 0,
     split_on_error: bool = True,
+    copy: bool | None = None,
 ) -> BatchedFunction[Item, Result]: ...
 @overload
-def batched(*, size: int = 32, wait: float | timedelta = 0, split_on_error: bool = True) -> _Decorator: ...
+def batched(
+    *, size: int = 32, wait: float | timedelta = 0, split_on_error: bool = True, copy: bool | None = None
+) -> _Decorator: ...
 def batched(
     function: Callable[..., Any] | None = None,
     /,
@@ -78,6 +82,7 @@ def batched(
     size: int = 32,
     wait: float | timedelta = 0,
     split_on_error: bool = True,
+    copy: bool | None = None,
 ) -> Any:
     """Turn a function from a list to a list into one that is called with a single item.
 
@@ -92,6 +97,9 @@ def batched(
             lone call starts at once, and the items that arrive during a batch make up the next.
         split_on_error: If the function raises, call it with each half of the batch, until a bad item fails alone. Use
             False if it has side effects: all callers then raise that error.
+        copy: By default, the data in items is restored before a batch is split, and the arrays and lists of numbers
+            in results are copied, so the function may reuse its output buffer. True makes deep copies of all items
+            and results instead. False copies nothing.
 
     Returns:
         A function of one item, which is async if `function` is. Async code calls a plain one as
@@ -115,7 +123,7 @@ def batched(
     def decorate(target: Callable[..., Any]) -> Any:
         name = getattr(target, "__name__", type(target).__name__)
         _check_function(target, name)
-        return _item_function(target, BatchOptions(name, size, wait_s, split_on_error))
+        return _item_function(target, BatchOptions(name, size, wait_s, split_on_error, copy))
 
     return decorate if function is None else decorate(function)
 
@@ -147,7 +155,12 @@ def _item_function(target: Callable[..., Any], options: BatchOptions) -> Any:
     async def acall(item: Any) -> Any:
         return await batcher.acall(item)
 
-    for wrapper in (call, acall):
+    async def async_call(item: Any) -> Any:  # not `acall` itself: that cycle would keep an unused model in memory
+        return await batcher.acall(item)
+
+    outer = async_call if function.is_async else call
+    for wrapper in (outer, acall):
         functools.update_wrapper(wrapper, target, updated=())
-        vars(wrapper).update({"__signature__": _ITEM_SIGNATURE, "acall": acall, BATCHED_MARK: True})
-    return acall if function.is_async else call
+        vars(wrapper).update({"__signature__": _ITEM_SIGNATURE, BATCHED_MARK: True})
+    vars(outer)["acall"] = acall
+    return outer

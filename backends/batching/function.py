@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
+import copy
 from contextvars import ContextVar
 from inspect import iscoroutinefunction
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, Self
 
+from callboard.backends.interpreter.error_frames import release_frames
 from callboard.core.errors import UsageError
-from callboard.core.execution.batching import BatchOptions, outcomes_of
+from callboard.core.execution.batch_copies import copy_buffers, objects_in, save_items
+from callboard.core.execution.batch_results import ResultChecks
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Sequence
 
-_running: Final[ContextVar[BatchFunction | None]] = ContextVar("callboard_batch_function", default=None)
+    from callboard.core.execution.batching import BatchOptions, Request
+
+_running: Final[ContextVar[BatchOptions | None]] = ContextVar("callboard_batch_function", default=None)
 
 
 class BatchFunction:
@@ -21,25 +26,71 @@ class BatchFunction:
     def __init__(self, function: Callable[[list[Any]], Any], options: BatchOptions) -> None:
         self.options = options
         self.is_async = iscoroutinefunction(function) or iscoroutinefunction(type(function).__call__)
+        self.checks = ResultChecks(options)
         self._function = function
 
-    def call(self, items: list[Any]) -> list[Any]:
+    def call(self, batch: Sequence[Request]) -> list[Any]:
         """Return the outcome of each item. Raises what the function raises."""
-        _running.set(self)
-        return outcomes_of(self._function(items.copy()), len(items), self.options.name)
+        with _Call(self, batch) as call:
+            return call.outcomes_of(self._function(call.items))
 
-    async def acall(self, items: list[Any]) -> list[Any] | BaseException:
+    async def acall(self, batch: Sequence[Request]) -> list[Any] | BaseException:
         """Return the outcome of each item, or what the async function has raised."""
-        _running.set(self)
         try:
-            return outcomes_of(await self._function(items.copy()), len(items), self.options.name)
+            with _Call(self, batch) as call:
+                return call.outcomes_of(await self._function(call.items))
         except (Exception, SystemExit) as error:  # noqa: BLE001 - callers raise it; a SystemExit would stop the loop
             return error
 
     def refuse_recursion(self) -> None:
         """Raise UsageError within the function itself, where a call would wait for its own end."""
-        if _running.get() is self:
+        if _running.get() is self.options:
             raise UsageError(
                 f"the batched function {self.options.name} calls itself: move its body into a plain function, "
                 "and call that"
             )
+
+
+class _Call:
+    """The copies around one call. An error in making them, as on a full device, splits the batch like any other."""
+
+    def __init__(self, function: BatchFunction, batch: Sequence[Request]) -> None:
+        options = function.options
+        _running.set(options)
+        self._function = function
+        self._batch = batch
+        self.items = [copy.deepcopy(request.item) if options.copy else request.item for request in batch]
+        self._objects = [objects_in(item) for item in self.items] if options.copy is None else []
+        self._restores = save_items(self._objects) if options.split_on_error and len(batch) > 1 else []
+
+    def __enter__(self) -> Self:
+        self._function.checks.begin_call()
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        for request, restores in zip(self._batch, self._restores, strict=False):
+            if kind is not None and not request.is_withdrawn:  # a caller that has left may be using its item
+                for restore in restores:
+                    restore()
+        self._restores = []
+
+    def outcomes_of(self, returned: Any) -> list[Any]:
+        """Return each item's part of what the function has returned, safe from its next call."""
+        checks = self._function.checks
+        outcomes = checks.outcomes_of(returned, len(self._batch))
+        if self._function.options.copy:
+            # The deep copy of a tensor's row would have the whole tensor.
+            return [one if isinstance(one, BaseException) else copy.deepcopy(copy_buffers(one, ())) for one in outcomes]
+        if self._function.options.copy is None:
+            of_items = {key for objects in self._objects for key in objects}
+            outcomes = [copy_buffers(one, of_items) for one in outcomes]
+            checks.check_reuse([one for one in outcomes if id(one) not in of_items])
+        return outcomes
+
+
+def released(outcomes: list[Any] | BaseException) -> list[Any] | BaseException:
+    """Free what the errors of a call keep, such as tensors. The next call starts before their jobs have ended."""
+    for outcome in outcomes if isinstance(outcomes, list) else [outcomes]:
+        if isinstance(outcome, BaseException):
+            release_frames(outcome)
+    return outcomes

@@ -6,13 +6,17 @@ import asyncio
 from contextvars import Context
 from typing import TYPE_CHECKING, Any
 
+from callboard.backends.batching.function import released
+from callboard.backends.batching.stops import give_up, next_check_s
+from callboard.backends.executors.runs.batch_host import batch_host
 from callboard.core.errors import QueueError
-from callboard.core.execution.batching import BatchQueue, Request, result_of
+from callboard.core.execution.batching import BatchQueue, Request
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from callboard.backends.batching.function import BatchFunction
+    from callboard.core.execution.batch_timeouts import Caller
 
 
 def wake(answered: asyncio.Future[None]) -> None:
@@ -32,10 +36,15 @@ class LoopBatcher:
         self._task: asyncio.Task[Any] | None = None
         self._timer: asyncio.Handle | None = None
 
-    async def acall(self, item: Any) -> Any:
+    @property
+    def is_abandoned(self) -> bool:
+        """True while a batch runs that no caller waits for."""
+        return self._queue.is_abandoned
+
+    async def acall(self, item: Any, caller: Caller | None) -> Any:
         """Return an item's result, or raise its exception."""
         answered = self._loop.create_future()
-        request = Request(item, self._loop.time(), lambda: wake(answered))
+        request = Request(item, self._loop.time(), lambda: wake(answered), caller)
         if self._queue.add(request):
             self._schedule()
         try:
@@ -43,17 +52,22 @@ class LoopBatcher:
         except asyncio.CancelledError:
             await self._withdraw(request)
             raise
-        return result_of(request.outcome)
+        return request.result()
 
     async def _withdraw(self, request: Request) -> None:
-        """Stop waiting. The last caller of a batch cancels it and awaits its end, as if it were its own call."""
+        """Stop waiting. The last caller of a batch cancels it; see `ThreadBatcher._withdraw`."""
         if self._queue.is_idle:  # the answer has crossed the cancel
             return
-        if self._queue.withdraw(request) and self._task is not None:
-            self._task.cancel()
+        if not self._queue.withdraw(request, self._loop.time()) or self._task is None:
+            self._schedule()
+            return
+        self._task.cancel()
+        if batch_host.replace_process is None:
             await asyncio.wait([self._task])
         else:
-            self._schedule()
+            name = self._function.options.name
+            timer = self._loop.call_later(batch_host.kill_grace_s, give_up, self._queue, name, context=Context())
+            self._task.add_done_callback(lambda _: timer.cancel())
 
     def _schedule(self) -> None:
         """Set the timer of the next batch. Even without a delay, the tasks that are ready add their items first."""
@@ -61,7 +75,7 @@ class LoopBatcher:
             self._timer.cancel()
         if self._task is not None:
             return
-        delay_s = self._queue.delay_s(self._loop.time())
+        delay_s = next_check_s(self._queue, self._loop.time())
         if delay_s is None:
             self._on_idle()
         else:
@@ -69,7 +83,7 @@ class LoopBatcher:
 
     def _start_batch(self) -> None:
         if batch := self._queue.take(self._loop.time()):
-            call = self._function.acall([request.item for request in batch])
+            call = self._function.acall(batch)
             self._task = self._loop.create_task(call, name="callboard-batch", context=Context())
             self._task.add_done_callback(self._finish_batch)
         self._schedule()
@@ -77,7 +91,9 @@ class LoopBatcher:
     def _finish_batch(self, task: asyncio.Task[Any]) -> None:
         self._task = None
         if task.cancelled():  # a CancelledError would tell the remaining callers that they were cancelled
-            self._queue.finish(QueueError(f"the call of {self._function.options.name} was cancelled"))
+            self._queue.finish(
+                QueueError(f"the call of {self._function.options.name} was cancelled"), self._loop.time()
+            )
         else:
-            self._queue.finish(task.exception() or task.result())
+            self._queue.finish(released(task.exception() or task.result()), self._loop.time())
         self._start_batch()

@@ -459,7 +459,7 @@ class StepCall(Checkpoint):
         stops.stop_from(self.call, stop.with_traceback(raised.__traceback__))
 
     def _count_stop(self, attempts: int) -> None:
-        if isinstance(stop := self.state.execution.stopped, Snooze):
+        if isinstance(stop := self.state.execution.stopped, Snooze) or self.state.execution.is_timeout_free():
             return
         if self._policy is not None:
             tries = Tries(attempts, self.history.now_ms(), ("Timeout", _STOPPED), self.state.context.token)

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Protocol, Self, TypeVar
 
+from callboard.backends.executors.runs.batch_host import batch_host
 from callboard.backends.executors.runs.leftovers import Leftovers
+from callboard.core.execution.batch_timeouts import Caller
 from callboard.core.records import ErrorRecord
 
 if TYPE_CHECKING:
@@ -86,6 +88,7 @@ class Execution:
     stopped: Exception | None = None
     extra_s = 0.0
     known_leftovers: Leftovers | None = None
+    batch_caller: Caller | None = None
     sent_retry: tuple[BaseException, float] | None = None
     """The error and the delay of a retry that the job has pushed as a new job, as a Celery task does."""
 
@@ -93,6 +96,25 @@ class Execution:
     def executor(self) -> str:
         """The kind of its worker process; empty if it runs in none."""
         return ""
+
+    @property
+    def job_key(self) -> str:
+        """A name for the job that a later job with the same id does not have."""
+        return ""
+
+    @property
+    def is_overdue(self) -> bool:
+        """True if its time limit has passed."""
+        return False
+
+    def is_timeout_free(self) -> bool:
+        """Return True if it has timed out because of other jobs' items in a batched function."""
+        return False
+
+    def join_batches(self) -> None:
+        """Set `batch_caller`. All threads get the same object."""
+        if self.batch_caller is None:
+            vars(self).setdefault("batch_caller", Caller(batch_host.timeouts.get(self.job_key, 0)))
 
     @property
     def spare_slots(self) -> int:

@@ -21,6 +21,8 @@ if TYPE_CHECKING:
 WarningCode = Literal[
     "arguments_changed",
     "batch_not_shared",
+    "batch_result_mixed",
+    "batch_timeout",
     "chat_turn_dropped",
     "child_not_resumed",
     "child_not_retried",
@@ -154,6 +156,16 @@ WARNINGS: Final[dict[WarningCode, Rule]] = {
         warns="no other job can share its call of a [batched function](jobs.md#batched-functions); "
         "only in the log, once for each worker process",
         remedy="use `--executor QUEUE=thread`; in an async job, await `acall`",
+    ),
+    "batch_result_mixed": Rule(
+        warns="a batched function has overwritten an earlier result, or may have returned a list for each kind of "
+        "value; only in the log, once for each worker process",
+        remedy="return a list with a new object for each item, or set `copy=True`",
+    ),
+    "batch_timeout": Rule(
+        warns="the job timed out waiting for a batch with other jobs' items, and runs again without losing an attempt; "
+        "only in the log",
+        remedy="look for the job that then times out alone; if none does, lower `size` or raise the timeout",
     ),
     "progress_not_fraction": Rule(
         warns="the job calls `progress(50)` or `progress(5, 100)`, which show as 100 %; "

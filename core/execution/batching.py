@@ -7,13 +7,22 @@ the batch go before newer items, until a bad item is alone. Threads and event lo
 from __future__ import annotations
 
 import copy
-from collections.abc import Callable, Iterable, Mapping, Sequence, Sized
-from collections.abc import Set as AbstractSet
+import math
 from dataclasses import dataclass
-from itertools import islice
-from typing import Any, NamedTuple
+from functools import partial
+from itertools import chain, islice
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from callboard.core.errors import RetryLater, Snooze, UsageError
+from callboard.core.errors import RetryLater, Snooze
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from callboard.core.execution.batch_timeouts import Caller
+
+_HUNG: Final = "another call of the batched function hangs, so its process is being replaced"
+_SLOW_S: Final = 0.1
+"""Shorter calls are not recorded as waits, which takes a pass over all requests."""
 
 
 class BatchOptions(NamedTuple):
@@ -23,6 +32,7 @@ class BatchOptions(NamedTuple):
     size: int
     wait_s: float
     split_on_error: bool
+    copy: bool | None = None
 
 
 @dataclass(slots=True, eq=False, repr=False)
@@ -31,6 +41,7 @@ class Request:
 
     Attributes:
         notify: Wakes the caller once `outcome` is set.
+        caller: The run of the job that waits, if other jobs share its process.
         outcome: The item's result, or the exception to raise.
         is_withdrawn: The caller has stopped waiting, as after a cancel or a timeout.
     """
@@ -38,8 +49,23 @@ class Request:
     item: Any
     arrived_s: float
     notify: Callable[[], object]
+    caller: Caller | None = None
     outcome: Any = None
     is_withdrawn: bool = False
+
+    @property
+    def isolated_to(self) -> Caller | None:
+        """The run whose items alone may share a call with this one; None if all may."""
+        return self.caller if self.caller is not None and self.caller.timeouts else None
+
+    def result(self) -> Any:
+        """Return the item's result, or raise its exception."""
+        try:
+            if isinstance(self.outcome, BaseException):
+                raise self.outcome
+            return self.outcome
+        finally:
+            self.outcome = None  # else it forms a cycle with its traceback, which keeps the job's variables
 
 
 class BatchQueue:
@@ -54,24 +80,50 @@ class BatchQueue:
         self._options = options
         self._waiting: dict[Request, None] = {}  # an ordered set
         self._halves: list[Sequence[Request]] = []  # a stack
+        self._callers: set[Caller | None] = set()  # those of the running batch
+        self._started_s = 0.0
+        self._flushed_s = -math.inf
+        self._is_hung = False
 
     @property
     def is_idle(self) -> bool:
         """True if no request waits or runs."""
         return not (self.running or self._waiting or self._halves)
 
+    @property
+    def is_abandoned(self) -> bool:
+        """True while a batch runs that no caller waits for."""
+        return bool(self.running) and all(request.is_withdrawn for request in self.running)
+
     def add(self, request: Request) -> bool:
         """Queue a request, and return True if that changes when the next batch is due."""
+        if self._is_hung:
+            _answer(request, Snooze(0, _HUNG))
+            return False
         self._waiting[request] = None
+        if request.caller is not None:
+            request.caller.waits[request] = partial(self._record_unfinished, request)
         return len(self._waiting) in (1, self._options.size)
 
-    def withdraw(self, request: Request) -> Sequence[Request]:
+    def withdraw(self, request: Request, now_s: float) -> Sequence[Request]:
         """Keep a request out of further calls. Return the running batch if this was the last caller to wait for it."""
         request.is_withdrawn = True
         self._waiting.pop(request, None)
-        if request in self.running and all(other.is_withdrawn for other in self.running):
-            return self.running
-        return ()
+        if request.caller is not None and request.caller.waits.pop(request, None):
+            self._record_unfinished(request, now_s)
+        return self.running if request in self.running and self.is_abandoned else ()
+
+    def flush(self, now_s: float) -> None:
+        """Make the waiting requests due."""
+        self._flushed_s = now_s
+
+    def give_up(self) -> None:
+        """Snooze the callers behind the running batch, now and until it ends."""
+        self._is_hung = True
+        for request in chain(self._waiting, *self._halves):
+            _answer(request, Snooze(0, _HUNG))
+        self._waiting.clear()
+        self._halves.clear()
 
     def delay_s(self, now_s: float) -> float | None:
         """Return the time until the waiting requests are due, or None if there are none."""
@@ -80,6 +132,8 @@ class BatchQueue:
         if len(self._waiting) >= self._options.size:
             return 0.0
         oldest = next(iter(self._waiting))
+        if oldest.isolated_to is not None or oldest.arrived_s <= self._flushed_s:
+            return 0.0
         return max(oldest.arrived_s + self._options.wait_s - now_s, 0.0)
 
     def take(self, now_s: float) -> Sequence[Request]:
@@ -87,15 +141,23 @@ class BatchQueue:
         while self._halves and not self.running:
             self.running = [request for request in self._halves.pop() if not request.is_withdrawn]
         if not self.running and self.delay_s(now_s) == 0:
-            self.running = list(islice(self._waiting, self._options.size))
+            only = next(iter(self._waiting)).isolated_to
+            self.running = list(islice((one for one in self._waiting if one.isolated_to is only), self._options.size))
             for request in self.running:
                 del self._waiting[request]
+        self._callers = {request.caller for request in self.running}
+        self._started_s = now_s
         return self.running
 
-    def finish(self, outcomes: list[Any] | BaseException) -> None:
+    def finish(self, outcomes: list[Any] | BaseException, now_s: float) -> None:
         """End the running batch, with an outcome for each item or with what the function has raised."""
         batch = self.running
+        if now_s - self._started_s > _SLOW_S:
+            for request in chain(batch, self._waiting, *self._halves):
+                if request.caller is not None and not request.is_withdrawn:
+                    request.caller.finished_s = max(request.caller.finished_s, self._held_up_s(request, now_s))
         self.running = ()
+        self._is_hung = False
         if isinstance(outcomes, BaseException):
             # A request to come back later is not about one item, and smaller batches would only add to the load.
             if self._options.split_on_error and len(batch) > 1 and not isinstance(outcomes, RetryLater | Snooze):
@@ -104,38 +166,25 @@ class BatchQueue:
                 return
             outcomes = [outcomes] * len(batch)
         for request, outcome in zip(batch, outcomes, strict=True):
-            if not request.is_withdrawn:
-                may_be_shared = isinstance(outcome, BaseException) and len(batch) > 1
-                request.outcome = _copy_error(outcome) if may_be_shared else outcome
-                request.notify()
+            may_be_shared = isinstance(outcome, BaseException) and len(batch) > 1
+            _answer(request, _copy_error(outcome) if may_be_shared else outcome)
+
+    def _record_unfinished(self, request: Request, now_s: float) -> None:
+        if request.caller is not None:
+            request.caller.unfinished_s = max(request.caller.unfinished_s, self._held_up_s(request, now_s))
+
+    def _held_up_s(self, request: Request, now_s: float) -> float:
+        """Return the time for which a request has waited for the running batch, if that has other jobs' items."""
+        has_others = self.running and self._callers != {request.caller}
+        return now_s - max(self._started_s, request.arrived_s) if has_others else 0.0
 
 
-def outcomes_of(returned: Any, items: int, name: str) -> list[Any]:
-    """Return each item's part of what the function has returned. If that does not fit, each gets an error."""
-    kind = returned.__class__
-    if issubclass(kind, str | bytes | Mapping | AbstractSet) or not issubclass(kind, Iterable):
-        problem = "None" if returned is None else f"a value of type {kind.__name__}"
-    elif hasattr(kind, "columns"):  # iterating over a data frame gives its columns, and not its rows
-        problem = f"a {kind.__name__}"
-    elif not issubclass(kind, Sized):
-        problem = f"an iterator ({kind.__name__})"
-    else:
-        outcomes = list(returned)
-        if len(outcomes) == items:
-            return outcomes
-        problem = f"a list of {len(outcomes):,}"
-    error = UsageError(
-        f"the batched function {name} returned {problem} for a batch of {items:,}: "
-        "return a list with one result or exception for each item, in the same order"
-    )
-    return [error] * items
-
-
-def result_of(outcome: Any) -> Any:
-    """Return an item's result, or raise its exception."""
-    if isinstance(outcome, BaseException):
-        raise outcome
-    return outcome
+def _answer(request: Request, outcome: Any) -> None:
+    if request.caller is not None:
+        request.caller.waits.pop(request, None)
+    if not request.is_withdrawn:
+        request.outcome = outcome
+        request.notify()
 
 
 def _copy_error(error: BaseException) -> BaseException:

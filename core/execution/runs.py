@@ -22,7 +22,7 @@ class EndKind(IntEnum):
     CANCELLED = 6
     INTERRUPTED = 7  # killed by a stop of its node: at the deadline, or by a signal to all processes
     UNKNOWN_JOB = 8  # the app of this node does not define it
-    DISPLACED = 9  # its process was killed because of another job, so it is not at fault
+    DISPLACED = 9  # it was stopped because of another job, so it is not at fault
     ASLEEP = 10  # it sleeps, or waits for an event or another job
 
 

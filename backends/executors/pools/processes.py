@@ -16,6 +16,7 @@ from callboard.backends.executors.worker_process.program_output import new_marke
 from callboard.backends.system import SOFT_SIGNAL, used_bytes
 from callboard.core.definitions.retry import backoff
 from callboard.core.errors import CodecError
+from callboard.core.execution.batch_timeouts import remember
 from callboard.core.execution.lost_jobs import extras_allowed, extras_missing
 from callboard.core.execution.runs import ChildEvent, EndKind, RunEnd
 from callboard.core.records import Backoff, Token
@@ -41,6 +42,7 @@ _STOP_ACK_S: Final = 1.0
 """Seconds within which the node gets a service-wide stop signal that has already killed a worker process."""
 _RSS_EVERY_S: Final = 1.0
 _FEW_JOBS: Final = 100
+_JOB_KEY_MAX_BYTES: Final = 1_000
 _TEXT_MAX: Final = 40_000  # a line of 8,192 bytes, each of them escaped
 _FROM_PROCESSES: Final = frozenset(
     {
@@ -83,6 +85,7 @@ class WorkerProcesses:
         self._retry: Timer | None = None
         self._refusal = ""
         self._extra_failed = False
+        self._batch_timeouts: dict[str, int] = {}  # kept here, since a hung batch ends its process
 
     @property
     def wanted(self) -> int:
@@ -256,6 +259,7 @@ class WorkerProcesses:
             context.queues,
             options.pass_through is not None,
             retries=context.retries,
+            kill_grace_s=options.kill_grace_s,
         )
         context.host.fork(link, settings)
 
@@ -389,7 +393,7 @@ class WorkerProcesses:
         if not later:  # else the next poll delivers these outcomes
             context.deliver()
 
-    def _handle(self, link: ProcessLink, kind: int, rest: list[Any]) -> None:
+    def _handle(self, link: ProcessLink, kind: int, rest: list[Any]) -> None:  # noqa: C901 - a branch per kind
         """Handle a frame, with the lock held. Raises CodecError."""
         jobs = self._context.jobs
         if kind == FromProcess.WAKE and len(rest) == 1:
@@ -405,6 +409,8 @@ class WorkerProcesses:
             self._logged(link, _event_of(link, rest))
         elif kind == FromProcess.LINE:
             self._pass_through(rest)
+        elif kind == FromProcess.BATCH_TIMEOUT:
+            self._count_batch_timeout(rest)
         elif kind == FromProcess.AWAITS_SLOT:
             link.start.awaits_slot = True
             self._take_over(link)
@@ -427,10 +433,24 @@ class WorkerProcesses:
             case _:
                 raise CodecError("a worker process sent an invalid line of output")
 
+    def _count_batch_timeout(self, parts: list[Any]) -> None:
+        """Tell all worker processes of a job that a batch has held up, before it can run again."""
+        match parts:
+            case [str(job_key)] if len(job_key.encode()) <= _JOB_KEY_MAX_BYTES:
+                count = self._batch_timeouts.get(job_key, 0) + 1
+            case _:
+                raise CodecError("not the key of a job")
+        remember(self._batch_timeouts, job_key, count)
+        for link in self.links:
+            if link.ready:
+                link.socket.write(frame(ToProcess.BATCH_TIMEOUTS, {job_key: count}))
+
     def _retiring(self, link: ProcessLink) -> None:
         link.draining = link.recycle = True
         self._context.jobs.accept_again(link.work.take_back())
-        if not self._single:  # it exits by itself, after its on_child_stop hooks
+        if self._single:
+            self._context.host.io_loop.call(self.tend)
+        else:  # it exits by itself, after its on_child_stop hooks
             link.last_ends = []
             self._kill_later(link, self._context.host.clock.boot_s() + _END_GRACE_S, "it did not end")
 
@@ -447,6 +467,8 @@ class WorkerProcesses:
 
     def _ready(self, link: ProcessLink) -> None:
         link.ready = True
+        if self._batch_timeouts:
+            link.socket.write(frame(ToProcess.BATCH_TIMEOUTS, self._batch_timeouts))
         link.rss.initial_bytes = used_bytes(link.pid)
         self._memory.add(link)
         self._context.log_event("child.started", link)

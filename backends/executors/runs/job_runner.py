@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import os
 import subprocess
+import time
 import traceback
 from contextlib import suppress
 from types import AsyncGeneratorType, GeneratorType
@@ -206,6 +207,10 @@ class Run(Execution):
         return self.batch.runs.executor
 
     @property
+    def job_key(self) -> str:
+        return f"{self.context.job_id} {self.job.pushed_ms}"
+
+    @property
     def spare_slots(self) -> int:
         is_limited = self.body.options.get("limit") or self.context.tenant
         return 0 if is_limited or not self.definition.is_async else self.batch.runs.async_slots // 2
@@ -223,8 +228,12 @@ class Run(Execution):
 
     @property
     def is_overdue(self) -> bool:
-        """True if its time limit has passed."""
         return boot_ns() - self.started_ns >= (self.batch.timeout_s + self.extra_s) * NS
+
+    def is_timeout_free(self) -> bool:
+        if self.batch_caller is None or self.job.at_most_once or self._is_cancelled or not self.is_overdue:
+            return False
+        return self.batch_caller.is_timeout_free(self.batch.timeout_s, time.monotonic())
 
     def stop(self, thread: int | None, *, cancelled: bool) -> str:
         """Mark the run as stopped, and return why. The caller then raises in `thread`, or cancels the job's task."""

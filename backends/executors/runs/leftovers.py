@@ -5,9 +5,12 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.executors.runs.programs import Programs, own_programs
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
 
 _PROGRAM: Final = "a program that ran when it was stopped"
 
@@ -20,6 +23,7 @@ class Leftovers:
         helpers: As `Attempt.helpers`, for the whole run.
         stopped_programs: Those of its stopped steps, and its own once it is stopped.
         tasks: The asyncio tasks that its stopped steps have left.
+        abandoned: The batched calls that it has left, by description. Each function tells whether one still runs.
         reason: Why the process must be retired, whatever ends meanwhile.
         is_broken: True if something that the process keeps may be unusable, so that no retry should run here.
     """
@@ -32,6 +36,7 @@ class Leftovers:
         self.helpers: dict[object, int | None] = {}
         self.stopped_programs: set[Programs] = set()
         self.tasks: list[Any] = []
+        self.abandoned: dict[str, Callable[[], bool]] = {}
         self.reason = ""
         self.is_broken = False
 
@@ -55,6 +60,9 @@ class Leftovers:
         """Return why the process must be retired after this run, or an empty string."""
         if self.reason:
             return self.reason
+        for what, is_running in list(self.abandoned.items()):
+            if is_running():
+                return what
         if any(one.left for one in list(self.stopped_programs)):
             return _PROGRAM
         return "a task of a stopped step" if any(not task.done() for task in self.tasks) else ""

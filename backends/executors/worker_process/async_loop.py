@@ -162,6 +162,8 @@ class AsyncProcess(WorkerProcess):
                 self.memory.words[RECEIVED] = 1
             elif kind == ToProcess.SLOTS:
                 self._resize(*rest)
+            elif kind == ToProcess.BATCH_TIMEOUTS:
+                self.take_batch_timeouts(*rest)
             elif kind == ToProcess.END:
                 self._ended = True
                 self._loop.stop()

@@ -29,6 +29,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 from callboard.backends.executors.hosts.lifecycle_hooks import SLOT_VARIABLE, HookFailed, start_child, stop_child
 from callboard.backends.executors.ports import providers
 from callboard.backends.executors.runs.aio import AsyncRunner
+from callboard.backends.executors.runs.batch_host import batch_host
 from callboard.backends.executors.runs.django_db import (
     django_async_connections,
     django_connections,
@@ -45,6 +46,7 @@ from callboard.backends.interpreter.process_state import surroundings
 from callboard.backends.system import DONT_WAIT, NS, at_fork, boot_ns, fence, readable
 from callboard.core.definitions.hooks import hooks, hooks_for
 from callboard.core.errors import CodecError
+from callboard.core.execution.batch_timeouts import remember
 from callboard.core.execution.process_death import SlotState
 from callboard.core.execution.runs import EndKind
 from callboard.core.job import job_here
@@ -90,6 +92,7 @@ class ProcessSettings(NamedTuple):
         queues: The queues of its pool, which select its hooks.
         passes_through: The node wants every line of output as it is.
         retries: The pool's `max_attempts` and the fields of its backoff.
+        kill_grace_s: The time in which code that was stopped must end.
     """
 
     kind: str
@@ -102,6 +105,7 @@ class ProcessSettings(NamedTuple):
     queues: Sequence[str] = ()
     passes_through: bool = False
     retries: tuple[int, Sequence[float]] | None = None
+    kill_grace_s: float = 0.0
 
 
 class CompletionReporter:
@@ -180,11 +184,15 @@ class WorkerProcess:
         self.around: dict[bool, Around] | None = None
         self.aio = AsyncRunner()
         output.connect(self.channel, settings.lines_per_s, settings.line_max, passes_through=settings.passes_through)
+        if settings.kind != "process":
+            batch_host.replace_process = self._retire
+            batch_host.kill_grace_s = settings.kill_grace_s
         at_fork(after_in_child=self._after_fork)
 
     def _after_fork(self) -> None:
         self.forked = True
         self.runs.memory = None
+        batch_host.replace_process = None
         self.channel.closed = True
         self.output.disconnect()
 
@@ -324,7 +332,30 @@ class WorkerProcess:
             self.channel.log_event("job.usage", run.token, {"of_job": run.context.job_id})  # for its pid
         if ending is None:
             return run.ending()
-        return run.with_step_error(with_timeout_message(ending, run.batch.timeout_s))
+        return self._after_batches(run, run.with_step_error(with_timeout_message(ending, run.batch.timeout_s)))
+
+    def _after_batches(self, run: Run, ending: Ending) -> Ending:
+        """Report a failed run that other jobs' items have held up, and make its timeout free."""
+        caller = run.batch_caller
+        if caller is None or ending.error is None or ending.permanent:
+            return ending
+        is_free = ending.kind is EndKind.TIMED_OUT and run.is_timeout_free()
+        if run.is_overdue or caller.unfinished_s:  # the latter also after a timeout in the job's own code
+            self.channel.send(frame(FromProcess.BATCH_TIMEOUT, run.job_key))
+        if not is_free:
+            return ending
+        message = "it timed out waiting for a batch with other jobs' items, and runs again without losing an attempt"
+        run.log_event("job.warning", {"code": "batch_timeout", "subject": run.definition.name, "message": message})
+        return Ending(EndKind.DISPLACED)
+
+    def take_batch_timeouts(self, timeouts: dict[str, int]) -> None:
+        """Store the counts of a BATCH_TIMEOUTS frame."""
+        for job_key, times in timeouts.items():
+            remember(batch_host.timeouts, job_key, times)
+
+    def _retire(self, left: str) -> None:
+        self.left_behind(None, left)
+        self.channel.send(frame(FromProcess.RETIRING))
 
     def retire_if_needed(self, run: Run) -> None:
         """Have this process replaced if a stop of the run, or of one of its steps, has left or killed something."""

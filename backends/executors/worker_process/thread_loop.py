@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import threading
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.executors.runs.aio import AsyncRunner
 from callboard.backends.executors.shared_memory import RECEIVED
@@ -48,17 +48,22 @@ class ThreadProcess(WorkerProcess):
             if self.channel.sock.fileno() not in ready:
                 continue
             for kind, *rest in self.receive(wait=False):
-                if kind == ToProcess.RUN:
-                    self.take(*rest)
-                    self._wakeup.wake_one()
-                elif kind == ToProcess.LIMIT:
-                    self._limit(*rest)
-                elif kind == ToProcess.GIVEN_UP:
-                    self.memory.words[RECEIVED] = 1
-                elif kind == ToProcess.SLOTS:
-                    self._resize(*rest)
-                elif kind == ToProcess.END:
+                if kind == ToProcess.END:
                     return
+                self._handle(kind, rest)
+
+    def _handle(self, kind: int, rest: list[Any]) -> None:
+        if kind == ToProcess.RUN:
+            self.take(*rest)
+            self._wakeup.wake_one()
+        elif kind == ToProcess.LIMIT:
+            self._limit(*rest)
+        elif kind == ToProcess.GIVEN_UP:
+            self.memory.words[RECEIVED] = 1
+        elif kind == ToProcess.SLOTS:
+            self._resize(*rest)
+        elif kind == ToProcess.BATCH_TIMEOUTS:
+            self.take_batch_timeouts(*rest)
 
     def _resize(self, slots: int) -> None:
         """Start threads, or let surplus threads exit as they become idle.

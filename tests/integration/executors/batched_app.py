@@ -1,9 +1,12 @@
 """Jobs that share calls of a model. The item `held` keeps its batch running while a file of that name exists."""
 
 import asyncio
+import contextlib
+import gc
 import os
 import threading
 import time
+import weakref
 from pathlib import Path
 
 import callboard
@@ -33,6 +36,10 @@ def model(items):
 
 @batched
 async def async_model(items):
+    while "deaf" in items:
+        list(pauses(items))
+        with contextlib.suppress(asyncio.CancelledError):
+            await asyncio.Event().wait()
     for pause_s in pauses(items):
         await asyncio.sleep(pause_s)
     return [item.upper() for item in items]
@@ -66,3 +73,47 @@ def step(item: str):
 @callboard.job(name="batched.astep", strict=True)
 async def astep(item: str):
     return await callboard.current_job().astep("model", async_model, item)
+
+
+@callboard.step(max_attempts=1)
+def model_once(item: str):
+    return model(item)
+
+
+@callboard.job(name="batched.once", strict=True)
+def once(item: str):
+    return callboard.current_job().step("model", model_once, item)
+
+
+@callboard.job(name="batched.to_thread")
+async def to_thread(item: str):
+    return await asyncio.to_thread(model, item)
+
+
+@callboard.job(name="batched.impatient")
+async def impatient(item: str):
+    async with asyncio.timeout(1):
+        return await model.acall(item)
+
+
+loaded = weakref.WeakSet()
+
+
+class Model:
+    def __init__(self):
+        loaded.add(self)
+        self.predict = callboard.batched(self.forward)
+
+    def forward(self, items):
+        return items
+
+
+@callboard.job(name="batched.load")
+def load(item: str):
+    return Model().predict(item)
+
+
+@callboard.job(name="batched.count")
+def count(item: str):
+    gc.collect()
+    return len(loaded) + sum(thread.name == item for thread in threading.enumerate())

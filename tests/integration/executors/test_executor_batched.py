@@ -3,8 +3,11 @@
 import os
 import shutil
 import signal
+import subprocess
+import sys
 from pathlib import Path
 
+import nativekit
 import pytest
 from clikit import Place
 from kit import eventually
@@ -56,7 +59,7 @@ def test_jobs_of_several_tenants_share_a_call_and_a_bad_one_fails_alone(service,
 def test_a_cancel_and_a_timeout_within_a_call_spare_the_other_job(service, executor, job):
     with service.start(executor) as node:
         cancelled, spared = service.ask(job, "held", "b")
-        timed_out = service.ask(job, "a", timeout=2)
+        timed_out = service.ask(job, "a", timeout=2, at_most_once=True)
         eventually(service.calls, WAIT_S, "the call has begun")
         service.client.queue.cancel(cancelled)
         assert "cancelled" in service.results([cancelled])[0]
@@ -70,14 +73,86 @@ def test_a_cancel_and_a_timeout_within_a_call_spare_the_other_job(service, execu
 
 @pytest.mark.slow
 @shared
-@pytest.mark.parametrize("job", ["plain", "awaited", "acall"])
-@pytest.mark.parametrize(("item", "processes"), [("held", 1), ("native", 2)])
-def test_a_call_that_hangs_ends_with_its_last_job(service, executor, job, item, processes):
-    with service.start(executor):
-        for error in service.results(service.ask(job, item, "a", "b", timeout=2)):
-            assert "timeout" in error.lower()
+@pytest.mark.parametrize(
+    ("job", "item"),
+    [
+        *((job, "held") for job in ("plain", "awaited", "once", "to_thread")),
+        ("plain", "native"),
+        ("acall", "native"),
+        ("awaited", "deaf"),
+    ],
+)
+def test_an_item_that_hangs_costs_the_other_jobs_no_attempt(service, executor, job, item):
+    with service.start(executor) as node:
+        hung, *good = service.results(service.ask(job, item, "a", "b", timeout=2))
+        assert "timeout" in hung.lower()
+        assert good == ["A", "B"]
+        node.wait_event("job.warning", code="batch_timeout")
         assert service.results(service.ask(job, *"cde")) == list("CDE")
-    assert len({pid for pid, _ in service.calls()}) == processes
+    assert (len({pid for pid, _ in service.calls()}) == 1) == (item == "held")
+
+
+@pytest.mark.slow
+def test_an_async_function_that_blocks_the_shared_loop_gets_its_process_replaced(service):
+    with service.start("asyncio"):
+        assert "timeout" in service.results(service.ask("awaited", "native", "a", "b", timeout=2))[0]
+        assert service.results(service.ask("awaited", *"cde")) == list("CDE")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("executor", ["process", "thread", "asyncio"])
+def test_a_hung_call_that_its_job_has_left_gets_its_process_replaced(service, executor):
+    with service.start(executor, wait_s=0) as node:
+        assert "timeout" in service.results(service.ask("impatient", "native", timeout=3))[0].lower()
+        assert service.results(service.ask("acall", *"abc")) == list("ABC")
+        assert "batched function model" in node.wait_event("job.left_behind")["left"]
+
+
+@pytest.mark.slow
+@shared
+def test_a_stopping_node_starts_the_batch_that_waits(service, executor):
+    with service.start(executor) as node:
+        ids = service.ask("awaited", "a")
+        eventually(lambda: service.client.store.job(ids[0]).started_ms, WAIT_S, "the job has started")
+        assert node.stop() == 0
+    assert service.client.queue.result(ids[0], timeout=0) == "A"
+
+
+@pytest.mark.slow
+def test_an_unused_model_is_freed_with_its_thread(service):
+    with service.start("thread"):
+        assert service.results(service.ask("load", *"ab")) == list("ab")
+        eventually(lambda: service.results(service.ask("count", "callboard-batch")) == ["0"], WAIT_S, "both are gone")
+
+
+ARRAYS = """
+import asyncio, callboard, numpy, pandas
+
+output = numpy.zeros((4, 2))
+
+@callboard.batched(size=4)
+async def model(items):
+    for image, frame in items:
+        image /= 2
+        image.resize(1, 2, refcheck=False)
+        frame["x"] *= frame.pop("factor")
+    if len(items) > 2:
+        raise MemoryError
+    output[: len(items)] = [image[0] + frame["x"][0] for image, frame in items]
+    return output[: len(items)]
+
+async def main():
+    items = [(numpy.full(2, 2.0 * n), pandas.DataFrame({"x": [n], "factor": [10]})) for n in range(8)]
+    rows = await asyncio.gather(*map(model, items))
+    assert [row.tolist() for row in rows] == [[11 * n] * 2 for n in range(8)], rows
+
+asyncio.run(main())
+"""
+
+
+@pytest.mark.slow
+def test_arrays_and_data_frames_are_restored_and_rows_are_copied():
+    subprocess.run([sys.executable, "-c", ARRAYS], env=os.environ | nativekit.variables(), timeout=WAIT_S, check=True)
 
 
 @pytest.mark.slow

@@ -4,8 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
+import gc
+import random
 import threading
 import time
+import weakref
+from array import array
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
@@ -13,6 +17,8 @@ import pytest
 
 import callboard
 from callboard.backends.executors.runs.job_runner import describe
+from callboard.backends.interpreter.error_frames import release_frames
+from callboard.core.execution.batch_timeouts import FREE_TIMEOUTS_MAX, Caller
 from callboard.core.execution.batching import BatchOptions, BatchQueue, Request
 
 NEVER_S = 3_600
@@ -23,8 +29,8 @@ WAIT_S = 30
 def together(request):
     """Return a function that batches these items in one call, and gives each caller's result or exception."""
 
-    def run(function, items, **options):
-        decorate = callboard.batched(size=len(items), wait=NEVER_S, **options)
+    def run(function, items, size=None, **options):
+        decorate = callboard.batched(size=size or len(items), wait=NEVER_S, **options)
         if request.param == "threads":
             call = decorate(function)
             with ThreadPoolExecutor(len(items)) as pool:
@@ -63,7 +69,7 @@ def test_a_bad_item_fails_alone(together):
     assert (type(bad), bad.__context__) == (ZeroDivisionError, None)
     assert sorted(model.sizes) == [1, 1, 2, 2, 4, 4, 8]
     assert "numbers.pop" in describe(bad).traceback
-    assert "result_of" not in describe(bad).traceback
+    assert "self.outcome" not in describe(bad).traceback
 
 
 def test_a_returned_exception_is_raised_for_its_item(together):
@@ -133,10 +139,10 @@ def test_a_batch_is_due_when_it_is_full_or_its_oldest_item_has_waited():
     for request in requests:
         queue.add(request)
     assert queue.take(4) == requests[:3]
-    queue.withdraw(requests[0])
-    queue.finish(ValueError())
+    queue.withdraw(requests[0], 4)
+    queue.finish(ValueError(), 4)
     assert queue.take(4) == requests[1:3]
-    queue.finish([1, 2])
+    queue.finish([1, 2], 4)
     assert (queue.take(12), queue.delay_s(12)) == ((), 1)
     assert queue.take(13) == requests[3:]
 
@@ -263,3 +269,201 @@ def test_a_step_stores_one_item_s_result_with_its_type(way):
     job_id = queue.push(job.bind())
     callboard.testing.drain(queue)
     assert (queue.result(job_id, timeout=0), calls) == ("spam", [["spam"]])
+
+
+@dataclass(frozen=True, slots=True)
+class Row:
+    numbers: object
+
+
+class Picture:
+    def __init__(self, numbers):
+        self.numbers = numbers
+
+
+BUFFERS = (list, bytearray, lambda numbers: array("d", numbers), lambda numbers: memoryview(bytearray(numbers)))
+WRAPPERS = (lambda inner: inner, lambda inner: {"numbers": inner}, lambda inner: (threading.Lock(), inner), Row)
+WIDTH = 3
+BAD, LARGE = 1, 2
+
+
+def numbers_in(value):
+    if isinstance(value, dict | tuple):
+        return numbers_in(value["numbers" if isinstance(value, dict) else 1])
+    return numbers_in(value.numbers) if hasattr(value, "numbers") else value
+
+
+class UntidyModel:
+    """It changes its items, reuses its output buffer, has little device memory, and refuses some items."""
+
+    def __init__(self, seed, size):
+        draw = random.Random(seed)
+        self.output = [draw.choice(BUFFERS)([0] * WIDTH) for _ in range(size)]
+        self.wrap = draw.choice(WRAPPERS)
+        self.returns_errors = draw.random() < 0.5
+        self.capacity = draw.randint(1, size + 2)
+        self.tensors = weakref.WeakSet()
+
+    def allocate(self, count):
+        tensors = []
+        for _ in range(count):
+            if len(self.tensors) >= self.capacity:
+                raise MemoryError
+            tensors.append(Picture(None))
+            self.tensors.add(tensors[-1])
+        return tensors
+
+    def __call__(self, items):
+        tensors = []
+        results = []
+        for numbers, row in zip(map(numbers_in, items), self.output, strict=False):
+            for at in range(1, WIDTH):
+                numbers[at] += 1
+                row[at] = int(numbers[at]) * 2
+            try:
+                tensors += self.allocate(100 if numbers[0] == LARGE else 1)
+            except MemoryError as error:
+                raise RuntimeError("out of device memory") from error
+            try:
+                1 / (int(numbers[0]) - BAD)
+                results.append(self.wrap(row))
+            except ZeroDivisionError as error:
+                if not self.returns_errors:
+                    raise
+                results.append(error)
+        return results
+
+
+def random_items(seed, count):
+    draw = random.Random(seed)
+    rows = [[draw.choice([0, 0, 0, 0, BAD, LARGE]), *draw.sample(range(100), WIDTH - 1)] for _ in range(count)]
+    return [draw.choice([*WRAPPERS, Picture])(draw.choice(WRAPPERS)(draw.choice(BUFFERS)(row))) for row in rows]
+
+
+def shown(value):
+    return repr(value) if isinstance(value, Exception) else list(numbers_in(value))
+
+
+def unbatched(model, item):
+    try:
+        return model([item])[0]
+    except (RuntimeError, ZeroDivisionError) as error:
+        return error
+
+
+def test_each_caller_gets_what_an_unbatched_call_gives(together):
+    for seed in range(25):
+        size = 2 + seed % 5
+        items, alone = random_items(seed, 2 * size), random_items(seed, 2 * size)
+        expected = [shown(unbatched(UntidyModel(seed, size), item)) for item in alone]
+        assert list(map(shown, together(UntidyModel(seed, size), items, size))) == expected, seed
+        assert list(map(shown, items)) == list(map(shown, alone)), seed
+
+
+class Client:
+    def __init__(self):
+        self.lock = threading.Lock()
+        self.sent = []
+
+
+def test_items_and_shared_results_keep_their_identity_through_a_split(together):
+    kept = [Picture([1.0]), {"user": "ada"}, [], Client(), Row("label")]
+    cache = []
+
+    def look_up(items):
+        for _, client, shared, _ in items:
+            client.sent.append(1)
+            shared.append(1)
+        if len(items) == len(kept):
+            raise MemoryError
+        return [(kept[at], vector) for at, _, _, vector in items]
+
+    items = [(at, Client(), cache, [0.5]) for at in range(len(kept))]
+    for (at, client, _, vector), result in zip(items, together(look_up, items), strict=True):
+        assert list(map(id, result)) == [id(kept[at]), id(vector)]
+        assert client.sent == [1, 1]
+    assert len(cache) == 2 * len(kept)
+
+
+@pytest.mark.parametrize(("copy", "item", "is_same"), [(None, [1], False), (False, [1, 1], True), (True, [], False)])
+def test_the_option_chooses_the_copies(together, copy, item, is_same):
+    output = [0.0]
+
+    def model(items):
+        for one in items:
+            one.append(1)
+        (_only,) = items
+        return [output]
+
+    first, _ = together(model, items := [[], []], copy=copy)
+    assert (items[0], first is output) == (item, is_same)
+
+
+@pytest.mark.parametrize("copy", [None, True])
+def test_another_reused_result_is_copied_on_request_and_else_gets_a_warning(copy, caplog):
+    output = {}
+
+    @callboard.batched(copy=copy)
+    def label(texts):
+        output["label"] = texts[0]
+        return [output]
+
+    first, *_ = map(label, "abc")
+    assert (first["label"], caplog.text.count("set copy=True")) == (("a", 0) if copy else ("c", 1))
+
+
+def test_a_list_for_each_kind_of_value_is_not_taken_for_two_results(together, caplog):
+    def classify(texts):
+        return list(texts), [0.5] * len(texts)
+
+    assert all("returned a tuple of 2" in str(error) for error in together(classify, "abcd", 2))
+    assert together(lambda texts: tuple([text, 0.5] for text in texts), "abcd", 2) == [[one, 0.5] for one in "abcd"]
+    assert not caplog.text
+    together(classify, "ab", split_on_error=False)
+    assert "one for each kind of value" in caplog.text
+
+
+def test_freeing_an_error_spares_the_generator_that_passed_it_on():
+    def reader():
+        try:
+            int("text")
+        except ValueError as error:
+            yield error
+        yield "alive"
+
+    release_frames(next(reading := reader()))
+    assert next(reading) == "alive"
+
+
+def test_an_unused_function_is_freed_without_a_collection():
+    model = Inverse()
+    reference = weakref.ref(model)
+    gc.disable()
+    try:
+        assert callboard.batched(model)(2) == 0.5
+        del model
+        assert reference() is None
+    finally:
+        gc.enable()
+
+
+@pytest.mark.parametrize(
+    ("timeouts", "call_s", "ends", "free"),
+    [
+        (0, 2, False, [True, True, True]),
+        (0, 0.5, False, [False, False, False]),
+        (0, 6, True, [True, True, True]),
+        (0, 4, True, [False, False, False]),
+        (1, 9, False, [False, True, True]),
+        (FREE_TIMEOUTS_MAX, 9, False, [False, False, False]),
+    ],
+)
+def test_a_timeout_is_free_after_a_long_wait_for_the_items_of_others(timeouts, call_s, ends, free):
+    queue = BatchQueue(BatchOptions("model", size=2, wait_s=0, split_on_error=True))
+    callers = [Caller(timeouts) for _ in range(3)]
+    for caller in callers:
+        queue.add(Request(None, 0, list, caller))
+    assert len(queue.take(0)) == (1 if timeouts else 2)
+    if ends:
+        queue.finish([1, 2], call_s)
+    assert [caller.is_timeout_free(10, call_s) for caller in callers] == free

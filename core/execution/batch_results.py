@@ -1,0 +1,94 @@
+"""The checks that a batched function returns one result for each item, and a result of its own."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sized
+from collections.abc import Set as AbstractSet
+from typing import TYPE_CHECKING, Any, Final
+
+from callboard.core.errors import UsageError
+from callboard.core.execution.batch_copies import SCALARS, is_array, is_flat, parts_of
+
+if TYPE_CHECKING:
+    from callboard.core.durable.job_warnings import WarningCode
+    from callboard.core.execution.batching import BatchOptions
+
+_REMEDY: Final = "return a list with one result or exception for each item, in the same order"
+
+
+class ResultChecks:
+    """The checks of one function, with what its earlier calls have shown.
+
+    Attributes:
+        warnings: The messages for its callers to log, by their codes.
+    """
+
+    def __init__(self, options: BatchOptions) -> None:
+        self.warnings: dict[WarningCode, str] = {}
+        self._options = options
+        self._tuples_fit: bool | None = None
+        self._last_results: list[Any] = []
+        self._before: dict[int, tuple[Any, list[Any]]] = {}
+
+    def outcomes_of(self, returned: Any, items: int) -> list[Any]:
+        """Return each item's part of what the function has returned. If that does not fit, each gets an error.
+
+        Raises:
+            UsageError: Only smaller batches can show whether it fits.
+        """
+        kind = returned.__class__
+        if issubclass(kind, str | bytes | Mapping | AbstractSet) or not issubclass(kind, Iterable):
+            problem = "None" if returned is None else f"a value of type {kind.__name__}"
+        elif hasattr(kind, "columns"):  # iterating over a data frame gives its columns, and not its rows
+            problem = f"a {kind.__name__}"
+        elif not issubclass(kind, Sized):
+            problem = f"an iterator ({kind.__name__})"
+        else:
+            outcomes = list(returned)
+            is_tuple = issubclass(kind, tuple)
+            if self._tuple_fits(outcomes, items) if is_tuple else len(outcomes) == items:
+                return outcomes
+            problem = f"a {'tuple' if is_tuple else 'list'} of {len(outcomes):,}"
+        name = self._options.name
+        error = UsageError(f"the batched function {name} returned {problem} for a batch of {items:,}: {_REMEDY}")
+        return [error] * items
+
+    def _tuple_fits(self, parts: list[Any], items: int) -> bool:
+        """Return False for `return labels, scores`, which has the right length for a batch of two."""
+        if items == 1 or len(parts) != items or any(_length_of(part) != items for part in parts):
+            self._tuples_fit = self._tuples_fit or len(parts) == items
+            return len(parts) == items
+        if self._tuples_fit is not None:
+            return self._tuples_fit
+        message = (
+            f"the batched function {self._options.name} returned a tuple of {items:,} lists for a batch of {items:,}, "
+            f"which may be one for each item or one for each kind of value: {_REMEDY}"
+        )
+        if self._options.split_on_error:
+            raise UsageError(message)
+        self.warnings["batch_result_mixed"] = message
+        return True
+
+    def begin_call(self) -> None:
+        """Note the contents of the last call's results, which their callers may have changed."""
+        self._before = {id(one): (one, list(parts_of(one))) for one in self._last_results}
+
+    def check_reuse(self, results: list[object]) -> None:
+        """Warn if a call has overwritten a result of the last one. That may be meant, so it is not copied."""
+        flat = [one for one in results if type(one) not in SCALARS and (parts := parts_of(one)) and is_flat(parts)]
+        for one in flat:
+            _, before = self._before.get(id(one), (None, None))
+            if before is not None and is_flat(before) and before != list(parts_of(one)):
+                self.warnings["batch_result_mixed"] = (
+                    f"the batched function {self._options.name} has changed a {type(one).__name__} that it had "
+                    "returned before, so a job may see another's result: return new objects, or set copy=True "
+                    "(copy=False if jobs are meant to share it)"
+                )
+        self._before = {}
+        self._last_results = flat  # only these, since others may keep a device's memory
+
+
+def _length_of(part: Any) -> int | None:
+    """Return the length of a list or an array, and None for anything else."""
+    has_length = part.__class__ is list or (is_array(part) and getattr(part, "ndim", 1))
+    return len(part) if has_length else None
