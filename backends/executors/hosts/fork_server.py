@@ -52,8 +52,9 @@ _STATUS_PLACEHOLDER: Final = -1 << 31
 class ForkServer:
     """The fork server's state: its control socket and unreaped worker processes."""
 
-    def __init__(self, sock: socket.socket, output: Output) -> None:
+    def __init__(self, sock: socket.socket, output: Output, node_pid: int) -> None:
         """Take over the connected socket."""
+        self._node_pid = node_pid
         self._channel = FdChannel(sock)
         self._output = output
         self._processes: dict[int, int] = {}
@@ -153,7 +154,9 @@ class ForkServer:
             self._end()
 
     def _on_term(self, *_: object) -> None:
-        self._stopping = True
+        """Stop if the signal means that the node has died. One sent to all processes is left to the node."""
+        if os.getppid() != self._node_pid:
+            self._stopping = True
 
     def _listen(self) -> None:
         frames = self._channel.arrived()
@@ -287,6 +290,7 @@ class ForkServer:
         message = frame(FromForkServer.EXITED, ident, pid, _STATUS_PLACEHOLDER)
         signal.set_wakeup_fd(-1)
         linux.outlive_parent()  # the socket signals the node's exit
+        signal.signal(signal.SIGTERM, signal.SIG_IGN)  # which the guard inherits
         os.dup2(self._channel.sock.fileno(), 0)
         pidfd = open_pidfd(pid)
         os.set_inheritable(pidfd, True)  # noqa: FBT003 - the system's function takes it so
@@ -296,7 +300,6 @@ class ForkServer:
         with contextlib.suppress(OSError):  # not every system has this shell
             if is_alive:
                 os.execv(guard.SHELL, [guard.SHELL, "-c", guard.ASLEEP, "guard", *command])  # noqa: S606 - ours
-        signal.pthread_sigmask(signal.SIG_BLOCK, (signal.SIGTERM,))  # until the guard has its handler
         with contextlib.suppress(OSError):  # such as that this Python has been removed
             os.execv(sys.executable, command)  # noqa: S606 - ours
         guard.guard(0, pid, pidfd, message)
@@ -342,7 +345,7 @@ def main() -> None:
     linux.adopt_orphans()
     sock = socket.socket(fileno=fd)
     sock.set_inheritable(False)
-    fork_server = ForkServer(sock, Output())
+    fork_server = ForkServer(sock, Output(), node)
     if state_fd:
         fork_server.resume(*state_fd)
     else:

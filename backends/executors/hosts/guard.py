@@ -12,21 +12,19 @@ import posix
 import select
 import sys
 
-_signal = __import__("_signal")  # the C module behind `signal`, which avoids loading enum
 _REAP_MS = 10_000
 """The interval at which exited orphans of jobs are reaped."""
 _STATUS_BYTES = 4
 _LINE_BYTES = 64
-_END = "end"
 SHELL = "/bin/dash"
-ASLEEP = f"""trap 'end={_END}' TERM; read -r _; trap '' TERM; exec "$@" $end"""
-"""The shell script that waits for SIGTERM, or a line or EOF from the node, and then execs its arguments.
+ASLEEP = 'read -r _; exec "$@"'
+"""The shell script that waits for a line or EOF from the node, and then execs its arguments.
 
 The shell must not receive SIGCHLD, or it would reap the worker process and lose its exit status.
 """
 
 
-def guard(node: int, pid: int, pidfd: int, exit_frame: bytes, *, ends: bool = False) -> None:
+def guard(node: int, pid: int, pidfd: int, exit_frame: bytes) -> None:
     """Guard the worker process until it or the node exits. Never returns.
 
     Args:
@@ -34,19 +32,12 @@ def guard(node: int, pid: int, pidfd: int, exit_frame: bytes, *, ends: bool = Fa
         pid: The worker process's pid.
         pidfd: Its pidfd.
         exit_frame: The frame that reports the worker process's exit. Its last bytes are replaced by the status.
-        ends: Stop everything at once.
     """
     poll = select.poll()
     poll.register(node, select.POLLIN)
-    try:
-        poll.register(pidfd, select.POLLIN)
-        _signal.signal(_signal.SIGTERM, _end)
-        _signal.pthread_sigmask(_signal.SIG_UNBLOCK, (_signal.SIGTERM,))
-        while not (ends or _ended(poll.poll(_REAP_MS), node)):
-            _reap(pid)
-        _signal.signal(_signal.SIGTERM, _signal.SIG_IGN)  # within `try`: it may come with the node's end
-    except SystemExit:  # from a service's manager
-        _signal.signal(_signal.SIGTERM, _signal.SIG_IGN)
+    poll.register(pidfd, select.POLLIN)
+    while not _ended(poll.poll(_REAP_MS), node):
+        _reap(pid)
     try:
         status = _status(pid)
         _end_all()
@@ -73,10 +64,6 @@ def _ended(ready: list[tuple[int, int]], node: int) -> bool:
         return True
 
 
-def _end(*_: object) -> None:
-    raise SystemExit
-
-
 def _reap(pid: int) -> None:
     """Reap exited processes, except for the worker process."""
     while True:
@@ -92,4 +79,4 @@ def _end_all() -> None:
 
 
 if __name__ == "__main__":
-    guard(int(sys.argv[1]), int(sys.argv[2]), int(sys.argv[3]), bytes.fromhex(sys.argv[4]), ends=_END in sys.argv[5:])
+    guard(int(sys.argv[1]), int(sys.argv[2]), int(sys.argv[3]), bytes.fromhex(sys.argv[4]))

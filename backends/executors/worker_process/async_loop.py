@@ -28,6 +28,7 @@ from callboard.backends.executors.shared_memory import (
 from callboard.backends.executors.wire import ToProcess
 from callboard.backends.executors.worker_process.base import COMPLETED, NOT_STARTED, STARTED, WorkerProcess
 from callboard.backends.executors.worker_process.output import exit_on_bug
+from callboard.backends.executors.worker_process.sigterm import SignalWakeup
 from callboard.backends.interpreter.process_state import running_loop, set_running_loop, surroundings
 from callboard.backends.interpreter.statements import interrupt_statements, limit_behind
 from callboard.backends.interpreter.thread_interrupt import Target
@@ -110,6 +111,8 @@ class AsyncProcess(WorkerProcess):
             threading.Thread(target=self._listen, name="callboard-listen", daemon=True).start()
         else:
             self._loop.add_reader(self.channel.sock, self._readable)
+            signals = SignalWakeup()
+            self._loop.add_reader(signals.sock, signals.clear)
         self._blocked = False
         signal.signal(SOFT_SIGNAL, self._on_blocked)
         self.ready()

@@ -8,6 +8,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.executors.shared_memory import Barrier, SharedState
+from callboard.backends.executors.worker_process.sigterm import leave_sigterm_to_node
 from callboard.core.execution.stop_signal import put_up
 
 if TYPE_CHECKING:
@@ -44,6 +45,7 @@ def serve_node(
     _reseed()
     stop_signal.in_worker_process = True
     put_up(stop_signal)
+    leave_sigterm_to_node(stop_signal)
     process: WorkerProcess = process_class(settings.kind)(sock, memory, settings, output)
     process.start(inherited)
     process.serve()

@@ -10,6 +10,7 @@ from callboard.backends.executors.shared_memory import RECEIVED
 from callboard.backends.executors.wire import ToProcess
 from callboard.backends.executors.worker_process.base import WorkerProcess
 from callboard.backends.executors.worker_process.output import exit_on_bug
+from callboard.backends.executors.worker_process.sigterm import SignalWakeup
 from callboard.backends.executors.worker_process.slot import Slot
 from callboard.backends.interpreter.process_state import surroundings
 from callboard.backends.interpreter.statements import interrupt_statements
@@ -38,10 +39,13 @@ class ThreadProcess(WorkerProcess):
         waker = Waker()
         self.channel.request_drain = waker.notify
         self._resize(self.settings.slots)
-        wait = waiting_for(self.channel.sock, waker)
+        signals = SignalWakeup()
+        wait = waiting_for(self.channel.sock, waker, signals.sock)
         self.ready()
         while True:
             ready = wait()
+            if signals.sock.fileno() in ready:
+                signals.clear()
             if waker.fileno() in ready:
                 waker.clear()
                 self.channel.drain()

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import os
 import signal
 from contextlib import closing, contextmanager
 
 import pytest
 from brokerkit import WAIT_S, Project
 from clikit import NodeProcess
-from kit import eventually
+from kit import eventually, family
 
 pytestmark = [pytest.mark.slow, pytest.mark.linux]
 TASKS = """
@@ -52,11 +53,13 @@ def in_a_task(shop, expression):
     return shop(f"outcome(evaluate.delay({expression!r}))")
 
 
-def test_sigterm_waits_for_tasks_and_sends_celerys_signals(shop):
+@pytest.mark.parametrize("to_all", [False, True])
+def test_sigterm_waits_for_tasks_and_sends_celerys_signals(shop, to_all):
     with started(shop) as node:
         task_id = shop("early.delay('early')")
         shop.wait_line("early")
-        node.signal(signal.SIGTERM)
+        for pid in family(node.process.pid) if to_all else [node.process.pid]:
+            os.kill(pid, signal.SIGTERM)
         assert node.wait_event("supervisor.stopping")["grace_s"] > 365 * 86_400
         shop.wait_line("shutting down")
         assert "shut down" not in shop.ledger

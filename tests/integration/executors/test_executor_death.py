@@ -41,7 +41,7 @@ def rig(hosts, kind):
         ("exits_hard", {"status": 0}, "exit status 0"),
         ("kills_itself", {}, "SIGKILL"),
         ("kills_itself", {"number": int(signal.SIGSEGV)}, "SIGSEGV"),
-        ("kills_itself", {"number": int(signal.SIGTERM)}, "SIGTERM"),
+        pytest.param("kills_itself", {"number": int(signal.SIGTERM)}, "SIGTERM", marks=pytest.mark.slow),
     ],
 )
 def test_a_job_whose_process_dies_under_it_is_charged_and_the_next_one_runs(rig, name, arguments, how):
@@ -80,14 +80,14 @@ def test_a_process_killed_from_outside_takes_nobody_elses_jobs_along(rig, kind, 
 @pytest.mark.parametrize("reported", ["before", "behind"])
 @pytest.mark.parametrize("struck", ["worker", "fork_server"])
 def test_a_signal_to_all_processes_of_a_node_that_stops_is_no_failure_of_the_job(kind, struck, reported, tmp_path):
-    """As systemd sends it by default; the node gets it before or after its worker processes die."""
+    """Unlike SIGTERM, these end them; the node stops before or after its worker processes die."""
     with running(kind, slots=1) as rig:
         token = rig.start("gate", path=str(tmp_path / "never"), started=str(tmp_path / "started"))
         eventually(lambda: pids(tmp_path / "started"), 10, "it runs")
         if reported == "before":
             rig.pool.hold()
         (run,) = rig.pool.running()
-        os.kill(run.child_pid if struck == "worker" else rig.host.fork_server_pid, signal.SIGTERM)
+        os.kill(*((run.child_pid, signal.SIGINT) if struck == "worker" else (rig.host.fork_server_pid, signal.SIGKILL)))
         if reported == "behind":
             eventually(lambda: not rig.pool.running(), 10, "its process is dead")
             assert not rig.recorder.ends

@@ -97,11 +97,17 @@ def test_a_guard_that_is_asleep_wakes_to_reap_what_jobs_leave_behind(kind, tmp_p
         assert [event.fields for event in rig.recorder.of("child.died")] == [{"status": "ended with exit status 3"}]
 
 
-@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL])
-def test_a_guard_that_is_killed_takes_its_process_along_and_both_are_replaced(kind, number):
+def test_a_guard_leaves_sigterm_to_the_node(kind):
+    with running(kind) as rig:
+        os.kill(rests(rig), signal.SIGTERM)
+        assert "exit status 3" in rig.run("exits_hard", status=3).error.message
+        assert not rig.recorder.of("template.died")
+
+
+def test_a_guard_that_is_killed_takes_its_process_along_and_both_are_replaced(kind):
     with running(kind) as rig:
         worker_pid = eventually(lambda: rig.recorder.of("child.started"), 30, "its worker process")[0].pid
-        os.kill(rests(rig), number)
+        os.kill(rests(rig), signal.SIGKILL)
         rig.recorder.wait(lambda recorder: recorder.of("template.died"), "its end")
         assert rig.run("nothing").kind == EndKind.COMPLETED
         assert not alive(worker_pid)
