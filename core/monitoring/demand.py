@@ -44,11 +44,8 @@ def demand(store: JobStore, queues: Sequence[str] | None, has_leader: Callable[[
     if jobs := wanted(counts, closed) + (count_runnable(store, waiting) if waiting else 0):
         return jobs
     now_ms = store.store_now_ms()
-    timed = [
-        [one.queue for one in head if one.position <= now_ms]
-        for head in store.read_wait_lists([ListHead(LATER, PAGE_MAX), ListHead(ADMIT_LATER, PAGE_MAX)]).heads
-    ]
-    ticks = [row for row in store.schedules() if _is_tick_due(row, now_ms)]
+    timed = queues_due(store, now_ms)
+    ticks = [row for row in store.schedules() if is_tick_due(row, now_ms)]
     debounced = debounce.due_queues(store, PAGE_MAX)
     if any(queues is None or queue in queues for queue in (*debounced, *(row.job.queue for row in ticks))):
         return 1
@@ -59,10 +56,16 @@ def demand(store: JobStore, queues: Sequence[str] | None, has_leader: Callable[[
     ):
         return 1
     is_unknown = any(len(due) >= PAGE_MAX for due in (*timed, debounced)) or any(row.steps for row in ticks)
-    return int((is_unknown or _needs_leader(store)) and not has_leader())
+    return int((is_unknown or needs_leader(store)) and not has_leader())
 
 
-def _is_tick_due(row: ScheduleRow, now_ms: int) -> bool:
+def queues_due(store: JobStore, now_ms: int) -> list[list[str]]:
+    """Return the queues of the first delayed jobs that are due: of those without keys, and of those with keys."""
+    heads = store.read_wait_lists([ListHead(LATER, PAGE_MAX), ListHead(ADMIT_LATER, PAGE_MAX)]).heads
+    return [[one.queue for one in head if one.position <= now_ms] for head in heads]
+
+
+def is_tick_due(row: ScheduleRow, now_ms: int) -> bool:
     """Return whether a cron entry has a tick to decide. Unlike `schedule.due`, this needs no payload key."""
     try:
         tick_ms = None if row.paused else next_after(parse(row.cron, row.timezone), row.last_tick_ms)
@@ -71,10 +74,17 @@ def _is_tick_due(row: ScheduleRow, now_ms: int) -> bool:
     return tick_ms is not None and tick_ms <= now_ms
 
 
-def _needs_leader(store: JobStore) -> bool:
-    """Return whether a workflow, a wake-up, a freed key or a saga waits for a leader, which alone knows its queue."""
+def needs_leader(store: JobStore, until_ms: int | None = None) -> bool:
+    """Return whether a workflow, a wake-up, a freed key or a saga waits for a leader, which alone knows its queue.
+
+    With `until_ms`, wake-ups and sagas count if they are due by then. Otherwise all wake-ups do, and the sagas due now.
+    """
     found = store.read_entries(
-        [InList(WAKES, limit=1), InList(PLAN, limit=1, last=URGENT), InList(SAGA, limit=PAGE_MAX, last=None)],
+        [
+            InList(WAKES, limit=1, last=until_ms or NUMBER_MAX),
+            InList(PLAN, limit=1, last=URGENT),
+            InList(SAGA, limit=PAGE_MAX, last=until_ms),
+        ],
         feed_max=PAGE_MAX,
     )
     wakeups, plans, sagas = found.entries
