@@ -62,7 +62,7 @@ def test_heartbeats_renewals_and_time_need_no_full_poll(rig: Rig, full_polls):
 
 
 @pytest.mark.smoke("postgresql")
-def test_the_first_poll_after_a_quiet_time_sees_each_change(rig: Rig, monkeypatch):
+def test_the_first_poll_after_a_quiet_time_sees_each_change(rig: Rig):
     store, session = rig.store, rig.node()
     node = store.sessions()[0].info
     jobs = []
@@ -91,7 +91,7 @@ def test_the_first_poll_after_a_quiet_time_sees_each_change(rig: Rig, monkeypatc
         settle(rig)
         change()
         seen = store.poll(rig.epoch)
-        with monkeypatch.context() as patch:
+        with pytest.MonkeyPatch.context() as patch:
             patch.setattr(poll_cache, "AGE_MAX_MS", 0)
             assert seen == store.poll(rig.epoch), name
 

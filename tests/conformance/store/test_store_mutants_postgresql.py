@@ -37,6 +37,7 @@ if TYPE_CHECKING:
 
 concurrent = suite("test_store_concurrent")
 finishing = suite("test_store_finish")
+idle = suite("test_store_idle_calls")
 races = suite("test_store_races")
 moving = suite("test_store_races_moving")
 taking = suite("test_store_take")
@@ -51,6 +52,16 @@ edited = partial(edit, postgresql_dialect())
 def wait_list_not_compared(patch: Patch) -> None:
     """Any job that waits for a node that knows it is given."""
     edited("leader.choose", "line = $1", "left(line, 7) = left($1::text, 7)", patch)
+
+
+def expired_term_renewed(patch: Patch) -> None:
+    """A renewal compares only the version."""
+    edited("kv.renew_term", " AND place > now_ms", "", patch)
+
+
+def digest_without_the_fence(patch: Patch) -> None:
+    """A deposed leader goes on with its cached poll."""
+    edited("leader.digest", "epoch, owner,", "", patch)
 
 
 def fence_read_without_a_lock(patch: Patch) -> None:
@@ -187,6 +198,8 @@ CAUGHT: list[tuple[Mutant, Check]] = [
     (unknown_job_is_released, unroutable.check_nobody_else_is_given_it),
     (wait_list_not_compared, unroutable.check_unroutable_list_per_queue_and_name),
     (the_ended_session_takes, partial(taking.test_an_ended_session_takes_nothing, how="ended")),
+    (expired_term_renewed, idle.test_a_renewal_needs_the_terms_version_and_comes_before_its_end),
+    (digest_without_the_fence, idle.test_a_quiet_leader_is_fenced_at_its_next_poll),
 ]
 """Each mutant, and the check that must fail."""
 

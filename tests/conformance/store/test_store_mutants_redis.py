@@ -26,6 +26,7 @@ assigning = suite("test_store_assign")
 awaiting = suite("test_store_await")
 changes = suite("test_store_changes")
 finishing = suite("test_store_finish")
+idle = suite("test_store_idle_calls")
 losses = suite("test_store_losses")
 notifying = suite("test_store_notifications")
 operators = suite("test_store_operators")
@@ -216,6 +217,14 @@ MUTANTS: dict[str, tuple[Callable[[Patch], None], Check]] = {
         sees("a job ends"),
     ),
     "another pool is not noted": (in_lua("pools", "  mark_changed(session)", ""), sees("a beat tells of another pool")),
+    "an expired term is renewed": (
+        in_lua("renew_term", " or term[Entry.position] <= NOW", ""),
+        idle.test_a_renewal_needs_the_terms_version_and_comes_before_its_end,
+    ),
+    "other pools are no change for the poll": (
+        in_lua("heartbeat", "  wrote()", "  wrote_quietly()"),
+        idle.test_the_first_poll_after_a_quiet_time_sees_each_change,
+    ),
     "a drain is not noted": (in_lua("drain", "mark_changed(session)", ""), sees("the node is drained")),
     "a session opened again is not noted": (
         in_lua("open_session", "mark_changed(held)", ""),

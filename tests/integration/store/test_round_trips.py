@@ -385,7 +385,7 @@ def test_leader_keeps_a_connection_and_renews_without_connecting(proxied):
         before = proxy.round_trips[port]
         assert cluster.renew(term, 60.0)
         assert PORT[kind](cluster._renewals) == port
-        assert proxy.round_trips[port] - before == 2
+        assert proxy.round_trips[port] - before == 1
         assert cluster.campaign("boot-2", 60.0) is None
         assert cluster._renewals.pool._idle
         cluster.resign(term)
