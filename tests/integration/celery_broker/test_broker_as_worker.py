@@ -125,3 +125,11 @@ def test_sigusr1_lets_a_revoked_task_clean_up(shop):
 def test_a_refused_task_is_named(shop):
     shop.append("app.task(name='clicks', Strategy='celery.worker.strategy.default')(hold)")
     assert "Strategy of task 'clicks'" in shop.python("-m", "callboard", "node", "--celery", "broker_app").stderr
+
+
+def test_a_burst_runs_the_tasks_that_wait_and_exits(shop):
+    task_id = shop("evaluate.delay('6 * 7')")
+    with started(shop, "--burst") as node:
+        assert node.wait(WAIT_S) == 0
+    assert shop.outcome(task_id) == 42
+    assert shop.ledger[-1] == "shut down"

@@ -105,8 +105,8 @@ def test_a_signal_begins_a_graceful_stop_that_waits_for_what_runs(place, number)
 
 @pytest.mark.parametrize("executor", KINDS)
 def test_a_signal_to_all_processes_costs_a_job_no_attempt(place, executor):
-    """As systemd stops a service that says nothing of it."""
-    with place.node("--executor", executor) as node:
+    """As systemd stops a service that says nothing of it. This job outlasts its grace period."""
+    with place.node("--executor", executor, "--stop-grace", "0.2") as node:
         job = place.push("wait_for", "--arg", "path=never", "--max-attempts", "1")
         eventually((place.folder / "never.started").exists, 20.0, "the job runs")
         for pid in family(node.process.pid):

@@ -33,7 +33,7 @@ def snapshot():
         "path": sys.path,
         "timeout": socket.getdefaulttimeout(),
         "locale": locale.setlocale(locale.LC_ALL),
-        "handlers": [str(signal.getsignal(number)) for number in signals],
+        "handlers": [getattr(handler, "__name__", str(handler)) for handler in map(signal.getsignal, signals)],
         "timer": signal.getitimer(signal.ITIMER_REAL)[0] > 0,
         "output": type(sys.stdout.buffer).__name__,
     }

@@ -232,7 +232,7 @@ def test_processes_lead_a_session_read_nothing_and_inherit_nothing(tmp_path, kin
             assert kinds.count("pipe") == (4 if kind == "process" else 2)  # and the copies that mark a job's output
             assert kinds.count("/dev/null") == 1
             sockets = own.count("socket")
-            assert sockets == {"process": 1, "thread": 1, "asyncio": 3}[kind]  # a loop has a pair of its own
+            assert sockets == {"process": 1, "thread": 3, "asyncio": 5}[kind]  # a pair for signals, and the loop's
             assert own.count("/memfd") == 1  # its shared memory
             assert own.count("anon_inode") == {"process": 1, "thread": 2, "asyncio": 2}[kind]  # stop; waker, selector
             assert len(own) == sockets + 1 + own.count("anon_inode")
