@@ -37,6 +37,10 @@ class Slots:
         self._owners.append(owner)
         if len(self._owners) <= self.count:
             return True
+        return self.wait(owner, timeout_s)
+
+    def wait(self, owner: object, timeout_s: float) -> bool:
+        """Go on waiting, in the same position, after `acquire` has returned False."""
         granted = self._waiting[owner] = queue.SimpleQueue()
         if self._owners.index(owner) >= self.count:
             with suppress(queue.Empty):

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import threading
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
     from collections.abc import Callable
+
+POOL_TIMER: Final = "callboard-pool-timer"
+"""The name of the thread that shrinks a connection pool. A forked child starts its own."""
 
 
 def started(target: Callable[[], None], name: str) -> threading.Thread:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import re
 from functools import lru_cache
 from typing import TYPE_CHECKING, Final
 
@@ -45,3 +46,12 @@ def flag_of(name: str, value: str) -> bool:
     if value.lower() not in (*TRUE, *FALSE):
         raise InvalidArgument(f"{name} in the store's address is true or false")
     return value.lower() in TRUE
+
+
+@lru_cache(maxsize=16)  # so that it warns once
+def connection_limit_of(value: str) -> int:
+    """Parse `connection_limit`, and return 0 for none. Another client may share the address, so no value is refused."""
+    if re.fullmatch(r"[0-9]{0,9}", value):
+        return int(value or 0)
+    _LOG.warning("connection_limit in the store's address is ignored: it must be a whole number")
+    return 0

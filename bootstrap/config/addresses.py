@@ -97,6 +97,7 @@ _SHOWN: Final = frozenset(
         "unix_socket",
         "charset",
         "auth_plugin",
+        "connection_limit",
         # libpq's
         "service",
         "servicefile",

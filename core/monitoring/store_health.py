@@ -98,7 +98,8 @@ class StoreHealth(NamedTuple):
                 threshold,
                 (
                     f"{load.connections:,} of {load.connections_max:,} connections are in use: raise "
-                    f"{load.connections_setting}, or lower the nodes' --connections-max"
+                    f"{load.connections_setting}, or lower the nodes' --connections-max or the address's "
+                    "connection_limit="
                 ),
             )
         if 0 < (threshold := round(load.memory_max_bytes * SHARE_MAX)) <= load.memory_bytes and not load.evicts_cache:

@@ -11,8 +11,9 @@ from typing import Final
 
 from callboard.backends.executors.hosts import linux
 from callboard.backends.interpreter.process_state import running_loop
+from callboard.backends.threads import POOL_TIMER
 
-_FORK_SAFE: Final = frozenset({"jemalloc_bg_thd"})
+_FORK_SAFE: Final = frozenset({"jemalloc_bg_thd", POOL_TIMER})
 """Threads that a child does without. jemalloc, which pyarrow and polars contain, takes its locks around a fork."""
 
 

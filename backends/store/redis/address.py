@@ -11,7 +11,7 @@ from redis.exceptions import AuthenticationError
 
 from callboard.backends import keepalive
 from callboard.backends.logins import Login
-from callboard.backends.store.url_options import flag_of, read_options
+from callboard.backends.store.url_options import connection_limit_of, flag_of, read_options
 from callboard.core.checks import did_you_mean
 from callboard.core.errors import InvalidArgument
 
@@ -59,6 +59,7 @@ class RedisAddress:
         servers: The host and port of each possible primary, or of each Sentinel.
         service: The Sentinel service name, or "" without Sentinel.
         login: The object that keeps the credentials in `arguments` current.
+        connection_limit: The size of a process's pool, or 0 for the default.
     """
 
     shown: str
@@ -68,6 +69,7 @@ class RedisAddress:
     login: Login = field(repr=False, compare=False)
     servers: tuple[tuple[str, int], ...] = ()
     service: str = ""
+    connection_limit: int = 0
 
     @property
     def store_key(self) -> bytes:
@@ -118,8 +120,9 @@ def parse_address(url: str) -> RedisAddress:
         place = ",".join(f"{host}:{port}" for host, port in servers)
         shown = f"{parts.scheme}://{place}/{f'{service}/' if service else ''}{arguments['db']}"
     arguments |= _take_tls(options, encrypted=scheme == "rediss")
+    connection_limit = connection_limit_of(options.pop("connection_limit", ""))
     if options:
-        known = ("name", "db", *(_TLS_FILES if scheme == "rediss" else ()))
+        known = ("name", "db", "connection_limit", *(_TLS_FILES if scheme == "rediss" else ()))
         raise InvalidArgument(
             f"a Redis address has no option {min(options)!r}{did_you_mean(min(options), known)}; "
             f"{parts.scheme}:// has {', '.join(known)}"
@@ -132,6 +135,7 @@ def parse_address(url: str) -> RedisAddress:
         _tracked_login(url, arguments),
         () if socket else servers,
         service,
+        connection_limit,
     )
 
 

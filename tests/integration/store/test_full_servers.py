@@ -56,14 +56,15 @@ def test_refused_callers_wait_for_the_connection_in_use(server):
 
 
 def test_a_node_leaves_the_last_connections_to_others(monkeypatch):
-    monkeypatch.setattr("callboard.backends.store.pool.SCARCE_REST_S", 0.0)
+    monkeypatch.setattr("callboard.backends.store.pool.SCARCE_REST_S", 0.01)
     monkeypatch.setattr("callboard.backends.store.pool.REST_S", 600.0)
     settings = {"max_connections": "10", "superuser_reserved_connections": "0"}
     with servers.postgresql(settings=settings) as server, closing(open_store(server.url, SystemClock())) as store:
+        store.pool.fit(10, connection_limit=10)
         store.pool.resize(10)
         store.grow_sparingly()
         for at_once, kept in ((3, 3), (9, 1)):
             with ExitStack() as reads:
                 for _ in range(at_once):
                     reads.enter_context(store._read_tx(("operator.counts",)))
-            assert len(store.pool._idle) == kept
+            eventually(lambda kept=kept: len(store.pool._idle) == kept, WAIT_S, f"{kept} are kept")

@@ -7,6 +7,7 @@ from typing import Any, Final, NamedTuple
 from urllib.parse import parse_qsl, unquote, urlsplit
 
 from callboard.backends.logins import Login
+from callboard.backends.store.url_options import connection_limit_of
 from callboard.core.errors import InvalidArgument, StoreUnavailable
 
 from .errors import is_refused
@@ -43,6 +44,7 @@ class MariadbAddress(NamedTuple):
     ssl_cipher: str = ""
     bind_address: str = ""
     scheme: str = "mariadb"
+    connection_limit: int = 0
 
     def __repr__(self) -> str:
         """Show the address without the password."""
@@ -124,6 +126,8 @@ def parse_address(url: str) -> MariadbAddress:
         raise InvalidArgument(
             f"the address of a {title} store names a database: {scheme}://USER:PASSWORD@HOST/DATABASE"
         )
+    options = parse_options(given, title)
+    connection_limit = connection_limit_of(options.pop("connection_limit", ""))
     return MariadbAddress(
         parts.hostname or "localhost",
         port,
@@ -131,5 +135,6 @@ def parse_address(url: str) -> MariadbAddress:
         Login(url, is_refused),
         database,
         scheme=scheme,
-        **parse_options(given, title),
+        connection_limit=connection_limit,
+        **options,
     )

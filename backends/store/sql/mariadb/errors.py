@@ -128,12 +128,6 @@ def is_refused(error: BaseException) -> bool:
     return code_of(error) in {ER.ACCESS_DENIED_ERROR, _NO_PASSWORD}
 
 
-def is_full(error: Exception) -> bool:
-    """Return True if the server has no connection left, for anybody or for this user."""
-    cause = error.cause if isinstance(error, QueueError) else None
-    return code_of(cause or error) in {ER.CON_COUNT_ERROR, ER.TOO_MANY_USER_CONNECTIONS, ER.USER_LIMIT_REACHED}
-
-
 def is_elsewhere(error: BaseException) -> bool:
     """Return True if the server is read-only or partitioned. A new connection may reach the current primary."""
     return code_of(error) in {*_READ_ONLY, _NOT_REPLICATED, ER.UNKNOWN_COM_ERROR}

@@ -31,7 +31,7 @@ MIGRATION_TIMEOUT_S: Final = 3_600
 """The read timeout for schema changes, which are slow on large tables."""
 _SERVER: Final = (
     "SELECT @@version, @@max_allowed_packet, @@innodb_flush_log_at_trx_commit, @@log_bin, @@binlog_format, "
-    "@@sync_binlog"
+    "@@sync_binlog, @@max_connections, @@max_user_connections"
 )
 
 
@@ -42,6 +42,7 @@ class Server(NamedTuple):
         packet_max_bytes: The maximum message size.
         unsynced: The variable that lets commits return before they are on disk, or "" if commits are durable.
         galera: The server is a node of a multi-primary Galera cluster.
+        connections_max: The server's connection limit, or the user's if that is lower.
     """
 
     flavor: Flavor
@@ -49,6 +50,7 @@ class Server(NamedTuple):
     packet_max_bytes: int
     unsynced: str
     galera: bool
+    connections_max: int = 0
 
 
 def prepare(address: MariadbAddress, wait_s: float, prefix: str = PREFIX) -> Server:
@@ -100,7 +102,7 @@ def _ask(raw: Driver, text: str) -> tuple[tuple[Any, ...], ...]:
 
 
 def _inspect(raw: Driver, name: str) -> Server:
-    ((version, packet_max_bytes, flush, log_bin, log_format, sync_binlog),) = _ask(raw, _SERVER)
+    ((version, packet_max_bytes, flush, log_bin, log_format, sync_binlog, *limits),) = _ask(raw, _SERVER)
     if packet_max_bytes < PACKET_MIN_BYTES:
         raise StoreUnavailable(
             f"job store {name}: the server takes messages of {packet_max_bytes:,} bytes only; set "
@@ -115,7 +117,9 @@ def _inspect(raw: Driver, name: str) -> Server:
     unsynced = "" if flush == 1 else "innodb_flush_log_at_trx_commit"
     if raw.flavor is MYSQL and log_bin and sync_binlog != 1:  # its recovery rolls back what the binary log lacks
         unsynced = unsynced or "sync_binlog"
-    return Server(raw.flavor, version, packet_max_bytes, unsynced, galera)
+    return Server(
+        raw.flavor, version, packet_max_bytes, unsynced, galera, min((one for one in limits if one > 0), default=0)
+    )
 
 
 def versions_at(raw: Driver, name: str, prefix: str) -> Versions:

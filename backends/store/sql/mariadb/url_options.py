@@ -51,7 +51,7 @@ _ALLOWED: Final[dict[str, dict[str, Sequence[str]]]] = {
 }
 """The modes that each value of each option allows."""
 _OF_TLS: Final = ("ssl_ca", "ssl_capath", "ssl_cert", "ssl_key", "ssl_key_password", "ssl_cipher")
-_OWN: Final = ("ssl_mode", *_OF_TLS, "socket", "bind_address")
+_OWN: Final = ("ssl_mode", *_OF_TLS, "socket", "bind_address", "connection_limit")
 _UNUSED: Final = frozenset(
     {
         "charset",
@@ -74,7 +74,6 @@ _UNUSED: Final = frozenset(
         "auto_reconnect",
         "pool",
         "pool_timeout",
-        "connection_limit",
         "server_timezone",
         "time_zone",
         "server_version",
@@ -113,7 +112,7 @@ def parse_options(pairs: Sequence[tuple[str, str]], title: str) -> dict[str, str
                 f"a {title} store's address has no option {name!r}{did_you_mean(name, known)}; it has "
                 f"{', '.join(known)}"
             )
-        if not value or "\0" in value:
+        if name != "connection_limit" and (not value or "\0" in value):
             raise InvalidArgument(f"the option {name} of a {title} store's address is empty")
     if "ssl_key" in given and "ssl_cert" not in given:
         raise InvalidArgument("ssl_key needs ssl_cert beside it")

@@ -14,7 +14,7 @@ from psycopg.conninfo import conninfo_to_dict, make_conninfo
 from callboard.backends import keepalive
 from callboard.backends.logins import Login
 from callboard.backends.store.primaries import order_of
-from callboard.backends.store.url_options import FALSE, TRUE, log_unused
+from callboard.backends.store.url_options import FALSE, TRUE, connection_limit_of, log_unused
 from callboard.core.checks import did_you_mean
 from callboard.core.errors import InvalidArgument, UnknownOption
 
@@ -26,7 +26,6 @@ _UNUSED: Final = frozenset(
         "supa",
         "workaround",
         "uselibpqcompat",
-        "connection_limit",
         "pool",
         "pool_timeout",
         "socket_timeout",
@@ -67,6 +66,8 @@ class PostgresqlAddress:
             InvalidArgument: The address is invalid.
         """
         self._timeout_s, (self._url, self._listen) = timeout_s, _split_listen(url)
+        self.connection_limit = connection_limit_of(parse_qs(url.partition("?")[2]).get("connection_limit", [""])[-1])
+        """The size of a process's pool, or 0 for the default."""
         url, self.schema = _split_schema(_for_libpq(self._url))
         """The schema of callboard's tables, or "" for the user's search path."""
         try:
@@ -179,7 +180,7 @@ def _for_libpq(url: str) -> str:
             hosts.append(value)
         elif name == "options" and re.search(r"-c\+|\+-", value):
             options.append(option.replace("+", "%20"))  # SQLAlchemy's space, which libpq takes literally
-        else:
+        elif name != "connection_limit":
             options.append(option)
     if modes & {"verify-ca", "verify-full"}:
         modes.discard("require")
@@ -239,7 +240,13 @@ def _split_schema(url: str) -> tuple[str, str]:
 def _refuse_unknown_options(url: str) -> None:
     if "@" in url.partition("?")[2]:  # the query may be the end of a password
         return
-    known = ["table", "schema", *_LISTEN, *(one.keyword.decode() for one in psycopg.pq.Conninfo.get_defaults())]
+    known = [
+        "table",
+        "schema",
+        "connection_limit",
+        *_LISTEN,
+        *(one.keyword.decode() for one in psycopg.pq.Conninfo.get_defaults()),
+    ]
     for name in parse_qs(url.partition("?")[2], keep_blank_values=True):
         if name not in known:
             near = did_you_mean(name, known)

@@ -15,7 +15,13 @@ _CLASHES: Final = frozenset({"40P01", "40001", "23505"})  # deadlock, serialisat
 _COMPLETION_UNKNOWN: Final = "40003"
 _WAS_IDLE: Final = "25P03"
 _FULL: Final = "53300"
-_REFUSED: Final = ("too many clients", "too many connections", "remaining connection slots", "no more connections")
+_REFUSED: Final = (
+    "too many clients",
+    "too many connections",
+    "remaining connection slots",
+    "no more connections",
+    "max client",
+)
 """The messages of a server at its connection limit. The driver gives no code for connection errors."""
 _MEANS: Final = {
     "57014": "a statement took too long; look for one that waits for a lock, and at the server's load",
@@ -58,11 +64,6 @@ def is_shared(error: psycopg.Error) -> bool:
     return error.sqlstate in {"26000", "42P05"}
 
 
-def is_full(error: Exception) -> bool:
-    """Return True if a server or its pooler has no connection left."""
-    return any(words in str(error) for words in _REFUSED)
-
-
 def is_lost(error: BaseException) -> bool:
     """Return True if the connection may be lost. In a pipeline, the driver reports that as a plain DatabaseError."""
     import psycopg  # noqa: PLC0415 - as below
@@ -89,7 +90,7 @@ def translate(error: psycopg.Error, name: str) -> QueueError:
     import psycopg  # noqa: PLC0415 - loaded when a database is used
 
     text = first_line(error)
-    code = error.sqlstate or (_FULL if is_full(error) else "")
+    code = error.sqlstate or (_FULL if any(words in str(error).lower() for words in _REFUSED) else "")
     what = f"job store {name}"
     if code in _CLASHES:
         return Clash(f"{what}: conflict with another transaction ({text})", cause=error)

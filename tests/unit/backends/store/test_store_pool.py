@@ -36,7 +36,9 @@ def pool(made):
         made.append(Fake())
         return made[-1]
 
-    return pools.Pool("test", connect, WAIT_S)
+    pool = pools.Pool("test", connect, WAIT_S)
+    yield pool
+    pool.close()
 
 
 def borrow(pool):
@@ -130,6 +132,7 @@ def test_one_that_can_t_be_opened_leaves_its_room():
 
 def test_idle_connections_are_closed_except_one(pool, made, monkeypatch):
     now_s = [pool._checked_s]
+    monkeypatch.setattr(pool, "_start_timer", lambda: None)
     monkeypatch.setattr(pools, "time", SimpleNamespace(monotonic=lambda: now_s[0]))
 
     def left_after(*counts):
@@ -139,7 +142,7 @@ def test_idle_connections_are_closed_except_one(pool, made, monkeypatch):
             for one in reversed(lent):
                 pool.give_back(one, sound=True)
         now_s[0] += pools.REST_S + 0.001  # a sum of floats may fall short
-        pool.give_back(borrow(pool), sound=True)
+        pool._disconnect(pool._rested())
         return [one.open for one in made].count(True)
 
     assert left_after(6, 1) == 6, "all were needed"
@@ -155,7 +158,7 @@ def refuse():
 def test_a_refusal_is_raised_if_no_connection_comes_back(pool, monkeypatch):
     monkeypatch.setattr(pools, "CONNECT_AGAIN_S", 0.001)
     loan = borrow(pool)
-    pool._connect, pool._is_full, pool._wait_s = refuse, bool, 0.01
+    pool._connect, pool._connect_errors, pool._wait_s = refuse, (OSError,), 0.01
     with pytest.raises(ConnectionRefusedError):
         borrow(pool)
     pool.give_back(loan, sound=False)
@@ -165,11 +168,13 @@ def test_a_refusal_is_raised_if_no_connection_comes_back(pool, monkeypatch):
 
 
 def test_spare_connections_are_closed_sooner_while_the_server_is_short_of_them(pool, made, monkeypatch):
-    monkeypatch.setattr(pools, "SCARCE_REST_S", 0.0)
+    monkeypatch.setattr(pools, "SCARCE_REST_S", 0.001)
+    monkeypatch.setattr(pools, "REST_S", 600.0)
     lent = [borrow(pool) for _ in range(3)]
     pool.mark_scarce()
     for loan in lent:
         pool.give_back(loan, sound=True)
+    eventually(lambda: pool._timer is None, WAIT_S, "the timer has nothing left to do")
     assert [one.open for one in made] == [False, False, True]
 
 
@@ -184,3 +189,45 @@ def test_a_quiet_pool_waits_before_it_grows_and_a_busy_one_does_not(pool, made, 
     assert len(made) == 1
     monkeypatch.setattr(pools, "_BUSY_S", 1e6)
     assert borrow(pool).connection is not borrow(pool).connection
+
+
+def test_an_interrupt_of_a_connect_is_raised_at_once(pool):
+    borrow(pool)
+    pool._connect, pool._connect_errors, pool._wait_s = refuse, (StoreUnavailable,), 1e9
+    with pytest.raises(ConnectionRefusedError):
+        borrow(pool)
+
+
+@pytest.mark.parametrize(
+    ("server_limit", "connection_limit", "of_program", "of_node"),
+    [(0, 0, 8, 40), (96, 0, 8, 40), (95, 0, 7, 7), (20, 0, 1, 1), (5, 0, 1, 1), (20, 4, 4, 4), (500, 20, 8, 20)],
+)
+def test_sizes(pool, server_limit, connection_limit, of_program, of_node):
+    pool.fit(server_limit, connection_limit)
+    pool.after_fork()
+    assert pool._slots.count == of_program
+    pool.resize(40)
+    assert pool._slots.count == of_node
+
+
+def test_a_small_pool_overflows_only_while_its_calls_are_stuck(pool, made, monkeypatch):
+    monkeypatch.setattr(pools, "SCARCE_REST_S", 0.001)
+    monkeypatch.setattr(pools, "CONNECT_AGAIN_S", 600.0)
+    pool.fit(20, 0)
+    loan = borrow(pool)
+    thread = in_turn(pool, [], 0)
+    waiting(pool, 1)
+    pool.give_back(loan, sound=True)
+    thread.join(WAIT_S)
+    assert len(made) == 1
+
+    monkeypatch.setattr(pools, "CONNECT_AGAIN_S", 0.001)
+    lent = [borrow(pool) for _ in range(pools.OVERFLOW_MAX)]
+    pool._wait_s = 0.02
+    with pytest.raises(StoreUnavailable, match="a higher connection_limit="):
+        borrow(pool)
+    monkeypatch.setattr(pools, "REST_S", 0.0)
+    for loan in lent:
+        pool.give_back(loan, sound=True)
+    eventually(lambda: pool._timer is None, WAIT_S, "it has shrunk")
+    assert (pool._slots.count, [one.open for one in made].count(True)) == (1, 1)
