@@ -162,5 +162,7 @@ class Login:
             self._rest_s = _REST_MIN_S
             if file := file_of(self.address):
                 _LOG.warning("the login in %s is refused: %s; it is read again until it is accepted", file, error)
+        elif time.monotonic() < self._until_s:  # threads that were refused together count once
+            return
         self._refused, self._until_s = error, time.monotonic() + self._rest_s
         self._rest_s = next_pause_s(self._rest_s, _REST_MIN_S, _REST_MAX_S)

@@ -47,6 +47,12 @@ def at_fork(**calls: Callable[[], Any]) -> None:
         register(**calls)
 
 
+def is_mounted_read_only(path: os.PathLike[str]) -> bool:
+    """Return True if a file is on a read-only mount, on platforms that tell. Raises OSError."""
+    found = known(os, "statvfs", "ST_RDONLY")
+    return bool(found and found["statvfs"](path).f_flag & found["ST_RDONLY"])
+
+
 # The machine ----------------------------------------------------------------------------------------------------------
 
 boot_ns: Final = _own.boot_ns

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn
 
 from callboard.backends.executors.app import import_app
 from callboard.config.addresses import canonical_url, mask_url
+from callboard.config.environment_keys import PASSWORD_FUNCTION
 from callboard.config.sources import SETTINGS, Config
 from callboard.core.errors import AppImportFailed, InvalidArgument
 
@@ -70,7 +71,7 @@ def with_app_settings(flags: Mapping[str, Any], app_settings: AppSettings, warn:
         {
             name: value
             for name, value in app_settings.django.items()
-            if name != _STORE.variable or not flags.get("store")
+            if name not in (_STORE.variable, PASSWORD_FUNCTION) or not flags.get("store")
         }
     )
     config = Config(flags)

@@ -15,13 +15,18 @@ _LOG: Final = logging.getLogger(__name__)
 _ADDRESSES: Final = frozenset({"store", "store_file", "cluster", "cluster_file"})
 
 
+def named_store() -> str:
+    """Return the store address from the environment, else from the settings file, or "". Raises UsageError."""
+    return address_of_environment(STORE_ADDRESS) or _of_folder(Path.cwd())[0]
+
+
 def default_store() -> str:
     """Return the store address from the environment, else from the settings file, else the SQLite default.
 
     Raises:
         UsageError: The variable or the file can't be read.
     """
-    if found := address_of_environment(STORE_ADDRESS) or _of_folder(Path.cwd())[0]:
+    if found := named_store():
         return found
     file = Path(DEFAULT_STORE.removeprefix("sqlite:///")).absolute()
     if not file.exists():

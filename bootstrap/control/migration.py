@@ -10,6 +10,7 @@ from callboard.backends.store.migration.run import Stage, carry_over
 from callboard.backends.store.migration.sql import OldSql
 from callboard.config.address_files import remember_file_of
 from callboard.config.addresses import SQL_SERVICES, mask_url, service_of, split_prefix
+from callboard.config.password_function import find_password_function
 from callboard.core.errors import SchemaTooOld
 from callboard.stores import kind_and_place, migrate_store, migration_sql, tables_of
 
@@ -78,6 +79,7 @@ def administrators_sql(url: str) -> str:
 def _open(url: str) -> OldStore | None:
     """Open a store for migration, or return None if it has no tables."""
     remember_file_of(url)
+    find_password_function(url)
     kind = service_of(url, "store")
     if kind == "redis":
         from callboard.backends.store.migration.redis import OldRedis  # noqa: PLC0415 - needs its driver

@@ -11,7 +11,7 @@ from typing import Any, Final
 from django.conf import settings
 from django.core import checks
 
-from callboard.core.errors import UsageError
+from callboard.core.errors import StoreUnavailable, UsageError
 from callboard.django import conf
 from callboard.django.databases import connections
 
@@ -26,6 +26,8 @@ def check_settings(**_: Any) -> list[Any]:
         store = conf.store()
     except UsageError as error:
         return [] if conf.in_tests() else [checks.Error(error.message, id="callboard.E001")]
+    except StoreUnavailable as error:  # commands that need no database still work
+        return [checks.Warning(error.message, id="callboard.W002")]
     return _of_sqlite(store)
 
 

@@ -5,26 +5,35 @@
 
 from __future__ import annotations
 
+import logging
+import os
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from urllib.parse import unquote, urlsplit
 
 from django.conf import settings
 from django.core import mail
+from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS
 
-from callboard.config.addresses import canonical_url
-from callboard.config.environment_keys import STORE_ADDRESS, address_of_environment
+from callboard.backends.passwords import PasswordFunction
+from callboard.config.addresses import canonical_url, mask_url
+from callboard.config.environment_keys import PASSWORD_FUNCTION, STORE_ADDRESS, address_of_environment
+from callboard.config.password_function import password_variables, use_password_function
 from callboard.config.sources import SETTINGS, parse_value
 from callboard.core.checks import did_you_mean
 from callboard.core.config import DEFAULT_SLOTS
 from callboard.core.errors import InvalidArgument, UnknownOption, UsageError
-from callboard.django.databases import address_of, connections
+from callboard.core.text.typed import bare
+from callboard.django.databases import address_of, connections, has_own_login
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
 NODE_APP: Final = "callboard.django.node"
 """The module that nodes import: it sets up Django, and imports each app's tasks."""
+_LOG: Final = logging.getLogger(__name__)
 _NAME: Final = "CALLBOARD"
 _KNOWN: Final = {
     name.upper(): setting
@@ -75,7 +84,34 @@ def store() -> Store:
 
     Raises:
         UsageError: The value is neither.
+        StoreUnavailable: The database's backend failed to fetch a token.
     """
+    found = _store()
+    if name := bare(os.environ.get(PASSWORD_FUNCTION, "")):
+        use_password_function(found.url, name)
+    elif _may_have_token(found):
+        use_password_function(found.url, f"{__name__}:password")
+    return found
+
+
+def _may_have_token(found: Store) -> bool:
+    if found.alias is None or os.environ.get(f"{STORE_ADDRESS}_FILE"):  # that file has the next password
+        return False
+    return has_own_login(found.alias) and bool(urlsplit(found.url).password)
+
+
+def password() -> str:
+    """Return the password that Django's backend would now use for the store. It needs no `django.setup()`."""
+    named = _named()
+    try:
+        current = _database_at(canonical_url(named)) if "://" in named else _store()
+    except (ImportError, ImproperlyConfigured) as error:
+        _LOG.warning("Django's settings can't be loaded here, so the store's first password stays in use: %s", error)
+        current = None
+    return unquote(urlsplit(named if current is None else current.url).password or "")
+
+
+def _store() -> Store:
     named = _named()
     if "://" in named:
         url = canonical_url(named)
@@ -85,7 +121,7 @@ def store() -> Store:
             f'{_NAME}["STORE"] in settings.py is {named!r}, neither an address nor one of DATABASES'
             f"{did_you_mean(named, connections.settings)}"
         )
-    return Store(canonical_url(address_of(named)), named)
+    return Store(_address(named), named)
 
 
 def store_alias() -> str | None:
@@ -99,11 +135,27 @@ def _named() -> str:
     return found
 
 
+def _address(alias: str) -> str:
+    """Return a database's address, with a timeout if its backend may fetch a token for that."""
+    if not has_own_login(alias):
+        return canonical_url(address_of(alias))
+    fetch = PasswordFunction(f'of DATABASES["{alias}"]', partial(address_of, alias), passes=(UsageError,))
+    return canonical_url(fetch())
+
+
 def _alias_of(url: str) -> str | None:
+    found = _database_at(url)
+    return None if found is None else found.alias
+
+
+def _database_at(url: str) -> Store | None:
+    """Return the database that has this address, or had it with an earlier token."""
+    url = url.replace("mariadb://", "mysql://", 1)  # synonyms
     for alias in connections.settings:
         with suppress(UsageError):  # that database can't hold a store
-            if canonical_url(address_of(alias)) == url.replace("mariadb://", "mysql://", 1):  # synonyms
-                return str(alias)
+            current = _address(alias)
+            if current == url or (has_own_login(alias) and mask_url(current) == mask_url(url)):
+                return Store(current, str(alias))
     return None
 
 
@@ -116,6 +168,8 @@ def variables(environ: Mapping[str, str]) -> dict[str, str]:
     """Return the settings as environment variables for commands. Those already set win. Raises as `store`."""
     values = {"queues": _queues_of_tasks(), **given(), "store": store().url}
     found = {SETTINGS[name].variable: _text(value) for name, value in values.items() if value is not None}
+    if of_password := password_variables(found[STORE_ADDRESS]):  # a node of a Celery app has not set Django up
+        found |= of_password | {"DJANGO_SETTINGS_MODULE": settings.SETTINGS_MODULE or ""}
     app = SETTINGS["app"].variable
     found[app] = f"{NODE_APP} {environ.get(app) or found.get(app, '')}".strip()
     return {

@@ -185,6 +185,13 @@ def address_of(alias: str) -> str:
         ) from error
 
 
+def has_own_login(alias: str) -> bool:
+    """Return True if a database's backend makes its own connection parameters, as those that fetch tokens do."""
+    connection = connections[alias]
+    maker = getattr(connection.get_connection_params, "__module__", "")
+    return connection.vendor in {"postgresql", "mysql"} and not maker.startswith("django.db.")
+
+
 def _sqlite(connection: Any) -> str:
     options = connection.settings_dict["OPTIONS"]
     _refuse_security(options)

@@ -165,3 +165,10 @@ def test_a_jobs_own_login_is_not_taken_from_its_nodes_file(of_a_job):
     of_a_job("address", NEW)
     remember_file_of(own := "redis://other:own@h:1/0")
     assert not logins.file_of(own)
+
+
+def test_threads_that_are_refused_together_rest_only_once(server):
+    for _ in range(5):
+        server.login._record_failure(Refused())
+    server.knows, server.now = OLD, 0.5
+    assert server.connect() == "connected"

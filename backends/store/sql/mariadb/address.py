@@ -7,6 +7,7 @@ from typing import Any, Final, NamedTuple
 from urllib.parse import parse_qsl, unquote, urlsplit
 
 from callboard.backends.logins import Login
+from callboard.backends.passwords import function_of
 from callboard.backends.store.url_options import connection_limit_of
 from callboard.core.errors import InvalidArgument, StoreUnavailable
 
@@ -58,7 +59,9 @@ class MariadbAddress(NamedTuple):
 
     @property
     def password(self) -> str:
-        """The current password."""
+        """The current password. Raises StoreUnavailable if its function fails."""
+        if (function := function_of(self.login.address)) is not None:
+            return function()
         return unquote(urlsplit(self.login.address).password or "")
 
     def arguments(self) -> dict[str, Any]:

@@ -83,7 +83,7 @@ _UNUSED: Final = frozenset(
     }
 )
 """Options that tune another client's sessions. None protects a connection."""
-_NEGOTIATED: Final = ("mysql_native_password", "caching_sha2_password")
+_NEGOTIATED: Final = ("mysql_native_password", "caching_sha2_password", "mysql_clear_password")
 """Values of `auth_plugin` that only save a round trip: the account decides how it logs in."""
 _NAMES: Final = {name.replace("_", ""): name for name in (*_ALLOWED, *_OWN, *_UNUSED, "auth_plugin")} | {
     "unixsocket": "socket",

@@ -13,6 +13,7 @@ from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from callboard.backends import keepalive
 from callboard.backends.logins import Login
+from callboard.backends.passwords import function_of
 from callboard.backends.store.primaries import order_of
 from callboard.backends.store.url_options import FALSE, TRUE, connection_limit_of, log_unused
 from callboard.core.checks import did_you_mean
@@ -66,6 +67,7 @@ class PostgresqlAddress:
             InvalidArgument: The address is invalid.
         """
         self._timeout_s, (self._url, self._listen) = timeout_s, _split_listen(url)
+        self._password_function = function_of(url)
         self.connection_limit = connection_limit_of(parse_qs(url.partition("?")[2]).get("connection_limit", [""])[-1])
         """The size of a process's pool, or 0 for the default."""
         url, self.schema = _split_schema(_for_libpq(self._url))
@@ -129,11 +131,14 @@ class PostgresqlAddress:
         parts: dict[str, Any] = dict(conninfo_to_dict(url))
         self.conninfo = make_conninfo(self.conninfo, user=parts.get("user"), password=parts.get("password"))
 
+    def _password(self) -> dict[str, Any]:
+        return {} if self._password_function is None else {"password": self._password_function()}
+
     def connect(self, kind: type[C], **how: Any) -> C:
-        """Open a driver connection. Raises psycopg.Error."""
+        """Open a driver connection. Raises psycopg.Error, and StoreUnavailable for a failed password function."""
         columns = zip(Server._fields, zip(*self._order.servers, strict=True), strict=False)
         how |= {name: ",".join(column) for name, column in columns if any(column)}
-        connection = self.login.connect(lambda: kind.connect(self.conninfo, **how))
+        connection = self.login.connect(lambda: kind.connect(self.conninfo, **how, **self._password()))
         try:
             if (server := self.server_of(connection)) is not None:
                 self._order.prefer(server)

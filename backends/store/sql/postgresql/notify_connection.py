@@ -21,6 +21,7 @@ from callboard.backends.store.sql.poll_interval import PollInterval, is_of_node
 from callboard.backends.system import readable
 from callboard.backends.threads import started
 from callboard.backends.waker import Waker
+from callboard.core.errors import StoreUnavailable
 
 from .connection import PostgresqlConnection
 from .errors import first_line
@@ -117,7 +118,7 @@ class NotifyConnection:
         try:
             with closing(self._connect()) as connection:
                 (self._poll if connection.shared else self._listen)(connection, waker)
-        except (psycopg.Error, OSError) as error:
+        except (psycopg.Error, OSError, StoreUnavailable) as error:
             _LOG.warning(
                 "notifications between nodes are unavailable until the store is reachable again; polling continues: %s",
                 first_line(error) if isinstance(error, psycopg.Error) else str(error),

@@ -20,7 +20,7 @@ from django.core.management.base import BaseCommand, CommandError
 from django.utils.autoreload import get_child_arguments
 
 from callboard.cli.main import fail, main, run, summary
-from callboard.core.errors import UsageError
+from callboard.core.errors import StoreUnavailable, UsageError
 from callboard.django import conf
 from callboard.django.apps import make_tables
 from callboard.runtime.watched import obey
@@ -46,7 +46,7 @@ class Command(BaseCommand):
             if args[:1] == ["node"] and not {"-h", "--help", "drain"}.intersection(args):
                 args = self._ready_node(args)
             os.environ.update(conf.variables(os.environ))
-        except UsageError as error:
+        except (UsageError, StoreUnavailable) as error:
             sys.exit(fail("callboard", summary(error), error.exit_code))
         except CommandError as error:
             sys.exit(str(error))

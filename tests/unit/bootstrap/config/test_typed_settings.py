@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+from pathlib import Path
+from types import SimpleNamespace
 from typing import TYPE_CHECKING
 
 import pytest
@@ -152,7 +154,8 @@ def test_a_secret_with_a_byte_order_mark(tmp_path: Path):
     [
         (0, 0o440, True),
         (0, 0o640, True),
-        (0, 0o444, False),
+        (0, 0o444, True),
+        (1000, 0o444, False),
         (0, 0o460, False),
         (0, 0o644, False),
         (1000, 0o400, True),
@@ -163,12 +166,27 @@ def test_a_secret_with_a_byte_order_mark(tmp_path: Path):
 def test_secret_file_permissions_are_checked(owner: int, mode: int, fine: bool, monkeypatch: pytest.MonkeyPatch):  # noqa: FBT001 - a parameter of the test
     """Containers get theirs from root, for their group."""
 
-    class Mounted:
-        def stat(self) -> os.stat_result:
-            return os.stat_result((0o100000 | mode, 1, 1, 1, owner, 1000, 5, 0, 0, 0))
+    assert accepts_file(monkeypatch, "/srv/store", owner, mode, 0) is fine
 
+
+@pytest.mark.parametrize(
+    ("name", "mode", "mount_flags", "fine"),
+    [
+        ("/srv/store", 0o644, os.ST_RDONLY, True),
+        ("/srv/store", 0o666, os.ST_RDONLY, False),
+        ("/run/secrets/store", 0o644, 0, True),
+        ("/run/secrets/../store", 0o644, 0, False),
+    ],
+)
+def test_secret_files_as_platforms_mount_them(name, mode, mount_flags, fine, monkeypatch):
+    assert accepts_file(monkeypatch, name, 0, mode, mount_flags) is fine
+
+
+def accepts_file(monkeypatch, name, owner, mode, mount_flags):
+    status = os.stat_result((0o100000 | mode, 1, 1, 1, owner, 1000, 5, 0, 0, 0))
     monkeypatch.setattr(files, "user_id", lambda: 1000)
-    assert is_private_file(Mounted()) is fine
+    monkeypatch.setattr(os, "statvfs", lambda _: SimpleNamespace(f_flag=mount_flags))
+    return is_private_file(SimpleNamespace(stat=lambda: status, resolve=lambda: Path(os.path.normpath(name))))
 
 
 # Addresses ------------------------------------------------------------------------------------------------------------
