@@ -147,6 +147,7 @@ _FORWARDED: Final = frozenset(
         "job_counts",
         "drop_queue",
         "server_load",
+        "other_roles",
         "count_span",
         "pool",
         "flow_changes",

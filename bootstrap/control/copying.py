@@ -10,6 +10,7 @@ from callboard.backends.store.migration.copy_sql import CopiedSql
 from callboard.backends.store.migration.copying import copy_store, refuse_running
 from callboard.backends.store.refusals import HalfCopied
 from callboard.config.addresses import mask_url, service_of
+from callboard.config.password_function import find_password_function
 from callboard.control.migration import open_link
 from callboard.core.errors import StoreUnavailable, UsageError
 from callboard.stores import open_store, tables_of
@@ -50,4 +51,5 @@ def _open(url: str) -> CopiedStore:
         return CopiedSql(open_link(url))
     from callboard.backends.store.migration.copy_redis import CopiedRedis  # noqa: PLC0415 - needs its driver
 
+    find_password_function(url)
     return CopiedRedis(url)

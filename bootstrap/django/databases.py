@@ -11,12 +11,12 @@ from collections.abc import Mapping
 from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
-from urllib.parse import quote, urlencode
 
 from django import db
 
 from callboard.config.addresses import canonical_url
 from callboard.core.errors import UsageError
+from callboard.core.text.urls import url_of
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator
@@ -213,7 +213,7 @@ def _postgresql(connection: Any) -> str:
     if role := connection.settings_dict["OPTIONS"].get("assume_role"):
         escaped = re.sub(r"[\s\\]", r"\\\g<0>", role)
         given["options"] = f"{given.get('options', '')} -c role={escaped}".strip()
-    return _url("postgresql", given, "dbname")
+    return url_of("postgresql", given, "dbname")
 
 
 def _mysql(connection: Any) -> str:
@@ -232,7 +232,7 @@ def _mysql(connection: Any) -> str:
     # An address in CALLBOARD["STORE"] is compared with this one as text, so the order is fixed.
     options = {name: options[name] for name in ("socket", "ssl_mode", *sorted(options)) if name in options}
     parse_options(list(options.items()), "MySQL")  # so that `manage.py check` reports a refusal
-    return _url("mysql", parts | options, "database")
+    return url_of("mysql", parts | options, "database")
 
 
 def _refuse_security(unused: Mapping[str, Any]) -> None:
@@ -244,19 +244,3 @@ def _refuse_security(unused: Mapping[str, Any]) -> None:
 def _check_init_command(options: Mapping[str, Any]) -> None:
     if found := _RESTRICTION.search(options.get("init_command") or ""):
         raise UsageError(f"its connections don't run the {found[0]} of init_command")
-
-
-def _url(scheme: str, given: Mapping[str, Any], database: str) -> str:
-    """Assemble an address. A host that is a socket folder or a list goes into the query string."""
-    left = {name: str(value) for name, value in given.items()}
-    login = quote(left.pop("user", ""), safe="")
-    if secret := left.pop("password", ""):
-        login += f":{quote(secret, safe='')}"
-    place = f"{login}@" if login else ""
-    host = left.get("host", "")
-    if host and "/" not in host and "," not in host:
-        place += f"[{host}]" if ":" in host else host
-        place += f":{left.pop('port')}" if "port" in left else ""
-        del left["host"]
-    address = f"{scheme}://{place}/{quote(left.pop(database, ''), safe='')}"
-    return f"{address}?{urlencode(left, quote_via=quote)}" if left else address

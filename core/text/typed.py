@@ -6,6 +6,7 @@ import re
 from typing import Final
 
 from callboard.core.errors import InvalidArgument
+from callboard.core.text.urls import url_of_keywords
 
 _UNSEEN: Final = "\ufeff\u200b"
 """The byte-order mark, and the zero-width space found in text copied from web pages."""
@@ -40,7 +41,12 @@ def bare(text: str) -> str:
 
 
 def bare_address(text: str) -> str:
-    """Strip an address as `bare` does, and give it the scheme by which callboard knows its service."""
+    """Strip an address as `bare` does, and give it the scheme by which callboard knows its service.
+
+    libpq's form becomes a URL.
+    """
+    if url := url_of_keywords(bare(text)):
+        return url
     scheme, slashes, rest = bare(text).partition("://")
     return f"{_SCHEMES.get(scheme.lower(), scheme.lower())}{slashes}{rest}" if slashes else scheme
 

@@ -1,4 +1,4 @@
-"""Local servers set up as a provider's are: a user without an administrator's rights, a limit, passwords that expire."""
+"""Local servers set up as a provider's are: a plain user, a limit, passwords that expire."""
 
 from __future__ import annotations
 

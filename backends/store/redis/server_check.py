@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from fnmatch import fnmatchcase
 from typing import TYPE_CHECKING, Any, Final
 
 from redis.exceptions import NoPermissionError
@@ -65,6 +66,21 @@ def inspect(client: RedisClient) -> str:
         f"against the server's death, not against its machine's: appendfsync is {fsync or 'unknown'}, a power "
         "loss takes the last second or more"
     )
+
+
+def other_users(client: RedisClient) -> list[str]:
+    """Return the other enabled users whose key patterns cover the store. Raises StoreError."""
+    if (lines := _call_if_allowed(client, b"ACL", b"LIST")) is None:
+        raise StoreError(f"job store {client.address.shown}: this user may not run ACL LIST")
+    own = client.address.arguments.get("username") or "default"
+    key = client.address.store_key.decode()
+    found: list[str] = []
+    for line in lines:
+        _, name, *rules = bytes(line).decode("utf-8", "replace").split()
+        patterns = [rule.partition("~")[2].removesuffix(")") for rule in rules]
+        if name != own and "on" in rules and any(fnmatchcase(key, pattern) for pattern in patterns):
+            found.append(name)
+    return sorted(found)
 
 
 def _warn(shown: str, what: str) -> None:

@@ -70,7 +70,7 @@ import signal, sys, django, callboard
 signal.signal(signal.SIGTERM, lambda *_: sys.exit())
 django.setup()
 import tokenjobs
-with callboard.Worker(callboard.connect(), app=["callboard.django.node", "tokenjobs"]):
+with callboard.Worker(callboard.connect(), callboard.WorkerConfig(app=["callboard.django.node", "tokenjobs"])):
     signal.pause()
 """
 
@@ -127,7 +127,7 @@ def test_commands_use_the_function_and_a_node_outlasts_its_failure(kind, tmp_pat
         place = place_for(server, tmp_path)
         place.ok("migrate")
         place.ok("doctor")
-        place.ok("copy", "--to", f"sqlite:///{tmp_path}/copy.db")
+        place.ok("copy", f"sqlite:///{tmp_path}/copy.db")
         with place.node(*TTLS, "--queue", "default:1", app="tokenjobs") as node:
             (tmp_path / "token").unlink()
             server.expire(tmp_path / "withheld")

@@ -5,6 +5,7 @@ from __future__ import annotations
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
 
+import canaries
 import pytest
 from clikit import Place
 from hostedkit import KINDS, hosted
@@ -68,7 +69,7 @@ def test_a_large_servers_pool_grows_fully_and_shrinks_without_a_call(kind, monke
 def test_callers_share_the_open_connection_after_a_changed_password(kind):
     with hosted(kind) as server, opened(server.url) as store, ThreadPoolExecutor(3) as threads:
         with lent(store.pool, 1):
-            server.password = "another"
+            server.password = canaries.made()
             server.set_password()
             pushes = [threads.submit(store.push, [job(name)]) for name in "abc"]
             eventually(lambda: store.pool._waiters, WAIT_S, "a caller waits")

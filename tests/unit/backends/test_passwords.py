@@ -34,7 +34,7 @@ def _no_functions(monkeypatch, tmp_path):
 )
 def test_a_failure_names_the_function_and_not_its_value(second, message):
     calls = iter([lambda: "s3cret\n", second, lambda: "next"])
-    function = PasswordFunction("app:token", lambda: next(calls)())
+    function = PasswordFunction("app:token", lambda: next(calls)())  # noqa: PLW0108 - another one each time
     assert function() == "s3cret"
     with pytest.raises(StoreUnavailable, match=f"the password function app:token {message}") as caught:
         function()

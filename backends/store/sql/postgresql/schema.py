@@ -13,6 +13,7 @@ from callboard.backends.store import refusals
 from callboard.backends.store.sql.creation import schema_statements
 from callboard.backends.store.sql.statements import named
 from callboard.backends.store.sql.versions import Versions, has_tables, readable_versions
+from callboard.core.errors import StoreError
 
 from .connection import PostgresqlConnection, refuse_old
 from .dialect import postgresql_dialect
@@ -92,6 +93,12 @@ def versions_at(connection: psycopg.Connection[Any], address: PostgresqlAddress,
         return Versions()
     has = query(trusted_sql(f"SELECT version_num FROM {names}schema")).fetchall()  # noqa: S608 - a checked name
     needs = query(trusted_sql(f"SELECT schema_version FROM {names}store")).fetchall()  # noqa: S608 - as above
+    for table, rows in (("schema", has), ("store", needs)):
+        if not rows and query(trusted_sql(f"SELECT row_security_active('{names}{table}')")).fetchone() == (True,):
+            raise StoreError(
+                f"job store {address.name}: row-level security hides its rows from this role; connect as the tables' "
+                "owner, or give the role BYPASSRLS or a policy on each table"
+            )
     return readable_versions(address.name, [row[0] for row in has], [row[0] for row in needs])
 
 

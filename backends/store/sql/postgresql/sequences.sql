@@ -6,6 +6,8 @@ SELECT s.name::text, s.last + s.ahead FROM (
     SELECT pg_get_serial_sequence('callboard_sessions', 'session')::regclass,
         (SELECT max(session) FROM callboard_sessions), 0
     UNION ALL
+    SELECT pg_get_serial_sequence('callboard_news', 'n')::regclass, (SELECT max(n) FROM callboard_news), 0
+    UNION ALL
     SELECT 'callboard_hands_n'::regclass, greatest(?1::bigint, (SELECT max(hand) FROM callboard_hands)),
         ?2::bigint) AS s
 WHERE s.last > coalesce(pg_sequence_last_value(s.name), 0)

@@ -13,7 +13,7 @@ from callboard.backends.store.sql import migrate_tables
 from callboard.core.errors import StoreError
 from callboard.core.records import JobState, NewJob
 
-SEQUENCES = "callboard_packs_n", "callboard_hands_n", "callboard_sessions_session_seq"
+SEQUENCES = "callboard_packs_n", "callboard_hands_n", "callboard_sessions_session_seq", "callboard_news_n_seq"
 
 
 def job(job_id: str, **options: object) -> NewJob:
@@ -50,6 +50,15 @@ def test_rows_that_come_after_the_connections_do_no_harm(url):
     assert store.push([job("a"), job("b", unique="k")]).new == 2
     assert store.push([job("c", unique="k")]).ids == ("b",)
     store.close()
+
+
+def test_the_change_feed_goes_on_after_its_waiting_rows(url):
+    add = "INSERT INTO callboard_news (id, state) VALUES ('a', 1) RETURNING n"
+    edit(url, "ALTER SEQUENCE callboard_news_n_seq RESTART", add)
+    switch_over(url)
+    opened(url).close()
+    assert edit(url, add) == [(2,)]
+    assert {name for (name,) in edit(url, "SELECT sequencename FROM pg_sequences")} == set(SEQUENCES)
 
 
 def test_tokens_go_on_growing_within_a_term(url):

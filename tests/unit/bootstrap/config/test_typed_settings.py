@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 from pathlib import Path
 from types import SimpleNamespace
-from typing import TYPE_CHECKING
 
 import pytest
 
@@ -19,9 +18,6 @@ from callboard.core.config import DEFAULT_SLOTS, queue_flag
 from callboard.core.errors import InvalidArgument, UnknownOption
 from callboard.core.records import QueueShare
 from callboard.core.text.typed import bare, bare_address, decoded, duration_s
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 TYPED = ["{}\r", "{}\n", "{}\r\n", " {} ", "\ufeff{}", '"{}"', "'{}'", "\ufeff'{}'\r\n", "{}\u00a0", "{}\u200b"]
 """From a .env file of Windows, a shell, an editor, a container's --env-file, a page that was copied from."""

@@ -84,6 +84,7 @@ LACKS = {
         *WATCHED,
         *FOLDED,
         "prune.snapshot",
+        "rights.other_roles",
         "prune.connections",
         "prune.drop_counts",
         *KEPT_UP,
