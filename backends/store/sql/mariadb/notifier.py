@@ -6,7 +6,7 @@ import logging
 import secrets
 import threading
 import time
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, nullcontext, suppress
 from typing import TYPE_CHECKING, Any, Final
 
 from pymysql.constants import ER
@@ -25,6 +25,7 @@ from callboard.core.errors import QueueError, StoreUnavailable
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
+    from contextlib import AbstractContextManager
 
     from callboard.backends.store.sql.mariadb.connection import Driver
     from callboard.backends.store.sql.tx import Call
@@ -66,6 +67,8 @@ class MariadbNotifier:
             callers: If True, notify the leader of jobs pushed in callers' own transactions.
         """
         self._connect = connect
+        self.borrow: Callable[[], AbstractContextManager[MariadbConnection]] | None = None
+        """If set, it lends a connection for each send, and the sender opens none of its own."""
         self._statements = statements
         self._wait_s = wait_s
         self._callers = callers
@@ -178,18 +181,23 @@ class MariadbNotifier:
         self._has_work_within(None)
         if self._closed and not self._unsent:
             return
+        if self.borrow is not None:
+            self._send_on(self.borrow)
+            return
         raw = self._connect(READ_TIMEOUT_S)
         try:
-            connection = MariadbConnection(raw)
-            while self._has_work_within(_REST_S):
-                with self._sending:
-                    self._send_pending(connection)
-                self._served = True
-                if self._closed:
-                    return
+            self._send_on(lambda: nullcontext(MariadbConnection(raw)))
         finally:
             if raw.open:
                 raw.close()
+
+    def _send_on(self, borrow: Callable[[], AbstractContextManager[MariadbConnection]]) -> None:
+        while self._has_work_within(_REST_S):
+            with borrow() as connection, self._sending:
+                self._send_pending(connection)
+            self._served = True
+            if self._closed:
+                return
 
     def _send_pending(self, connection: MariadbConnection) -> None:
         """Handle the pending topics. This is a separate function so that the idle thread holds no reference to them."""
