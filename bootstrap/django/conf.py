@@ -12,7 +12,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from urllib.parse import unquote, urlsplit
 
-from django.conf import settings
+from django.conf import ENVIRONMENT_VARIABLE, settings
 from django.core import mail
 from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS
@@ -169,13 +169,13 @@ def variables(environ: Mapping[str, str]) -> dict[str, str]:
     values = {"queues": _queues_of_tasks(), **given(), "store": store().url}
     found = {SETTINGS[name].variable: _text(value) for name, value in values.items() if value is not None}
     if of_password := password_variables(found[STORE_ADDRESS]):  # a node of a Celery app has not set Django up
-        found |= of_password | {"DJANGO_SETTINGS_MODULE": settings.SETTINGS_MODULE or ""}
+        found |= of_password | {ENVIRONMENT_VARIABLE: settings.SETTINGS_MODULE or ""}
     app = SETTINGS["app"].variable
     found[app] = f"{NODE_APP} {environ.get(app) or found.get(app, '')}".strip()
     return {
         name: value
         for name, value in found.items()
-        if name == app or not (environ.get(name) or environ.get(f"{name}_FILE"))
+        if name in (app, ENVIRONMENT_VARIABLE) or not (environ.get(name) or environ.get(f"{name}_FILE"))
     }
 
 

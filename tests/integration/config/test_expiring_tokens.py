@@ -70,7 +70,7 @@ import signal, sys, django, callboard
 signal.signal(signal.SIGTERM, lambda *_: sys.exit())
 django.setup()
 import tokenjobs
-with callboard.Worker(callboard.connect(), callboard.WorkerConfig(app=["callboard.django.node", "tokenjobs"])):
+with callboard.Worker(callboard.connect(), callboard.WorkerConfig(concurrency=1, app=["callboard.django.node", "tokenjobs"])):
     signal.pause()
 """
 
@@ -161,7 +161,7 @@ def test_djangos_token_backends_need_no_setting(kind, start, tmp_path):
         }.items():
             (tmp_path / name).write_text(text)
         command = {
-            "manage": ["-m", "django", "callboard", "node", "--app", "tokenjobs"],
+            "manage": ["-m", "django", "callboard", "node", "--app", "tokenjobs", "--queue", "default:1"],
             "celery": ["-m", "callboard", "node", "--app", "celeryapp"],
             "worker": ["-c", WORKER],
         }[start]
