@@ -30,6 +30,12 @@ class DirectDispatchStore(SqlStore):
     _subscribed: frozenset[SessionId] = frozenset()
     """This process's sessions that listen for directly dispatched jobs."""
 
+    def other_roles(self) -> list[str]:
+        """Return the other roles with rights on the tables. Raises StoreError if this user may not see them."""
+        call = "rights.other_roles", self._options.table_prefix
+        with self._read_tx(call) as tx:
+            return sorted(name or "the anonymous user" for (name,) in tx.run(*call))
+
     def _now_ms(self, row: StoreRow) -> int:
         return self._store_ms(row.clock[0])
 

@@ -70,7 +70,8 @@ import signal, sys, django, callboard
 signal.signal(signal.SIGTERM, lambda *_: sys.exit())
 django.setup()
 import tokenjobs
-with callboard.Worker(callboard.connect(), callboard.WorkerConfig(concurrency=1, app=["callboard.django.node", "tokenjobs"])):
+config = callboard.WorkerConfig(concurrency=1, app=["callboard.django.node", "tokenjobs"])
+with callboard.Worker(callboard.connect(), config):
     signal.pause()
 """
 
