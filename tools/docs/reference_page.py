@@ -171,7 +171,8 @@ each has processes of its own.
 
 **Secrets.** An address with a password is refused as a flag, because every user of the machine can read the arguments
 of a process. Put the address into `CALLBOARD_STORE`, or into a file of mode 0600 that `store_file` names. A file that
-belongs to root may have mode 0440, as container platforms mount it. The same holds for `cluster` and `cluster_file`,
+belongs to root may have mode 0440, and [a platform's](../production/hosted.md#secret-files) may be readable by all.
+The same holds for `cluster` and `cluster_file`,
 and for `cluster_key`, which has no flag at all. A `callboard.toml` that contains a secret is such a file itself.
 
 **Typing errors.** An unknown key in a file is an error, with a suggestion. `callboard doctor` reports unknown variables
@@ -193,7 +194,7 @@ in a settings file. Nor has `CALLBOARD_RESULTS`, the folder or address of [large
 results](jobs.md#large-results).
 `CALLBOARD_API_KEY` (or `CALLBOARD_API_KEY_FILE`) and `CALLBOARD_API_URL`, for the [HTTP \
 API](../integrations/http.md), are likewise
-read only from the environment.
+read only from the environment, as is [`CALLBOARD_PASSWORD_FUNCTION`](../production/hosted.md#tokens-as-passwords).
 
 Programs can also name their store by these variables, which a [driver](#other-names) reads:
 
