@@ -7,6 +7,7 @@ from simmutants import check_apply, each, expect_caught
 from callboard.actors.admin import commands
 from callboard.backends.store.memory.table import Table, UniqueKeys
 from callboard.core.execution import recalls
+from callboard.core.leader import placement
 from callboard.core.limits import admission
 from callboard.core.limits.admission import Admission
 from callboard.core.limits.prefetch_rules import PrefetchRules
@@ -20,12 +21,8 @@ def a_job_is_prefetched_for_a_lock(patch):
 
 
 def followers_are_assigned_in_reverse(patch):
-    give_turn = Admission.give_turn
-
-    def mutant(*args):
-        return [step._replace(due_ms=step.due_ms - 100 * at) for at, step in enumerate(give_turn(*args))]
-
-    patch(Admission, "give_turn", mutant)
+    place_batches = placement._place_batches
+    patch(placement, "_place_batches", lambda *args: place_batches(*args)[::-1])
 
 
 def a_job_that_gives_up_its_key_goes_to_the_back(patch):

@@ -133,8 +133,8 @@ class AnnouncingStore(MemoryStore):
         return receipt._replace(idle=not _backlogged(table))
 
 
-def _backlogged(table: Table) -> set[str]:
-    return {name for name, queue in table.queues.items() if not queue.idle and not queue.paused}
+def _backlogged(table: Table) -> frozenset[str]:
+    return frozenset(name for name, queue in table.queues.items() if not queue.idle and not queue.paused)
 
 
 def _is_awaited(table: Table, name: str) -> bool:
