@@ -66,6 +66,10 @@ class SweepPacer:
         self._goes_on = False
         self.budget = SweepBudget()
 
+    def make_due(self) -> None:
+        """Skip the rest of the interval."""
+        self._at_s = -math.inf
+
     def run(self, sweep_page: Callable[[], tuple[bool, bool]]) -> float:
         """Sweep a page if due. Return the seconds until the next, or infinity if done. Store errors propagate.
 
@@ -179,6 +183,12 @@ class Pruner:
         self._watch_at_s = -math.inf
         self._queues_at_s = self._aged_at_s = parts.clock.boot_s() + CHECK_S
         self._warned_s: dict[str, float] = {}
+
+    def make_sweeps_due(self) -> None:
+        """Skip the minute that sweeps wait after a node's start."""
+        self._aged_at_s = -math.inf
+        for pacer in (self._large.pacer, self._celery_pacer, self._inbox_pacer, self._approval_pacer):
+            pacer.make_due()
 
     def prune(self, epoch: Epoch) -> float:
         """Run each task once, and return the seconds until the next is due. Raises like `LeaderStore.prune`."""

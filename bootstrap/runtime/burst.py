@@ -6,10 +6,12 @@ import threading
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final
 
+from callboard.actors.framework.base import DISPATCHER
 from callboard.backends.threads import started
 from callboard.core.checks import DELAY_MAX_S
 from callboard.core.errors import QueueError, Unavailable
 from callboard.core.execution.burst import Burst
+from callboard.core.messages import PruneDue
 from callboard.core.monitoring.due_work import describe_left, read_due_work
 from callboard.core.scheduling.schedule import DEFAULT_WINDOW_S
 from callboard.core.text.printable import first_names
@@ -47,6 +49,8 @@ def stopping_when_done(node: Node) -> Generator[None]:
                 node.stop(None, "burst failed")
 
     node.before_close = close
+    node.parts.sweeps_wanted.set()
+    node.tell(DISPATCHER, PruneDue())
     started(watch, "callboard-burst")
     yield
     if errors:

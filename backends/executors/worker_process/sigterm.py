@@ -5,6 +5,7 @@ from __future__ import annotations
 import signal
 import socket
 import threading
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from callboard.backends.system import at_fork, known
@@ -55,7 +56,8 @@ class SignalWakeup:
 
     def clear(self) -> None:
         """Read the socket, which must be readable."""
-        self.sock.recv(4096)
+        with suppress(OSError):  # a job has closed all descriptors, which the node's socket shows too
+            self.sock.recv(4096)
 
     @staticmethod
     def _replace(old_fd: int, new_fd: int) -> None:

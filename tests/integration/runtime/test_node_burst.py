@@ -10,6 +10,9 @@ from kit import eventually, family
 from servers import shared
 
 import callboard
+from callboard.core.celery_broker import results
+from callboard.core.kv.kinds import CELERY_RESULT
+from callboard.core.kv.values import ByIds
 from callboard.stores import migrate_store
 
 WAIT_S = 90
@@ -197,6 +200,16 @@ def test_it_fails_if_no_worker_process_starts_for_a_due_job(place):
     with place.start(program=("-c", impatient), BROKEN="1") as node:
         assert node.wait(WAIT_S) == 1
     assert "worker processes fail to start" in "".join(node.other)
+
+
+@pytest.mark.slow
+def test_it_deletes_what_has_expired_though_it_lives_for_seconds(place):
+    place.push("note", "--arg=text=any")
+    store = place.client.store
+    for key, ttl_s in (("expired", 0.001), ("kept", 3600)):
+        results.write_result(store, key, b"x", ttl_s)
+    place.burst()
+    assert [one.id for one in store.read_entries([ByIds(CELERY_RESULT, ["expired", "kept"])]).entries[0]] == ["kept"]
 
 
 @pytest.mark.parametrize("flag", ["--reload", "--beat"])
