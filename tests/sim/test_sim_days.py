@@ -61,3 +61,25 @@ def test_later_jobs_get_slots_although_handovers_could_keep_them_all(monkeypatch
         plan.push("long", 0, [6], name="other")
     notes, _ = SimulatedDay(plan, 1, monkeypatch).play()
     assert [note.number for note in notes if note.what == "start"].index(100) < 50, "its pool may pass it for a second"
+
+
+def test_prefetched_jobs_start_on_their_holders_nodes_without_a_gap(monkeypatch):
+    plan = Plan(1)
+    plan.join(4, 4, 4)
+    plan.limits["api"] = Limit(running=2)
+    plan.push("backlog", 0, [0.5] * 20, limit="api")
+    notes, _ = SimulatedDay(plan, 1, monkeypatch).play()
+    assert len({note.node for note in notes if note.number >= 4}) == 2
+
+
+@pytest.mark.parametrize("seed", [1, 2], ids=["postgresql's wait", "the others' wait"])
+def test_a_slot_that_becomes_free_as_the_leader_begins_to_wait_needs_no_poll(monkeypatch, seed):
+    plan = Plan(1)
+    plan.join(1, queues=("other",))
+    plan.join(8, 8)
+    for node in range(2):
+        plan.push("first", 0, [2 + pair * 0.37 + node * pair * 0.001 for pair in range(8)])
+    plan.push("backlog", 0.5, [9] * 20)
+    notes, _ = SimulatedDay(plan, seed, monkeypatch).play()
+    starts, ends = ([note.at_s for note in notes if note.what == what] for what in ("start", "end"))
+    assert max(start - end for start, end in zip(starts[16:32], ends, strict=False)) < 0.03

@@ -12,7 +12,7 @@ from callboard.core.limits.key_spec import KeySpec, pack_key_spec
 from callboard.core.limits.permits import AGAIN_S, promoted
 from callboard.core.limits.start_permits import report_started, return_prefetched_permits, take_permits
 from callboard.core.limits.stored_admission import put_flags
-from callboard.core.records import ADMITTED, JobState, KeyLimit, NodeInfo, OutcomeKind
+from callboard.core.records import ADMITTED, JobState, KeyLimit, NodeInfo, OutcomeKind, QueueLimits
 from callboard.reads.key_usage import key_uses
 
 
@@ -315,3 +315,26 @@ def test_a_prefetched_at_most_once_job_survives_its_node(rig: Rig):
     assert busy.leave("e") == "waits"
     busy.replace_node()
     assert actions(busy, "ce") == ["starts", "waits"]
+
+
+def test_one_old_node_among_new_ones_keeps_jobs_with_costs_from_being_prefetched(rig: Rig):
+    rig.store.open_session(NodeInfo("old", "old", version="1.2.0"), 5.0, pools("q"))
+    Busy(rig, with_costs(NAMES, 3), KeyLimit(8))
+    assert prefetched(rig) == ""
+
+
+@pytest.mark.parametrize(("waited_s", "jobs"), [(0, "cd"), (5, "")])
+def test_no_job_is_prefetched_past_a_less_urgent_one_that_has_aged(rig: Rig, waited_s: int, jobs: str):
+    rig.store.set_limits("q", QueueLimits(aging_s=1.0))
+    rig.store.set_key("k", KeyLimit(2))
+    session, leader = rig.node(capacity=2), Leader(rig)
+    rig.store.push(patient("a", "b"))
+    rig.run(session, leader.settle())
+    rig.store.push([job(f"plain{n}", priority=-1) for n in range(3)])
+    rig.clock.advance(waited_s)
+    rig.store.push(patient(*NAMES[2:]))
+    leader.settle()
+    leader.admission_control._admission.prefetch.want("k", 2)
+    leader.admission_control._admission.waiting.reopen("k")
+    leader.settle()
+    assert prefetched(rig) == jobs

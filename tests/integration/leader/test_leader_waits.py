@@ -1,6 +1,6 @@
 """A leader that begins to wait has missed nothing: no poll is needed for what came just before.
 
-A job comes, or a slot becomes free, between the leader's survey and its write. Nobody is notified of that: the leader
+A job comes between the leader's survey and its write. Nobody is notified of that: the leader
 does not wait yet, and its store knows the queue as one that has jobs.
 """
 
@@ -15,7 +15,7 @@ from servers import shared
 from callboard.actors.leader.rounds import Rounds
 from callboard.backends.clock import SystemClock
 from callboard.config.settings import NodeSettings
-from callboard.core.records import AssignReceipt, Held, NewJob, NodeInfo, Outcome, OutcomeKind, PoolReport, QueueShare
+from callboard.core.records import AssignReceipt, NewJob, NodeInfo, PoolReport, QueueShare
 from callboard.runtime.node import Node
 from callboard.stores import open_cluster, open_store
 
@@ -85,16 +85,3 @@ def test_a_job_that_comes_as_the_leader_begins_to_wait_needs_no_poll(store):
     store.operation = lambda: push(store, "b")
     push(store, "a")
     assert [job.id for job in take(store, session, 2)] == ["a", "b"]
-
-
-def test_a_slot_that_becomes_free_as_the_leader_begins_to_wait_needs_no_poll(store):
-    session = store.open_session(OTHER, 60.0, (POOL,))
-
-    def end(job):
-        store.finish(session, [Outcome(Held(job.ref, job.id, job.token), OutcomeKind.COMPLETED)])
-
-    push(store, "abcde")
-    first, second = take(store, session, 2)
-    store.operation = lambda: end(second)
-    end(first)
-    assert [job.id for job in take(store, session, 2)] == ["c", "d"]

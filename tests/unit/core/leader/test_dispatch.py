@@ -5,7 +5,10 @@ from __future__ import annotations
 import pytest
 from assignmentkit import session
 
+from callboard.core.kv.values import WriteResult
 from callboard.core.leader.dispatch import FEW_JOBS, Conditions, Dispatch, NextAction, Phase
+from callboard.core.leader.placement import Admitted
+from callboard.core.leader.round_writes import RoundWrite
 from callboard.core.records import Assignment, AssignReceipt, IsolatedJob, LeaderWait, Plan, SessionId, Survey
 
 OWN = SessionId(1)
@@ -76,3 +79,18 @@ def test_a_wait_is_kept_until_its_backlogs_or_rules_change_or_the_leader_is_woke
 
 def test_a_lone_node_that_drains_a_backlog_begins_no_wait():
     assert planned(Dispatch(seen=SEEN), 0, 5, has_just_assigned=True).wait is LeaderWait.KEEP
+
+
+@pytest.mark.parametrize(
+    ("is_surveyed", "is_applied", "ready", "assigned", "leaves_jobs"),
+    [
+        (True, True, 1, 0, False),  # the plan knew that no slot was free
+        (True, True, 2, 1, True),  # a job has woken, too
+        (False, True, 2, 2, False),
+        (False, True, 1, 0, True),
+        (False, False, 0, 0, True),
+    ],
+)
+def test_jobs_that_a_plan_did_not_foresee_get_another_round(is_surveyed, is_applied, ready, assigned, leaves_jobs):
+    receipt = AssignReceipt({OWN: assigned}, written=WriteResult((is_applied,), 1, 0, ready))
+    assert RoundWrite(admitted=[Admitted("j", "a", 0)]).leaves_jobs(receipt, is_surveyed=is_surveyed) == leaves_jobs
