@@ -32,7 +32,7 @@ def default_store() -> str:
     if not file.exists():
         _LOG.warning(
             "no store is named, so jobs are kept in the new file %s, which nodes and programs in other "
-            "folders do not see: callboard.configure(), %s or callboard.toml name another",
+            "folders do not see; to name another, set %s, or `store` in callboard.toml",
             file,
             STORE_ADDRESS,
         )
