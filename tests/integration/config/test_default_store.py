@@ -69,6 +69,7 @@ def test_a_program_without_any_says_which_store_it_took(folder, caplog):
     told_to.push("Grace")
     (message,) = [record.getMessage() for record in caplog.records if record.name.startswith("callboard.config")]
     assert str(folder / "callboard.db") in message
+    assert message.endswith("set CALLBOARD_STORE, or `store` in callboard.toml")
     callboard.driver().close()
 
 

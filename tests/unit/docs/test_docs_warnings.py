@@ -11,8 +11,8 @@ from callboard.core.durable.job_warnings import WARNINGS, WarningCode
 
 REFUSING = re.compile(r'warn\(\s*"([a-z_]+)",')
 OTHERS = re.compile(
-    r"(?:(?:add_warning|JobWarning)\(\s*|store_warning\(\s*\S+\s+"
-    r'|"job\.warning",\s+(?:token, )?\{\s*"code": )"([a-z_]+)",'
+    r"(?:(?:add_warning|JobWarning)\(\s*|(?:store_warning|\._warn)\(\s*\S+\s+|\.warnings\["
+    r'|"job\.warning",\s+(?:token, )?\{\s*"code": )"([a-z_]+)"[,\]]'
 )
 
 
