@@ -54,6 +54,7 @@ class Heartbeat(Actor):
         self._subscription: Subscription | None = None
         self._session: SessionId | None = None
         self._opened: SessionId | None = None  # opened in the store, even if the reply is not processed yet
+        self._known_jobs: tuple[str, ...] = ()  # as the store has them
         self._deadline_s = 0.0
         self._reports = {pool.name: PoolReport(pool.name, pool.queues, pool.slots, 0) for pool in parts.config.pools}
         self._desired: tuple[Desired, ...] = ()
@@ -93,6 +94,7 @@ class Heartbeat(Actor):
                 self.tell_self(OpenAnswered(started_s, error=str(error), broken=isinstance(error, StoreError)))
             else:
                 self._opened = session
+                self._known_jobs = known
                 self.tell_self(OpenAnswered(started_s, session))
 
         self._run(call)
@@ -159,6 +161,7 @@ class Heartbeat(Actor):
         store = self.parts.store
         try:
             reply = store.beat(session, reports) if status is None else store.beat(session, reports, status)
+            self._store_known_jobs(reports)
         except SessionEnded:
             return BeatAnswered(started_s, ended=True)
         except QueueError as error:
@@ -174,12 +177,20 @@ class Heartbeat(Actor):
             with_status=status is not None,
         )
 
+    def _store_known_jobs(self, reports: tuple[PoolReport, ...]) -> None:
+        """Update the session if the app's jobs have changed, as when Celery's worker reloads its tasks."""
+        if (known := tuple(self.parts.known_jobs)) != self._known_jobs:
+            self._opened = self.parts.store.open_session(
+                self.parts.info, self.parts.config.session_ttl_s, reports, known
+            )
+            self._known_jobs = known
+
     @handles(BeatAnswered)
     def answered(self, message: BeatAnswered) -> None:
         """Process the result of a heartbeat."""
         if self._closing:
             return
-        self.later(self.parts.config.session_ttl_s / 4, BeatDue())
+        self.later(self.parts.config.heartbeat_s, BeatDue())
         if message.ended:
             self._session_ended()
         elif message.error:
@@ -192,7 +203,7 @@ class Heartbeat(Actor):
         """Process the result of opening a session."""
         if self._closing or self._session is not None:
             return
-        self.later(self.parts.config.session_ttl_s / 4, BeatDue())
+        self.later(self.parts.config.heartbeat_s, BeatDue())
         if message.taken:
             self._name_taken(message)
         elif message.session is None:
@@ -313,7 +324,13 @@ class Heartbeat(Actor):
     @handles(PoolChanged)
     def pool_changed(self, message: PoolChanged) -> None:
         """Report a pool's slots and capacity to the leader."""
+        before = self._reports.get(message.report.name, message.report)
         self._reports[message.report.name] = message.report
+        self._send_reports()
+        if before.queues != message.report.queues:  # the store notifies only of more capacity
+            self._run(lambda: self.parts.store.notify("leader"))
+
+    def _send_reports(self) -> None:
         session = self._session
         if session is None or self._reporting:  # a queued report will send the latest values
             return

@@ -25,6 +25,7 @@ class Delivery(Component):
     def __init__(self, actor: Actor) -> None:
         super().__init__(actor)
         self._pool_of = {share.queue: pool.name for pool in self.parts.config.pools for share in pool.queues}
+        self._first_pool = next((pool.name for pool in self.parts.config.pools), "")  # which gets added queues
         self.session: SessionId | None = None
         self._assigned = 0
 
@@ -43,7 +44,7 @@ class Delivery(Component):
         count = sum(receipt.assigned.values())
         by_pool: dict[str, list[AssignedRange]] = {}
         for assigned in receipt.taken.ranges:
-            by_pool.setdefault(self._pool_of.get(assigned.job.queue, ""), []).append(assigned)
+            by_pool.setdefault(self._pool_of.get(assigned.job.queue, self._first_pool), []).append(assigned)
         for pool, ranges in by_pool.items():
             if self.session is not None:
                 self._give(pool, Taken(self.session, tuple(ranges), permits))

@@ -46,7 +46,7 @@ class Fetcher:
     def __init__(
         self,
         store: JobStore,
-        queues: Sequence[str],
+        queues: Callable[[], Sequence[str]],
         answer: Callable[[TakeAnswered], None],
         start: Callable[[TakenJob], None],
     ) -> None:
@@ -120,7 +120,7 @@ class Fetcher:
     def _call(self, session: SessionId, holding: Sequence[Held] | None) -> None:
         healing = holding is not None
         try:
-            answer = TakeAnswered(session, self._store.take(session, self._queues, holding).ranges, healing)
+            answer = TakeAnswered(session, self._store.take(session, self._queues(), holding).ranges, healing)
         except QueueError as error:
             answer = TakeAnswered(session, (), healing, str(error))
         if healing:
@@ -254,7 +254,7 @@ class Intake(Component):
         self._capacity = capacity
         self._start_watch = start_watch
         self._limited = limited
-        self.fetcher = Fetcher(self.parts.store, self._pool.queues, self.tell_self, self._start)
+        self.fetcher = Fetcher(self.parts.store, self._pool.fetched_queues, self.tell_self, self._start)
         self.healed: set[Token] = set()
         self.heavy = False  # the last fetch reached its byte limit
         self._counted = 0  # this node's jobs, by the store's last count

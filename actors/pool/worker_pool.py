@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from callboard.actors.admin.minute_stats import PoolMinutes, to_next_minute_s
 from callboard.actors.framework.base import HEARTBEAT, Actor, Component, handles
@@ -33,6 +33,9 @@ if TYPE_CHECKING:
 
     from callboard.actors.framework.io_thread import IoThread
     from callboard.core.config import PoolConfig
+    from callboard.core.records import QueueShare
+
+_FORMER_QUEUES_MAX: Final = 1_000
 
 
 class WorkerPool:
@@ -42,6 +45,7 @@ class WorkerPool:
         name, parts = actor.name, actor.parts
         self.config = pool
         self.queues = tuple(share.queue for share in pool.queues)
+        self.former_queues: tuple[str, ...] = ()  # the leader may have assigned their jobs before it knew
         self.executor = parts.host.executor(pool.name, pool.slots)
         self.session: SessionId | None = None
         self.held = HeldJobs()
@@ -58,6 +62,18 @@ class WorkerPool:
         self.take_error = ""
         self.stopping = False
         self.stopped = False  # its worker processes have exited
+
+    def serve(self, shares: tuple[QueueShare, ...]) -> None:
+        """Change the queues."""
+        queues = dict.fromkeys(share.queue for share in shares)
+        former = tuple(queue for queue in (*self.queues, *self.former_queues) if queue not in queues)
+        self.former_queues = former[:_FORMER_QUEUES_MAX]
+        self.queues = tuple(queues)
+        self.config = self.config.serving(shares)
+
+    def fetched_queues(self) -> tuple[str, ...]:
+        """Return the queues in which the pool may have jobs."""
+        return self.queues + self.former_queues
 
     def adopt_dispatched(self) -> bool:
         """Move directly dispatched jobs to `held` before their ends are processed. Return whether there were any."""
@@ -165,8 +181,11 @@ class PoolCapacity(Component):
 
     @handles(Adjust)
     def adjust(self, message: Adjust) -> None:
-        """Change the slots or the timeout for the node's lifetime, at its owner's request."""
+        """Change the slots, the timeout or the queues for the node's lifetime, at its owner's request."""
         pool = self._pool
+        if message.queues is not None:
+            pool.serve(message.queues)
+            self.report(force=True)
         pool.config = self.parts.adjusted[self.name] = pool.config.adjusted(message.slots, message.timeout_s)
         if message.slots is not None and not pool.stopping:
             self._resize(message.slots)

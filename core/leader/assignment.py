@@ -11,6 +11,7 @@ Invariants, tested by tests/unit/core/leader/test_assignment.py:
   is being emptied for an isolated job (core/leader/isolation.py).
 - A group's idle slots are filled before any of its pools prefetches. Between groups, `_STEPS` applies.
 - Over time, a group's queues get shares by weight, whatever the size of a round. An empty queue forfeits its share.
+- Queues of weight 0 get what the others leave, in their order.
 
 The store handles priority within a queue: it takes the first jobs by rank.
 """
@@ -54,11 +55,13 @@ class Credits(NamedTuple):
 class _Group:
     """Pools that serve the same queues with the same weights, and their jobs in this round."""
 
-    __slots__ = ("free", "given", "levels", "pools", "queues", "rates", "sessions", "total")
+    __slots__ = ("fallbacks", "free", "given", "levels", "pools", "queues", "rates", "sessions", "total")
 
     def __init__(self, shares: Shares, ahead: tuple[float, ...] | None) -> None:
         weights = {share.queue: max(1, share.weight) for share in shares}
         self.queues = list(weights)
+        unweighted = {share.queue for share in shares if not share.weight}
+        self.fallbacks = [index for index, queue in enumerate(weights) if queue in unweighted]
         self.rates = list(weights.values())
         self.levels = list(ahead) if ahead is not None else [0.0] * len(weights)
         self.given = [0] * len(weights)
@@ -84,7 +87,13 @@ class _Group:
     def draw(self, amount: int, ready: dict[str, int]) -> int:
         """Take up to `amount` jobs from the queues by weight, and return the number taken."""
         limits = [ready.get(queue, 0) for queue in self.queues]
+        for index in self.fallbacks:
+            limits[index] = 0
         counts = fill(amount, self.rates, self.levels, limits)
+        left = amount - sum(counts)
+        for index in self.fallbacks:
+            counts[index] = min(left, ready.get(self.queues[index], 0))
+            left -= counts[index]
         for index, count in enumerate(counts):
             if count:
                 self.given[index] += count
@@ -96,8 +105,13 @@ class _Group:
 
     def ahead(self, waiting: Container[str]) -> tuple[float, ...]:
         """Return each queue's lead over the one furthest behind. An empty queue accrues no credit."""
+        fallbacks = set(self.fallbacks)
         floor = min(
-            (level for level, queue in zip(self.levels, self.queues, strict=True) if queue in waiting),
+            (
+                level
+                for index, level in enumerate(self.levels)
+                if self.queues[index] in waiting and index not in fallbacks
+            ),
             default=float("inf"),
         )
         return tuple(max(0.0, level - floor) for level in self.levels)
@@ -116,7 +130,10 @@ class _Group:
         drawn = [(index, count) for index, count in enumerate(self.given) if count]
         mixed: list[int] = []
         if len(drawn) > 1:
-            spread = sorted(((job + 0.5) / count, index) for index, count in drawn for job in range(count))
+            last = set(self.fallbacks)
+            spread = sorted(
+                (1.0 if index in last else (job + 0.5) / count, index) for index, count in drawn for job in range(count)
+            )
             mixed = [index for _, index in spread]
         free = [max(0, rate - pool.held) for rate, pool in zip(slots, pools, strict=True)]
         at_once = list(map(min, counts, free)) if sum(map(bool, counts)) > 1 else counts  # one pool needs no split

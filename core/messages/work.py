@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from callboard.core.messages.base import Coalesced, Control, Message, message
-from callboard.core.records import AssignedRange, FinishReceipt, SessionId, Token
+from callboard.core.records import AssignedRange, FinishReceipt, QueueShare, SessionId, Token
 
 
 @message(60)
@@ -103,10 +103,11 @@ class ReportDue(Coalesced, frozen=True):
 
 @message(73)
 class Adjust(Control, frozen=True):
-    """The node's owner to a Worker: change the slots or the default time limit until the node stops."""
+    """The node's owner to a Worker: change the slots, the default time limit or the queues until the node stops."""
 
     slots: int | None = None
     timeout_s: float | None = None
+    queues: tuple[QueueShare, ...] | None = None
 
 
 @message(74)

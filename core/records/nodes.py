@@ -65,7 +65,7 @@ class LockToken(NamedTuple):
 
 
 class QueueShare(NamedTuple):
-    """A queue that a pool serves, with its weight against the pool's other queues."""
+    """A queue that a pool serves, with its weight against the pool's other queues. With 0 it waits for them."""
 
     queue: str
     weight: int = 1

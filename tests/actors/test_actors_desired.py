@@ -9,7 +9,7 @@ from callboard.core.execution.runs import SLOTS_MAX
 from callboard.core.execution.slots import DESIRED
 from callboard.core.kv.values import Change, Put
 from callboard.core.messages import Adjust, Crash, DesiredChanged
-from callboard.core.records import Desired
+from callboard.core.records import Desired, QueueShare
 
 
 @pytest.mark.parametrize(("ordered", "holds"), [(9, 9), (0, 0), (10**6, SLOTS_MAX), (-5, 0)])
@@ -62,3 +62,16 @@ def test_owner_settings_outlive_the_actor_and_overrides_of_other_queues(bench):
     node.tell("worker:default", Adjust(timeout_s=2.0))
     node.events.wait("worker.timeout_set", 2)
     assert executor.slots == 7
+
+
+def test_a_pool_changes_its_queues_in_place(bench):
+    node = bench.node()
+    node.events.wait("heartbeat.session_opened")
+    node.tell("worker:default", Adjust(queues=()))
+    eventually(lambda: not bench.store.sessions()[0].pools[0].report.queues, 10.0, "it serves nothing")
+    bench.push(1, "old")
+    bench.push(1, "new", queue="mail")
+    node.tell("worker:default", Adjust(queues=(QueueShare("mail"),)))
+    bench.wait_completed(1)
+    assert [job.id for job in bench.runs] == ["new0"]
+    assert not node.events.named("dispatcher.worker_away")

@@ -77,7 +77,7 @@ def started():
 
 @pytest.fixture
 def takes(store, answers, started):
-    made = Fetcher(store, ("q",), answers.append, started.append)
+    made = Fetcher(store, lambda: ("q",), answers.append, started.append)
     made.subscribe(ONE, "q")
     return made
 

@@ -31,7 +31,7 @@ class Store:
 
 def made():
     store, io, answers = Store(), Calls(), []
-    return store, io, answers, Fetcher(store, ("q",), answers.append, answers.append)
+    return store, io, answers, Fetcher(store, lambda: ("q",), answers.append, answers.append)
 
 
 def test_one_take_waits_however_often_it_is_asked_for():

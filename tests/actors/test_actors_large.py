@@ -55,7 +55,7 @@ def test_no_fetch_follows_a_full_one_until_the_worker_has_seen_it():
     )
     answers, io = [], SimpleNamespace(run=lambda call: call())
     store = SimpleNamespace(take=lambda *_: TakenJobs([AssignedRange.of(job)]))
-    fetcher = Fetcher(store, ("q",), answers.append, answers.append)
+    fetcher = Fetcher(store, lambda: ("q",), answers.append, answers.append)
     fetcher.ask(1, io)
     fetcher.ask(1, io)
     assert len(answers) == 1

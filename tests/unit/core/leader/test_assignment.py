@@ -188,3 +188,10 @@ def test_a_thousand_nodes_and_a_hundred_queues_are_filled_in_one_round():
     for part in decided.assignments:
         got[part.session] += part.jobs
     assert got == dict.fromkeys((view.session for view in cluster), 10)
+
+
+@pytest.mark.parametrize(("slots", "expected"), [(2, "ab"), (5, "aabbz"), (7, "aabbzzc")])
+def test_queues_without_weight_get_what_is_left_in_their_order(slots, expected):
+    view = session(1, ({"z": 0, "a": 1, "b": 1, "c": 0}, slots, slots, 0))
+    decided, _ = plan(Survey((view,), dict.fromkeys("abcz", 2)), Credits(), max_batch=100)
+    assert "".join(part.queue * part.jobs for part in decided.assignments) == expected
