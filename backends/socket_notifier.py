@@ -116,6 +116,22 @@ class SocketNotifier:
                 pass  # full: already notified; gone: no listener
 
 
+class OptionalSocketNotifier(SocketNotifier):
+    """A notifier for listeners that also poll, and so can do without sockets."""
+
+    _has_warned = False
+
+    def listen(self, topic: str, callback: Callable[[], None]) -> SubscriptionHandle:
+        """Listen, or warn once that this is not possible."""
+        try:
+            return super().listen(topic, callback)
+        except StoreUnavailable as error:
+            if not self._has_warned:
+                self._has_warned = True
+                _LOG.warning("jobs and results are found only by polling, which takes up to a second: %s", error)
+            return SubscriptionHandle(lambda: None)
+
+
 class _Listener:
     """Sockets that listen, and the thread that waits for them; a daemon, so that a program may end without close()."""
 

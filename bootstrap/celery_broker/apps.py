@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 URL: Final = "callboard://"
-_VERSION_MIN: Final = (5, 5)
+_VERSION_MIN: Final = (5, 3)
 _UNSENT_SIGNALS: Final = (
     *(() if LINUX else ("worker_shutting_down", "worker_shutdown")),  # only the fork server outlasts the tasks
     "worker_before_create_process",
@@ -52,6 +52,16 @@ _HANDLED_SETTINGS: Final = frozenset(
     }
 )
 """A node names any other `worker_*` setting that an app has changed, also those of later versions of Celery."""
+_OPTIONS_OF_KOMBU: Final = (
+    "max_retries",
+    "interval_start",
+    "interval_step",
+    "interval_max",
+    "connect_retries_timeout",
+    "errback",
+    "callback",
+)
+"""The transport options that kombu applies to any transport."""
 
 
 def check_url(url: str | None) -> None:
@@ -63,7 +73,7 @@ def check_url(url: str | None) -> None:
 def load_app(name: str) -> Any:
     """Import an app as `celery -A` does, and make it the default. Raises InvalidArgument, and what the import does."""
     if celery.VERSION[:2] < _VERSION_MIN:
-        raise InvalidArgument(f"--celery needs Celery 5.5 or later, not {celery.__version__}")
+        raise InvalidArgument(f"--celery needs Celery 5.3 or later, not {celery.__version__}")
     app = find_app(name)
     if not isinstance(app, celery.Celery):
         raise InvalidArgument(
@@ -153,6 +163,16 @@ def own_commands() -> list[str]:
     return [name for name, command in panel.data.items() if command.__module__ != panel.__module__]
 
 
+def transport_options(app: Any) -> dict[str, Any]:
+    """Return the app's `broker_transport_options`."""
+    return dict(app.conf.broker_transport_options or {})
+
+
+def ignored_options(app: Any) -> list[str]:
+    """Return the names of the transport options that are meant for another broker."""
+    return [str(name) for name in transport_options(app) if name not in _OPTIONS_OF_KOMBU]
+
+
 def _ignored_settings(conf: Any) -> Iterator[str]:
     for name, default in DEFAULTS.items():
         if name.startswith("worker_") and name not in _HANDLED_SETTINGS and conf.get(name, default) != default:
@@ -165,6 +185,8 @@ def without_effect(app: Any, *, high_first: bool) -> Iterator[str]:
         if hasattr(step, "start"):
             yield f"the bootstep {qualname(step)} is created but not started: for health checks use --monitor"
     yield from _ignored_settings(app.conf)
+    for name in ignored_options(app):
+        yield f"the transport option {name} has no effect on a node"
     for name in _UNSENT_SIGNALS:
         if getattr(signals, name).receivers:
             yield f"the signal {name} has receivers, but is never sent"

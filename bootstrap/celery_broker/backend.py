@@ -18,7 +18,7 @@ from kombu.utils.encoding import bytes_to_str, str_to_bytes
 
 from callboard.celery_broker.apps import URL, check_url
 from callboard.celery_broker.internals import cache_result, result_meta
-from callboard.celery_broker.publisher import sending_as, wait_in_task
+from callboard.celery_broker.publisher import sending_as, wait_in_task, write_in_task
 from callboard.connections import default_queue
 from callboard.core.celery_broker import results
 from callboard.core.celery_broker.names import job_id_of
@@ -60,7 +60,7 @@ class Backend(KeyValueStoreBackend):
         while True:
             try:
                 with suppress(Conflict):
-                    return wait_in_task(lambda: write(self.store), OUTAGE_MAX_S)
+                    return write_in_task(lambda: write(self.store), OUTAGE_MAX_S)
             except PayloadTooLarge as error:
                 raise EncodeError(error.message) from error  # Celery then fails the task
 

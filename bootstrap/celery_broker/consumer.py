@@ -9,6 +9,7 @@ import time
 from collections import deque
 from contextlib import suppress
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from celery.apps.worker import Worker
@@ -17,34 +18,51 @@ from celery.utils.imports import symbol_by_name
 from celery.worker import state
 from celery.worker.consumer import Consumer
 
-from callboard.celery_broker import subscriptions
+from callboard.celery_broker import internals, subscriptions
 from callboard.celery_broker.deliveries import Delivery
 from callboard.celery_broker.sidecar import Sidecar
-from callboard.celery_broker.sidecar_protocol import Run
-from callboard.celery_broker.task_runs import Process
-from callboard.celery_broker.worker_spec import check_supported, concurrency_of, spec_of
-from callboard.connections import default_queue
+from callboard.celery_broker.sidecar_protocol import ALIVE_S, End, Run
+from callboard.celery_broker.sigterm import pool_signals
+from callboard.celery_broker.task_runs import Process, fence_tasks
+from callboard.celery_broker.worker_spec import check_supported, concurrency_of, ignored_options, spec_of
+from callboard.config.sources import Config
+from callboard.connections import default_queue, pin_default_address
 from callboard.core.celery_broker.broadcasts import Broadcast
+from callboard.core.celery_broker.names import escape
 from callboard.core.errors import InvalidArgument, QueueError, StoreUnavailable
-from callboard.core.execution.runs import SLOTS_MAX
+from callboard.core.execution.runs import SLOTS_MAX, EndKind
 
 if TYPE_CHECKING:
     from collections.abc import Callable
+
+    from callboard.celery_broker.sidecar_protocol import WorkerSpec
 
 _LOG: Final = logging.getLogger("callboard.celery_broker")
 _WAIT_MAX_S: Final = 0.25
 """The longest wait between checks for a shutdown."""
 _RESTART_S: Final = 2.0
 _ACCEPT_S: Final = 10.0
-_COMMANDS_KEPT: Final = 1_000
 
 
 def install(worker: Any) -> None:
     """Extend a new worker's consumer class. It differs only once it is started."""
     own = symbol_by_name(worker.consumer_cls)
     worker.consumer_cls = type(own.__name__, (SidecarConsumer, own), {})
-    if worker.use_eventloop and isinstance(worker, Worker):  # not a test's worker, or that of a `--celery` node
+    fence_tasks(worker.app)
+    if not isinstance(worker, Worker):  # a test's
+        return
+    pin_default_address()
+    if worker.use_eventloop:  # not that of a `--celery` node
+        pool_signals().install()
         gc.freeze()  # the pool collects before each fork, which would give each process its own copy of all modules
+
+
+def install_in_spawned(app: Any, hostname: str) -> None:
+    """Prepare a process of the pool that is no fork of the worker."""
+    pin_default_address()
+    fence_tasks(app)
+    for task in app.tasks.values():
+        internals.install_tracer(task, hostname)
 
 
 class SidecarConsumer(Consumer):  # type: ignore[misc]  # Celery has no types
@@ -56,30 +74,20 @@ class SidecarConsumer(Consumer):  # type: ignore[misc]  # Celery has no types
     def start(self) -> None:
         """Consume until the worker stops."""
         check_supported(self.app)
+        if names := ignored_options(self.app):
+            _LOG.warning("These broker_transport_options have no effect on callboard: %s", ", ".join(names))
         self.disable_rate_limits = True  # the leader keeps them, so that a waiting task has no slot
         self._bridge = bridge = Bridge(self)
         self.loop = partial(bridge.run, self.loop)
         self.pool.apply_async = partial(bridge.apply_async, self.pool.apply_async)
         super().start()
 
-    def add_task_queue(self, *args: Any, **options: Any) -> None:
-        """Also serve the queue in the cluster."""
-        super().add_task_queue(*args, **options)
-        self._refresh()
-
-    def cancel_task_queue(self, queue: str) -> None:
-        """Also stop serving the queue in the cluster."""
-        super().cancel_task_queue(queue)
-        self._refresh()
-
     def update_strategies(self) -> None:
         """Also offer new tasks, as after a reload."""
+        fence_tasks(self.app)
         super().update_strategies()
-        self._refresh()
-
-    def _refresh(self) -> None:
         if self._bridge is not None:
-            self.call_soon(self._bridge.refresh)
+            self._bridge.changed()
 
     def shutdown(self) -> None:
         """Leave the cluster, after the pool has stopped."""
@@ -91,23 +99,24 @@ class SidecarConsumer(Consumer):  # type: ignore[misc]  # Celery has no types
 
 
 class Bridge:
-    """A worker's sidecars, and the jobs that it has from them.
-
-    The last sidecar is the current one. Earlier ones served other queues, and stay until their tasks have ended.
-    """
+    """A worker's sidecar, and the jobs that it has from it. The sidecar is replaced only if it dies or freezes."""
 
     _process: Process
+    _sidecar: Sidecar
 
     def __init__(self, consumer: Any) -> None:
         """Start without a sidecar."""
         self._consumer = consumer
-        self._sidecars: list[Sidecar] = []
+        self._folder = Path.cwd()  # a task may change it
+        self._config = Config()
         self._deliveries: set[Delivery] = set()
         self._selector = selectors.DefaultSelector()
-        self._commands: deque[str] = deque(maxlen=_COMMANDS_KEPT)
-        self._early: list[tuple[Sidecar, list[Any]]] = []
-        self._is_consuming = self._is_stopping = self._has_joined = False
+        self._early: deque[list[Any]] = deque()
+        self._queues: set[str] = set()
+        self._is_consuming = self._has_joined = self._has_changed = False
         self._concurrency = 0
+        self._watched_s = 0.0
+        self._timer: Any = None
 
     def run(self, loop: Callable[..., None], *args: Any) -> None:
         """Run Celery's loop, which starts again after a connection error."""
@@ -117,7 +126,7 @@ class Bridge:
                 delivery.release()
         if not self._has_joined:
             self._join()
-        consumer.task_consumer.channel.has_sidecar = True
+        consumer.task_consumer.channel.on_consumers_changed = self.changed
         consumer.connection.transport.wait_for_sidecar = self._wait
         consumer.call_soon(self._begin)
         try:
@@ -132,14 +141,17 @@ class Bridge:
             self._hold()
         finally:
             self._is_consuming = False
+            if self._timer is not None:
+                self._timer.cancel()
 
     def _join(self) -> None:
-        """Start the first sidecar, and wait until its node is in the cluster."""
+        """Start the sidecar, and wait until its node is in the cluster."""
         self._process = Process(self._consumer.controller)
         if concurrency_of(self._consumer) > SLOTS_MAX:
             _LOG.warning("On callboard a worker runs up to %d tasks at once: start more workers", SLOTS_MAX)
-        sidecar = self._start_sidecar()
-        while not sidecar.node:
+        queues = [queue.name for queue in self._consumer.task_consumer.queues]
+        self._start_sidecar(spec_of(self._consumer, self._config, queues))
+        while not self._sidecar.node:
             state.maybe_shutdown()
             self._wait(_WAIT_MAX_S)
         self._has_joined = True
@@ -148,41 +160,57 @@ class Bridge:
         """Take jobs and commands, now that the loop has set up the pool and sent `worker_ready`."""
         self._is_consuming = True
         if hub := self._consumer.hub:
-            for sidecar in self._sidecars:
-                hub.add_reader(sidecar.fileno(), self._read, sidecar)
-        self.refresh()
+            hub.add_reader(self._sidecar.fileno(), self._read)
+            self._timer = hub.call_repeatedly(ALIVE_S, self._watch)
+        self._has_changed = True
+        self._refresh()
         while self._early:
-            self._handle(*self._early.pop(0))
+            self._handle(self._early.popleft())
 
-    def refresh(self) -> None:
-        """Replace the sidecar if the worker's queues or tasks have changed."""
-        if self._is_consuming and not self._is_stopping:
-            current, spec = self._sidecars[-1], spec_of(self._consumer)
-            if (spec.queues, spec.tasks.keys()) != (current.spec.queues, current.spec.tasks.keys()):
-                current.hold()
-                self._start_sidecar()
+    def changed(self) -> None:
+        """Note that the worker's queues or tasks have changed. Any thread may call this."""
+        self._has_changed = True
+        self._consumer.call_soon(self._refresh)
 
-    def _start_sidecar(self, delay_s: float = 0.0) -> Sidecar:
-        sidecar = Sidecar(spec_of(self._consumer), default_queue().url, delay_s)
-        self._concurrency = sidecar.spec.concurrency
-        self._sidecars.append(sidecar)
-        subscriptions.sidecars.append(sidecar)
-        self._selector.register(sidecar.fileno(), selectors.EVENT_READ, sidecar)
+    def _refresh(self) -> None:
+        if not (self._has_changed and self._is_consuming) or self._sidecar.is_held:
+            return
+        self._has_changed = False
+        tasks = self._consumer.task_consumer
+        queues = [queue.name for queue in tasks.queues if tasks.consuming_from(queue)]
+        self._queues = set(map(escape, queues))
+        if (spec := spec_of(self._consumer, self._config, queues)) != self._sidecar.spec:
+            self._sidecar.spec = spec
+            self._sidecar.send("spec", spec)
+
+    def _start_sidecar(self, spec: WorkerSpec, delay_s: float = 0.0) -> None:
+        self._sidecar = sidecar = Sidecar(spec, default_queue().url, self._folder, delay_s)
+        self._concurrency = spec.concurrency
+        subscriptions.sidecars[self] = sidecar
+        self._selector.register(sidecar.fileno(), selectors.EVENT_READ)
         if self._is_consuming and (hub := self._consumer.hub):
-            hub.add_reader(sidecar.fileno(), self._read, sidecar)
-        return sidecar
+            hub.add_reader(sidecar.fileno(), self._read)
 
     def _wait(self, timeout_s: float | None) -> None:
-        """Read from the sidecars where there is no event loop, as under gevent."""
-        for key, _ in self._selector.select(min(timeout_s or _WAIT_MAX_S, _WAIT_MAX_S)):
-            self._read(key.data)
+        """Read from the sidecar where there is no event loop, as under gevent."""
+        if self._selector.select(min(timeout_s or _WAIT_MAX_S, _WAIT_MAX_S)):
+            self._read()
+        elif time.monotonic() >= self._watched_s + ALIVE_S:
+            self._watched_s = time.monotonic()
+            self._watch()
 
-    def _read(self, sidecar: Sidecar) -> None:
-        if not sidecar.receiver.receive():
-            self._remove(sidecar)
+    def _watch(self) -> None:
+        self._sidecar.watch(has_tasks=bool(self._deliveries))
+
+    def _read(self) -> None:
+        sidecar = self._sidecar
+        if not sidecar.receive():
+            self._replace_sidecar()
             return
         for message in sidecar.receiver.messages:
             match message:
+                case ["alive"]:
+                    pass
                 case ["log", level, text]:
                     _LOG.log(level, "%s", text)
                 case ["ready", node]:
@@ -192,38 +220,45 @@ class Bridge:
                     sidecar.error = (StoreUnavailable if is_outage else InvalidArgument)(text)
                 case ["stopped", reason]:
                     sidecar.error = QueueError(reason)
-                    self._remove(sidecar)
+                    self._replace_sidecar()
                     return
                 case _ if self._is_consuming:
-                    self._handle(sidecar, message)
+                    self._handle(message)
                 case _:
-                    self._early.append((sidecar, message))
+                    self._early.append(message)
 
-    def _handle(self, sidecar: Sidecar, message: list[Any]) -> None:
+    def _handle(self, message: list[Any]) -> None:
         match message:
             case ["run", fields]:
-                self._start_run(sidecar, Run(*fields))
+                self._start_run(Run(*fields))
             case ["command", fields]:
                 self._run_command(Broadcast(*fields))
             case ["cancel", number]:
                 for delivery in list(self._deliveries):
-                    if delivery.sidecar is sidecar and delivery.run.number == number:
+                    if not delivery.is_abandoned and delivery.run.number == number:
                         delivery.cancel()
             case ["grow", slots]:
                 self._grow(slots)
             case ["abandon"]:
-                self._abandon(sidecar)
+                self._abandon()
             case _:
                 raise QueueError("the worker's node runs another version of callboard: restart the worker")
 
-    def _start_run(self, sidecar: Sidecar, run: Run) -> None:
+    def _start_run(self, run: Run) -> None:
         if any(flag is not None and flag is not False for flag in (state.should_stop, state.should_terminate)):
             self._hold()
-        if not sidecar.is_held:  # otherwise its node releases the job
-            sidecar.last_number = run.number
-            delivery = Delivery(run, sidecar, self._process, self._ended)
-            self._deliveries.add(delivery)
-            delivery.start()
+        sidecar = self._sidecar
+        if sidecar.is_held:  # its node releases the job
+            return
+        self._refresh()
+        if run.queue not in self._queues or run.name not in sidecar.spec.tasks or not sidecar.accept(run):
+            sidecar.send("end", run.number, End(EndKind.NOT_STARTED))
+            return
+        delivery = Delivery(run, sidecar, self._process, self._ended)
+        self._deliveries.add(delivery)
+        delivery.start()
+        if self._consumer.pool.is_green:
+            time.sleep(0)  # if this task blocks the worker, the next must not count as started
 
     def apply_async(self, apply_async: Callable[..., Any], target: Any, *args: Any, **options: Any) -> Any:
         """Call the pool, through the request's delivery if it has one."""
@@ -235,30 +270,26 @@ class Bridge:
 
     def _ended(self, delivery: Delivery) -> None:
         self._deliveries.discard(delivery)
-        if delivery.is_abandoned or delivery.sidecar.is_held:
+        if delivery.is_abandoned:
             self._report_available()
 
     def _report_available(self) -> None:
-        """Tell the current sidecar the pool's size, less the tasks that it does not know."""
-        others = sum(
-            (one.is_abandoned or one.sidecar.is_held) and not one.is_buffered for one in self._deliveries.copy()
-        )
-        for current in self._sidecars[-1:]:
-            current.send("available", self._concurrency - others)
+        """Tell the sidecar the pool's size, less the tasks that it does not know."""
+        others = sum(one.is_abandoned and not one.is_buffered for one in self._deliveries.copy())
+        self._sidecar.send("available", self._concurrency - others)
 
     def _run_command(self, command: Broadcast) -> None:
-        if command.routing_key in self._commands or self._is_stopping:  # each sidecar passes it on
+        if self._sidecar.is_held:
             return
-        self._commands.append(command.routing_key)
         consumer = self._consumer
         subscriptions.deliver_command(consumer.app.control.mailbox.get_queue(consumer.hostname).name, command)
         if (concurrency := min(concurrency_of(consumer), SLOTS_MAX)) != self._concurrency:
             self._concurrency = concurrency
-            self._sidecars[-1].send("concurrency", concurrency)
+            self._sidecar.send("concurrency", concurrency)
 
     def _grow(self, slots: int) -> None:
         consumer = self._consumer
-        if slots > self._concurrency and not self._is_stopping:
+        if slots > self._concurrency and not self._sidecar.is_held:
             if autoscaler := getattr(consumer.controller, "autoscaler", None):
                 autoscaler.update(max=slots)
             elif hasattr(consumer.pool, "grow"):
@@ -268,32 +299,32 @@ class Bridge:
             self._concurrency = concurrency_of(consumer)
         self._report_available()
 
-    def _abandon(self, sidecar: Sidecar) -> None:
+    def _abandon(self) -> None:
         for delivery in list(self._deliveries):
-            if delivery.sidecar is sidecar:
-                delivery.abandon()
+            delivery.abandon()
         self._report_available()
 
-    def _remove(self, sidecar: Sidecar) -> None:
-        """Forget a sidecar that has ended, and start another unless it was asked to."""
-        was_asked, sidecar.is_held = sidecar.is_held, True
+    def _replace_sidecar(self) -> None:
+        """Close the sidecar, which has ended, and start another unless it was asked to."""
+        sidecar = subscriptions.sidecars.pop(self)
         self._selector.unregister(sidecar.fileno())
         if hub := self._consumer.hub:
             hub.remove(sidecar.fileno())
-        self._sidecars.remove(sidecar)
-        subscriptions.sidecars.remove(sidecar)
         sidecar.close()
+        self._early = deque(message for message in self._early if message[0] == "command")
         if not self._has_joined:
+            state.maybe_shutdown()  # a signal to all processes also ends a sidecar that is still starting
             raise sidecar.error
-        if not was_asked:
+        if not sidecar.is_held:
             _LOG.error("The worker's callboard node has ended, and starts again: %s", sidecar.error)
-            self._start_sidecar(0.0 if sidecar.node else _RESTART_S)
-        self._abandon(sidecar)
+            self._start_sidecar(
+                sidecar.spec._replace(concurrency=min(self._concurrency, SLOTS_MAX)),
+                0.0 if sidecar.node else _RESTART_S,
+            )
+        self._abandon()
 
     def _hold(self) -> None:
-        self._is_stopping = True
-        for sidecar in self._sidecars:
-            sidecar.hold()
+        self._sidecar.hold()
         for delivery in list(self._deliveries):
             if delivery.request is None and not delivery.is_buffered:
                 delivery.release()
@@ -311,12 +342,10 @@ class Bridge:
                 next(loop)
 
     def close(self) -> None:
-        """Give back the jobs that have not ended, and wait for the sidecars."""
-        self._hold()
-        for delivery in list(self._deliveries):
-            delivery.release()
-        while self._sidecars:
-            sidecar = self._sidecars.pop()
-            subscriptions.sidecars.remove(sidecar)
+        """Give back the jobs that have not ended, and wait for the sidecar."""
+        if sidecar := subscriptions.sidecars.pop(self, None):
+            sidecar.hold()
+            for delivery in list(self._deliveries):
+                delivery.release()
             sidecar.close()
         self._selector.close()

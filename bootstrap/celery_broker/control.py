@@ -171,7 +171,7 @@ class Commands:
     def named(self, exchange: str) -> list[NamedNode]:
         """Return the nodes that listen to a control exchange, each with its name in Celery."""
         return [
-            (str(facts.get("hostname") or hostname_of(view.info.node)), view, facts)
+            (_hostname(view, facts), view, facts)
             for view, facts in self.nodes
             if facts.get("control_exchange", exchange) == exchange
         ]
@@ -200,23 +200,23 @@ class Commands:
     def active(self, *, safe: bool = False, **_: Any) -> Reply:
         """List the tasks that have started."""
         tasks = [task for task in self._in_states(JobState.RUNNING) if _state_of(task[0]) == "active"]
-        return lambda view, _: [_info(view, *task, safe=safe) for task in self._of_node(view, tasks)]
+        return lambda view, facts: [_info(view, facts, *task, safe=safe) for task in self._of_node(view, tasks)]
 
     def reserved(self, *, safe: bool = False, **_: Any) -> Reply:
         """List the tasks that a node has prefetched."""
         tasks = [
             task for task in self._in_states(JobState.RUNNING, JobState.ASSIGNED) if _state_of(task[0]) == "reserved"
         ]
-        return lambda view, _: [_info(view, *task, safe=safe) for task in self._of_node(view, tasks)]
+        return lambda view, facts: [_info(view, facts, *task, safe=safe) for task in self._of_node(view, tasks)]
 
     def scheduled(self, *, safe: bool = False, **_: Any) -> Reply:
         """List the tasks that wait for their ETA."""
         tasks = [task for task in self._in_states(JobState.DELAYED, JobState.WAITING) if task[1].headers["eta"]]
-        return lambda view, _: [
+        return lambda view, facts: [
             {
                 "eta": message.headers["eta"],
                 "priority": message.properties.get("priority"),
-                "request": _info(view, job, message, safe=safe),
+                "request": _info(view, facts, job, message, safe=safe),
             }
             for job, message in self._of_node(view, tasks)
         ]
@@ -224,8 +224,8 @@ class Commands:
     def query_task(self, ids: Any, **_: Any) -> Reply:
         """Describe the tasks with these ids that have not ended."""
         tasks = find_tasks(self._store, maybe_list(ids))
-        return lambda view, _: {
-            message.task_id: [_state_of(job), _info(view, job, message, safe=False)]
+        return lambda view, facts: {
+            message.task_id: [_state_of(job), _info(view, facts, job, message, safe=False)]
             for job, message in self._of_node(view, tasks)
         }
 
@@ -301,7 +301,11 @@ def _state_of(job: JobRecord) -> str:
     return "scheduled" if job.state is JobState.DELAYED else "ready"
 
 
-def _info(view: SessionView, job: JobRecord, message: Message, *, safe: bool) -> dict[str, Any]:
+def _hostname(view: SessionView, facts: dict[str, Any]) -> str:
+    return str(facts.get("hostname") or hostname_of(view.info.node))
+
+
+def _info(view: SessionView, facts: dict[str, Any], job: JobRecord, message: Message, *, safe: bool) -> dict[str, Any]:
     """Describe a task as `Request.info` does. Arguments that are not JSON are never decoded."""
     plain = {} if safe else read_body(job.body).arguments
     headers, is_active = message.headers, _state_of(job) == "active"
@@ -311,7 +315,7 @@ def _info(view: SessionView, job: JobRecord, message: Message, *, safe: bool) ->
         "type": message.task,
         "args": plain.get("args", headers["argsrepr"]),
         "kwargs": plain.get("kwargs", headers["kwargsrepr"]),
-        "hostname": hostname_of(view.info.node),
+        "hostname": _hostname(view, facts),
         "worker_pid": None,
         "acknowledged": is_active and job.at_most_once,
         "time_start": job.started_ms / 1000 if is_active and job.started_ms else None,

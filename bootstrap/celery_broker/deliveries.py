@@ -17,9 +17,18 @@ from kombu.exceptions import ContentDisallowed
 from kombu.utils.encoding import safe_str
 
 from callboard.celery_broker import internals
+from callboard.celery_broker.fencing import Fence, TaskLost
 from callboard.celery_broker.publisher import new_delivery_tag, sending_as
 from callboard.celery_broker.sidecar_protocol import End
-from callboard.celery_broker.task_runs import TIMED_OUT, UNRECORDED, message_for, report_lost, retry_delay_s
+from callboard.celery_broker.sigterm import pool_signals
+from callboard.celery_broker.task_runs import (
+    TIMED_OUT,
+    UNRECORDED,
+    is_expected,
+    message_for,
+    report_lost,
+    retry_delay_s,
+)
 from callboard.celery_broker.transport import to_kombu
 from callboard.core.body import read_body
 from callboard.core.celery_broker.catalog import TaskOptions
@@ -29,6 +38,7 @@ from callboard.core.error_record import error_record
 from callboard.core.errors import StoreUnavailable
 from callboard.core.execution.result import encode_result
 from callboard.core.execution.runs import EndKind
+from callboard.core.records import Token
 from callboard.core.text.printable import storable
 
 if TYPE_CHECKING:
@@ -43,13 +53,18 @@ if TYPE_CHECKING:
 _LOG: Final = logging.getLogger("callboard.celery_broker")
 _CLOCK_SKEW: Final = timedelta(seconds=1)
 _REMARK_MAX: Final = 1_000
+_LOST: Final = "lost"
+_KILLED_GREENLET: Final = (False, None, None)
 
 
-def trace_as(sender: str, trace: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
+def trace_as(sender: str, fence: Fence, trace: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
     """Run a task in the pool. Pools of threads would report no error from outside the task's body."""
-    with sending_as(sender):
+    pool_signals().before_task()
+    with sending_as(sender), fence.applied():
         try:
             return trace(*args, **kwargs)
+        except TaskLost:
+            return _LOST
         except Exception:  # noqa: BLE001 - it becomes the task's failure
             return ExceptionInfo()
 
@@ -76,6 +91,7 @@ class Delivery:
         self._task, self._options = self._consumer.app.tasks[name], TaskOptions(*options)
         self._has_ended = self._is_cancelled = False
         self._requeued_id = ""
+        self._retry: Any = None
 
     def start(self) -> None:
         """Give the job to Celery."""
@@ -153,7 +169,7 @@ class Delivery:
         if kind in TIMED_OUT:
             self._new_request().on_timeout(soft=False, timeout=self._options.timeout_s(self._message))
         else:
-            report_lost(self._new_request(), text)
+            report_lost(self._new_request(), self.run.job_id, text)
 
     def _other_options(self, headers: dict[str, str]) -> TaskOptions | None:
         """Return the task's options if its job has others, because the sender did not know them."""
@@ -192,7 +208,9 @@ class Delivery:
             ("timeout_callback", self._timed_out),
         ):
             options[name] = partial(callback, options[name])
-        return apply_async(partial(trace_as, self._sender, trace), **options)
+        run = self.run
+        fence = Fence(run.job_id, Token(*run.token), run.at_most_once, run.lease_boot_s, self.sidecar.pid)
+        return apply_async(partial(trace_as, self._sender, fence, trace), **options)
 
     def _accepted(self, callback: Callable[..., None], *args: Any) -> None:
         self.is_accepted = True
@@ -203,32 +221,68 @@ class Delivery:
             if self.request is not None:
                 self._failed(self.request.on_failure, outcome)
             return
-        has_failed, value, runtime_s = outcome
+        if outcome == _LOST or (self.is_abandoned and outcome == _KILLED_GREENLET):
+            self._drop()
+            return
         try:
             callback(outcome, **options)
         finally:
-            if has_failed:
-                self.end(self._end_of(value.exception, value.traceback))
-            elif (
-                runtime_s is None and self._consumer.pool.is_green
-            ):  # a killed greenlet, which can end before its request knows why
-                is_revoked = self._is_cancelled or self._process.is_revoked(self._message, is_exact=True)
-                self.end(End(EndKind.CANCELLED if is_revoked else EndKind.INTERRUPTED))
-            else:
-                self.end(self._end_of(None, ""))
+            self._end_by(lambda: self._end_of_outcome(*outcome))
 
     def _failed(self, callback: Callable[..., None], info: Any, **options: Any) -> None:
+        if self.is_abandoned:
+            self._drop()
+            return
+
+        def on_retry(request: Any, reason: Any = None, **_: Any) -> None:  # as with `retry_on_worker_lost`
+            if request.id == self._message.task_id:
+                self._retry = reason
+
+        signals.task_retry.connect(on_retry, weak=False)
         try:
             callback(info, **options)
         finally:
-            self.end(self._end_of(info.exception, info.traceback))
+            signals.task_retry.disconnect(on_retry)
+            self._end_by(lambda: self._end_of(self._retry or info.exception, info.traceback))
 
     def _timed_out(self, callback: Callable[..., None], soft: object, timeout: float) -> None:
+        if self.is_abandoned and not soft:
+            self._drop()
+            return
         try:
             callback(soft, timeout)
         finally:
             if not soft:
-                self.end(self._end_of(exceptions.TimeLimitExceeded(timeout), ""))
+                self._end_by(lambda: self._end_of(exceptions.TimeLimitExceeded(timeout), ""))
+
+    def _drop(self) -> None:
+        """End a run that was declared lost, without the callbacks by which Celery would record another end."""
+        if (request := self.request) is not None:
+            _LOG.warning("Task %s was declared lost, so its result and its callbacks are dropped", request.id)
+            state.task_ready(request)
+            self.release()
+
+    def _end_by(self, describe: Callable[[], End]) -> None:
+        """End the job even if the app's objects raise while they are read, since it would keep its slot."""
+        try:
+            end = describe()
+        except Exception as error:  # noqa: BLE001 - it becomes the job's error
+            _LOG.exception("The end of job %s can't be read", self.run.job_id)
+            end = End(
+                EndKind.RAISED,
+                error_record(
+                    "QueueError", f"reading the task's end raised {type(error).__name__}", traceback.format_exc()
+                ),
+            )
+        self.end(end)
+
+    def _end_of_outcome(self, has_failed: int, value: Any, runtime_s: float | None) -> End:
+        if has_failed:
+            return self._end_of(value.exception, value.traceback)
+        if runtime_s is None and self._consumer.pool.is_green:  # a killed greenlet can end before its request knows why
+            is_revoked = self._is_cancelled or self._process.is_revoked(self._message, is_exact=True)
+            return End(EndKind.CANCELLED if is_revoked else EndKind.INTERRUPTED)
+        return self._end_of(None, "")
 
     def _end_of(self, raised: Any, text: str) -> End:
         error: Any = raised.exc if isinstance(raised, ExceptionWithTraceback) else raised
@@ -243,7 +297,7 @@ class Delivery:
     def _end_of_error(self, error: Any, text: str) -> End:
         if isinstance(error, exceptions.Retry):
             return _completed(f"Retry: {error}", error.exc or error, retry_delay_s(error.when))
-        if isinstance(error, (exceptions.Ignore, *self._task.throws)):
+        if isinstance(error, exceptions.Ignore) or is_expected(self._task, error):
             return _completed(f"{type(error).__name__}: {error}")
         return End(EndKind.RAISED, _record(error, text))
 
@@ -258,19 +312,17 @@ class Delivery:
             _LOG.warning("Task %s was cancelled, but this pool can't stop it", request.id)
 
     def abandon(self) -> None:
-        """Stop a task that will start again elsewhere. Any other may as well finish."""
+        """Stop a task that will start again elsewhere. Any other goes on until it meets its fence."""
         if self.is_abandoned:
             return
         self.is_abandoned = True
         if (request := self.request) is None:
             self.release()
-        elif not self.run.at_most_once:
+        elif self.is_accepted and not self.run.at_most_once:
             try:
-                request.cancel(self._consumer.pool)
+                self._consumer.pool.terminate_job(request.worker_pid)  # `cancel` would store the state RETRY
             except NotImplementedError:
                 _LOG.warning("Task %s will start again on another node, but this pool can't stop it", request.id)
-            except StoreUnavailable as error:
-                _LOG.warning("Task %s was stopped, but its state was not stored: %s", request.id, error)
 
     def release(self) -> None:
         """Give the job back, since Celery will report no end."""

@@ -1,6 +1,6 @@
 """The executor whose slots are those of Celery's own worker. It runs in the worker's sidecar.
 
-Prefetched jobs wait here, and the worker gets one only for a free slot. So a job that the worker has is running.
+Prefetched jobs wait here, and the worker gets one only for a free slot. It has started once the worker says so.
 """
 
 from __future__ import annotations
@@ -10,9 +10,10 @@ from collections import OrderedDict
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.celery_broker.sidecar_protocol import Run
+from callboard.core.celery_broker.names import escape
 from callboard.core.error_record import read_error
 from callboard.core.execution.prefetch import Expectations
-from callboard.core.execution.readiness import Readiness
+from callboard.core.execution.readiness import SLOW_S, Readiness
 from callboard.core.execution.runs import EndKind, RunEnd, RunningJob
 from callboard.core.records import ErrorRecord, Step, TokenRange
 
@@ -25,6 +26,9 @@ if TYPE_CHECKING:
 
 _WORKER_DIED: Final = ErrorRecord("NodeLost", "Celery's worker died while it ran the task")
 _WAIT_MAX_S: Final = 3_600.0
+_ACCEPT_S: Final = 1.0
+_ACCEPT_MAX_S: Final = 60.0
+_BLOCKED: Final = "WorkerBlocked: Celery's worker takes no task, since it is frozen or a task blocks its loop"
 
 
 class _Sent(NamedTuple):
@@ -35,8 +39,24 @@ class _Sent(NamedTuple):
 class CeleryExecutor:
     """An `Executor`. Celery's pool keeps the time limits, and starts and stops its own processes."""
 
-    def __init__(self, spec: WorkerSpec, send: Callable[..., None], numbers: Iterator[int], clock: Clock) -> None:
-        """Take the function that sends to the worker without blocking, and the source of the runs' numbers."""
+    def __init__(
+        self,
+        spec: WorkerSpec,
+        send: Callable[..., None],
+        numbers: Iterator[int],
+        clock: Clock,
+        on_priority: Callable[[], None],
+    ) -> None:
+        """Take the function that sends to the worker without blocking, and the source of the runs' numbers.
+
+        `on_priority` is called for a job with less than the default priority.
+        """
+        self._on_priority = on_priority
+        self._queues = frozenset(map(escape, spec.queues))
+        self._unread: OrderedDict[int, Run] = OrderedDict()  # these are also in `_running` or `_buffered`
+        self._overdue: Run | None = None  # the worker is blocked until it has declined this run
+        self._last_start_s = 0.0
+        self._accept_s = _ACCEPT_S
         self._spec, self._send, self._numbers, self._clock = spec, send, numbers, clock
         self._lock = threading.Condition()
         self._events: ExecutorEvents | None = None
@@ -61,7 +81,9 @@ class CeleryExecutor:
         with self._lock:
             is_ordered = True
             for job in (job for assigned in ranges for job in assigned.each()):
-                if self._is_held:
+                if (job.priority or 0) < 0:
+                    self._on_priority()
+                if self._is_held or job.queue not in self._queues:
                     self._report(RunEnd(job.token, EndKind.NOT_STARTED))
                 elif job.name not in self._spec.tasks:
                     error = ErrorRecord("UnknownJob", f"Celery's worker has no task named {job.name!r}")
@@ -97,11 +119,17 @@ class CeleryExecutor:
     def capacity(self, ahead_s: float) -> int:
         """Return the ready slots plus `ahead_s` of work for each."""
         with self._lock:
-            return self._ready() + self._expectations.room(self._usable(), self._usable(), ahead_s)
+            room = self._expectations.room(self._usable(), self._usable(), ahead_s)
+            # The leader counts only the jobs of the queues that are still served.
+            uncounted = sum(sent.job.queue not in self._queues for sent in self._running.values())
+            return max(0, self._ready() + room - uncounted)
 
     def readiness(self) -> Readiness:
         """Return the slots that the worker's pool has."""
         with self._lock:
+            if self._overdue is not None:
+                waited_s = self._clock.boot_s() - self._overdue.sent_boot_s
+                return Readiness(self._slots, 0, waited_s, _BLOCKED if waited_s >= SLOW_S else "")
             return Readiness(max(self._slots, self._ready()), self._ready())
 
     def recall(self) -> None:
@@ -142,7 +170,11 @@ class CeleryExecutor:
         """Return the jobs in the worker's pool."""
         with self._lock:
             pid = self._spec.pid
-            return tuple(RunningJob(job.token, job.id, job.name, pid, sent_s) for job, sent_s in self._running.values())
+            return tuple(
+                RunningJob(job.token, job.id, job.name, pid, sent_s)
+                for number, (job, sent_s) in self._running.items()
+                if number not in self._unread
+            )
 
     def abandon(self) -> int:
         """Drop all jobs, and have the worker stop those that will run elsewhere."""
@@ -152,6 +184,7 @@ class CeleryExecutor:
             self._available -= len(self._running)  # until the worker reports them free
             for jobs in groups:
                 jobs.clear()
+            self._unread.clear()
             self._send("abandon")
             self._fill_slots()
             return dropped
@@ -174,12 +207,45 @@ class CeleryExecutor:
 
     # The worker's reports
 
+    def set_spec(self, spec: WorkerSpec) -> None:
+        """Change the tasks and queues, and release the waiting jobs of other queues."""
+        with self._lock:
+            self._spec = spec
+            self._queues = frozenset(map(escape, spec.queues))
+            jobs = (*self._reserved.values(), *self._waiting.values())
+            self._end_unstarted([job.token for job in jobs if job.queue not in self._queues])
+
+    def started(self, number: int) -> None:
+        """Record that the worker gives a run to its pool."""
+        with self._lock:
+            if (run := self._unread.pop(number, None)) is not None:
+                self._last_start_s = self._clock.boot_s()
+                if self._last_start_s < run.sent_boot_s + _ACCEPT_S:
+                    self._accept_s = _ACCEPT_S
+
+    def release_overdue(self, read_until_boot_s: float) -> None:
+        """Release the jobs of a blocked worker. All that it has sent until this time must have been reported."""
+        with self._lock:
+            for run in list(self._unread.values()):
+                if not run.is_overdue(self._last_start_s, read_until_boot_s):
+                    break
+                self._overdue = run
+                self._release_unread(run.number)
+                self._wait_longer_than(run)
+            if self._overdue is not None:
+                self._end_unstarted([*self._reserved, *self._waiting])
+
     def ended(self, number: int, end: End) -> None:
         """Report the end of a run, and use its slot."""
         with self._lock:
+            if (declined := self._unread.pop(number, None)) is not None:
+                self._wait_longer_than(declined)
+            if self._overdue is not None and self._overdue.number == number:
+                self._overdue = None
+                self._fill_slots()
             is_buffered = number in self._buffered
             sent = (self._buffered if is_buffered else self._running).pop(number, None)
-            if sent is None:  # it was abandoned
+            if sent is None:  # it was abandoned or released
                 return
             token, kind, duration_s = sent.job.token, EndKind(end.kind), self._clock.boot_s() - sent.sent_s
             if kind is not EndKind.NOT_STARTED and not is_buffered:
@@ -197,30 +263,38 @@ class CeleryExecutor:
             self._available = slots
             self._fill_slots()
 
-    def release_after(self, number: int) -> None:
-        """Hold, and release the runs after the last one that the worker has read."""
+    def worker_stops(self) -> None:
+        """Hold, and release the runs that the worker has not started."""
         with self._lock:
             self.hold()
-            for runs in (self._running, self._buffered):
-                for unread in [one for one in runs if one > number]:
-                    self._report(RunEnd(runs.pop(unread).job.token, EndKind.NOT_STARTED))
+            for number in list(self._unread):
+                self._release_unread(number)
             self._lock.notify_all()
 
     def worker_died(self) -> None:
         """Report the running jobs as lost, and release the others."""
         with self._lock:
-            self.hold()
+            self.worker_stops()
             self._end_sent(EndKind.NEIGHBOUR_DIED, _WORKER_DIED)
 
     # With the lock held
 
+    def _release_unread(self, number: int) -> None:
+        del self._unread[number]
+        sent = self._running.pop(number, None) or self._buffered.pop(number)
+        self._report(RunEnd(sent.job.token, EndKind.NOT_STARTED))
+
+    def _wait_longer_than(self, run: Run) -> None:
+        """Give later runs more time, or a worker whose loop always turns slowly would start none."""
+        self._accept_s = min(2 * run.accept_within_s, _ACCEPT_MAX_S)
+
     def _usable(self) -> int:
-        return max(0, min(self._slots, self._available))
+        return 0 if self._overdue else max(0, min(self._slots, self._available))
 
     def _ready(self) -> int:
         """Count room in a Strategy's buffer as slots. It doubles as the buffer fills, so that reports are rare."""
         buffered = len(self._buffered)
-        room = 2 << buffered.bit_length() if buffered else 0
+        room = 2 << buffered.bit_length() if buffered and not self._overdue else 0
         return self._usable() + min(room, self._spec.buffer_max)
 
     def _fill_slots(self) -> None:
@@ -257,7 +331,21 @@ class CeleryExecutor:
         number = next(self._numbers)
         is_buffered = job.name in self._spec.buffered and failure is None
         (self._buffered if is_buffered else self._running)[number] = _Sent(job, now_s)
-        self._send("run", Run(number, job.id, job.name, job.queue, job.body, job.at_most_once, job.losses > 0, failure))
+        self._unread[number] = run = Run(
+            number,
+            job.id,
+            job.name,
+            job.queue,
+            job.body,
+            job.at_most_once,
+            job.losses > 0,
+            failure,
+            job.token,
+            self._lease_s,
+            now_s,
+            self._accept_s,
+        )
+        self._send("run", run)
 
     def _end_unstarted(self, tokens: Iterable[Token], kind: EndKind = EndKind.NOT_STARTED) -> None:
         for token in tokens:
@@ -272,6 +360,7 @@ class CeleryExecutor:
             self._report(RunEnd(sent.job.token, EndKind.NOT_STARTED))
         self._running.clear()
         self._buffered.clear()
+        self._unread.clear()
         self._lock.notify_all()
 
     def _report(self, end: RunEnd) -> None:

@@ -20,8 +20,17 @@ from callboard.backends.executors.runs.job_runner import in_a_line
 from callboard.backends.executors.runs.time_limit import raising
 from callboard.backends.system import NS, boot_ns
 from callboard.celery_broker import internals
+from callboard.celery_broker.fencing import RECHECK_S, Fence, TaskLost
 from callboard.celery_broker.publisher import new_delivery_tag, sending_as, wait_in_task
-from callboard.celery_broker.task_runs import TIMED_OUT, UNRECORDED, Process, message_for, report_lost, retry_delay_s
+from callboard.celery_broker.task_runs import (
+    TIMED_OUT,
+    UNRECORDED,
+    Process,
+    is_expected,
+    message_for,
+    report_lost,
+    retry_delay_s,
+)
 from callboard.celery_broker.transport import to_kombu
 from callboard.core.celery_broker.large_messages import with_body
 from callboard.core.celery_broker.names import escape, unescape
@@ -66,9 +75,12 @@ class TaskJob(Job, abstract=True):
         """Run the task. Return a remark if it has ended with neither a result nor an unexpected error."""
         context = self.context
         message = self._message(context)
-        with sending_as(f"{context.job_id} {message.delivery_tag}"):
+        fence = Fence(context.job_id, context.token, context.at_most_once, boot_ns() / NS + RECHECK_S)
+        with sending_as(f"{context.job_id} {message.delivery_tag}"), fence.applied():
             try:
                 outcome = self._deliver(message, context)
+            except TaskLost:
+                raise Discard from None
             except (Discard, TaskStopped, TimeLimitExceeded, SystemExit, KeyboardInterrupt, MemoryError):
                 raise  # these have a meaning to the executor
             except BaseException as error:
@@ -110,7 +122,7 @@ class TaskJob(Job, abstract=True):
             if kind in TIMED_OUT:
                 delivery.request.on_timeout(soft=False, timeout=self.task_options.timeout_s(message))
             else:
-                report_lost(delivery.request, str(error))
+                report_lost(delivery.request, self.context.job_id, str(error))
 
     def send_again(self, message: Message, options: TaskOptions | None = None) -> str:
         """Enqueue a message as a new job, and return its id."""
@@ -242,7 +254,7 @@ class Delivery:
             return None
         if self._requeued_id:
             return f"rejected, and sent again as job {self._requeued_id}"
-        if isinstance(error, (exceptions.Retry, exceptions.Ignore, *self._job.task.throws)):
+        if isinstance(error, (exceptions.Retry, exceptions.Ignore)) or is_expected(self._job.task, error):
             return f"{type(error).__name__}: {error}"[:1_000]
         return error
 

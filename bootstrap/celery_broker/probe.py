@@ -32,7 +32,7 @@ def read_settings(name: str) -> tuple[dict[str, str], dict[str, str]]:
     module = name.partition(":")[0]
     return settings, {
         "name": app.main or "celery",
-        "soft_shutdown_s": str(float(conf.worker_soft_shutdown_timeout or 0)),
+        "soft_shutdown_s": str(float(conf.get("worker_soft_shutdown_timeout") or 0)),
         "event_exchange": conf.event_exchange if conf.worker_send_task_events else "",
         "pool": str(conf.worker_pool),
         "module": module if module in sys.modules else module.rpartition(".")[0],

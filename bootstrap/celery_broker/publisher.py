@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from callboard.backends.clock import tag_time_us
 from callboard.celery_broker.apps import local_app, options_of
+from callboard.celery_broker.fencing import current_fence
 from callboard.celery_broker.internals import find_task, is_task_running
 from callboard.config.sources import Config
 from callboard.core.celery_broker.catalog import TaskOptions, job_of, read_options, write_options
@@ -60,6 +61,17 @@ def wait_in_task(call: Callable[[], T], otherwise_s: float = 0.0) -> T:
     return with_retries(call, math.inf, TASK_OUTAGE_MAX_S if is_in_task else otherwise_s, "the store")
 
 
+def write_in_task(write: Callable[[], T], otherwise_s: float = 0.0) -> T:
+    """Do as `wait_in_task`, but raise TaskLost once the task was declared lost."""
+
+    def checked() -> T:
+        if fence := current_fence():
+            fence.check()
+        return write()
+
+    return wait_in_task(checked, otherwise_s)
+
+
 def new_delivery_tag(task_id: str) -> str:
     """Return the tag for a task's next message."""
     if (found := _sender.get()) is None:
@@ -104,7 +116,7 @@ class Publisher:
             QueueFull: The queue is at its maximum depth.
             StoreUnavailable: It may have been enqueued. It is safe to publish it again, which a running task does.
         """
-        return wait_in_task(lambda: self._publish(queue, message._replace(sent_s=time.time()), options))
+        return write_in_task(lambda: self._publish(queue, message._replace(sent_s=time.time()), options))
 
     def _publish(self, queue: str, message: Message, options: TaskOptions | None) -> str:
         options = options or self.options(message.task)

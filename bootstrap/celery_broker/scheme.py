@@ -9,6 +9,7 @@ whose import was interrupted stays broken. So they are done when the app is fina
 
 from __future__ import annotations
 
+import logging
 import signal
 import sys
 from contextlib import ExitStack, contextmanager, suppress
@@ -56,6 +57,10 @@ def _on_finalize(app: Any) -> None:
         return  # Celery's fallback app, which gevent finalizes before it has patched what drivers import
     if str(app.conf.broker_write_url).startswith("callboard:"):
         _import_sender()
+        if (other := app.conf.broker_transport) and other != "callboard":
+            logging.getLogger("callboard.celery_broker").warning(
+                "The setting broker_transport=%r overrides the address callboard://: remove it to use callboard", other
+            )
 
 
 def _watch_apps() -> None:

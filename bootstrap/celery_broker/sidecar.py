@@ -3,24 +3,32 @@
 from __future__ import annotations
 
 import logging
+import os
 import socket
 import subprocess
 import sys
 import threading
+import time
 from collections import deque
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from callboard.backends.forks import renew_in_children
 from callboard.backends.job_secrets import environment
-from callboard.celery_broker.sidecar_protocol import Receiver, pack
+from callboard.backends.system import NS, boot_ns
+from callboard.celery_broker.sidecar_protocol import ALIVE_S, Receiver, pack
 from callboard.core.errors import QueueError
 
 if TYPE_CHECKING:
-    from callboard.celery_broker.sidecar_protocol import WorkerSpec
+    from pathlib import Path
+
+    from callboard.celery_broker.sidecar_protocol import Run, WorkerSpec
 
 _LOG: Final = logging.getLogger("callboard.celery_broker")
 _EXIT_S: Final = 30.0
+_FROZEN_S: Final = 10.0
+_FROZEN_BUSY_S: Final = 45.0
+"""The silence after which a sidecar is replaced while it starts, or although its running tasks are lost by that."""
 
 
 class Sidecar:
@@ -28,30 +36,33 @@ class Sidecar:
 
     Attributes:
         node: Its node's name, once that has joined the cluster.
-        last_number: The last run that the worker has read.
         is_held: The worker takes no more runs from it.
         error: The reason to give if it ends unasked.
     """
 
-    def __init__(self, spec: WorkerSpec, store: str, delay_s: float = 0.0) -> None:
+    def __init__(self, spec: WorkerSpec, store: str, folder: Path, delay_s: float = 0.0) -> None:
         """Start the process, which starts its node after the delay."""
         self.spec = spec
         self.node = ""
-        self.last_number = 0
+        self._last_start_s = 0.0
+        self._silent_s = 0.0
         self.is_held = False
+        self._has_ended = False
         self.error = QueueError("its process has died")
         self._unsent: deque[bytes] = deque()
         self._lock = threading.Lock()
         self._socket, theirs = socket.socketpair()
-        self._socket.settimeout(None)  # whatever the app's default is
+        self._socket.settimeout(_FROZEN_BUSY_S)
         self.receiver = Receiver(self._socket)
         with theirs:
             self._process = subprocess.Popen(
                 [sys.executable, "-P", "-m", "callboard.celery_broker.sidecar_node"],
                 stdin=theirs.fileno(),
-                env=environment(),
+                cwd=folder if folder.is_dir() else None,
+                env={**environment(), "PYTHONPATH": _python_path(folder)},
                 start_new_session=True,
             )
+        self.pid = self._process.pid
         renew_in_children(self)
         self.send("start", spec, store, delay_s)
 
@@ -66,28 +77,70 @@ class Sidecar:
     def send(self, *message: object) -> None:
         """Send from any thread or signal handler. Whoever has the lock sends for the others, so none waits for it."""
         self._unsent.append(pack(*message))
-        while self._unsent and self._lock.acquire(blocking=False):
+        self._flush(blocking=False)
+
+    def _flush(self, *, blocking: bool) -> None:
+        while (blocking or self._unsent) and self._lock.acquire(blocking):
+            blocking = False
             try:
-                with suppress(OSError):  # the reader notices that it has ended
-                    while self._unsent:
-                        self._socket.sendall(self._unsent.popleft())
+                while self._unsent:
+                    self._socket.sendall(self._unsent.popleft())
+            except TimeoutError:
+                self._kill_frozen()
+            except OSError:  # the reader notices that it has ended
+                self._has_ended = True
             finally:
                 self._lock.release()
+
+    def accept(self, run: Run) -> bool:
+        """Tell the node that a run starts. Return False if it must not, since the node may have released it."""
+        before_s = boot_ns() / NS
+        if run.is_overdue(self._last_start_s, before_s):
+            return False
+        self._unsent.append(pack("started", run.number))
+        self._flush(blocking=True)
+        if self._has_ended or run.is_overdue(self._last_start_s, boot_ns() / NS):
+            return False
+        self._last_start_s = before_s
+        return True
+
+    def receive(self) -> bool:
+        """Read into `receiver`. Return False if the process has ended."""
+        self._silent_s = 0.0
+        return self.receiver.receive()
+
+    def watch(self, *, has_tasks: bool) -> None:
+        """Kill a frozen process. Each call counts as `ALIVE_S`, so that a pause of the worker itself does not."""
+        self._silent_s += ALIVE_S
+        if self._silent_s > (_FROZEN_BUSY_S if has_tasks or not self.node else _FROZEN_S):
+            self._kill_frozen()
+
+    def _kill_frozen(self) -> None:
+        self.error = QueueError("its process was frozen")
+        self._has_ended = True
+        self._process.kill()
 
     def hold(self) -> None:
         """Have the node release its waiting jobs, and leave the cluster after its running ones."""
         if not self.is_held:
             self.is_held = True
-            self.send("hold", self.last_number)
+            self.send("hold")
 
     def close(self) -> None:
         """Wait until the node has stored the last outcomes, and log its last lines."""
         with self._socket, suppress(OSError):
             self._socket.shutdown(socket.SHUT_WR)
             self._socket.settimeout(_EXIT_S)
-            while self.receiver.receive():
+            deadline_s = time.monotonic() + _EXIT_S
+            while time.monotonic() < deadline_s and self.receiver.receive():
                 for verb, *fields in self.receiver.messages:
                     if verb == "log":
                         _LOG.log(fields[0], "%s", fields[1])
         self._process.kill()
         self._process.wait()
+
+
+def _python_path(folder: Path) -> str:
+    """Return the worker's path, which a launcher may have set. The app's modules come last, so that they hide none."""
+    entries = (str(folder / entry) for entry in sys.path)
+    return os.pathsep.join(sorted(entries, key=lambda entry: entry == str(folder)))

@@ -8,6 +8,8 @@ from __future__ import annotations
 import itertools
 import logging
 import os
+import secrets
+import select
 import signal
 import socket
 import sys
@@ -16,7 +18,7 @@ import time
 from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
 from functools import partial
-from queue import SimpleQueue
+from queue import Empty, SimpleQueue
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.actors.framework.base import WORKER
@@ -24,13 +26,14 @@ from callboard.backends.clock import SystemClock
 from callboard.backends.threads import join_thread, started
 from callboard.celery_broker import broadcasts
 from callboard.celery_broker.executor import CeleryExecutor
-from callboard.celery_broker.sidecar_protocol import End, Receiver, WorkerSpec, pack
+from callboard.celery_broker.sidecar_catalog import CatalogWriter
+from callboard.celery_broker.sidecar_protocol import ALIVE_S, End, Receiver, WorkerSpec, pack
 from callboard.config.sources import Config
 from callboard.core.celery_broker import catalog
 from callboard.core.celery_broker.broadcasts import Broadcast, topic_of
 from callboard.core.celery_broker.names import escape
 from callboard.core.checks import DELAY_MAX_S
-from callboard.core.config import PoolConfig
+from callboard.core.config import SESSION_TTL_S, PoolConfig
 from callboard.core.definitions.job_spec import JobSpec
 from callboard.core.definitions.options import JobOptions
 from callboard.core.errors import QueueError, Unavailable
@@ -47,11 +50,17 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Iterator
 
     from callboard.config.settings import NodeSettings
+    from callboard.runtime.control_server import ControlServer
 
 _LOG: Final = logging.getLogger("callboard.celery_broker")
 _HOSTNAME_MAX: Final = 100
 _GRACE_S: Final = 365 * 86_400.0
 """The worker decides how long its tasks may take at a shutdown."""
+_SESSION_TTL_S: Final = 60.0
+"""Longer than a node's, since tasks on Celery's other brokers outlast a cut of the network."""
+_CHECK_S: Final = 0.5
+_UNLOGGED: Final = ("job.failed", "supervisor.stop_hurried")
+"""Celery logs a task's failure itself, and the worker's end hurries each stop."""
 
 
 class WorkerSocket:
@@ -63,6 +72,8 @@ class WorkerSocket:
         self._socket, self._lock = sock, threading.Lock()
         self._backlog = SimpleQueue[bytes]()
         self._unsent = 0
+        self.on_read_until: Callable[[float], None] = lambda _boot_s: None
+        """Called now and then with a time before which all of the worker's messages have been handled."""
         self.messages = self._receive()
         started(self._send_backlog, "callboard-celery-send")
 
@@ -80,14 +91,28 @@ class WorkerSocket:
     def _send_backlog(self) -> None:
         with suppress(ConnectionError):
             while True:
-                self._socket.sendall(self._backlog.get())
+                try:
+                    data = self._backlog.get(timeout=ALIVE_S)
+                except Empty:
+                    self.send("alive")
+                    continue
+                self._socket.sendall(data)
                 with self._lock:
                     self._unsent -= 1
 
     def _receive(self) -> Iterator[list[Any]]:
         receiver = Receiver(self._socket)
-        while receiver.receive():
-            yield from receiver.messages
+        clock = SystemClock()
+        check_at_s = 0.0
+        while True:
+            now_s = clock.boot_s()
+            if select.select([self._socket], [], [], max(0.0, check_at_s - now_s))[0]:
+                if not receiver.receive():
+                    return
+                yield from receiver.messages
+            elif now_s >= check_at_s:
+                self.on_read_until(now_s)
+                check_at_s = now_s + _CHECK_S
 
 
 class WorkerLog(EventLog):
@@ -100,9 +125,9 @@ class WorkerLog(EventLog):
         self._worker, self._level_min = worker, level_number(settings.log_level)
 
     def emit(self, actor: str, event: str, **fields: Any) -> None:
-        """Log an event. Celery logs a task's failure itself."""
+        """Log an event."""
         super().emit(actor, event, **fields)
-        if (level := LEVELS[level_of(event)]) >= self._level_min and event != "job.failed":
+        if (level := LEVELS[level_of(event)]) >= self._level_min and event not in _UNLOGGED:
             self._worker.send("log", level, f"callboard: {event} {json_text(fields)}")
         if event == "heartbeat.session_opened":
             self._worker.send("ready", self._node)
@@ -111,11 +136,18 @@ class WorkerLog(EventLog):
 class WorkerHost:
     """An `ExecutorHost` for the worker's one pool."""
 
-    def __init__(self, spec: WorkerSpec, worker: WorkerSocket) -> None:
-        """Create the executor, which a node without queues never starts."""
+    def __init__(self, spec: WorkerSpec, worker: WorkerSocket, on_priority: Callable[[], None]) -> None:
+        """Create an executor for the reports that come before the pool has started."""
         self._spec = spec
-        self._create = partial(CeleryExecutor, spec, worker.send, itertools.count(1), SystemClock())
-        self.current = self._create()
+        self._create = partial(
+            CeleryExecutor, send=worker.send, numbers=itertools.count(1), clock=SystemClock(), on_priority=on_priority
+        )
+        self.current = self._create(spec)
+
+    def set_spec(self, spec: WorkerSpec) -> None:
+        """Change the worker's tasks and queues."""
+        self._spec = spec
+        self.current.set_spec(spec)
 
     def start(self, on_progress: Callable[[float, str], None] | None = None) -> tuple[JobSpec, ...]:
         """Describe the worker's tasks as jobs."""
@@ -136,7 +168,7 @@ class WorkerHost:
     def executor(self, pool: str, slots: int) -> CeleryExecutor:
         """Return a new executor, which has no slots until the worker says how many are free."""
         del pool
-        self.current = self._create()
+        self.current = self._create(self._spec)
         self.current.set_available(0)
         self.current.resize(slots)
         return self.current
@@ -151,11 +183,27 @@ class SidecarNode(Node):
     def __init__(self, spec: WorkerSpec, worker: WorkerSocket, settings: NodeSettings) -> None:
         super().__init__(settings, log=WorkerLog(settings, worker))
         self._spec, self._worker = spec, worker
-        self._host = WorkerHost(spec, worker)
+        # A long session must not delay what else goes by heartbeats, such as the node's status.
+        usual_ttl_s = min(settings.session_ttl_s, SESSION_TTL_S)
+        self.config = replace(self.config, heartbeat_max_s=usual_ttl_s / 4, heal_s=usual_ttl_s / 3)
+        self._catalog = CatalogWriter(spec, partial(worker.send, "log", logging.WARNING))
+        self._host = WorkerHost(spec, worker, self._catalog.saw_priority)
+        worker.on_read_until = self._release_overdue
         self._events = broadcasts.EventWriter(lambda: self.parts.store)
         self._replies = SimpleQueue[tuple[str, Broadcast]]()
         self._wake, self._worker_closed = threading.Event(), threading.Event()
         self._commands_since_ms = 0
+
+    def _release_overdue(self, read_until_boot_s: float) -> None:
+        self._host.current.release_overdue(read_until_boot_s)
+
+    def _open_control(self, control: ControlServer) -> str:
+        """Do without the socket if no folder can be written. Commands then come as from another machine."""
+        try:
+            return super()._open_control(control)
+        except Unavailable as error:
+            self._worker.send("log", logging.INFO, f"The worker's callboard node has no local socket: {error}")
+            return ""
 
     def _make_host(self) -> WorkerHost:
         return self._host
@@ -166,25 +214,22 @@ class SidecarNode(Node):
         super().start()
 
     def _publish(self) -> None:
-        spec, store = self._spec, self.parts.store
         self.parts.known_jobs.remove(EVENT_NAME)  # only callboard's own executors run a workflow's wait
-        self._commands_since_ms = store.store_now_ms()
-        tasks = {name: catalog.TaskOptions(*options) for name, options in spec.tasks.values()}
-        catalog.write_options(
-            store, {name: one._replace(positional=tuple(one.positional)) for name, one in tasks.items()}
-        )
-        catalog.write_bindings(store, [catalog.Binding(*one) for one in spec.bindings])
-        catalog.register_node(store, self.config.node, self.parts.info.started_ms, spec.facts)
+        self._commands_since_ms = self.parts.store.store_now_ms()
+        self._catalog.begin(self.parts)
 
     @contextmanager
     def serving(self) -> Generator[None]:
         """Serve the worker. The store stays open for its last events, which come after its last task."""
         started(self._read_worker, "callboard-celery-read")
         control = started(self._relay_control, "callboard-celery-control")
+        writer = started(partial(self._catalog.run, self.parts), "callboard-celery-catalog")
 
         def finish() -> None:
             self._worker.send("stopped", self.reason)
             self._worker_closed.wait()
+            self._catalog.stop()
+            join_thread(writer)
             join_thread(control)
             self._events.flush()
 
@@ -203,6 +248,12 @@ class SidecarNode(Node):
 
     def _handle(self, message: list[Any]) -> None:
         match message:
+            case ["started", number]:
+                self._host.current.started(number)
+            case ["spec", fields]:
+                self._host.set_spec(spec := WorkerSpec(*fields))
+                self.specs = self._host.start()
+                self._catalog.change(spec)
             case ["end", number, end]:
                 self._host.current.ended(number, End(*end))
             case ["event", topic, event]:
@@ -214,8 +265,8 @@ class SidecarNode(Node):
                 self._host.current.set_available(slots)
             case ["concurrency", slots]:
                 self.parts.directory.tell_all(WORKER, Adjust(slots))
-            case ["hold", last_number]:
-                self._host.current.release_after(last_number)
+            case ["hold"]:
+                self._host.current.worker_stops()
                 self.stop(_GRACE_S, "the worker asked")
             case _:
                 raise QueueError("the worker runs another version of callboard: restart it")
@@ -247,9 +298,9 @@ def _settings(spec: WorkerSpec, store: str) -> NodeSettings:
         settings,
         app=(),
         store=store,
-        node=f"{escape(spec.facts['hostname'], _HOSTNAME_MAX)}-{os.getpid()}",
-        pools=(PoolConfig(shares, spec.concurrency),) if shares else (),
-        role=settings.role if shares else "leader",
+        node=f"{escape(spec.facts['hostname'], _HOSTNAME_MAX)}-{secrets.token_hex(4)}",
+        pools=(PoolConfig(shares, spec.concurrency, fixed_name="" if shares else "celery"),),
+        session_ttl_s=_SESSION_TTL_S if config.get("session_ttl") is None else settings.session_ttl_s,
         log_level=config.get("log_level") or "warning",
     )
 

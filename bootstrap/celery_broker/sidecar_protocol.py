@@ -12,17 +12,22 @@ if TYPE_CHECKING:
     import socket
     from collections.abc import Sequence
 
+    from callboard.core.records import Token
+
 _RECEIVE_BYTES: Final = 1 << 16
+ALIVE_S: Final = 2.0
+"""The interval at which a sidecar shows that it is not frozen."""
 
 
 class WorkerSpec(NamedTuple):
-    """What a worker offers. It is the first message, and a change needs a new sidecar.
+    """What a worker offers. It is the first message, and is sent again after a change.
 
     Attributes:
         tasks: Each task's own name and its `TaskOptions`, by its job's name.
         buffered: The job names of the tasks with a Strategy of their own.
         buffer_max: The most messages that those hold together.
         facts: What `catalog.register_node` stores.
+        is_ordered: A queue is served only while those before it are empty.
     """
 
     pid: int
@@ -33,6 +38,7 @@ class WorkerSpec(NamedTuple):
     buffer_max: int
     bindings: Sequence[Sequence[str]]
     facts: dict[str, Any]
+    is_ordered: bool = False
 
 
 class Run(NamedTuple):
@@ -40,6 +46,8 @@ class Run(NamedTuple):
 
     Attributes:
         failure: The kind and message of its error, if it has failed and is only to be reported to Celery.
+        lease_boot_s: The end of the node's lease.
+        accept_within_s: See `is_overdue`.
     """
 
     number: int
@@ -50,6 +58,18 @@ class Run(NamedTuple):
     at_most_once: bool
     is_redelivered: bool
     failure: Sequence[str] | None
+    token: Token
+    lease_boot_s: float
+    sent_boot_s: float
+    accept_within_s: float
+
+    def is_overdue(self, last_start_boot_s: float, now_boot_s: float) -> bool:
+        """Return True if the worker has started nothing for so long that it must leave this job to others.
+
+        The worker asks after it has sent "started", and the sidecar after it has read all that was sent. So the worker
+        never runs a job that the sidecar has released.
+        """
+        return now_boot_s > max(self.sent_boot_s, last_start_boot_s) + self.accept_within_s
 
 
 class End(NamedTuple):

@@ -44,8 +44,8 @@ sent_commands: Final[dict[str, SentCommand]] = {}
 """By reply queue. Celery sends on one connection and receives on another."""
 mailboxes: Final[dict[str, Subscription]] = {}
 """The receivers of commands of this process's workers, by queue."""
-sidecars: Final[list[Sidecar]] = []
-"""Those of this process's workers. They write for it, so that it has no thread when it forks."""
+sidecars: Final[dict[object, Sidecar]] = {}
+"""That of each of this process's workers; only tests have several. It writes, so that a fork finds no thread."""
 events: Final = broadcasts.EventWriter(lambda: default_queue().store)
 atexit.register(events.flush)
 at_fork(after_in_child=sidecars.clear)
@@ -57,18 +57,22 @@ def broadcast_of(message: dict[str, Any], routing_key: str) -> Broadcast:
     return Broadcast(routing_key, body, message["content-type"], message["content-encoding"], headers)
 
 
+def _sidecar() -> Sidecar | None:
+    return next(iter(sidecars.copy().values()), None)
+
+
 def send_event(exchange: str, event: Broadcast) -> None:
     """Have an event written soon, together with others."""
-    if sidecars:
-        sidecars[-1].send("event", topic_of(exchange), event)
+    if sidecar := _sidecar():
+        sidecar.send("event", topic_of(exchange), event)
     else:
         events.add(topic_of(exchange), event)
 
 
 def send_reply(ticket: str, reply: Broadcast) -> None:
     """Send a worker's reply to a command."""
-    if joined := [sidecar for sidecar in sidecars if sidecar.node]:
-        joined[-1].send("reply", topic_of(ticket), reply)
+    if sidecar := _sidecar():
+        sidecar.send("reply", topic_of(ticket), reply)
     else:
         broadcasts.send(default_queue().store, topic_of(ticket), [reply])
 

@@ -6,25 +6,30 @@ import threading
 import time
 from contextlib import suppress
 from datetime import UTC, datetime
+from functools import partial, wraps
+from inspect import iscoroutinefunction, signature
 from typing import TYPE_CHECKING, Any, Final
 
 from billiard.einfo import ExceptionInfo
 from celery import exceptions, states
+from celery.app.trace import task_has_custom
 from celery.backends.base import DisabledBackend
 from celery.utils.log import get_logger
 from kombu.serialization import prepare_accept_content
 
 from callboard.celery_broker import internals
 from callboard.celery_broker.backend import Backend
-from callboard.celery_broker.publisher import Publisher
+from callboard.celery_broker.fencing import current_fence
+from callboard.celery_broker.publisher import Publisher, wait_in_task
 from callboard.connections import default_queue
+from callboard.core.celery_broker import endings
 from callboard.core.celery_broker.messages import decode_message
 from callboard.core.celery_broker.names import unescape
 from callboard.core.celery_broker.revoked import CACHE_TTL_S, Revoked
 from callboard.core.errors import StoreUnavailable
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Callable, Mapping
 
     from callboard.core.celery_broker.catalog import TaskOptions
     from callboard.core.celery_broker.messages import Message
@@ -86,13 +91,78 @@ def message_for(task: Any, job_id: str, queue: str, arguments: Mapping[str, Any]
     return message
 
 
-def report_lost(request: Any, cause: str) -> None:
+def fence_tasks(app: Any) -> None:
+    """Have each task ask its fence before Celery records its end. Call before the tracers are built.
+
+    Celery has no hook there that holds for every backend, so this wraps what the tracer calls, as Sentry does.
+    """
+    for task in list(app.tasks.values()):
+        if not vars(task).get("callboard_is_fenced"):
+            task.callboard_is_fenced = True
+            task.update_state = _checked(task.update_state)
+            if task_has_custom(task, "__call__"):
+                task.__class__.__call__ = _fenced(task, task.__class__.__call__)
+            elif not iscoroutinefunction(task.run):
+                task.run = _fenced(task, task.run)
+
+
+def _checked(function: Callable[..., Any]) -> Callable[..., Any]:
+    @wraps(function)
+    def call(*args: Any, **kwargs: Any) -> Any:
+        if fence := current_fence():
+            with suppress(StoreUnavailable):  # progress in another backend must not wait for the broker
+                fence.check()
+        return function(*args, **kwargs)
+
+    return call
+
+
+def _fenced(task: Any, function: Callable[..., Any]) -> Callable[..., Any]:
+    @wraps(function)
+    def call(*args: Any, **kwargs: Any) -> Any:
+        fence = current_fence()
+        if fence is None or fence.has_begun or (request := task.request).called_directly or request.is_eager:
+            return function(*args, **kwargs)
+        fence.has_begun = True
+        end = partial(fence.end, has_callbacks=bool(request.callbacks or request.errbacks or request.chain))
+        try:
+            result = function(*args, **kwargs)
+        except Exception:
+            wait_in_task(end)
+            raise
+        wait_in_task(end)
+        return result
+
+    with suppress(TypeError, ValueError):  # for add-ons that use `getfullargspec`, which ignores `wraps`
+        vars(call)["__signature__"] = signature(function)
+    return call
+
+
+def is_expected(task: Any, error: object) -> bool:
+    """Return True if an error is among the task's `throws`, which may be a single class."""
+    try:
+        return isinstance(error, task.throws or ())
+    except TypeError:  # such as for a list, with which Celery fails the task
+        return False
+
+
+def report_lost(request: Any, job_id: str, cause: str) -> None:
     """Report that the task's process died. If that was after its success, only its chord may not know."""
     backend = request.task.backend
     meta = {} if isinstance(backend, DisabledBackend) else backend.get_task_meta(request.id)
     if meta.get("status") == states.SUCCESS:
         if request.chord and isinstance(backend, Backend):  # others may count it twice
             backend.on_chord_part_return(internals.context_of(request), states.SUCCESS, meta["result"])
+        return
+    if wait_in_task(lambda: endings.was_claimed(default_queue().store, job_id)):  # that run sends the callbacks
+        if meta.get("status") not in (*states.READY_STATES, states.RETRY):
+            backend.mark_as_failure(
+                request.id,
+                exceptions.WorkerLostError(cause),
+                request=internals.context_of(request),
+                store_result=request.store_errors,
+                call_errbacks=False,
+            )
         return
     try:
         raise exceptions.WorkerLostError(cause)  # noqa: TRY301 - ExceptionInfo reads the current exception

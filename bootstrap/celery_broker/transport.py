@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 import kombu
 import msgpack
-from celery import signals
+from celery import current_app, signals
 from celery.utils.imports import symbol_by_name
 from kombu.serialization import dumps, registry
 from kombu.transport import virtual
@@ -28,7 +28,7 @@ from callboard.celery_broker.publisher import CATALOG_TTL_S, Publisher, new_deli
 from callboard.celery_broker.queue_lists import QueueLists
 from callboard.connections import default_queue
 from callboard.core.celery_broker.broadcasts import Broadcast, sweep, topic_of
-from callboard.core.celery_broker.catalog import Binding, read_bindings
+from callboard.core.celery_broker.catalog import Binding, read_bindings, remove_bindings
 from callboard.core.celery_broker.messages import Message
 from callboard.core.codec import SMALL
 from callboard.core.errors import InvalidArgument, StoreUnavailable
@@ -49,11 +49,18 @@ def _prepare_worker(sender: Any, **_: Any) -> None:
         symbol_by_name("callboard.celery_broker.consumer:install")(sender)  # senders never load the worker
 
 
+def _prepare_process(sender: str | None, **_: Any) -> None:
+    """Do for a process of the pool what it has not inherited, since it was spawned."""
+    if os.environ.get("FORKED_BY_MULTIPROCESSING") and str(current_app.conf.broker_read_url).startswith("callboard:"):
+        symbol_by_name("callboard.celery_broker.consumer:install_in_spawned")(current_app, sender or "")
+
+
 def _flush_events(**_: Any) -> None:
     subscriptions.events.flush()
 
 
 signals.worker_init.connect(_prepare_worker)  # a worker loads its transport just before it sends this
+signals.worker_process_init.connect(_prepare_process)
 signals.worker_process_shutdown.connect(_flush_events)
 
 
@@ -100,8 +107,8 @@ class Channel(virtual.Channel):
     """A channel that turns tasks into jobs, and carries events and remote control."""
 
     do_restore = False
-    has_sidecar = False
-    """It is a worker's channel for tasks, which come from its sidecar."""
+    on_consumers_changed: Callable[[], None] | None = None
+    """Set on a worker's channel for tasks, which come from its sidecar."""
 
     def __init__(self, connection: Any, **options: Any) -> None:
         """Open the default store."""
@@ -175,7 +182,7 @@ class Channel(virtual.Channel):
         if workers:
             sent_ms = store.store_now_ms()
             sweep(store, sent_ms)
-            # Its exchange ignores the routing key, so that is the id by which a worker runs it once.
+            # Its exchange ignores the routing key, which workers of 1.3.0 take as an id and never run twice.
             command_id = message["properties"].setdefault("delivery_tag", os.urandom(8).hex())
             broadcasts.send(store, topic_of(exchange), [subscriptions.broadcast_of(message, command_id)])
         if reply_to := command.get("reply_to"):
@@ -195,13 +202,33 @@ class Channel(virtual.Channel):
             self.subscriptions[consumer_tag] = subscriptions.mailboxes[queue] = mailbox
         elif not self._has_tasks(queue):
             self.subscriptions[consumer_tag] = subscriptions.Events(self, queue, callback, wake)
-        elif not self.has_sidecar:
+        elif self.on_consumers_changed is not None:
+            self.on_consumers_changed()
+        else:
             self._get(queue)
 
     def basic_cancel(self, consumer_tag: str) -> None:
         """Stop receiving, and drop what is left."""
         if (subscription := self.subscriptions.pop(consumer_tag, None)) is not None:
             subscription.close()
+        elif self.on_consumers_changed is not None:
+            self.on_consumers_changed()
+
+    def queue_unbind(self, queue: str, exchange: str = "", routing_key: str = "", *args: Any, **options: Any) -> None:
+        """Also delete the binding that a worker has stored."""
+        self._remove_bindings(queue, (exchange, routing_key))
+        super().queue_unbind(queue, exchange, routing_key, *args, **options)
+
+    def queue_delete(self, queue: str, if_unused: object = None, if_empty: object = None, **options: Any) -> None:
+        """Also delete the bindings that a worker has stored."""
+        if not (if_empty and self._size(queue)):
+            self._remove_bindings(queue, None)
+        super().queue_delete(queue, if_unused, if_empty, **options)
+
+    def _remove_bindings(self, queue: str, route: tuple[str, str] | None) -> None:
+        if self._has_tasks(queue):
+            remove_bindings(self.queue.store, queue, route)
+            self._bindings_until_s = 0.0
 
     def close(self) -> None:
         """Also end the subscriptions."""

@@ -21,7 +21,7 @@ from callboard.backends.executors.hosts.lifecycle_hooks import SLOT_VARIABLE
 from callboard.celery_broker import apps, internals
 from callboard.celery_broker.options import NodeOptions, hostname_of
 from callboard.celery_broker.pool import TaskJob, define_job
-from callboard.celery_broker.task_runs import Process
+from callboard.celery_broker.task_runs import Process, fence_tasks
 from callboard.connections import default_queue
 from callboard.core.celery_broker import catalog
 from callboard.core.celery_broker.names import escape
@@ -42,7 +42,10 @@ _worker: Final = _app.Worker(
     without_gossip=True,
     without_mingle=True,
 )
+_selected: Final = set(_app.amqp.queues.consume_from)
 signals.celeryd_after_setup.send(sender=_worker.hostname, instance=_worker, conf=_app.conf)
+_added: Final = [name for name in _app.amqp.queues.consume_from if name not in _selected]
+_removed: Final = sorted(_selected.difference(_app.amqp.queues.consume_from))
 
 
 def _define_jobs() -> None:
@@ -69,7 +72,11 @@ def start_worker() -> None:
             "active_queues": control.active_queues(state),
             TAKES_SIGNALS: _options.takes_signals,
             "commands": apps.own_commands(),
-            "warnings": [*apps.without_effect(_app, high_first=_options.high_first)],
+            "warnings": [
+                *apps.without_effect(_app, high_first=_options.high_first),
+                *(f"celeryd_after_setup can't remove the queue {name} from a node: use --queue" for name in _removed),
+            ],
+            "added_queues": _added,
         }
         plain = json.loads(json.dumps(facts, default=repr))
         if catalog.register_node(queue.store, _options.node, _options.started_ms, plain):
@@ -114,6 +121,7 @@ def start_process() -> None:
         signal.signal(signal.Signals["SIGUSR1"], _on_soft_signal)
     _app.loader.init_worker_process()
     signals.worker_process_init.send(sender=_worker.hostname)
+    fence_tasks(_app)
     for task in _app.tasks.values():
         internals.install_tracer(task, _worker.hostname)
     if _worker.task_events:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import os
-from typing import Any
+from typing import TYPE_CHECKING, Any, Final
 
 import celery
 from celery.utils.collections import AttributeDict
@@ -14,12 +14,16 @@ from kombu.common import Broadcast
 from callboard.celery_broker import apps, internals
 from callboard.celery_broker.sidecar_protocol import WorkerSpec
 from callboard.config.addresses import service_of
-from callboard.config.sources import Config
 from callboard.connections import default_address
 from callboard.core.celery_broker.names import escape
 from callboard.core.errors import InvalidArgument
 from callboard.core.execution.prefetch import PREFETCH_MAX
 from callboard.core.execution.runs import SLOTS_MAX
+
+if TYPE_CHECKING:
+    from callboard.config.sources import Config
+
+_STRATEGY: Final = "queue_order_strategy"
 
 
 def check_supported(app: Any) -> None:
@@ -32,6 +36,12 @@ def check_supported(app: Any) -> None:
         raise InvalidArgument(f"the result backend rpc:// is not supported: set CELERY_RESULT_BACKEND={apps.URL}")
     if app.conf.task_protocol == 1:
         raise InvalidArgument("task_protocol=1 is not supported: leave it at 2")
+
+
+def ignored_options(app: Any) -> list[str]:
+    """Return the names of the app's transport options that have no effect on a worker."""
+    is_known = apps.transport_options(app).get(_STRATEGY) in ("priority", "sorted", "round_robin")
+    return [name for name in apps.ignored_options(app) if not (name == _STRATEGY and is_known)]
 
 
 def concurrency_of(consumer: Any) -> int:
@@ -48,9 +58,9 @@ def concurrency_of(consumer: Any) -> int:
         return int(pool.limit)
 
 
-def spec_of(consumer: Any) -> WorkerSpec:
+def spec_of(consumer: Any, config: Config, queues: list[str]) -> WorkerSpec:
     """Return the worker's current tasks and queues."""
-    app, config = consumer.app, Config()
+    app = consumer.app
     reruns_all, high_first = config.get("celery_rerun") == "all", config.get("celery_priority") == "high-first"
     tasks: dict[str, Any] = {}
     buffered: list[str] = []
@@ -61,7 +71,7 @@ def spec_of(consumer: Any) -> WorkerSpec:
         if is_buffered:
             buffered.append(escape(name))
 
-    queues = sorted(queue.name for queue in consumer.task_consumer.queues)
+    strategy = apps.transport_options(app).get(_STRATEGY)
     broadcast = {queue.name for queue in app.amqp.queues.values() if isinstance(queue, Broadcast)}
     bindings = apps.bindings_of(app)
     state = AttributeDict(app=app, consumer=consumer)
@@ -78,10 +88,11 @@ def spec_of(consumer: Any) -> WorkerSpec:
     return WorkerSpec(
         pid=os.getpid(),
         concurrency=concurrency,
-        queues=queues,
+        queues=queues if strategy == "priority" else sorted(queues),
         tasks=tasks,
         buffered=buffered,
         buffer_max=min(concurrency * consumer.prefetch_multiplier or PREFETCH_MAX, PREFETCH_MAX),
         bindings=[one for one in bindings if one.queue not in broadcast],
         facts=json.loads(json.dumps(facts, default=repr)),
+        is_ordered=strategy in ("priority", "sorted"),
     )

@@ -11,6 +11,7 @@ from dataclasses import replace
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any, Final
 
+from callboard.actors.framework.base import WORKER
 from callboard.backends.extras import not_installed
 from callboard.backends.system import LINUX, WINDOWS, known
 from callboard.celery_broker.beat_lease import beat_election
@@ -22,9 +23,11 @@ from callboard.config.addresses import NODE_STORE
 from callboard.config.environment_keys import DATABASE_CONNECTION, OF_REDIS, PAYLOAD, STORE_ADDRESS
 from callboard.config.sources import Config
 from callboard.core.celery_broker.catalog import read_nodes
-from callboard.core.celery_broker.names import unescape
+from callboard.core.celery_broker.names import escape, unescape
 from callboard.core.checks import DELAY_MAX_S
 from callboard.core.errors import InvalidArgument
+from callboard.core.messages import Adjust
+from callboard.core.records import QueueShare
 from callboard.runtime.serve import STOP_SIGNALS, StopSignals
 
 if TYPE_CHECKING:
@@ -146,6 +149,11 @@ class CeleryNode:
         for facts in read_nodes(node.parts.store, [options.node]).values():
             for text in facts.get("warnings", ()):
                 node.log.emit("node", "node.celery_unsupported", text=text)
+            if added := [
+                QueueShare(escape(name)) for name in facts.get("added_queues", ()) if name not in options.queues
+            ]:
+                for pool in node.config.pools[:1]:
+                    node.tell(WORKER + pool.name, Adjust(queues=(*pool.queues, *added)))
         with ExitStack() as stack:
             if options.takes_signals:
                 stack.enter_context(delivering_signals(node))

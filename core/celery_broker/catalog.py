@@ -148,6 +148,15 @@ def write_bindings(store: JobStore, bindings: Sequence[Binding]) -> None:
     store.apply_changes([Change(puts)], durable=True)
 
 
+def remove_bindings(store: JobStore, queue: str, route: tuple[str, str] | None = None) -> None:
+    """Delete a queue's binding with this exchange and routing key, or else all its bindings."""
+    bindings = [one for one in read_bindings(store) if one.queue == queue]
+    if kept := [one for one in bindings if route not in (None, (one.exchange, one.routing_key))]:
+        write_bindings(store, kept)
+    elif bindings:
+        store.apply_changes([Change([Drop(CATALOG, f"queue {escape(queue)}")])], durable=True)
+
+
 def read_bindings(store: JobStore) -> list[Binding]:
     """Return the bindings of all queues. Raises CodecError."""
     (entries,) = store.read_entries([InList(CATALOG, _QUEUES, _ENTRIES_MAX)]).entries

@@ -13,7 +13,7 @@ import pytest
 from customerkit import before_write, entries
 
 from callboard.actors.leader.pruner import Pruner
-from callboard.core.celery_broker import beat, catalog, results, revoked
+from callboard.core.celery_broker import beat, catalog, endings, queue_order, results, revoked
 from callboard.core.celery_broker.large_messages import LargeBody, with_body
 from callboard.core.celery_broker.messages import Message, message_of
 from callboard.core.config import NodeConfig
@@ -22,6 +22,7 @@ from callboard.core.erasure.run import Erasure
 from callboard.core.errors import CodecError, Conflict
 from callboard.core.kv.kinds import CELERY_CHORD, CELERY_MESSAGE, CELERY_RESULT
 from callboard.core.kv.values import Change, Put
+from callboard.core.records import PoolReport
 
 
 def message(task_id, **headers):
@@ -297,3 +298,36 @@ def test_of_two_processes_of_a_node_only_one_registers_it(rig, monkeypatch, is_r
     before_write(monkeypatch, store, lambda: catalog.register_node(store, "n1", 2_000, {"by": "rival"}))
     assert not catalog.register_node(store, "n1", 2_000, {"by": "own"})
     assert catalog.read_nodes(store, ["n1"]) == {"n1": {"by": "rival"}}
+
+
+def test_a_run_claims_its_end_only_before_its_loss(rig):
+    store = rig.store
+    store.push([job("early"), job("late")])
+    early, late = rig.run(session := rig.node(), 2)
+    assert endings.claim(store, early.id, early.token)
+    assert endings.holds_job(store, late.id, late.token)
+    rig.end(session)
+    hooks = rig.run(session := rig.node("n2"), 2)
+    assert not endings.holds_job(store, late.id, late.token)
+    assert [endings.claim(store, run.id, run.token) for run in (early, late)] == [True, False]
+    assert [endings.was_claimed(store, run.id) for run in (early, late)] == [True, False]
+    for hook in hooks:
+        rig.succeed(session, hook)
+    store.retry_failed(early.id, None)
+    rig.run_one(session)
+    rig.end(session)
+    assert not endings.was_claimed(store, early.id), "that was an earlier run"
+
+
+def test_a_pool_may_have_no_queues_or_some_without_weight(rig):
+    store = rig.store
+    store.push(
+        [catalog.job_of("q", message(str(n)).with_properties(priority=n), catalog.TaskOptions()) for n in (9, 3)]
+    )
+    assert queue_order.next_priorities(store, ["q", "empty"]) == {"q": -3}
+    session = rig.node()
+    for queues in ([], ["empty", "q"]):
+        report = PoolReport("q", queue_order.shares_of(queues, {}, is_ordered=True), 1, 1)
+        store.report(session, [report])
+        assert store.survey(rig.epoch, 10).sessions[0].pools[0].report == report
+    assert rig.get_one(session).id == "3"

@@ -18,8 +18,11 @@ class Rig:
 
     def __init__(self):
         self.sent, self.reserved, self.ends = [], [], {}
-        spec = WorkerSpec(1, 2, ["q"], dict.fromkeys(["task", "batch"]), ["batch"], 4, [], {})
-        self.executor = CeleryExecutor(spec, self.send, itertools.count(1), SimpleNamespace(boot_s=lambda: 1.0))
+        self.now_s, self.is_blocked, self.runs = 1.0, False, []
+        self.spec = spec = WorkerSpec(1, 2, ["q"], dict.fromkeys(["task", "batch"]), ["batch"], 4, [], {})
+        self.executor = CeleryExecutor(
+            spec, self.send, itertools.count(1), SimpleNamespace(boot_s=lambda: self.now_s), lambda: None
+        )
         self.on_reserved, self.on_readiness = self.reserved.extend, lambda: None
         self.executor.start(self)
         self.executor.set_lease(2.0)
@@ -27,6 +30,9 @@ class Rig:
     def send(self, verb, *fields):
         if verb == "run":
             self.sent.append(int(fields[0].job_id))
+            self.runs.append(fields[0])
+            if not self.is_blocked:
+                self.executor.started(fields[0].number)
 
     def on_ends(self, completed, others):
         for end in (*completed, *others):
@@ -80,8 +86,10 @@ def test_nothing_starts_without_a_lease_or_a_definition(rig):
 
 
 def test_a_shutdown_releases_the_runs_that_the_worker_has_not_read(rig):
+    rig.is_blocked = True
     rig.submit(1, 2, 3)
-    rig.executor.release_after(1)
+    rig.executor.started(1)
+    rig.executor.worker_stops()
     assert rig.ends == {2: "NOT_STARTED", 3: "NOT_STARTED"}
 
 
@@ -99,3 +107,38 @@ def test_a_strategys_buffer_has_a_limit_and_is_released_at_a_crash(rig):
     assert len(rig.sent) == rig.executor.capacity(0.0) == 6
     rig.executor.worker_died()
     assert set(rig.ends.values()) == {"NOT_STARTED"}
+
+
+def test_only_what_the_worker_has_started_runs_and_is_lost(rig):
+    rig.is_blocked = True
+    rig.submit(1, 2)
+    rig.executor.started(1)
+    assert [run.job_id for run in rig.executor.running()] == ["1"]
+    rig.executor.worker_died()
+    assert rig.ends == {1: "NEIGHBOUR_DIED", 2: "NOT_STARTED"}
+
+
+def test_a_blocked_worker_has_no_jobs_and_no_slots_until_it_answers(rig):
+    rig.is_blocked = True
+    rig.executor.set_lease(60.0)
+    rig.submit(1, 2, 3)
+    rig.now_s = 1.9
+    rig.executor.started(1)
+    rig.now_s = 9.0
+    rig.executor.release_overdue(2.5)
+    assert rig.ends == {}, "it has started a task within the last second"
+    rig.executor.release_overdue(3.0)
+    assert rig.ends == {2: "NOT_STARTED", 3: "NOT_STARTED"}
+    assert rig.executor.capacity(1.0) == 0
+    assert "a task blocks its loop" in rig.executor.readiness().error
+    rig.executor.ended(2, End(EndKind.NOT_STARTED))
+    rig.submit(4)
+    assert [run.accept_within_s for run in rig.runs] == [1, 1, 2]
+
+
+def test_a_cancelled_queue_keeps_only_its_running_jobs(rig):
+    rig.submit(1, 2, 3)
+    rig.executor.set_spec(rig.spec._replace(queues=["other"]))
+    rig.submit(4)
+    assert rig.ends == {3: "NOT_STARTED", 4: "NOT_STARTED"}
+    assert rig.executor.capacity(0.0) == 0

@@ -1,0 +1,138 @@
+"""A task of `celery worker` has one ending, and then its slot comes back."""
+
+from __future__ import annotations
+
+import os
+import signal
+
+import pytest
+import servers
+from brokerkit import WAIT_S, Project
+from kit import family
+from ownworkerkit import own_worker, sidecar_pid
+
+pytestmark = pytest.mark.slow
+LINKS = "link=note.si('ship'), link_error=note.si('refund')"
+DROPPED = "its result and its callbacks are dropped"
+ENDINGS = """
+class InContext(app.Task):
+    def __call__(self, *args):
+        return super().__call__(*args)
+
+def finish(self, how):
+    hold("charge")
+    if how == "retry":
+        raise self.retry(countdown=0)
+    if how == "progress":
+        self.update_state(state="PROGRESS")
+    if how == "raise":
+        raise KeyError
+
+charge = app.task(name="charge", bind=True)(finish)
+in_context = app.task(name="in_context", bind=True, base=InContext)(finish)
+"""
+
+
+@pytest.fixture
+def shop(tmp_path):
+    with Project(tmp_path) as project:
+        project.append(ENDINGS)
+        yield project
+
+
+def stored(shop, ids):
+    return shop(f"[type(app.backend.get_task_meta(one, cache=False)['result']).__name__ for one in {ids}]")
+
+
+@pytest.mark.parametrize(("pool", "backend"), [("prefork", "own"), ("threads", "other"), ("spawn", "own")])
+def test_a_task_that_was_declared_lost_has_no_second_ending(shop, pool, backend):
+    if backend == "other":
+        shop.env["CELERY_RESULT_BACKEND"] = shop.enter_context(servers.redis()).url
+    ways = ["return", "raise", "retry", "progress"]
+    if pool == "spawn":
+        shop.configure(worker_pool_start_method="spawn")
+        pool, ways = "prefork", ["return"]
+    with own_worker(shop, "-P", pool, "-c", str(len(ways) + 2)) as worker:
+        ids = shop(f"[in_context.delay('return'), *(charge.apply_async([how], {LINKS}) for how in {ways})]")
+        shop.wait_line("charge", len(ids))
+        os.kill(sidecar_pid(shop), signal.SIGKILL)
+        shop.wait_line("refund", len(ways))
+        shop.release("charge")
+        worker.wait_text(DROPPED, len(ids))
+        shop("outcome(now.delay())")
+        assert set(stored(shop, ids)) == {"WorkerLostError"}
+        assert [shop.ledger.count(line) for line in ("charge", "refund", "ship")] == [len(ids), len(ways), 0]
+        shop.queue.failed.retry(ids[1])
+        shop.wait_line("ship")
+
+
+def test_a_worker_that_was_paused_for_longer_than_its_session_drops_its_results(shop):
+    shop.env |= {"CALLBOARD_STORE": shop.enter_context(servers.redis()).url, "CALLBOARD_SESSION_TTL": "5"}
+    with own_worker(shop) as worker:
+        ids = shop(f"[charge.delay('return'), charge.apply_async(['return'], {LINKS})]")
+        shop.wait_line("charge", 2)
+        worker.signal_all(signal.SIGSTOP)
+        shop.release("charge")
+        with own_worker(shop, "-P", "solo", name="w2@shop"):
+            shop.wait_line("refund")
+            worker.signal_all(signal.SIGCONT)
+            worker.wait_text(DROPPED, 2)
+            shop("outcome(now.delay())")
+    assert stored(shop, ids) == ["WorkerLostError"] * 2
+    assert "ship" not in shop.ledger
+
+
+def test_a_frozen_sidecar_is_replaced_and_a_task_that_has_ended_meanwhile_gets_no_errback(shop):
+    shop.env["CALLBOARD_STORE"] = shop.enter_context(servers.redis()).url
+    with own_worker(shop, "-c", "1") as worker:
+        task_id = shop(f"charge.apply_async(['return'], ignore_result=True, {LINKS})")
+        shop.wait_line("charge")
+        os.kill(sidecar_pid(shop), signal.SIGSTOP)
+        shop.release("charge")
+        worker.wait_text("starts again: its process was frozen")
+        shop.wait_state(task_id, "failed")
+        shop("outcome(now.delay())")
+    assert [line for line in shop.ledger if line in ("ship", "refund")] == ["ship"]
+
+
+def test_odd_ends_give_their_slot_back(shop):
+    shop.configure(worker_lost_wait=1)
+    shop.append("""
+from celery.exceptions import Retry
+
+@app.task(name="odd")
+def odd():
+    raise Retry(when="soon")
+
+@app.task(name="dies_once", bind=True, retry_on_worker_lost=True, default_retry_delay=0)
+def dies_once(self):
+    return self.request.retries or crash()
+""")
+    with own_worker(shop, "-c", "1"):
+        odd, retried = shop("[odd.delay(), dies_once.delay()]")
+        assert shop.outcome(retried) == 1
+        assert shop.wait_state(retried, "completed").result.startswith("Retry")
+        assert "ValueError" in shop.wait_state(odd, "failed").error
+
+
+def test_sigterm_to_all_processes_is_a_warm_shutdown(shop):
+    with own_worker(shop, "-c", "3") as worker:
+        ids = shop("[early.delay('long'), late.delay('long')]")
+        shop.wait_line("long", 2)
+        for pid in [*set(family(worker.pid)) - {worker.pid}, worker.pid]:
+            os.kill(pid, signal.SIGTERM)
+        worker.wait_text("Warm shutdown")
+        shop.release("long")
+        assert worker.wait(WAIT_S) == 0
+    assert [shop.queue.job(one).state for one in ids] == ["completed"] * 2
+    assert "callboard: " not in worker.log
+
+
+def test_sigterm_to_one_process_still_ends_its_task(shop):
+    shop.configure(worker_lost_wait=1)
+    shop.append("@app.task\ndef pid():\n    return os.getpid()")
+    with own_worker(shop, "-c", "1"):
+        pid, task_id = shop("[outcome(pid.delay()), early.delay('long')]")
+        shop.wait_line("long")
+        os.kill(pid, signal.SIGTERM)
+        shop.wait_state(task_id, "failed")
