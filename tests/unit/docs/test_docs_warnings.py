@@ -11,7 +11,7 @@ from callboard.core.durable.job_warnings import WARNINGS, WarningCode
 
 REFUSING = re.compile(r'warn\(\s*"([a-z_]+)",')
 OTHERS = re.compile(
-    r"(?:(?:add_warning|JobWarning)\(\s*|(?:store_warning|\._warn)\(\s*\S+\s+|\.warnings\["
+    r"(?:(?:add_warning|JobWarning)\(\s*|store_warning\(\s*\S+\s+|\._warn\(run, |\.warnings\["
     r'|"job\.warning",\s+(?:token, )?\{\s*"code": )"([a-z_]+)"[,\]]'
 )
 
