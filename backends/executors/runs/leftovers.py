@@ -1,6 +1,6 @@
 """The work that a stop leaves in a worker process, which decides whether that is retired.
 
-`docs/internals/decisions/children.md` has the reasons.
+`docs/internals/workers.md` has the reasons.
 """
 
 from __future__ import annotations

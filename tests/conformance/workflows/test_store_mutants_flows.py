@@ -1,6 +1,6 @@
 """The suite sees a store that leaves out a rule of workflows or limits: each bug is planted on three of them.
 
-The rules are those of `docs/internals/workflows.md` and `limits.md`; PostgreSQL and MariaDB share SQLite's code here.
+The rules are those of `docs/internals/durable.md` and `limits.md`; PostgreSQL and MariaDB share SQLite's code here.
 """
 
 from __future__ import annotations

@@ -24,6 +24,15 @@ def test_help_lists_each_command_once_under_its_task(capsys):
     assert "\nControl queues:\n  pause " in text
 
 
+def test_help_of_node_begins_with_the_everyday_flags_and_lists_each_once(capsys):
+    assert run(["node", "--help"]) == 0
+    text = capsys.readouterr().out.partition("\nEveryday options:\n")[2]
+    flags = re.findall(r"^  (--[\w-]+)", text, re.MULTILINE)
+    assert flags[:5] == ["--app", "--store", "--queue", "--executor", "--reload"]
+    assert sorted(flags) == sorted(option.opts[0] for option in cli.get_command(click.Context(cli), "node").params)
+    assert "\nCommands:\n  drain " in text
+
+
 def all_commands(group: click.Group, path: tuple[str, ...] = ()):
     """Every command and group, with its path."""
     ctx = click.Context(group, **cli.context_settings)

@@ -1,0 +1,33 @@
+"""The sections of `callboard node --help`."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from callboard.cli.main import SubGroup
+
+if TYPE_CHECKING:
+    import click
+
+SECTIONS: Final = {
+    "Everyday options": ("app", "store", "queues", "executor", "reload", "web", "burst", "log_level"),
+    "Defaults for jobs": ("timeout", "max_attempts", "retry_after"),
+    "Production": ("node_id", "stop_grace", "monitor", "log_format", "log_file", "app_version", "connections_max"),
+    "Clusters": ("cluster", "role", "lease_ttl", "session_ttl", "candidates_max", "outlier_detection"),
+    "Celery": ("celery", "beat", "beat_scheduler", "celery_rerun", "celery_priority", "celery_log_level"),
+}
+"""The options of each section, by their parameters' names. All others come last."""
+
+
+class NodeGroup(SubGroup):
+    """A group whose help begins with the options that most users need."""
+
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """Write the options by section, and then the commands."""
+        records = {option.name: record for option in self.get_params(ctx) if (record := option.get_help_record(ctx))}
+        for title, names in SECTIONS.items():
+            with formatter.section(title):
+                formatter.write_dl([records.pop(name) for name in names])
+        with formatter.section("Other options"):
+            formatter.write_dl(list(records.values()))
+        self.format_commands(ctx, formatter)
