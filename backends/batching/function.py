@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING, Any, Final, Self
 
 from callboard.backends.interpreter.error_frames import release_frames
 from callboard.core.errors import UsageError
-from callboard.core.execution.batch_copies import copy_buffers, objects_in, save_items
+from callboard.core.execution.batch_copies import copy_buffers, objects_in
+from callboard.core.execution.batch_restores import save_items
 from callboard.core.execution.batch_results import ResultChecks
 
 if TYPE_CHECKING:
@@ -71,20 +72,25 @@ class _Call:
         for request, restores in zip(self._batch, self._restores, strict=False):
             if kind is not None and not request.is_withdrawn:  # a caller that has left may be using its item
                 for restore in restores:
-                    restore()
+                    try:
+                        restore()
+                    except Exception as error:  # noqa: BLE001 - the other items are still restored
+                        self._function.checks.note_not_restored(error)
         self._restores = []
 
     def outcomes_of(self, returned: Any) -> list[Any]:
         """Return each item's part of what the function has returned, safe from its next call."""
         checks = self._function.checks
         outcomes = checks.outcomes_of(returned, len(self._batch))
+        if self._function.options.copy is not False:
+            checks.check_distinct(outcomes)
         if self._function.options.copy:
             # The deep copy of a tensor's row would have the whole tensor.
             return [one if isinstance(one, BaseException) else copy.deepcopy(copy_buffers(one, ())) for one in outcomes]
         if self._function.options.copy is None:
             of_items = {key for objects in self._objects for key in objects}
             outcomes = [copy_buffers(one, of_items) for one in outcomes]
-            checks.check_reuse([one for one in outcomes if id(one) not in of_items])
+            checks.check_reuse([one for one in outcomes if id(one) not in of_items], of_items)
         return outcomes
 
 

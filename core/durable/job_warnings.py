@@ -20,6 +20,7 @@ if TYPE_CHECKING:
 
 WarningCode = Literal[
     "arguments_changed",
+    "batch_item_changed",
     "batch_not_shared",
     "batch_result_mixed",
     "batch_timeout",
@@ -157,9 +158,14 @@ WARNINGS: Final[dict[WarningCode, Rule]] = {
         "only in the log, once for each worker process",
         remedy="use `--executor QUEUE=thread`; in an async job, await `acall`",
     ),
+    "batch_item_changed": Rule(
+        warns="a batch was split, and the function gets an item again that it has changed or read, and that can't be "
+        "restored; only in the log, once for each worker process",
+        remedy="pass plain data, or set `copy=True` or `split_on_error=False`",
+    ),
     "batch_result_mixed": Rule(
-        warns="a batched function has overwritten an earlier result, or may have returned a list for each kind of "
-        "value; only in the log, once for each worker process",
+        warns="a batched function has overwritten an earlier result, has returned one object for all items, or may "
+        "have returned a list for each kind of value; only in the log, once for each worker process",
         remedy="return a list with a new object for each item, or set `copy=True`",
     ),
     "batch_timeout": Rule(

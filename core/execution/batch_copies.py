@@ -1,14 +1,15 @@
 """The copies that keep one call of a batched function from changing the items or results of another.
 
 `copy.deepcopy` can't be the default: callers read what the function has set on their items, compare results by
-identity, and pass clients and models. So items are restored in place, and of results only the numbers are copied.
+identity, and pass clients and models. So items are restored in place (`batch_restores.py`), and of results only the
+numbers are copied.
 """
 
 from __future__ import annotations
 
 import copy
 from array import array
-from collections import Counter, OrderedDict, defaultdict, deque
+from collections import deque
 from contextlib import suppress
 from enum import Enum
 from functools import partial
@@ -17,12 +18,11 @@ from types import MemberDescriptorType, ModuleType
 from typing import TYPE_CHECKING, Any, Final
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Container, Sequence
+    from collections.abc import Callable, Collection, Container
 
 SCALARS: Final[frozenset[type]] = frozenset({str, bytes, int, float, bool, complex, type(None)})
-_DICTS: Final[tuple[type, ...]] = (dict, OrderedDict, defaultdict, Counter)
-_COLLECTIONS: Final[tuple[type, ...]] = (*_DICTS, list, set, deque)
-_BUFFERS: Final[tuple[type, ...]] = (bytearray, array, memoryview)
+COLLECTIONS: Final[tuple[type, ...]] = (dict, list, set, deque)
+BUFFERS: Final[tuple[type, ...]] = (bytearray, array, memoryview)
 _DEPTH_MAX: Final = 20
 
 
@@ -30,16 +30,21 @@ def is_array(value: object) -> bool:
     """Return True for a buffer, and for an array of a library such as NumPy, PyTorch or pandas."""
     kind = type(value)
     can_copy = hasattr(kind, "__array__") and (hasattr(kind, "clone") or hasattr(kind, "copy"))
-    return kind in _BUFFERS or (can_copy and hasattr(kind, "__setitem__"))
+    return kind in BUFFERS or (can_copy and hasattr(kind, "__setitem__"))
+
+
+def is_image(value: object) -> bool:
+    """Return True for an image of Pillow."""
+    return hasattr(type(value), "__array_interface__") and hasattr(type(value), "putpixel")
 
 
 def parts_of(value: Any) -> Collection[Any]:
     """Return the values in a collection or a record. Other objects have none."""
-    kind = _class_of(value)
+    kind = class_of(value)
     parts: Collection[Any] = value
     if issubclass(kind, dict):
         return list(value.values())
-    return tuple(parts) if kind in _COLLECTIONS or issubclass(kind, tuple) else _fields_of(value).values()
+    return tuple(parts) if kind in COLLECTIONS or issubclass(kind, tuple) else (fields_of(value) or {}).values()
 
 
 def objects_in(item: object) -> dict[int, Any]:
@@ -60,24 +65,19 @@ def is_flat(parts: Collection[object]) -> bool:
     return SCALARS.issuperset(map(type, parts))
 
 
-def save_items(items: Sequence[dict[int, Any]]) -> list[list[Callable[[], None]]]:
-    """Take `objects_in` of each item, and return for each the functions that restore it.
-
-    What several items share, such as a cache, is left alone: other threads may be using it.
-    """
-    users = Counter(key for objects in items for key in objects)
+def contents_of(value: object) -> list[object]:
+    """Return the scalars within a value and the types of its other parts, by which to tell that it has changed."""
     return [
-        [restore for key, value in objects.items() if users[key] == 1 and (restore := _save(value))]
-        for objects in items
+        part if type(part) in SCALARS else type(part) for one in objects_in(value).values() for part in parts_of(one)
     ]
 
 
 def copy_buffers(result: Any, kept: Container[int]) -> Any:
-    """Return a result with copies of its arrays and lists of numbers, except those whose ids are in `kept`."""
+    """Return a result with copies of its arrays, images and lists of numbers, except those whose ids are in `kept`."""
     seen: dict[int, Any] = {}
 
     def visit(value: Any, depth: int) -> Any:
-        if _class_of(value) in SCALARS or id(value) in kept or depth > _DEPTH_MAX:
+        if class_of(value) in SCALARS or id(value) in kept or depth > _DEPTH_MAX:
             return value
         if id(value) not in seen:
             seen[id(value)] = value  # it may contain itself
@@ -88,12 +88,18 @@ def copy_buffers(result: Any, kept: Container[int]) -> Any:
 
 
 def _copy(value: Any, visit: Callable[[Any], Any]) -> Any:
-    kind = _class_of(value)
+    kind = class_of(value)
     if is_array(value):
-        return _copy_array(value)
-    if kind.__eq__ is object.__eq__:  # no copy would be equal to it
-        return value
+        return copy_array(value)
+    if is_image(value) and value.format is None:  # one of a file is no canvas, and may not be loaded
+        image = value.copy()
+        pixels = image.im
+        vars(image).update(vars(value))  # `copy` omits EXIF edits and the user's attributes
+        image.im = pixels
+        return image
     parts = parts_of(value)
+    if kind.__eq__ is object.__eq__ and not any(map(_is_view, parts)):  # no copy would be equal to it
+        return value
     copies = list(parts if is_flat(parts) else map(visit, parts))
     if kind is list and copies and isinstance(copies[0], Number):
         return copies
@@ -103,8 +109,18 @@ def _copy(value: Any, visit: Callable[[Any], Any]) -> Any:
     return value
 
 
+def _is_view(value: Any) -> bool:
+    """Return True for an array whose memory is a part of another's, such as a row of an output buffer."""
+    if not is_array(value):
+        return False
+    if hasattr(value, "untyped_storage"):  # in inference mode, a tensor does not know its base
+        with suppress(RuntimeError):  # a sparse one has no storage
+            return bool(value.untyped_storage().nbytes() > value.nbytes)
+    return class_of(value) is memoryview or getattr(value, "base", None) is not None
+
+
 def _with_parts(value: Any, parts: list[Any]) -> Any:
-    kind: Any = _class_of(value)
+    kind: Any = class_of(value)
     if isinstance(value, tuple) or kind in (list, set, deque):
         return getattr(kind, "_make", kind)(parts)
     duplicate = copy.copy(value)
@@ -112,21 +128,32 @@ def _with_parts(value: Any, parts: list[Any]) -> Any:
         for key, part in zip(value, parts, strict=True):
             duplicate[key] = part
     else:
-        _set_fields(duplicate, dict(zip(_fields_of(value), parts, strict=True)))
+        set_fields(duplicate, dict(zip(fields_of(value) or (), parts, strict=True)))
     return duplicate
 
 
-def _class_of(value: object) -> type:
+def class_of(value: object) -> type:
+    """Return `type(value)`, which type checkers take for unknown if the value is `Any`."""
     return type(value)
 
 
-def _fields_of(value: object) -> dict[str, Any]:
-    """Return the attributes of a record, such as a dataclass.
+def fields_of(value: object) -> dict[str, Any] | None:
+    """Return the attributes of a record, such as a dataclass, and None for any other object.
 
-    An object with private attributes, or one that is or has a resource such as a lock, manages its own state.
+    An object manages its own state if it is or has a resource such as a lock, or has private attributes and holds
+    more than plain data, as an ORM's row does.
     """
-    if callable(value) or _is_resource(value) or is_array(value) or isinstance(value, Enum | ModuleType | Exception):
-        return {}
+    if callable(value) or _is_resource(value) or _is_opaque(value) or isinstance(value, Enum | ModuleType | Exception):
+        return None
+    fields = attributes_of(value)
+    if any(name.startswith("_") for name in fields):
+        return fields if all(_is_data(part) and not name.startswith("__") for name, part in fields.items()) else None
+    is_declared = hasattr(type(value), "__dataclass_fields__") or hasattr(type(value), "__pydantic_fields__")
+    return fields if is_declared or not any(map(_is_resource, fields.values())) else None
+
+
+def attributes_of(value: object) -> dict[str, Any]:
+    """Return an object's own attributes, with its slots."""
     kind = type(value)
     slots = [name for base in kind.__mro__ for name in vars(base).get("__slots__", ()) if not name.startswith("__")]
     fields: dict[str, Any] = {}
@@ -135,18 +162,24 @@ def _fields_of(value: object) -> dict[str, Any]:
     for name in slots:
         with suppress(AttributeError):  # it is not set
             fields[name] = object.__getattribute__(value, name)
-    is_declared = hasattr(kind, "__dataclass_fields__") or hasattr(kind, "__pydantic_fields__")
-    has_state = any(name.startswith("_") or (not is_declared and _is_resource(part)) for name, part in fields.items())
-    return {} if has_state else fields
+    return fields
+
+
+def _is_opaque(value: object) -> bool:
+    """Return True for a value whose attributes are not its parts."""
+    return is_array(value) or is_image(value) or hasattr(type(value), "__fspath__")
+
+
+def _is_data(value: object) -> bool:
+    return type(value) in (*SCALARS, *COLLECTIONS, tuple) or _is_opaque(value)
 
 
 def _is_resource(value: object) -> bool:
     kind = type(value)
-    is_value = is_array(value) or hasattr(kind, "__fspath__")
-    return not is_value and any(hasattr(kind, name) for name in ("__exit__", "__aexit__", "__del__"))
+    return any(hasattr(kind, name) for name in ("__exit__", "__aexit__", "__del__")) and not _is_opaque(value)
 
 
-def _set_fields(record: object, fields: dict[str, Any]) -> None:
+def set_fields(record: object, fields: dict[str, Any]) -> None:
     """Set attributes without the class's own checks, so also those of a frozen one."""
     for name, part in fields.items():
         slot: Any = getattr(type(record), name, None)
@@ -156,50 +189,14 @@ def _set_fields(record: object, fields: dict[str, Any]) -> None:
             vars(record)[name] = part
 
 
-def _copy_array(value: Any) -> Any:
-    kind = _class_of(value)
+def copy_array(value: Any) -> Any:
+    """Return a copy of an array, with its own memory."""
+    kind = class_of(value)
     if kind is memoryview:
         data: Any = memoryview(bytes(value) if value.readonly else bytearray(value))
         with suppress(TypeError, ValueError):  # it is empty, or has a format that Python can't make
             return data.cast(value.format, value.shape)
         return value
-    if kind in _BUFFERS:
+    if kind in BUFFERS:
         return value[:]
     return value.clone() if hasattr(kind, "clone") else value.copy()
-
-
-def _save(value: Any) -> Callable[[], None] | None:
-    if is_array(value):
-        is_writable = getattr(getattr(value, "flags", None), "writeable", True)
-        return partial(_restore_array, value, _copy_array(value)) if is_writable else None
-    if _class_of(value) in _COLLECTIONS:
-        return partial(_restore_collection, value, value.copy())
-    fields = _fields_of(value)
-    return partial(_restore_record, value, fields) if fields else None
-
-
-def _restore_collection(value: Any, saved: Any) -> None:
-    if list(map(id, (*value, *parts_of(value)))) != list(map(id, (*saved, *parts_of(saved)))):
-        value.clear()
-        refill = value.extend if hasattr(value, "extend") else value.update
-        refill(saved)
-
-
-def _restore_record(record: object, fields: dict[str, Any]) -> None:
-    for name in getattr(record, "__dict__", fields).keys() - fields.keys():
-        del vars(record)[name]
-    _set_fields(record, fields)
-
-
-def _restore_array(value: Any, saved: Any) -> None:
-    kind = _class_of(value)
-    with suppress(TypeError, ValueError, RuntimeError):  # it is read-only, so the function has not changed it either
-        if kind in _BUFFERS:
-            value[:] = saved
-        elif not hasattr(kind, "__dlpack__"):  # a data frame, whose columns may have changed too
-            vars(value).update(vars(saved))
-        else:
-            if value.shape != saved.shape:
-                resize = value.resize_ if hasattr(kind, "resize_") else value.resize
-                resize(saved.shape)
-            value[...] = saved

@@ -7,9 +7,19 @@ from collections.abc import Set as AbstractSet
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.core.errors import UsageError
-from callboard.core.execution.batch_copies import SCALARS, is_array, is_flat, parts_of
+from callboard.core.execution.batch_copies import (
+    SCALARS,
+    contents_of,
+    fields_of,
+    is_array,
+    is_image,
+    objects_in,
+    parts_of,
+)
 
 if TYPE_CHECKING:
+    from collections.abc import Container
+
     from callboard.core.durable.job_warnings import WarningCode
     from callboard.core.execution.batching import BatchOptions
 
@@ -71,21 +81,46 @@ class ResultChecks:
 
     def begin_call(self) -> None:
         """Note the contents of the last call's results, which their callers may have changed."""
-        self._before = {id(one): (one, list(parts_of(one))) for one in self._last_results}
+        self._before = {id(one): (one, contents_of(one)) for one in self._last_results}
 
-    def check_reuse(self, results: list[object]) -> None:
+    def check_reuse(self, results: list[object], of_items: Container[int]) -> None:
         """Warn if a call has overwritten a result of the last one. That may be meant, so it is not copied."""
-        flat = [one for one in results if type(one) not in SCALARS and (parts := parts_of(one)) and is_flat(parts)]
-        for one in flat:
-            _, before = self._before.get(id(one), (None, None))
-            if before is not None and is_flat(before) and before != list(parts_of(one)):
+        outer = [one for result in results if type(result) not in SCALARS for one in (result, *parts_of(result))]
+        found = {id(one): one for one in outer if type(one) not in SCALARS and id(one) not in of_items}
+        for key, (one, before) in self._before.items():
+            if key in found and contents_of(one) != before:
                 self.warnings["batch_result_mixed"] = (
                     f"the batched function {self._options.name} has changed a {type(one).__name__} that it had "
                     "returned before, so a job may see another's result: return new objects, or set copy=True "
                     "(copy=False if jobs are meant to share it)"
                 )
         self._before = {}
-        self._last_results = flat  # only these, since others may keep a device's memory
+        self._last_results = list(filter(_is_plain, found.values()))
+
+    def check_distinct(self, results: list[Any]) -> None:
+        """Warn if all items have one mutable result, as from a loop that refills a dict. No copy can mend that."""
+        first: object = results[0]
+        if len(results) == 1 or any(one is not first for one in results):
+            return
+        is_mutable = type(first).__hash__ in (None, object.__hash__)
+        if is_mutable and (is_array(first) or is_image(first) or parts_of(first)):
+            self.warnings["batch_result_mixed"] = (
+                f"the batched function {self._options.name} has returned the same {type(first).__name__} for every "
+                "item, so a job may see another's result: make a new one for each item "
+                "(or set copy=False if jobs are meant to share it)"
+            )
+
+    def note_not_restored(self, error: Exception) -> None:
+        """Warn that an item goes into a second call as the first has left it."""
+        self.warnings["batch_item_changed"] = (
+            f"the batched function {self._options.name} is called again with an item that can't be restored "
+            f"({error}): pass plain data, or set copy=True or split_on_error=False"
+        )
+
+
+def _is_plain(value: object) -> bool:
+    """Return True for collections and records of plain values. Others may keep a device's memory."""
+    return bool(parts_of(value)) and all(fields_of(one) is not None for one in objects_in(value).values())
 
 
 def _length_of(part: Any) -> int | None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import gc
+import io
 import random
 import threading
 import time
@@ -14,6 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
 import pytest
+from PIL import Image
 
 import callboard
 from callboard.backends.executors.runs.job_runner import describe
@@ -410,6 +412,121 @@ def test_another_reused_result_is_copied_on_request_and_else_gets_a_warning(copy
 
     first, *_ = map(label, "abc")
     assert (first["label"], caplog.text.count("set copy=True")) == (("a", 0) if copy else ("c", 1))
+
+
+class Plain:
+    def __init__(self, **fields):
+        vars(self).update(fields)
+
+
+class Features(dict):
+    pass
+
+
+def fits_one(change):
+    """Return a function that changes its items, and then runs out of memory unless it has only one."""
+
+    def model(items):
+        results = list(map(change, items))
+        if len(items) > 1:
+            raise MemoryError
+        return results
+
+    return model
+
+
+def count(item, name="_calls"):
+    setattr(item, name, getattr(item, name, 0) + 1)
+    return getattr(item, name)
+
+
+def shrink(image):
+    image.thumbnail((image.width // 5, image.height // 5))  # this decodes a JPEG at a lower scale, unless it is loaded
+    return image.format, image.tobytes()
+
+
+def turn(image):
+    image.paste(image.rotate(30))
+    return image.tobytes()
+
+
+def photo(file):
+    Image.linear_gradient("L").save(file, "JPEG")
+    return Image.open(file)
+
+
+CHANGES = {
+    "private attribute": (lambda _: Plain(_calls=0), count),
+    "no attribute": (lambda _: Plain(), count),
+    "subclass of dict": (lambda _: Features(text="a"), lambda item: item.pop("text", None)),
+    "stream": (lambda _: io.BytesIO(b"text"), lambda item: item.read()),
+    "image": (lambda _: Image.linear_gradient("L"), turn),
+    "image in an object": (lambda _: Plain(image=Image.linear_gradient("L")), lambda item: shrink(item.image)),
+    "image of a path": (photo, shrink),
+    "image of a stream": (lambda _: photo(io.BytesIO()), shrink),
+}
+
+
+@pytest.mark.parametrize("kind", CHANGES)
+def test_a_split_does_not_change_an_item_twice(together, kind, tmp_path, caplog):
+    make, change = CHANGES[kind]
+    alone, *items = [make(tmp_path / name) for name in "abcde"]
+    assert together(fits_one(change), items) == [change(alone)] * 4
+    assert not caplog.text
+
+
+@pytest.mark.parametrize(
+    ("make", "change", "warnings"),
+    [
+        (lambda: Plain(_session=Plain(), views=0), lambda row: count(row, "views"), 1),
+        (lambda: Plain(_session=Plain(), tags=[]), lambda row: row.tags.append("seen"), 1),
+        (lambda: Plain(_session=Plain(), tags=[]), count, 1),
+        (lambda: Plain(_session=Plain(), tags=[]), lambda row: count(row._session), 0),
+        (lambda: iter("text"), list, 1),
+    ],
+)
+def test_a_change_that_a_split_cannot_undo_gets_a_warning(together, make, change, warnings, caplog):
+    together(fits_one(change), [make(), make()])
+    assert caplog.text.count("can't be restored") == warnings
+
+
+def test_a_reused_canvas_is_copied():
+    canvas = Image.new("L", (1, 1))
+    canvas.title = "chart"
+    draw = callboard.batched(lambda shades: [canvas.putpixel((0, 0), shades[0]) or canvas])
+    assert [(one.tobytes(), one.title) for one in [draw(1), draw(2)]] == [(b"\1", "chart"), (b"\2", "chart")]
+
+
+def test_an_object_gets_its_own_row_of_a_reused_buffer():
+    output = memoryview(bytearray(2))
+
+    @callboard.batched
+    def model(numbers):
+        output[0] = numbers[0]
+        return [Picture(output[:1])]
+
+    assert list(map(shown, [model(1), model(2)])) == [[1], [2]]
+
+
+@pytest.mark.parametrize("wrap", [lambda labels: labels, Picture])
+@pytest.mark.parametrize(("texts", "warnings"), [("abc", 1), ("aaa", 0)])
+def test_a_reused_result_with_nested_values_gets_a_warning(wrap, texts, warnings, caplog):
+    output = {}
+
+    @callboard.batched
+    def label(texts):
+        output["labels"] = list(texts)
+        return [wrap(output)]
+
+    for text in texts:
+        label(text)
+    assert caplog.text.count("set copy=True") == warnings
+
+
+@pytest.mark.parametrize(("result", "warnings"), [({"label": "b"}, 1), (Picture(1), 1), ([], 0), (Row(1), 0)])
+def test_one_mutable_result_for_all_items_gets_a_warning(together, result, warnings, caplog):
+    together(lambda texts: [result] * len(texts), "ab")
+    assert caplog.text.count("for every item") == warnings
 
 
 def test_a_list_for_each_kind_of_value_is_not_taken_for_two_results(together, caplog):
