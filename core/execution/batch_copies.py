@@ -88,7 +88,7 @@ def copy_buffers(result: Any, kept: Container[int]) -> Any:
 
 
 def _copy(value: Any, visit: Callable[[Any], Any]) -> Any:
-    kind = class_of(value)
+    kind: Any = class_of(value)
     if is_array(value):
         return copy_array(value)
     if is_image(value) and value.format is None:  # one of a file is no canvas, and may not be loaded

@@ -28,7 +28,7 @@ from callboard.core.execution.batch_copies import (
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-_DICT_SETTERS: Final = tuple(vars(kind)["__setitem__"] for kind in (dict, OrderedDict))
+_DICT_SETTERS: Final[tuple[object, ...]] = tuple(vars(kind)["__setitem__"] for kind in (dict, OrderedDict))
 """A subclass with a setter of its own may not give back what is put into it."""
 
 
@@ -50,8 +50,10 @@ def _save(value: Any) -> Callable[[], object] | None:
         return _save_array(value)
     if is_image(value):
         return _save_image(value)
-    if kind in COLLECTIONS or getattr(kind, "__setitem__", None) in _DICT_SETTERS:
-        return partial(_restore_collection, value, dict(value) if issubclass(kind, dict) else value.copy())
+    if getattr(kind, "__setitem__", None) in _DICT_SETTERS:
+        return partial(_restore_collection, value, dict(value))
+    if kind in COLLECTIONS:
+        return partial(_restore_collection, value, value.copy())
     if issubclass(kind, Iterator):
         return _save_position(value)
     if (fields := fields_of(value)) is not None and not issubclass(kind, dict):

@@ -102,10 +102,11 @@ class ResultChecks:
         first: object = results[0]
         if len(results) == 1 or any(one is not first for one in results):
             return
-        is_mutable = type(first).__hash__ in (None, object.__hash__)
+        kind: Any = type(first)
+        is_mutable = kind.__hash__ in (None, object.__hash__)
         if is_mutable and (is_array(first) or is_image(first) or parts_of(first)):
             self.warnings["batch_result_mixed"] = (
-                f"the batched function {self._options.name} has returned the same {type(first).__name__} for every "
+                f"the batched function {self._options.name} has returned the same {kind.__name__} for every "
                 "item, so a job may see another's result: make a new one for each item "
                 "(or set copy=False if jobs are meant to share it)"
             )
@@ -125,5 +126,5 @@ def _is_plain(value: object) -> bool:
 
 def _length_of(part: Any) -> int | None:
     """Return the length of a list or an array, and None for anything else."""
-    has_length = part.__class__ is list or (is_array(part) and getattr(part, "ndim", 1))
+    has_length = part.__class__ is list or (is_array(part) and getattr(part, "ndim", 1) > 0)
     return len(part) if has_length else None

@@ -109,7 +109,7 @@ class BatchQueue:
         """Keep a request out of further calls. Return the running batch if this was the last caller to wait for it."""
         request.is_withdrawn = True
         self._waiting.pop(request, None)
-        if request.caller is not None and request.caller.waits.pop(request, None):
+        if request.caller is not None and request.caller.waits.pop(request, None) is not None:
             self._record_unfinished(request, now_s)
         return self.running if request in self.running and self.is_abandoned else ()
 
