@@ -46,10 +46,8 @@ def save_items(items: Sequence[dict[int, Any]]) -> list[list[Callable[[], object
 
 def _save(value: Any) -> Callable[[], object] | None:
     kind = class_of(value)
-    if is_array(value):
-        return _save_array(value)
-    if is_image(value):
-        return _save_image(value)
+    if is_array(value) or is_image(value):
+        return _save_array(value) if is_array(value) else _save_image(value)
     if getattr(kind, "__setitem__", None) in _DICT_SETTERS:
         return partial(_restore_collection, value, dict(value))
     if kind in COLLECTIONS:
@@ -58,7 +56,8 @@ def _save(value: Any) -> Callable[[], object] | None:
         return _save_position(value)
     if (fields := fields_of(value)) is not None and not issubclass(kind, dict):
         return partial(_restore_record, value, fields)
-    return partial(_check_unchanged, value, _state_of(value))
+    is_path = hasattr(kind, "__fspath__")  # it never changes, but caches its text
+    return None if is_path else partial(_check_unchanged, value, _state_of(value))
 
 
 def _save_array(value: Any) -> Callable[[], None] | None:

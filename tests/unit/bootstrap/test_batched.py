@@ -459,6 +459,7 @@ CHANGES = {
     "private attribute": (lambda _: Plain(_calls=0), count),
     "no attribute": (lambda _: Plain(), count),
     "subclass of dict": (lambda _: Features(text="a"), lambda item: item.pop("text", None)),
+    "path": (lambda path: path.with_name("same"), str),
     "stream": (lambda _: io.BytesIO(b"text"), lambda item: item.read()),
     "image": (lambda _: Image.linear_gradient("L"), turn),
     "image in an object": (lambda _: Plain(image=Image.linear_gradient("L")), lambda item: shrink(item.image)),
