@@ -12,7 +12,7 @@ from callboard.core.errors import CodecError, Fenced, InvalidSchedule, QueueFull
 from callboard.core.messages import Begin, Hello, Hold, Lead, PollDue, StepDown
 from callboard.core.scheduling.debounce import release_due
 from callboard.core.scheduling.replace import settle_all
-from callboard.core.scheduling.schedule import Decision, due, ticks_of
+from callboard.core.scheduling.schedule import Decision, due, in_burst, ticks_of
 from callboard.core.storage import tags
 
 if TYPE_CHECKING:
@@ -92,7 +92,7 @@ class Scheduler(Leadership):
         ticks: list[Tick] = []
         for row in rows:
             try:
-                decision = due(row, now_ms)
+                decision = due(in_burst(row) if self.parts.config.burst else row, now_ms)
                 ticks += ticks_of(row, decision)
             except (InvalidSchedule, CodecError) as error:  # CodecError: its workflow's jobs are malformed
                 self._log_invalid(row, error)

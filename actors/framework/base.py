@@ -81,7 +81,6 @@ class Parts:
         registered_s: A one-item list with the start of the last successful registration, by CLOCK_BOOTTIME.
         serving: A one-item list, true while the node has a session and the store is available.
         session_attempted: Set once the first attempt to open a session has succeeded or failed.
-        sweeps_wanted: Set to have the next pruning begin its sweeps, which a short-lived node would not live to see.
         known_jobs: The app's job names and the node's payload key fingerprints (`core/storage/payload_keys.py`).
             Filled before any actor starts.
     """
@@ -118,7 +117,6 @@ class Parts:
     registered_s: list[float] = field(default_factory=lambda: [-math.inf])
     serving: list[bool] = field(default_factory=lambda: [False])
     known_jobs: list[str] = field(default_factory=list[str])
-    sweeps_wanted: threading.Event = field(default_factory=threading.Event)
     session_attempted: threading.Event = field(default_factory=threading.Event)
 
 

@@ -6,15 +6,11 @@ import threading
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final
 
-from callboard.actors.framework.base import DISPATCHER
 from callboard.backends.threads import started
 from callboard.core.checks import DELAY_MAX_S
 from callboard.core.errors import QueueError, Unavailable
 from callboard.core.execution.burst import Burst
-from callboard.core.messages import PruneDue
 from callboard.core.monitoring.due_work import describe_left, read_due_work
-from callboard.core.scheduling.schedule import DEFAULT_WINDOW_S
-from callboard.core.text.printable import first_names
 
 if TYPE_CHECKING:
     from collections.abc import Generator
@@ -26,7 +22,6 @@ if TYPE_CHECKING:
 
 _CHECK_S: Final = 0.25
 _LINES_MAX: Final = 20
-_NAMES_MAX: Final = 5
 
 
 @contextmanager
@@ -49,8 +44,6 @@ def stopping_when_done(node: Node) -> Generator[None]:
                 node.stop(None, "burst failed")
 
     node.before_close = close
-    node.parts.sweeps_wanted.set()
-    node.tell(DISPATCHER, PruneDue())
     started(watch, "callboard-burst")
     yield
     if errors:
@@ -107,13 +100,6 @@ def _report(parts: Parts, own: SessionView, end: BurstEnd) -> None:
     left = describe_left(parts.store, own)
     if len(left) > _LINES_MAX:
         left[_LINES_MAX:] = [f"other queues with jobs: {len(left) - _LINES_MAX:,}"]
-    window_s = DEFAULT_WINDOW_S["skip"]
-    if skipping := [row.name for row in parts.store.schedules() if row.window_s <= window_s and not row.paused]:
-        text = (
-            f"these cron entries skip a tick unless a node runs within {window_s:g} s of it: "
-            f'{first_names(skipping, _NAMES_MAX)}. With missed="once", the next burst runs it'
-        )
-        parts.emit("node", "node.burst_warning", text=text)
     if end.warning:
         parts.emit("node", "node.burst_warning", text=end.warning)
     parts.emit("node", "node.burst_done", left="; ".join(left) or "nothing")

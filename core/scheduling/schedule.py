@@ -72,6 +72,12 @@ def check_policy(missed: str) -> str:
     return missed
 
 
+def in_burst(row: ScheduleRow) -> ScheduleRow:
+    """Return an entry as a node with `--burst` reads it. By the default policy, it would miss nearly every tick."""
+    is_default = row.missed == "skip" and row.window_s == DEFAULT_WINDOW_S["skip"]
+    return row._replace(missed="once", window_s=DEFAULT_WINDOW_S["once"]) if is_default else row
+
+
 def due(row: ScheduleRow, now_ms: int) -> Decision:
     """Decide which ticks fire now.
 

@@ -39,11 +39,6 @@ def nightly():
         later.push()
 
 
-@job(name="yearly", cron="@yearly")
-def yearly():
-    pass
-
-
 @job(strict=True)
 def saga():
     current_job().compensate("undo", note.bind("undone"))
@@ -79,6 +74,14 @@ def held():
     note.push("after")
 
 
+if ticks := os.getenv("TICKS"):
+    @job(cron=ticks)
+    def plain():
+        note("plain")
+
+    @job(cron=callboard.Cron(ticks, window=30))
+    def punctual():
+        note("punctual")
 if os.getenv("NEWER"):
     @job(name="unknown")
     def unknown():
@@ -97,8 +100,7 @@ class Platform(Place):
         """Run a burst, and return what it has left."""
         with self.start(*flags, **env) as node:
             assert node.wait(WAIT_S) == 0, node.other
-        (warning,) = [event["text"] for event in node.events if event["event"] == "node.burst_warning"]
-        assert 'yearly. With missed="once"' in warning
+        assert not [event for event in node.events if event["event"] == "node.burst_warning"]
         return node.wait_event("node.burst_done")["left"]
 
     def notes(self):
@@ -129,6 +131,20 @@ def test_it_runs_a_job_and_what_that_pushes(place):
     (place.folder / "release").touch()
     assert "queue" not in place.burst()
     assert place.notes() == ["after", "begun"]
+
+
+@pytest.mark.slow
+def test_it_runs_a_missed_tick_once_unless_the_entry_has_its_own_window(place):
+    store = place.client.store
+    two_hours_ago = (store.store_now_ms() // 3_600_000 - 2) % 24
+    ticks = f"0,1 {two_hours_ago} * * *"
+    place.burst(TICKS=ticks)
+    for row in store.schedules():
+        if row.cron == ticks:
+            store.remove_schedule(row.name)
+            store.put_schedule(row._replace(last_tick_ms=row.last_tick_ms - 86_400_000))
+    place.burst(TICKS=ticks)
+    assert place.notes() == ["plain"]
 
 
 @pytest.mark.slow
