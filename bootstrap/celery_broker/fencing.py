@@ -12,6 +12,7 @@ from callboard.backends.system import NS, boot_ns, process_start
 from callboard.connections import default_queue
 from callboard.core.celery_broker import endings
 from callboard.core.cluster.process_identity import GONE
+from callboard.core.errors import StoreUnavailable
 
 if TYPE_CHECKING:
     from collections.abc import Generator
@@ -20,6 +21,7 @@ if TYPE_CHECKING:
 
 RECHECK_S: Final = 0.5
 """The time for which an answer of the store counts, so that a loop of sends does not read before each."""
+_OUTAGE_PAUSE_S: Final = 30.0
 _current: Final[ContextVar[Fence | None]] = ContextVar("callboard_fence", default=None)
 
 
@@ -45,6 +47,7 @@ class Fence:
     has_begun: bool = False
     _pid: int = 0
     _checked_until_s: float = 0.0
+    _unreachable_until_s: float = 0.0
 
     @contextmanager
     def applied(self) -> Generator[None]:
@@ -67,6 +70,15 @@ class Fence:
         if not endings.holds_job(default_queue().store, self.job_id, self.token):
             raise TaskLost
         self._checked_until_s = now_s + RECHECK_S
+
+    def check_if_reachable(self) -> None:
+        """Do as `check`, but pass in an outage. Each try may wait for a timeout, so a pause follows it."""
+        if boot_ns() / NS < self._unreachable_until_s:
+            return
+        try:
+            self.check()
+        except StoreUnavailable:
+            self._unreachable_until_s = boot_ns() / NS + _OUTAGE_PAUSE_S
 
     def end(self, *, has_callbacks: bool) -> None:
         """Get the right to end the task. Raises as `check`."""

@@ -22,6 +22,8 @@ if TYPE_CHECKING:
 _RETRY_S: Final = 1.0
 _POLL_S: Final = 0.05
 """For each queue, the pause between two reads of the priorities."""
+_POLL_MAX_S: Final = 1.0
+"""The pause doubles up to this while the worker gets no task with a priority: a backlog may last for hours."""
 
 
 class CatalogWriter:
@@ -36,6 +38,7 @@ class CatalogWriter:
         self._shares: tuple[QueueShare, ...] = ()
         self._may_have_priorities = True
         self._is_polling = False
+        self._pause_s = 0.0
         self._wake = threading.Event()
         self._stopped = threading.Event()
 
@@ -55,7 +58,9 @@ class CatalogWriter:
     def saw_priority(self) -> None:
         """Note that the worker has got a task with a low priority, so that another queue may have to go first."""
         self._may_have_priorities = True
-        if not self._is_polling and len(self._spec.queues) > 1:
+        is_read_soon = self._is_polling and self._pause_s <= _POLL_S * len(self._shares)
+        self._pause_s = 0.0
+        if not is_read_soon and len(self._spec.queues) > 1:
             self._wake.set()
 
     def stop(self) -> None:
@@ -73,7 +78,8 @@ class CatalogWriter:
                 pause_s = _RETRY_S
                 if not isinstance(error, Unavailable):  # the node reports an outage
                     self._warn(f"The worker's queues and tasks can't be published: {error}")
-            self._wake.wait(pause_s or (_POLL_S * len(self._shares) if self._is_polling else None))
+            self._pause_s = max(_POLL_S * len(self._shares), min(2 * self._pause_s, _POLL_MAX_S))
+            self._wake.wait(pause_s or (self._pause_s if self._is_polling else None))
             self._wake.clear()
 
     def _update(self, parts: Parts, spec: WorkerSpec) -> None:

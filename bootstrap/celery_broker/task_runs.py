@@ -110,8 +110,7 @@ def _checked(function: Callable[..., Any]) -> Callable[..., Any]:
     @wraps(function)
     def call(*args: Any, **kwargs: Any) -> Any:
         if fence := current_fence():
-            with suppress(StoreUnavailable):  # progress in another backend must not wait for the broker
-                fence.check()
+            fence.check_if_reachable()  # progress in another backend must not wait for the broker
         return function(*args, **kwargs)
 
     return call
@@ -128,14 +127,21 @@ def _fenced(task: Any, function: Callable[..., Any]) -> Callable[..., Any]:
         try:
             result = function(*args, **kwargs)
         except Exception:
-            wait_in_task(end)
+            _wait_for_end(end)
             raise
-        wait_in_task(end)
+        _wait_for_end(end)
         return result
 
     with suppress(TypeError, ValueError):  # for add-ons that use `getfullargspec`, which ignores `wraps`
         vars(call)["__signature__"] = signature(function)
     return call
+
+
+def _wait_for_end(end: Callable[[], None]) -> None:
+    try:
+        wait_in_task(end)
+    except exceptions.SoftTimeLimitExceeded:  # the task's function has ended in time, so its outcome stands
+        wait_in_task(end)
 
 
 def is_expected(task: Any, error: object) -> bool:

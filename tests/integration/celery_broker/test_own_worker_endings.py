@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import os
 import signal
+from contextlib import closing
+from urllib.parse import urlsplit
 
 import pytest
 import servers
 from brokerkit import WAIT_S, Project
 from kit import family
 from ownworkerkit import own_worker, sidecar_pid
+from servers.proxy import Proxy, through
 
 pytestmark = pytest.mark.slow
 LINKS = "link=note.si('ship'), link_error=note.si('refund')"
@@ -93,6 +96,23 @@ def test_a_frozen_sidecar_is_replaced_and_a_task_that_has_ended_meanwhile_gets_n
         shop.wait_state(task_id, "failed")
         shop("outcome(now.delay())")
     assert [line for line in shop.ledger if line in ("ship", "refund")] == ["ship"]
+
+
+def test_a_soft_time_limit_spares_a_task_that_has_returned_and_waits_for_the_store(shop):
+    url = shop.enter_context(servers.redis()).url
+    proxy = shop.enter_context(closing(Proxy(urlsplit(url).port)))
+    shop.env |= {"CALLBOARD_STORE": through(url, proxy.port), "CELERY_RESULT_BACKEND": url}
+    shop.append("@app.task\ndef pid():\n    return os.getpid()")
+    with own_worker(shop, "-c", "1") as worker:
+        pid, task_id = shop(f"[outcome(pid.delay()), charge.apply_async(['return'], {LINKS})]")
+        shop.wait_line("charge")
+        proxy.cut()
+        shop.release("charge")
+        worker.wait_text("still waiting for the store")
+        os.kill(pid, signal.SIGUSR1)  # as the pool does at the limit
+        proxy.heal()
+        assert shop.outcome(task_id) is None
+        shop.wait_line("ship")
 
 
 def test_odd_ends_give_their_slot_back(shop):
