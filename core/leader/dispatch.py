@@ -144,8 +144,9 @@ class Dispatch(NamedTuple):
         is_busy = self._may_assign_more(plan, conditions) or (bool(left) and plan.jobs > FEW_JOBS)
         if not plan.empty and (needs_no_notification or is_busy):
             return plan._replace(wait=LeaderWait.END)
-        if needs_no_notification and conditions.has_just_assigned:
-            # A wait would cost two writes, and end at once. A later poll begins it, if no job ends.
+        if needs_no_notification and conditions.has_just_assigned and not self.idle:
+            # A wait would cost two writes, and end at once. A later poll begins it, if no job ends. Only an idle leader
+            # can't stay as it is, since it ignores free slots.
             return plan._replace(wait=LeaderWait.KEEP)
 
         excluded = conditions.without_rules | sharing_pools_with(self.seen, left)

@@ -79,6 +79,7 @@ def test_a_wait_is_kept_until_its_backlogs_or_rules_change_or_the_leader_is_woke
 
 def test_a_lone_node_that_drains_a_backlog_begins_no_wait():
     assert planned(Dispatch(seen=SEEN), 0, 5, has_just_assigned=True).wait is LeaderWait.KEEP
+    assert planned(Dispatch(Phase.IDLE, SEEN), 0, 5, has_just_assigned=True).wait is LeaderWait.BEGIN
 
 
 @pytest.mark.parametrize(
