@@ -14,6 +14,9 @@
 
 There is one shortcut. A leader that waits has dispatch rules, which send a new job to the least loaded pool with a free
 slot (`core/leader/dispatch_rules.py`). The push applies them if it can, and otherwise `Rounds.assign_new_jobs`.
+
+Two kinds of upkeep write by themselves while a round reads: delayed jobs become ready (`_promote`), and jobs that a
+node did not know go to one that does (`_reroute`).
 """
 
 from __future__ import annotations
@@ -209,7 +212,7 @@ class Rounds(Component):
     # Admit
 
     def _admit(self, epoch: Epoch, feed: FeedRound, survey: Survey | None) -> Survey | None:
-        """Admit waiting jobs, and return the survey by which to place jobs, if the round needs one."""
+        """Admit waiting jobs, and return the survey by which to place jobs, or None to leave them to the rules."""
         later_survey = self._survey(epoch) if survey is None and feed.needs_survey else None
         feed.admit(survey or later_survey)
         write = feed.writer.pending
@@ -224,6 +227,7 @@ class Rounds(Component):
 
         if survey is not None or not write.admitted:
             return survey
+        # A survey from after the feed may show slots whose keys are not released yet, so only admitted jobs justify it.
         if later_survey is None and self._plan_by_rules(write).empty:
             return self._survey(epoch)
         return later_survey
@@ -254,7 +258,7 @@ class Rounds(Component):
         if write.admitted:
             ready = Counter(survey.ready) + Counter(job.queue for job in write.admitted)
             survey = without_closed(survey._replace(ready=ready), self.hours.closed)
-        steers = self._outliers.steers()
+        steers = self._outliers.steers()  # a trial or a retry is due
         if steers:
             with_outliers = self._detector.trusted(survey._replace(sessions=self._sessions))
             constraints = self._outliers.with_trials_and_retries(constraints, with_outliers, self._credits.turns.closed)

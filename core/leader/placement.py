@@ -1,7 +1,10 @@
 """Placement: which pool gets which of a round's ready jobs.
 
 Most jobs can run in any pool of their queue. For those a plan has only numbers, which go to the least loaded pools
-(`assignment.py`), and the store picks the jobs by rank. A job that needs a certain pool is assigned by name:
+(`assignment.py`), and the store picks the jobs by rank. A pool's load is its jobs for each slot, and pools with equal
+loads take turns. Tenants and keys decide when a job becomes ready (`core/limits/admission.py`), and mostly not where.
+
+A job that needs a certain pool is assigned by name:
 
 | job | its pool | why |
 |---|---|---|
@@ -11,7 +14,9 @@ Most jobs can run in any pool of their queue. For those a plan has only numbers,
 | a retry | any but the one in which it failed | the node may have been the cause |
 | a job that two nodes died of | one whose node has no other job | it may take down a third (`isolation.py`) |
 
-A job of the first four kinds that finds no such pool goes by its rank, like any other. That costs time at worst.
+A job of the first four kinds that finds no such pool goes by its rank, like any other. Only a retry may first wait
+briefly for one. Retries are known from the reports of outlier detection, and only in short queues
+(`retry_placement.py`).
 """
 
 from __future__ import annotations
@@ -63,13 +68,13 @@ class KeyAffinity(NamedTuple):
         prefetched: The jobs that already wait for keys, by pool.
         holders: Each key's holders, by pool.
         lacking: How many more prefetched jobs those holders need.
-        limits: How many more each pool takes, of all keys together.
+        room: How many more each pool takes, of all keys together.
     """
 
     prefetched: Mapping[Pool, int] = MappingProxyType({})
     holders: Mapping[str, Counter[Pool]] = MappingProxyType({})
     lacking: Mapping[str, Counter[Pool]] = MappingProxyType({})
-    limits: Mapping[Pool, int] = MappingProxyType({})
+    room: Mapping[Pool, int] = MappingProxyType({})
 
 
 class ReadyRetry(NamedTuple):
@@ -90,7 +95,7 @@ class Constraints(NamedTuple):
     """What placement knows beyond the survey.
 
     Attributes:
-        awaited: See `assignment.plan`.
+        awaited: The queues whose jobs wait in admission for slots. They keep their share of a pool.
         retries: By queue, in the order of their ranks.
     """
 
@@ -136,7 +141,10 @@ def place(
 
 
 def _place_batches(admitted: Iterable[Admitted], pools: Mapping[Pool, PoolView]) -> list[NamedAssignment]:
-    """Give each serial key's batch to the pool with the most free capacity, as far as it fits."""
+    """Give each serial key's batch to the pool with the most free capacity, as far as it fits.
+
+    Admission makes a batch only while its queue has spare capacity, so it takes no slot from an earlier job.
+    """
     named: list[NamedAssignment] = []
     free = {pool: view.report.capacity - view.held for pool, view in pools.items()}
     for (_, queue), batch in groupby((job for job in admitted if job.batch_key), attrgetter("batch_key", "queue")):
@@ -152,10 +160,10 @@ def _place_batches(admitted: Iterable[Admitted], pools: Mapping[Pool, PoolView])
 def _place_prefetched(
     admitted: Iterable[Admitted], keys: KeyAffinity, pools: Mapping[Pool, PoolView]
 ) -> list[NamedAssignment]:
-    """Give each prefetched job to the pool in which its key's holders lack the most, for their number."""
+    """Give each prefetched job to the pool that has the fewest of them for each holder of its key."""
     named: list[NamedAssignment] = []
     lacking = {key: jobs.copy() for key, jobs in keys.lacking.items()}
-    limits = Counter(keys.limits)
+    room = Counter(keys.room)
     for job in admitted:
         if (key := job.awaited_key) is None or key not in lacking:
             continue
@@ -163,12 +171,12 @@ def _place_prefetched(
         per_holder = {
             pool: jobs / keys.holders[key][pool]
             for pool, jobs in lacking[key].items()
-            if jobs and limits[pool] and pool in pools and serves(pools[pool], job.queue)
+            if jobs and room[pool] and pool in pools and serves(pools[pool], job.queue)
         }
         if per_holder:
             neediest = max(per_holder, key=per_holder.__getitem__)
             lacking[key][neediest] -= 1
-            limits[neediest] -= 1
+            room[neediest] -= 1
             named.append(NamedAssignment(*neediest, job.queue, job.id))
     return sorted(named, key=attrgetter("session", "queue"))  # a store writes neighbours together
 
@@ -181,17 +189,17 @@ def _place_retries(plan: Plan, queue: str, retries: Iterable[ReadyRetry], pools:
     for retry in retries:
         unnamed_ahead = retry.jobs_ahead - len(named)
         if unnamed_ahead >= len(targets) or retry.failed_in not in targets:
-            continue
+            continue  # it gets no slot yet, or a good one anyway
         planned = next((pool for pool in targets if pool != retry.failed_in), None)
         emptiest = max((pool for pool in free if pool != retry.failed_in), key=free.__getitem__, default=None)
-        if planned is not None:
+        if planned is not None:  # it changes places with another job
             targets.remove(planned)
             named.append(NamedAssignment(*planned, queue, retry.id))
-        elif emptiest is not None and free[emptiest] > 0:
+        elif emptiest is not None and free[emptiest] > 0:  # the plan has only its own pool, which gets one job less
             targets.pop()
             free.update({emptiest: -1, retry.failed_in: 1})
             named.append(NamedAssignment(*emptiest, queue, retry.id))
-        elif emptiest is not None and retry.may_wait:
+        elif emptiest is not None and retry.may_wait:  # the store goes by rank, so the jobs behind it must wait too
             del targets[unnamed_ahead:]
     of_others = [one for one in plan.assignments if one.queue != queue]
     of_queue = [Assignment(*pool, queue, len(list(jobs))) for pool, jobs in groupby(targets)]

@@ -144,10 +144,12 @@ class KeyPrefetch:
         for key in spec.keys:
             if key not in awaited:
                 continue
+            # An admitted job's position holds the flags of its permit; see permits.py.
             has_waited_in_vain = row.position & (ASKS | GAVE) == ASKS
             if has_waited_in_vain:
                 self.want(key, self.wanted(key) // 2)
             elif self.rules.is_eligible(spec):
+                # A failed run may have kept its key on purpose. That is unknown if no job was there to take it.
                 had_no_taker = state in {JobState.DELAYED, JobState.FAILED} and not self.of(key)
                 may_hand_over = state is JobState.COMPLETED or row.position & GAVE or had_no_taker
                 is_useful = may_hand_over and self._gains_by_prefetching(key, now_ms)
@@ -176,7 +178,9 @@ class KeyPrefetch:
             return False
         if self.wanted(key):
             return True
-        return capacity.room(key, now_ms) >= 0 and not (capacity.has_rate(key) and capacity.fits_concurrency(key, cost))
+        is_over_limit = capacity.room(key, now_ms) < 0
+        awaits_only_rate = capacity.has_rate(key) and capacity.fits_concurrency(key, cost)
+        return not (is_over_limit or awaits_only_rate)
 
     def cost(self, key: str) -> int:
         """Return the expected cost of the jobs that a key prefetches, which is the mean of its holders."""
@@ -268,7 +272,7 @@ class KeyPrefetch:
             prefetched=self._pools.by_pool(self._jobs),
             holders={key: self._pools.by_pool(self._capacity.held.get(key, ())) for key in keys},
             lacking={key: self._lacking(key) for key in keys},
-            limits=self._pool_limits(survey) if keys else {},
+            room=self._pool_limits(survey) if keys else {},
         )
 
     def placed(self, jobs: Iterable[NamedAssignment]) -> None:
@@ -324,7 +328,7 @@ class KeyPrefetch:
         return steps
 
     def _to_promote(self, key: str, free_slots: Counter[Pool], *, is_awaited: bool) -> list[str]:
-        """Order the prefetched jobs of a key with room. If others wait for it, they get what no slot is left for."""
+        """Return the prefetched jobs to give a key's free capacity, best first. If it is awaited, they need a slot."""
         if not self._capacity.fits_concurrency(key, 1):
             return []
         holders = self._capacity.held.get(key, ())
