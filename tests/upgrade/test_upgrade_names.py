@@ -65,6 +65,8 @@ def test_no_public_name_of_a_later_release_is_gone_or_takes_less(commit, source_
     )
     now, broken = public_names(), suite("test_released").broken
     released.pop("$ callboard rerun STEP", None)  # it is given by position, and only its variable was renamed
+    if "callboard.Queue.post" in released:  # its `**options` were only passed on to this
+        released["callboard.testing.InlineQueue.post"] = released["callboard.Queue.post"]
     for argument in released["callboard.on_node_start"]:
         if argument[0] == "once":  # the releases disagree on a hook without it, so that now differs from once=False
             argument[2] = "None"
