@@ -11,6 +11,7 @@ from kit import ROOT
 PURE = {
     "__future__",
     "abc",
+    "array",
     "ast",  # parses a given text
     "base64",
     "bisect",
@@ -70,8 +71,10 @@ def impurities(source: str) -> list[str]:
             case (
                 ast.ImportFrom(module="uuid", names=[ast.alias(name="UUID")])
                 | ast.ImportFrom(module="email.utils", names=[ast.alias(name="parsedate_to_datetime")])
+                | ast.ImportFrom(module="io", names=[ast.alias(name="IOBase")])
+                | ast.ImportFrom(module="urllib.parse")
             ):
-                continue  # a value and a parser, of modules that are not pure as a whole
+                continue  # types and parsers, of modules that are not pure as a whole
             case ast.ImportFrom(module=module) if (module or "").partition(".")[0] not in PURE:
                 found.append(f"{node.lineno}: imports {module or '.'}")
             case ast.Call(func=ast.Name(id=name)) if name in IMPURE_BUILTINS:

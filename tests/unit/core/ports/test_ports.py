@@ -103,4 +103,5 @@ def test_each_feature_file_is_on_the_kv_page():
         "leader/direct_dispatch.py",
         "leader/retry_now.py",
         "limits/wait_lists.py",
+        "monitoring/due_work.py",
     }
