@@ -11,8 +11,8 @@ from kit import eventually
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(400 if FULL else 120)]
 
 
-NODES = Load(5_000, 0.02, 3, 1, 20, 3.0) if FULL else Load(900, 0.02, 3, 1, 3, 1.5)
-ON_SERVERS = NODES if FULL else Load(200, 0.1, 3, 1, 3, 1.5)
+# On a busy machine, a shorter job often ends before its process has followed its node into death.
+NODES = Load(5_000, 0.02, 3, 1, 20, 3.0) if FULL else Load(200, 0.1, 3, 1, 3, 1.5)
 """Longer jobs: between two of 20 ms a node waits for the server's disk as long, and a kill often strikes nothing."""
 SHARE = 4
 """One kill of so many must strike a node that holds something; on a durable server half of its time goes to waiting."""
@@ -67,7 +67,7 @@ def tell_of(load, killer, history):
 @pytest.mark.smoke("sqlite")
 @with_mutants("no_rescue", "acknowledged_before_run", kinds=KINDS if FULL else ("sqlite", "postgresql"))
 def test_nodes_killed_under_load_lose_nothing_and_charge_exactly(fleet, caught, kind, mutant):
-    load = SMALL if mutant else NODES if kind == "sqlite" else ON_SERVERS
+    load = SMALL if mutant else NODES
     caught(mutant, lambda: run_under_kills(fleet(mutant, kind=kind, slots=1), load))
 
 
