@@ -21,7 +21,7 @@ class RedisStoreOptions:
     Attributes:
         connect_s: The connect timeout.
         answer_s: An operation's reply timeout, after which StoreUnavailable is raised.
-        beat_s: The reply timeout of a heartbeat, which has its own connection.
+        beat_s: The reply timeout of a heartbeat, which has its own connection unless the pool is small.
         connections_max: The most connections for operations. Heartbeats and notifications use two more.
         retention: Limits on finished jobs. Ids are retained for at least `ids_age_s` after a job ends, which is longer
             than a push is retried.

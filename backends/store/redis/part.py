@@ -67,7 +67,9 @@ class Part:
         """Prune some finished jobs early. Return False if there are none."""
         raise NotImplementedError
 
-    def _call(self, name: str, *arguments: object, client: RedisClient | None = None) -> Any:
+    def _call(
+        self, name: str, *arguments: object, client: RedisClient | None = None, answer_s: float | None = None
+    ) -> Any:
         """Run a script and return its reply, with strings as bytes.
 
         Raises:
@@ -75,7 +77,7 @@ class Part:
             StoreReset: The store was replaced, or has lost writes.
             StoreError: The script failed because another program wrote its keys.
         """
-        return self._run(name, pack_arguments(*arguments), client=client)
+        return self._run(name, pack_arguments(*arguments), client=client, answer_s=answer_s)
 
     def _run(
         self,
@@ -84,6 +86,7 @@ class Part:
         client: RedisClient | None = None,
         meanwhile: Callable[[], None] | None = None,
         whole: bool = False,
+        answer_s: float | None = None,
     ) -> Any:
         """Run a script like `_call`, with encoded arguments and any large bodies. See `run_script` for the options."""
         clock = self._options.clock_ms
@@ -93,7 +96,14 @@ class Part:
         while True:
             try:
                 answer = run_script(
-                    client or self._client, script(name), self._key, head, *packed, meanwhile=meanwhile, whole=whole
+                    client or self._client,
+                    script(name),
+                    self._key,
+                    head,
+                    *packed,
+                    meanwhile=meanwhile,
+                    whole=whole,
+                    answer_s=answer_s,
                 )
                 break
             except StoreUnavailable as error:
@@ -176,6 +186,7 @@ def run_script(
     *arguments: bytes,
     meanwhile: Callable[[], None] | None = None,
     whole: bool = False,
+    answer_s: float | None = None,
 ) -> Any:
     """Run a script, loading it if needed. Return its decoded reply, followed by any large bodies.
 
@@ -186,13 +197,14 @@ def run_script(
         arguments: The encoded arguments.
         meanwhile: See `RedisClient.call`.
         whole: Send the script's text, so that the server never needs a second request.
+        answer_s: A reply timeout that overrides the client's.
 
     Raises:
         StoreUnavailable: The server can't be reached, or does not reply in time.
         StoreError: The script failed.
     """
     how = (b"EVAL", lua_script.text.encode()) if whole else (b"EVALSHA", lua_script.sha.encode())
-    answer = call_script(client, lua_script, pack(*how, *keys_of(key), *arguments), meanwhile)
+    answer = call_script(client, lua_script, pack(*how, *keys_of(key), *arguments), meanwhile, answer_s)
     parts: list[Any] = answer if isinstance(answer, list) and answer else [answer]
     try:
         found = unpackb(parts[0], raw=True, strict_map_key=False)
@@ -212,7 +224,11 @@ def keys_of(key: bytes) -> tuple[bytes, ...]:
 
 
 def call_script(
-    client: RedisClient, lua_script: Script, packed: bytes, meanwhile: Callable[[], None] | None = None
+    client: RedisClient,
+    lua_script: Script,
+    packed: bytes,
+    meanwhile: Callable[[], None] | None = None,
+    answer_s: float | None = None,
 ) -> Any:
     """Send an encoded script call, loading the script if needed, and return the raw reply.
 
@@ -220,12 +236,12 @@ def call_script(
     """
     try:
         try:
-            return client.call(packed, meanwhile=meanwhile)
+            return client.call(packed, answer_s=answer_s, meanwhile=meanwhile)
         except Refused as error:
             if error.code != "NOSCRIPT":
                 raise
-            client.call(pack(b"SCRIPT", b"LOAD", lua_script.text.encode()))
-            return client.call(packed)
+            client.call(pack(b"SCRIPT", b"LOAD", lua_script.text.encode()), answer_s=answer_s)
+            return client.call(packed, answer_s=answer_s)
     except Refused as error:
         raise StoreError(
             f"job store {client.address.shown}: {lua_script.name}: {str(error)[:300]}; another "

@@ -85,6 +85,17 @@ def test_a_heartbeat_goes_on_while_every_other_connection_is_busy(server: RedisS
         store.beat(session, POOL)
 
 
+def test_a_heartbeat_keeps_its_timeout_on_a_small_pool(server: RedisServer):
+    """The usual timeout is as long as a session's TTL, so one silent connection would end the session."""
+    options = RedisStoreOptions(answer_s=3_600, beat_s=0.05)
+    with opened(f"{server.url}?connection_limit=1", options) as store, client(server) as admin:
+        session = store.open_session(NodeInfo("n", "boot"), 5.0, POOL)
+        admin.client_pause(int(WAIT_S * 1000), all=False)
+        with pytest.raises(WriteOutcomeUnknown, match="no answer came"):
+            store.beat(session, POOL)
+        admin.client_unpause()
+
+
 def test_connections_are_bounded(server: RedisServer):
     with opened(server.url, RedisStoreOptions(connections_max=3)) as store, client(server) as admin:
         threads = [threading.Thread(target=store.push, args=([job(f"{n}-{k}") for k in range(20)],)) for n in range(20)]
