@@ -11,6 +11,7 @@ from storekit import WAIT_S, Rig
 
 from callboard.core.records import (
     Assignment,
+    LeaderWait,
     Plan,
 )
 
@@ -66,7 +67,7 @@ class Background:
 
 def give(rig: Rig, session: Any, count: int = 1) -> Any:
     """An assignment of the leader's."""
-    return rig.store.assign(rig.epoch, Plan((Assignment(session, "q", "q", count),)))
+    return rig.store.assign(rig.epoch, Plan((Assignment(session, "q", "q", count),), wait=LeaderWait.END))
 
 
 def was_notified(rig: Rig, ear: Ear) -> bool:

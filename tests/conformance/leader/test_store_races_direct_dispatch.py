@@ -11,7 +11,7 @@ from racekit import ROUNDS, race
 from storekit import WAIT_S, claim, info, job
 from storeplaces import rigs
 
-from callboard.core.records import Assignment, JobState, Plan, PoolReport, QueueShare, Released
+from callboard.core.records import Assignment, JobState, LeaderWait, Plan, PoolReport, QueueShare, Released
 
 
 @pytest.fixture(params=CARRY_OUT)
@@ -80,7 +80,7 @@ def test_a_push_and_an_assign_share_the_capacity(rounds):
         rig.push(f"b{number}", queue="r")
         with dispatches(rig, session):
             leave(rig, session)
-            plan, epoch = Plan((Assignment(session, "q", "r", 1),)), rig.epoch
+            plan, epoch = Plan((Assignment(session, "q", "r", 1),), wait=LeaderWait.END), rig.epoch
             race(partial(rig.store.push, [job(f"a{number}")]), partial(other.assign, epoch, plan))
             assert len(rig.take(session, "q", "r", holding=())) == 1
         rig.end(session)

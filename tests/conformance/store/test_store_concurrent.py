@@ -12,7 +12,7 @@ from storekit import WAIT_S, Rig, claim, held, ids, job
 from storeplaces import PLACES, rigs
 
 from callboard.core.errors import StaleEpoch
-from callboard.core.records import Assignment, FinishReceipt, JobState, Outcome, OutcomeKind, Plan
+from callboard.core.records import Assignment, FinishReceipt, JobState, LeaderWait, Outcome, OutcomeKind, Plan
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -99,7 +99,7 @@ def test_an_assign_passes_by_what_others_change(side_by_side: Rig):
 def check_two_assigns_do_not_exceed_the_capacity(rig: Rig) -> None:
     session, other = rig.node(capacity=3), rig.another()
     rig.push(*"abcdef")
-    plan, epoch = Plan((Assignment(session, "q", "q", 2),)), rig.epoch
+    plan, epoch = Plan((Assignment(session, "q", "q", 2),), wait=LeaderWait.END), rig.epoch
     second: list[Background] = []
 
     def assign() -> None:

@@ -15,6 +15,7 @@ from callboard.core.records import (
     CancelResult,
     Desired,
     JobState,
+    LeaderWait,
     Outcome,
     OutcomeKind,
     Plan,
@@ -131,7 +132,7 @@ def test_assign_and_a_new_term(rounds):
         session = rig.node(f"n{number}")
         rig.push(f"a{number}")
         old = rig.epoch
-        plan = Plan((Assignment(session, "q", "q", 1),))
+        plan = Plan((Assignment(session, "q", "q", 1),), wait=LeaderWait.END)
         receipt, _ = race(partial(rig.store.assign, old, plan), partial(other.begin_term, claim(number + 2, "next")))
         seen = rig.record(f"a{number}")
         if isinstance(receipt, StaleEpoch):
@@ -148,7 +149,7 @@ def test_a_deposed_leader_changes_nothing_once_the_new_term_has_begun(rounds):
     for number, rig, other in rounds:
         session = rig.node(f"n{number}")
         rig.push(f"a{number}")
-        plan, old = Plan((Assignment(session, "q", "q", 1),)), rig.epoch
+        plan, old = Plan((Assignment(session, "q", "q", 1),), wait=LeaderWait.END), rig.epoch
 
         def begin(number=number, other=other):
             other.begin_term(claim(number + 2, "next"))
@@ -164,7 +165,7 @@ def test_two_assigns_share_the_capacity(rounds):
     for number, rig, other in rounds:
         session = rig.node(f"n{number}", capacity=3)
         rig.push(*(f"{number}-{part}" for part in range(6)))
-        plan, epoch = Plan((Assignment(session, "q", "q", 2),)), rig.epoch
+        plan, epoch = Plan((Assignment(session, "q", "q", 2),), wait=LeaderWait.END), rig.epoch
         results = race(partial(rig.store.assign, epoch, plan), partial(other.assign, epoch, plan))
         assert sum(receipt.assigned.get(session, 0) for receipt in results) == 3
         tokens = [one.token for one in rig.take(session)]

@@ -15,6 +15,7 @@ from callboard.core.records import (
     Assignment,
     CancelResult,
     JobState,
+    LeaderWait,
     Outcome,
     OutcomeKind,
     Plan,
@@ -198,7 +199,7 @@ def test_concurrent_leader_operations_expire_a_job_once(rounds: list[Round]):
         rig.clock.advance(1.0)
         epoch = rig.epoch
         receipt, done = race(
-            partial(rig.store.assign, epoch, Plan((Assignment(session, "q", "q", 1),)), session),
+            partial(rig.store.assign, epoch, Plan((Assignment(session, "q", "q", 1),), wait=LeaderWait.END), session),
             partial(it.other.promote_due, epoch, 10),
         )
         assert receipt.assigned == {}

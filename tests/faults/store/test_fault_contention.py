@@ -16,7 +16,7 @@ from kit import eventually
 
 from callboard.backends.clock import SystemClock
 from callboard.core.errors import StaleEpoch
-from callboard.core.records import Assignment, JobState, NewBatch, NewJob, NewJobs, Plan, TermClaim
+from callboard.core.records import Assignment, JobState, LeaderWait, NewBatch, NewJob, NewJobs, Plan, TermClaim
 from callboard.stores import open_store
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(400 if FULL else 120)]
@@ -51,7 +51,10 @@ class Leaders:
     def plan(self):
         views = self.leader.survey(self.epoch, 10 * CAPACITY).sessions
         return Plan(
-            tuple(Assignment(view.session, "q", "q", CAPACITY - view.held) for view in views if view.held < CAPACITY)
+            wait=LeaderWait.END,
+            assignments=tuple(
+                Assignment(view.session, "q", "q", CAPACITY - view.held) for view in views if view.held < CAPACITY
+            ),
         )
 
     def lead(self, seconds):

@@ -19,6 +19,7 @@ from callboard.core.records import (
     Assignment,
     CancelResult,
     JobState,
+    LeaderWait,
     NewJobs,
     Outcome,
     OutcomeKind,
@@ -82,7 +83,7 @@ class Round:
 
     def assign(self, store: JobStore, node: int) -> None:
         session = self.sessions[node]
-        plan = Plan((Assignment(session, self.queue, self.queue, 3),))
+        plan = Plan((Assignment(session, self.queue, self.queue, 3),), wait=LeaderWait.END)
         self.got += store.assign(self.rig.epoch, plan, session if node else None).taken
 
     def promote(self, store: JobStore, limit: int) -> None:
