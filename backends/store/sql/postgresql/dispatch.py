@@ -11,6 +11,7 @@ import json
 from collections import Counter
 from typing import TYPE_CHECKING, Final, cast
 
+from callboard.backends.store.lock_waits import SHORT_WAIT_MS
 from callboard.backends.store.sql.new_jobs import single_row
 from callboard.core.leader.direct_dispatch import may_dispatch
 from callboard.core.leader.dispatch_rules import by_queue
@@ -73,7 +74,7 @@ def dispatch_calls(job: NewJob, aging_s: float, channel: str, guard: Sequence[ob
         return []
     target = _target_values(job.queue, row.position, aging_s, guard)
     return [
-        ("dispatch.lock_for_push", job.queue),
+        ("dispatch.lock_for_push", job.queue, SHORT_WAIT_MS),
         ("dispatch.push", *target, job.name, job.priority, row.options, job.id, job.body, channel),
     ]
 
@@ -90,7 +91,7 @@ class GeneralDispatcher:
         self._on_numbered = on_numbered
         values = _target_values(row.queue, row.spot.position - tx.now_ms, tx.aging_s(row.queue), guard)
         self._find_target: Call = "dispatch.target", *values
-        tx.after_next(("dispatch.lock_for_push", row.queue), self._find_target)
+        tx.after_next(("dispatch.lock_for_push", row.queue, 0), self._find_target)
 
     def carry_out(self, tx: Tx, batch: int) -> bool:
         """Assign the job, whose batch is written, and deliver it with the commit. Return False without a pool."""

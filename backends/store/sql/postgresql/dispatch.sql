@@ -10,9 +10,12 @@ FROM unnest(?1::text[], ?2::text[]) AS t (standing, queue)
 WHERE q.queue = t.queue AND q.standing IS DISTINCT FROM t.standing
 
 -- The first half of a direct dispatch; see dispatch.py. If the queue's rules are in force, it takes the locks of an
--- assignment, and leaves the rules in a setting of the transaction. It never waits.
+-- assignment, and leaves the rules in a setting of the transaction. It never waits. Unless ?2 is 0, the rest of the
+-- transaction then waits at most so many ms for a lock.
 -- name: lock_for_push
-SELECT set_config('callboard.rules', standing, true) FROM (
+SELECT set_config('callboard.rules', standing, true),
+    CASE WHEN ?2::bigint > 0 THEN set_config('lock_timeout', ?2::bigint::text, true) END
+FROM (
     SELECT q.standing FROM callboard_store t, callboard_queues q
     WHERE t.one = 1 AND q.queue = ?1::text AND q.paused = 0 AND q.idle = 1
         AND {part leader_waits} AND NOT {part any_isolated}

@@ -15,7 +15,7 @@ from callboard.backends.store.sql.dialect import CommitUncertain
 from callboard.backends.store.sql.direct_dispatch import DirectDispatchStore
 from callboard.backends.store.sql.statements import texts_of
 from callboard.backends.store.sql.tx import again
-from callboard.core.errors import QueueError
+from callboard.core.errors import QueueError, StoreUnavailable
 from callboard.core.leader.dispatch_rules import ARRIVAL_MARGIN_MS
 from callboard.core.leader.due import DUE_TOPIC
 from callboard.core.records import Arrival, PushReceipt
@@ -24,6 +24,7 @@ from callboard.core.storage.batches import firsts_in
 from .arrays import Texts, columns
 from .caller_transaction import CallerConnection, run_within, visit
 from .dispatch import GeneralDispatcher, dispatch_calls, fits_notification
+from .errors import is_lock_timeout
 from .payloads import encode_arrival
 from .single_push import (
     PushedRow,
@@ -140,13 +141,14 @@ class PostgresqlProducer(DirectDispatchStore):
             if live >= self._bound.most:
                 return False
         # An open transaction may have pushed the same id. The usual push waits for it without the lock of assignments.
-        before = waits_briefly.set(True)
         try:
             _, dispatched = self._database.write_all(texts_of(statements, calls))
         except RowLocked:
             return False
-        finally:
-            waits_briefly.reset(before)
+        except StoreUnavailable as error:
+            if not is_lock_timeout(error.cause):
+                raise
+            return False
         if dispatched:
             self._record_assignment(dispatched)
         return bool(dispatched)
