@@ -103,7 +103,7 @@ class PoolBase(Generic[T]):
         """Cap the pool by its address's `connection_limit`, else by the server's limit. Each is 0 if there is none."""
         is_small_server = 0 < server_limit < POOLS_PER_SERVER * CONNECTIONS_MAX
         self.cap = connection_limit or (max(1, server_limit // POOLS_PER_SERVER) if is_small_server else 0)
-        self.resize(min(self._most, connection_limit or self._most))
+        self._slots.resize(self.size)
 
     @property
     def has_idle(self) -> bool:

@@ -50,7 +50,7 @@ def lent(pool, count):
 
 def test_a_pool_heeds_the_servers_limit_unless_its_address_has_one(kind):
     with hosted(kind, 24) as server:
-        for option, sizes in {"": (2, 3), "1": (1, 1), "5": (5, 5), "50": (8, 8), "few": (2, 3)}.items():
+        for option, sizes in {"": (2, 3), "1": (1, 3), "5": (5, 5), "50": (8, 8), "few": (2, 3)}.items():
             with opened(f"{server.url}?connection_limit={option}") as store:
                 assert (store.pool.size, store.pool.size_max) == sizes
                 assert store.push([job(f"a{option}")]).new == 1

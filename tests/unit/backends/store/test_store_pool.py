@@ -210,10 +210,11 @@ def test_sizes(pool, server_limit, connection_limit, of_program, of_node):
     assert pool._slots.count == of_node
 
 
-def test_a_small_pool_overflows_only_while_its_calls_are_stuck(pool, made, monkeypatch):
+@pytest.mark.parametrize("limits", [(20, 0), (0, 1)], ids=["server", "address"])
+def test_a_small_pool_overflows_only_while_its_calls_are_stuck(pool, made, monkeypatch, limits):
     monkeypatch.setattr(pools, "SCARCE_REST_S", 0.001)
     monkeypatch.setattr(pools, "CONNECT_AGAIN_S", 600.0)
-    pool.fit(20, 0)
+    pool.fit(*limits)
     loan = borrow(pool)
     thread = in_turn(pool, [], 0)
     waiting(pool, 1)
