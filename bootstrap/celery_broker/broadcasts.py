@@ -140,7 +140,7 @@ class Reader:
     def __init__(self, store: JobStore, topic: str, since_ms: int, wake: Callable[[], None]) -> None:
         """Begin at a time of the store. `wake` is called from another thread when `due_s` has changed."""
         self._store, self._topic, self._wake = store, topic, wake
-        self._cursor = broadcasts.Cursor(topic, since_ms, _LOG.warning)
+        self.cursor = broadcasts.Cursor(topic, since_ms, _LOG.warning)
         self.due_s = 0.0
         self._subscription = store.listen(topic, self._notified)
 
@@ -153,8 +153,8 @@ class Reader:
         if (now_s := time.monotonic()) < self.due_s:
             return []
         self.due_s = now_s + (poll_s if self._store.notifications_reliable() else poll_s / 4)
-        messages = self._cursor.read(self._store)
-        if self._cursor.has_more:
+        messages = self.cursor.read(self._store)
+        if self.cursor.has_more:
             self.due_s = 0.0
         return messages
 

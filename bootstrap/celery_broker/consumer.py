@@ -27,7 +27,7 @@ from callboard.celery_broker.task_runs import Process, fence_tasks
 from callboard.celery_broker.worker_spec import check_supported, concurrency_of, ignored_options, spec_of
 from callboard.config.sources import Config
 from callboard.connections import default_queue, pin_default_address
-from callboard.core.celery_broker.broadcasts import Broadcast
+from callboard.core.celery_broker.broadcasts import Broadcast, Position
 from callboard.core.celery_broker.names import escape
 from callboard.core.errors import InvalidArgument, QueueError, StoreUnavailable
 from callboard.core.execution.runs import SLOTS_MAX, EndKind
@@ -111,7 +111,8 @@ class Bridge:
         self._config = Config()
         self._deliveries: set[Delivery] = set()
         self._selector = selectors.DefaultSelector()
-        self._early: deque[list[Any]] = deque()
+        self._unhandled: deque[list[Any]] = deque()
+        self._commands_read: Position | None = None
         self._queues: set[str] = set()
         self._is_consuming = self._has_joined = self._has_changed = False
         self._concurrency = 0
@@ -164,8 +165,7 @@ class Bridge:
             self._timer = hub.call_repeatedly(ALIVE_S, self._watch)
         self._has_changed = True
         self._refresh()
-        while self._early:
-            self._handle(self._early.popleft())
+        self._handle_all()
 
     def changed(self) -> None:
         """Note that the worker's queues or tasks have changed. Any thread may call this."""
@@ -184,7 +184,7 @@ class Bridge:
             self._sidecar.send("spec", spec)
 
     def _start_sidecar(self, spec: WorkerSpec, delay_s: float = 0.0) -> None:
-        self._sidecar = sidecar = Sidecar(spec, default_queue().url, self._folder, delay_s)
+        self._sidecar = sidecar = Sidecar(spec, default_queue().url, self._folder, delay_s, self._commands_read)
         self._concurrency = spec.concurrency
         subscriptions.sidecars[self] = sidecar
         self._selector.register(sidecar.fileno(), selectors.EVENT_READ)
@@ -222,10 +222,16 @@ class Bridge:
                     sidecar.error = QueueError(reason)
                     self._replace_sidecar()
                     return
-                case _ if self._is_consuming:
-                    self._handle(message)
+                case ["commands", commands, position]:
+                    self._commands_read = Position(*position)
+                    self._unhandled.extend(["command", fields] for fields in commands)
                 case _:
-                    self._early.append(message)
+                    self._unhandled.append(message)
+            self._handle_all()
+
+    def _handle_all(self) -> None:
+        while self._is_consuming and self._unhandled:
+            self._handle(self._unhandled.popleft())
 
     def _handle(self, message: list[Any]) -> None:
         match message:
@@ -311,7 +317,7 @@ class Bridge:
         if hub := self._consumer.hub:
             hub.remove(sidecar.fileno())
         sidecar.close()
-        self._early = deque(message for message in self._early if message[0] == "command")
+        self._unhandled = deque(message for message in self._unhandled if message[0] == "command")
         if not self._has_joined:
             state.maybe_shutdown()  # a signal to all processes also ends a sidecar that is still starting
             raise sidecar.error

@@ -72,12 +72,18 @@ _INSTEAD: Final = {
 }
 
 
+def is_for_workers(command: dict[str, Any]) -> bool:
+    """Return True for a command that Celery's workers run themselves. The others only change the store."""
+    method = command["method"]
+    terminates = method == "terminate" or bool(command["arguments"].get("terminate"))
+    return method not in _ON_STORE and (method not in _REVOKES or terminates)
+
+
 def answer(queue: Queue, command: dict[str, Any], exchange: str) -> tuple[list[dict[str, object]], int]:
     """Carry out a command. Return the replies, and the number of workers that must get it. Raises InvalidArgument."""
     method, commands = command["method"], Commands(queue)
     addressed = _addressed(commands.named(exchange), command)
-    terminates = method == "terminate" or command["arguments"].get("terminate")
-    if method not in _ON_STORE and (method not in _REVOKES or terminates):
+    if is_for_workers(command):
         commands.workers = {view.info.node for _, view, facts in addressed if facts.get("has_remote_control")}
     workers = len(commands.workers)
     others = [(name, view, facts) for name, view, facts in addressed if view.info.node not in commands.workers]

@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from callboard.celery_broker.sidecar_protocol import Run, WorkerSpec
+    from callboard.core.celery_broker.broadcasts import Position
 
 _LOG: Final = logging.getLogger("callboard.celery_broker")
 _EXIT_S: Final = 30.0
@@ -40,8 +41,10 @@ class Sidecar:
         error: The reason to give if it ends unasked.
     """
 
-    def __init__(self, spec: WorkerSpec, store: str, folder: Path, delay_s: float = 0.0) -> None:
-        """Start the process, which starts its node after the delay."""
+    def __init__(
+        self, spec: WorkerSpec, store: str, folder: Path, delay_s: float = 0.0, commands_read: Position | None = None
+    ) -> None:
+        """Start the process, which starts its node after the delay, and relays the commands after those read."""
         self.spec = spec
         self.node = ""
         self._last_start_s = 0.0
@@ -64,7 +67,7 @@ class Sidecar:
             )
         self.pid = self._process.pid
         renew_in_children(self)
-        self.send("start", spec, store, delay_s)
+        self.send("start", spec, store, delay_s, commands_read)
 
     def after_fork(self) -> None:
         """Close a child's copy of the socket, which would hide the worker's death."""

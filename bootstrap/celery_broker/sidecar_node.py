@@ -30,7 +30,7 @@ from callboard.celery_broker.sidecar_catalog import CatalogWriter
 from callboard.celery_broker.sidecar_protocol import ALIVE_S, End, Receiver, WorkerSpec, pack
 from callboard.config.sources import Config
 from callboard.core.celery_broker import catalog
-from callboard.core.celery_broker.broadcasts import Broadcast, topic_of
+from callboard.core.celery_broker.broadcasts import Broadcast, Position, topic_of
 from callboard.core.celery_broker.names import escape
 from callboard.core.checks import DELAY_MAX_S
 from callboard.core.config import SESSION_TTL_S, PoolConfig
@@ -180,7 +180,10 @@ class WorkerHost:
 class SidecarNode(Node):
     """A node whose jobs run in Celery's worker. It also carries that worker's events and remote control."""
 
-    def __init__(self, spec: WorkerSpec, worker: WorkerSocket, settings: NodeSettings) -> None:
+    def __init__(
+        self, spec: WorkerSpec, worker: WorkerSocket, settings: NodeSettings, commands_read: Position | None
+    ) -> None:
+        """Relay the commands after `commands_read`, where an earlier sidecar ended, or else those from now on."""
         super().__init__(settings, log=WorkerLog(settings, worker))
         self._spec, self._worker = spec, worker
         # A long session must not delay what else goes by heartbeats, such as the node's status.
@@ -193,6 +196,7 @@ class SidecarNode(Node):
         self._replies = SimpleQueue[tuple[str, Broadcast]]()
         self._wake, self._worker_closed = threading.Event(), threading.Event()
         self._commands_since_ms = 0
+        self._commands_read = commands_read
 
     def _release_overdue(self, read_until_boot_s: float) -> None:
         self._host.current.release_overdue(read_until_boot_s)
@@ -216,6 +220,8 @@ class SidecarNode(Node):
     def _publish(self) -> None:
         self.parts.known_jobs.remove(EVENT_NAME)  # only callboard's own executors run a workflow's wait
         self._commands_since_ms = self.parts.store.store_now_ms()
+        if self._commands_read is None:
+            self._worker.send("commands", [], Position(self._commands_since_ms, {}))
         self._catalog.begin(self.parts)
 
     @contextmanager
@@ -275,6 +281,8 @@ class SidecarNode(Node):
         """Pass commands to the worker, and store its replies."""
         store, topic = self.parts.store, topic_of(self._spec.facts["control_exchange"])
         with closing(broadcasts.Reader(store, topic, self._commands_since_ms, self._wake.set)) as reader:
+            if self._commands_read is not None:
+                reader.cursor.seek(self._commands_read)
             while not (self._worker_closed.is_set() and self._replies.empty()):
                 self._wake.wait(max(0.0, reader.due_s - time.monotonic()))
                 self._wake.clear()
@@ -285,8 +293,8 @@ class SidecarNode(Node):
                     except QueueError as error:
                         _LOG.warning("dropped the reply to a remote control command: %s", error)
                 with suppress(QueueError):  # the node reports an outage, and the next read catches up
-                    for command in reader.read():
-                        self._worker.send("command", command)
+                    if commands := reader.read():
+                        self._worker.send("commands", commands, reader.cursor.position)
 
 
 def _settings(spec: WorkerSpec, store: str) -> NodeSettings:
@@ -312,12 +320,12 @@ def main() -> int:
     worker = WorkerSocket(socket.socket(fileno=os.dup(0)))
     if (first := next(worker.messages, None)) is None:
         return 0
-    _, fields, store, delay_s = first
+    _, fields, store, delay_s, commands_read = first
     spec = WorkerSpec(*fields)
     time.sleep(delay_s)
     try:
         settings = _settings(spec, store)
-        node = SidecarNode(spec, worker, settings)
+        node = SidecarNode(spec, worker, settings, Position(*commands_read) if commands_read else None)
         return serve(settings, make_node=lambda *_, **__: node, beside=lambda _: node.serving())
     except QueueError as error:
         worker.send("failed", error.message, isinstance(error, Unavailable))

@@ -78,7 +78,7 @@ class PoolSignals:
         while self._pool_pid == os.getpid() and not self._flags[self._pool_pid] and time.monotonic() < deadline_s:
             if self._flags[_SHUTDOWN]:
                 return
-            time.sleep(_POLL_S)
+            time.sleep(_POLL_S)  # a lock that is shared with the worker would stay held if this process were killed
         if self._exit is not None:
             self._exit(number, frame)
 

@@ -173,13 +173,13 @@ class Channel(virtual.Channel):
         return sorted(queues)
 
     def _command(self, message: dict[str, Any], exchange: str) -> None:
-        from callboard.celery_broker.control import answer  # noqa: PLC0415 - keeps a producer's import fast
+        from callboard.celery_broker.control import answer, is_for_workers  # noqa: PLC0415 - keeps the import fast
 
         kind = message["content-type"]  # this process has just encoded it
         command = kombu.Message(message["body"], None, kind, message["content-encoding"], accept=[kind]).decode()
         answers, workers = answer(self.queue, command, exchange)
         store, sent_ms = self.queue.store, 0
-        if workers:
+        if is_for_workers(command):  # even if none is known: a worker has no node while it replaces its sidecar
             sent_ms = store.store_now_ms()
             sweep(store, sent_ms)
             # Its exchange ignores the routing key, which workers of 1.3.0 take as an id and never run twice.

@@ -78,6 +78,13 @@ def subscribed_ms(store: KvStore, topic: str) -> int:
     return max([0, *(entry.position + SUBSCRIPTION_TTL_MS - found.now_ms for entry in found.entries[0])])
 
 
+class Position(NamedTuple):
+    """What a reader has read: all writes before `first_ms`, and those in `seen`, which has their times by id."""
+
+    first_ms: int
+    seen: dict[str, int]
+
+
 class Cursor:
     """A reader's position in a topic. It returns each message once.
 
@@ -91,6 +98,17 @@ class Cursor:
         self._topic, self._warn = topic, warn
         self._first_ms = self._read_ms = self._full_read_ms = since_ms
         self._seen: dict[str, int] = {}
+
+    @property
+    def position(self) -> Position:
+        """The place from which another reader can go on."""
+        return Position(self._first_ms, dict(self._seen))
+
+    def seek(self, position: Position) -> None:
+        """Go on from another reader's position."""
+        self._first_ms = position.first_ms
+        self._seen = dict(position.seen)
+        self._full_read_ms = self._read_ms - _FULL_READ_MS
 
     def read(self, store: KvStore) -> list[Broadcast]:
         """Return the new messages, oldest first. If the store raises, the position stays."""

@@ -125,6 +125,38 @@ def test_the_worker_replaces_a_node_that_has_died(shop):
         assert shop.outcome(task_id) == "late"
 
 
+NOTE_COMMAND = """
+from celery.worker.control import control_command
+
+@control_command()
+def write_note(state, text):
+    note(text)
+"""
+
+
+@pytest.mark.parametrize("has_session", [True, False])
+def test_each_command_runs_once_while_the_node_is_replaced(shop, has_session):
+    shop.env["CALLBOARD_STORE"] = shop.enter_context(shared.redis_database())
+    shop.append(NOTE_COMMAND)
+
+    def send(text):
+        shop(f"app.control.broadcast('write_note', {{'text': {text!r}}})")
+
+    send("too early")
+    with own_worker(shop, "-c", "1") as worker:
+        for number, text in enumerate(("first", "second"), 2):
+            os.kill(sidecar := sidecar_pid(shop), signal.SIGSTOP)
+            if not has_session:
+                (session,) = shop.queue.store.sessions()
+                shop.queue.store.close_session(session.session)
+            send(text)
+            os.kill(sidecar, signal.SIGKILL)
+            worker.wait_text("Joined callboard's cluster", number)
+            shop.wait_line(text)
+            eventually(lambda: len(shop.queue.store.sessions()) == 1, WAIT_S, "the old session has ended")
+    assert [line for line in shop.ledger if line in ("too early", "first", "second")] == ["first", "second"]
+
+
 def test_a_worker_that_lost_its_session_stops_the_task_that_runs_elsewhere(shop):
     shop.env["CALLBOARD_STORE"] = shop.enter_context(shared.redis_database())
     shop.env["CALLBOARD_SESSION_TTL"] = "5"
