@@ -69,9 +69,13 @@ OWN_GROUP: Final = _family.OWN_GROUP
 """Arguments of Popen: Ctrl-C in the terminal does not reach the new process."""
 OWN_SESSION: Final = _family.OWN_SESSION
 """The same, and also detached from the terminal where the platform allows."""
-WAIT_MAX_S: Final[float | None] = 0.25 if WINDOWS else None
-"""The longest wait of the main thread on a lock, event or queue. Windows delivers no Ctrl-C during such a wait."""
+WAIT_MAX_S: Final = 0.25 if WINDOWS else 1.0
+"""The longest wait of the main thread on a lock, event or queue.
+
+A signal that comes just before the wait, or goes to another thread, does not end it. On Windows, none does.
+"""
 process_space: Final = _features.process_space
+is_container: Final = _features.is_container
 process_start: Final = _own.process_start
 process_usage: Final = _features.process_usage
 reset_peak_memory: Final = _features.reset_peak_memory

@@ -105,6 +105,11 @@ def process_space() -> list[str] | None:
     return []
 
 
+def is_container() -> bool:
+    """Return False: only Linux gives a container pids of its own."""
+    return False
+
+
 def process_usage(pid: int) -> tuple[int | None, int | None]:
     """Return no CPU time and no peak memory: only Linux can count a peak for each run."""
     del pid

@@ -43,6 +43,8 @@ _UNWIND_BYTES: Final = 8 << 20
 """The memory that a process over its limit may still allocate, so that it can report a refused allocation."""
 _STATE, _THREADS, _STARTED = 0, 17, 19
 """Field indexes in /proc/PID/stat, counted after the command name."""
+_INITIAL_PID_NAMESPACE: Final = "pid:[4026531836]"
+"""The kernel's constant PROC_PID_INIT_INO."""
 _NAMESPACES: Final = ("pid", "time")
 """The namespaces that scope pids and start times. An id is reused only after all its processes have exited."""
 
@@ -73,6 +75,11 @@ def process_space() -> list[str] | None:
     except (OSError, StopIteration):
         return None
     return spaces if pids == [str(os.getpid())] and spaces[0] else None  # /proc of an outer namespace has other pids
+
+
+def is_container() -> bool:
+    """Return True unless this process is known to have one of the machine's own pids."""
+    return _INITIAL_PID_NAMESPACE not in (process_space() or ())
 
 
 def _namespace(name: str) -> str:

@@ -49,8 +49,24 @@ def test_a_running_job_finishes_and_can_still_terminate_its_programs(tmp_path, e
 @pytest.mark.parametrize(("host", "names"), [("localhost", 2), ("localhost.localdomain", 2), ("", 2), ("web-0", 1)])
 def test_containers_without_a_host_name_get_different_node_names(monkeypatch, host, names):
     monkeypatch.setattr(socket, "gethostname", lambda: host)
+    monkeypatch.setattr(settings, "is_container", lambda: True)
     first = settings.default_node_name()
     assert first == settings.default_node_name()
     assert first.startswith(f"{host or 'node'}-{os.getpid()}")
     settings._random_part.cache_clear()  # as in another container
     assert len({first, settings.default_node_name()}) == names
+
+
+def test_a_machine_named_localhost_keeps_host_and_pid_as_its_nodes_name(monkeypatch):
+    monkeypatch.setattr(socket, "gethostname", lambda: "localhost.localdomain")
+    monkeypatch.setattr(settings, "is_container", lambda: False)
+    assert settings.default_node_name() == f"localhost.localdomain-{os.getpid()}"
+
+
+@pytest.mark.linux
+@pytest.mark.parametrize(
+    ("namespaces", "expected"), [(["pid:[4026531836]"], False), (["pid:[4026532201]"], True), (None, True)]
+)
+def test_a_container_is_known_by_its_pid_namespace(monkeypatch, namespaces, expected):
+    monkeypatch.setattr("callboard.backends.system.linux.process_space", lambda: namespaces)
+    assert settings.is_container() is expected
