@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 from callboard.backends.extras import importing_extra
-from callboard.backends.system import WAIT_MAX_S, raise_file_limit
+from callboard.backends.system import raise_file_limit
 from callboard.cli.app_import import import_jobs
 from callboard.cli.main import SubGroup
 from callboard.cli.options import (
@@ -81,8 +81,7 @@ def _serve(config: Config) -> None:
         sys.stdout.flush()
         if not config.get("app"):
             hint("no job can be pushed here: --app names the module that defines them")
-        while not done.wait(WAIT_MAX_S):
-            pass
+        done.wait()
     finally:
         app.close()
         server.stop()

@@ -147,7 +147,7 @@ class Following:
         end_s = time.monotonic() + for_s
         while (left_s := end_s - time.monotonic()) > 0:
             with suppress(queue.Empty):
-                yield self._lines.get(timeout=min(left_s, WAIT_MAX_S or left_s))
+                yield self._lines.get(timeout=min(left_s, WAIT_MAX_S))
 
     def _first(self) -> list[dict[str, Any]]:
         """Return the requested number of retained events, and the live ones that arrived meanwhile."""
