@@ -31,6 +31,7 @@ from callboard.core.leader import assignment
 from callboard.core.leader.pools import (
     Pool,
     is_isolating,
+    planned_jobs,
     pool_views,
     serves,
     with_extra_capacity,
@@ -208,9 +209,7 @@ def _place_retries(plan: Plan, queue: str, retries: Iterable[ReadyRetry], pools:
 
 def _slots_left(plan: Plan, queue: str, pools: Mapping[Pool, PoolView]) -> Counter[Pool]:
     """Return the slots that stay free after a plan, in each pool of a queue."""
-    planned = Counter((job.session, job.pool) for job in plan.named)
-    for one in plan.assignments:
-        planned[one.session, one.pool] += one.jobs
+    planned = planned_jobs(plan)
     return Counter(
         {
             pool: min(view.report.slots, view.report.capacity) - view.held - planned[pool]

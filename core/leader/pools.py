@@ -64,12 +64,18 @@ def without_prefetched(survey: Survey, prefetched: Mapping[Pool, int]) -> Survey
     return survey._replace(sessions=with_more_held(survey.sessions, fewer))
 
 
-def with_extra_capacity(plan: Plan, survey: Survey) -> Plan:
-    """Allow a plan to exceed the capacities in this survey by just as much as it does."""
+def planned_jobs(plan: Plan) -> Counter[Pool]:
+    """Return the number of jobs that a plan gives to each pool."""
     planned = Counter[Pool]()
     requests: list[Assignment | NamedAssignment | RerouteAssignment] = [*plan.named, *plan.assignments, *plan.reroutes]
     for one in requests:
         planned[one.session, one.pool] += one.jobs
+    return planned
+
+
+def with_extra_capacity(plan: Plan, survey: Survey) -> Plan:
+    """Allow a plan to exceed the capacities in this survey by just as much as it does."""
+    planned = planned_jobs(plan)
     views = pool_views(survey) if planned else {}
     extra = {pool: view.held + planned[pool] - view.report.capacity for pool, view in views.items() if pool in planned}
     return plan._replace(extra_capacity=tuple((*pool, jobs) for pool, jobs in extra.items() if jobs > 0))
