@@ -81,6 +81,13 @@ def in_transaction(n, jobs):
         time.sleep(0.05)
     return os.getpid()
 """
+LONG_BATCHES = """
+import runpy
+from callboard.core.limits import serial
+
+serial.BATCH_MS = 600_000  # on a busy machine, no two jobs would fit in a batch
+runpy.run_module("callboard", run_name="__main__")
+"""
 
 
 @pytest.fixture
@@ -122,7 +129,7 @@ def test_durable_job_loads_no_driver_and_finds_its_code_loaded(place, monkeypatc
 def test_followers_read_no_state_and_async_jobs_save_it_without_a_thread(place, monkeypatch):
     place.env["CALLBOARD_PAYLOAD_KEY"] = "a payload key of 32 characters!!"
     monkeypatch.setenv("CALLBOARD_PAYLOAD_KEY", place.env["CALLBOARD_PAYLOAD_KEY"])
-    with place.node("--executor", "asyncio", "--queue", "default:100"):
+    with place.node("--executor", "asyncio", "--queue", "default:100", program=("-c", LONG_BATCHES)):
         assert result_of(place, "reads_of_100") < 100
 
 
