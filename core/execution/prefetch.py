@@ -30,7 +30,7 @@ CHECK_S: Final = 0.25
 HELD_MAX: Final = 2_000
 """The maximum number of jobs in one worker process, running or waiting."""
 PREFETCH_MAX: Final = 2_000
-"""The maximum number of jobs waiting in a pool's processes. A node's death would needlessly charge each a loss."""
+"""The maximum number of jobs waiting in a pool's processes. A node's death leaves each one's start unconfirmed."""
 OVERHEAD_S: Final = 0.000_010
 """The minimum cost of a job, in seconds. It bounds the number of prefetched no-op jobs."""
 TAKE_MAX_BYTES: Final = 8 << 20
