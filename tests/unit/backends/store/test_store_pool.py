@@ -232,3 +232,32 @@ def test_a_small_pool_overflows_only_while_its_calls_are_stuck(pool, made, monke
         pool.give_back(loan, sound=True)
     eventually(lambda: pool._timer is None, WAIT_S, "it has shrunk")
     assert (pool._slots.count, [one.open for one in made].count(True)) == (1, 1)
+
+
+def test_a_small_pool_does_not_overflow_while_its_calls_take_turns(pool, made, monkeypatch):
+    pool.fit(20, 0)
+    ahead = deque(Loan() for _ in range(4))
+    for loan in ahead:
+        pool._slots.acquire(loan, 0)
+    wait = type(pool._slots).wait
+
+    def end_one_call(slots, loan, wait_s):
+        if wait_s:
+            pool.give_back(ahead.popleft(), sound=True)
+        return wait(slots, loan, 0)
+
+    monkeypatch.setattr(type(pool._slots), "wait", end_one_call)
+    borrow(pool)
+    assert (len(ahead), pool._slots.count, len(made)) == (0, 1, 1)
+
+
+def test_a_caller_whose_connect_fails_gets_a_returned_connection(pool, made):
+    loan = borrow(pool)
+
+    def return_and_refuse():
+        pool.give_back(loan, sound=True)
+        refuse()
+
+    pool._connect = return_and_refuse
+    pool._connect_errors = (OSError,)
+    assert borrow(pool).connection is made[0]
