@@ -111,19 +111,19 @@ Versions: {versions}.
 
 ## Measured separately
 
-`make bench` does not renew these. They were measured before version 1.4.0.
+`make bench` does not renew these. Those that name no commit were measured before version 1.4.0.
 
 **Batched functions.** 320 concurrent requests each push a job and await it. The job embeds 8 to 12 words with
-all-MiniLM-L6-v2 (ONNX, one thread). Medians and ranges of seven turns, by `benchmarks/batching.py`, on two cores that
-had other work too. The model pads each text to the longest of its batch, so with long or uneven texts a CPU may save
+all-MiniLM-L6-v2 (ONNX, one thread). Medians and ranges of five turns, by `benchmarks/batching.py`, on two cores, at
+commit fe8070e7. The model pads each text to the longest of its batch, so with long or uneven texts a CPU may save
 nothing. No GPU was measured.
 
 | jobs | model calls | CPU of the node and PostgreSQL, s | commits |
 |---|---|---|---|
-| unbatched, `process`, 2 slots | 320 | 5.0 (4.8-5.7) | 667 |
-| unbatched, `thread`, 32 slots | 320 | 4.1 (3.9-4.3) | 411 |
-| `size=32, wait=0.01`, `thread`, 32 slots | 22 | 2.3 (2.1-3.4) | 158 |
-| the same with `acall` and `asyncio` | 20 | 2.6 (2.0-3.3) | 141 |
+| unbatched, `process`, 2 slots | 320 | 6.4 (5.7-6.9) | 585 |
+| unbatched, `thread`, 32 slots | 320 | 4.9 (4.3-5.7) | 391 |
+| `size=32, wait=0.01`, `thread`, 32 slots | 22 | 3.6 (3.0-3.9) | 188 |
+| the same with `acall` and `asyncio` | 22 | 3.3 (2.8-3.5) | 161 |
 
 **Start methods.** A node with four slots whose app uses pandas takes 161 MiB forked, and 301 MiB spawned. That is the
 sum of `Pss` in `/proc/PID/smaps_rollup` after eight small jobs, with Python 3.11 on x86-64.
