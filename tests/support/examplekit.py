@@ -43,9 +43,9 @@ class Program:
             start_new_session=True,
         )
 
-    def wait(self, code: int = 0, timeout_s: float = RUN_S) -> str:
+    def wait(self, code: int = 0, timeout_s: float | None = None) -> str:
         """Its output, once it ended with this code and nothing that it started runs."""
-        output, _ = self.process.communicate(timeout=timeout_s)
+        output, _ = self.process.communicate(timeout=timeout_s or RUN_S)  # read here, since tests raise it
         assert self.process.returncode == code, output
         eventually(lambda: not self.left(), 10.0, "the example's processes have ended")
         return output
