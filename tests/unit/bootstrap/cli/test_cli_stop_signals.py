@@ -10,8 +10,8 @@ import signal, threading
 from callboard.cli.options import stop_event
 
 with stop_event("SIGTERM") as done:
-    threading.Timer(0.2, lambda: signal.pthread_kill(threading.get_ident(), signal.SIGTERM)).start()
     assert not done.is_set()
+    threading.Timer(0.2, lambda: signal.pthread_kill(threading.get_ident(), signal.SIGTERM)).start()
     done.wait()
     assert done.is_set()
 """
