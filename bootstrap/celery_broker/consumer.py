@@ -31,6 +31,7 @@ from callboard.core.celery_broker.broadcasts import Broadcast, Position
 from callboard.core.celery_broker.names import escape
 from callboard.core.errors import InvalidArgument, QueueError, StoreUnavailable
 from callboard.core.execution.runs import SLOTS_MAX, EndKind
+from callboard.core.kv.kinds import CELERY_BROADCAST_TTL_MS
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -113,6 +114,7 @@ class Bridge:
         self._selector = selectors.DefaultSelector()
         self._unhandled: deque[list[Any]] = deque()
         self._commands_read: Position | None = None
+        self._node_lost_s: float | None = None
         self._queues: set[str] = set()
         self._is_consuming = self._has_joined = self._has_changed = False
         self._concurrency = 0
@@ -216,6 +218,7 @@ class Bridge:
                 case ["ready", node]:
                     sidecar.node = node
                     _LOG.info("Joined callboard's cluster as the node %s", node)
+                    self._warn_of_expired_commands()
                 case ["failed", text, is_outage]:
                     sidecar.error = (StoreUnavailable if is_outage else InvalidArgument)(text)
                 case ["stopped", reason]:
@@ -228,6 +231,11 @@ class Bridge:
                 case _:
                     self._unhandled.append(message)
             self._handle_all()
+
+    def _warn_of_expired_commands(self) -> None:
+        gap_s = 0.0 if self._node_lost_s is None else time.monotonic() - self._node_lost_s
+        if gap_s * 1000 > CELERY_BROADCAST_TTL_MS:
+            _LOG.warning("The worker had no node for %d s, so remote control commands may have expired", gap_s)
 
     def _handle_all(self) -> None:
         while self._is_consuming and self._unhandled:
@@ -317,6 +325,8 @@ class Bridge:
         if hub := self._consumer.hub:
             hub.remove(sidecar.fileno())
         sidecar.close()
+        if sidecar.node:
+            self._node_lost_s = sidecar.received_s
         self._unhandled = deque(message for message in self._unhandled if message[0] == "command")
         if not self._has_joined:
             state.maybe_shutdown()  # a signal to all processes also ends a sidecar that is still starting

@@ -39,6 +39,7 @@ class Sidecar:
         node: Its node's name, once that has joined the cluster.
         is_held: The worker takes no more runs from it.
         error: The reason to give if it ends unasked.
+        received_s: When it last sent something, by the monotonic clock.
     """
 
     def __init__(
@@ -49,6 +50,7 @@ class Sidecar:
         self.node = ""
         self._last_start_s = 0.0
         self._silent_s = 0.0
+        self.received_s = time.monotonic()
         self.is_held = False
         self._has_ended = False
         self.error = QueueError("its process has died")
@@ -110,7 +112,9 @@ class Sidecar:
     def receive(self) -> bool:
         """Read into `receiver`. Return False if the process has ended."""
         self._silent_s = 0.0
-        return self.receiver.receive()
+        if is_open := self.receiver.receive():
+            self.received_s = time.monotonic()
+        return is_open
 
     def watch(self, *, has_tasks: bool) -> None:
         """Kill a frozen process. Each call counts as `ALIVE_S`, so that a pause of the worker itself does not."""

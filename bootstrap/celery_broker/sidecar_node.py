@@ -54,6 +54,7 @@ if TYPE_CHECKING:
 
 _LOG: Final = logging.getLogger("callboard.celery_broker")
 _HOSTNAME_MAX: Final = 100
+_OTHER_VERSION: Final = "the worker runs another version of callboard: restart it"
 _GRACE_S: Final = 365 * 86_400.0
 """The worker decides how long its tasks may take at a shutdown."""
 _SESSION_TTL_S: Final = 60.0
@@ -275,7 +276,7 @@ class SidecarNode(Node):
                 self._host.current.worker_stops()
                 self.stop(_GRACE_S, "the worker asked")
             case _:
-                raise QueueError("the worker runs another version of callboard: restart it")
+                raise QueueError(_OTHER_VERSION)
 
     def _relay_control(self) -> None:
         """Pass commands to the worker, and store its replies."""
@@ -320,9 +321,13 @@ def main() -> int:
     worker = WorkerSocket(socket.socket(fileno=os.dup(0)))
     if (first := next(worker.messages, None)) is None:
         return 0
-    _, fields, store, delay_s, commands_read = first
-    spec = WorkerSpec(*fields)
+    _, fields, store, delay_s, *rest = first
     time.sleep(delay_s)
+    if len(rest) != 1 or len(fields) != len(WorkerSpec._fields):  # the package was upgraded under a running worker
+        is_outage = False
+        worker.send("failed", _OTHER_VERSION, is_outage)
+        return 1
+    spec, commands_read = WorkerSpec(*fields), rest[0]
     try:
         settings = _settings(spec, store)
         node = SidecarNode(spec, worker, settings, Position(*commands_read) if commands_read else None)

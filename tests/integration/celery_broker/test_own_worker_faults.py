@@ -157,6 +157,36 @@ def test_each_command_runs_once_while_the_node_is_replaced(shop, has_session):
     assert [line for line in shop.ledger if line in ("too early", "first", "second")] == ["first", "second"]
 
 
+def test_the_worker_warns_if_its_node_was_away_for_longer_than_commands_last(shop):
+    shop.append("from callboard.celery_broker import consumer\nconsumer.CELERY_BROADCAST_TTL_MS = 1\n")
+    with own_worker(shop, "-c", "1") as worker:
+        os.kill(sidecar_pid(shop), signal.SIGKILL)
+        worker.wait_text("remote control commands may have expired")
+
+
+START_OF_1_3_0 = """
+from callboard.celery_broker.sidecar import Sidecar
+
+send = Sidecar.send
+started = []
+
+def send_as_before(self, *message):
+    if message[0] == "start":
+        message = message[:4] if started else message
+        started.append(self)
+    send(self, *message)
+
+Sidecar.send = send_as_before
+"""
+
+
+def test_a_node_that_is_newer_than_its_worker_asks_for_a_restart(shop):
+    shop.append(START_OF_1_3_0)
+    with own_worker(shop, "-c", "1") as worker:
+        os.kill(sidecar_pid(shop), signal.SIGKILL)
+        worker.wait_text("the worker runs another version of callboard: restart it")
+
+
 def test_a_worker_that_lost_its_session_stops_the_task_that_runs_elsewhere(shop):
     shop.env["CALLBOARD_STORE"] = shop.enter_context(shared.redis_database())
     shop.env["CALLBOARD_SESSION_TTL"] = "5"
