@@ -179,15 +179,11 @@ WARNINGS: Final[dict[WarningCode, Rule]] = {
         remedy="write `progress(done / total)`",
     ),
     "messages_reordered": Rule(
-        warns="a fork or rerun may get its [messages](../durable/messages.md) out of order. The original had "
-        "cancelled a wait for a "
-        "message. That wait begins again and may get a new message, while later waits keep their older ones",
+        warns="a [fork or rerun](#forks-and-reruns) may get its messages out of order",
         remedy="if the order matters, push a new job and post the messages again",
     ),
     "child_order_unknown": Rule(
-        warns="a [fork or rerun](../durable/deploys.md#fork-and-rerun) from one child of a `gather` may repeat "
-        "fewer children than you expect. It "
-        "should repeat those that ended later, but they were pruned, so their order is unknown and their results stay",
+        warns="a [fork or rerun](#forks-and-reruns) from one child of a `gather` may repeat too few children",
         remedy="restart from an earlier step, or push a new job",
     ),
     "compensation_not_copied": Rule(
