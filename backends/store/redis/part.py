@@ -240,14 +240,22 @@ def call_script(
         except Refused as error:
             if error.code != "NOSCRIPT":
                 raise
-            client.call(pack(b"SCRIPT", b"LOAD", lua_script.text.encode()), answer_s=answer_s)
-            return client.call(packed, answer_s=answer_s)
+            # EVAL loads and runs in one step. After SCRIPT LOAD, a restart could lose the script again.
+            return client.call(_with_text(packed, lua_script), answer_s=answer_s)
     except Refused as error:
         raise StoreError(
             f"job store {client.address.shown}: {lua_script.name}: {str(error)[:300]}; another "
             "program may have written under the store's keys",
             cause=error,
         ) from error
+
+
+def _with_text(packed: bytes, lua_script: Script) -> bytes:
+    """Turn an encoded EVALSHA into an EVAL."""
+    header = b"*2\r\n"
+    by_sha = pack(b"EVALSHA", lua_script.sha.encode()).removeprefix(header)
+    by_text = pack(b"EVAL", lua_script.text.encode()).removeprefix(header)
+    return packed.replace(by_sha, by_text, 1)
 
 
 def no_answer(client: RedisClient, lua_script: Script, cause: Exception | None = None) -> StoreError:

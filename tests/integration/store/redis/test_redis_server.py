@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import queue
+import socket
 import threading
 from contextlib import ExitStack, closing
 from typing import TYPE_CHECKING
@@ -14,9 +15,12 @@ import rediskit
 import servers
 from kit import eventually
 from rediskit import POOL, WAIT_S, client, job, opened
+from servers.proxy import Proxy, through
 
 from callboard.backends.cluster.redis import open_redis_cluster
 from callboard.backends.store.redis import open_redis
+from callboard.backends.store.redis.address import parse_address
+from callboard.backends.store.redis.client import RedisClient
 from callboard.core.errors import (
     ClusterUnavailable,
     PushOutcomeUnknown,
@@ -74,6 +78,46 @@ def test_scripts_are_loaded_again_after_a_restart(server: RedisServer):
             admin.script_flush()
         assert store.push([job("c")]).new == 1
         assert store.counts(["q"])[0].ready == 3
+
+
+def test_a_script_runs_although_the_server_forgets_it_before_each_command(server: RedisServer, monkeypatch):
+    """As after two restarts in a row, or behind a proxy with several servers."""
+    call = RedisClient.call
+
+    def flush_and_call(*args, **options):
+        admin.script_flush()
+        return call(*args, **options)
+
+    with opened(server.url) as store, client(server) as admin:
+        monkeypatch.setattr(RedisClient, "call", flush_and_call)
+        assert store.push([job("a")]).new == 1
+        assert store.push([job("b"), job("c")]).new == 2
+        assert store.counts(["q"])[0].ready == 3
+
+
+def test_a_renewal_with_a_new_connection_and_an_unknown_script_takes_three_round_trips(server: RedisServer):
+    """A lease of ten round trips leaves five for its renewal."""
+    with (
+        closing(Proxy(server.port)) as proxy,
+        closing(open_redis_cluster(through(server.url, proxy.port))) as cluster,
+        client(server) as admin,
+    ):
+        term = cluster.campaign("boot", 60.0)
+        admin.script_flush()
+        before = proxy.round_trips.total()
+        assert cluster.renew(term, 60.0)
+        assert proxy.round_trips.total() - before == 3
+
+
+@pytest.mark.parametrize("login", ["", ":secret@"])
+def test_a_silent_server_fails_the_connect_before_any_command_is_in_doubt(login):
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        address = parse_address(f"redis://{login}127.0.0.1:{silent.getsockname()[1]}")
+        with (
+            closing(RedisClient(address, connect_s=0.1, answer_s=0.1, most=1)) as pool,
+            pytest.raises(StoreUnavailable, match="can't be reached"),
+        ):
+            pool.connect()
 
 
 def test_acknowledged_jobs_survive_kill_9_and_the_store_continues(server: RedisServer):
