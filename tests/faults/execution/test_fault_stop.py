@@ -27,13 +27,14 @@ def test_sigterm_under_load_repeats_nothing_and_charges_nothing(fleet, kind):
     for number in range(STOPS):
         leader = made.leader()
         other = next(node for node in made.nodes.values() if node is not leader)
+        earlier = len(leader.events())  # it may have lost a term before this one
         asked_s = boot_s()
         leader.popen.send_signal(signal.SIGTERM)
         eventually(lambda pid=other.pid: made.file.leader_pid() == pid, READY_S, "the other leads")
         gaps.append(boot_s() - asked_s)
         hold(leader.popen.wait(15.0) == 0, "G13", f"{leader.label} ended with {leader.popen.returncode}")
         leader.popen.stdin.close()
-        order = [line["event"] for line in leader.events() if line.get("event") in IN_ORDER]
+        order = [line["event"] for line in leader.events()[earlier:] if line.get("event") in IN_ORDER]
         hold(order == IN_ORDER, "G13", f"it did not resign first: {order}")
         handovers += sum(line.get("handed_back", 0) for line in leader.events("worker.finished"))
         del made.nodes[leader.name]
