@@ -68,7 +68,7 @@ def stop_children(node):
 def flood(made, kind):
     """The flood; from half time on the leader's worker processes stand still."""
     made.start_all("n1")
-    node, epoch = made.leader(), made.queue.store.fence().epoch
+    node, epoch = made.leader_and_epoch()
     made.start_all("n2")
     ids = made.queue.push_many(faultjobs.noop.bind() for _ in range(500))
     hold(made.settle(READY_S), "G10", "the nodes do not work")

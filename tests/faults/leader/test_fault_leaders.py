@@ -95,8 +95,7 @@ def test_stalled_leader_writes_only_in_its_own_epoch(fleet, caught, kind, cluste
 
 def kill_leader(nodes):
     """Kill -9 of a leader at work; seconds until another gives jobs to nodes."""
-    leader = nodes.leader()
-    epoch = nodes.queue.store.fence().epoch
+    leader, epoch = nodes.leader_and_epoch()
     eventually(lambda: first_assign(read_operations(nodes.folder), 0.0, epoch), READY_S, f"{leader.label} assigns")
     before_s = boot_s()
     nodes.kill(leader)
@@ -110,8 +109,7 @@ def kill_leader(nodes):
 
 def ask_leader_to_leave(nodes):
     """SIGTERM; seconds until another one's term has begun."""
-    leader = nodes.leader()
-    epoch = nodes.queue.store.fence().epoch
+    leader, epoch = nodes.leader_and_epoch()
     asked_s = boot_s()
     leader.popen.send_signal(signal.SIGTERM)
     hold(within(lambda: first_term(read_operations(nodes.folder), epoch), 3 * LEFT_TTL_S), "G7", "no other node leads")

@@ -64,7 +64,7 @@ def jump(made):
     """The wall clock of each node jumps by an hour and back, every two seconds."""
     soon = dt.datetime.now(dt.UTC) + dt.timedelta(minutes=25)
     made.start_all("n1", "n2")
-    leader, epoch = made.leader(), made.queue.store.fence().epoch
+    leader, epoch = made.leader_and_epoch()
     scheduler = Scheduler(made.queue)
     scheduler.start()
     scheduler.add(faultjobs.noop.bind(), f"{soon.minute} {soon.hour} * * *", name="soon")
