@@ -101,7 +101,7 @@ With *+2 ms*, a proxy delays each round trip.
 
 Contenders take turns (at most {repetitions}), beside their servers. Tables show the median and, in brackets,
 the range. Every server syncs a write before it answers, except under the Celery app's backlog. Counts repeat from run
-to run; on a shared host, rates can differ by a factor of two.
+to run; on a shared host, rates can differ by a factor of three, so compare only those of one table.
 
 {parts}
 
@@ -111,22 +111,21 @@ Versions: {versions}.
 
 ## Measured separately
 
-`make bench` does not renew these. Those that name no commit were measured before version 1.4.0.
+`make bench` does not renew these. The first two are of version 1.4.0 (commit c9eea9c8), on the same machine.
 
 **Batched functions.** 320 concurrent requests each push a job and await it. The job embeds 8 to 12 words with
-all-MiniLM-L6-v2 (ONNX, one thread). Medians and ranges of five turns, by `benchmarks/batching.py`, on two cores, at
-commit fe8070e7. The model pads each text to the longest of its batch, so with long or uneven texts a CPU may save
-nothing. No GPU was measured.
+all-MiniLM-L6-v2 (ONNX, one thread). Medians and ranges of five turns, by `benchmarks/batching.py --turns 5`. The model
+pads each text to the longest of its batch, so with long or uneven texts a CPU may save nothing. No GPU was measured.
 
 | jobs | model calls | CPU of the node and PostgreSQL, s | commits |
 |---|---|---|---|
-| unbatched, `process`, 2 slots | 320 | 6.4 (5.7-6.9) | 585 |
-| unbatched, `thread`, 32 slots | 320 | 4.9 (4.3-5.7) | 391 |
-| `size=32, wait=0.01`, `thread`, 32 slots | 22 | 3.6 (3.0-3.9) | 188 |
-| the same with `acall` and `asyncio` | 22 | 3.3 (2.8-3.5) | 161 |
+| unbatched, `process`, 2 slots | 320 | 7.7 (6.8-8.7) | 632 |
+| unbatched, `thread`, 32 slots | 320 | 5.9 (5.6-7.2) | 396 |
+| `size=32, wait=0.01`, `thread`, 32 slots | 23 | 3.9 (3.0-5.0) | 195 |
+| the same with `acall` and `asyncio` | 23 | 3.4 (2.9-4.0) | 156 |
 
-**Start methods.** A node with four slots whose app uses pandas takes 161 MiB forked, and 301 MiB spawned. That is the
-sum of `Pss` in `/proc/PID/smaps_rollup` after eight small jobs, with Python 3.11 on x86-64.
+**Start methods.** A node with four slots whose app uses pandas takes 175 MiB forked, and 317 MiB spawned. That is the
+sum of `Pss` in `/proc/PID/smaps_rollup` after eight small jobs on SQLite, and the median of three starts.
 
 **What a limit delivers.** With free slots, spare CPU and jobs of 100 ms on PostgreSQL, a key uses about nine tenths of
 its limit or rate, by `make day ARGS="'limit*' 'rate*'"`. A limit of 1 is unused for 10 to 30 ms after each job.
