@@ -111,7 +111,7 @@ Versions: {versions}.
 
 ## Measured separately
 
-`make bench` does not renew these. The first two are of version 1.4.0 (commit c9eea9c8), on the same machine.
+`make bench` does not renew these. They are of version 1.4.0 (commit c9eea9c8), on the same machine.
 
 **Batched functions.** 320 concurrent requests each push a job and await it. The job embeds 8 to 12 words with
 all-MiniLM-L6-v2 (ONNX, one thread). Medians and ranges of five turns, by `benchmarks/batching.py --turns 5`. The model
@@ -127,8 +127,9 @@ pads each text to the longest of its batch, so with long or uneven texts a CPU m
 **Start methods.** A node with four slots whose app uses pandas takes 175 MiB forked, and 317 MiB spawned. That is the
 sum of `Pss` in `/proc/PID/smaps_rollup` after eight small jobs on SQLite, and the median of three starts.
 
-**What a limit delivers.** With free slots, spare CPU and jobs of 100 ms on PostgreSQL, a key uses about nine tenths of
-its limit or rate, by `make day ARGS="'limit*' 'rate*'"`. A limit of 1 is unused for 10 to 30 ms after each job.
+**What a limit delivers.** With free slots, spare CPU and jobs of 100 ms on PostgreSQL, a key uses 99 % of its rate,
+98 % of a limit of 3, and 95 % of a limit of 20. A limit of 1 is unused for about 13 ms after each job, and delivers
+88 %. Each was measured once, by `make day ARGS="rate limit1 limit3 limit20"`, and is the same on three nodes.
 """
 
 
