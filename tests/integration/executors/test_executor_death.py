@@ -77,8 +77,17 @@ def test_a_process_killed_from_outside_takes_nobody_elses_jobs_along(rig, kind, 
     assert not dead or kind == "process" or len(dead) <= 2
 
 
+@pytest.fixture
+def default_sighup():
+    """Under nohup, worker processes would inherit that SIGHUP is ignored."""
+    before = signal.signal(signal.SIGHUP, signal.SIG_DFL)
+    yield
+    signal.signal(signal.SIGHUP, before)
+
+
+@pytest.mark.usefixtures("default_sighup")
 @pytest.mark.parametrize("reported", ["before", "behind"])
-@pytest.mark.parametrize("struck", ["worker", "fork_server"])
+@pytest.mark.parametrize("struck", ["worker", pytest.param("fork_server", marks=pytest.mark.linux)])
 def test_a_signal_to_all_processes_of_a_node_that_stops_is_no_failure_of_the_job(kind, struck, reported, tmp_path):
     """Unlike SIGTERM, these end them; the node stops before or after its worker processes die."""
     with running(kind, slots=1) as rig:
@@ -87,7 +96,7 @@ def test_a_signal_to_all_processes_of_a_node_that_stops_is_no_failure_of_the_job
         if reported == "before":
             rig.pool.hold()
         (run,) = rig.pool.running()
-        os.kill(*((run.child_pid, signal.SIGINT) if struck == "worker" else (rig.host.fork_server_pid, signal.SIGKILL)))
+        os.kill(*((run.child_pid, signal.SIGHUP) if struck == "worker" else (rig.host.fork_server_pid, signal.SIGKILL)))
         if reported == "behind":
             eventually(lambda: not rig.pool.running(), 10, "its process is dead")
             assert not rig.recorder.ends
