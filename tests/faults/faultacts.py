@@ -112,13 +112,13 @@ def first_term(operations, epoch):
 
 
 def caught_assigning(nodes):
-    """The leader, once an assign of its has been held up; None when it leads no more."""
-    leader = nodes.leader()
+    """Return the leader and its epoch, once one of its assigns is held up; None if that term is over."""
+    leader, epoch = nodes.leader_and_epoch()
     file, held = nodes.folder / f"hold-{leader.label}", nodes.folder / f"held-{leader.label}"
     held.unlink(missing_ok=True)
     file.touch()
     eventually(lambda: held.exists() or nodes.file.leader_pid() != leader.pid, WAIT_S, "an assign is under way")
-    if held.exists() and nodes.file.leader_pid() == leader.pid:
-        return leader
+    if held.exists() and nodes.leader_and_epoch() == (leader, epoch):
+        return leader, epoch
     file.unlink()
     return None

@@ -66,8 +66,7 @@ def test_a_redis_that_lost_its_last_term_brings_no_old_leader_back(fleet):
     copy = Copy(nodes.cluster.server.url)
     with closing(copy), Load(nodes) as load:
         nodes.move(nodes.leader())
-        old = eventually(lambda: caught_assigning(nodes), WAIT_S, "a leader to stop")
-        epoch = nodes.queue.store.fence().epoch
+        old, epoch = eventually(lambda: caught_assigning(nodes), WAIT_S, "a leader to stop")
         bit(epoch > 1, "Redis has no term to lose")
         old.stop()
         lost_s = boot_s()

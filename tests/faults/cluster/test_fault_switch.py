@@ -117,7 +117,7 @@ def switch_in_time(here, kind):
         "G4",
         "a node that waits for the order gets no jobs",
     )
-    old = eventually(lambda: caught_assigning(nodes), READY_S, "a leader to stop")
+    old, _ = eventually(lambda: caught_assigning(nodes), READY_S, "a leader to stop")
     old.stop()
     took_s = here.leads(kind, here.adopt())
     resumed_s = boot_s()

@@ -27,8 +27,9 @@ pytestmark = [pytest.mark.faults, pytest.mark.timeout(900 if FULL else 120)]
 
 def pause_leader(nodes, *, holding):
     """Stop the leader for 1.5 to 3 ttl, with an assign under way if `holding`; it goes on while another leads."""
-    ready = eventually(lambda: caught_assigning(nodes) if holding else nodes.leader(), READY_S, "a leader to stop")
-    epoch = nodes.queue.store.fence().epoch
+    ready, epoch = eventually(
+        lambda: caught_assigning(nodes) if holding else nodes.leader_and_epoch(), READY_S, "a leader to stop"
+    )
     ready.stop()
     resume_s = boot_s() + TTL_S * nodes.chance.uniform(1.5, 3.0)
     hold(within(lambda: nodes.queue.store.fence().epoch > epoch, 3 * TTL_S + MARGIN_S), "G4", "no other node leads")

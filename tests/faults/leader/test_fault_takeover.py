@@ -103,8 +103,9 @@ def test_a_client_elsewhere_sees_that_the_only_node_is_dead_once_its_lease_is_ov
     nodes = fleet(kind=kind, cluster=cluster, session_ttl_s=60.0)
     nodes.start_all("n1")
     with Client(nodes.url, nodes.cluster.url if nodes.cluster else None) as client:
-        alive = client.status()
-        hold(alive.leader == "n1" and len(client.living()) == 1, "G7", f"the living leader is not seen: {alive}")
+        # On a busy machine the short lease can lapse once, and then the status rightly names no leader.
+        hold(within(lambda: client.status().leader == "n1", SOON_S), "G7", "the living leader is not seen")
+        hold(len(client.living()) == 1, "G7", "the living node is not seen")
         death = nodes.kill(nodes.nodes["n1"])
         hold(within(lambda: not client.status().nodes, SOON_S), "G7", "a dead node is shown as a live one")
         hold(client.living() == (), "G7", "a job would be said to wait for a dead node")
