@@ -88,6 +88,7 @@ class Election(NamedTuple):
     """The election's state, created by `start` and advanced by `step`.
 
     Attributes:
+        spare_renewals: See `start`.
         attempt: The number of the last attempt.
         outstanding: The attempt that awaits its reply. The role determines its kind.
         trusted_until_s: The deadline of the term's trust; meaningful only with a term.
@@ -95,8 +96,7 @@ class Election(NamedTuple):
         retry_at_s: The time of the next campaign.
         not_before_s: The earliest time to which a hint can advance a campaign.
         campaigned_s: The time at which the last campaign began.
-        progress: The number of progress reports from the Dispatcher.
-        progress_used: The value of `progress` at the last renewal. The next renewal needs a higher one.
+        renewals_left: The renewals that may begin before the Dispatcher reports progress again.
         stalled: Leadership was lost because the Dispatcher stalled. There is no campaign until it makes progress.
         hinted: Leadership may have changed since the outstanding campaign began.
         wake_at_s: The last WakeAt, so that it is not repeated.
@@ -104,6 +104,7 @@ class Election(NamedTuple):
 
     owner: str
     ttl_s: float
+    spare_renewals: int = 0
     role: Role = Role.FOLLOWER
     attempt: int = 0
     outstanding: Outstanding | None = None
@@ -113,27 +114,27 @@ class Election(NamedTuple):
     retry_at_s: float = -math.inf
     not_before_s: float = -math.inf
     campaigned_s: float = -math.inf
-    progress: int = 0
-    progress_used: int = 0
+    renewals_left: int = 0
     stalled: bool = False
     hinted: bool = False
     stopping: bool = False
     wake_at_s: float | None = None
 
 
-def start(owner: str, ttl_s: float) -> Election:
+def start(owner: str, ttl_s: float, *, spare_renewals: int = 0) -> Election:
     """Return the initial state: a follower that campaigns at its first ElectionTick.
 
     Args:
         owner: Boot id of the node.
         ttl_s: How long the backend is asked to keep a term, 0.05 to 3,600 s.
+        spare_renewals: The renewals in a row that need no new report of progress.
 
     Raises:
         InvalidArgument: ttl_s is out of range.
     """
     if not TTL_MIN_S <= ttl_s <= TTL_MAX_S:
         raise InvalidArgument(f"the election's ttl must be {TTL_MIN_S} to {TTL_MAX_S:,.0f} seconds, not {ttl_s!r}")
-    return Election(owner, ttl_s)
+    return Election(owner, ttl_s, spare_renewals)
 
 
 def answer_to(request: Campaign | Renew | Resign, result: object) -> CampaignAnswer | RenewAnswer | ResignAnswer:
@@ -195,7 +196,7 @@ class _Step:
         """Handle expired trust, and an attempt that has timed out."""
         state = self.state
         if state.role is Role.LEADER and self.now_s >= state.trusted_until_s:
-            stalled = state.outstanding is None and state.progress <= state.progress_used
+            stalled = state.outstanding is None and not state.renewals_left
             self.step_down("the dispatcher stands still" if stalled else "trust ran out", resign=True, stalled=stalled)
         elif state.outstanding is not None and self.now_s >= state.outstanding.started_s + state.ttl_s:
             if state.role is Role.CANDIDATE:
@@ -213,10 +214,10 @@ class _Step:
             self.state = self.state._replace(campaigned_s=self.now_s, hinted=False)
             self.actions.append(Campaign(attempt, state.ttl_s))
         # Renewal needs progress: with a stalled Dispatcher the term is useless, even if the Elector could renew it.
-        elif state.term is not None and self.now_s >= state.renew_at_s and state.progress > state.progress_used:
+        elif state.term is not None and self.now_s >= state.renew_at_s and state.renewals_left:
             attempt = self.begin(Role.LEADER)
             renew_at_s = self.now_s + state.term.ttl_s / 3
-            self.state = self.state._replace(progress_used=state.progress, renew_at_s=renew_at_s)
+            self.state = self.state._replace(renewals_left=state.renewals_left - 1, renew_at_s=renew_at_s)
             self.actions.append(Renew(attempt, state.term, state.term.ttl_s))  # what was granted
 
     def set_alarm(self) -> None:
@@ -229,7 +230,7 @@ class _Step:
     def _next_instant(self) -> float | None:
         state = self.state
         if state.role is Role.LEADER:
-            waits = state.outstanding is not None or state.progress <= state.progress_used
+            waits = state.outstanding is not None or not state.renewals_left
             return state.trusted_until_s if waits else min(state.renew_at_s, state.trusted_until_s)
         if state.outstanding is not None:
             return state.outstanding.started_s + state.ttl_s
@@ -281,7 +282,7 @@ class _Step:
             term=term,
             trusted_until_s=until_s,
             renew_at_s=self._started_s() + term.ttl_s / 3,
-            progress_used=state.progress,
+            renewals_left=state.spare_renewals,
         )
         self.actions.append(Lead(term, until_s))
 
@@ -303,7 +304,7 @@ class _Step:
             self.resigned()
 
     def progressed(self) -> None:
-        self.state = self.state._replace(progress=self.state.progress + 1, stalled=False)
+        self.state = self.state._replace(renewals_left=1 + self.state.spare_renewals, stalled=False)
 
     def renewed(self, attempt: int) -> None:
         state = self.state
@@ -322,7 +323,7 @@ class _Step:
         # The retry may reuse the progress report of the failed attempt.
         self.state = state._replace(
             outstanding=None,
-            progress_used=min(state.progress_used, state.progress - 1),
+            renewals_left=max(state.renewals_left, 1),
             renew_at_s=self.now_s + state.term.ttl_s / 10,
         )
 

@@ -175,5 +175,5 @@ def test_left_alone_with_a_quiet_backend_it_campaigns_again(moves, draw):
             return
         now_s = now_s if state.wake_at_s is None else max(now_s, state.wake_at_s)
         state, actions = el.step(state, ElectionTick(), now_s, draw)
-        state = state if state.progress > state.progress_used else el.step(state, Progress(), now_s, draw)[0]
+        state = state if state.renewals_left else el.step(state, Progress(), now_s, draw)[0]
     raise AssertionError(f"it never campaigned again: {state}")

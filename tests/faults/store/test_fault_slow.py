@@ -4,10 +4,12 @@ A call is one round trip on Redis, one or two on PostgreSQL and MariaDB (test_ro
 them); the lease is the ten round trips that docs/reference/servers.md asks for.
 """
 
+import signal
+
 import faultjobs
 import pytest
 from faulthistory import bit, hold
-from faultkit import FULL, boot_s, tell
+from faultkit import FULL, boot_s, tell, within
 from faultstores import on_servers
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(400 if FULL else 90)]
@@ -50,3 +52,21 @@ def test_a_store_half_a_second_away_slows_and_breaks_nothing(fleet, kind):
         f"{kind} with a round trip of {ROUND_TRIP_S:g} s: a push took {push_s:.1f} s, {jobs} jobs of 50 ms on "
         f"{2 * SLOTS} slots {took_s:.1f} s; the same leader, no session ended, each ran once"
     )
+
+
+@on_servers("mariadb")
+def test_a_leader_that_is_elected_over_a_slow_connection_keeps_its_term(fleet, kind):
+    """The campaign and the start of the term together take nearly all of the first lease."""
+    nodes = fleet(kind=kind, proxied=True, slots=SLOTS, lease_ttl_s=LEASE_TTL_S, session_ttl_s=2 * LEASE_TTL_S)
+    nodes.start_all("n1", "n2")
+    old, old_epoch = nodes.leader_and_epoch()
+    nodes.store.proxy.delay_s = ROUND_TRIP_S / 2
+    old.popen.send_signal(signal.SIGTERM)
+    hold(within(lambda: nodes.queue.store.fence().epoch > old_epoch, 30), "slow", "no other node leads")
+    ids = nodes.queue.push_many(faultjobs.work.bind(0.05) for _ in range(12))
+    hold(nodes.settle(40), "slow", f"not everything ended: {nodes.file.states()}")
+    nodes.store.proxy.delay_s = 0.0
+    history = nodes.history()
+    history.check_finished("slow", ids)
+    lost = [event["reason"] for event in history.named("elector.stepped_down") if event["node"] != old.name]
+    hold(not lost, "slow", f"the new leader stepped down: {lost}")

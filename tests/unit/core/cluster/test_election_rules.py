@@ -111,6 +111,21 @@ def test_a_renewal_needs_progress_since_the_one_before():
     assert "Renew" not in kinds(actions)
 
 
+@pytest.mark.parametrize(("has_progress", "renewals"), [(False, 1), (True, 2)])
+def test_a_spare_renewal_needs_no_progress_and_a_stalled_leader_still_steps_down(has_progress, renewals):
+    state, _ = el.step(el.start(OWNER, TTL_S, spare_renewals=1), ElectionTick(), 0.0)
+    state, _ = el.step(state, CampaignAnswer(1, term()), 0.1)
+    if has_progress:
+        state, _ = el.step(state, Progress(), 0.2)
+    for attempt in range(2, 2 + renewals):
+        now_s = state.wake_at_s
+        state, actions = el.step(state, ElectionTick(), now_s)
+        assert Renew(attempt, term(), TTL_S) in actions
+        state, _ = el.step(state, RenewAnswer(attempt, kept=True), now_s + 0.1)
+    _, actions = el.step(state, ElectionTick(), state.wake_at_s)
+    assert actions[0] == StepDown("the dispatcher stands still", term())
+
+
 def test_a_failed_renewal_adds_no_trust_and_is_tried_again_before_the_trust_is_over():
     state = leader()
     state, _ = el.step(state, ElectionTick(), 4.0)
