@@ -29,8 +29,6 @@ from callboard.core.messages import (
 
 LEADER_ACTORS = (DISPATCHER, SCHEDULER)
 """The actors that do the leader's work."""
-SPARE_RENEWALS = 1
-"""A lease may last only ten round trips. The start of a term, or an assign that must connect, can take as many."""
 
 
 class Elector(Actor):
@@ -38,7 +36,9 @@ class Elector(Actor):
 
     def __init__(self, name: str, parts: Parts) -> None:
         super().__init__(name, parts)
-        self._state = election.start(parts.info.boot_id, parts.config.lease_ttl_s, spare_renewals=SPARE_RENEWALS)
+        # A lease may last only ten round trips to a server, and an assign that must connect can take as many.
+        spare_renewals = 1 if parts.config.on_server else 0
+        self._state = election.start(parts.info.boot_id, parts.config.lease_ttl_s, spare_renewals=spare_renewals)
         self._backend_error = ""
 
     @handles(Begin)

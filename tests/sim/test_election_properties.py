@@ -63,7 +63,7 @@ def fitting(name, state, number):
 
 def walk(moves, stop_at=None):
     """Carries out the moves; yields what each step was, did and left."""
-    state, now_s = el.start(OWNER, TTL_S), 0.0
+    state, now_s = el.start(OWNER, TTL_S, spare_renewals=len(moves) % 2), 0.0
     for index, (move, wait_s, draw) in enumerate(moves):
         now_s += wait_s
         event = el.StopRequested() if index == stop_at else move

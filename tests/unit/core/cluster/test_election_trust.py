@@ -78,7 +78,7 @@ class World:
         self.random = random.Random(seed)
         self.now_s = 0.0
         self.server = LeaseServer()
-        self.nodes = [Node(el.start(f"boot-{n}", TTL_S)) for n in range(3)]
+        self.nodes = [Node(el.start(f"boot-{n}", TTL_S, spare_renewals=n % 2)) for n in range(3)]
         self.queue = []
         self.order = itertools.count()
         self.steps = self.leader_operations = self.late_replies = 0
