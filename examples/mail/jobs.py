@@ -44,7 +44,7 @@ class Mail(callboard.Job, abstract=True):
         message["To"] = self.to
         message["Subject"] = self.subject()
         # The job's id is the same at every attempt: a mail that was sent twice can be told by it.
-        message["Message-ID"] = f"<{self.context.job_id}@callboard.example>"
+        message["Message-ID"] = f"<{callboard.current_job().id}@callboard.example>"
         message.set_content(self.body())
         try:
             with smtplib.SMTP(
