@@ -127,6 +127,11 @@ class Mailbox:
         self._hints_turn = True
         return self._work
 
+    def peek_control(self) -> list[object]:
+        """Return the queued control messages, oldest first, and leave them queued."""
+        with self._ready:
+            return [envelope.message for envelope in self._control]
+
     def empty(self) -> bool:
         """Return whether no message is queued."""
         with self._ready:

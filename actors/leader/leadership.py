@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, TypeVar, TypeVarTuple
 
 from callboard.actors.framework.base import ELECTOR, Actor, Component, Parts, handles
 from callboard.core.errors import StaleEpoch, StoreError, TermRefused, Unavailable
-from callboard.core.messages import Message, Progress, Trust
+from callboard.core.messages import Message, Progress, StepDown, Trust
 from callboard.core.records import Epoch, Term, TermClaim
 
 if TYPE_CHECKING:
@@ -36,7 +36,17 @@ class Leadership(Actor):
             self._trusted_until_s = message.trusted_until_s
 
     def _trusted(self) -> bool:
+        if self._term is not None and self.now() >= self._trusted_until_s:
+            self._apply_queued_renewals()
         return self._term is not None and self.now() < self._trusted_until_s
+
+    def _apply_queued_renewals(self) -> None:
+        """Extend the deadline in the middle of a handler. With a distant store, every round can outlast it."""
+        queued = self._mailbox.peek_control()
+        if not any(isinstance(message, StepDown) for message in queued):
+            for message in queued:
+                if isinstance(message, Trust):
+                    self.trust(message)
 
     def _follow(self) -> None:
         if self._epoch is not None and self.parts.epoch[0] == self._epoch.number:
@@ -114,16 +124,21 @@ class LeaderHealth(Component):
         self._store_away = self._flaps = False
         self._failed_s = -math.inf
         self._patient_until_s = math.inf
+        self._has_timed_out = False
 
-    def begin(self) -> None:
-        """Give a new term a whole lease in which to reach the store."""
+    def reset(self) -> None:
+        """Forget the failed calls, so that the leader again has a whole lease in which to reach the store."""
         self._patient_until_s = math.inf
+        self._has_timed_out = False
 
     def report_progress(self, least_s: float | None = None) -> None:
         """Report progress to the Elector, at a limited rate.
 
         Every store reply counts as progress: with a distant store, a round can last a whole lease and delay polls.
+        After a timeout, nothing counts until the store is back, or the lease would outlast the next timeout too.
         """
+        if self._has_timed_out:
+            return
         now_s = self.now()
         if now_s - self._reported_s >= (self.parts.config.lease_ttl_s / 12 if least_s is None else least_s):
             self._reported_s = now_s
@@ -131,11 +146,14 @@ class LeaderHealth(Component):
 
     def attempt(self, operation: Callable[[*Args], T], *args: *Args) -> T | None:
         """Call the store. Return None if it is unavailable, or if it rejects this leader, which then steps down."""
+        started_s = self.now()
         try:
             return operation(*args)
         except (StaleEpoch, TermRefused, StoreError) as error:
             self._lost(str(error))
         except Unavailable as error:
+            waited_s = self.now() - max(started_s, self._reported_s)
+            self._has_timed_out |= waited_s >= self.parts.config.lease_ttl_s / 2
             self._away(error)
         return None
 
@@ -152,7 +170,7 @@ class LeaderHealth(Component):
 
     def back(self) -> None:
         """Record that the store has answered."""
-        self._patient_until_s = math.inf
+        self.reset()
         # A full disk fails writes between reads that succeed. That is one outage, which ends after a quiet lease.
         if self._store_away and not (self._flaps and self.now() < self._failed_s + self.parts.config.lease_ttl_s):
             self._store_away = False
