@@ -44,7 +44,7 @@ def test_a_round_that_outlasts_the_lease_assigns_if_the_lease_was_renewed(bench)
         started.wait(10.0)
         end_s = bench.clock.boot_s() + LEASE_TTL_S
         while bench.clock.boot_s() < end_s:
-            node.parts.directory.tell(ELECTOR, Progress())
+            node.tell(ELECTOR, Progress())
             threading.Event().wait(0.05)  # a round trip
         return survey(*args)
 
@@ -85,7 +85,7 @@ def test_an_overdue_check_of_the_sessions_precedes_the_next_round(bench):
 
     def first_is_slow(*args):
         if not calls:
-            node.parts.directory.tell(DISPATCHER, Round())  # it is queued before the check's timer
+            node.tell(DISPATCHER, Round())  # it is queued before the check's timer
             end_s = bench.clock.boot_s() + SLOW_S
             eventually(lambda: bench.clock.boot_s() > end_s, 10.0, "the store answers")
         calls.append("survey")
@@ -97,6 +97,6 @@ def test_an_overdue_check_of_the_sessions_precedes_the_next_round(bench):
         return poll(*args)
 
     bench.store.survey, bench.store.poll = first_is_slow, recorded_poll
-    node.parts.directory.tell(DISPATCHER, Round())
+    node.tell(DISPATCHER, Round())
     eventually(lambda: len(calls) >= 2, 10.0, "the leader calls again")
     assert calls[:2] == ["survey", "poll"]
