@@ -80,11 +80,14 @@ def test_a_queued_renewal_counts_only_for_a_term_that_goes_on(queued, is_trusted
 
 def test_an_overdue_check_of_the_sessions_precedes_the_next_round(bench):
     node = bench.node(lease_ttl_s=10.0, session_ttl_s=1.0)
-    node.events.wait("dispatcher.term_begun")
-    survey, poll, calls = bench.store.survey, bench.store.poll, []
+    bench.push(1)
+    bench.wait_completed(1)
+    survey, poll, calls, is_slow = bench.store.survey, bench.store.poll, [], threading.Event()
 
-    def first_is_slow(*args):
-        if not calls:
+    def recorded_survey(*args):
+        if is_slow.is_set():
+            calls.clear()
+            is_slow.clear()
             node.tell(DISPATCHER, Round())  # it is queued before the check's timer
             end_s = bench.clock.boot_s() + SLOW_S
             eventually(lambda: bench.clock.boot_s() > end_s, 10.0, "the store answers")
@@ -92,11 +95,13 @@ def test_an_overdue_check_of_the_sessions_precedes_the_next_round(bench):
         return survey(*args)
 
     def recorded_poll(*args):
-        if calls:
-            calls.append("poll")
+        calls.append("poll")
         return poll(*args)
 
-    bench.store.survey, bench.store.poll = first_is_slow, recorded_poll
+    bench.store.survey, bench.store.poll = recorded_survey, recorded_poll
+    # A notification, as at a node's start, runs its round without the check.
+    eventually(lambda: calls[-3:] == ["poll"] * 3, 10.0, "the leader is idle")
+    is_slow.set()
     node.tell(DISPATCHER, Round())
-    eventually(lambda: len(calls) >= 2, 10.0, "the leader calls again")
+    eventually(lambda: not is_slow.is_set() and calls.count("survey") >= 2, 10.0, "the second round")
     assert calls[:2] == ["survey", "poll"]
