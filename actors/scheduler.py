@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING, Final
 from callboard.actors.framework.base import ELECTOR, Parts, handles
 from callboard.actors.leader.leadership import Leadership
 from callboard.actors.leader.tasks import run_tasks
+from callboard.core import tags
 from callboard.core.errors import CodecError, Fenced, InvalidSchedule, QueueFull, StoreError, TermRefused, Unavailable
 from callboard.core.messages import Begin, Hello, Hold, Lead, PollDue, StepDown
 from callboard.core.scheduling.debounce import release_due
 from callboard.core.scheduling.replace import settle_all
 from callboard.core.scheduling.schedule import Decision, due, in_burst, ticks_of
-from callboard.core.storage import tags
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

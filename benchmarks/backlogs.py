@@ -23,7 +23,6 @@ from report import BACKLOGS_HEAD
 from callboard.actors.leader.admission import AdmissionControl
 from callboard.actors.leader.workflows import settle
 from callboard.backends.clock import SystemClock
-from callboard.core.limits.key_spec import KeySpec, Tenant, pack_key_spec
 from callboard.core.limits.start_permits import take_permits
 from callboard.core.records import (
     Assignment,
@@ -37,6 +36,7 @@ from callboard.core.records import (
     QueueShare,
     TermClaim,
 )
+from callboard.core.storage.key_spec import KeySpec, Tenant, pack_key_spec
 from callboard.stores import migrate_store, open_store
 
 if TYPE_CHECKING:

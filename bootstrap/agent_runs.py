@@ -33,8 +33,8 @@ if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
     from datetime import timedelta
 
-    from callboard.core.definitions.step_policy import StepOptions
-    from callboard.core.durable.job_warnings import WarningCode
+    from callboard.core.durable.step_policy import StepOptions
+    from callboard.core.execution.runs import WarningCode
 
 _TOKENS_MAX: Final = 1 << 53
 _LABEL_MAX: Final = 170

@@ -18,13 +18,13 @@ from callboard.core.durable.steps import step_name
 from callboard.core.errors import InvalidArgument, QueueError, Unavailable
 from callboard.core.kv.values import InList
 from callboard.core.lifecycle import LIVE
-from callboard.core.limits.permits import is_prefetched
 from callboard.core.limits.stored_admission import HOLDS
 from callboard.core.monitoring.changes import Changed, record
 from callboard.core.monitoring.job_filter import JobFilter
 from callboard.core.monitoring.job_waits import is_unstarted
 from callboard.core.records import CancelResult, JobState
 from callboard.core.storage.ids import is_compensation
+from callboard.core.storage.permits import is_prefetched
 from callboard.core.text.printable import printable
 from callboard.pushes.job_template import new_job_id
 from callboard.reads.jobs import all_matches

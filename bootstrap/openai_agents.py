@@ -49,7 +49,7 @@ if TYPE_CHECKING:
 
     from agents.items import TResponseStreamEvent
 
-    from callboard.core.definitions.step_policy import StepOptions
+    from callboard.core.durable.step_policy import StepOptions
 
 __all__ = ["CallboardRunner", "RunnerOptions", "may_wait"]
 

@@ -48,7 +48,7 @@ if TYPE_CHECKING:
     from pydantic_ai.models import Model
     from pydantic_ai.tools import ToolDefinition
 
-    from callboard.core.definitions.step_policy import StepOptions
+    from callboard.core.durable.step_policy import StepOptions
 
 __all__ = ["CallboardDurability", "chat_history"]
 

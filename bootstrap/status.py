@@ -27,10 +27,10 @@ from callboard.reads.sleepers import count_sleepers
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
+    from callboard.core.cluster.node_usage import NodeUsage
     from callboard.core.messages import NodeStatus
     from callboard.core.monitoring.health import QueueStats
     from callboard.core.monitoring.minutes import History
-    from callboard.core.monitoring.node_usage import NodeUsage
     from callboard.core.ports import JobStore
     from callboard.core.records import (
         FenceView,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, Unpack, overload
 
-from callboard.core.definitions.step_policy import StepOptions, policy_from, with_policy
+from callboard.core.durable.step_policy import StepOptions, policy_from, with_policy
 from callboard.core.errors import InvalidArgument
 
 if TYPE_CHECKING:

@@ -18,9 +18,7 @@ from callboard.core.leader.unroutable import is_unroutable
 from callboard.core.lifecycle import LIVE
 from callboard.core.limits.aging import aged_heads
 from callboard.core.limits.key_capacity import BATCH
-from callboard.core.limits.permits import is_prefetched, keys_awaited
 from callboard.core.limits.stored_admission import job_with_turn
-from callboard.core.limits.wait_lists import has_priorities, key_of_list, serial_key, serial_of_list, spec_of
 from callboard.core.limits.wait_reason import WaitingJob, describe_turn
 from callboard.core.monitoring.competing_backlogs import competing_backlogs
 from callboard.core.monitoring.family import ChildView, describe_progress
@@ -30,6 +28,8 @@ from callboard.core.monitoring.why import WaitContext, why
 from callboard.core.records import JobState, UnroutableJobs
 from callboard.core.scheduling.opening_hours import openings
 from callboard.core.storage.ids import CHILD, FLOW_NAME, flow_of
+from callboard.core.storage.key_lists import has_priorities, key_of_list, serial_key, serial_of_list, spec_of
+from callboard.core.storage.permits import is_prefetched, keys_awaited
 from callboard.core.storage.wait_lists import FOR_ADMISSION
 from callboard.core.workflows.plan import Root
 from callboard.core.workflows.progress import plan_of

@@ -9,7 +9,7 @@ Plain arguments are `{"a": {name: value}}`. Everything else has its own key, whi
 | `u` | the unset fields of pydantic models among them (`core/definitions/typed_values.py`) |
 | `z` | the time zones of the arguments' datetimes, in order |
 | `i` | a Job's constructor arguments, as a nested body, if its `__post_init__` changed them |
-| `r` | arguments that are results of workflow steps (`core/workflows/inputs.py`) |
+| `r` | arguments that are results of workflow steps (`core/definitions/inputs.py`) |
 | `p` | a Celery or Django task's positional parameter names, by which the dashboard masks `args` |
 | `f` | the job is a fork (`core/durable/restarts.py`) |
 | `L` | the costs under its limit keys, where they are not 1 |
@@ -28,11 +28,11 @@ import msgpack
 
 from callboard.core.codec import FRAME_MAX_BYTES, SMALL, decode, encode, unpackb
 from callboard.core.definitions.annotations import check_plain
+from callboard.core.definitions.inputs import Input, inputs_of
 from callboard.core.definitions.options import CARRIED, JobOptions
 from callboard.core.definitions.time_zones import ZonedPacker, with_zones
 from callboard.core.errors import CodecError, InvalidArgument, Unserialisable
-from callboard.core.limits.key_spec import Tenant, costs_of, keys_of, merge_costs
-from callboard.core.workflows.inputs import Input, inputs_of
+from callboard.core.storage.key_spec import Tenant, costs_of, keys_of, merge_costs
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

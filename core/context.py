@@ -26,8 +26,8 @@ if TYPE_CHECKING:
     from callboard.core.durable.events import Reply
     from callboard.core.durable.steps import FlowOfRun, Steps
     from callboard.core.execution.stop_signal import StopSignal
-    from callboard.core.limits.key_spec import Tenant
     from callboard.core.records import Token
+    from callboard.core.storage.key_spec import Tenant
 
 T = TypeVar("T")
 P = ParamSpec("P")

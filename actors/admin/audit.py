@@ -9,6 +9,7 @@ from msgspec import structs
 from callboard.core.cluster.command_check import BY_MAX
 from callboard.core.execution.slots import DRAINING, EVERY_NODE
 from callboard.core.kv.values import ByIds
+from callboard.core.leader.stored_retention import read_settings
 from callboard.core.limits.stored_declared import read_sources
 from callboard.core.limits.stored_stops import stop_in_force
 from callboard.core.messages import (
@@ -30,7 +31,6 @@ from callboard.core.messages import (
 from callboard.core.monitoring.changes import SAVED, Changed, record
 from callboard.core.records import CancelResult
 from callboard.core.scheduling import opening_hours
-from callboard.core.storage.stored_retention import read_settings
 from callboard.core.text.printable import printable
 
 if TYPE_CHECKING:

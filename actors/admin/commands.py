@@ -13,6 +13,8 @@ from callboard.core.checks import name_of
 from callboard.core.cluster.command_check import check_command
 from callboard.core.errors import InvalidArgument, NotFound, QueueError, Unavailable
 from callboard.core.leader.due import DUE_TOPIC, due_soon
+from callboard.core.leader.stored_retention import set_rule
+from callboard.core.leader.unused_queues import drop_if_unused
 from callboard.core.limits.stored_declared import override_limit
 from callboard.core.messages import (
     ADMIN_COMMANDS,
@@ -51,13 +53,11 @@ from callboard.core.records import CancelResult, Desired, KeyLimit, QueueLimits
 from callboard.core.scheduling import debounce, opening_hours
 from callboard.core.scheduling.replacements import successors_of
 from callboard.core.scheduling.schedule import pushed_jobs
-from callboard.core.storage.stored_retention import set_rule
-from callboard.core.storage.unused_queues import drop_if_unused
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from callboard.core.execution.recalls import Sleep
+    from callboard.core.commands.recalls import Sleep
     from callboard.core.ports import JobStore
     from callboard.core.ports.operators import ProgressCallback
     from callboard.core.records import NewJob, PushReceipt, ScheduleRow, SessionId
@@ -216,14 +216,14 @@ def _retry_these(store: JobStore, command: RetryJobs) -> Done:
 
 
 def _set_paused(store: JobStore, command: SetPaused, sleep: Sleep | None) -> Done:
-    from callboard.core.execution.recalls import recall_paused  # noqa: PLC0415 - producers don't need it
+    from callboard.core.commands.recalls import recall_paused  # noqa: PLC0415 - producers don't need it
 
     store.set_paused(command.queue, paused=command.paused)
     return Done(text=recall_paused(store, command.queue, sleep).warning) if command.paused else Done()
 
 
 def _stop_key(store: JobStore, command: StopKey, sleep: Sleep | None) -> Done:
-    from callboard.core.execution.recalls import recall_stopped  # noqa: PLC0415 - producers don't need it
+    from callboard.core.commands.recalls import recall_stopped  # noqa: PLC0415 - producers don't need it
     from callboard.core.limits.stored_stops import order_stop  # noqa: PLC0415 - as above
 
     done = order_stop(store, command)
@@ -236,8 +236,8 @@ def _stop_key(store: JobStore, command: StopKey, sleep: Sleep | None) -> Done:
 def _purge(
     store: JobStore, command: PurgeQueue | PurgeTenant, on_progress: ProgressCallback | None, sleep: Sleep | None
 ) -> Done:
+    from callboard.core.commands.recalls import purge  # noqa: PLC0415 - as above
     from callboard.core.durable.sagas import announce_purge, has_waiting_compensations  # noqa: PLC0415 - as above
-    from callboard.core.execution.recalls import purge  # noqa: PLC0415 - as above
 
     tenant = command.tenant if isinstance(command, PurgeTenant) else None
     done = purge(store, command.queue, tenant, on_progress, sleep)
@@ -262,7 +262,7 @@ def _run_bulk(store: JobStore, message: Message, on_progress: ProgressCallback |
         case RetryJobs():
             return _retry_these(store, message)
         case RetryAllFailed(queue, until_ms):
-            from callboard.core.leader.retry_all import retry_all_failed  # noqa: PLC0415 - producers don't need it
+            from callboard.core.commands.retry_all import retry_all_failed  # noqa: PLC0415 - producers don't need it
 
             wrappers = _failed_wrappers(store, queue, until_ms)
             done = retry_all_failed(store, queue, until_ms, on_progress)
@@ -294,7 +294,7 @@ def _set(store: JobStore, message: Message) -> Done:
         case SetRetention(queue, key):
             set_rule(store, queue, key, message.rule)
         case RetryFailed(job_id, token):
-            from callboard.core.leader.retry_now import retry  # noqa: PLC0415 - producers don't need it
+            from callboard.core.commands.retry_now import retry  # noqa: PLC0415 - producers don't need it
 
             retry(store, job_id, token)
             return Done(1)

@@ -24,9 +24,9 @@ if TYPE_CHECKING:
 
     from callboard.actors.framework.directory import Directory
     from callboard.actors.pool.completions import Left, PoolState
+    from callboard.core.cluster.node_usage import NodeUsage
     from callboard.core.config import NodeConfig, PoolConfig
     from callboard.core.execution.meter import Meter
-    from callboard.core.monitoring.node_usage import NodeUsage
     from callboard.core.ports import Clock, ClusterBackend, ExecutorHost, JobStore
     from callboard.core.records import NodeInfo, QueueCounts
 

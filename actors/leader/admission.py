@@ -13,14 +13,13 @@ from callboard.actors.leader.key_loader import KeyLoader
 from callboard.actors.leader.waiter_counts import WaiterCounter
 from callboard.core.cluster.versions import Feature, nodes_without
 from callboard.core.kv.values import Waiters
-from callboard.core.leader.deferred_acks import left_in_batches
 from callboard.core.leader.placement import Admitted, Constraints
 from callboard.core.leader.round_writes import RoundWrite
 from callboard.core.lifecycle import LIVE
 from callboard.core.limits.admission import UNSURVEYED_MAX, Admission
 from callboard.core.limits.aging import aged_heads
+from callboard.core.limits.deferred_acks import left_in_batches
 from callboard.core.limits.free_slots import free_slots
-from callboard.core.limits.permits import FREE, KEYLESS
 from callboard.core.limits.serial import KEPT
 from callboard.core.limits.stored_admission import (
     STARTED,
@@ -32,11 +31,12 @@ from callboard.core.limits.stored_admission import (
     holders_now,
 )
 from callboard.core.limits.stored_stops import tidy_stops
-from callboard.core.limits.wait_lists import TENANT, serial_of_list, unpack_joined
 from callboard.core.records import ADMITTED, GONE, AdmissionStep, JobState, LimitedRow, ListHead
 from callboard.core.scheduling.opening_hours import closed_of, openings
 from callboard.core.storage.change_feed import LIMITED
 from callboard.core.storage.job_states import IDS_MAX, in_parts, states_of
+from callboard.core.storage.key_lists import TENANT, serial_of_list, unpack_joined
+from callboard.core.storage.permits import FREE, KEYLESS
 from callboard.core.storage.wait_lists import ADMIT_LATER
 
 if TYPE_CHECKING:

@@ -6,6 +6,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from callboard.actors.framework.base import DISPATCHER
+from callboard.core import tags
 from callboard.core.durable.events import WakeRequest, call_in, put_call
 from callboard.core.durable.inbox import (
     BY_QUEUE,
@@ -23,7 +24,6 @@ from callboard.core.execution.run_entries import TOPIC
 from callboard.core.kv.kinds import INBOX, MAIL
 from callboard.core.kv.values import Change, Cursor, Expect, InList, Scan
 from callboard.core.lifecycle import FINISHED, LIVE
-from callboard.core.storage import tags
 from callboard.core.storage.change_feed import LIMITED
 from callboard.core.storage.job_states import in_parts, states_of
 

@@ -12,10 +12,10 @@ from callboard.core.durable.dependents import marked
 from callboard.core.durable.ending import Mark, Role
 from callboard.core.durable.sagas import check_now, waiting_for_turns
 from callboard.core.limits.serial import KEPT
-from callboard.core.limits.wait_lists import serial_key, serial_of_list
 from callboard.core.records import JobState, LimitedRow
 from callboard.core.storage.change_feed import LIMITED
 from callboard.core.storage.job_states import in_parts
+from callboard.core.storage.key_lists import serial_key, serial_of_list
 
 if TYPE_CHECKING:
     from collections.abc import Container, Iterable, Sequence

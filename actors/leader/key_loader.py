@@ -8,8 +8,8 @@ from callboard.core.kv.store import scan
 from callboard.core.kv.values import Scan
 from callboard.core.leader.check_budget import CheckBudget
 from callboard.core.limits import stored_admission as stored
-from callboard.core.limits.wait_lists import spec_of
 from callboard.core.storage.job_states import IDS_MAX, in_parts
+from callboard.core.storage.key_lists import spec_of
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable

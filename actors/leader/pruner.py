@@ -10,25 +10,25 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from callboard.actors.framework.base import DISPATCHER
 from callboard.actors.leader.inboxes import InboxSweep
 from callboard.actors.leader.tasks import run_tasks
+from callboard.core import tags
 from callboard.core.celery_broker.results import sweep_results
 from callboard.core.durable import approvals
 from callboard.core.durable.refusals import refused_among
-from callboard.core.durable.refused_jobs import ASK_REFUSED
 from callboard.core.durable.state_expiry import ASK_CURSOR, expire_states
 from callboard.core.errors import QueueError, in_words
-from callboard.core.execution import large_results
 from callboard.core.execution.file_owners import renew_marker
-from callboard.core.execution.large_results import files_of
 from callboard.core.kv.kinds import KINDS
 from callboard.core.kv.values import Change, Sweep
 from callboard.core.leader import batch_size
 from callboard.core.leader.check_budget import SweepBudget
+from callboard.core.leader.stored_retention import ASK_RULES, check_pruned, settings_in
+from callboard.core.leader.unused_queues import drop_unused
 from callboard.core.messages import PruneDue
+from callboard.core.monitoring.refused_jobs import ASK_REFUSED
 from callboard.core.monitoring.store_health import ASK_LAG, health_with, lag_change
-from callboard.core.storage import tags
+from callboard.core.results import large_results
+from callboard.core.results.large_results import files_of
 from callboard.core.storage.prune_scan import PruneScan, Spared
-from callboard.core.storage.stored_retention import ASK_RULES, check_pruned, settings_in
-from callboard.core.storage.unused_queues import drop_unused
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

@@ -5,6 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
+from callboard.core import tags
 from callboard.core.durable import ending, sagas
 from callboard.core.durable.dependents import dependents_among, drop_dependent, drop_mark, put_dependent, put_mark
 from callboard.core.durable.ending import Dependent, Mark, Phase, Role
@@ -17,7 +18,6 @@ from callboard.core.kv.kinds import DATA, SAGA, STEP, UNDO
 from callboard.core.kv.values import NUMBER_MAX, Change, Drop, Expect, InList, Move, Put, Sweep
 from callboard.core.lifecycle import Event
 from callboard.core.records import JobState
-from callboard.core.storage import tags
 from callboard.core.storage.ids import CHILD, COMPENSATIONS
 from callboard.core.storage.job_states import IDS_MAX, in_parts
 from callboard.core.workflows.plan import FlowPlan, Root, encode_plan

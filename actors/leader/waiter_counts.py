@@ -7,7 +7,6 @@ from collections import Counter
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.kv.values import Change
-from callboard.core.limits.wait_lists import spec_of
 from callboard.core.limits.waiter_counts import (
     Names,
     RunnableCount,
@@ -22,6 +21,7 @@ from callboard.core.monitoring.runnable import read_sample
 from callboard.core.monitoring.stored_periods import put_keys
 from callboard.core.ports.operators import WAITING_MAX
 from callboard.core.records import ADMITTED
+from callboard.core.storage.key_lists import spec_of
 from callboard.core.storage.wait_lists import FOR_ADMISSION
 
 if TYPE_CHECKING:

@@ -46,8 +46,8 @@ if TYPE_CHECKING:
 
     from callboard.actors.leader.round_writer import RoundWriter
     from callboard.core.kv.values import KvEntry
-    from callboard.core.ports import FlowStore
     from callboard.core.records import Epoch, FlowChanges
+    from callboard.core.workflows.stored_plans import FlowStore
 
 _CHILD_ENDED: Final = ""
 """The name of a request that is not for an event."""

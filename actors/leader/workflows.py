@@ -16,9 +16,9 @@ from callboard.core.durable.children import parents_of
 from callboard.core.durable.refusals import with_refused_as_waiting
 from callboard.core.durable.sagas import check_parked, checks_now
 from callboard.core.leader.check_budget import CheckBudget
-from callboard.core.leader.deferred_acks import DEFER_MS, ITEMS_MAX, has_only_feed, may_defer
 from callboard.core.leader.round_writes import RoundWrite
 from callboard.core.lifecycle import LIVE
+from callboard.core.limits.deferred_acks import DEFER_MS, ITEMS_MAX, has_only_feed, may_defer
 from callboard.core.records import FlowEnd, JobState
 from callboard.core.storage.change_feed import LIMITED
 from callboard.core.storage.ids import CHILD
@@ -375,7 +375,7 @@ class Flows:
         return left_s if has_only_feed(found) and not found.calls and found.saga_ms is None else 0.0
 
     def _defer_s(self, found: FlowChanges) -> float:
-        """Return for how long these changes may wait for others; see `core/leader/deferred_acks.py`."""
+        """Return for how long these changes may wait for others; see `core/limits/deferred_acks.py`."""
         run_s = self.admission.batches_run_s(found.feed) if has_only_feed(found) else None
         ends = [one for one in found.feed if one.job_id.startswith(LIMITED)] if run_s is None else []
         if (

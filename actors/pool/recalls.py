@@ -1,12 +1,12 @@
-"""A Worker's withdrawal of jobs: those cancelled, or recalled by an admin command (`core/execution/recalls.py`)."""
+"""A Worker's withdrawal of jobs: those cancelled, or recalled by an admin command (`core/commands/recalls.py`)."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
 from callboard.actors.framework.base import Actor, Component, handles
+from callboard.core.commands.recalls import recalls_for
 from callboard.core.errors import QueueError
-from callboard.core.execution.recalls import recalls_for
 from callboard.core.execution.runs import EndKind, RunEnd
 from callboard.core.messages import CancelJobs, RecallsDue, RecallsRead
 from callboard.core.records import AssignedRange, Outcome, OutcomeKind, Token

@@ -20,9 +20,9 @@ from callboard.core.kv.values import ABSENT
 from callboard.core.limits.handover import Handover, PoolKeys, PoolTurns
 from callboard.core.limits.start_permits import return_permit, take_permits
 from callboard.core.limits.stored_admission import PREFETCH_TOPIC
-from callboard.core.limits.wait_lists import spec_of
 from callboard.core.messages import StartsAnswered
 from callboard.core.records import Completed, OutcomeKind, Step
+from callboard.core.storage.key_lists import spec_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Container, Iterable, Mapping, Sequence

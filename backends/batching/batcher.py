@@ -15,7 +15,7 @@ from callboard.core.job import job_here
 if TYPE_CHECKING:
     from callboard.backends.batching.function import BatchFunction
     from callboard.backends.batching.loop_batcher import LoopBatcher
-    from callboard.core.durable.job_warnings import WarningCode
+    from callboard.core.execution.runs import WarningCode
 
 _SHARED_EXECUTORS: Final = ("thread", "asyncio")
 

@@ -33,11 +33,11 @@ from callboard.core.durable.steps import WaitKind
 from callboard.core.errors import InvalidArgument, JobFailed, ResultLost, StoreUnavailable, TimeLimitExceeded
 from callboard.core.execution.error_groups import parts_of
 from callboard.core.execution.result import RESULT_MAX_BYTES, decode_result, encode_returned, reference_in
-from callboard.core.execution.result_types import child_result
 from callboard.core.execution.run_entries import put_saga
 from callboard.core.kv.values import Move, Put
 from callboard.core.lifecycle import LIVE, Event
 from callboard.core.records import JobState
+from callboard.core.results.result_types import child_result
 from callboard.core.workflows.plan import At
 from callboard.core.workflows.progress import plan_of
 from callboard.core.workflows.rerun import fit_for_rerun, mark_cancelled

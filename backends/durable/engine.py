@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from callboard.core.context import JobContext
-    from callboard.core.durable.job_warnings import WarningCode
+    from callboard.core.execution.runs import WarningCode
 
 __all__ = [
     "enter_task",
@@ -85,7 +85,7 @@ def steps_at_end(context: JobContext) -> JobSteps | None:
 
 def result_aside(context: JobContext, data: bytes) -> bytes:
     """Store a large result, waiting for an unavailable store, and return its reference. Raises as `store_large`."""
-    from callboard.core.execution.large_results import store_large  # noqa: PLC0415 - few results are large
+    from callboard.core.results.large_results import store_large  # noqa: PLC0415 - few results are large
 
     return steps_of_run(context).with_retries(
         lambda: store_large(store_of_jobs(), (context.job_id, context.token), data)

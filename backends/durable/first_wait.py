@@ -17,7 +17,7 @@ from callboard.core.durable.events import REUSED
 from callboard.core.durable.steps import step_name
 from callboard.core.errors import InvalidArgument, JobFailed, ResultLost
 from callboard.core.execution.result import decode_result, encode_returned
-from callboard.core.execution.result_types import winner_in
+from callboard.core.results.result_types import winner_in
 from callboard.core.storage.ids import EVENT_NAME
 
 if TYPE_CHECKING:

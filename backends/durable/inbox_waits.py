@@ -16,12 +16,12 @@ from callboard.core.durable.events import Awaited
 from callboard.core.durable.inbox import Inbox, Waiter, ask_messages, inbox_id_of, posted_ms
 from callboard.core.durable.restarts import job_like, job_of
 from callboard.core.durable.steps import WaitKind
-from callboard.core.execution.large_results import store_large
 from callboard.core.execution.result import RESULT_MAX_BYTES, decode_result, encode_returned
 from callboard.core.kv.kinds import INBOX, MAIL
 from callboard.core.kv.values import Change, Drop, InList, Put
 from callboard.core.lifecycle import LIVE
-from callboard.core.limits.wait_lists import tenant_and_keys
+from callboard.core.results.large_results import store_large
+from callboard.core.storage.key_lists import tenant_and_keys
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

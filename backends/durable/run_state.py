@@ -47,8 +47,8 @@ if TYPE_CHECKING:
     from callboard.backends.durable.stream_writer import StreamWriter
     from callboard.backends.durable.value_buffer import ValueBuffer
     from callboard.core.context import JobContext
-    from callboard.core.durable.job_warnings import WarningCode
     from callboard.core.durable.steps import Primitive
+    from callboard.core.execution.runs import WarningCode
 
 T = TypeVar("T")
 _PAUSE_S: Final = 0.5

@@ -31,10 +31,10 @@ from callboard.backends.interpreter.job_threads import follow_anyio, follow_proc
 from callboard.backends.interpreter.process_state import in_loop
 from callboard.backends.interpreter.statements import is_database_error, replaces_interruption
 from callboard.core.definitions.hooks import hooks
-from callboard.core.definitions.step_policy import policy_of
 from callboard.core.durable.attempt_records import CANCELLED, AttemptRecord, CallDetails
 from callboard.core.durable.history_format import Begun, Tries
 from callboard.core.durable.step_arguments import IGNORED, checksums
+from callboard.core.durable.step_policy import policy_of
 from callboard.core.error_record import error_record
 from callboard.core.errors import InvalidArgument, PermanentError, Snooze, StaleToken, StepFailed, TimeLimitExceeded
 from callboard.core.execution.error_groups import decisive

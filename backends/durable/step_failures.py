@@ -39,7 +39,7 @@ from callboard.core.execution.error_groups import parts_of
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
-    from callboard.core.durable.job_warnings import WarningCode
+    from callboard.core.execution.runs import WarningCode
 
 
 class Replay(Protocol):

@@ -13,7 +13,7 @@ from callboard.backends.executors.ports import providers
 from callboard.backends.executors.stop_signal import node_signal
 from callboard.backends.system import NS, boot_ns
 from callboard.core.cluster.versions import Feature, nodes_without
-from callboard.core.durable.history import History
+from callboard.core.durable.history import History, history_in
 from callboard.core.durable.history_format import (
     Begun,
     is_result,
@@ -28,7 +28,6 @@ from callboard.core.execution.run_entries import (
     RETURNED,
     SAGA_CHECK_MS,
     TOPIC,
-    history_in,
     page_id,
     put_saga,
     put_steps,
@@ -347,7 +346,7 @@ class StepHistory(History):
         return self._push_write(entries, jobs)
 
     def _push_write(self, entries: Mapping[str, bytes], jobs: Sequence[NewJob]) -> PageWrite | None:
-        from callboard.core.storage import tags  # noqa: PLC0415 - most jobs with steps have no children
+        from callboard.core import tags  # noqa: PLC0415 - most jobs with steps have no children
 
         tags.index(store_of_jobs(), jobs, tag_time_us())
         with self._lock:
@@ -453,7 +452,7 @@ class StepHistory(History):
 
     def _store_large(self, name: str, new: dict[str, bytes]) -> None:
         """Store a large result separately, and replace it by a reference. A failure does not block other steps."""
-        from callboard.core.execution.large_results import store_large  # noqa: PLC0415 - only needed for such steps
+        from callboard.core.results.large_results import store_large  # noqa: PLC0415 - only needed for such steps
 
         try:
             new[name] = store_large(store_of_jobs(), self.run, new[name], name)

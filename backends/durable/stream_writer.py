@@ -41,7 +41,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Sequence
 
     from callboard.backends.durable.step_history import StepHistory
-    from callboard.core.durable.job_warnings import WarningCode
+    from callboard.core.execution.runs import WarningCode
     from callboard.core.kv.values import KvEntry
     from callboard.core.ports import JobStore
 

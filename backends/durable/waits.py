@@ -233,9 +233,9 @@ def stale(job_id: str) -> StaleToken:
 
 
 def whole_result(data: bytes) -> bytes:
-    """See `callboard.core.execution.large_results.whole`."""
+    """See `callboard.core.results.large_results.whole`."""
     if reference_in(data) is None:
         return data
-    from callboard.core.execution.large_results import whole  # noqa: PLC0415 - only needed for such results
+    from callboard.core.results.large_results import whole  # noqa: PLC0415 - only needed for such results
 
     return whole(store_of_jobs(), data)

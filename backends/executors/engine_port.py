@@ -15,9 +15,9 @@ if TYPE_CHECKING:
     from callboard.core.body import Body
     from callboard.core.context import JobContext
     from callboard.core.definitions.definition import JobDefinition
-    from callboard.core.durable.job_warnings import WarningCode
     from callboard.core.durable.steps import Steps
     from callboard.core.errors import PermanentError
+    from callboard.core.execution.runs import WarningCode
     from callboard.core.ports import JobStore
     from callboard.core.records.jobs import StateSave
 

@@ -36,8 +36,8 @@ from callboard.backends.system import LINUX, peer_uid, user_id
 from callboard.backends.threads import started
 from callboard.core.errors import CodecError, PushOutcomeUnknown, StoreUnavailable, Unserialisable, WriteOutcomeUnknown
 from callboard.core.former_names import former_methods
+from callboard.core.ports.composed import Composed
 from callboard.core.records import Characteristics
-from callboard.core.storage.composed import Composed
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Mapping, Sequence

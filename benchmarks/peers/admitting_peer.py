@@ -87,7 +87,7 @@ def serve() -> None:
     from callboard.actors.leader.workflows import POLL_S  # noqa: PLC0415 - as above
     from callboard.cli.main import main  # noqa: PLC0415 - as above
     from callboard.core.limits.free_slots import FREE_MAX  # noqa: PLC0415 - as above
-    from callboard.core.limits.wait_lists import KEY  # noqa: PLC0415 - as above
+    from callboard.core.storage.key_lists import KEY  # noqa: PLC0415 - as above
 
     unfinished, keys, admit = 0, 0, _redis_round if URL.startswith("redis") else _sql_round
 

@@ -13,12 +13,12 @@ from callboard.core.durable.primitives import WORDING
 from callboard.core.errors import CodecError
 from callboard.core.grants import Link
 from callboard.core.kv.values import LIST_NAME_MAX
-from callboard.core.limits.wait_lists import tenant_and_keys
 from callboard.core.records import JobState
 from callboard.core.scheduling.debounce import find_job
 from callboard.core.scheduling.replacements import with_causes
 from callboard.core.storage.ids import FLOW_NAME
 from callboard.core.storage.job_states import in_parts, states_of
+from callboard.core.storage.key_lists import tenant_and_keys
 from callboard.core.storage.store_clock import instant
 from callboard.core.workflows.progress import plan_of
 from callboard.reads.inboxes import read_inbox

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 from callboard.backends.durable.job_steps import steps_of_run
 from callboard.backends.durable.step_history import store_of_jobs
 from callboard.celery.values import original, plain
+from callboard.core.durable.history import load_history
 from callboard.core.error_record import read_error
-from callboard.core.execution.run_entries import load_history
 from callboard.core.lifecycle import Event
 
 if TYPE_CHECKING:

@@ -16,8 +16,8 @@ from callboard.core.checks import DELAY_MAX_S
 from callboard.core.errors import InvalidArgument, StoreUnavailable
 from callboard.core.job import Job
 from callboard.core.limits.declared import RATE_MAX, limit_of_rate
-from callboard.core.limits.key_spec import KEY_MAX
 from callboard.core.limits.stored_declared import declare_task_limits
+from callboard.core.storage.key_spec import KEY_MAX
 
 if TYPE_CHECKING:
     from callboard.core.context import JobContext

@@ -19,9 +19,9 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
 from callboard.core.codec import decode, encode
 from callboard.core.errors import CodecError, PayloadTooLarge
-from callboard.core.execution.large_results import EXPIRING, PART_BYTES
 from callboard.core.kv.kinds import DATA
 from callboard.core.kv.values import ByIds, Change, Drop, Put
+from callboard.core.results.large_results import EXPIRING, PART_BYTES
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

@@ -20,13 +20,13 @@ from callboard.celery_broker.apps import URL, check_url
 from callboard.celery_broker.internals import cache_result, result_meta
 from callboard.celery_broker.publisher import sending_as, wait_in_task, write_in_task
 from callboard.connections import default_queue
+from callboard.core import tags
 from callboard.core.celery_broker import results
 from callboard.core.celery_broker.names import job_id_of
 from callboard.core.error_record import read_error
 from callboard.core.errors import Conflict, PayloadTooLarge, StoreUnavailable
 from callboard.core.lifecycle import FINISHED
 from callboard.core.records import JobState
-from callboard.core.storage import tags
 from callboard.reads.results import OUTAGE_MAX_S, POLL_S, with_retries
 
 if TYPE_CHECKING:

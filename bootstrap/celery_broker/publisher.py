@@ -17,6 +17,7 @@ from callboard.celery_broker.apps import local_app, options_of
 from callboard.celery_broker.fencing import current_fence
 from callboard.celery_broker.internals import find_task, is_task_running
 from callboard.config.sources import Config
+from callboard.core import tags
 from callboard.core.celery_broker.catalog import TaskOptions, job_of, read_options, write_options
 from callboard.core.celery_broker.large_messages import LargeBody
 from callboard.core.celery_broker.messages import message_of
@@ -24,7 +25,6 @@ from callboard.core.celery_broker.names import digest, later_job_id
 from callboard.core.definitions.options import due_in
 from callboard.core.errors import PayloadTooLarge, QueueFull
 from callboard.core.leader.due import DUE_TOPIC, due_soon
-from callboard.core.storage import tags
 from callboard.reads.results import with_retries
 
 if TYPE_CHECKING:

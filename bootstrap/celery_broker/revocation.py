@@ -13,13 +13,13 @@ from celery.backends.base import DisabledBackend
 from callboard.backends.clock import tag_time_us
 from callboard.celery_broker.apps import local_app
 from callboard.celery_broker.backend import Backend
+from callboard.core import tags
 from callboard.core.celery_broker import catalog, revoked
 from callboard.core.celery_broker.messages import message_of
 from callboard.core.celery_broker.names import job_id_of, later_job_id, unescape
 from callboard.core.kv.values import Change, Move
 from callboard.core.lifecycle import LIVE, Event
 from callboard.core.records import CancelResult, JobState
-from callboard.core.storage import tags
 from callboard.core.storage.job_states import in_parts
 
 if TYPE_CHECKING:

@@ -19,10 +19,10 @@ from callboard.control.commands import this_user
 from callboard.control.copying import copy_between
 from callboard.core.errors import InvalidArgument, QueueError
 from callboard.core.execution import file_owners
-from callboard.core.execution.large_results import LARGE
 from callboard.core.lifecycle import HELD
 from callboard.core.monitoring.changes import Changed, record
 from callboard.core.records import JobState
+from callboard.core.results.large_results import LARGE
 from callboard.core.storage.retention import REDIS_RETENTION
 from callboard.core.text.printable import printable
 from callboard.core.text.typed import bare_address

@@ -6,8 +6,8 @@ from textwrap import indent
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.cli.output import echo, instant, moment
-from callboard.core.durable.step_views import describe_tokens
 from callboard.core.monitoring.history import describe_entry
+from callboard.core.monitoring.step_views import describe_tokens
 from callboard.core.text.printable import first_line, json_text, printable, printable_lines, span, truncated
 from callboard.reads.approvals import summary_of
 from callboard.reads.jobs import shown_value
@@ -15,8 +15,8 @@ from callboard.reads.jobs import shown_value
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from callboard.core.durable.step_views import StepView
     from callboard.core.monitoring.history import Entry
+    from callboard.core.monitoring.step_views import StepView
     from callboard.core.records import JobRecord
     from callboard.reads.steps import RunView
 

@@ -21,13 +21,13 @@ from callboard.connections import put_between
 from callboard.core.body import decode_body
 from callboard.core.errors import CodecError, NotFound, ResultLost, Unsealed, UsageError
 from callboard.core.execution.error_groups import parts_of
-from callboard.core.execution.large_results import whole
 from callboard.core.execution.outcome import QueueDefaults
 from callboard.core.execution.result import decode_result
 from callboard.core.execution.runs import EndKind
 from callboard.core.lifecycle import LIVE
 from callboard.core.records import JobState
 from callboard.core.registry import registry
+from callboard.core.results.large_results import whole
 from callboard.core.scheduling import debounce
 from callboard.core.storage.ids import FLOW_NAME
 from callboard.core.text.printable import printable

@@ -17,9 +17,9 @@ from callboard.config.sources import Config
 from callboard.core.checks import did_you_mean
 from callboard.core.cluster.command_check import check_command
 from callboard.core.errors import InvalidArgument
+from callboard.core.leader.stored_retention import read_settings
 from callboard.core.messages import SetRetention
 from callboard.core.storage.retention import STORE, RetentionRule, age_text
-from callboard.core.storage.stored_retention import read_settings
 from callboard.core.text.printable import printable, quoted
 from callboard.core.text.typed import age_s
 from callboard.reads.retention import deletions

@@ -17,6 +17,7 @@ from callboard.core.cluster.versions import Feature, nodes_without
 from callboard.core.errors import InvalidArgument, NotFound, QueueError
 from callboard.core.execution.runs import SLOTS_MAX
 from callboard.core.execution.slots import shares
+from callboard.core.leader.stored_retention import read_settings
 from callboard.core.limits.wait_reason import short_period_warning
 from callboard.core.messages import (
     AskStatus,
@@ -40,7 +41,6 @@ from callboard.core.records import CancelResult, KeyLimit
 from callboard.core.scheduling import opening_hours
 from callboard.core.scheduling.entry_names import full_name
 from callboard.core.storage.retention import STORE, RetentionRule
-from callboard.core.storage.stored_retention import read_settings
 from callboard.core.text.printable import printable
 from callboard.failed import FailedList
 from callboard.pushes.job_template import new_job_id

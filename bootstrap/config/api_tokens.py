@@ -12,7 +12,7 @@ from callboard.core.checks import flag, name_of, seconds, text
 from callboard.core.errors import InvalidArgument, UsageError
 from callboard.core.grants import LINK_MAX_S, ApiKeys, ApiToken, Link
 from callboard.core.kv.values import LIST_NAME_MAX
-from callboard.core.limits.key_spec import KEY_MAX
+from callboard.core.storage.key_spec import KEY_MAX
 from callboard.core.text.typed import bare
 
 if TYPE_CHECKING:

@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from callboard.control.broadcast_client import BroadcastClient
-    from callboard.core.execution.recalls import Sleep
+    from callboard.core.commands.recalls import Sleep
     from callboard.core.ports import JobStore
     from callboard.core.ports.operators import ProgressCallback
     from callboard.core.records import ScheduleRow

@@ -12,7 +12,6 @@ from callboard.core.durable.history_format import is_result
 from callboard.core.durable.state_owners import SUFFIX
 from callboard.core.durable.steps import steps_of
 from callboard.core.errors import NotFound, QueueError
-from callboard.core.execution.large_results import LARGE, files_of
 from callboard.core.execution.run_entries import undone_id
 from callboard.core.former_names import former_methods
 from callboard.core.kv.kinds import DATA, EVENT, INBOX, OF_A_JOB, REPLACING, SAGA, STATE, STEP, UNDO, WAKES
@@ -31,17 +30,18 @@ from callboard.core.kv.values import (
 )
 from callboard.core.lifecycle import Event
 from callboard.core.records import JobState, PushReceipt
-from callboard.core.storage.tags import TAG, TAGGED
+from callboard.core.results.large_results import LARGE, files_of
+from callboard.core.tags import TAG, TAGGED
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
     from callboard.core.durable.events import Answer
-    from callboard.core.execution.large_results import ResultFiles
     from callboard.core.kv.store import KvStore
     from callboard.core.kv.values import Ask, Found
     from callboard.core.ports import JobStore
     from callboard.core.records import Epoch, JobRecord, NewJob, ScheduleRow, SessionView, Token
+    from callboard.core.results.large_results import ResultFiles
 
 READS: Final = frozenset(
     {

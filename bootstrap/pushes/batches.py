@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.body import body_packer
 from callboard.core.definitions.definition import BoundJob
-from callboard.core.definitions.snapshots import as_yielded
 from callboard.core.errors import InvalidArgument, PushOutcomeUnknown, QueueFull, StoreUnavailable
 from callboard.core.records import NewBatch, NewJobs
+from callboard.core.snapshots import as_yielded
 from callboard.core.storage.batches import cut_into_batches
 from callboard.pushes.job_template import id_of, new_batch_ids, new_job_ids, refuse_debounced
 

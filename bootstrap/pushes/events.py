@@ -6,15 +6,15 @@ from typing import TYPE_CHECKING
 
 from callboard.core.cluster.versions import Feature, nodes_without
 from callboard.core.codec import SEALED
+from callboard.core.commands.retry_now import due_now
 from callboard.core.durable import events
 from callboard.core.durable.children import ask_links
 from callboard.core.durable.events import NO_REPLY, Reach, Reply
-from callboard.core.durable.history import History
+from callboard.core.durable.history import History, load_history
 from callboard.core.errors import CodecError, Conflict, NotFound, UsageError
-from callboard.core.execution.run_entries import load_history, page_id
+from callboard.core.execution.run_entries import page_id
 from callboard.core.kv.kinds import AWAITS, STEP
 from callboard.core.kv.values import ByIds
-from callboard.core.leader.retry_now import due_now
 from callboard.core.lifecycle import LIVE
 from callboard.core.limits.stored_admission import HOLDS
 from callboard.core.records import JobState

@@ -16,10 +16,10 @@ from callboard.core.definitions.named_arguments import named_arguments
 from callboard.core.definitions.options import CARRIED, STORED, check_options, parse_options, patterns_in
 from callboard.core.definitions.signature_compat import AS
 from callboard.core.errors import InvalidArgument
-from callboard.core.limits.key_spec import KeySpec, costs_of, merge_costs, pack_key_spec
 from callboard.core.records import NewJob, UniqueUntil
 from callboard.core.storage.batches import SHARES_MAX_BYTES, batchable
 from callboard.core.storage.ids import COUNTS, FLOW_NAME, MEMBER
+from callboard.core.storage.key_spec import KeySpec, costs_of, merge_costs, pack_key_spec
 from callboard.core.storage.retention import stored_ttl_s
 from callboard.core.text.printable import quoted
 

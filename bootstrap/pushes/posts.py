@@ -7,6 +7,7 @@ import threading
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
+from callboard.core import tags
 from callboard.core.checks import text
 from callboard.core.codec import SEALED
 from callboard.core.durable import inbox as inboxes
@@ -22,11 +23,10 @@ from callboard.core.kv.kinds import INBOX
 from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect, InList, KvEntry, Put, Sweep
 from callboard.core.lifecycle import LIVE
 from callboard.core.limits.stored_admission import HOLDS
-from callboard.core.limits.wait_lists import serial_key, tenant_and_keys
 from callboard.core.records import JobState
 from callboard.core.scheduling.debounce import REQUEST, REQUEST_TTL_MS, WAIT_LIST, find_job
-from callboard.core.storage import tags
 from callboard.core.storage.ids import FLOW_NAME
+from callboard.core.storage.key_lists import serial_key, tenant_and_keys
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

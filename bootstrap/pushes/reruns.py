@@ -7,10 +7,9 @@ from typing import TYPE_CHECKING
 from callboard.core.checks import did_you_mean, text
 from callboard.core.durable import approvals
 from callboard.core.durable.events import event_id
-from callboard.core.durable.history import History
+from callboard.core.durable.history import History, load_history
 from callboard.core.durable.published import drop_values
 from callboard.core.errors import Conflict, NotFound
-from callboard.core.execution.run_entries import load_history
 from callboard.core.kv.kinds import AWAITS, EVENT
 from callboard.core.kv.values import Change, Drop, Move
 from callboard.core.lifecycle import Event

@@ -47,7 +47,7 @@ def write_jobs(store: JobStore, jobs: Sequence[NewJob], firsts: Sequence[NewJob]
 
         receipt = replace.push(store, jobs)
     elif have_tags(firsts):
-        from callboard.core.storage import tags  # noqa: PLC0415 - only needed for such jobs
+        from callboard.core import tags  # noqa: PLC0415 - only needed for such jobs
 
         receipt = tags.push(store, jobs, tag_time_us())
     else:
@@ -73,8 +73,8 @@ def _notify_if_due(store: JobStore, jobs: Sequence[NewJob]) -> None:
 
 def _write_new(store: JobStore, jobs: Sequence[NewJob]) -> PushReceipt:
     """Write jobs if all are new. Raises Conflict otherwise."""
+    from callboard.core import tags  # noqa: PLC0415 - likewise
     from callboard.core.kv.values import Change  # noqa: PLC0415 - keeps a producer's import fast
-    from callboard.core.storage import tags  # noqa: PLC0415 - likewise
 
     tags.index(store, jobs, tag_time_us())
     store.apply_changes([Change(jobs=jobs, fresh=True)], durable=True)

@@ -270,7 +270,7 @@ class QueuePushes(QueueBase):
             )
         if not have_tags(firsts):
             return self.store.push_within(jobs, connection)
-        from callboard.core.storage import tags  # noqa: PLC0415 - only needed for such jobs
+        from callboard.core import tags  # noqa: PLC0415 - only needed for such jobs
 
         return tags.push_within(self.store, jobs, connection, tag_time_us())
 

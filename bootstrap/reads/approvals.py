@@ -15,10 +15,10 @@ from callboard.core.errors import CodecError
 from callboard.core.grants import LINK_MAX_S
 from callboard.core.kv.kinds import APPROVAL, DATA
 from callboard.core.kv.store import entries_by_id
-from callboard.core.limits.wait_lists import tenant_and_keys
 from callboard.core.monitoring.overview import Total
 from callboard.core.monitoring.previews import CUT, MASKED, preview
 from callboard.core.storage.job_states import in_parts
+from callboard.core.storage.key_lists import tenant_and_keys
 from callboard.core.storage.store_clock import instant
 from callboard.core.text.printable import json_text, printable, printable_lines
 

@@ -10,8 +10,8 @@ from callboard.core.durable import state as states
 from callboard.core.errors import CodecError
 from callboard.core.lifecycle import LIVE
 from callboard.core.limits.stored_admission import jobs_with_tickets
-from callboard.core.limits.wait_lists import SERIAL, serial_key
 from callboard.core.records import JobState, ListHead
+from callboard.core.storage.key_lists import SERIAL, serial_key
 from callboard.reads.jobs import records_by_id, views_of
 
 if TYPE_CHECKING:

@@ -7,14 +7,14 @@ from typing import TYPE_CHECKING, Final
 from callboard.core.durable.approvals import prompt_in, question_id
 from callboard.core.durable.events import answer_in
 from callboard.core.durable.history import History as StoredHistory
+from callboard.core.durable.history import load_history
 from callboard.core.durable.job_warnings import warnings_in
-from callboard.core.durable.step_views import steps_and_waits
 from callboard.core.errors import CodecError
-from callboard.core.execution.run_entries import load_history
 from callboard.core.kv.kinds import DATA, EVENT
 from callboard.core.kv.store import entries_by_id
 from callboard.core.kv.values import InList
 from callboard.core.monitoring.history import Entry, History, history_of
+from callboard.core.monitoring.step_views import steps_and_waits
 from callboard.core.storage.ids import flow_of
 
 if TYPE_CHECKING:

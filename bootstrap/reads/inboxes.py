@@ -11,7 +11,7 @@ from callboard.core.execution.result import decode_result
 from callboard.core.kv.kinds import AWAITS, INBOX
 from callboard.core.kv.values import ByIds, InList
 from callboard.core.lifecycle import LIVE
-from callboard.core.limits.wait_lists import serial_key
+from callboard.core.storage.key_lists import serial_key
 
 if TYPE_CHECKING:
     from callboard.core.kv.store import KvStore

@@ -6,6 +6,7 @@ import re
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, Final, cast
 
+from callboard.core import tags
 from callboard.core.body import Body, read_body
 from callboard.core.checks import lookup_id, whole
 from callboard.core.codec import DEPTH_MAX, is_deep
@@ -16,12 +17,11 @@ from callboard.core.error_record import read_error
 from callboard.core.errors import CodecError, NotFound, Unsealed
 from callboard.core.execution.result import decode_result, is_lost, reference_in
 from callboard.core.kv.values import NUMBER_MAX
-from callboard.core.limits.wait_lists import serial_key, spec_of, tenant_and_keys
 from callboard.core.monitoring.job_filter import STATES as STATES  # noqa: PLC0414 - for the lists of jobs
 from callboard.core.records import JobState
 from callboard.core.scheduling.replacements import with_causes
-from callboard.core.storage import tags
 from callboard.core.storage.job_states import in_parts
+from callboard.core.storage.key_lists import serial_key, spec_of, tenant_and_keys
 from callboard.core.storage.store_clock import instant
 from callboard.reads.family import parent_ids
 from callboard.reads.step_search import Match, matching
@@ -31,8 +31,8 @@ if TYPE_CHECKING:
     from datetime import datetime
 
     from callboard.core.durable.job_warnings import JobWarning
-    from callboard.core.durable.step_views import StepView
     from callboard.core.monitoring.job_filter import JobFilter
+    from callboard.core.monitoring.step_views import StepView
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord
 

@@ -10,14 +10,14 @@ from callboard.core.checks import PAGE_MAX
 from callboard.core.kv.values import ByIds, InList
 from callboard.core.limits.declared import LimitSources
 from callboard.core.limits.key_capacity import limit_of
-from callboard.core.limits.permits import keys_in_use
 from callboard.core.limits.stored_admission import HOLDS, SPENT
 from callboard.core.limits.stored_declared import read_sources
 from callboard.core.limits.stored_stops import throttled_in
-from callboard.core.limits.wait_lists import KEY, asked_ms_of, key_of_list, spec_of
 from callboard.core.limits.waiter_counts import Names, narrowed
 from callboard.core.monitoring.waits import key_waits, read_keys
 from callboard.core.records import JobState, KeyStop, ListHead
+from callboard.core.storage.key_lists import KEY, asked_ms_of, key_of_list, spec_of
+from callboard.core.storage.permits import keys_in_use
 from callboard.reads.limit_sources import limit_text
 
 if TYPE_CHECKING:

@@ -12,9 +12,9 @@ from callboard.core.errors import NotFound, StoreUnavailable
 from callboard.core.kv.kinds import INBOX
 from callboard.core.kv.values import InList
 from callboard.core.lifecycle import LIVE
-from callboard.core.limits.wait_lists import serial_key, tenant_and_keys
 from callboard.core.records import JobState
 from callboard.core.storage.ids import FLOW_NAME
+from callboard.core.storage.key_lists import serial_key, tenant_and_keys
 from callboard.reads.results import POLL_S, returned_by
 
 if TYPE_CHECKING:

@@ -271,7 +271,7 @@ def result_of(store: JobStore, record: JobRecord, now_ms: int | None) -> Any:
     if record.result_until_ms is None:
         raise ResultLost(f"job {record.id} completed and keeps no result: it was pushed with result_ttl=0", record.id)
     if record.result is not None:
-        from callboard.core.execution.result_types import returned_in  # noqa: PLC0415 - keeps a producer's import fast
+        from callboard.core.results.result_types import returned_in  # noqa: PLC0415 - keeps a producer's import fast
 
         return returned_in(store, record.result)
     if (store.store_now_ms() if now_ms is None else now_ms) >= record.result_until_ms:

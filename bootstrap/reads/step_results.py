@@ -6,17 +6,17 @@ from typing import TYPE_CHECKING, Any
 
 from callboard.backends.durable.step_values import decode_untyped
 from callboard.core.durable.gathered_results import missing_results
-from callboard.core.durable.history import History
+from callboard.core.durable.history import History, load_history
 from callboard.core.durable.history_format import is_result
 from callboard.core.durable.steps import pack_steps, step_name
 from callboard.core.errors import NotFound
-from callboard.core.execution.large_results import whole
-from callboard.core.execution.result_types import child_result, winner_in
-from callboard.core.execution.run_entries import load_history, watched_id
+from callboard.core.execution.run_entries import watched_id
 from callboard.core.kv.kinds import STEP
 from callboard.core.kv.values import Change, Put
 from callboard.core.lifecycle import LIVE
 from callboard.core.records import JobState
+from callboard.core.results.large_results import whole
+from callboard.core.results.result_types import child_result, winner_in
 from callboard.core.storage.ids import FLOW_NAME
 from callboard.reads.results import returned_by
 from callboard.reads.workflows import steps_of

@@ -5,11 +5,11 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.durable.agent_steps import readable_result
+from callboard.core.durable.history import history_in
 from callboard.core.durable.history_format import whole
-from callboard.core.durable.step_views import AGENT_KINDS, steps_and_waits
-from callboard.core.execution.run_entries import history_in
 from callboard.core.kv.kinds import STEP
 from callboard.core.kv.values import InList
+from callboard.core.monitoring.step_views import AGENT_KINDS, steps_and_waits
 from callboard.core.storage.job_states import in_parts
 from callboard.core.workflows.rerun import remembering
 from callboard.reads.steps import read_run
@@ -17,8 +17,8 @@ from callboard.reads.steps import read_run
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
-    from callboard.core.durable.step_views import StepView
     from callboard.core.monitoring.job_filter import JobFilter
+    from callboard.core.monitoring.step_views import StepView
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord
 

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.durable.children import parent_of
 from callboard.core.durable.sagas import undone_by
-from callboard.core.durable.step_views import HistoryStep, StepError, history_steps, with_state
 from callboard.core.error_record import read_error
 from callboard.core.lifecycle import LIVE
+from callboard.core.monitoring.step_views import HistoryStep, StepError, history_steps, with_state
 from callboard.core.records import JobState
 from callboard.core.scheduling.debounce import find_job
 from callboard.core.storage.job_states import in_parts, states_of
@@ -22,8 +22,8 @@ from callboard.reads.step_results import stored_result
 from callboard.reads.workflows import cause_of, is_flow, steps_of
 
 if TYPE_CHECKING:
-    from callboard.core.durable.step_views import StepView
     from callboard.core.monitoring.history import Entry, History
+    from callboard.core.monitoring.step_views import StepView
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord
 

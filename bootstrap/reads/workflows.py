@@ -5,8 +5,8 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from callboard.core.durable.step_views import StepView as StepView  # noqa: PLC0414 - its public name
 from callboard.core.errors import CodecError, NotFound
+from callboard.core.monitoring.step_views import StepView as StepView  # noqa: PLC0414 - its public name
 from callboard.core.records import JobState
 from callboard.core.storage.ids import FLOW_NAME
 from callboard.core.workflows.additions import more_of
@@ -75,7 +75,7 @@ def step_result(
     store: JobStore, flow_id: str, plan: FlowPlan, name: str, read: Callable[[bytes], Any] | None = None
 ) -> Any:
     """Return what the jobs of a step returned. `read` decodes each result."""
-    from callboard.core.execution.result_types import returned_in  # noqa: PLC0415 - keeps a producer's import fast
+    from callboard.core.results.result_types import returned_in  # noqa: PLC0415 - keeps a producer's import fast
 
     return step_value(store, flow_id, plan, name, read or partial(returned_in, store))
 

@@ -9,14 +9,14 @@ from typing import TYPE_CHECKING, Final
 from callboard.backends.threads import started
 from callboard.core.checks import DELAY_MAX_S
 from callboard.core.errors import QueueError, Unavailable
-from callboard.core.execution.burst import Burst
+from callboard.core.monitoring.burst import Burst
 from callboard.core.monitoring.due_work import describe_left, read_due_work
 
 if TYPE_CHECKING:
     from collections.abc import Generator
 
     from callboard.actors.framework.base import Parts
-    from callboard.core.execution.burst import BurstEnd
+    from callboard.core.monitoring.burst import BurstEnd
     from callboard.core.records import SessionView
     from callboard.runtime.node import Node
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 from callboard.backends.executors.runs.programs import programs_of
 from callboard.backends.system import LINUX, process_usage, proportional_bytes, usable_cores
 from callboard.backends.threads import join_thread, started
-from callboard.core.monitoring.node_usage import INTERVAL_MIN_S, NodeUsage, Reading, interval_s, usage_between
+from callboard.core.cluster.node_usage import INTERVAL_MIN_S, NodeUsage, Reading, interval_s, usage_between
 
 if TYPE_CHECKING:
     from callboard.core.ports import Clock

@@ -13,9 +13,9 @@ from callboard.core.definitions.calls import fields_of
 from callboard.core.definitions.definition import BoundJob, JobDefinition
 from callboard.core.errors import InvalidArgument, UsageError
 from callboard.core.job import Job
-from callboard.core.limits.wait_lists import serial_key, spec_of, tenant_and_keys
 from callboard.core.registry import arguments_of, registry
 from callboard.core.scheduling.replacements import replacements_of
+from callboard.core.storage.key_lists import serial_key, spec_of, tenant_and_keys
 from callboard.jobs import FunctionJob
 from callboard.testing.queues import store_of
 from callboard.testing.report import call_text, listing

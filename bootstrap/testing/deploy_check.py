@@ -14,13 +14,13 @@ from callboard.backends.system import NS, boot_ns
 from callboard.core.body import read_body
 from callboard.core.durable.deploy_findings import FATAL, Finding, Replay, findings_of
 from callboard.core.durable.events import AWAITED_MAX, all_awaited_by, event_id
+from callboard.core.durable.history import load_history
 from callboard.core.durable.history_format import last_calls
 from callboard.core.durable.sagas import stored_compensations
 from callboard.core.durable.sleepers import is_asleep
 from callboard.core.durable.steps import WaitKind
 from callboard.core.errors import CodecError, InvalidArgument, TimeLimitExceeded
 from callboard.core.execution.outcome import QueueDefaults
-from callboard.core.execution.run_entries import load_history
 from callboard.core.execution.runs import EndKind
 from callboard.core.kv.kinds import EVENT
 from callboard.core.kv.store import entries_by_id

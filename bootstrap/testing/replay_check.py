@@ -21,8 +21,8 @@ if TYPE_CHECKING:
 
     from callboard.backends.durable.run_state import DurableCall
     from callboard.core.context import JobContext
-    from callboard.core.durable.job_warnings import WarningCode
     from callboard.core.durable.steps import Primitive
+    from callboard.core.execution.runs import WarningCode
 
 _DIVERGENCES: Final = frozenset({"arguments_changed", "error_incomplete", "stream_reordered"})
 _ADVICE: Final = "take what may change between runs from a step"

@@ -15,11 +15,11 @@ from callboard.core.definitions.options import CARRIED, HEADERS_MAX, STORED, Job
 from callboard.core.definitions.typed_values import without_unset
 from callboard.core.errors import CodecError, Conflict, InvalidArgument, NotFound, QueueError
 from callboard.core.lifecycle import FINISHED
-from callboard.core.limits.key_spec import limit_option
 from callboard.core.monitoring.changes import Changed, record
 from callboard.core.registry import registry
 from callboard.core.scheduling.debounce import find_job
 from callboard.core.storage.ids import is_member
+from callboard.core.storage.key_spec import limit_option
 from callboard.core.text.printable import json_text, truncated
 from callboard.reads.workflows import is_flow
 from callboard.web.access import Role

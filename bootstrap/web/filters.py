@@ -6,9 +6,9 @@ import json
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.errors import CodecError, InvalidArgument
-from callboard.core.limits.wait_lists import tenant_and_keys
 from callboard.core.monitoring.job_filter import STEP_STATES, filter_of
 from callboard.core.monitoring.search import SEARCH_MAX, pairs_of, typed, words_of
+from callboard.core.storage.key_lists import tenant_and_keys
 from callboard.core.workflows.rerun import remembering
 from callboard.reads.steps import read_run
 from callboard.web.activity import ended_jobs
@@ -17,7 +17,7 @@ from callboard.web.redaction import MASK
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
 
-    from callboard.core.durable.step_views import StepView
+    from callboard.core.monitoring.step_views import StepView
     from callboard.core.records import JobRecord
     from callboard.web.page_context import PageContext
     from callboard.web.search import Found, Query

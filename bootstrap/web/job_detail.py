@@ -5,15 +5,14 @@ from __future__ import annotations
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from callboard.core.commands.retry_now import waits_to_retry
 from callboard.core.durable.published import newest_values
 from callboard.core.durable.sleepers import is_asleep, wakes_ms
 from callboard.core.error_record import read_error
 from callboard.core.errors import InvalidArgument, NotFound
 from callboard.core.execution import output
-from callboard.core.leader.retry_now import waits_to_retry
 from callboard.core.leader.unroutable import is_unroutable
 from callboard.core.lifecycle import FINISHED, Event
-from callboard.core.limits.wait_lists import serial_key, tenant_and_keys
 from callboard.core.messages import RetryFailed
 from callboard.core.monitoring.causes import fold_frames
 from callboard.core.monitoring.forecast import ends_ms
@@ -32,6 +31,7 @@ from callboard.core.scheduling.debounce import find_job
 from callboard.core.scheduling.replacements import with_key
 from callboard.core.storage.history import has_slept, may_have_run
 from callboard.core.storage.ids import flow_of, is_member
+from callboard.core.storage.key_lists import serial_key, tenant_and_keys
 from callboard.core.text.printable import span, truncated
 from callboard.reads.inboxes import read_inbox
 from callboard.reads.jobs import option_texts, progress_text, shown_body, shown_result, view_of

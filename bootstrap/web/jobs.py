@@ -4,19 +4,19 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from callboard.core import tags
 from callboard.core.checks import NAME_MAX
 from callboard.core.durable.restarts import repairs_of
 from callboard.core.durable.sleepers import is_asleep
 from callboard.core.error_record import read_error
 from callboard.core.errors import InvalidArgument, NotFound
 from callboard.core.leader.unroutable import is_unroutable
-from callboard.core.limits.wait_lists import key_of_list
 from callboard.core.monitoring.job_waits import attempts_begun, is_unstarted
 from callboard.core.monitoring.search import Term, fits, terms_of, typed, words_of
 from callboard.core.monitoring.waits import key_waits
 from callboard.core.records import JobState
 from callboard.core.scheduling.debounce import find_job
-from callboard.core.storage import tags
+from callboard.core.storage.key_lists import key_of_list
 from callboard.core.storage.wait_lists import FOR_ADMISSION
 from callboard.reads.jobs import STATES, view_of
 from callboard.reads.workflows import is_flow
@@ -32,7 +32,7 @@ from callboard.web.waits import until
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from callboard.core.durable.step_views import StepView
+    from callboard.core.monitoring.step_views import StepView
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord
     from callboard.status import QueueView

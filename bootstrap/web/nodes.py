@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from callboard.core.cluster.node_usage import cpu_text, memory_text
 from callboard.core.monitoring.forecast import ends_ms
 from callboard.core.monitoring.minutes import MINUTE_MS
-from callboard.core.monitoring.node_usage import cpu_text, memory_text
 from callboard.core.monitoring.versions import versions_of
 from callboard.core.text.printable import count, span
 from callboard.reads.jobs import records_by_id

@@ -10,15 +10,15 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from urllib.parse import parse_qsl, urlencode
 
+from callboard.core import tags
 from callboard.core.checks import single_values
 from callboard.core.definitions.argument_keys import stored_tag
 from callboard.core.errors import InvalidArgument
 from callboard.core.kv.values import LIST_NAME_MAX, NUMBER_MAX
-from callboard.core.limits.wait_lists import tenant_and_keys
 from callboard.core.monitoring.job_filter import JobFilter, filter_of, tags_of
 from callboard.core.monitoring.search import SEARCH_MAX, Term, fits, pairs_of, terms_of
 from callboard.core.records import JobState, PageMark
-from callboard.core.storage import tags
+from callboard.core.storage.key_lists import tenant_and_keys
 from callboard.reads.jobs import STATES, count_jobs, records_by_id, scan_newest, view_of
 from callboard.reads.step_search import matching
 from callboard.web.job_texts import value_text
@@ -26,7 +26,7 @@ from callboard.web.job_texts import value_text
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
 
-    from callboard.core.durable.step_views import StepView
+    from callboard.core.monitoring.step_views import StepView
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord, Token
     from callboard.web.page_context import PageContext

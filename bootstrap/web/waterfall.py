@@ -10,12 +10,12 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from zlib import crc32
 
 from callboard.core.durable.attempt_records import CANCELLED
-from callboard.core.durable.step_views import PREVIEW_MAX, describe_tokens
 from callboard.core.errors import CodecError, ResultLost
 from callboard.core.monitoring.causes import fold_frames
 from callboard.core.monitoring.history import describe_entry
 from callboard.core.monitoring.previews import CUT, preview
 from callboard.core.monitoring.search import typed
+from callboard.core.monitoring.step_views import PREVIEW_MAX, describe_tokens
 from callboard.core.monitoring.time_axis import Span, time_axis
 from callboard.core.text.printable import first_line, json_text, printable_lines, span
 from callboard.web import charts
@@ -29,8 +29,8 @@ if TYPE_CHECKING:
 
     from markupsafe import Markup
 
-    from callboard.core.durable.step_views import HistoryStep, StepError, StepView
     from callboard.core.monitoring.causes import TracePart
+    from callboard.core.monitoring.step_views import HistoryStep, StepError, StepView
     from callboard.core.records import JobRecord
     from callboard.reads.steps import RunView
     from callboard.web.page_context import PageContext

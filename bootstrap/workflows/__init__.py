@@ -9,15 +9,15 @@ from typing import TYPE_CHECKING, Any, Final
 
 from callboard.core.checks import did_you_mean, from_now, name_of, several
 from callboard.core.definitions.definition import BoundJob
+from callboard.core.definitions.inputs import StepResult
 from callboard.core.definitions.options import OPTIONS
-from callboard.core.definitions.snapshots import as_yielded
 from callboard.core.durable.approvals import prompt_of
 from callboard.core.durable.steps import step_name
 from callboard.core.errors import InvalidArgument
 from callboard.core.job import Job
+from callboard.core.snapshots import as_yielded
 from callboard.core.storage.ids import EVENT_NAME
 from callboard.core.workflows.event_job import event_job
-from callboard.core.workflows.inputs import StepResult
 from callboard.core.workflows.plan import JOBS_MAX, STEP_NAME_MAX, STEPS_MAX
 from callboard.queue import bound_job
 from callboard.workflows.push import FlowPush

@@ -17,9 +17,9 @@ from callboard.core.durable.step_arguments import child_arguments
 from callboard.core.errors import InvalidArgument, JobFailed, PermanentError
 from callboard.core.job import Job
 from callboard.core.kv.groups import SHARES_MAX_BYTES
-from callboard.core.limits.wait_lists import serial_key
 from callboard.core.records import RESULT_TTL_S, JobState
 from callboard.core.storage.ids import CHILD, COMPENSATION_CHILD, is_compensation
+from callboard.core.storage.key_lists import serial_key
 from callboard.core.storage.retention import as_default_ttl
 from callboard.core.workflows.progress import first_plan
 from callboard.core.workflows.workflow_results import kept_plan, step_value
@@ -34,8 +34,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
     from callboard.core.context import JobContext
-    from callboard.core.limits.key_spec import Tenant
     from callboard.core.records import JobRecord, NewJob
+    from callboard.core.storage.key_spec import Tenant
 
 _LOG: Final = logging.getLogger(__name__)
 _SMALL_MAX: Final = 20

@@ -6,13 +6,13 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.core.body import body_packer, carried
+from callboard.core.definitions.inputs import INPUTS, Input, Source, StepResult, pack_inputs
 from callboard.core.definitions.options import OPTIONS, WORKFLOW_OPTIONS, parse_options
 from callboard.core.errors import InvalidArgument
 from callboard.core.execution.result import encode_result
-from callboard.core.limits.key_spec import keys_of, limit_option, merge_costs, pack_key_spec, unpack_key_spec
 from callboard.core.records import RESULT_TTL_S
 from callboard.core.storage.ids import FLOW_NAME, MEMBER, SINGLE, id_in_step
-from callboard.core.workflows.inputs import INPUTS, Input, Source, StepResult, pack_inputs
+from callboard.core.storage.key_spec import keys_of, limit_option, merge_costs, pack_key_spec, unpack_key_spec
 from callboard.core.workflows.plan import At, StepPlan
 from callboard.core.workflows.progress import pack_body
 from callboard.pushes.job_template import JobTemplate

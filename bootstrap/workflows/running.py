@@ -7,6 +7,7 @@ from dataclasses import replace
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 
+from callboard.core import tags
 from callboard.core.body import read_body
 from callboard.core.durable.children import check_keys_of_ancestors
 from callboard.core.errors import (
@@ -18,11 +19,10 @@ from callboard.core.errors import (
     StaleToken,
     StoreUnavailable,
 )
-from callboard.core.limits.key_spec import limit_option
 from callboard.core.records import RESULT_TTL_S
-from callboard.core.storage import tags
 from callboard.core.storage.ids import MEMBER, flow_of, step_of
 from callboard.core.storage.job_states import in_parts
+from callboard.core.storage.key_spec import limit_option
 from callboard.core.workflows.additions import (
     DIGEST_BYTES,
     check_extension,

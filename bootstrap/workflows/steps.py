@@ -6,14 +6,14 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, cast
 
+from callboard.core.definitions.inputs import StepResult
 from callboard.core.errors import InvalidArgument
-from callboard.core.workflows.inputs import StepResult
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence
 
     from callboard.core.definitions.definition import BoundJob
-    from callboard.core.workflows.inputs import Path
+    from callboard.core.definitions.inputs import Path
 
 _DEPTH_MAX: Final = 16
 """The depth to which lists and dicts are searched for result placeholders."""

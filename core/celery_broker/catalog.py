@@ -6,16 +6,15 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.celery_broker.messages import encode_message
 from callboard.core.celery_broker.names import escape, job_id_of, rate_key
-from callboard.core.checks import DELAY_MAX_S
+from callboard.core.checks import DELAY_MAX_S, PRIORITY_MAX
 from callboard.core.codec import decode, encode
-from callboard.core.definitions.options import PRIORITY_MAX
 from callboard.core.errors import CodecError
 from callboard.core.kv.kinds import CELERY_NODE
 from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect, InList, Put
 from callboard.core.limits.declared import RATE_MAX, limit_of_rate
-from callboard.core.limits.key_spec import KeySpec, pack_key_spec
 from callboard.core.limits.stored_declared import declare_task_limits, declared_keys, read_sources
 from callboard.core.records import KeyLimit, NewJob
+from callboard.core.storage.key_spec import KeySpec, pack_key_spec
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence

@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING, Final
 from callboard.core.celery_broker.messages import BodyReference, check_size, decompress
 from callboard.core.celery_broker.names import job_id_of
 from callboard.core.errors import CodecError
-from callboard.core.execution.large_results import PART_BYTES
 from callboard.core.kv.kinds import CELERY_MESSAGE, DATA
 from callboard.core.kv.values import ByIds, Change, Drop, Put
+from callboard.core.results.large_results import PART_BYTES
 
 if TYPE_CHECKING:
     from callboard.core.celery_broker.messages import Message

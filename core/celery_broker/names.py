@@ -8,7 +8,7 @@ from typing import Final
 
 from callboard.core.checks import NAME_MAX
 from callboard.core.definitions.options import TAG_MAX
-from callboard.core.limits.key_spec import KEY_MAX
+from callboard.core.storage.key_spec import KEY_MAX
 
 _OTHER: Final = re.compile(r"\A[^A-Za-z0-9_]|[^A-Za-z0-9_.:@/+-]")
 _ESCAPED: Final = re.compile(r"(?:_\+[0-9A-F]{2})+")

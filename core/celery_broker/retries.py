@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from callboard.core import tags
 from callboard.core.celery_broker.messages import message_of
 from callboard.core.celery_broker.names import job_id_of
 from callboard.core.records import JobState
-from callboard.core.storage import tags
 
 if TYPE_CHECKING:
     from callboard.core.ports import JobStore

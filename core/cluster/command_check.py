@@ -11,7 +11,6 @@ from callboard.core.codec import FRAME_MAX_BYTES
 from callboard.core.definitions.options import STORED, check_options
 from callboard.core.errors import CodecError, InvalidArgument, PayloadTooLarge
 from callboard.core.execution.runs import SLOTS_MAX
-from callboard.core.limits.key_spec import COST_MAX, KEY_MAX
 from callboard.core.messages import (
     ADMIN_COMMANDS,
     LONG_COMMANDS,
@@ -37,6 +36,7 @@ from callboard.core.messages import (
     StopKey,
     decode_message,
 )
+from callboard.core.storage.key_spec import COST_MAX, KEY_MAX
 from callboard.core.storage.retention import check_rule
 from callboard.core.text.printable import quoted
 

@@ -21,7 +21,7 @@ from callboard.core.body import encode_body, read_body
 from callboard.core.checks import NAME_MAX, did_you_mean
 from callboard.core.definitions.options import TAG_MAX, JobOptions, keys_in, tags_of
 from callboard.core.errors import InvalidArgument, InvalidJob
-from callboard.core.limits.key_spec import COST_MAX, KEY_MAX, keys_of, merge_costs
+from callboard.core.storage.key_spec import COST_MAX, KEY_MAX, keys_of, merge_costs
 from callboard.core.text.printable import quoted
 
 if TYPE_CHECKING:

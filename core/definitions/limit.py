@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 from callboard.core.checks import seconds, text, whole
 from callboard.core.errors import InvalidArgument
-from callboard.core.limits.key_spec import COST_MAX, KEY_MAX
+from callboard.core.storage.key_spec import COST_MAX, KEY_MAX
 
 if TYPE_CHECKING:
     from datetime import timedelta

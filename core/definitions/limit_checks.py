@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.core.definitions.argument_keys import DIGEST_DIGITS, split_pattern
 from callboard.core.errors import InvalidJob
-from callboard.core.limits.key_spec import KEY_MAX
 from callboard.core.records import KeyLimit
+from callboard.core.storage.key_spec import KEY_MAX
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Sequence

@@ -12,8 +12,8 @@ if TYPE_CHECKING:
     from datetime import datetime, timedelta
 
     from callboard.core.definitions.options import Unique
-    from callboard.core.limits.key_spec import Tenant
     from callboard.core.records import Backoff
+    from callboard.core.storage.key_spec import Tenant
 
     def _keyword(*, alias: str, default: None, kw_only: bool) -> Any: ...
 

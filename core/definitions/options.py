@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypedDict, ca
 from callboard.core.checks import (
     DELAY_MAX_S,
     NAME_MAX,
+    PRIORITY_MAX,
     did_you_mean,
     flag,
     from_now,
@@ -23,16 +24,14 @@ from callboard.core.checks import (
 )
 from callboard.core.definitions.limit import Limit, with_plain_keys
 from callboard.core.errors import InvalidArgument, UnknownOption
-from callboard.core.limits.key_spec import HOW_TO_LIMIT, KEY_MAX, Tenant, costs_of, keys_of, looks_like_rate, tenant_of
 from callboard.core.records import Backoff, UniqueUntil
 from callboard.core.records.jobs import UNSET_FACTOR, record
+from callboard.core.storage.key_spec import HOW_TO_LIMIT, KEY_MAX, Tenant, costs_of, keys_of, looks_like_rate, tenant_of
 from callboard.core.text.printable import quoted
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
 
-PRIORITY_MAX: Final = 100
-"""Priorities go from -100 to 100; higher runs first."""
 ATTEMPTS_MAX: Final = 1_000
 FACTOR_MAX: Final = 100.0
 HEADERS_MAX: Final = 32

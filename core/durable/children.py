@@ -12,8 +12,8 @@ from callboard.core.errors import PermanentError
 from callboard.core.kv.kinds import DATA
 from callboard.core.kv.values import ByIds, InList, Put
 from callboard.core.lifecycle import LIVE
-from callboard.core.limits.wait_lists import serial_key
 from callboard.core.storage.ids import CHILD, MEMBER, flow_of
+from callboard.core.storage.key_lists import serial_key
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence

@@ -6,12 +6,25 @@ from typing import TYPE_CHECKING, Final, Generic, NamedTuple, TypeVar
 
 from callboard.core.durable import history_format
 from callboard.core.durable.attempt_records import AttemptRecord, attempt_in
-from callboard.core.durable.history_format import Begun, Tries, begun_of, numbers_of, pack_numbers, tries_of
+from callboard.core.durable.history_format import (
+    Begun,
+    Tries,
+    begun_of,
+    numbers_of,
+    pack_numbers,
+    read_pages,
+    tries_of,
+    whole,
+)
 from callboard.core.durable.steps import ADDED, OURS, Primitive
+from callboard.core.execution.run_entries import page_id
+from callboard.core.kv.kinds import STEP
+from callboard.core.kv.values import InList, KvEntry
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
+    from collections.abc import Callable, Mapping, Sequence
 
+    from callboard.core.kv.store import KvStore
     from callboard.core.kv.values import Drop, Move, Put
 
 T = TypeVar("T")
@@ -140,3 +153,14 @@ class History:
     def add(self, name: str, data: bytes, *also: Put | Drop | Move) -> None:
         """Add an entry by its key."""
         raise NotImplementedError
+
+
+def history_in(job_id: str, entries: Sequence[KvEntry]) -> list[dict[str, bytes]]:
+    """Return the pages among a job's `step` entries, at least one. Raises CodecError."""
+    data = {entry.id: entry.data for entry in entries}
+    return read_pages(lambda page: data.get(page_id(job_id, page)))
+
+
+def load_history(store: KvStore, job_id: str) -> dict[str, bytes]:
+    """Read a job's whole durable history in one request. Raises CodecError."""
+    return whole(history_in(job_id, store.read_entries([InList(STEP, job_id)]).entries[0]))

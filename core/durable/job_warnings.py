@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, Literal, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
+from callboard.core.durable.history import load_history
 from callboard.core.durable.history_format import CLEANUP, WARNING
 from callboard.core.errors import CodecError
-from callboard.core.execution.run_entries import load_history
 from callboard.core.kv.kinds import DATA
 from callboard.core.kv.store import KvStore, entries_by_id
 from callboard.core.kv.values import Put
@@ -16,49 +16,9 @@ from callboard.core.text.printable import storable
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
+    from callboard.core.execution.runs import WarningCode
     from callboard.core.records import JobRecord, Token
 
-WarningCode = Literal[
-    "arguments_changed",
-    "batch_item_changed",
-    "batch_not_shared",
-    "batch_result_mixed",
-    "batch_timeout",
-    "chat_turn_dropped",
-    "child_not_resumed",
-    "child_not_retried",
-    "child_not_undone",
-    "child_order_unknown",
-    "child_outlives_parent",
-    "compensation_not_copied",
-    "context_not_restored",
-    "error_after_commit",
-    "error_incomplete",
-    "event_reused",
-    "kind_changed",
-    "left_running",
-    "messages_reordered",
-    "progress_not_fraction",
-    "provider_refused",
-    "push_dropped",
-    "result_lost",
-    "state_changed_in_step",
-    "step_abandoned",
-    "step_not_retried",
-    "step_options_ignored",
-    "step_overran",
-    "step_skipped",
-    "step_still_running",
-    "step_timeout_too_long",
-    "stream_not_replayed",
-    "stream_reordered",
-    "timeout_ignored",
-    "too_many_warnings",
-    "turn_not_kept",
-    "unreadable",
-    "usage_refused",
-    "write_outside_transaction",
-]
 WARNINGS_MAX: Final = 20
 MESSAGE_MAX: Final = 1_000
 _PREFIX: Final = "warned "

@@ -13,10 +13,12 @@ from hashlib import sha256
 from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
 from callboard.core.body import as_fork, is_fork, read_body
+from callboard.core.commands.retry_now import due_now
 from callboard.core.durable import history_format, streams
 from callboard.core.durable.children import children_among, only_job_of
 from callboard.core.durable.events import awaits_id
 from callboard.core.durable.gathered_results import missing_results
+from callboard.core.durable.history import history_in
 from callboard.core.durable.history_format import begun_of, named, numbers_of, whole, with_entries
 from callboard.core.durable.job_warnings import JobWarning, put_warned
 from callboard.core.durable.primitives import PRIMITIVES, WAITS
@@ -24,24 +26,15 @@ from callboard.core.durable.published import drop_values
 from callboard.core.durable.rewind import open_children, rewind
 from callboard.core.durable.steps import ADDED, OURS, pack_steps, steps_of
 from callboard.core.errors import Conflict, NotFound, QueueError, Unavailable
-from callboard.core.execution import large_results
 from callboard.core.execution.result import RESULT_MAX_BYTES, reference_in
-from callboard.core.execution.run_entries import (
-    SAGA_CHECK_MS,
-    history_in,
-    page_id,
-    put_saga,
-    put_steps,
-    stream_id,
-    undone_id,
-)
+from callboard.core.execution.run_entries import SAGA_CHECK_MS, page_id, put_saga, put_steps, stream_id, undone_id
 from callboard.core.kv.compare_and_set import move_guard
 from callboard.core.kv.kinds import AWAITS, DATA, EVENT, PROGRESS, REFUSED, SAGA, STEP
 from callboard.core.kv.store import entries_by_id
 from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect, InList, Move, Put
-from callboard.core.leader.retry_now import due_now
 from callboard.core.lifecycle import FINISHED, HELD, LIVE, Event
 from callboard.core.records import JobState, NewJob, Token, UniqueUntil
+from callboard.core.results import large_results
 from callboard.core.scheduling.replace import live_holder, push
 from callboard.core.scheduling.replacements import successors_of, with_key
 from callboard.core.storage.batches import unpack_options

@@ -34,11 +34,11 @@ from callboard.core.kv.kinds import DATA, SAGA, STEP, UNDO
 from callboard.core.kv.store import scan
 from callboard.core.kv.values import ABSENT, ByIds, Change, Cursor, Expect, InList, Put, Scan
 from callboard.core.lifecycle import CALLED_OFF, HELD, LIVE
-from callboard.core.limits.wait_lists import is_of_tenant, serial_key
 from callboard.core.records import JobState, NewJob, Step
 from callboard.core.scheduling.stored_cron import job_data, job_in
 from callboard.core.storage.ids import CHILD, COMPENSATIONS, FLOW_NAME, MEMBER, flow_of, is_compensation, is_member
 from callboard.core.storage.job_states import IDS_MAX, in_parts, states_of
+from callboard.core.storage.key_lists import is_of_tenant, serial_key
 from callboard.core.workflows.plan import At, StepPlan
 from callboard.core.workflows.progress import pack_body, plan_of
 

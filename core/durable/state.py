@@ -26,9 +26,9 @@ from callboard.core.execution.run_entries import RETURNED, SAGA_CHECK_MS, put_sa
 from callboard.core.kv.kinds import DATA, STATE, STEP
 from callboard.core.kv.store import scan
 from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect, Put
-from callboard.core.limits.permits import PAUSE_MIN_S
 from callboard.core.records import OutcomeKind
 from callboard.core.records.jobs import StateSave, StateWrite
+from callboard.core.storage.permits import PAUSE_MIN_S
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from callboard.core.durable.state import drops
 from callboard.core.kv.kinds import STATE
 from callboard.core.kv.values import NUMBER_MAX, ByIds, Change, Drop, Expect, InList, Put
+from callboard.core.leader.stored_retention import LEADER_LIST, RETENTION
 from callboard.core.limits.stored_admission import job_with_turn
-from callboard.core.storage.stored_retention import LEADER_LIST, RETENTION
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

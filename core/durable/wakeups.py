@@ -10,10 +10,10 @@ from callboard.core.execution.run_entries import SAGA_CHECK_MS, put_saga
 from callboard.core.kv.kinds import AWAITS, EVENT, WAKES
 from callboard.core.kv.values import ABSENT, Change, Drop, Expect, Move, Put, Sweep
 from callboard.core.lifecycle import LIVE, Event
-from callboard.core.limits.wait_lists import Joined
 from callboard.core.records import JobState
 from callboard.core.storage.change_feed import LIMITED
 from callboard.core.storage.ids import CHILD, is_member
+from callboard.core.storage.key_lists import Joined
 from callboard.core.storage.wait_lists import ADMIT_LATER
 
 if TYPE_CHECKING:

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from callboard.core.body import read_body
 from callboard.core.durable.state_owners import EXACT, folded_labels_of, labels_of
-from callboard.core.limits.wait_lists import serial_key, spec_of, tenant_and_keys
 from callboard.core.storage.ids import FLOW_NAME
+from callboard.core.storage.key_lists import serial_key, spec_of, tenant_and_keys
 
 if TYPE_CHECKING:
     from callboard.core.durable.state_owners import Owners

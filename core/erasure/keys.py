@@ -13,17 +13,17 @@ from callboard.core.errors import CodecError
 from callboard.core.kv.compare_and_set import move_guard
 from callboard.core.kv.kinds import DECLARED, STATE
 from callboard.core.kv.values import Change, Drop
+from callboard.core.leader.stored_retention import read_settings, set_rule
 from callboard.core.limits.stored_admission import ADMISSION_GUARD, LIMIT, RELOAD, SPENT, STOP
 from callboard.core.limits.stored_stops import order_stop, stopped
-from callboard.core.limits.wait_lists import spec_of
 from callboard.core.limits.waiter_counts import Names, erased_keys_item
 from callboard.core.messages import StopKey
 from callboard.core.monitoring import changes, rollups
 from callboard.core.monitoring.minutes import MINUTE, minute_entry
 from callboard.core.monitoring.stored_periods import PERIOD
 from callboard.core.storage.job_states import in_parts
+from callboard.core.storage.key_lists import spec_of
 from callboard.core.storage.retention import RetentionRule
-from callboard.core.storage.stored_retention import read_settings, set_rule
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

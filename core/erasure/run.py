@@ -7,6 +7,7 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from callboard.core import tags
 from callboard.core.durable.primitives import drop_sagas
 from callboard.core.erasure.entries import PAGE, rewrite_entries
 from callboard.core.erasure.keys import KeySearch
@@ -15,13 +16,12 @@ from callboard.core.erasure.search import JobSearch
 from callboard.core.erasure.traces import Traces, erase_caches, wake_parents
 from callboard.core.errors import NotFound, UsageError
 from callboard.core.execution.file_owners import FOREIGN, foreign_files
-from callboard.core.execution.large_results import files_of
 from callboard.core.kv.values import Change, Move
 from callboard.core.lifecycle import LIVE, Event
 from callboard.core.monitoring.changes import some
 from callboard.core.records import JobState
+from callboard.core.results.large_results import files_of
 from callboard.core.scheduling import debounce
-from callboard.core.storage import tags
 from callboard.core.storage.ids import flow_of
 from callboard.core.storage.job_states import in_parts, states_of
 

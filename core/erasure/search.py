@@ -6,6 +6,7 @@ from collections import defaultdict
 from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 
+from callboard.core import tags
 from callboard.core.body import read_body
 from callboard.core.checks import PAGE_MAX
 from callboard.core.codec import SEALED
@@ -22,7 +23,6 @@ from callboard.core.lifecycle import LIVE
 from callboard.core.records import JobState
 from callboard.core.scheduling import debounce
 from callboard.core.scheduling.stored_cron import DEBOUNCED
-from callboard.core.storage import tags
 from callboard.core.storage.ids import FLOW_NAME, flow_of, is_member
 from callboard.core.storage.job_states import in_parts
 from callboard.core.workflows.progress import plan_of

@@ -10,21 +10,31 @@ from callboard.core.durable.events import waiter_of
 from callboard.core.durable.primitives import PRIMITIVES
 from callboard.core.durable.wakeups import WakeSnapshot, is_on_its_way, wake_up
 from callboard.core.erasure.entries import PAGE, all_entries, rewrite_entries
-from callboard.core.execution import large_results
-from callboard.core.execution.large_results import LARGE, files_of, kept_in
 from callboard.core.kv.compare_and_set import move_guard
-from callboard.core.kv.kinds import AWAITS, CAUSES, CELERY_CHORD, CELERY_MESSAGE, CELERY_RESULT, EVENT, REPLACING, WAKES
+from callboard.core.kv.kinds import (
+    AWAITS,
+    CAUSES,
+    CELERY_CHORD,
+    CELERY_MESSAGE,
+    CELERY_RESULT,
+    EVENT,
+    PLAN,
+    REPLACING,
+    WAKES,
+)
 from callboard.core.kv.values import ByIds, Change, Drop, Sweep
 from callboard.core.limits.serial import KEPT
 from callboard.core.limits.stored_admission import ADMISSION_GUARD, HOLDS, RELOAD, TURN, holds_of
-from callboard.core.limits.wait_lists import serial_of_list, unpack_joined
 from callboard.core.limits.waiter_counts import WAITER_COUNTS
 from callboard.core.records import JobState
+from callboard.core.results import large_results
+from callboard.core.results.large_results import LARGE, files_of, kept_in
 from callboard.core.scheduling.debounce import REQUEST
 from callboard.core.storage.change_feed import LIMITED
 from callboard.core.storage.ids import MEMBER, flow_of, is_member
 from callboard.core.storage.job_states import in_parts, states_of
-from callboard.core.workflows.stored_plans import PLAN, RESULT
+from callboard.core.storage.key_lists import serial_of_list, unpack_joined
+from callboard.core.workflows.stored_plans import RESULT
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Sequence

@@ -20,8 +20,8 @@ from callboard.core.execution.batch_copies import (
 if TYPE_CHECKING:
     from collections.abc import Container
 
-    from callboard.core.durable.job_warnings import WarningCode
     from callboard.core.execution.batching import BatchOptions
+    from callboard.core.execution.runs import WarningCode
 
 _REMEDY: Final = "return a list with one result or exception for each item, in the same order"
 

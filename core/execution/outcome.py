@@ -20,9 +20,9 @@ from callboard.core.errors import Snooze
 from callboard.core.execution.runs import EndKind, RunEnd
 from callboard.core.leader.unroutable import unroutable_list
 from callboard.core.lifecycle import isolated
-from callboard.core.limits.permits import AGAIN_S, PAUSE_MIN_S
 from callboard.core.records import Backoff, ErrorRecord, Held, Outcome, OutcomeKind, Step, TakenJob
 from callboard.core.storage.payload_keys import needed
+from callboard.core.storage.permits import AGAIN_S, PAUSE_MIN_S
 
 UNKNOWN_JOB_DELAY_S: Final = 5.0
 """The delay before reassigning an isolated job that this node does not define or can't decrypt.

@@ -50,7 +50,7 @@ class Packed(NamedTuple):
 
 
 class Reference(NamedTuple):
-    """A reference to a large result; see `core/execution/large_results.py`.
+    """A reference to a large result; see `core/results/large_results.py`.
 
     Attributes:
         name: The name of its key-value entries or its file.

@@ -6,17 +6,15 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 from callboard.core.checks import PAGE_MAX
 from callboard.core.codec import decode_or_none, encode
-from callboard.core.durable.history_format import read_pages, whole
 from callboard.core.kv.kinds import DATA, PROGRESS, SAGA, STEP
 from callboard.core.kv.store import KvStore
-from callboard.core.kv.values import ByIds, Change, InList, Put
+from callboard.core.kv.values import ByIds, Change, Put
 from callboard.core.records import ProgressView, Token
 from callboard.core.storage.history import has_slept
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from callboard.core.kv.values import KvEntry
     from callboard.core.records import JobRecord, Progress, RunRecord, SessionId, TakenJob
 
 RETURNED: Final = b"returned"
@@ -76,17 +74,6 @@ class RunEntries(KvStore, Protocol):
 def page_id(job_id: str, page: int) -> str:
     """Return the entry id of a page of a job's history."""
     return f"{job_id} {page}" if page else job_id
-
-
-def history_in(job_id: str, entries: Sequence[KvEntry]) -> list[dict[str, bytes]]:
-    """Return the pages among a job's `step` entries, at least one. Raises CodecError."""
-    data = {entry.id: entry.data for entry in entries}
-    return read_pages(lambda page: data.get(page_id(job_id, page)))
-
-
-def load_history(store: KvStore, job_id: str) -> dict[str, bytes]:
-    """Read a job's whole durable history in one request. Raises CodecError."""
-    return whole(history_in(job_id, store.read_entries([InList(STEP, job_id)]).entries[0]))
 
 
 def watched_id(job_id: str) -> str:

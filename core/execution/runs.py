@@ -1,7 +1,7 @@
 """The records that an executor sends to its Worker: ends of executions, and events of worker processes."""
 
 from enum import IntEnum
-from typing import Final, NamedTuple
+from typing import Final, Literal, NamedTuple
 
 from callboard.core.records import ErrorRecord, Token
 from callboard.core.records.jobs import StateSave
@@ -86,3 +86,46 @@ class ChildEvent(NamedTuple):
     pid: int
     token: Token | None
     fields: dict[str, str | int | float | bool | None]
+
+
+WarningCode = Literal[
+    "arguments_changed",
+    "batch_item_changed",
+    "batch_not_shared",
+    "batch_result_mixed",
+    "batch_timeout",
+    "chat_turn_dropped",
+    "child_not_resumed",
+    "child_not_retried",
+    "child_not_undone",
+    "child_order_unknown",
+    "child_outlives_parent",
+    "compensation_not_copied",
+    "context_not_restored",
+    "error_after_commit",
+    "error_incomplete",
+    "event_reused",
+    "kind_changed",
+    "left_running",
+    "messages_reordered",
+    "progress_not_fraction",
+    "provider_refused",
+    "push_dropped",
+    "result_lost",
+    "state_changed_in_step",
+    "step_abandoned",
+    "step_not_retried",
+    "step_options_ignored",
+    "step_overran",
+    "step_skipped",
+    "step_still_running",
+    "step_timeout_too_long",
+    "stream_not_replayed",
+    "stream_reordered",
+    "timeout_ignored",
+    "too_many_warnings",
+    "turn_not_kept",
+    "unreadable",
+    "usage_refused",
+    "write_outside_transaction",
+]

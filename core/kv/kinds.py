@@ -161,3 +161,6 @@ KINDS: Final = {
 """`docs/internals/storage.md` names the files that define them."""
 OF_A_JOB: Final = tuple(name for name, kind in KINDS.items() if kind.end is End.WITH_JOB)
 """Kinds whose list is a job's id. They are deleted when it is pruned, purged or forgotten. Writers must name it."""
+
+PLAN: Final = "plan"
+"""The entry kind for a workflow's plan. Its position is the time of the next check, or `URGENT`."""

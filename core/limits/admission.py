@@ -33,25 +33,12 @@ from callboard.core.limits.backlogs import Turn
 from callboard.core.limits.free_slots import FreeSlots, spare_capacity
 from callboard.core.limits.holder_checks import DEPLOY_MAX_MS, HolderChecks, can_be_withdrawn, is_unroutable
 from callboard.core.limits.key_capacity import BATCH, KeyCapacity, Reservations
-from callboard.core.limits.key_spec import pack_key_spec
 from callboard.core.limits.key_turns import KeyTurns
-from callboard.core.limits.permits import (
-    ASKS,
-    AWAITS_RATE,
-    FREE,
-    KEYLESS,
-    PENDING,
-    PREFETCHED,
-    UNTOUCHED,
-    USED,
-    is_permit_taken,
-    is_prefetched,
-    without_late_promotion,
-    without_permit,
-)
 from callboard.core.limits.prefetch import KeyPrefetch
 from callboard.core.limits.serial import SerialKeys
-from callboard.core.limits.wait_lists import (
+from callboard.core.limits.waiting_jobs import WaitingJobs
+from callboard.core.records import ADMITTED, GONE, AdmissionStep, AdmissionView, JobState, LimitedRow, ListHead
+from callboard.core.storage.key_lists import (
     NO_TICKET,
     RESTS,
     SERIAL,
@@ -66,15 +53,28 @@ from callboard.core.limits.wait_lists import (
     spec_of,
     wait_list_of,
 )
-from callboard.core.limits.waiting_jobs import WaitingJobs
-from callboard.core.records import ADMITTED, GONE, AdmissionStep, AdmissionView, JobState, LimitedRow, ListHead
+from callboard.core.storage.key_spec import pack_key_spec
+from callboard.core.storage.permits import (
+    ASKS,
+    AWAITS_RATE,
+    FREE,
+    KEYLESS,
+    PENDING,
+    PREFETCHED,
+    UNTOUCHED,
+    USED,
+    is_permit_taken,
+    is_prefetched,
+    without_late_promotion,
+    without_permit,
+)
 from callboard.core.storage.wait_lists import ADMIT_LATER
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping, Sequence
 
-    from callboard.core.limits.key_spec import KeySpec
     from callboard.core.records import JobRecord, NamedAssignment, Survey
+    from callboard.core.storage.key_spec import KeySpec
 
 _UNSERVED_MAX: Final = 20
 """Tenants' jobs that are admitted while no node serves their queue, so that the queue shows that it needs one."""

@@ -11,8 +11,8 @@ from itertools import groupby, islice
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.limits.stored_admission import heads_of
-from callboard.core.limits.wait_lists import asked_ms_of, has_woken, next_level, spec_of
 from callboard.core.records import ListHead
+from callboard.core.storage.key_lists import asked_ms_of, has_woken, next_level, spec_of
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

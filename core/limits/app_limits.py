@@ -11,8 +11,8 @@ from callboard.core.limits.declared import Declaration, LimitSources
 from callboard.core.limits.stored_admission import HOLDS
 from callboard.core.limits.stored_declared import declared_keys, read_sources, update_sources
 from callboard.core.limits.stored_stops import revoke_permits
-from callboard.core.limits.wait_lists import spec_of
 from callboard.core.records import KeyStop, ListHead
+from callboard.core.storage.key_lists import spec_of
 from callboard.core.storage.wait_lists import FOR_ADMISSION
 
 if TYPE_CHECKING:

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from heapq import heappop, heappush
 from typing import TYPE_CHECKING, NamedTuple
 
-from callboard.core.limits.wait_lists import TENANT
+from callboard.core.storage.key_lists import TENANT
 
 if TYPE_CHECKING:
     from collections.abc import Collection

@@ -15,14 +15,14 @@ from collections import Counter
 from math import inf
 from typing import TYPE_CHECKING, Final
 
-from callboard.core.limits.wait_lists import asked_ms_of, has_woken
+from callboard.core.storage.key_lists import asked_ms_of, has_woken
 from callboard.core.storage.placement import AGING_STRICT_S, rank, woken_rank
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Container, Mapping, Sequence
 
-    from callboard.core.limits.key_spec import KeySpec
     from callboard.core.records import Survey, Waiter
+    from callboard.core.storage.key_spec import KeySpec
 
 FREE_MAX: Final = 1_000
 """The most slots of a queue that one round fills."""

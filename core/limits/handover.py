@@ -11,13 +11,13 @@ from heapq import merge
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.caches import transient_cache
-from callboard.core.limits.permits import keys_awaited
+from callboard.core.storage.permits import keys_awaited
 
 if TYPE_CHECKING:
     from collections.abc import Container, Iterable
 
-    from callboard.core.limits.key_spec import KeySpec
     from callboard.core.records import Held, Token
+    from callboard.core.storage.key_spec import KeySpec
 
 PATIENCE_S: Final = 2.0
 """Maximum time for which a prefetched job waits on a node before returning to its wait list."""

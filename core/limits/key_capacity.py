@@ -7,12 +7,12 @@ from math import ceil
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.codec import decode_or_none, encode
-from callboard.core.limits.key_spec import COST_MAX
 from callboard.core.limits.loaded_keys import LoadedKeys
-from callboard.core.limits.permits import PENDING
 from callboard.core.limits.stops import Stops
-from callboard.core.limits.wait_lists import spec_of
 from callboard.core.records import AdmissionView, KeyLimit, KeyRow, LimitedRow
+from callboard.core.storage.key_lists import spec_of
+from callboard.core.storage.key_spec import COST_MAX
+from callboard.core.storage.permits import PENDING
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Mapping, Sequence

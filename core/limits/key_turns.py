@@ -6,7 +6,7 @@ from enum import IntEnum, auto
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.limits.key_capacity import BATCH
-from callboard.core.limits.wait_lists import (
+from callboard.core.storage.key_lists import (
     KEY,
     RESTS,
     SERIAL,

@@ -21,18 +21,18 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from callboard.core.leader.placement import KeyAffinity
 from callboard.core.leader.pools import Pool, pool_views, without_prefetched
 from callboard.core.limits.handover import OVERTAKE_MAX_S, PER_HOLDER_MAX
-from callboard.core.limits.permits import ASKS, FREE, GAVE, is_prefetched, keys_awaited, promoted
 from callboard.core.limits.prefetch_routing import PrefetchRouting
 from callboard.core.limits.prefetch_rules import PrefetchRules
-from callboard.core.limits.wait_lists import spec_of
 from callboard.core.records import ADMITTED, AdmissionStep, JobState, LimitedRow
+from callboard.core.storage.key_lists import spec_of
+from callboard.core.storage.permits import ASKS, FREE, GAVE, is_prefetched, keys_awaited, promoted
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping
 
     from callboard.core.limits.key_capacity import KeyCapacity, Reservations
-    from callboard.core.limits.key_spec import KeySpec
     from callboard.core.records import NamedAssignment, Survey
+    from callboard.core.storage.key_spec import KeySpec
 
 BRIEF_MS: Final = 1_000
 """Bound of a short job, from admission until its end is processed. It doubles for one that had to wait for another."""

@@ -11,13 +11,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from callboard.core.limits.permits import PENDING, keys_awaited
+from callboard.core.storage.permits import PENDING, keys_awaited
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
 
     from callboard.core.limits.key_capacity import KeyCapacity, Reservations
-    from callboard.core.limits.key_spec import KeySpec
+    from callboard.core.storage.key_spec import KeySpec
 
 
 class PrefetchRules:

@@ -14,8 +14,8 @@ from operator import attrgetter, itemgetter
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.limits.loaded_keys import LoadedKeys
-from callboard.core.limits.wait_lists import NO_TICKET, spec_of
 from callboard.core.records import Ticket
+from callboard.core.storage.key_lists import NO_TICKET, spec_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Container, Iterable, Mapping, Sequence

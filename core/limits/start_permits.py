@@ -1,4 +1,4 @@
-"""A node's operations on the entries of admitted jobs, before and after they start. See `core/limits/permits.py`."""
+"""A node's operations on the entries of admitted jobs, before and after they start. See `core/storage/permits.py`."""
 
 from __future__ import annotations
 
@@ -6,8 +6,11 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from callboard.core.kv.values import ABSENT, ByIds, Change, Expect
 from callboard.core.limits.handover import PATIENCE_S, chains_of
-from callboard.core.limits.key_spec import pack_key_spec
-from callboard.core.limits.permits import (
+from callboard.core.limits.stored_admission import HOLDS, STARTED, holds_of, put_flags, put_holds
+from callboard.core.storage.change_feed import LIMITED
+from callboard.core.storage.key_lists import spec_of
+from callboard.core.storage.key_spec import pack_key_spec
+from callboard.core.storage.permits import (
     ASKS,
     FREE,
     GAVE,
@@ -19,9 +22,6 @@ from callboard.core.limits.permits import (
     taken_over,
     without_permit,
 )
-from callboard.core.limits.stored_admission import HOLDS, STARTED, holds_of, put_flags, put_holds
-from callboard.core.limits.wait_lists import spec_of
-from callboard.core.storage.change_feed import LIMITED
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Container, Iterable, Mapping, Sequence

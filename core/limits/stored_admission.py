@@ -1,6 +1,6 @@
 """The stored state of limits and tenant fairness. `core/limits/admission.py` decides which jobs to admit.
 
-A job pushed with `NewJob.gate` joins a wait list (`core/limits/wait_lists.py`), which the change feed reports. Once
+A job pushed with `NewJob.gate` joins a wait list (`core/storage/key_lists.py`), which the change feed reports. Once
 admitted, it has a `holds` entry and behaves like any other job. When it ends or waits for a retry, the change feed
 reports that with LIMITED before its id.
 """
@@ -31,7 +31,6 @@ from callboard.core.kv.values import (
 )
 from callboard.core.lifecycle import LIVE, Event
 from callboard.core.limits.key_capacity import RateWindow
-from callboard.core.limits.permits import FREE, PENDING, is_prefetched, is_promoted
 from callboard.core.limits.serial import KEPT
 from callboard.core.records import (
     ADMITTED,
@@ -48,6 +47,7 @@ from callboard.core.records import (
 )
 from callboard.core.storage.change_feed import LIMITED
 from callboard.core.storage.job_states import IDS_MAX, StateReader, in_parts, states_of
+from callboard.core.storage.permits import FREE, PENDING, is_prefetched, is_promoted
 from callboard.core.storage.wait_list_reads import WaitListStore
 from callboard.core.storage.wait_lists import ADMIT_LATER, FOR_ADMISSION
 
@@ -58,7 +58,7 @@ if TYPE_CHECKING:
     from callboard.core.records import AdmissionStep, Epoch
 
 HOLDS: Final = "holds"
-"""An admitted job. The data is `LimitedRow.key_spec`, and the position holds the flags of `core/limits/permits.py`."""
+"""An admitted job. The data is `LimitedRow.key_spec`, and the position holds the flags of `core/storage/permits.py`."""
 PREFETCH_TOPIC: Final = "successors"
 """The topic that is notified when the leader or an operator changes a prefetched job's flags."""
 STARTED: Final = JobState.ASSIGNED

@@ -17,7 +17,6 @@ from callboard.core.kv.compare_and_set import GUARD, ask_guard, decide_and_write
 from callboard.core.kv.store import scan
 from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect, InList, Put
 from callboard.core.limits.key_capacity import RateWindow
-from callboard.core.limits.permits import UNTOUCHED, USED, without_permit
 from callboard.core.limits.stops import describe_stop, ends_ms
 from callboard.core.limits.stored_admission import (
     ADMISSION_GUARD,
@@ -35,10 +34,11 @@ from callboard.core.limits.stored_admission import (
     topics_for,
     write_limit,
 )
-from callboard.core.limits.wait_lists import spec_of
 from callboard.core.messages import Done, StopKey
 from callboard.core.records import KeyStop
 from callboard.core.storage.job_states import IDS_MAX, in_parts
+from callboard.core.storage.key_lists import spec_of
+from callboard.core.storage.permits import UNTOUCHED, USED, without_permit
 from callboard.core.text.printable import printable, span
 
 if TYPE_CHECKING:
@@ -46,7 +46,7 @@ if TYPE_CHECKING:
 
     from callboard.core.kv.store import KvStore
     from callboard.core.kv.values import Found, KvEntry
-    from callboard.core.limits.key_spec import KeySpec
+    from callboard.core.storage.key_spec import KeySpec
 
 STOPS_MAX: Final = 1_000
 """The maximum number of keys and key prefixes that are stopped at once."""

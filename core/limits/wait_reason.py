@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.limits.key_capacity import BATCH, RateWindow, limit_of, needed
 from callboard.core.limits.stops import Stops, describe_stop
-from callboard.core.limits.wait_lists import (
+from callboard.core.storage.key_lists import (
     key_of_list,
     queue_of_slot_list,
     resting_queue,

@@ -12,9 +12,9 @@ import msgspec
 
 from callboard.core.codec import decode_or_none, encode
 from callboard.core.kv.values import ByIds, Put
-from callboard.core.limits.wait_lists import key_of_list, queue_of_list, tenant_of_list, tenant_under_key
 from callboard.core.records import JobState
 from callboard.core.storage.change_feed import LIMITED
+from callboard.core.storage.key_lists import key_of_list, queue_of_list, tenant_of_list, tenant_under_key
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence

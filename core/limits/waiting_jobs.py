@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.core.limits.backlogs import Backlogs, Turn
 from callboard.core.limits.deferred_lists import DeferredLists, FirstJob
-from callboard.core.limits.wait_lists import (
+from callboard.core.records import AdmissionStep, AdmissionView, LimitedRow
+from callboard.core.storage.key_lists import (
     KEY,
     RESTS,
     TENANT,
@@ -21,7 +22,6 @@ from callboard.core.limits.wait_lists import (
     spec_of,
     wait_list_of,
 )
-from callboard.core.records import AdmissionStep, AdmissionView, LimitedRow
 from callboard.core.storage.wait_lists import ADMIT_LATER
 
 if TYPE_CHECKING:
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
     from callboard.core.limits.prefetch import KeyPrefetch
     from callboard.core.limits.serial import SerialKeys
-    from callboard.core.limits.wait_lists import Joined
+    from callboard.core.storage.key_lists import Joined
 
 FIRST_TURNS: Final = 20
 """Maximum turns at once for a wait list whose weight is still unknown, and may be small."""

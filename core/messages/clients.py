@@ -6,10 +6,10 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
+from callboard.core.cluster.node_usage import NodeUsage
 from callboard.core.execution.readiness import Readiness
 from callboard.core.messages.base import Message, message
 from callboard.core.messages.commands import ADMIN_COMMANDS, AdoptCluster
-from callboard.core.monitoring.node_usage import NodeUsage
 from callboard.core.records import NewJob, PoolReport
 
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from callboard.core.limits.wait_lists import SERIAL, TENANT
 from callboard.core.limits.wait_reason import HoldReason
 from callboard.core.monitoring.waits import key_waits
 from callboard.core.ports.operators import WAITING_MAX
+from callboard.core.storage.key_lists import SERIAL, TENANT
 from callboard.core.storage.wait_lists import span_of
 
 if TYPE_CHECKING:

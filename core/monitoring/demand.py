@@ -11,11 +11,10 @@ from typing import TYPE_CHECKING, Final
 from callboard.core.checks import PAGE_MAX
 from callboard.core.errors import InvalidSchedule
 from callboard.core.execution.slots import wanted
-from callboard.core.kv.kinds import SAGA, WAKES
+from callboard.core.kv.kinds import PLAN, SAGA, WAKES
 from callboard.core.kv.values import NUMBER_MAX, InList
 from callboard.core.lifecycle import LIVE
 from callboard.core.limits.stored_admission import load_tickets
-from callboard.core.limits.wait_lists import serial_of_list, spec_of
 from callboard.core.limits.wait_reason import HoldReason
 from callboard.core.monitoring.waits import count_runnable, read_keys
 from callboard.core.records import JobState, ListHead, PageMark
@@ -24,8 +23,9 @@ from callboard.core.scheduling.cron import next_after, parse
 from callboard.core.scheduling.opening_hours import closed_of, openings
 from callboard.core.storage.change_feed import LIMITED
 from callboard.core.storage.job_states import states_of
+from callboard.core.storage.key_lists import serial_of_list, spec_of
 from callboard.core.storage.wait_lists import ADMIT_LATER, FOR_ADMISSION, LATER
-from callboard.core.workflows.stored_plans import PLAN, URGENT
+from callboard.core.workflows.stored_plans import URGENT
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Sequence

@@ -14,9 +14,9 @@ from callboard.core.checks import did_you_mean, lookup_id, seconds, several
 from callboard.core.definitions.argument_keys import stored_tag
 from callboard.core.durable.steps import step_name
 from callboard.core.errors import CodecError, InvalidArgument
-from callboard.core.limits.wait_lists import is_of_tenant
 from callboard.core.monitoring.search import SEARCH_MAX, Term, fits
 from callboard.core.records import JobState
+from callboard.core.storage.key_lists import is_of_tenant
 from callboard.core.storage.wrappers import is_wrapper
 from callboard.core.text.typed import age_s, duration_s
 

@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from callboard.core.durable.sleepers import due_ms_of
 from callboard.core.leader.unroutable import is_unroutable
 from callboard.core.lifecycle import Event
-from callboard.core.limits.wait_lists import asked_ms_of
 from callboard.core.records import JobState
 from callboard.core.storage.history import INTERRUPTIONS, may_have_run
+from callboard.core.storage.key_lists import asked_ms_of
 from callboard.core.storage.wait_lists import ADMIT_LATER, FOR_ADMISSION
 from callboard.core.text.printable import span
 

@@ -13,10 +13,13 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from callboard.core.checks import PAGE_MAX
 from callboard.core.kv.values import ByIds, InList
 from callboard.core.limits.key_capacity import RateWindow, limit_of, needed
-from callboard.core.limits.permits import PENDING, keys_in_use
 from callboard.core.limits.stored_admission import HOLDS, LIMIT, SPENT, STOP, keys_in, load_tickets
 from callboard.core.limits.stored_stops import STOPS_MAX
-from callboard.core.limits.wait_lists import (
+from callboard.core.limits.wait_reason import Keys
+from callboard.core.monitoring.waiting import Wait, asked_ms, earliest
+from callboard.core.ports.operators import WAITING_MAX
+from callboard.core.records import ListHead
+from callboard.core.storage.key_lists import (
     TENANT,
     key_of_list,
     queue_of_list,
@@ -25,18 +28,15 @@ from callboard.core.limits.wait_lists import (
     serial_of_list,
     spec_of,
 )
-from callboard.core.limits.wait_reason import Keys
-from callboard.core.monitoring.waiting import Wait, asked_ms, earliest
-from callboard.core.ports.operators import WAITING_MAX
-from callboard.core.records import ListHead
+from callboard.core.storage.permits import PENDING, keys_in_use
 from callboard.core.storage.wait_lists import ADMIT_LATER
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping, Sequence
 
-    from callboard.core.limits.key_spec import KeySpec
     from callboard.core.ports import JobStore
     from callboard.core.records import KeyLimit, Waiter
+    from callboard.core.storage.key_spec import KeySpec
 
 LISTS_MAX: Final = 1_000
 _JOBS_MAX: Final = 1_000

@@ -5,11 +5,11 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
-from callboard.core.durable.refused_jobs import ASK_REFUSED, RefusedJobs, count_refused
 from callboard.core.errors import QueueError
 from callboard.core.kv.values import ByIds, Change, Drop, Put
+from callboard.core.leader.stored_retention import ASK_RULES, LEADER_LIST, RETENTION, settings_in
+from callboard.core.monitoring.refused_jobs import ASK_REFUSED, RefusedJobs, count_refused
 from callboard.core.ports.upkeep import ServerLoad
-from callboard.core.storage.stored_retention import ASK_RULES, LEADER_LIST, RETENTION, settings_in
 from callboard.core.text.printable import printable, span
 
 if TYPE_CHECKING:

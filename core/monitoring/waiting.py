@@ -11,12 +11,12 @@ from collections import Counter
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from callboard.core.limits.wait_lists import SERIAL, TENANT, asked_ms_of, is_slot_list, key_of_list
 from callboard.core.monitoring.job_waits import waiting_since_ms
 from callboard.core.ports.operators import WAITING_MAX
 from callboard.core.records import JobState
 from callboard.core.scheduling.opening_hours import Opening, waiting_since
 from callboard.core.storage.ids import FLOW_NAME, flow_of
+from callboard.core.storage.key_lists import SERIAL, TENANT, asked_ms_of, is_slot_list, key_of_list
 from callboard.core.storage.wait_lists import ADMIT_LATER, FLOW, FOR_ADMISSION, LATER, STEP
 from callboard.core.storage.wrappers import is_wrapper
 

@@ -13,7 +13,6 @@ from callboard.core.checks import PAGE_MAX
 from callboard.core.kv.values import NUMBER_MAX, ByIds, InList
 from callboard.core.limits.stored_admission import LIMIT, SPENT, STOP, keys_in
 from callboard.core.limits.stored_stops import STOPS_MAX
-from callboard.core.limits.wait_lists import KEY, RESTS, asked_ms_of
 from callboard.core.limits.wait_reason import Keys
 from callboard.core.limits.waiter_counts import (
     ASK_COUNTS,
@@ -45,6 +44,7 @@ from callboard.core.ports.operators import WAITING_MAX
 from callboard.core.records import JobState, ListHead, PageMark, SpanCount, Waiter
 from callboard.core.scheduling.opening_hours import Opening, closed_of, openings
 from callboard.core.storage.ids import flow_of
+from callboard.core.storage.key_lists import KEY, RESTS, asked_ms_of
 from callboard.core.storage.wait_lists import ADMIT_LATER, FLOW, FOR_ADMISSION, LATER, STEP, UNROUTABLE, span_of
 
 if TYPE_CHECKING:

@@ -13,13 +13,13 @@ from callboard.core.leader.isolation import ALONE_S
 from callboard.core.leader.outliers import queues_of, without
 from callboard.core.leader.unroutable import awaited, is_unroutable, missing, serves, takes, unroutable_list
 from callboard.core.lifecycle import LIVE, Event, isolated
-from callboard.core.limits.wait_lists import resting_queue
 from callboard.core.limits.wait_reason import describe_wait
 from callboard.core.monitoring.family import Remedy, describe_remedy
 from callboard.core.monitoring.job_waits import waiting_since_ms
 from callboard.core.records import JobState, SessionId, Survey, UnroutableGroup, UnroutableJobs
 from callboard.core.scheduling import debounce
 from callboard.core.storage.ids import FLOW_NAME, flow_of
+from callboard.core.storage.key_lists import resting_queue
 from callboard.core.storage.wait_lists import is_unfinished_fork
 from callboard.core.text.printable import elapsed, first_line, first_names, span
 from callboard.core.workflows.wait_reason import describe_waiting

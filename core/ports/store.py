@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Protocol
 
 from callboard.core.kv.store import KvStore
+from callboard.core.ports.composed import Composed
 from callboard.core.ports.operators import BoardStore, OperatorStore
 from callboard.core.ports.upkeep import UpkeepStore
-from callboard.core.storage.composed import Composed
 from callboard.core.storage.end_errors import CLOSED
 from callboard.core.storage.queues import QueueStore
 from callboard.core.storage.wait_list_reads import WaitListStore

@@ -63,8 +63,8 @@ class LimitedRow(NamedTuple):
 
     Attributes:
         list_name: Its wait list, or ADMITTED if it holds its keys or was prefetched.
-        position: Its position, lowest first. For an admitted job, the flags of `core/limits/permits.py`.
-        key_spec: Its keys and tenant; see `core/limits/key_spec.py`.
+        position: Its position, lowest first. For an admitted job, the flags of `core/storage/permits.py`.
+        key_spec: Its keys and tenant; see `core/storage/key_spec.py`.
     """
 
     id: str

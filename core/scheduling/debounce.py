@@ -28,9 +28,9 @@ from callboard.core.errors import CodecError, PushOutcomeUnknown, QueueFull, Sto
 from callboard.core.kv.compare_and_set import decide_and_write, move_guard
 from callboard.core.kv.store import scan
 from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect, InList, Put
-from callboard.core.limits.wait_lists import is_of_tenant
 from callboard.core.records import CancelResult, JobRecord, JobState
 from callboard.core.scheduling.stored_cron import DEBOUNCED, WRITTEN, job_data, job_in
+from callboard.core.storage.key_lists import is_of_tenant
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -197,7 +197,7 @@ def release_due(store: JobStore, epoch: Epoch) -> Released:
 
 def _index(store: JobStore, jobs: Sequence[NewJob]) -> None:
     if any(may_have_tags(job.body) for job in jobs):
-        from callboard.core.storage import tags  # noqa: PLC0415 - only needed for such jobs
+        from callboard.core import tags  # noqa: PLC0415 - only needed for such jobs
 
         tags.index(store, jobs)
 

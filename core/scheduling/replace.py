@@ -10,6 +10,7 @@ from contextlib import nullcontext, suppress
 from itertools import groupby
 from typing import TYPE_CHECKING, Final
 
+from callboard.core import tags
 from callboard.core.durable.children import ancestors_of
 from callboard.core.errors import Conflict, WriteOutcomeUnknown
 from callboard.core.execution.run_entries import TOPIC, put_saga
@@ -23,7 +24,6 @@ from callboard.core.records import JobState, PushReceipt
 from callboard.core.scheduling import replacements
 from callboard.core.scheduling.replacements import NO_PUSHER, Pusher, Replacement, Request, put_replacement
 from callboard.core.scheduling.stored_cron import WRITTEN
-from callboard.core.storage import tags
 from callboard.core.storage.ids import flow_of
 from callboard.core.storage.job_states import states_of
 from callboard.core.storage.push_errors import after_push, may_be_pushed

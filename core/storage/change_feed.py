@@ -1,7 +1,7 @@
 """The change feed: job changes that the leader must see. The store records each in the transaction that makes it.
 
 Only the leader advances workflows (`core/workflows/progress.py`) and admits jobs with keys
-(`core/limits/admission.py`). A job that joins a wait list for admission is reported as `core.limits.wait_lists.Joined`.
+(`core/limits/admission.py`). A job that joins a wait list for admission is reported as `core.storage.key_lists.Joined`.
 """
 
 from __future__ import annotations

@@ -10,7 +10,6 @@ from callboard.core.errors import InvalidArgument
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from callboard.core.ports import JobStore
 
 PLAIN: Final = "plain"
 """The word in a list of keys that allows plaintext, while older jobs are still being processed."""
@@ -115,7 +114,7 @@ class KeyFingerprints(Protocol):
         ...
 
 
-def sealing_of(store: JobStore) -> KeyFingerprints | None:
+def sealing_of(store: object) -> KeyFingerprints | None:
     """Return the encryption interface of a store that was opened with a payload key, or None."""
     found: KeyFingerprints | None = getattr(store, "sealing", None)
     return found
@@ -136,7 +135,7 @@ def needed(body: bytes) -> str:
     return UNSEALED if body == WITHHELD else mark(body[len(SEALED) : len(SEALED) + KEY_ID_BYTES])
 
 
-def marks_of(store: JobStore) -> tuple[str, ...]:
+def marks_of(store: object) -> tuple[str, ...]:
     """Return the fingerprints of a node with this store. Without a payload key, that is only `UNSEALED`."""
     found: tuple[str, ...] = getattr(store, "opens", (UNSEALED,))
     return found

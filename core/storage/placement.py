@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.lifecycle import Event, isolated
-from callboard.core.limits.wait_lists import first_wait_list
 from callboard.core.records import JobState
 from callboard.core.storage.history import is_woken
 from callboard.core.storage.ids import FLOW_NAME, is_member
+from callboard.core.storage.key_lists import first_wait_list
 from callboard.core.storage.wait_lists import ADMIT_LATER, ALONE, FLOW, LATER, STEP
 
 if TYPE_CHECKING:

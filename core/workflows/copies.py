@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING
 import msgpack
 
 from callboard.core.codec import decode, encode
+from callboard.core.definitions.inputs import INPUTS, inputs_of, pack_inputs
 from callboard.core.errors import CodecError
 from callboard.core.storage.ids import is_member, within
-from callboard.core.workflows.inputs import INPUTS, inputs_of, pack_inputs
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from callboard.core.durable.history import load_history
 from callboard.core.durable.steps import ADDED
 from callboard.core.errors import CodecError
-from callboard.core.execution.run_entries import load_history
 from callboard.core.kv.kinds import STEP
 from callboard.core.kv.values import ByIds
 from callboard.core.lifecycle import FINISHED

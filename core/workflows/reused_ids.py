@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from callboard.core.errors import Conflict
+from callboard.core.kv.kinds import PLAN
 from callboard.core.kv.values import ABSENT, Change, Drop, Expect, Move, Sweep
 from callboard.core.lifecycle import LIVE, Event
 from callboard.core.records import JobState
@@ -16,13 +17,14 @@ from callboard.core.storage.ids import FLOW_NAME, MEMBER, flow_of
 from callboard.core.storage.job_states import in_parts
 from callboard.core.workflows.plan import At
 from callboard.core.workflows.progress import flows_of, plan_of
-from callboard.core.workflows.stored_plans import PLAN, RESULT
+from callboard.core.workflows.stored_plans import RESULT
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from callboard.core.ports import FlowStore, JobStore
+    from callboard.core.ports import JobStore
     from callboard.core.records import Epoch, FlowChanges, FlowRow, JobChange, JobRecord
+    from callboard.core.workflows.stored_plans import FlowStore
 
 
 def remove_earlier_jobs(store: JobStore, job_ids: Sequence[str]) -> None:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 from callboard.core.errors import Conflict
 from callboard.core.execution.run_entries import stream_id, undone_id
-from callboard.core.kv.kinds import AWAITS, DATA, PROGRESS, SAGA, STEP, WAKES
+from callboard.core.kv.kinds import AWAITS, DATA, PLAN, PROGRESS, SAGA, STEP, WAKES
 from callboard.core.kv.store import KvStore
 from callboard.core.kv.values import ABSENT, AckChanges, ByIds, Change, Drop, Expect, InList, Move, Put, Sweep
 from callboard.core.lifecycle import Event
@@ -27,8 +27,6 @@ if TYPE_CHECKING:
     from callboard.core.kv.values import KvEntry, Waiters
     from callboard.core.records import Epoch, FlowMove, JobRecord, NewJob, Token
 
-PLAN: Final = "plan"
-"""The entry kind for a workflow's plan. Its position is the time of the next check, or `URGENT`."""
 URGENT: Final = 0
 """The position of a plan that is checked at once. Other checks are routine, and may be long overdue."""
 RESULT: Final = "result"

@@ -7,26 +7,27 @@ from functools import cache, partial
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.core.codec import SEALED
+from callboard.core.definitions.inputs import Source, read_inputs, value_of
 from callboard.core.errors import CodecError, ResultLost
-from callboard.core.execution.large_results import whole
 from callboard.core.execution.result import reference_in
+from callboard.core.kv.kinds import PLAN
 from callboard.core.kv.values import ByIds
 from callboard.core.records import FlowRow, JobState
+from callboard.core.results.large_results import whole
 from callboard.core.storage.ids import MEMBER, SINGLE, flow_of
 from callboard.core.storage.job_states import in_parts
 from callboard.core.storage.payload_keys import sealing_of
 from callboard.core.workflows.additions import all_results
-from callboard.core.workflows.inputs import Source, read_inputs, value_of
 from callboard.core.workflows.plan import FlowPlan, Root
 from callboard.core.workflows.progress import first_plan, flows_of, plan_of
-from callboard.core.workflows.stored_plans import PLAN, RESULT
+from callboard.core.workflows.stored_plans import RESULT
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
 
+    from callboard.core.definitions.inputs import Input
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord
-    from callboard.core.workflows.inputs import Input
 
 _CHANGES_MAX: Final = 100
 _CHANGES_PER_JOB: Final = 8

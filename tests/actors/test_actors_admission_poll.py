@@ -9,7 +9,7 @@ from postgresqlkit import opened, prepare
 from servers import shared
 
 from callboard.actors.leader import workflows
-from callboard.core.limits.key_spec import KeySpec, pack_key_spec
+from callboard.core.storage.key_spec import KeySpec, pack_key_spec
 
 
 def test_the_change_feed_is_polled_while_notifications_are_unreliable(bench, monkeypatch):

@@ -12,9 +12,9 @@ from callboard.actors.pool.run_reporter import RunReporter
 from callboard.core.errors import StoreUnavailable
 from callboard.core.execution.runs import EndKind, RunEnd
 from callboard.core.limits import handover, key_capacity, prefetch, start_permits
-from callboard.core.limits.key_spec import KeySpec, pack_key_spec
-from callboard.core.limits.permits import USED
 from callboard.core.records import JobState, KeyLimit, NewJob
+from callboard.core.storage.key_spec import KeySpec, pack_key_spec
+from callboard.core.storage.permits import USED
 
 JOBS = 10
 IDS = [f"j{number}" for number in range(JOBS)]

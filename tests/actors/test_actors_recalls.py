@@ -9,9 +9,9 @@ from kit import eventually
 
 from callboard.actors.admin.commands import execute
 from callboard.core.execution.prefetch import Supply
-from callboard.core.limits.key_spec import KeySpec, pack_key_spec
 from callboard.core.messages import PurgeQueue, SetPaused, StopKey
 from callboard.core.records import JobState, KeyLimit
+from callboard.core.storage.key_spec import KeySpec, pack_key_spec
 
 IDS = ["j0", "j1", "j2"]
 

@@ -7,8 +7,8 @@ from kit import eventually
 
 from callboard.actors.pool import start_permits
 from callboard.core.errors import StoreUnavailable
-from callboard.core.limits.key_spec import KeySpec, pack_key_spec
 from callboard.core.records import KeyLimit, NewJob
+from callboard.core.storage.key_spec import KeySpec, pack_key_spec
 
 IDS = ["a", "b", "c"]
 

@@ -11,8 +11,8 @@ from callboard.actors.leader.admission import AdmissionControl
 from callboard.actors.leader.workflows import Flows
 from callboard.core.errors import StoreUnavailable
 from callboard.core.limits import handover, serial
-from callboard.core.limits.key_spec import KeySpec, pack_key_spec
 from callboard.core.records import JobState
+from callboard.core.storage.key_spec import KeySpec, pack_key_spec
 
 IDS = [f"j{number}" for number in range(10)]
 

@@ -13,7 +13,7 @@ from servers import shared
 from callboard.actors.leader.rounds import Rounds
 from callboard.backends.store.sql import leader_wait
 from callboard.backends.store.sql.node import NodePart
-from callboard.core.limits.key_spec import KeySpec, Tenant, pack_key_spec
+from callboard.core.storage.key_spec import KeySpec, Tenant, pack_key_spec
 
 
 class Cluster:

@@ -14,10 +14,10 @@ from callboard.backends.durable.run_state import DurableCall, RunState
 from callboard.backends.durable.step_calls import StepCall
 from callboard.backends.durable.value_buffer import ValueBuffer
 from callboard.backends.executors.runs.job_runner import Run
+from callboard.core.commands import retry_now
 from callboard.core.durable import ending, restarts
 from callboard.core.durable.events import Receiver
 from callboard.core.durable.primitives import PRIMITIVES
-from callboard.core.leader import retry_now
 from callboard.core.scheduling import replace
 
 SEEDS = range(3000)

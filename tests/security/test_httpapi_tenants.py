@@ -22,10 +22,10 @@ from callboard.celery import beat
 from callboard.config.api_tokens import make_token
 from callboard.core.durable.sagas import undo_workflow_id
 from callboard.core.errors import Conflict
-from callboard.core.limits.wait_lists import tenant_and_keys
 from callboard.core.registry import registry
 from callboard.core.scheduling.debounce import find_job
 from callboard.core.scheduling.schedule import tick_job_id
+from callboard.core.storage.key_lists import tenant_and_keys
 from callboard.workflows import children
 
 SEEDS = int(os.environ.get("TENANT_SEEDS", "40"))

@@ -15,8 +15,8 @@ from callboard.backends.executors.pools.pending_jobs import _precedes
 from callboard.core.config import PoolConfig
 from callboard.core.execution.prefetch import Expectations
 from callboard.core.execution.runs import EndKind, RunEnd
-from callboard.core.limits.key_spec import KeySpec, Tenant, merge_costs, pack_key_spec
 from callboard.core.records import Desired, ErrorRecord, KeyLimit, NewJob, QueueShare, TakenJobs
+from callboard.core.storage.key_spec import KeySpec, Tenant, merge_costs, pack_key_spec
 from callboard.testing.simulation import executor, node
 from callboard.testing.simulation.announcing_store import new_store
 from callboard.testing.simulation.lease import Lease

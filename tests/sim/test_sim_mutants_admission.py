@@ -8,9 +8,9 @@ from callboard.actors.leader import admission as leader_admission
 from callboard.core.limits import admission, start_permits
 from callboard.core.limits.admission import Admission
 from callboard.core.limits.key_capacity import KeyCapacity, RateWindow
-from callboard.core.limits.permits import Start
-from callboard.core.limits.wait_lists import KEY, TENANT
 from callboard.core.records import ADMITTED, JobState
+from callboard.core.storage.key_lists import KEY, TENANT
+from callboard.core.storage.permits import Start
 
 
 def rule_1_what_has_ended_holds_its_key(patch):

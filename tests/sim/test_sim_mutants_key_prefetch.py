@@ -8,10 +8,10 @@ from callboard.actors.pool import permit_reports
 from callboard.core.limits import handover, start_permits
 from callboard.core.limits.handover import PoolKeys
 from callboard.core.limits.key_capacity import KeyCapacity
-from callboard.core.limits.key_spec import KeySpec
-from callboard.core.limits.permits import Start, is_prefetched
 from callboard.core.limits.prefetch import KeyPrefetch
 from callboard.core.limits.prefetch_rules import PrefetchRules
+from callboard.core.storage.key_spec import KeySpec
+from callboard.core.storage.permits import Start, is_prefetched
 from callboard.testing.simulation.run import has_prefetching
 
 SEEDS = tuple(filter(has_prefetching, range(400)))

@@ -6,7 +6,7 @@ from simmutants import check_apply, each, expect_caught
 
 from callboard.actors.admin import commands
 from callboard.backends.store.memory.table import Table, UniqueKeys
-from callboard.core.execution import recalls
+from callboard.core.commands import recalls
 from callboard.core.leader import placement
 from callboard.core.limits import admission
 from callboard.core.limits.admission import Admission

@@ -9,9 +9,9 @@ from callboard.core.durable import state
 from callboard.core.limits import stored_admission as admission
 from callboard.core.limits.admission import Admission
 from callboard.core.limits.handover import PoolTurns
-from callboard.core.limits.wait_lists import NO_TICKET, SERIAL, spec_of
 from callboard.core.records import FinishReceipt, Outcome, OutcomeKind
 from callboard.core.storage import placement
+from callboard.core.storage.key_lists import NO_TICKET, SERIAL, spec_of
 from callboard.testing.simulation.run import has_entities
 
 SEEDS = tuple(filter(has_entities, range(1_000)))

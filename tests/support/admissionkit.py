@@ -6,7 +6,6 @@ from storekit import Rig, job
 
 from callboard.actors.leader import workflows
 from callboard.actors.leader.admission import AdmissionControl
-from callboard.core.limits.key_spec import KeySpec, Tenant, pack_key_spec
 from callboard.core.limits.stored_stops import order_stop
 from callboard.core.messages import StopKey
 from callboard.core.records import (
@@ -14,6 +13,7 @@ from callboard.core.records import (
     JobState,
     NewJob,
 )
+from callboard.core.storage.key_spec import KeySpec, Tenant, pack_key_spec
 
 S = JobState
 

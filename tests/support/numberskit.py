@@ -9,7 +9,6 @@ from pasts import leaders_minute, pools_minute, write
 
 from callboard.core.body import encode_body
 from callboard.core.error_record import encode_error
-from callboard.core.limits.key_spec import KeySpec, pack_key_spec
 from callboard.core.records import (
     Assignment,
     ErrorRecord,
@@ -23,6 +22,7 @@ from callboard.core.records import (
     QueueShare,
     TermClaim,
 )
+from callboard.core.storage.key_spec import KeySpec, pack_key_spec
 
 
 def read(html, between=""):

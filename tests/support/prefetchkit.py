@@ -8,10 +8,10 @@ from admissionkit import Leader
 from storekit import Rig, job, pools
 
 from callboard.core.limits.handover import Handover
-from callboard.core.limits.key_spec import KeySpec, Tenant, pack_key_spec
-from callboard.core.limits.permits import USED, is_prefetched
 from callboard.core.limits.start_permits import hand_over, take_permits
 from callboard.core.records import KeyLimit, NewJob, NodeInfo, TakenJob
+from callboard.core.storage.key_spec import KeySpec, Tenant, pack_key_spec
+from callboard.core.storage.permits import USED, is_prefetched
 
 NAMES = "abcdefghij"
 

@@ -8,8 +8,8 @@ from typing import Any
 from admissionkit import Leader
 from storekit import Rig, ids, job
 
-from callboard.core.limits.key_spec import KeySpec, Tenant, pack_key_spec
 from callboard.core.records import NewJob, OutcomeKind
+from callboard.core.storage.key_spec import KeySpec, Tenant, pack_key_spec
 from callboard.why import reason_of
 
 

@@ -20,11 +20,11 @@ from workflowkit import jobs_of, step
 from callboard.actors.leader import workflows
 from callboard.actors.leader.admission import AdmissionControl
 from callboard.core.errors import QueueError
-from callboard.core.limits.key_spec import KeySpec, Tenant, pack_key_spec
-from callboard.core.limits.wait_lists import unpack_joined
 from callboard.core.records import JobState, KeyLimit, NewJobs, Outcome, OutcomeKind
 from callboard.core.storage.change_feed import LIMITED
 from callboard.core.storage.ids import flow_of, is_member
+from callboard.core.storage.key_lists import unpack_joined
+from callboard.core.storage.key_spec import KeySpec, Tenant, pack_key_spec
 from callboard.core.workflows.plan import At
 from callboard.core.workflows.progress import all_to_check, moves_of, pack_addition
 

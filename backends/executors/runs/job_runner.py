@@ -428,7 +428,7 @@ class Run(Execution):
         """Load the arguments that are results of other jobs. Raises PermanentError, and as `read_from`."""
         body = self.read
         if body is not None and body.inputs:
-            from callboard.core.execution.result_types import as_taken  # noqa: PLC0415 - for jobs of workflows alone
+            from callboard.core.results.result_types import as_taken  # noqa: PLC0415 - for jobs of workflows alone
             from callboard.core.workflows.workflow_results import read_from  # noqa: PLC0415 - as above
 
             packed, types = read_from(engine.store_of_jobs(), body.inputs), self.definition.annotations.types

@@ -21,10 +21,10 @@ from callboard.core.kv.rules import (
 )
 from callboard.core.kv.values import ABSENT, JOINED_MAX, AckChanges, Found, KvEntry, Waiters, WriteResult
 from callboard.core.leader.direct_dispatch import may_dispatch_child
-from callboard.core.limits.wait_lists import unpack_joined
 from callboard.core.records import JobState
 from callboard.core.storage.change_feed import LIMITED
 from callboard.core.storage.ids import flow_of
+from callboard.core.storage.key_lists import unpack_joined
 from callboard.core.storage.placement import Spot
 
 from .base import MemoryBase

@@ -28,7 +28,6 @@ from callboard.core.lifecycle import (
     transition,
 )
 from callboard.core.limits.stored_admission import put_holds
-from callboard.core.limits.wait_lists import KEY, RESTS, TENANT
 from callboard.core.records import ErrorRecord, JobState, RunRecord, Step, Token, UniqueUntil
 from callboard.core.storage.assignments import parts_of
 from callboard.core.storage.batches import BatchOptions, pack_options
@@ -36,6 +35,7 @@ from callboard.core.storage.change_feed import LIMITED, concerns_workflows
 from callboard.core.storage.end_errors import node_lost, node_stopped
 from callboard.core.storage.history import add_run
 from callboard.core.storage.ids import FLOW_NAME, is_member
+from callboard.core.storage.key_lists import KEY, RESTS, TENANT
 from callboard.core.storage.placement import AGING_STRICT_S, Placed, Spot, ready_spot
 from callboard.core.storage.wait_lists import ADMIT_LATER, FLOW, LATER, STEP, state_in
 
@@ -80,7 +80,7 @@ class OldKeySpec(NamedTuple):
 
     Attributes:
         list_name: Its wait list: "" if it was admitted, "!" if it was in none.
-        key_spec: See `core/limits/key_spec.py`.
+        key_spec: See `core/storage/key_spec.py`.
     """
 
     list_name: str

@@ -8,11 +8,11 @@ from collections import Counter
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from callboard.core.errors import StoreUnavailable
+from callboard.core.leader.stored_retention import check_pruned, read_settings
 from callboard.core.ports.upkeep import ServerLoad
 from callboard.core.storage.ids import BATCH_SPAN
 from callboard.core.storage.prune_scan import FINISHED_STATES, START, Ended, EndedQuery, PruneScan
 from callboard.core.storage.retention import STORE, pinned_ms
-from callboard.core.storage.stored_retention import check_pruned, read_settings
 
 from .client import Refused, info_of
 from .part import Part

@@ -8,10 +8,10 @@ from callboard.backends.store import refusals
 from callboard.core.checks import seconds
 from callboard.core.execution.slots import DRAINING
 from callboard.core.lifecycle import LIVE, Event
-from callboard.core.limits.wait_lists import is_of_tenant
 from callboard.core.records import CancelResult, JobState, Retried, UniqueUntil
 from callboard.core.storage.batches import ref_of
 from callboard.core.storage.ids import is_compensation
+from callboard.core.storage.key_lists import is_of_tenant
 from callboard.core.storage.placement import AGING_STRICT_S, Placed, ready_spot
 from callboard.core.storage.wait_lists import ALONE, FLOW, FOR_ADMISSION, SPANS, STEP, span_of
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from callboard.core.limits.wait_lists import tenant_and_keys
 from callboard.core.messages import SetPaused, StopKey
+from callboard.core.storage.key_lists import tenant_and_keys
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping

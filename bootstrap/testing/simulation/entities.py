@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Final
 from callboard.core.durable import state
 from callboard.core.errors import QueueError
 from callboard.core.execution.runs import EndKind, RunEnd
-from callboard.core.limits.key_spec import KeySpec, Tenant, pack_key_spec
 from callboard.core.records import ErrorRecord, NewJob
+from callboard.core.storage.key_spec import KeySpec, Tenant, pack_key_spec
 
 from .entity_checks import ENTRY, KEYS, RUNS
 from .limited_jobs import BRIEF

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from callboard.core.durable import state
 from callboard.core.lifecycle import LIVE
 from callboard.core.limits.stored_admission import TURN
-from callboard.core.limits.wait_lists import serial_key
 from callboard.core.records import JobState, Token
+from callboard.core.storage.key_lists import serial_key
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping

@@ -8,12 +8,12 @@ import math
 from collections import Counter, defaultdict, deque
 from typing import TYPE_CHECKING
 
-from callboard.core.limits.key_spec import unpack_key_spec
-from callboard.core.limits.permits import Start, start_of
 from callboard.core.limits.stored_admission import HOLDS
-from callboard.core.limits.wait_lists import unpack_joined
 from callboard.core.records import JobState
 from callboard.core.storage.ids import is_member
+from callboard.core.storage.key_lists import unpack_joined
+from callboard.core.storage.key_spec import unpack_key_spec
+from callboard.core.storage.permits import Start, start_of
 
 from . import limited_jobs
 
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Mapping
 
     from callboard.backends.store.memory import MemoryStore
-    from callboard.core.limits.key_spec import KeySpec
+    from callboard.core.storage.key_spec import KeySpec
 
     from .snapshots import RowSnapshot
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from callboard.core.limits.key_spec import KeySpec, Tenant, pack_key_spec
 from callboard.core.records import KeyLimit, NewJob
+from callboard.core.storage.key_spec import KeySpec, Tenant, pack_key_spec
 
 if TYPE_CHECKING:
     import random

@@ -12,17 +12,17 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.core.execution.runs import EndKind
 from callboard.core.lifecycle import LIVE
-from callboard.core.limits.key_spec import unpack_key_spec
 from callboard.core.records import JobState
 from callboard.core.storage.ids import is_member
+from callboard.core.storage.key_spec import unpack_key_spec
 
 from . import limited_jobs
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping
 
-    from callboard.core.limits.key_spec import KeySpec
     from callboard.core.records import NewJob, Token
+    from callboard.core.storage.key_spec import KeySpec
 
     from .snapshots import RowSnapshot
 

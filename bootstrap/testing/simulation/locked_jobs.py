@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
-from callboard.core.limits.key_spec import KeySpec, Tenant, merge_costs, pack_key_spec
 from callboard.core.records import NewJob, UniqueUntil
+from callboard.core.storage.key_spec import KeySpec, Tenant, merge_costs, pack_key_spec
 
 from .limited_jobs import BRIEF
 from .outliers import has_outlier

@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 from callboard.actors.admin.commands import execute
 from callboard.core.lifecycle import LIVE
-from callboard.core.limits.wait_lists import tenant_and_keys
 from callboard.core.messages import CancelJob, Done, DrainNode, Scale, SetKeyLimit, SetPaused, StopKey
 from callboard.core.records import JobState
+from callboard.core.storage.key_lists import tenant_and_keys
 
 from .locked_jobs import LIMITS
 from .world import Process, ServerCall, Sleep

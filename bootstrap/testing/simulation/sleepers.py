@@ -11,8 +11,8 @@ from callboard.core.context import JobContext
 from callboard.core.durable import events
 from callboard.core.errors import Asleep, NotFound, QueueError
 from callboard.core.execution.runs import EndKind, RunEnd
-from callboard.core.limits.key_spec import KeySpec, pack_key_spec
 from callboard.core.records import ErrorRecord, JobState, NewJob
+from callboard.core.storage.key_spec import KeySpec, pack_key_spec
 from callboard.fakes.current_queue import running_jobs_of
 from callboard.queue import Queue
 

@@ -15,7 +15,7 @@ from callboard.backends.durable import async_batches, run_state, stream_writer
 from callboard.backends.durable.step_history import jobs_come_from
 from callboard.backends.executors.runs.job_runner import Runs
 from callboard.backends.system import boot_ns
-from callboard.core.execution.run_entries import load_history
+from callboard.core.durable.history import load_history
 from callboard.core.job import enter_job
 from callboard.core.records import Outcome, OutcomeKind
 from callboard.testing.engine import discard_event

@@ -17,9 +17,9 @@ from callboard.backends.durable import job_waits
 from callboard.core.definitions.hooks import hooks
 from callboard.core.durable import events
 from callboard.core.durable.history_format import read_pages, whole
-from callboard.core.durable.step_views import steps_and_waits
 from callboard.core.errors import StaleEpoch
 from callboard.core.kv.kinds import AWAITS, EVENT, STEP, WAKES
+from callboard.core.monitoring.step_views import steps_and_waits
 from callboard.core.records import JobState, OutcomeKind
 from callboard.pushes import events as sending
 

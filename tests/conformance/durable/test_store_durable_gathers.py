@@ -10,6 +10,7 @@ from durable_rig import DAY_S, Days
 
 import callboard
 from callboard.backends.durable import child_batches, run_state
+from callboard.core import tags
 from callboard.core.definitions.hooks import hooks
 from callboard.core.durable import events
 from callboard.core.durable.dependents import dependents_among
@@ -19,7 +20,6 @@ from callboard.core.execution.result import RESULT_MAX_BYTES
 from callboard.core.kv.kinds import AWAITS
 from callboard.core.kv.values import Drop
 from callboard.core.records import JobState, QueueLimits
-from callboard.core.storage import tags
 
 RAN = []
 

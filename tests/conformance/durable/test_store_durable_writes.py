@@ -13,7 +13,7 @@ from callboard import current_job
 from callboard.backends.durable.step_history import StepHistory, jobs_come_from
 from callboard.backends.store.sql.kv import KvPart
 from callboard.core.codec import decode
-from callboard.core.execution.run_entries import load_history
+from callboard.core.durable.history import load_history
 from callboard.core.kv.kinds import STEP, WAKES
 from callboard.core.kv.values import InList
 from callboard.core.records import JobState, Outcome, OutcomeKind

@@ -19,12 +19,12 @@ from callboard.core.config import NodeConfig
 from callboard.core.durable.refusals import refused_among, release, with_refused_as_waiting
 from callboard.core.errors import Conflict
 from callboard.core.kv.kinds import REFUSED, SAGA, UNDO
+from callboard.core.leader.stored_retention import set_rule
 from callboard.core.limits.stored_admission import TURN
 from callboard.core.messages import PurgeQueue, RetryAllFailed
 from callboard.core.monitoring.store_health import read_health
 from callboard.core.records import CancelResult, FlowChanges, JobState
 from callboard.core.storage.retention import RetentionRule
-from callboard.core.storage.stored_retention import set_rule
 
 LOG = []
 DEPLOY = set()

@@ -12,14 +12,15 @@ from durable_rig import DAY_S, Days
 import callboard
 from callboard import current_job
 from callboard.actors.leader import inboxes
+from callboard.core.commands import recalls
 from callboard.core.durable import inbox, state_expiry
 from callboard.core.errors import Conflict, StaleEpoch
-from callboard.core.execution import large_results, recalls
 from callboard.core.kv.kinds import AWAITS, STATE
 from callboard.core.kv.values import Change, Put, Sweep
+from callboard.core.leader.unused_queues import drop_unused
 from callboard.core.records import JobState
+from callboard.core.results import large_results
 from callboard.core.storage.retention import RetentionRule, RetentionSettings
-from callboard.core.storage.unused_queues import drop_unused
 
 pytestmark = pytest.mark.slow("sqlite", "mariadb", "postgresql", "redis", "sealed")
 

@@ -16,10 +16,10 @@ from callboard.core.durable.state_owners import folded_labels_of
 from callboard.core.erasure.customer import Customer
 from callboard.core.erasure.run import Erasure
 from callboard.core.errors import StoreUnavailable, UsageError
+from callboard.core.leader.stored_retention import read_settings, set_rule
 from callboard.core.monitoring.changes import API_PUSH, Changed, record
 from callboard.core.records import JobState, KeyLimit, ScheduleRow
 from callboard.core.storage.retention import RetentionRule
-from callboard.core.storage.stored_retention import read_settings, set_rule
 from callboard.runtime.cause_counter import CauseCounter
 
 TENANT, TAG, SERIAL = Customer(tenant="acme"), Customer(tag="customer:acme"), Customer(serial="chat:acme")

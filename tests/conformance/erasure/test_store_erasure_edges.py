@@ -9,6 +9,7 @@ from durable_rig import DAY_S, Days
 import callboard
 from callboard import current_job
 from callboard.actors.admin.commands import obey
+from callboard.core import tags
 from callboard.core.codec import encode
 from callboard.core.durable.state_owners import SUFFIX, Owners, folded_labels_of, put_owners
 from callboard.core.erasure import search, traces
@@ -20,7 +21,6 @@ from callboard.core.limits.waiter_counts import WAITER_COUNTS
 from callboard.core.messages import SetKeyLimit
 from callboard.core.monitoring.changes import read_changes
 from callboard.core.records import JobState
-from callboard.core.storage import tags
 from callboard.core.workflows.stored_plans import RESULT, put_result
 
 pytestmark = pytest.mark.slow("sqlite", "mariadb", "postgresql", "redis", "sealed")

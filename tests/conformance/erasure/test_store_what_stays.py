@@ -12,6 +12,7 @@ import callboard
 from callboard import current_job
 from callboard.actors.admin.commands import execute
 from callboard.actors.leader import inboxes
+from callboard.core.commands import recalls
 from callboard.core.durable import approvals, inbox
 from callboard.core.durable.state_expiry import expire_states
 from callboard.core.durable.state_owners import OWNERS, SUFFIX
@@ -19,15 +20,15 @@ from callboard.core.erasure import search
 from callboard.core.erasure.customer import Customer
 from callboard.core.erasure.run import Erasure
 from callboard.core.errors import StaleEpoch
-from callboard.core.execution import large_results, recalls
 from callboard.core.kv.kinds import STATE
 from callboard.core.kv.values import Change, Drop, Put
+from callboard.core.leader.unused_queues import drop_if_unused, drop_unused
 from callboard.core.limits.stored_stops import stopped
 from callboard.core.messages import PurgeQueue, PurgeTenant, StopKey
 from callboard.core.records import JobState, KeyLimit, NewJob
+from callboard.core.results import large_results
 from callboard.core.scheduling.debounce import REQUEST
 from callboard.core.storage.retention import RetentionRule, RetentionSettings
-from callboard.core.storage.unused_queues import drop_if_unused, drop_unused
 
 pytestmark = pytest.mark.slow("sqlite", "mariadb", "postgresql", "redis", "sealed")
 ACME, TAG = Customer(tenant="acme"), Customer(tag="customer:acme")

@@ -10,12 +10,12 @@ from durable_rig import Days
 import callboard
 from callboard.backends.result_files import result_files
 from callboard.core.errors import CodecError, StaleToken
-from callboard.core.execution import large_results
-from callboard.core.execution.large_results import LARGE, PART_BYTES, files_of, store_large, whole
 from callboard.core.execution.result import reference_in
 from callboard.core.kv.kinds import DATA
 from callboard.core.kv.values import Change, Put
 from callboard.core.records import JobState
+from callboard.core.results import large_results
+from callboard.core.results.large_results import LARGE, PART_BYTES, files_of, store_large, whole
 from callboard.core.storage.payload_keys import sealing_of
 from callboard.reads.jobs import shown_result
 

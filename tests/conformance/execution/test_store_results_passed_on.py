@@ -12,9 +12,9 @@ from durable_rig import DAY_S, Days
 import callboard
 from callboard import Workflow, chain, chord, result
 from callboard.backends.result_files import result_files
-from callboard.core.execution import large_results
-from callboard.core.execution.large_results import files_of
 from callboard.core.kv.kinds import DATA
+from callboard.core.results import large_results
+from callboard.core.results.large_results import files_of
 
 if TYPE_CHECKING:
     from storekit import Rig

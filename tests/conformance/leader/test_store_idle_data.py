@@ -18,13 +18,13 @@ from callboard.actors.leader import workflows
 from callboard.actors.leader.pruner import TagSweep
 from callboard.core.durable.sagas import PARKED_MS, put_saga
 from callboard.core.durable.state import all_states
-from callboard.core.kv.kinds import SAGA
+from callboard.core.kv.kinds import PLAN, SAGA
 from callboard.core.kv.values import Change, InList
 from callboard.core.messages import PurgeQueue
 from callboard.core.monitoring import waits
 from callboard.core.records import JobState, KeyLimit
-from callboard.core.storage.tags import TAGGED
-from callboard.core.workflows.stored_plans import CHECKS_MAX, PLAN
+from callboard.core.tags import TAGGED
+from callboard.core.workflows.stored_plans import CHECKS_MAX
 from callboard.status import status_of, with_backlogs
 
 if TYPE_CHECKING:

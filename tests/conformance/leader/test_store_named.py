@@ -14,7 +14,6 @@ from storekit import WAIT_S, ids, job
 
 from callboard.core.execution.prefetch import TAKE_MAX_BYTES
 from callboard.core.limits.stored_admission import admission_changes
-from callboard.core.limits.wait_lists import KEY
 from callboard.core.records import (
     ADMITTED,
     AdmissionStep,
@@ -25,6 +24,7 @@ from callboard.core.records import (
     NewJobs,
     Plan,
 )
+from callboard.core.storage.key_lists import KEY
 
 
 def named(session, job_ids):

@@ -9,8 +9,8 @@ from durable_rig import Days
 
 import callboard
 from callboard.actors.admin.commands import execute
+from callboard.core.commands.retry_now import waits_to_retry
 from callboard.core.errors import NotFound
-from callboard.core.leader.retry_now import waits_to_retry
 from callboard.core.messages import RetryFailed
 from callboard.core.records import JobState, KeyLimit
 

@@ -12,11 +12,11 @@ from storekit import WAIT_S, claim
 
 from callboard.core.errors import StaleEpoch
 from callboard.core.kv.values import Change, Put, Waiters
-from callboard.core.leader.deferred_acks import DEFER_MS, may_defer
+from callboard.core.limits.deferred_acks import DEFER_MS, may_defer
 from callboard.core.limits.stored_admission import admission_changes, heads_in
-from callboard.core.limits.wait_lists import KEY
 from callboard.core.records import ADMITTED, AdmissionStep, Assignment, LeaderWait, Plan
 from callboard.core.records import JobState as S
+from callboard.core.storage.key_lists import KEY
 
 
 def admitting(rig, session, jobs=20) -> Plan:

@@ -11,8 +11,8 @@ from callboard.actors.leader import workflows
 from callboard.core.leader.assignment import Credits
 from callboard.core.leader.placement import place
 from callboard.core.limits.holder_checks import CHECK_MS
-from callboard.core.limits.key_spec import KeySpec, Tenant, pack_key_spec
 from callboard.core.records import JobState, OutcomeKind, PoolReport, QueueShare
+from callboard.core.storage.key_spec import KeySpec, Tenant, pack_key_spec
 
 if TYPE_CHECKING:
     from storekit import Rig

@@ -8,8 +8,6 @@ from storekit import BOOM, Rig, held, job
 
 from callboard.actors.leader import workflows
 from callboard.core.errors import StaleEpoch
-from callboard.core.limits.key_spec import KeySpec, pack_key_spec
-from callboard.core.limits.wait_lists import KEY, RESTS, SHARE, TENANT, unpack_joined
 from callboard.core.records import (
     ADMITTED,
     GONE,
@@ -23,6 +21,8 @@ from callboard.core.records import (
 )
 from callboard.core.storage.change_feed import LIMITED
 from callboard.core.storage.ids import FLOW_NAME
+from callboard.core.storage.key_lists import KEY, RESTS, SHARE, TENANT, unpack_joined
+from callboard.core.storage.key_spec import KeySpec, pack_key_spec
 from callboard.core.storage.wait_lists import ADMIT_LATER
 from callboard.core.workflows.plan import At, StepPlan
 from callboard.core.workflows.progress import pack_body

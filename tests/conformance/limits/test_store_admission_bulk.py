@@ -10,9 +10,9 @@ from storekit import BOOM, Rig, job
 
 from callboard.core.kv.values import Change, Move
 from callboard.core.lifecycle import Event
-from callboard.core.limits.key_spec import KeySpec, pack_key_spec
-from callboard.core.limits.wait_lists import KEY
 from callboard.core.records import JobState, Outcome, OutcomeKind
+from callboard.core.storage.key_lists import KEY
+from callboard.core.storage.key_spec import KeySpec, pack_key_spec
 
 USUAL = 8
 LINE = f"{KEY}k"

@@ -11,8 +11,8 @@ from storekit import BOOM, Rig, job
 
 from callboard.actors.leader import workflows
 from callboard.core.errors import StoreUnavailable
-from callboard.core.limits.key_spec import KeySpec, pack_key_spec
 from callboard.core.records import JobState, KeyLimit, OutcomeKind
+from callboard.core.storage.key_spec import KeySpec, pack_key_spec
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -14,11 +14,11 @@ from storekit import BOOM, Rig, ids, job
 
 from callboard.core.codec import encode
 from callboard.core.limits.handover import Handover
-from callboard.core.limits.key_spec import KeySpec, Tenant, pack_key_spec
-from callboard.core.limits.permits import AGAIN_S
 from callboard.core.limits.start_permits import hand_over, take_permits
-from callboard.core.limits.wait_lists import KEY
 from callboard.core.records import JobState, KeyLimit, NewJob, OutcomeKind
+from callboard.core.storage.key_lists import KEY
+from callboard.core.storage.key_spec import KeySpec, Tenant, pack_key_spec
+from callboard.core.storage.permits import AGAIN_S
 from callboard.reads.key_usage import key_uses
 from callboard.why import reason_of
 

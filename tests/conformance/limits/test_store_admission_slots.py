@@ -11,12 +11,12 @@ from slotkit import Cluster
 
 from callboard.core.leader import unroutable
 from callboard.core.limits.holder_checks import CHECK_MS, DEPLOY_MAX_MS, REROUTE_MAX_MS
-from callboard.core.limits.permits import AGAIN_S
 from callboard.core.limits.start_permits import take_permits
 from callboard.core.limits.wait_reason import WaitingJob, describe_wait
 from callboard.core.monitoring.demand import demand
 from callboard.core.monitoring.waits import read_waits
 from callboard.core.records import JobState, KeyLimit, OutcomeKind, QueueLimits
+from callboard.core.storage.permits import AGAIN_S
 
 if TYPE_CHECKING:
     from storekit import Rig

@@ -7,12 +7,12 @@ from admissionkit import Leader, limited, line_of
 from storekit import Rig, job
 
 from callboard.core.kv.values import Change
-from callboard.core.limits.permits import AGAIN_S
 from callboard.core.limits.start_permits import report_started, return_permit, take_permits
 from callboard.core.limits.stored_admission import STARTED
-from callboard.core.limits.wait_lists import KEY
 from callboard.core.records import JobState, KeyLimit, OutcomeKind
 from callboard.core.storage.change_feed import LIMITED
+from callboard.core.storage.key_lists import KEY
+from callboard.core.storage.permits import AGAIN_S
 
 S = JobState
 

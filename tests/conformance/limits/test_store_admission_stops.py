@@ -12,13 +12,13 @@ from callboard.core.codec import decode
 from callboard.core.errors import InvalidArgument
 from callboard.core.kv.values import Change, InList, Put
 from callboard.core.limits import stored_admission as kv
-from callboard.core.limits.key_spec import KeySpec, pack_key_spec
-from callboard.core.limits.permits import AGAIN_S
 from callboard.core.limits.start_permits import take_permits
 from callboard.core.limits.stored_stops import order_stop, stopped
-from callboard.core.limits.wait_lists import KEY
 from callboard.core.messages import StopKey
 from callboard.core.records import JobState, KeyLimit, KeyRow, OutcomeKind
+from callboard.core.storage.key_lists import KEY
+from callboard.core.storage.key_spec import KeySpec, pack_key_spec
+from callboard.core.storage.permits import AGAIN_S
 
 S = JobState
 

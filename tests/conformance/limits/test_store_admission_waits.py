@@ -8,12 +8,12 @@ from admissionkit import Leader, limited, stop
 from storekit import Rig, job
 
 from callboard.actors.leader import waiter_counts
-from callboard.core.limits.key_spec import KeySpec, pack_key_spec
 from callboard.core.limits.wait_reason import HoldReason
 from callboard.core.monitoring import waits as keywaits
 from callboard.core.monitoring.rollups import HOUR
 from callboard.core.monitoring.waits import key_waits, read_keys
 from callboard.core.records import KeyLimit
+from callboard.core.storage.key_spec import KeySpec, pack_key_spec
 from callboard.reads.key_usage import key_uses, one_key
 from callboard.reads.periods import read_period
 

@@ -11,9 +11,9 @@ from admissionkit import line_of
 from slotkit import Cluster
 
 from callboard.core.limits.stored_stops import order_stop
-from callboard.core.limits.wait_lists import KEY, is_slot_list
 from callboard.core.messages import StopKey
 from callboard.core.records import KeyLimit, OutcomeKind, QueueLimits
+from callboard.core.storage.key_lists import KEY, is_slot_list
 from callboard.why import reason_of
 
 each_kind = pytest.mark.parametrize("kind", ["key", "serial", "tenant"])

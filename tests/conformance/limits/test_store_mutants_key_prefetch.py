@@ -13,9 +13,9 @@ from workflowmutants import expect_caught, replaced
 from callboard.core.limits import start_permits
 from callboard.core.limits import stored_stops as stops
 from callboard.core.limits.admission import Admission
-from callboard.core.limits.permits import USED
 from callboard.core.limits.prefetch import KeyPrefetch
 from callboard.core.records import KeyLimit, OutcomeKind
+from callboard.core.storage.permits import USED
 
 if TYPE_CHECKING:
     from pathlib import Path

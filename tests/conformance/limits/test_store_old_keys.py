@@ -11,9 +11,9 @@ from callboard.actors.leader import key_loader
 from callboard.core.kv.store import scan
 from callboard.core.kv.values import Change, Put
 from callboard.core.limits import loaded_keys, stored_admission, stored_stops, waiting_jobs
-from callboard.core.limits.permits import FREE, PREFETCHED, USED
 from callboard.core.limits.stored_admission import LIMIT, SPENT, STOP, TURN, hashed_list_of, job_with_turn
 from callboard.core.records import KeyLimit, OutcomeKind, Ticket
+from callboard.core.storage.permits import FREE, PREFETCHED, USED
 
 
 @pytest.fixture

@@ -8,11 +8,11 @@ from prefetchkit import NAMES, Busy, patient, prefetched, with_leave
 from storekit import Rig, job, pools
 
 from callboard.core.kv.values import Change
-from callboard.core.limits.key_spec import KeySpec, pack_key_spec
-from callboard.core.limits.permits import AGAIN_S, promoted
 from callboard.core.limits.start_permits import report_started, return_prefetched_permits, take_permits
 from callboard.core.limits.stored_admission import put_flags
 from callboard.core.records import ADMITTED, JobState, KeyLimit, NodeInfo, OutcomeKind, QueueLimits
+from callboard.core.storage.key_spec import KeySpec, pack_key_spec
+from callboard.core.storage.permits import AGAIN_S, promoted
 from callboard.reads.key_usage import key_uses
 
 

@@ -9,8 +9,8 @@ from admissionkit import Leader, limited
 from storekit import job
 
 from callboard.actors.admin.commands import execute, obey
+from callboard.core.commands.recalls import RECALL, recalls_for
 from callboard.core.execution.outcome import not_admitted
-from callboard.core.execution.recalls import RECALL, recalls_for
 from callboard.core.kv.values import Change, InList, Put
 from callboard.core.limits.start_permits import take_permits
 from callboard.core.limits.stored_stops import stopped

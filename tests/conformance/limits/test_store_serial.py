@@ -11,10 +11,10 @@ from storekit import BOOM, Rig
 
 from callboard.actors.leader import workflows
 from callboard.core.kv.values import Change
-from callboard.core.limits.permits import AGAIN_S
 from callboard.core.limits.start_permits import take_permits
 from callboard.core.limits.stored_admission import job_with_turn
 from callboard.core.records import JobState, OutcomeKind
+from callboard.core.storage.permits import AGAIN_S
 
 
 @pytest.fixture

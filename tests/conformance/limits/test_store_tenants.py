@@ -8,9 +8,9 @@ from admissionkit import Leader, limited
 
 from callboard.actors.leader import waiter_counts
 from callboard.core.limits import waiter_counts as tenants
-from callboard.core.limits.wait_lists import tenant_and_keys
 from callboard.core.limits.waiter_counts import Part, TenantWait
 from callboard.core.monitoring import waits as key_waits
+from callboard.core.storage.key_lists import tenant_and_keys
 
 if TYPE_CHECKING:
     from storekit import Rig

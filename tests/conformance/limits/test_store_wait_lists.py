@@ -11,10 +11,10 @@ from callboard.core.kv.kinds import OF_A_JOB
 from callboard.core.kv.values import Change, InList, Move
 from callboard.core.leader.unroutable import unroutable_list
 from callboard.core.lifecycle import Event
-from callboard.core.limits.key_spec import KeySpec, Tenant, pack_key_spec
-from callboard.core.limits.wait_lists import KEY, TENANT
 from callboard.core.records import JobState, ListHead, OutcomeKind, Progress
 from callboard.core.storage.ids import FLOW_NAME
+from callboard.core.storage.key_lists import KEY, TENANT
+from callboard.core.storage.key_spec import KeySpec, Tenant, pack_key_spec
 from callboard.core.storage.wait_lists import ADMIT_LATER, ALONE, FLOW, FOR_ADMISSION, LATER, STEP, state_in
 
 KEYED = pack_key_spec(KeySpec("q", ("k",), None, 0))

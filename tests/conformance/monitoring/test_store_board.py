@@ -11,9 +11,9 @@ from callboard.actors.leader import workflows as leader_workflows
 from callboard.core.errors import InvalidArgument
 from callboard.core.kv.values import Change, Move
 from callboard.core.lifecycle import Event
-from callboard.core.limits.key_spec import KeySpec, pack_key_spec
 from callboard.core.records import DueTime, JobState, MinuteEntry, NewJob, OutcomeKind, WaitingCount
 from callboard.core.storage.ids import FLOW_NAME
+from callboard.core.storage.key_spec import KeySpec, pack_key_spec
 from callboard.core.workflows.plan import At, StepPlan
 from callboard.core.workflows.progress import pack_body
 

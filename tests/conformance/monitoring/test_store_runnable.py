@@ -7,10 +7,10 @@ from admissionkit import Leader, stop
 from storekit import Rig, job
 
 from callboard.actors.leader import waiter_counts
-from callboard.core.limits.key_spec import KeySpec, Tenant, pack_key_spec
 from callboard.core.monitoring import runnable, waits
 from callboard.core.monitoring.demand import demand
 from callboard.core.records import KeyLimit, PoolReport, QueueShare
+from callboard.core.storage.key_spec import KeySpec, Tenant, pack_key_spec
 
 CUSTOMERS = [f"customer:{number}" for number in range(30)]
 

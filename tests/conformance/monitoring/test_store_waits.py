@@ -7,11 +7,11 @@ from storekit import Rig, job
 
 from callboard.core.kv.values import Change, Move
 from callboard.core.lifecycle import Event
-from callboard.core.limits.key_spec import KeySpec, Tenant, pack_key_spec
 from callboard.core.monitoring import waiting, waits
 from callboard.core.monitoring.waiting import Wait, Waits
 from callboard.core.records import NewJob
 from callboard.core.storage.ids import FLOW_NAME
+from callboard.core.storage.key_spec import KeySpec, Tenant, pack_key_spec
 from callboard.core.workflows.plan import At, StepPlan
 from callboard.core.workflows.progress import pack_body
 

@@ -19,6 +19,7 @@ from callboard.backends.relay.store import RelayStore
 from callboard.backends.store.sql.kv import KvPart
 from callboard.backends.system import readable
 from callboard.backends.system.common import socket_pair
+from callboard.core.durable.history import load_history
 from callboard.core.errors import (
     NotFound,
     PushOutcomeUnknown,
@@ -27,7 +28,7 @@ from callboard.core.errors import (
     StoreUnavailable,
     TimeLimitExceeded,
 )
-from callboard.core.execution.run_entries import load_history, put_steps, watched_id
+from callboard.core.execution.run_entries import put_steps, watched_id
 from callboard.core.kv.groups import SHARES_MAX_BYTES
 from callboard.core.kv.kinds import STEP
 from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect, Put

@@ -29,9 +29,9 @@ from callboard.cli.main import cli
 from callboard.control.copying import copy_between
 from callboard.core.errors import Conflict, QueueError, StoreError
 from callboard.core.kv.values import ByIds, Change, InList, Put
+from callboard.core.leader.stored_retention import read_settings, set_rule
 from callboard.core.records import JobState, OutcomeKind, QueueLimits, UniqueUntil
 from callboard.core.storage.retention import Retention, RetentionRule
-from callboard.core.storage.stored_retention import read_settings, set_rule
 
 KINDS = ("sqlite", "postgresql", "mariadb", "mysql", "redis")
 each_kind = pytest.mark.parametrize("kind", KINDS)

@@ -16,13 +16,13 @@ from callboard.core.durable.state_expiry import STATE_AGE
 from callboard.core.errors import QueueFull, StaleEpoch, StoreUnavailable
 from callboard.core.kv.kinds import STATE
 from callboard.core.kv.values import Change, InList, Put
+from callboard.core.leader.stored_retention import RETENTION, read_settings, set_rule
+from callboard.core.leader.unused_queues import drop_if_unused, drop_unused
 from callboard.core.limits.stored_admission import put_ticket
 from callboard.core.monitoring.store_health import read_health
 from callboard.core.records import JobState, OutcomeKind, QueueLimits, Ticket
 from callboard.core.storage.prune_scan import PruneScan
 from callboard.core.storage.retention import RetentionRule, stored_ttl_s
-from callboard.core.storage.stored_retention import RETENTION, read_settings, set_rule
-from callboard.core.storage.unused_queues import drop_if_unused, drop_unused
 from callboard.reads.retention import deletions
 
 DAY_S = 86_400

@@ -17,8 +17,8 @@ from storeplaces import redis_place, rigs
 
 from callboard.backends.store.redis import producer
 from callboard.core.errors import QueueFull
-from callboard.core.limits.key_spec import KeySpec, Tenant, pack_key_spec
 from callboard.core.records import Backoff, QueueLimits
+from callboard.core.storage.key_spec import KeySpec, Tenant, pack_key_spec
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -13,12 +13,12 @@ import callboard
 from callboard import Unique, Workflow, result
 from callboard.actors.admin.commands import execute
 from callboard.actors.leader.pruner import Pruner
+from callboard.core import tags
 from callboard.core.config import NodeConfig
 from callboard.core.errors import InvalidArgument
 from callboard.core.kv.values import Change, InList, Put
 from callboard.core.messages import PushJobs
 from callboard.core.scheduling import debounce
-from callboard.core.storage import tags
 from callboard.core.storage.batches import split_ref
 from callboard.reads import jobs
 

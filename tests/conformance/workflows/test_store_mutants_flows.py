@@ -29,8 +29,8 @@ from callboard.backends.store.sql.sqlite.dialect import sqlite_dialect
 from callboard.core.limits import admission as deciding
 from callboard.core.limits import start_permits as leaves
 from callboard.core.limits.admission import Admission
-from callboard.core.limits.permits import Start
 from callboard.core.records import JobState
+from callboard.core.storage.permits import Start
 from callboard.core.workflows import stored_plans as composed
 
 if TYPE_CHECKING:

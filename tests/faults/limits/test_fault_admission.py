@@ -16,9 +16,9 @@ from kit import eventually
 
 import callboard
 from callboard.core.kv.values import InList
-from callboard.core.limits.permits import PREFETCHED
 from callboard.core.limits.stored_admission import HOLDS
-from callboard.core.limits.wait_lists import KEY
+from callboard.core.storage.key_lists import KEY
+from callboard.core.storage.permits import PREFETCHED
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(900 if FULL else 120)]
 

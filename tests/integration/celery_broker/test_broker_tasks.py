@@ -9,7 +9,7 @@ import pytest
 from brokerkit import WAIT_S, Project, Raised
 from kit import eventually
 
-from callboard.core.storage import tags
+from callboard.core import tags
 
 
 @pytest.fixture(scope="module", params=["broker", pytest.param("broker-oldest", marks=pytest.mark.slow)])

@@ -16,9 +16,9 @@ from callboard.control.commands import this_user
 from callboard.control.socket_client import SocketClient
 from callboard.core.cluster.frames import frame
 from callboard.core.errors import InvalidArgument, NotFound, QueueError
-from callboard.core.limits.key_spec import KeySpec, Tenant, pack_key_spec
 from callboard.core.messages import ADMIN_COMMANDS, AskStatus, Done, OrderGiven, RetryJobs, encode_message
 from callboard.core.records import NewJob, ScheduleRow
+from callboard.core.storage.key_spec import KeySpec, Tenant, pack_key_spec
 from callboard.messages import PushJobs, SetPaused
 
 COMMANDS = {

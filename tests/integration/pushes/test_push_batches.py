@@ -18,10 +18,10 @@ from callboard.backends.store.encrypted import Encryptor
 from callboard.core.definitions.hooks import hooks
 from callboard.core.errors import InvalidArgument, PayloadTooLarge, Unserialisable
 from callboard.core.leader.due import DUE_TOPIC
-from callboard.core.limits.wait_lists import spec_of
 from callboard.core.records import NewBatch, PushReceipt
 from callboard.core.storage.batches import JOB_BATCH_MAX_BYTES, PIECES_MAX_BYTES, SHARES_MAX_BYTES, ids_in, parts_in
 from callboard.core.storage.ids import ids_from, split_id
+from callboard.core.storage.key_lists import spec_of
 from callboard.core.storage.payload_keys import PayloadKeys
 from callboard.pushes import job_template
 from callboard.pushes.batches import BATCH

@@ -22,8 +22,8 @@ from callboard.backends.store.sql.mariadb.caller_transaction import CallerConnec
 from callboard.backends.store.sql.postgresql.connection import Pipeline, PostgresqlConnection
 from callboard.core.errors import InvalidArgument, PushOutcomeUnknown, QueueFull, SchemaTooNew, StoreUnavailable
 from callboard.core.leader.due import DUE_TOPIC
-from callboard.core.limits.key_spec import KeySpec, Tenant, pack_key_spec
 from callboard.core.records import JobState, NewJob, Plan, QueueLimits, TermClaim, UniqueUntil
+from callboard.core.storage.key_spec import KeySpec, Tenant, pack_key_spec
 
 WAIT_S = 20.0
 BOUND = 6

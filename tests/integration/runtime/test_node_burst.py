@@ -211,7 +211,7 @@ def test_a_second_burst_ends_before_its_leader_which_sigterm_stops_gracefully(pl
 @pytest.mark.slow
 def test_it_fails_if_no_worker_process_starts_for_a_due_job(place):
     place.push("note", "--arg=text=never")
-    impatient = "import runpy, callboard.core.execution.burst as b; b._FAULT_MIN_S = 0; "
+    impatient = "import runpy, callboard.core.monitoring.burst as b; b._FAULT_MIN_S = 0; "
     impatient += "runpy.run_module('callboard', run_name='__main__')"
     with place.start(program=("-c", impatient), BROKEN="1") as node:
         assert node.wait(WAIT_S) == 1

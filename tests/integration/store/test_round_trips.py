@@ -24,7 +24,6 @@ from callboard.backends.store.sql.node import MANY
 from callboard.core.durable import state
 from callboard.core.error_record import encode_error
 from callboard.core.leader.unroutable import unroutable_list
-from callboard.core.limits.key_spec import KeySpec, pack_key_spec
 from callboard.core.records import (
     Assignment,
     DirectDispatch,
@@ -42,6 +41,7 @@ from callboard.core.records import (
     RerouteAssignment,
     TermClaim,
 )
+from callboard.core.storage.key_spec import KeySpec, pack_key_spec
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -14,10 +14,10 @@ from webkit import Board, without_nodes
 import callboard
 from callboard import testing
 from callboard.core.cluster.socket_messages import KnownJobs
-from callboard.core.limits.wait_lists import spec_of
 from callboard.core.messages import decode_message, encode_message
 from callboard.core.records import KeyLimit
 from callboard.core.registry import registry
+from callboard.core.storage.key_lists import spec_of
 from callboard.pushes.job_template import job_of_spec
 from callboard.why import reason_of
 

@@ -9,10 +9,10 @@ import pytest
 from pasts import keys_minute, write
 from webkit import EVIL, Board, body, without_nodes
 
-from callboard.core.limits.key_spec import KeySpec, pack_key_spec
 from callboard.core.monitoring.forecast import key_pace
 from callboard.core.monitoring.rollups import KeyUse, Rollup
 from callboard.core.records import KeyLimit, NewJob
+from callboard.core.storage.key_spec import KeySpec, pack_key_spec
 
 ODD = '<b onclick="evil()">&'
 

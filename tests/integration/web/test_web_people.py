@@ -20,9 +20,9 @@ import callboard.web
 from callboard.config.sources import Config
 from callboard.core.body import encode_body
 from callboard.core.error_record import encode_error
-from callboard.core.limits.key_spec import KeySpec, pack_key_spec
 from callboard.core.records import ErrorRecord, Held, NewJob, Outcome, OutcomeKind, ScheduleRow
 from callboard.core.scheduling.schedule import tick_job_id
+from callboard.core.storage.key_spec import KeySpec, pack_key_spec
 from callboard.web.application import PAGES
 from callboard.web.standalone import site_of
 from callboard.web.users import line_of

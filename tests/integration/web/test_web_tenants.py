@@ -13,11 +13,11 @@ from webkit import Board, without_nodes
 from callboard.core.body import encode_body
 from callboard.core.kv.values import Change, Move
 from callboard.core.lifecycle import Event
-from callboard.core.limits.key_spec import KeySpec, Tenant, pack_key_spec
-from callboard.core.limits.wait_lists import wait_list_of
 from callboard.core.monitoring.changes import DEPLOY, Changed, Changes
 from callboard.core.records import NewJob, Outcome, OutcomeKind
 from callboard.core.storage.ids import FLOW_NAME
+from callboard.core.storage.key_lists import wait_list_of
+from callboard.core.storage.key_spec import KeySpec, Tenant, pack_key_spec
 from callboard.core.workflows.progress import pack_body
 from callboard.web import axis
 

@@ -10,8 +10,8 @@ from webkit import Board, without_nodes
 
 import callboard
 from callboard.cli.status import _show
-from callboard.core.limits.key_spec import KeySpec, Tenant, pack_key_spec
 from callboard.core.records import Assignment, NewJob, Plan
+from callboard.core.storage.key_spec import KeySpec, Tenant, pack_key_spec
 from callboard.runtime.metrics import of_cluster
 from callboard.status import QueueView
 from callboard.why import reason_of

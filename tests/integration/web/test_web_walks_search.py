@@ -10,10 +10,10 @@ from browser import PHONE, board, browsers
 from clikit import Place
 from kit import eventually
 
+from callboard.core import tags
 from callboard.core.body import encode_body
 from callboard.core.execution import output
 from callboard.core.records import NewBatch, NewJob, NewJobs
-from callboard.core.storage import tags
 from callboard.pushes.job_template import new_batch_ids
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(500)]  # a browser on a busy machine

@@ -20,8 +20,8 @@ from callboard.core.erasure.customer import Customer
 from callboard.core.erasure.run import Erasure
 from callboard.core.errors import CodecError, InvalidArgument, UsageError
 from callboard.core.execution.file_owners import FILE_OWNERS, adopt_files, foreign_files, owner_at
-from callboard.core.execution.large_results import LARGE, files_of, kept_in, whole
 from callboard.core.kv.values import Change, InList, KvEntry, Put
+from callboard.core.results.large_results import LARGE, files_of, kept_in, whole
 from callboard.stores import open_store
 
 NAME = "0123456789abcdef" * 2

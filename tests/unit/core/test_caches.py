@@ -3,7 +3,7 @@
 from types import SimpleNamespace
 
 from callboard.core.caches import WorkingSet, trim_caches
-from callboard.core.limits.wait_lists import key_of_list
+from callboard.core.storage.key_lists import key_of_list
 from callboard.runtime import serve
 
 

@@ -7,7 +7,8 @@ from typing import get_args
 
 from kit import ROOT
 
-from callboard.core.durable.job_warnings import WARNINGS, WarningCode
+from callboard.core.durable.job_warnings import WARNINGS
+from callboard.core.execution.runs import WarningCode
 
 REFUSING = re.compile(r'warn\(\s*"([a-z_]+)",')
 OTHERS = re.compile(

@@ -127,7 +127,7 @@ def test_any_eight_slices_in_a_row_have_each_case_once_and_equal_shares_of_a_fil
         ("backends/system/linux.py", "system"),
         ("backends/store/migration/redis_jobs.py", "migration"),
         ("bootstrap/web/redaction.py", "web"),
-        ("core/limits/wait_lists.py", "limits"),
+        ("core/limits/key_turns.py", "limits"),
         ("docs/jobs/jobs.md", "docs"),
     ],
 )

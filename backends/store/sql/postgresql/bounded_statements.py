@@ -5,11 +5,10 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
-from callboard.core.kv.kinds import SAGA, WAKES
+from callboard.core.kv.kinds import PLAN, SAGA, WAKES
 from callboard.core.kv.values import InList
-from callboard.core.limits.wait_lists import SERIAL
+from callboard.core.storage.key_lists import SERIAL
 from callboard.core.storage.wait_lists import ADMIT_LATER, FOR_ADMISSION, LATER
-from callboard.core.workflows.stored_plans import PLAN
 
 from .arrays import Ints, Texts
 

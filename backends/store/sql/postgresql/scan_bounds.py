@@ -26,9 +26,9 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.kv.values import InList, Waiters
 from callboard.core.leader.dispatch_rules import JOBS_MAX
-from callboard.core.limits.wait_lists import unpack_joined
 from callboard.core.records import JobState
 from callboard.core.storage.change_feed import LIMITED
+from callboard.core.storage.key_lists import unpack_joined
 from callboard.core.storage.wait_lists import FOR_ADMISSION, LATER
 
 from .arrays import Texts

@@ -19,9 +19,9 @@ from storekit import WAIT_S, Rig, ids, job
 from storeplaces import PLACES, rigs
 
 import callboard
+from callboard.core import tags
 from callboard.core.errors import Conflict, InvalidArgument
 from callboard.core.records import NewJobs
-from callboard.core.storage import tags
 from callboard.queue import Queue
 
 if TYPE_CHECKING:

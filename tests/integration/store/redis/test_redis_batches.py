@@ -17,7 +17,6 @@ from servers import shared
 
 from callboard.core.error_record import decode_error
 from callboard.core.errors import StoreError
-from callboard.core.limits.key_spec import KeySpec, pack_key_spec
 from callboard.core.records import (
     Assignment,
     Completed,
@@ -31,6 +30,7 @@ from callboard.core.records import (
     PoolReport,
     QueueShare,
 )
+from callboard.core.storage.key_spec import KeySpec, pack_key_spec
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence

@@ -15,7 +15,6 @@ from servers import shared
 from callboard.backends.store.redis import open_redis
 from callboard.core.errors import StoreError
 from callboard.core.leader.unroutable import unroutable_list
-from callboard.core.limits.key_spec import KeySpec, pack_key_spec
 from callboard.core.records import (
     Assignment,
     JobState,
@@ -23,6 +22,7 @@ from callboard.core.records import (
     Plan,
     UniqueUntil,
 )
+from callboard.core.storage.key_spec import KeySpec, pack_key_spec
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

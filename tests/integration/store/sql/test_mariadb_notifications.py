@@ -22,8 +22,8 @@ from callboard.backends.notifier import Notifier
 from callboard.backends.store.sql import open_mariadb
 from callboard.backends.store.sql.mariadb import listener, notifier
 from callboard.backends.store.sql.mariadb.connection import STATEMENT_TIMEOUT_S, MariadbConnection
-from callboard.core.limits.key_spec import KeySpec, pack_key_spec
 from callboard.core.records import Plan
+from callboard.core.storage.key_spec import KeySpec, pack_key_spec
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -19,10 +19,10 @@ from callboard.core.durable.events import WakeRequest, put_call
 from callboard.core.durable.sagas import read_due
 from callboard.core.execution.run_entries import put_saga
 from callboard.core.kv.values import Change
-from callboard.core.limits.key_spec import KeySpec, pack_key_spec
 from callboard.core.limits.stored_admission import heads_of
-from callboard.core.limits.wait_lists import SERIAL
 from callboard.core.records import Assignment, JobState, Outcome, OutcomeKind, Plan
+from callboard.core.storage.key_lists import SERIAL
+from callboard.core.storage.key_spec import KeySpec, pack_key_spec
 from callboard.core.storage.wait_lists import ADMIT_LATER
 
 DEAD = 2_000

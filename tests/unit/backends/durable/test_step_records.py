@@ -12,9 +12,10 @@ import callboard
 from callboard import current_job
 from callboard.backends.durable import step_history, step_records
 from callboard.backends.executors.runs.job_runner import Run
+from callboard.core.durable.history import load_history
 from callboard.core.durable.history_format import DONE_AT, Begun, begun_of
 from callboard.core.durable.steps import pack_steps
-from callboard.core.execution.run_entries import load_history, put_steps
+from callboard.core.execution.run_entries import put_steps
 from callboard.core.kv.values import Change
 
 

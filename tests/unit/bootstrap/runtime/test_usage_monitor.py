@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from callboard.core.monitoring.node_usage import NodeUsage, cpu_text, interval_s, memory_text
+from callboard.core.cluster.node_usage import NodeUsage, cpu_text, interval_s, memory_text
 from callboard.runtime import usage_monitor
 from callboard.runtime.usage_monitor import UsageMonitor
 from callboard.testing import FakeClock

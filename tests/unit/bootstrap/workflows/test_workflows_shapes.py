@@ -10,9 +10,9 @@ import pytest
 import callboard
 from callboard import InvalidArgument, JobFailed, NotFound, Workflow, chain, chord, group, result, testing
 from callboard.core.codec import decode
+from callboard.core.definitions.inputs import inputs_of, read_inputs
 from callboard.core.errors import CodecError
-from callboard.core.limits.key_spec import unpack_key_spec
-from callboard.core.workflows.inputs import inputs_of, read_inputs
+from callboard.core.storage.key_spec import unpack_key_spec
 
 ran: list[object] = []
 broken: set[object] = set()

@@ -12,9 +12,9 @@ import callboard
 from callboard import Tenant, Unique, Workflow, result
 from callboard.core.body import read_body
 from callboard.core.cluster.socket_messages import KnownJobs
-from callboard.core.limits.key_spec import unpack_key_spec
 from callboard.core.messages import decode_message, encode_message
 from callboard.core.registry import registry
+from callboard.core.storage.key_spec import unpack_key_spec
 from callboard.pushes.job_template import job_of_spec
 from callboard.testing import FakeClock, drain, memory_queue
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from callboard.core.definitions.step_policy import policy_from
+from callboard.core.durable.step_policy import policy_from
 from callboard.core.execution.retry_advice import attach_advice
 
 BACKOFF_S = 0.25

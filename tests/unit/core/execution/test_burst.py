@@ -2,7 +2,7 @@
 
 import pytest
 
-from callboard.core.execution.burst import LEADER_S, QUIET_CHECKS, Burst, BurstEnd
+from callboard.core.monitoring.burst import LEADER_S, QUIET_CHECKS, Burst, BurstEnd
 from callboard.core.monitoring.due_work import DueWork
 from callboard.core.records import NodeInfo, PoolReport, PoolView, SessionView
 

@@ -19,7 +19,7 @@ from callboard import testing
 from callboard.core.codec import encode
 from callboard.core.errors import CodecError
 from callboard.core.execution.result import encode_result, encode_returned, packed_in
-from callboard.core.execution.result_types import as_returned, as_taken
+from callboard.core.results.result_types import as_returned, as_taken
 
 
 @dataclasses.dataclass

@@ -10,10 +10,10 @@ import pytest
 from callboard.core.errors import InvalidArgument
 from callboard.core.limits.admission import Admission
 from callboard.core.limits.key_capacity import KeyCapacity
-from callboard.core.limits.key_spec import KeySpec, Tenant, keys_of, pack_key_spec, tenant_of, unpack_key_spec
 from callboard.core.limits.key_turns import ROUND_MAX
-from callboard.core.limits.wait_lists import KEY, RESTS, Joined, first_wait_list, spec_of
 from callboard.core.records import ADMITTED, GONE, AdmissionView, JobState, KeyLimit, KeyRow, LimitedRow
+from callboard.core.storage.key_lists import KEY, RESTS, Joined, first_wait_list, spec_of
+from callboard.core.storage.key_spec import KeySpec, Tenant, keys_of, pack_key_spec, tenant_of, unpack_key_spec
 from callboard.core.storage.wait_lists import ADMIT_LATER
 
 S = JobState

@@ -3,7 +3,7 @@
 import pytest
 
 from callboard.core.limits.handover import OVERTAKE_MAX_S, PoolKeys
-from callboard.core.limits.key_spec import KeySpec
+from callboard.core.storage.key_spec import KeySpec
 
 
 def spec(keys, **fields):

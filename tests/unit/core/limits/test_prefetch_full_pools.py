@@ -6,10 +6,7 @@ from callboard.core.leader import assignment
 from callboard.core.leader.placement import Admitted, Constraints, place
 from callboard.core.limits.free_slots import FreeSlots
 from callboard.core.limits.key_capacity import KeyCapacity, Reservations
-from callboard.core.limits.key_spec import KeySpec, pack_key_spec
-from callboard.core.limits.permits import FREE, PREFETCHED
 from callboard.core.limits.prefetch import KeyPrefetch
-from callboard.core.limits.wait_lists import position_of
 from callboard.core.records import (
     ADMITTED,
     AdmissionView,
@@ -26,6 +23,9 @@ from callboard.core.records import (
     Survey,
     Waiter,
 )
+from callboard.core.storage.key_lists import position_of
+from callboard.core.storage.key_spec import KeySpec, pack_key_spec
+from callboard.core.storage.permits import FREE, PREFETCHED
 
 SPEC = KeySpec("q", ("k",), may_wait=True)
 

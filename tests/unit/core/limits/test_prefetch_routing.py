@@ -5,7 +5,6 @@ from __future__ import annotations
 from callboard.core.leader import assignment
 from callboard.core.leader.placement import Admitted, Constraints, KeyAffinity, place
 from callboard.core.limits.key_capacity import KeyCapacity, Reservations
-from callboard.core.limits.permits import FREE
 from callboard.core.limits.prefetch import KeyPrefetch
 from callboard.core.limits.prefetch_routing import PrefetchRouting
 from callboard.core.records import (
@@ -21,6 +20,7 @@ from callboard.core.records import (
     SessionView,
     Survey,
 )
+from callboard.core.storage.permits import FREE
 
 
 def node(number, held=0, slots=10, queue="q", **more):

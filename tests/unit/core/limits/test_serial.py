@@ -6,7 +6,7 @@ import pytest
 
 import callboard
 from callboard import Unique, Workflow, testing
-from callboard.core.limits.wait_lists import spec_of
+from callboard.core.storage.key_lists import spec_of
 
 ran: list[str] = []
 

@@ -6,10 +6,10 @@ import shlex
 
 import pytest
 
-from callboard.core.limits.key_spec import KeySpec
-from callboard.core.limits.wait_lists import wait_list_of
 from callboard.core.limits.wait_reason import WaitingJob, describe_wait
 from callboard.core.records import KeyLimit, KeyRow
+from callboard.core.storage.key_lists import wait_list_of
+from callboard.core.storage.key_spec import KeySpec
 
 
 @pytest.mark.parametrize("running", [0, 1])

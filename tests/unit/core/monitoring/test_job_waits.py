@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from callboard.core.lifecycle import Event
-from callboard.core.limits.key_spec import KeySpec
-from callboard.core.limits.wait_lists import KEY, position_of
 from callboard.core.monitoring.job_waits import describe_duration, run_waits, waiting_since_ms
 from callboard.core.records import JobRecord, JobState, RunRecord, Token
+from callboard.core.storage.key_lists import KEY, position_of
+from callboard.core.storage.key_spec import KeySpec
 from callboard.core.storage.wait_lists import ADMIT_LATER, LATER, STEP
 
 JOB = JobRecord(

@@ -101,7 +101,7 @@ def test_each_feature_file_is_on_the_kv_page():
     assert features - named == {
         "kv/store.py",
         "leader/direct_dispatch.py",
-        "leader/retry_now.py",
-        "limits/wait_lists.py",
+        "commands/retry_now.py",
+        "storage/key_lists.py",
         "monitoring/due_work.py",
     }

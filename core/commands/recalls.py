@@ -28,10 +28,10 @@ if TYPE_CHECKING:
 
     from callboard.core.kv.store import KvStore
     from callboard.core.kv.values import KvEntry
-    from callboard.core.limits.key_spec import KeySpec
     from callboard.core.ports import JobStore
     from callboard.core.ports.operators import ProgressCallback
     from callboard.core.records import JobRecord
+    from callboard.core.storage.key_spec import KeySpec
 
     Sleep = Callable[[float], object]
 

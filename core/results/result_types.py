@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, Any, Final, cast
 from callboard.core.definitions.annotations import LISTS, MAPS, is_non_plain, label, members
 from callboard.core.definitions.time_zones import ZonedPacker
 from callboard.core.errors import CodecError
-from callboard.core.execution.large_results import whole
 from callboard.core.execution.result import Packed, packed_in
 from callboard.core.registry import registry
+from callboard.core.results.large_results import whole
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

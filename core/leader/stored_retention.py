@@ -7,12 +7,11 @@ from typing import TYPE_CHECKING, Final
 from callboard.core.codec import decode, encode
 from callboard.core.errors import CodecError, InvalidArgument
 from callboard.core.execution.run_entries import TOPIC
-from callboard.core.kv.kinds import SAGA
+from callboard.core.kv.kinds import PLAN, SAGA
 from callboard.core.kv.values import ByIds, Change, Drop, InList, Put
 from callboard.core.storage.ids import flow_of
 from callboard.core.storage.job_states import in_parts
 from callboard.core.storage.retention import KEEP_ALL, RULES_MAX, RetentionRule, RetentionSettings, check_rule
-from callboard.core.workflows.stored_plans import PLAN
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -10,7 +10,7 @@ from enum import Enum
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
-    from callboard.core.limits.key_spec import KeySpec
+    from callboard.core.storage.key_spec import KeySpec
 
 FREE: Final = 0
 """None of the job's keys has a rate limit, so it may start whenever it reaches a node."""

@@ -11,10 +11,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.caches import transient_cache
-from callboard.core.definitions.options import PRIORITY_MAX
+from callboard.core.checks import PRIORITY_MAX
 from callboard.core.errors import CodecError
 from callboard.core.kv.values import LIST_NAME_MAX
-from callboard.core.limits.key_spec import KeySpec, unpack_key_spec
+from callboard.core.storage.key_spec import KeySpec, unpack_key_spec
 from callboard.core.storage.wait_lists import ADMIT_LATER, FOR_ADMISSION
 
 if TYPE_CHECKING:

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from callboard.core.limits.wait_lists import serial_of_list, unpack_joined
 from callboard.core.records import JobState
 from callboard.core.storage.change_feed import LIMITED
+from callboard.core.storage.key_lists import serial_of_list, unpack_joined
 
 if TYPE_CHECKING:
     from collections.abc import Container, Iterable

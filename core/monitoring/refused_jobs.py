@@ -9,10 +9,10 @@ from callboard.core.durable.children import ANCESTORS_MAX, parents_of
 from callboard.core.kv.kinds import REFUSED
 from callboard.core.kv.values import InList
 from callboard.core.lifecycle import LIVE
-from callboard.core.limits.wait_lists import SERIAL, serial_key
 from callboard.core.monitoring.overview import Total
 from callboard.core.records import JobState, ListHead
 from callboard.core.storage.job_states import IDS_MAX, states_of
+from callboard.core.storage.key_lists import SERIAL, serial_key
 from callboard.core.text.printable import printable
 
 if TYPE_CHECKING:

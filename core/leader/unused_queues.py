@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.kv.values import Change, Drop, InList, Put
-from callboard.core.storage.stored_retention import RETENTION
+from callboard.core.leader.stored_retention import RETENTION
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

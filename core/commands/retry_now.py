@@ -10,10 +10,10 @@ from callboard.core.errors import Conflict, NotFound
 from callboard.core.kv.values import ABSENT, Change, Expect, Move
 from callboard.core.lifecycle import Event
 from callboard.core.limits.stored_admission import HOLDS
-from callboard.core.limits.wait_lists import Joined
 from callboard.core.records import JobState
 from callboard.core.scheduling.replacements import check_not_replaced
 from callboard.core.storage.change_feed import LIMITED
+from callboard.core.storage.key_lists import Joined
 from callboard.core.storage.wait_lists import ADMIT_LATER
 
 if TYPE_CHECKING:

@@ -1,0 +1,1 @@
+"""Admin commands that must know of several features."""
