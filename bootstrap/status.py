@@ -182,7 +182,7 @@ class QueueView:
         runnable = replace(self.waits.slot, jobs=self.waits.runnable)
         kinds = (self.waits.step, "other steps"), (runnable, "a slot"), (self.waits.limit, self.waits.limits)
         return tuple(
-            f"{wait.jobs:,}{' or more' * wait.at_least} wait{'s' * (wait.jobs == 1)} for {what}"
+            f"{wait.jobs:,}{' or more' if wait.at_least else ''} wait{'s' if wait.jobs == 1 else ''} for {what}"
             for wait, what in kinds
             if wait.jobs
         )

@@ -343,7 +343,7 @@ def leave_children(state: RunState) -> bool:
         if one.live and one.dependent.role is Role.BOUND
     ]
     if left := [names[one.flow] for one in live if not one.is_cancelled_always]:
-        others = f" and {len(left) - 1:,} more" * (len(left) > 1)
+        others = f" and {len(left) - 1:,} more" if len(left) > 1 else ""
         state.add_warning(
             "child_outlives_parent",
             left[0],

@@ -197,7 +197,7 @@ class Receive(Wait):
             )
             for mailbox_id in new
         ]
-        return Change(writes, expects, run=self.history.run, notify=[TOPIC] * (len(writes) > len(new)))
+        return Change(writes, expects, run=self.history.run, notify=[TOPIC] if len(writes) > len(new) else [])
 
     def _time_out(self, seen: PolledOutcomes) -> Change:
         """Return the change that closes the event in each mailbox, so that a late send returns False."""

@@ -519,7 +519,7 @@ class StepCall(Checkpoint):
     def _give_up(self, record: ErrorRecord, cause: Exception | None) -> None:
         attempts = self._tries.attempts
         self.error = StepFailed(
-            f"step {self.name!r} failed after {attempts} attempt{'s' * (attempts > 1)}: "
+            f"step {self.name!r} failed after {attempts} attempt{'s' if attempts > 1 else ''}: "
             f"{record.kind}: {record.message}",
             self.job_id,
             kind=record.kind,

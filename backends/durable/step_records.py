@@ -44,7 +44,7 @@ def bounded_error(history: StepHistory, number: int, error: ErrorRecord) -> Erro
     if error.traceback and number <= STEP_TRACEBACKS_MAX and count < JOB_TRACEBACKS_MAX:
         trace = _short_traceback(without_passwords(error.traceback))
         history.tracebacks.set(count + 1)
-    return ErrorRecord(error.kind, message[:_MESSAGE_MAX] + CUT * (len(message) > _MESSAGE_MAX), trace)
+    return ErrorRecord(error.kind, message[:_MESSAGE_MAX] + (CUT if len(message) > _MESSAGE_MAX else ""), trace)
 
 
 def _short_traceback(text: str) -> str:
@@ -67,4 +67,5 @@ def short_arguments(function: Any, values: Mapping[str, object], *, in_transacti
         del names[names[0] in ("self", "cls") and len(names) > 1]  # the connection
     named = {str(position): name for position, name in enumerate(names, 1)}
     rest = next((f" *{one.name}" for one in parameters if one.kind is one.VAR_POSITIONAL), "")
-    return preview_arguments({named.get(key, key + rest * key.isdigit()): value for key, value in values.items()})
+    labels = {key: key + rest for key in values if key.isdigit()} | named
+    return preview_arguments({labels.get(key, key): value for key, value in values.items()})

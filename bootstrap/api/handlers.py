@@ -257,7 +257,8 @@ async def cancel(call: ApiCall) -> Response:
     """Cancel the job."""
     before = await current_state(call)
     done = await call.service.run(lambda: call.service.client.order(CancelJob(call.job_id), by=call.grant.by))
-    LOG.info("%s cancelled job %s%s", call.grant.by, call.job_id, " too late" * (done.count == CancelResult.TOO_LATE))
+    too_late = " too late" if done.count == CancelResult.TOO_LATE else ""
+    LOG.info("%s cancelled job %s%s", call.grant.by, call.job_id, too_late)
     at_once = done.count == CancelResult.CANCELLED and before.state != "failed"  # a refused job stays failed
     return json_response(CurrentState("cancelled") if at_once else await current_state(call), 202)
 

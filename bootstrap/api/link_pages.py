@@ -59,7 +59,8 @@ def form(key: str = "") -> str:
 def approval_forms(approvals: Sequence[Approval]) -> str:
     """Return each question with its details and its form."""
     more = len(approvals) - PAGE_JOBS
-    return "".join(map(_section, approvals[:PAGE_JOBS])) + f"<p>{more:,} more follow after these.</p>" * (more > 0)
+    footer = f"<p>{more:,} more follow after these.</p>" if more > 0 else ""
+    return "".join(map(_section, approvals[:PAGE_JOBS])) + footer
 
 
 def _section(approval: Approval) -> str:

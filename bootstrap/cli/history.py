@@ -31,7 +31,8 @@ def echo_history(run: RunView, job: JobRecord, *, traceback: bool) -> None:
     if history.entries or history.left_out or history.warnings:
         echo()
     for entry in history.entries:
-        when = "at an unknown time" * (entry.state == "done") if entry.at_ms is None else moment(entry.at_ms)
+        without_time = "at an unknown time" if entry.state == "done" else ""
+        when = without_time if entry.at_ms is None else moment(entry.at_ms)
         value = json_text(shown_value(entry.value)) if entry.has_value else ""
         more = entry.child or truncated(value, _VALUE_MAX)
         more = first_line(entry.error[1], _VALUE_MAX) if entry.error else more

@@ -118,7 +118,7 @@ def _echo_tenants(tenants: Sequence[TenantWait], *, apart: bool) -> None:
             [
                 one.name or "(all others)",
                 f"{one.jobs:,}",
-                ", ".join(part.what + f" ({part.jobs:,})" * (len(one.parts) > 1) for part in one.parts) or "-",
+                ", ".join(part.what + (f" ({part.jobs:,})" if len(one.parts) > 1 else "") for part in one.parts) or "-",
             ]
             for one in tenants
         ],

@@ -116,7 +116,7 @@ def run_on_all(
     for message in list(report.refused.values())[:_SHOWN_MAX]:
         hint(printable(message))
     parts = [
-        f"{count(len(report.done), 'job')} {'would be ' * dry_run}{PAST[action]}",
+        f"{count(len(report.done), 'job')} {'would be ' if dry_run else ''}{PAST[action]}",
         *(f"{jobs:,} {reason}" for reason, jobs in Counter(report.skipped.values()).items()),
     ]
     if report.refused:

@@ -87,9 +87,9 @@ def _problems(snapshot: Snapshot, room: int) -> list[str]:
     total = len(urgent) + len(stuck)
     most = max(0, room - (total > room))
     problems = [*urgent, *(f"{one.what}: {one.text}" for one in most_telling(stuck, max(0, most - len(urgent))))][:most]
-    return (
-        [*problems, f"{total - most:,} {'more ' * (most > 0)}wait for a person"] if total > most and room else problems
-    )
+    if total > most and room:
+        problems.append(f"{total - most:,} {'more ' if most > 0 else ''}wait for a person")
+    return problems
 
 
 def _window(snapshot: Snapshot, chosen: str, room: int) -> Sequence[QueueView]:

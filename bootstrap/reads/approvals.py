@@ -111,7 +111,9 @@ def detail_texts(details: dict[str, Any], masks: tuple[str, ...] = MASKED) -> li
 def summary_of(question: str, details: dict[str, Any], masks: tuple[str, ...] = MASKED) -> str:
     """Return a question and the first of its details on one line."""
     line = ", ".join(f"{name}: {value}" for name, value in detail_texts(details, masks))
-    return printable(f"{question} ({line[:_SUMMARY_MAX]}{CUT * (len(line) > _SUMMARY_MAX)})" if line else question)
+    if len(line) > _SUMMARY_MAX:
+        line = line[:_SUMMARY_MAX] + CUT
+    return printable(f"{question} ({line})" if line else question)
 
 
 def read_page(store: JobStore, tenant: str | None = None, first: int = 0) -> tuple[list[Approval], int | None]:

@@ -136,7 +136,7 @@ def remedy_of(store: JobStore, job: JobRecord) -> Remedy:
     successor = successors_of(store, [job.id]).get(job.id, "")
     if job.state is JobState.CANCELLED:
         undone = undone_by(store, [job.id])
-        return Remedy(job, job.id * bool(undone), undone.get(job.id, ""), successor=successor)
+        return Remedy(job, job.id if undone else "", undone.get(job.id, ""), successor=successor)
     below = _failed_below(store, job)
     remedy = remedies(store, [job])[job.id]._replace(
         cause=_cause_among(below), successor=successor, is_refused=bool(refused_among(store, [job.id]))

@@ -8,6 +8,7 @@ from markupsafe import Markup
 
 from callboard.core.monitoring.attention import most_telling
 from callboard.core.monitoring.waiting import earliest
+from callboard.core.text.printable import count
 from callboard.status import blocked_queues, stuck_of, stuck_on_nodes
 from callboard.web import charts
 from callboard.web.access import Role
@@ -109,7 +110,9 @@ def _urgent(context: PageContext) -> list[Want]:
         for group in groups[:WANTS_MAX]
     ]
     more = len(groups) - len(found)
-    return [*found, Want(f"{more:,} more", f"reason{'s' * (more != 1)}", "See all", href, "fail")] if more else found
+    if more:
+        found.append(Want(f"{more:,} more", "reason" if more == 1 else "reasons", "See all", href, "fail"))
+    return found
 
 
 def _stuck_items(context: PageContext) -> list[Want]:
@@ -176,6 +179,5 @@ def _next_text(context: PageContext, queue: QueueView, due: Sequence[float], fir
     if fires and (not due or fires[0][0] <= due[0]):
         return f"{fires[0][1]} at {empty_at(context, fires[0][0])}"
     if due:
-        several = len(due) > 1
-        return f"{len(due):,} delayed job{'s' * several} {'from' if several else 'at'} {empty_at(context, due[0])}"
+        return f"{count(len(due), 'delayed job')} {'from' if len(due) > 1 else 'at'} {empty_at(context, due[0])}"
     return "; ".join(queue.apart) or (queue.hours.brief if queue.hours else "")

@@ -261,7 +261,7 @@ def _time_between(change: Changed, minute: int) -> str:
     minutes = minute - change.at_ms // MINUTE_MS
     if minutes >= _MINUTES_SHOWN_MAX:
         return span(minutes * MINUTE_MS)
-    return f"{minutes} minute{'s' * (minutes != 1)}" if minutes > 0 else ""
+    return f"{minutes} minute{'' if minutes == 1 else 's'}" if minutes > 0 else ""
 
 
 def _subheading(then: Then) -> str:

@@ -212,7 +212,7 @@ def gives(message: Callable[[Fields], Message]) -> Callable[[PageContext, Fields
 
 def _purge(fields: Fields) -> Ask:
     queue, jobs = field(fields, "queue"), number_in(fields, "jobs")
-    wait = f"wait{'s' * (jobs == 1)}"
+    wait = f"wait{'s' if jobs == 1 else ''}"
     return Ask(
         "purge",
         "Forget what waits…",

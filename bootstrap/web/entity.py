@@ -24,9 +24,9 @@ def page(context: PageContext) -> dict[str, Any]:
         return {"title": "Entity", "key": ""}
     entity = context.read(read_entity, key)
     turn, number = next(iter(entity.turn), None), len(entity.waiting)
-    wait = "1 job waits" if number == 1 else f"{number:,}{'+' * entity.more_waiting} jobs wait"
+    wait = "1 job waits" if number == 1 else f"{number:,}{'+' if entity.more_waiting else ''} jobs wait"
     sentence = (
-        f"{turn.name} has the turn{f', and {wait}' * bool(number)}."
+        f"{turn.name} has the turn{f', and {wait}' if number else ''}."
         if turn
         else (f"{wait} for the turn." if number else "No job has the turn, and none waits.")
     )

@@ -41,7 +41,7 @@ def page(context: PageContext) -> dict[str, Any]:
     snapshot = context.now
     groups, number, seen, whole, rare, parents = snapshot.failed
     failed = snapshot.status.jobs.failed_jobs
-    reasons = f"{number:,}{' or more' * (rare > 0 or not whole)} reason{'s' * (number != 1 or rare > 0 or not whole)}"
+    reasons = f"{number:,} or more reasons" if rare > 0 or not whole else count(number, "reason")
     sentence = (
         f"{count(failed, 'job')} failed permanently, for {reasons}." if failed > 0 else ("There are no failed jobs.")
     )

@@ -278,7 +278,7 @@ def describe_state(context: PageContext, record: JobRecord) -> str:
         ("why", record.id, context.person.sees),
         lambda: reason_of(context.client, record, context.now.history, hints=False),
     ).sentence
-    return f"{text[:1].upper()}{text[1:]}{'.' * (not text.endswith('?'))}"
+    return f"{text[:1].upper()}{text[1:]}{'' if text.endswith('?') else '.'}"
 
 
 def _buttons(context: PageContext, record: JobRecord) -> dict[str, Any]:
@@ -384,7 +384,7 @@ def _last_run(context: PageContext, record: JobRecord, number: int, before_ms: i
     return Run(
         f"{number} on {record.node}",
         remark,
-        describe_duration(record.taken_ms, record.started_ms, scale.end_ms) * has_run,
+        describe_duration(record.taken_ms, record.started_ms, scale.end_ms) if has_run else "",
         charts.lane(stretches),
         "" if done_ms is None else f"done about {context.times.day(done_ms, scale.end_ms)}",
         charts.lane([charts.Stretch(0, AHEAD, "hope")] if done_ms is not None else []),

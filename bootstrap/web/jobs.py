@@ -18,6 +18,7 @@ from callboard.core.records import JobState
 from callboard.core.scheduling.debounce import find_job
 from callboard.core.storage.key_lists import key_of_list
 from callboard.core.storage.wait_lists import FOR_ADMISSION
+from callboard.core.text.printable import count
 from callboard.reads.jobs import STATES, view_of
 from callboard.reads.workflows import is_flow
 from callboard.web.commands import Ask, buttons
@@ -166,10 +167,11 @@ def _states(context: PageContext) -> list[State]:
 def _sentence(found: Found, query: Query, number: int, *, later: bool) -> str:
     """Return the headline. `later` is True if earlier pages scanned other jobs."""
     if number:
-        so_far = " so far" * (query.searches and not (found.whole or found.tag_whole))
-        return f"{number:,} {'further ' * later}job{'s' * (number != 1)} match{'es' * (number == 1)}{so_far}."
+        so_far = " so far" if query.searches and not (found.whole or found.tag_whole) else ""
+        jobs = count(number, "further job" if later else "job")
+        return f"{jobs} {'matches' if number == 1 else 'match'}{so_far}."
     if found.whole:
-        return f"No {'further ' * later}job matches."
+        return f"No {'further ' if later else ''}job matches."
     return "No job in the index matches." if found.tag_whole else "No match so far."
 
 
@@ -258,9 +260,15 @@ def _summary(context: PageContext, job: JobRecord) -> tuple[str, str]:
         return why, context.when(job.due_ms)
     if job.finished_ms is not None:
         return error if job.state is JobState.FAILED else job.node or "", context.when(job.finished_ms)
-    has_started = job.state is JobState.RUNNING and job.started_ms is not None
-    where = job.node or "" if has_started else f"waits on {job.node}" * is_unstarted(job)
-    return where, context.now.age(job.started_ms if has_started else job.due_ms)
+    return _progress(context, job)
+
+
+def _progress(context: PageContext, job: JobRecord) -> tuple[str, str]:
+    """Return where a ready or running job is, and for how long."""
+    if job.state is JobState.RUNNING and job.started_ms is not None:
+        return job.node or "", context.now.age(job.started_ms)
+    where = f"waits on {job.node}" if is_unstarted(job) else ""
+    return where, context.now.age(job.due_ms)
 
 
 class SearchLink(NamedTuple):
@@ -296,7 +304,7 @@ def matching_names(context: PageContext, query: Query) -> list[Named]:
         some = sorted((name for name in names if _is_named(name, part)), key=lambda name: (len(name), name))
         if some:
             leads = [SearchLink(name, context.to.page(page, **{field: name})) for name in some[:NAMED_MAX]]
-            found.append(Named(title + "s" * (len(some) > 1), leads, len(some) - len(leads)))
+            found.append(Named(title + ("s" if len(some) > 1 else ""), leads, len(some) - len(leads)))
     return found
 
 

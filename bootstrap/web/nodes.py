@@ -91,8 +91,10 @@ def _subheading(nodes: Sequence[NodeView]) -> str:
     busy = sum(node.busy or 0 for node in nodes)
     others = sum(pool.held for node in nodes for pool in node.pools) - busy
     running = f"{busy:,} jobs are running" if busy > 1 else f"{busy or 'No'} job is running"
-    assigned = f"; {others:,}{' more' * (busy > 0)} {'is' if others == 1 else 'are'} assigned" if others > 0 else ""
-    return f"{running}{assigned}."
+    if others <= 0:
+        return f"{running}."
+    more = " more" if busy > 0 else ""
+    return f"{running}; {others:,}{more} {'is' if others == 1 else 'are'} assigned."
 
 
 def _versions(context: PageContext) -> dict[str, str]:
@@ -155,7 +157,7 @@ def _row(
         tuple(_run(context, job, records[job.id]) for job in jobs[:JOBS_MAX] if job.id in records),
         cpu=cpu_text(node.usage),
         memory=memory_text(node.usage),
-        cores="" if node.usage is None else f"{node.usage.cores:g} core{'s' * (node.usage.cores != 1)}",
+        cores="" if node.usage is None else f"{node.usage.cores:g} core{'' if node.usage.cores == 1 else 's'}",
     )
 
 

@@ -72,7 +72,7 @@ def listed(context: PageContext) -> dict[str, Any]:
         "typed": typed,
         "only_stuck": only_stuck,
         "more": len(found) - ROWS_MAX,
-        "sentence": f"{number} queue{'s' * (len(queues) != 1)}{which}.",
+        "sentence": f"{number} queue{'' if len(queues) == 1 else 's'}{which}.",
         "listed": [_row(context, one, reasons.get(one.queue)) for one in found[:ROWS_MAX]],
     }
 
@@ -206,7 +206,7 @@ def _sentence(context: PageContext, queue: QueueView, reason: Stuck | None, minu
     if queue.hours and queue.closed:
         return f"{queue.queue} is {queue.hours.brief}{f'; {wait}' if due else ''}."
     if not due:
-        runs = f"; {count(queue.running, 'job')} run{'s' * (queue.running == 1)}"
+        runs = f"; {count(queue.running, 'job')} run{'s' if queue.running == 1 else ''}"
         waits = f"In {queue.queue}, {' and '.join(queue.apart)}" if queue.apart else f"Nothing waits in {queue.queue}"
         return f"{waits}{runs if queue.running else ''}."
     some = f", {queue.waits.limit.jobs:,} of them" if due > queue.waits.limit.jobs else ""
@@ -218,7 +218,7 @@ def _sentence(context: PageContext, queue: QueueView, reason: Stuck | None, minu
         if minutes is not None
         else ""
     )
-    return f"{wait} in {queue.queue}{why}{'; ' * bool(trend)}{trend}."
+    return f"{wait} in {queue.queue}{why}{'; ' if trend else ''}{trend}."
 
 
 def _role_hint(context: PageContext, queue: QueueView) -> str:
@@ -230,7 +230,7 @@ def _held(context: PageContext, queue: QueueView) -> list[Held]:
     """Group the waiting jobs by reason. Return nothing if all wait for a slot."""
     waits, to = queue.waits, context.to
     stopped = {one.key for one in queue.stopped}
-    keys = [(key + " (stopped)" * (key in stopped), to.page("work", key=key)) for key in waits.keys[:SHOWN]]
+    keys = [(key + (" (stopped)" if key in stopped else ""), to.page("work", key=key)) for key in waits.keys[:SHOWN]]
     flows = (
         [("one that failed", to.flow(waits.failed_flow))]
         if waits.failed_flow
@@ -244,7 +244,7 @@ def _held(context: PageContext, queue: QueueView) -> list[Held]:
     )
     return [
         Held(
-            f"{wait.jobs:,}{' or more' * wait.at_least} wait{'s' * (wait.jobs == 1)} for {what}",
+            f"{wait.jobs:,}{' or more' if wait.at_least else ''} wait{'s' if wait.jobs == 1 else ''} for {what}",
             context.now.age(wait.since_ms),
             links,
         )

@@ -87,7 +87,7 @@ class Query:
         whole = queue and "*" not in queue and '"' not in queue
         rest = tuple(term for term in terms if term.key != "state" and not (whole and term == ("queue", queue.lower())))
         as_tags = {term: _as_tag(*pair) for term, pair in zip(terms, pairs_of(text), strict=True)}
-        keys = CONDITIONS + _OF_STEP * ("step" in named)
+        keys = CONDITIONS + (_OF_STEP if "step" in named else ())
         return cls(
             text.strip(),
             named.get("state", ""),

@@ -148,7 +148,7 @@ def _with_version(serving: list[Serving], program: str, version: str) -> list[st
 def _drain_new(fields: Fields) -> Ask:
     left = number_in(fields, "left")
     others = (
-        f"{count(left, 'other node')} get{'s' * (left == 1)} jobs still."
+        f"{count(left, 'other node')} get{'s' if left == 1 else ''} jobs still."
         if left
         else ("No other node is left: nothing starts until one comes under another name, or these get jobs again.")
     )

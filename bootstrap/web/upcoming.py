@@ -57,7 +57,7 @@ def describe_stop(snapshot: Snapshot, queue: QueueView, at: Callable[[float], st
 def waiting_text(*queues: QueueView) -> str:
     """Format the number of jobs that wait for anything but their due time, or return "" for none."""
     jobs = sum(one.waits.jobs for one in queues)
-    return f"{jobs:,}{'+' * any(one.waits.at_least for one in queues)}" if jobs else ""
+    return f"{jobs:,}{'+' if any(one.waits.at_least for one in queues) else ''}" if jobs else ""
 
 
 def rate_text(snapshot: Snapshot, completed: Sequence[int]) -> str:
@@ -155,7 +155,7 @@ def _other_waits(snapshot: Snapshot, at: Callable[[float], str]) -> str:
         needs_slot=any(one.waits.needs_slot for one in keyed),
     ).limits
     stop = next(filter(None, (describe_stop(snapshot, one, at) for one in keyed)), "")
-    failed = ", some for one that failed" * any(one.waits.failed_flow for one in queues)
+    failed = ", some for one that failed" if any(one.waits.failed_flow for one in queues) else ""
     age = snapshot.age(long_step_since_ms(snapshot.status, snapshot.now_ms))
     longest = f"; the longest has waited {age}" if age else ""
     text = ""

@@ -51,5 +51,5 @@ def brief(context: PageContext, one: Sleeper) -> str:
     things = sorted((each for each in one.waits if each.what is not WaitKind.TIME), key=lambda each: each.what)
     if not things:
         return "sleeps"
-    more = f" and {len(things) - 1:,} more" * (len(things) > 1)
+    more = f" and {len(things) - 1:,} more" if len(things) > 1 else ""
     return f"{WORDING[things[0].what].verb} {things[0].name}{more}"

@@ -17,7 +17,7 @@ from callboard.core.monitoring.previews import CUT, preview
 from callboard.core.monitoring.search import typed
 from callboard.core.monitoring.step_views import PREVIEW_MAX, describe_tokens
 from callboard.core.monitoring.time_axis import Span, time_axis
-from callboard.core.text.printable import first_line, json_text, printable_lines, span
+from callboard.core.text.printable import count, first_line, json_text, printable_lines, span
 from callboard.web import charts
 from callboard.web.filters import search_for
 from callboard.web.job_texts import arguments_text
@@ -110,7 +110,7 @@ def waterfall(context: PageContext, job: JobRecord, run: RunView) -> Waterfall:
     failures = sum(len(view.errors) for view, _ in steps)
     totals = [
         f"{len(steps):,} in all",
-        f"{failures:,} failed attempt{'s' * (failures > 1)}" if failures else "",
+        count(failures, "failed attempt") if failures else "",
         describe_tokens(*run.tokens),
     ]
     return Waterfall(
@@ -145,9 +145,8 @@ def _page(
         if abs(first - chosen) <= _NEARBY_PAGES * ROWS_MAX or not 0 < first < len(steps) - ROWS_MAX
     ]
     if failed:
-        pages.append(
-            (f"{'The last ' * (len(failed) > ROWS_MAX)}{min(len(failed), ROWS_MAX)} with errors", "errors", only_failed)
-        )
+        shown = f"The last {ROWS_MAX}" if len(failed) > ROWS_MAX else str(len(failed))
+        pages.append((f"{shown} with errors", "errors", only_failed))
     return (
         failed[-ROWS_MAX:] if only_failed else steps[chosen : chosen + ROWS_MAX],
         [(label, f"{context.to.page('job', id=job.id, rows=rows)}#steps", here) for label, rows, here in pages],
@@ -214,7 +213,7 @@ def _row(context: PageContext, job: JobRecord, step: HistoryStep, lane: Markup) 
     label = _APPROVAL.sub(r"\1\2", view.label)
     usage = " · ".join(filter(None, (view.model, describe_tokens(view.input_tokens, view.output_tokens))))
     facts = [
-        ("Name", view.name * (label != view.name)),
+        ("Name", "" if label == view.name else view.name),
         ("Started", _time(context, view.started_ms)),
         ("Ended", _time(context, view.finished_ms)),
         ("Sent by", view.answered_by),

@@ -305,7 +305,8 @@ def _describe_key(view: KeyView) -> str:
 def _stopper(context: PageContext, name: str, stop: KeyStop, now_ms: int) -> tuple[str, str]:
     when = f" at {context.times.day(stop.since_ms, now_ms)}" if stop.since_ms else ""
     what = "it" if stop.key == name else f"all of {stop.key}"
-    return printable(stop.by) or "somebody", printable(f"stopped {what}{when}{': ' * bool(stop.reason)}{stop.reason}")
+    reason = f": {stop.reason}" if stop.reason else ""
+    return printable(stop.by) or "somebody", printable(f"stopped {what}{when}{reason}")
 
 
 def until(context: PageContext, stop: KeyStop, now_ms: int) -> str:

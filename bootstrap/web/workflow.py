@@ -195,10 +195,10 @@ def _sentence(context: PageContext, found: Details) -> str:
         return f"{name} {'is done' if state is JobState.COMPLETED else 'was cancelled'}."
     failed, held, running = _steps_in(found, Stage.FAILED), list(found.held), _steps_in(found, Stage.OPEN)
     if failed:
-        waits = f", and {_listed(held)} wait{'s' * (len(held) == 1)} for {'it' if len(failed) == 1 else 'them'}"
+        waits = f", and {_listed(held)} wait{'s' if len(held) == 1 else ''} for {'it' if len(failed) == 1 else 'them'}"
         return f"{name}: {_steps(failed)} failed{waits if held else ''}."
     if events := list(_receivers(context, found)):
-        return f"{name} waits for the event{'s' * (len(events) != 1)} {_listed(events)}."
+        return f"{name} waits for the event{'' if len(events) == 1 else 's'} {_listed(events)}."
     if running:
         return f"{name}: {_steps(running)} {'is' if len(running) == 1 else 'are'} under way."
     return f"{name}: the next step begins within a second."

@@ -100,9 +100,9 @@ def _sentence(parts: dict[str, Part]) -> str:
         number, more = len(part.page.jobs), part.page.next is not None
         if number and name in {"under way", "failed"}:
             phrases.append(
-                f"{number:,}{' or more' * more} {'is' if number == 1 and not more else 'are'} {name}"
+                f"{number:,}{' or more' if more else ''} {'is' if number == 1 and not more else 'are'} {name}"
                 if name == "under way"
-                else f"{number:,}{' or more' * more} failed"
+                else f"{number:,}{' or more' if more else ''} failed"
             )
     if phrases:
         return f"Of the workflows, {' and '.join(phrases)}."

@@ -213,7 +213,7 @@ class Inbox:
         ]
         if woken is not None:
             writes += [woken.request(), Drop(INBOX, self.waiter_id)]
-        return Change(writes, self.unchanged(own, *others), notify=[self.topic] * (waiter is None)), woken
+        return Change(writes, self.unchanged(own, *others), notify=[self.topic] if waiter is None else []), woken
 
     def continues(self, state: JobState | None) -> bool:
         """Return True if the reader, which has ended in this state, has asked for a successor."""

@@ -77,7 +77,7 @@ def newest_values(store: KvStore, job_id: str, limit: int = SHOWN_MAX) -> tuple[
         values = dict(map(_value_in, entries[:limit]))
     except CodecError as error:
         return {}, f"its published values can't be read: {error.message}"
-    return values, f"only the newest {limit:,} published values are shown" * (len(entries) > limit)
+    return values, f"only the newest {limit:,} published values are shown" if len(entries) > limit else ""
 
 
 def _value_in(entry: KvEntry) -> tuple[str, Any]:

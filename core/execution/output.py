@@ -12,7 +12,7 @@ from callboard.core.errors import CodecError, Unsealed
 from callboard.core.execution.usage import Usage, merged, usage_in
 from callboard.core.kv.kinds import DATA
 from callboard.core.kv.values import ABSENT, ByIds, Change, Expect, Put
-from callboard.core.text.printable import storable, truncated
+from callboard.core.text.printable import count, storable, truncated
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -72,7 +72,7 @@ def lines_of(at_ms: int, attempt: int, event: str, fields: Mapping[str, object])
         stream = "stderr" if fields.get("stream") == "stderr" else "stdout"
         return [Line(at_ms, attempt, stream, storable(truncated(line, LINE_MAX))) for line in text.split("\n")]
     if event == "job.output_dropped" and isinstance(dropped, int):
-        return [Line(at_ms, attempt, DROPPED, f"{dropped:,} line{'s' * (dropped != 1)} came too fast to be kept")]
+        return [Line(at_ms, attempt, DROPPED, f"{count(dropped, 'line')} came too fast to be kept")]
     return []
 
 

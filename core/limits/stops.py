@@ -60,7 +60,8 @@ def describe_stop(stop: KeyStop, now_ms: int) -> str:
     else:
         end = f"though its time ended {span(now_ms - stop.until_ms)} ago (no leader of this version has ended it)"
     by = f", by {stop.by}" if stop.by else ""
-    return printable(f"stopped {end}{by}{': ' * bool(stop.reason)}{stop.reason}")
+    reason = f": {stop.reason}" if stop.reason else ""
+    return printable(f"stopped {end}{by}{reason}")
 
 
 def _instant(at_ms: int, now_ms: int) -> str:

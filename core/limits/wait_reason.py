@@ -134,7 +134,7 @@ def describe_wait(where: WaitingJob, now_ms: int, *, hints: bool = True) -> tupl
         if (stop := stops.last(one)) is None:
             continue
         prefix = "" if stop.key == one else f", with all of {stop.key},"
-        hint = f"; `{start_command(stop.key)}` starts it now" * hints
+        hint = f"; `{start_command(stop.key)}` starts it now" if hints else ""
         text = f"key {one}{prefix} is {describe_stop(stop, now_ms)}{hint}"
         if where.wait_list != ADMIT_LATER or where.position <= now_ms:
             return "stopped", text
@@ -170,9 +170,9 @@ def _explain_key(key: str, where: WaitingJob, now_ms: int, *, hints: bool) -> st
     spent = RateWindow.unpack(known[key].spent) if key in known else RateWindow()
     if now_ms < spent.until_ms:
         left_ms = spent.until_ms - now_ms
-        remedy = f"; `{start_command(key)}` ends that" * hints
+        remedy = f"; `{start_command(key)}` ends that" if hints else ""
         return f"key {key} was throttled by a job: nothing starts under it for {span(left_ms)}{remedy}"
-    hint = f"; `callboard limit --key {shlex.quote(key)} --running N` changes that" * hints
+    hint = f"; `callboard limit --key {shlex.quote(key)} --running N` changes that" if hints else ""
     if 0 in {limit.running, limit.rate}:
         return f"key {key} lets no job start, because its limit is 0{hint}"
     lacks_only_slot = where.lacks_slot_in and where.others_cost <= where.first_cost

@@ -51,10 +51,10 @@ class Stuck(NamedTuple):
             return f"{self.queue} is paused"
         if self.kind == "step":
             return f"steps wait in {self.queue}"
-        wait = f"wait{'s' * (self.jobs == 1)}"
+        wait = f"wait{'s' if self.jobs == 1 else ''}"
         if self.about:
             number = f"{self.jobs:,} " if self.jobs else ""
-            return f"{number}job{'s' * (self.jobs != 1)} in {self.queue} {wait} for {self.about}"
+            return f"{number}job{'' if self.jobs == 1 else 's'} in {self.queue} {wait} for {self.about}"
         return f"{self.jobs:,} {self.name} {wait}" if self.name else f"{jobs_wait(self.jobs)} in {self.queue}"
 
     @property
@@ -67,7 +67,7 @@ class Stuck(NamedTuple):
 
 def jobs_wait(jobs: int, *, at_least: bool = False) -> str:
     """Return a clause such as `1 job waits` or `5 or more jobs wait`."""
-    return f"{jobs:,}{' or more' * at_least} {'job waits' if jobs == 1 else 'jobs wait'}"
+    return f"{jobs:,}{' or more' if at_least else ''} {'job waits' if jobs == 1 else 'jobs wait'}"
 
 
 def stuck(paused: Mapping[str, int], unserved: Mapping[str, int], others: Iterable[Stuck]) -> list[Stuck]:

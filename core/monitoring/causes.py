@@ -265,6 +265,6 @@ def fold_frames(traceback: str) -> list[TracePart]:
     parts: list[TracePart] = []
     for own, group in groupby(lines, key=lambda line: line[0]):
         _, frames, texts = zip(*group, strict=True)
-        label = f"{sum(frames):,} library frame{'s' * (sum(frames) > 1)}" if own is False else ""
+        label = f"{sum(frames):,} library frame{'s' if sum(frames) > 1 else ''}" if own is False else ""
         parts.append(TracePart("".join(texts), bool(own), label))
     return parts

@@ -339,7 +339,7 @@ def did_of(what: str, fields: Fields, jobs: int = 0, about: str = "") -> str:
         node=node or "each node",
         on_node=f" on {node}" if node else "",
         backend=fields.get("backend"),
-        jobs=f"{jobs:,} job{'s' * (jobs != 1)}",
+        jobs=f"{jobs:,} job{'' if jobs == 1 else 's'}",
         in_queue=" in {}" if about else "",
     )
 
@@ -349,7 +349,7 @@ def value_of(what: str, fields: Fields) -> str:
     get = fields.get
     match what:
         case "Scale":
-            parts = [(get("slots"), f"{_number(get('slots'))} slot{'s' * (get('slots') != 1)}")]
+            parts = [(get("slots"), f"{_number(get('slots'))} slot{'' if get('slots') == 1 else 's'}")]
         case "SetLimits":
             parts = [
                 (get("max_depth"), f"{_number(get('max_depth'))} waiting"),

@@ -101,7 +101,8 @@ def describe_progress(child: ChildView, *, with_message: bool = False) -> str:
         failed = f", {child.failed:,} did not complete" if child.failed else ""
         return f"{child.done:,} of {child.jobs:,} jobs done{failed}"
     fraction, message = child.progress or (None, "")
-    return f"{'' if fraction is None else f'{fraction:.0%}'} {message * with_message}".strip()
+    percent = "" if fraction is None else f"{fraction:.0%}"
+    return f"{percent} {message if with_message else ''}".strip()
 
 
 def describe_remedy(job_id: str, remedy: Remedy, *, hints: bool = True) -> str:
@@ -120,6 +121,6 @@ def describe_remedy(job_id: str, remedy: Remedy, *, hints: bool = True) -> str:
         return f"no retry helps, as {whose} have begun: push a new job{shows}"
     command = f"`callboard failed retry {remedy.retry.id}`"
     if remedy.retry.id != job_id:
-        return f"job {remedy.retry.id} failed with it" + f"; {command} retries both" * hints
+        return f"job {remedy.retry.id} failed with it" + (f"; {command} retries both" if hints else "")
     cause = f", and job {remedy.cause}, which failed first" if remedy.cause else ""
     return f"{command} makes it ready again{cause}"

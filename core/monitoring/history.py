@@ -132,7 +132,7 @@ def describe_entry(entry: Entry, job: JobRecord, until: str) -> str:
         "done": f"done at attempt {entry.attempts + 1:,}" if entry.attempts else "done",
         "retrying": f"attempt {entry.attempts:,} failed"
         + (f" with {entry.error[0]}" if entry.error else "")
-        + f"; the next one is due {until}" * (job.state in LIVE),
+        + (f"; the next one is due {until}" if job.state in LIVE else ""),
         "registered": "registered as a compensation",
         "awaited": "awaited, without a deadline" if entry.until_ms is None else f"awaited until {until}",
         "missed": "none came in time",

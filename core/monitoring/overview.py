@@ -29,7 +29,7 @@ class Total:
     at_least: bool = False
 
     def __str__(self) -> str:
-        return f"{self.number:,}{'+' * self.at_least}"
+        return f"{self.number:,}{'+' if self.at_least else ''}"
 
 
 class Situation(NamedTuple):

@@ -74,7 +74,9 @@ class _Previewer:
             return self._dict(fields, depth + 1)
         if issubclass(kind, list | tuple | set | frozenset):
             items = [self.copy(item, depth + 1) for item in list(islice(value, max(0, self._left))) if self._left > 0]
-            return items + [f"{CUT} {len(value) - len(items):,} more"] * (len(value) > len(items))
+            if len(value) > len(items):
+                items.append(f"{CUT} {len(value) - len(items):,} more")
+            return items
         return self._text(f"<{len(value):,} bytes>" if kind in (bytes, bytearray) else f"<{kind.__name__}>", depth)
 
     def _dict(self, fields: Mapping[Any, Any], depth: int) -> dict[str, Any]:

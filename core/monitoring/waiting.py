@@ -109,8 +109,15 @@ class Waits:
     @property
     def limits(self) -> str:
         """The text that follows "they wait for", for the jobs in `limit`."""
-        keys = self.keys[0] + " and other keys" * (len(self.keys) > 1) if self.keys else ""
-        reasons = "a slot" * self.needs_slot, keys, "a serial key" * self.serial, "a tenant's turn" * self.tenants
+        keys = self.keys[0] if self.keys else ""
+        if len(self.keys) > 1:
+            keys += " and other keys"
+        reasons = (
+            "a slot" if self.needs_slot else "",
+            keys,
+            "a serial key" if self.serial else "",
+            "a tenant's turn" if self.tenants else "",
+        )
         return " or ".join(filter(None, reasons)) or "a limit"
 
 

@@ -307,7 +307,7 @@ def _ready(job: JobRecord, context: WaitContext) -> Reason:
 def _paused(job: JobRecord, context: WaitContext) -> Reason | None:
     if not context.counts.paused:
         return None
-    hint = f"; `callboard resume {job.queue}` lets it go on" * context.hints
+    hint = f"; `callboard resume {job.queue}` lets it go on" if context.hints else ""
     return Reason("paused", f"queue {job.queue} is paused{hint}")
 
 
@@ -349,13 +349,13 @@ def _closed(job: JobRecord, context: WaitContext) -> Reason | None:
     serving = [view for view in context.sessions if serves(view, queue)]
     nodes = _open_nodes(job, context)
     if not nodes:
-        hint = f"; `callboard drain {serving[0].info.node} --off` gives it jobs again" * context.hints
+        hint = f"; `callboard drain {serving[0].info.node} --off` gives it jobs again" if context.hints else ""
         return Reason("draining", f"every node that serves queue {queue} is draining ({_nodes(serving)}){hint}")
     if not any(_slots(view, queue) for view in nodes):
         return Reason(
             "no_slots",
             f"queue {queue} has 0 slots on {_nodes(nodes)}, which stops, or was scaled to 0"
-            + f"; `callboard scale {queue} N` opens some" * context.hints,
+            + (f"; `callboard scale {queue} N` opens some" if context.hints else ""),
         )
     return None
 
@@ -412,7 +412,7 @@ def _no_capacity(job: JobRecord, context: WaitContext, nodes: list[SessionView])
             "starting, or fail to; `callboard status` says which",
         )
     slots = sum(_slots(view, queue) for view in nodes)
-    hint = f"; `callboard scale {queue} N` adds slots" * context.hints
+    hint = f"; `callboard scale {queue} N` adds slots" if context.hints else ""
     return Reason(
         "no_room",
         f"all {slots:,} slots that serve queue {queue} are taken ({_nodes(nodes)}), and "
@@ -463,7 +463,7 @@ def _running(job: JobRecord, context: WaitContext) -> Reason:
         text += f" ({job.progress.fraction:.0%})"
     return Reason(
         "running",
-        f"{'it does not wait: ' * context.hints}it has run on node {job.node} for "
+        f"{'it does not wait: ' if context.hints else ''}it has run on node {job.node} for "
         f"{span(context.now_ms - job.started_ms)} (attempt {job.attempts + 1}){text}",
     )
 

@@ -25,7 +25,7 @@ def describe_waiting(job_id: str, plan: FlowPlan | None, advice: str = "", *, hi
     position = plan.locate(job_id)
     if position is None:
         return "no_workflow", f"it waits, and workflow {flow_of(job_id)} has no such step"
-    hint = f"`callboard failed retry {flow_of(job_id)}` runs again what failed, and then goes on" * hints
+    hint = f"`callboard failed retry {flow_of(job_id)}` runs again what failed, and then goes on" if hints else ""
     return _member(job_id, plan, found, position, advice or hint)
 
 

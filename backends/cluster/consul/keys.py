@@ -119,7 +119,8 @@ class Keys:
         Raises:
             ClusterUnavailable: Consul does not answer, or was emptied.
         """
-        answer = (client or self.client).get(f"kv/{self.root}state/", ("recurse", ""), *[CONSISTENT] * consistent)
+        consistency = [CONSISTENT] if consistent else []
+        answer = (client or self.client).get(f"kv/{self.root}state/", ("recurse", ""), *consistency)
         found = {
             key: row
             for each in rows(answer, self.client, _STATE_KEYS_MAX)

@@ -70,7 +70,7 @@ class Leftovers:
 
 def left_running(who: str, pids: list[int], tasks: int = 0) -> str:
     """Return the warning about work that a stop has neither killed nor awaited."""
-    what = f"a program (pid {pids[0]})" if pids else f"{tasks} asyncio task{'s' * (tasks > 1)}"
+    what = f"a program (pid {pids[0]})" if pids else f"{tasks} asyncio task{'s' if tasks > 1 else ''}"
     return (
         f"{who} was stopped, and has left {what} running, which may take effect after its retry or fallback: end "
         "such work in a `finally` block, or start it in an on_child_start hook if later jobs use it"

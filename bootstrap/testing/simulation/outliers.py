@@ -59,7 +59,7 @@ class Outage:
 
         def stream(phase: str, bursts: int, size: int) -> Activity:
             for burst in range(bursts):
-                names = [WRITES] * size + ["bad"] * (burst % 3 == 0)
+                names = [WRITES] * size + (["bad"] if burst % 3 == 0 else [])
                 yield from push(
                     [
                         NewJob(f"{phase}{burst}-{n}", name, "a", b"", backoff=Backoff(1.0))
