@@ -1,8 +1,9 @@
-"""The names that store methods and their records had up to 1.1. They keep working, as `Client.store` is public."""
+"""Former names that keep working: of store methods and their records up to 1.1, and of what has left its module."""
 
 from __future__ import annotations
 
 from functools import wraps
+from importlib import import_module
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
@@ -52,6 +53,21 @@ def former_fields(names: Mapping[str, str], *, keywords: bool = False) -> Callab
         return record
 
     return decorate
+
+
+def moved_names(module: str, homes: Mapping[str, str]) -> Callable[[str], object]:
+    """Return a `__getattr__` for a module whose names have moved. `homes` gives each as `module:name` in `core`.
+
+    The import is late, since the new home may lie on a higher floor.
+    """
+
+    def find(name: str) -> object:
+        if name not in homes:
+            raise AttributeError(f"module {module!r} has no attribute {name!r}")
+        home, _, attribute = homes[name].partition(":")
+        return getattr(import_module(f"callboard.core.{home}"), attribute)
+
+    return find
 
 
 def _accepting(names: Mapping[str, str], function: Callable[..., Any]) -> Callable[..., Any]:

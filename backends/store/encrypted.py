@@ -29,10 +29,9 @@ from callboard.core.error_record import encode_error
 from callboard.core.errors import CodecError
 from callboard.core.execution.run_entries import page_id
 from callboard.core.former_names import former_methods
-from callboard.core.kv.kinds import OF_USERS, STEP
+from callboard.core.kv.kinds import DEBOUNCED, OF_USERS, STEP
 from callboard.core.kv.values import Put
 from callboard.core.records import Completed, ErrorRecord, Held, NewBatch, NewJobs, Outcome, OutcomeKind, TakenJobs
-from callboard.core.scheduling.stored_cron import DEBOUNCED
 from callboard.core.storage.assignments import ranges_of
 from callboard.core.storage.ids import FLOW_NAME, id_in_step
 from callboard.core.storage.payload_keys import KEY_ID_BYTES, UNSEALED, WITHHELD, mark

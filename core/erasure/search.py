@@ -16,13 +16,12 @@ from callboard.core.durable.sagas import undone_by
 from callboard.core.erasure.customer import KeyUsers, keys_in
 from callboard.core.erasure.entries import PAGE, all_entries
 from callboard.core.errors import CodecError
-from callboard.core.kv.kinds import CELERY_RESULT
+from callboard.core.kv.kinds import CELERY_RESULT, DEBOUNCED
 from callboard.core.kv.store import entries_by_id
 from callboard.core.kv.values import ByIds
 from callboard.core.lifecycle import LIVE
 from callboard.core.records import JobState
 from callboard.core.scheduling import debounce
-from callboard.core.scheduling.stored_cron import DEBOUNCED
 from callboard.core.storage.ids import FLOW_NAME, flow_of, is_member
 from callboard.core.storage.job_states import in_parts
 from callboard.core.workflows.progress import plan_of

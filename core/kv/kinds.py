@@ -74,6 +74,16 @@ STATUS: Final = "status"
 """See `core/cluster/node_status.py`."""
 REQUEST: Final = "request"
 """See `core/cluster/node_requests.py`."""
+PLAN: Final = "plan"
+"""A workflow's plan: see `core/workflows/stored_plans.py`. Its position is the time of the next check, or `URGENT`."""
+DEBOUNCED: Final = "debounced"
+"""A job that the leader pushes when its time has come: see `core/scheduling/debounce.py`."""
+SCHEDULE_GUARD: Final = "cron"
+"""The id of the `guard` entry that tells the leader to read the cron entries again.
+
+It is bumped when an entry is written, paused or removed, when a debounced job is new or due sooner, and by a replacing
+push. Stores return its version in the field `entries`.
+"""
 OF_USERS: Final = (
     STEP,
     EVENT,
@@ -114,9 +124,9 @@ KINDS: Final = {
     "tagged": Kind(Owner.JOB, End.AFTER_USE),
     "expires": Kind(Owner.JOB, End.AFTER_USE),
     "debounce": Kind(Owner.JOB, End.AFTER_USE),
-    "debounced": Kind(Owner.JOB, End.AFTER_USE),
+    DEBOUNCED: Kind(Owner.JOB, End.AFTER_USE),
     "debounce_request": Kind(Owner.JOB, End.AGE, 0),
-    "plan": Kind(Owner.WORKFLOW, End.AFTER_USE),
+    PLAN: Kind(Owner.WORKFLOW, End.AFTER_USE),
     "result": Kind(Owner.WORKFLOW, End.AFTER_USE),
     STATE: Kind(Owner.KEY, End.OPERATOR),
     "state_age": Kind(Owner.KEY, End.AFTER_USE),
@@ -161,6 +171,3 @@ KINDS: Final = {
 """`docs/internals/storage.md` names the files that define them."""
 OF_A_JOB: Final = tuple(name for name, kind in KINDS.items() if kind.end is End.WITH_JOB)
 """Kinds whose list is a job's id. They are deleted when it is pruned, purged or forgotten. Writers must name it."""
-
-PLAN: Final = "plan"
-"""The entry kind for a workflow's plan. Its position is the time of the next check, or `URGENT`."""

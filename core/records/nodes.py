@@ -176,7 +176,7 @@ class LeaderPoll(NamedTuple):
         ready: A ready job could be assigned, given capacity.
         due_s: Seconds until the next job is due or expires; infinite if there is none.
         unroutable: Unroutable jobs are waiting.
-        entries: The version of the guard `WRITTEN` in `core/scheduling/stored_cron.py`. It changes when a cron entry is
+        entries: The version of the guard `SCHEDULE_GUARD` in `core/kv/kinds.py`. It changes when a cron entry is
             written, paused or removed.
         number: As in `Survey`.
         has_changes: The change feed has items, or a wake-up is due. Only SQL stores report this, where a commit can

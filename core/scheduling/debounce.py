@@ -26,10 +26,11 @@ from callboard.core.checks import PAGE_MAX
 from callboard.core.codec import FRAME_MAX_BYTES, decode, decode_or_none, encode
 from callboard.core.errors import CodecError, PushOutcomeUnknown, QueueFull, StoreUnavailable, WriteOutcomeUnknown
 from callboard.core.kv.compare_and_set import decide_and_write, move_guard
+from callboard.core.kv.kinds import DEBOUNCED, SCHEDULE_GUARD
 from callboard.core.kv.store import scan
 from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect, InList, Put
 from callboard.core.records import CancelResult, JobRecord, JobState
-from callboard.core.scheduling.stored_cron import DEBOUNCED, WRITTEN, job_data, job_in
+from callboard.core.scheduling.stored_cron import job_data, job_in
 from callboard.core.storage.key_lists import is_of_tenant
 
 if TYPE_CHECKING:
@@ -119,7 +120,7 @@ def push(
             Put(DEBOUNCED, head.job_id, data, entry_id),
         ]
         if not own or at_ms < own[0].position:  # else the leader checks in time, and sees the new due time
-            writes.append(move_guard(WRITTEN))
+            writes.append(move_guard(SCHEDULE_GUARD))
         expects = [Expect(DEBOUNCE, entry_id, own[0].version if own else ABSENT)]
         if entry_id == key:
             expects.append(Expect(DEBOUNCE, second, ABSENT))

@@ -11,7 +11,9 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from callboard.core.codec import FRAME_MAX_BYTES, decode, encode
 from callboard.core.errors import CodecError, PayloadTooLarge
+from callboard.core.former_names import moved_names
 from callboard.core.kv.compare_and_set import ask_guard, decide_and_write, hold_guard, move_guard
+from callboard.core.kv.kinds import SCHEDULE_GUARD
 from callboard.core.kv.store import KvStore
 from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect, InList, Put
 from callboard.core.records import Backoff, NewJob, ScheduleRow, UniqueUntil
@@ -24,14 +26,6 @@ if TYPE_CHECKING:
     from callboard.core.records import Epoch, Tick
 
 CRON: Final = "cron"
-WRITTEN: Final = "cron"
-"""The guard bumped when an entry is written, paused or removed, when a debounced job is new or due sooner, and by a
-replacing push.
-
-Stores return its version to the leader, in the field `entries`.
-"""
-DEBOUNCED: Final = "debounced"
-"""The other jobs that a leader pushes when their time has come: see `core/scheduling/debounce.py`."""
 _SYNCED: Final = "cron-sync"
 """The entry that serialises all syncs, because two programs may name the same cron entries."""
 FLOW_MAX_BYTES: Final = FRAME_MAX_BYTES
@@ -254,7 +248,7 @@ def _change(writes: Sequence[Put | Drop], existing: Mapping[str, KvEntry]) -> Ch
     if not writes:
         return None
     return Change(
-        (*writes, move_guard(WRITTEN)),
+        (*writes, move_guard(SCHEDULE_GUARD)),
         [Expect(CRON, one.id, existing[one.id].version if one.id in existing else ABSENT) for one in writes],
     )
 
@@ -286,3 +280,7 @@ def _check(found: Mapping[str, object], types: Mapping[str, tuple[type, ...]]) -
     for name, allowed in types.items():
         if name in found and not isinstance(found[name], allowed):
             raise CodecError(f"its {name} is of the type {type(found[name]).__name__}")
+
+
+if not TYPE_CHECKING:  # or type checkers would accept any name
+    __getattr__ = moved_names(__name__, {"DEBOUNCED": "kv.kinds:DEBOUNCED", "WRITTEN": "kv.kinds:SCHEDULE_GUARD"})

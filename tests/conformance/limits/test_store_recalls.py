@@ -11,6 +11,7 @@ from storekit import job
 from callboard.actors.admin.commands import execute, obey
 from callboard.core.commands.recalls import RECALL, recalls_for
 from callboard.core.execution.outcome import not_admitted
+from callboard.core.kv.kinds import DEBOUNCED
 from callboard.core.kv.values import Change, InList, Put
 from callboard.core.limits.start_permits import take_permits
 from callboard.core.limits.stored_stops import stopped
@@ -18,7 +19,6 @@ from callboard.core.messages import Done, PurgeQueue, PurgeTenant, StopKey
 from callboard.core.monitoring.changes import read_changes
 from callboard.core.records import JobState, KeyLimit, OutcomeKind
 from callboard.core.scheduling import debounce
-from callboard.core.scheduling.stored_cron import DEBOUNCED
 
 if TYPE_CHECKING:
     from storekit import Rig

@@ -14,11 +14,11 @@ from callboard import Unique
 from callboard.actors.admin.commands import execute
 from callboard.core.errors import CodecError, StaleEpoch
 from callboard.core.kv.compare_and_set import ask_guard
+from callboard.core.kv.kinds import DEBOUNCED, SCHEDULE_GUARD
 from callboard.core.kv.values import ByIds, Change, Put
 from callboard.core.messages import CancelJob, PurgeQueue
 from callboard.core.records import CancelResult, NewJob, QueueLimits
 from callboard.core.scheduling import debounce
-from callboard.core.scheduling.stored_cron import DEBOUNCED, WRITTEN
 from callboard.why import reason_of
 
 if TYPE_CHECKING:
@@ -125,9 +125,9 @@ def test_only_who_leads_pushes_it(days: Days):
 
 def test_leader_is_notified_only_of_new_or_earlier_jobs(days: Days):
     def reported(page: str, **options) -> bool:
-        before = days.rig.store.read_entries([ask_guard(WRITTEN)]).entries
+        before = days.rig.store.read_entries([ask_guard(SCHEDULE_GUARD)]).entries
         days.queue.push(index.bind(page, ""), **options)
-        return days.rig.store.read_entries([ask_guard(WRITTEN)]).entries != before
+        return days.rig.store.read_entries([ask_guard(SCHEDULE_GUARD)]).entries != before
 
     assert [reported("a"), reported("a"), reported("b"), reported("b", unique=Unique("index:b", debounce=1))] == [
         True,

@@ -1,16 +1,22 @@
-"""Modules can still be imported by the paths that they had before 1.0."""
+"""Modules can still be imported by their former paths."""
 
 from __future__ import annotations
 
 import subprocess
 import sys
 from pathlib import Path
+from types import ModuleType
 
 import pytest
 
 import callboard
 from callboard.celery.exception_data import from_data
-from callboard.moved_modules import moves
+from callboard.core import ports
+from callboard.core.durable import history
+from callboard.core.execution import run_entries
+from callboard.core.scheduling import stored_cron
+from callboard.core.workflows import stored_plans
+from callboard.moved_modules import MovedModules, moves
 
 PROGRAM = """
 from callboard.core.defining.hooks import Push
@@ -37,6 +43,22 @@ def test_an_old_path_gives_the_same_classes_and_warns_at_the_import():
 
 def test_each_old_path_is_free_and_leads_to_a_module():
     assert [old for old, (new, _) in moves().items() if exists(old) or not exists(new)] == []
+
+
+@pytest.mark.filterwarnings("ignore:callboard.* has moved to:DeprecationWarning")
+def test_each_renamed_name_of_an_old_path_exists():
+    for old, (_, names) in moves().items():
+        if names and not old.startswith("callboard.django"):  # those need Django's settings
+            alias = ModuleType(old)
+            MovedModules().exec_module(alias)
+            assert vars(alias).keys() >= names.keys()
+
+
+def test_names_that_moved_to_another_floor_are_still_in_their_old_modules():
+    assert ports.FlowStore is stored_plans.FlowStore
+    assert run_entries.load_history is history.load_history
+    assert stored_cron.WRITTEN == "cron"
+    assert not hasattr(ports, "NoSuchStore")
 
 
 def test_an_unknown_module_is_still_missing():
