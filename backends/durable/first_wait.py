@@ -1,4 +1,15 @@
-"""`job.wait_first`: a race between events, child jobs and a deadline."""
+"""`job.wait_first`: a race between events, child jobs and a deadline.
+
+The choice whose outcome came first wins. But an event that was sent to an ancestor or a workflow is seen by several
+jobs, and a strict job gets it only if no other takes it first. So there are steps before the winner is stored:
+
+- To **review** is to discard the polled outcomes that do not count, before they are ranked.
+- To **reopen** an event is to delete what stands in the way of a new answer, such as another job's deadline.
+- An event is **contested** while a strict job sees it but has not taken it.
+- To **claim** it is to try to take it, by compare-and-set. If another job was quicker, the next choice is ranked first.
+
+Only the leading choice is claimed, so the events of the losers stay for other waits.
+"""
 
 from __future__ import annotations
 
@@ -95,10 +106,14 @@ class First(Checkpoint):
         return [child for one in self._children for child in one.children()]
 
     def review(self, seen: PolledOutcomes) -> None:
+        """Review each choice, and claim the leading event until the winner is certain."""
         if not self._is_reviewed:
             self._skip_received(seen)
-        for one in self._choices.values():
-            (one.reopen if isinstance(one, Receive) else one.review)(seen)
+        for choice in self._choices.values():
+            if isinstance(choice, Receive):
+                choice.reopen(seen)  # its own review would also claim it, even if it loses
+            else:
+                choice.review(seen)
         while (winner := self._contested(seen)) is not None:
             winner.claim(seen)
         self.is_new = self.is_new or any(child.is_new for child in self._children)
@@ -125,6 +140,7 @@ class First(Checkpoint):
         self._is_reviewed = True
 
     def _contested(self, seen: PolledOutcomes) -> Receive | None:
+        """Return the leading choice, if it is an event that another job could still take."""
         first = self._first(seen)
         winner = None if first is None else self._choices.get(first[1])
         return winner if isinstance(winner, Receive) and winner.is_contested(seen) else None
@@ -167,6 +183,7 @@ class First(Checkpoint):
         super().take(seen)
 
     def _won(self, key: str, seen: PolledOutcomes) -> list[Any]:
+        """Take the winner's outcome, and return the result to store."""
         winner = self._choices.get(key)
         if not isinstance(winner, Receive):
             return [key or None, False, None if winner is None else winner.returned(seen)]

@@ -1,4 +1,16 @@
-"""Validation by the application's pydantic models, with a bound on the errors that it collects."""
+"""Validation by the application's pydantic models, with a bound on the errors that it collects.
+
+The threat is a request that exhausts the server's memory. pydantic keeps an error for each invalid field of each item,
+so a small list of empty objects can become millions of errors. Its only bound is `fail_fast`, which belongs to the
+model's definition, and the application owns that. So a large body meets a second validator, built from a copy of the
+model's schema with `fail_fast` on every collection.
+
+pydantic has no public way to build one, so two of a model's private attributes are changed:
+
+- `__pydantic_complete__` is False while the validator is built, or pydantic would reuse the model's own.
+- `__pydantic_validator__` becomes a `_ValidatorSwitch` if the model has its own `__init__` or `model_validate_json`.
+  Those must run, and they look the validator up on the class. The application's own calls still get the original.
+"""
 
 from __future__ import annotations
 
@@ -59,6 +71,7 @@ def _validate_large(kind: Any, data: bytes) -> Any:
 
 
 def _has_overrides(kind: Any) -> bool:
+    """Return True if the model has its own `__init__` or `model_validate_json`."""
     return is_model(kind) and (
         kind.__pydantic_custom_init__ or not kind.model_validate_json.__module__.startswith("pydantic.")
     )
@@ -104,6 +117,7 @@ def _with_fail_fast(schema: Any, classes: set[Any]) -> Any:
     kind = members.get("type")
     if getattr(members.get("cls"), "__pydantic_complete__", False):
         classes.add(members["cls"])
+    # In a schema node, `default` and `metadata` hold the application's values, which may look like schemas.
     copy = {
         name: one if name in ("default", "metadata") and isinstance(kind, str) else _with_fail_fast(one, classes)
         for name, one in members.items()

@@ -1,6 +1,19 @@
 """The executor whose slots are those of Celery's own worker. It runs in the worker's sidecar.
 
 Prefetched jobs wait here, and the worker gets one only for a free slot. It has started once the worker says so.
+
+A job is in exactly one of the first four collections, and moves down:
+
+| collection | its jobs | leave when |
+|---|---|---|
+| `_waiting` | are assigned, and wait for a slot in the order of their tokens | a slot is free |
+| `_reserved` | have a slot, but their start must be stored first (`careful`) | `admit` names them |
+| `_running` | were sent to the worker, and take a slot | the worker reports their end |
+| `_buffered` | were sent to a task's own Strategy, as in celery-batches, and take no slot | likewise |
+| `_unread` | are those of the last two that the worker has not confirmed | `started` names them |
+
+Up to that confirmation a job can be released without costing an attempt. A run that stays unread for too long means
+that the worker is blocked: all jobs that have not started are then released for other workers.
 """
 
 from __future__ import annotations
@@ -51,26 +64,39 @@ class CeleryExecutor:
 
         `on_priority` is called for a job with less than the default priority.
         """
-        self._on_priority = on_priority
+        self._spec = spec
         self._queues = frozenset(map(escape, spec.queues))
-        self._unread: OrderedDict[int, Run] = OrderedDict()  # these are also in `_running` or `_buffered`
-        self._overdue: Run | None = None  # the worker is blocked until it has declined this run
-        self._last_start_s = 0.0
-        self._accept_s = _ACCEPT_S
-        self._spec, self._send, self._numbers, self._clock = spec, send, numbers, clock
-        self._lock = threading.Condition()
+        self._send = send
+        self._numbers = numbers
+        self._clock = clock
+        self._on_priority = on_priority
         self._events: ExecutorEvents | None = None
-        self._slots = self._available = spec.concurrency
+        self._lock = threading.Condition()
+
+        # The jobs: see the table above.
         self._waiting: OrderedDict[Token, TakenJob] = OrderedDict()
         self._reserved: dict[Token, TakenJob] = {}
         self._running: dict[int, _Sent] = {}
-        self._buffered: dict[int, _Sent] = {}  # by a task's own Strategy, as in celery-batches; they take no slot
-        self._expectations = Expectations()
-        self._keeping: frozenset[Token] = frozenset()
-        self._announced: Sequence[TakenJob] = ()
-        self._is_paused = self._is_held = False
-        self._lease_s = 0.0
+        self._buffered: dict[int, _Sent] = {}
+        self._unread: OrderedDict[int, Run] = OrderedDict()
+
+        # How many may run, and how many are prefetched.
+        self._slots = spec.concurrency  # what the node asks for
+        self._available = spec.concurrency  # what the worker's pool has
         self._reported_ready = spec.concurrency
+        self._expectations = Expectations()
+
+        # What keeps a job from a free slot.
+        self._keeping: frozenset[Token] = frozenset()  # jobs whose slot is kept for the next job of their key
+        self._is_paused = False  # one of those has ended
+        self._announced: Sequence[TakenJob] = ()  # see `reserve_slots`
+        self._is_held = False  # the node or the worker stops
+        self._lease_s = 0.0
+
+        # Whether the worker is blocked.
+        self._overdue: Run | None = None  # it is, until it has declined this run
+        self._last_start_s = 0.0
+        self._accept_s = _ACCEPT_S  # the time that it gets to confirm a run
 
     def start(self, events: ExecutorEvents) -> None:
         """Report to this receiver."""

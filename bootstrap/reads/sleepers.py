@@ -63,7 +63,7 @@ def sleepers_in(store: JobStore, flow: str, steps: Iterable[StepPlan]) -> list[S
     first: dict[object, JobRecord] = {}
     for job in store.records(ours) if ours else ():
         if is_asleep(job):
-            first.setdefault((step_name_of(job.id), *((one.what, one.name) for one in awaited[job.id])), job)
+            first.setdefault((step_name_of(job.id), *((wait.what, wait.name) for wait in awaited[job.id])), job)
     return _sleepers(store, list(first.values()), awaited)
 
 
@@ -73,29 +73,38 @@ def step_name_of(job_id: str) -> str:
 
 
 def _sleepers(store: JobStore, jobs: Sequence[JobRecord], awaited: Mapping[str, Sequence[Awaited]]) -> list[Sleeper]:
-    waits = [(job, one) for job in jobs for one in awaited.get(job.id, ()) if one.what is not WaitKind.TIME]
-    ids = list({event_id(one.mailbox_id, one.name) for _, one in waits if one.what is WaitKind.EVENT})
+    waits = [(job, wait) for job in jobs for wait in awaited.get(job.id, ()) if wait.what is not WaitKind.TIME]
+    ids = list({event_id(wait.mailbox_id, wait.name) for _, wait in waits if wait.what is WaitKind.EVENT})
     events = entries_by_id(store, EVENT, ids)
-    states = states_of(store, list({one.mailbox_id for job, one in waits if one.mailbox_id != job.id}))
+    states = states_of(store, list({wait.mailbox_id for job, wait in waits if wait.mailbox_id != job.id}))
     live = {mailbox_id for mailbox_id, state in states.items() if state in LIVE}
     return [_sleeper(job, awaited.get(job.id, ()), events, live) for job in jobs]
 
 
 def _sleeper(job: JobRecord, waits: Sequence[Awaited], events: Mapping[str, KvEntry], live: Collection[str]) -> Sleeper:
-    """Name each event once, under the topmost ancestor that still takes it."""
-    own, shown, answered = job.id, dict[tuple[WaitKind, str], Awaited](), list[Awaited]()
-    receiver = Receiver(own, [own, *{one.mailbox_id for one in waits}])
-    # The job's own mailbox, then its ancestors', and last its workflow's, which is stored first.
-    for one in sorted(waits, key=lambda one: one.what is WaitKind.EVENT and own != one.mailbox_id == flow_of(own)):
-        before = shown.setdefault((one.what, one.name), one)
-        if one.what is WaitKind.JOB and one.mailbox_id not in live:
-            answered.append(one)
-        elif one.what is WaitKind.EVENT:
-            event = events.get(event_id(one.mailbox_id, one.name))
-            if event is not None and (one.mailbox_id == own or _is_for(event, receiver)):
-                answered.append(one)
-            elif event is None and before.mailbox_id == own and one.mailbox_id in live:
-                shown[one.what, one.name] = one
+    """Return a job's waits, and the first that has its answer.
+
+    A job waits for one event in several mailboxes: its own, its ancestors' and its workflow's. The event is shown once,
+    under the topmost ancestor that still takes it.
+    """
+
+    def is_workflows_event(wait: Awaited) -> bool:
+        return wait.what is WaitKind.EVENT and wait.mailbox_id != job.id and wait.mailbox_id == flow_of(job.id)
+
+    shown: dict[tuple[WaitKind, str], Awaited] = {}
+    answered: list[Awaited] = []
+    receiver = Receiver(job.id, [job.id, *{wait.mailbox_id for wait in waits}])
+    # The workflow's mailbox is stored first, but comes after the job's own and its ancestors'.
+    for wait in sorted(waits, key=is_workflows_event):
+        shown_before = shown.setdefault((wait.what, wait.name), wait)
+        if wait.what is WaitKind.JOB and wait.mailbox_id not in live:
+            answered.append(wait)
+        elif wait.what is WaitKind.EVENT:
+            event = events.get(event_id(wait.mailbox_id, wait.name))
+            if event is not None and (wait.mailbox_id == job.id or _is_for(event, receiver)):
+                answered.append(wait)
+            elif event is None and shown_before.mailbox_id == job.id and wait.mailbox_id in live:
+                shown[wait.what, wait.name] = wait
     return Sleeper(job, tuple(shown.values()), next(iter(answered), None))
 
 
@@ -110,4 +119,4 @@ def _is_for(event: KvEntry, receiver: Receiver) -> bool:
 
 def count_sleepers(store: JobStore, *, at_least: bool = False) -> int:
     """Return how many jobs of all queues are asleep. With `at_least`, a lower bound will do, so fewer are read."""
-    return sum(one.slept for span in count_timed(store, TIMED_MAX if at_least else WAITING_MAX) for one in span)
+    return sum(counts.slept for span in count_timed(store, TIMED_MAX if at_least else WAITING_MAX) for counts in span)

@@ -7,9 +7,16 @@
 | a mark | `~`, its name, and the job | -1; 0 for a refusal |
 | a bound child, stored by version 1.0 | the job and a digest of the child's name | 0 |
 
-A leader of version 1.0 takes the data of each for the id of a child to cancel. Where it must not, that is no job's id.
-One of version 1.1 takes a refusal for a child that it can't read, and so postpones the job's end.
-One of version 1.2 ignores `cancel_always`, and treats that child like any bound one.
+A dependent is a workflow that the job's end waits for, such as a child. Compensations have the positions from 1 on, so
+one read of the positions up to 0 finds all of the above.
+
+The format is odd because older leaders read the same entries during a rolling upgrade:
+
+- Version 1.0 takes the data of every such entry for the id of a child to cancel. So the data holds only that id, or
+  `_NO_JOB` where nothing must be cancelled, and a dependent's other fields are packed into its position.
+- Version 1.1 knows no refusals. It takes an entry at position 0 whose data is no id for a child that it can't read, and
+  postpones the job's end. That is what a refusal asks for.
+- Version 1.2 knows no `cancel_always`. As an entry of its own it is ignored, and the child is treated as a bound one.
 """
 
 from __future__ import annotations
@@ -38,14 +45,14 @@ if TYPE_CHECKING:
 _NO_JOB: Final = encode("~")
 _MARK_POSITION: Final = -1
 _FIRST_POSITION: Final = -2
-_ROLES: Final = 4
+_ROLES: Final = 4  # part of the stored format, so it is not `len(Role)`
 _ALWAYS: Final = "~always "
 
 
 def put_dependent(one: Dependent) -> Put:
     """Return the write that stores a dependent, or changes its role."""
-    position = _FIRST_POSITION - ((one.number * _ROLES + one.role) * 2 + one.undoes)
-    return Put(UNDO, f"~{one.flow}", encode(one.flow) if one.is_cancelled_by_owner else _NO_JOB, one.owner, position)
+    child_to_cancel = encode(one.flow) if one.is_cancelled_by_owner else _NO_JOB
+    return Put(UNDO, f"~{one.flow}", child_to_cancel, one.owner, _position_of(one))
 
 
 def put_cancel_always(job_id: str, flow: str) -> Put:
@@ -62,7 +69,7 @@ def dependents_in(entries: Sequence[KvEntry]) -> list[Dependent]:
     """Return the dependents among a saga's entries. Raises CodecError."""
     found = {one.flow: one for one in (_dependent_in(entry) for entry in entries if entry.position <= _FIRST_POSITION)}
     for entry in entries:
-        if entry.position == 0 and entry.id != mark_id(entry.list_name, Mark.REFUSED):
+        if entry.position == 0 and entry.id != mark_id(entry.list_name, Mark.REFUSED):  # a child stored by version 1.0
             if not isinstance(flow := decode(entry.data), str):
                 raise CodecError(f"a child of job {entry.list_name} can't be read: another program has written it")
             found.setdefault(flow, Dependent(flow, entry.list_name, Role.BOUND))
@@ -70,9 +77,16 @@ def dependents_in(entries: Sequence[KvEntry]) -> list[Dependent]:
     return [one._replace(is_cancelled_always=_ALWAYS + flow in ids) for flow, one in found.items()]
 
 
+def _position_of(dependent: Dependent) -> int:
+    """Pack the number, the role and `undoes` as the digits of one number, counted down from the first position."""
+    number_and_role = dependent.number * _ROLES + dependent.role
+    return _FIRST_POSITION - (number_and_role * 2 + int(dependent.undoes))
+
+
 def _dependent_in(entry: KvEntry) -> Dependent:
-    rest, undoes = divmod(_FIRST_POSITION - entry.position, 2)
-    number, role = divmod(rest, _ROLES)
+    """Unpack what `_position_of` has packed."""
+    number_and_role, undoes = divmod(_FIRST_POSITION - entry.position, 2)
+    number, role = divmod(number_and_role, _ROLES)
     return Dependent(entry.id[1:], entry.list_name, Role(role), number, bool(undoes))
 
 

@@ -2,6 +2,19 @@
 
 One thread owns the listening connection, and is woken for a new topic by a message on its private channel. Another
 thread publishes, so notifying never waits for the server. Pending notifications of one topic are coalesced.
+
+A topic passes through these sets:
+
+| set | its topics |
+|---|---|
+| `_listeners.topics()` | have a callback, and so should be subscribed |
+| `requested`, in `_receive` | were sent in a SUBSCRIBE on this connection |
+| `_confirmed` | were confirmed by the server; `listen` waits for that |
+| `_interrupted` | were confirmed on a connection that has ended, so notifications may have been lost |
+| `missed`, in `_receive` | are a copy of those; their callbacks run once all are confirmed again |
+
+There are two ways to read. redis-py parses every kind of reply. `_read_raw` takes only whole published messages from a
+plain socket, which is quicker, and leaves everything else unread for redis-py.
 """
 
 from __future__ import annotations
@@ -69,7 +82,7 @@ class RedisNotifier:
             if self._listener_thread is None and not self._closed:
                 self._listener_thread = started(self._listen_loop, "callboard-redis-ears")
         if not known:
-            self.notify(self._own)
+            self.notify(self._private_topic)
         with self._lock:
             self._wake.wait_for(lambda: topic in self._confirmed or self._closed, _SUBSCRIBED_S)
         return handle
@@ -86,7 +99,7 @@ class RedisNotifier:
 
     def is_listening(self) -> bool:
         """Return True if the subscription to the server is active."""
-        return self._own in self._confirmed
+        return self._private_topic in self._confirmed
 
     def reconnect(self) -> None:
         """Leave a former primary, where nobody publishes any more."""
@@ -109,11 +122,11 @@ class RedisNotifier:
         self._begin()
 
     def _begin(self) -> None:
-        self._own = f"own-{secrets.token_hex(8)}"
+        self._private_topic = f"own-{secrets.token_hex(8)}"
         self._lock = threading.RLock()  # used directly: an interrupt in `with condition` can leave it locked
         self._wake = threading.Condition(self._lock)
         self._confirmed: set[str] = set()  # subscriptions that the server has confirmed
-        self._before: set[str] = set()  # topics of a connection that has ended
+        self._interrupted: set[str] = set()  # topics of a connection that has ended
         self._unsent: dict[str, None] = {}
         self._listener_thread = self._publisher = None
         self._connection: Wire | None = None
@@ -150,7 +163,7 @@ class RedisNotifier:
 
     def _disconnected(self, pause_s: float) -> None:
         with self._lock:
-            self._before |= self._confirmed - {self._own}
+            self._interrupted |= self._confirmed - {self._private_topic}
             self._confirmed = set()
             self._wake.wait_for(lambda: self._closed, pause_s * random.uniform(0.5, 1.0))  # noqa: S311 - jitter
 
@@ -159,8 +172,8 @@ class RedisNotifier:
         try:
             with self._lock:
                 self._connection = connection
-                again = set(self._before)
-            self._receive(connection, again)
+                missed = set(self._interrupted)
+            self._receive(connection, missed)
         finally:
             with self._lock:
                 self._connection = None
@@ -168,28 +181,29 @@ class RedisNotifier:
 
     def _receive(self, connection: Wire, missed: set[str]) -> None:
         """Listen until the connection ends. Topics in `missed` count as notified, to cover the gap in connections."""
-        asked = False
-        subscribed: set[str] = set()
+        awaits_pong = False
+        requested: set[str] = set()
         sock = plain_socket(connection)
         while not self._closed:
-            self._subscribe(connection, subscribed)
+            self._subscribe(connection, requested)
             wait_s = _QUIET_S
-            if sock is not None and not (asked or missed or connection.can_read(timeout=0)):  # redis-py has no data
+            # The socket may be read only while no reply is expected, and redis-py has buffered nothing.
+            if sock is not None and not (awaits_pong or missed or connection.can_read(timeout=0)):
                 if self._read_raw(sock):
                     continue
-                wait_s = 0.0
+                wait_s = 0.0  # `_read_raw` has done the waiting
             if not connection.can_read(timeout=wait_s):
-                if asked:
+                if awaits_pong:
                     raise OSError("the server is silent")
                 connection.send_packed_command([pack(b"PING")], check_health=False)
-                asked = True
+                awaits_pong = True
                 continue
-            asked = False
+            awaits_pong = False
             self._on_message(connection.read_response())
-            if missed and missed & self._listeners.topics() <= self._confirmed:
+            if missed and self._confirmed.issuperset(missed & self._listeners.topics()):
                 self._listeners.call(*missed)
                 missed = set()
-                self._before.clear()
+                self._interrupted.clear()
 
     def _read_raw(self, sock: socket.socket) -> bool:
         """Read notifications from the raw socket, so that a directly dispatched job starts sooner.
@@ -203,15 +217,15 @@ class RedisNotifier:
                 return True
         return self._closed  # redis-py would reconnect
 
-    def _subscribe(self, connection: Wire, subscribed: set[str]) -> None:
-        """Subscribe to exactly the topics with listeners. `subscribed` tracks the subscriptions already requested."""
+    def _subscribe(self, connection: Wire, requested: set[str]) -> None:
+        """Subscribe to exactly the topics with listeners. `requested` is updated."""
         with self._lock:
-            topics = self._listeners.topics() | {self._own}
-            new = topics - subscribed
+            topics = self._listeners.topics() | {self._private_topic}
+            new = topics - requested
             gone = self._confirmed - topics  # confirmed ones only: a pending reply could be mistaken for a later one
             self._confirmed -= gone
-        subscribed |= new
-        subscribed -= gone
+        requested |= new
+        requested -= gone
         for word, changed in ((b"SUBSCRIBE", new), (b"UNSUBSCRIBE", gone)):
             if changed:
                 channels = [self._prefix + topic.encode() for topic in sorted(changed)]

@@ -1,4 +1,10 @@
-"""A state stays with its tenant when the arguments of two tenants make one serial key, whoever pushes the jobs."""
+"""A state stays with its tenant when the arguments of two tenants make one serial key, whoever pushes the jobs.
+
+The serial key is `{shop}=={topic}`. So the shop `a==b` with the topic `1`, and the shop `a` with the topic `b==1`,
+both get the key `a==b==1`. A tenant who chooses a topic could so reach for another's state.
+
+`Days` is a cluster that the test drives by hand: `work()` runs the leader and the jobs until nothing is left to do.
+"""
 
 from __future__ import annotations
 
@@ -40,12 +46,13 @@ def run(cluster: Days, job, **options):
 def test_job_fails_instead_of_getting_another_tenants_state(rig: Rig, job) -> None:
     cluster = Days(rig)
     run(cluster, chat.bind("a==b"))
-    run(cluster, message.bind("a==b", "1"))  # without a tenant, which keeps the origin
+    run(cluster, message.bind("a==b", "1"))  # a job without a tenant leaves the state with its owner
+    # So does a change of the payload key, which writes each state anew.
     state.reseal(rig.store, *state.all_states(rig.store))
     with pytest.raises(callboard.JobFailed, match="belongs to another tenant"):
         run(cluster, job.bind("a", "b==1"), tenant="a")
-    assert run(cluster, chat.bind("a==b")) == ["a==b 1"] * 3
-    state.forget(rig.store, "a==b==1")
+    assert run(cluster, chat.bind("a==b")) == ["a==b 1"] * 3, "the failed job has added nothing"
+    state.forget(rig.store, "a==b==1")  # which frees the key for the other tenant
     assert run(cluster, job.bind("a", "b==1"), tenant="a") == ["a b==1"]
 
 
