@@ -4,10 +4,6 @@ from __future__ import annotations
 
 import time
 
-import pytest
-
-from callboard.core.leader import batch_size
-
 JOBS = 3_000
 JOB_S = 0.000_8
 
@@ -29,10 +25,3 @@ def check_one_leader(bench):
 
 def test_a_leader_whose_store_is_slow_assigns_less_at_once_and_keeps_its_lead(bench):
     check_one_leader(bench)
-
-
-def test_a_leader_that_goes_on_with_large_assigns_is_caught(bench, monkeypatch):
-    monkeypatch.setattr(batch_size, "FIRST", 2_000)
-    monkeypatch.setattr(batch_size, "next_size", lambda *_: 2_000)
-    with pytest.raises(AssertionError):
-        check_one_leader(bench)

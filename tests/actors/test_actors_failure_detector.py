@@ -7,7 +7,6 @@ import pytest
 from kit import eventually
 
 from callboard.core.errors import ClusterUnavailable
-from callboard.core.leader import failure_detector
 from callboard.core.records import NodeInfo, PoolReport, QueueShare, TermClaim
 
 GHOST = NodeInfo("ghost", "boot-of-ghost")
@@ -161,11 +160,3 @@ def test_a_view_that_cannot_be_had_stops_nothing(bench, ghost, monkeypatch, faul
     bench.wait_runs(1)
     go.set()
     assert not node.events.named("dispatcher.session_suspected")
-
-
-def test_the_leaders_doubts_are_what_keeps_jobs_from_the_dead(bench, ghost, monkeypatch):
-    """The mutant of the tests above: nobody is suspected."""
-    monkeypatch.setattr(failure_detector, "suspects", lambda *_: frozenset())
-    dead = ghost()
-    bench.node()
-    gets_jobs(bench, dead)

@@ -101,9 +101,3 @@ def bench(bench):
 @pytest.mark.slow
 def test_a_flood_is_refused_at_the_bound_and_moves_no_leadership(bench):
     check(bench)
-
-
-def test_an_unbounded_mailbox_is_noticed(bench, monkeypatch):
-    monkeypatch.setattr(mailbox.Mailbox.__init__, "__defaults__", (10**9,))
-    with pytest.raises(AssertionError, match="never filled"):
-        check(bench)

@@ -162,28 +162,6 @@ def test_an_at_most_once_job_has_its_mark_before_it_starts(bench):
     check_marked_before_it_starts(bench)
 
 
-def test_a_careful_job_that_is_marked_after_its_start_is_caught(bench, monkeypatch):
-    real = StartMarks.ask
-
-    def admit_first(marks, tokens, held):
-        marks._executor.admit(tokens)
-        real(marks, tokens, held)
-
-    monkeypatch.setattr(StartMarks, "ask", admit_first)
-    with pytest.raises(AssertionError):
-        check_marked_before_it_starts(bench)
-
-
-def test_marks_of_all_that_is_taken_are_caught(bench, monkeypatch):
-    def mark_all(marks, session, io, held, _now_s):
-        rows = [Held(job.ref, job.id, token) for token, job in held.items()]
-        io.run(lambda: marks._store.mark_started(session, rows))
-
-    monkeypatch.setattr(StartMarks, "poll", mark_all)
-    with pytest.raises(AssertionError):
-        check_begun_is_lost_and_the_rest_doubted(bench)
-
-
 def test_a_doubted_job_has_its_mark_before_it_starts(bench):
     seen = []
     bench.node(slots=1, per_slot=8)

@@ -187,8 +187,8 @@ MUTANTS = (
 
 
 @each(MUTANTS)
-def test_the_mutant_is_caught(mutant, monkeypatch):
-    expect_caught(mutant, monkeypatch)
+def test_the_mutant_is_caught(mutant, monkeypatch, cache):
+    expect_caught(mutant, monkeypatch, cache)
 
 
 def test_every_mutant_applies():

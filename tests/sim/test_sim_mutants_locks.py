@@ -81,8 +81,8 @@ MUTANTS = {
 
 
 @each(MUTANTS)
-def test_the_mutant_is_caught(mutant, monkeypatch):
-    expect_caught(mutant, monkeypatch, SEEDS, MUTANTS[mutant])
+def test_the_mutant_is_caught(mutant, monkeypatch, cache):
+    expect_caught(mutant, monkeypatch, cache, SEEDS, MUTANTS[mutant])
 
 
 def test_every_mutant_applies():

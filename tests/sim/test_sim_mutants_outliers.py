@@ -27,8 +27,8 @@ MUTANTS = (an_ejected_pool_gets_jobs, an_ejected_pool_gets_no_trial, any_streak_
 
 
 @each(MUTANTS)
-def test_the_mutant_is_caught(mutant, monkeypatch):
-    expect_caught(mutant, monkeypatch, CALM_SEEDS)
+def test_the_mutant_is_caught(mutant, monkeypatch, cache):
+    expect_caught(mutant, monkeypatch, cache, CALM_SEEDS)
 
 
 def test_every_mutant_applies():

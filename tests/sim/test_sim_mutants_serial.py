@@ -117,8 +117,8 @@ MUTANTS = [mutant for name, mutant in globals().items() if name.startswith("rule
 
 
 @each(MUTANTS)
-def test_the_mutant_is_caught(mutant, monkeypatch):
-    expect_caught(mutant, monkeypatch, SEEDS)
+def test_the_mutant_is_caught(mutant, monkeypatch, cache):
+    expect_caught(mutant, monkeypatch, cache, SEEDS)
 
 
 def test_every_mutant_applies():

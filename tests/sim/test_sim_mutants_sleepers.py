@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from simmutants import SEEDS, check_apply, each, expect_caught
+from simmutants import check_apply, each, expect_caught
 
 from callboard.actors.leader import wakeups as leader_wakeups
 from callboard.backends.durable import job_waits
@@ -94,8 +94,8 @@ MUTANTS = (
 
 
 @each(MUTANTS)
-def test_the_mutant_is_caught(mutant, monkeypatch):
-    expect_caught(mutant, monkeypatch, [seed for seed in range(5 * len(SEEDS)) if has_sleepers(seed)])
+def test_the_mutant_is_caught(mutant, monkeypatch, cache):
+    expect_caught(mutant, monkeypatch, cache, [seed for seed in range(800) if has_sleepers(seed)])
 
 
 def test_every_mutant_applies():

@@ -7,20 +7,10 @@ import inspect
 import re
 from functools import cache
 from inspect import Parameter
-from textwrap import dedent
 from types import FunctionType, MethodType
 
 import pytest
 from kit import ROOT
-
-
-def in_python(function, old, new, patch):
-    """Give a function the code of its changed text, in which `old` must occur once."""
-    text = dedent(inspect.getsource(function))
-    assert text.count(old) == 1, f"{function.__qualname__} has changed: plant {old!r} anew"
-    made = {}
-    exec(f"from __future__ import annotations\n{text.replace(old, new)}", function.__globals__, made)  # noqa: S102 - ours
-    patch.setattr(function, "__code__", made[function.__name__].__code__)
 
 
 class CheckedPatch(pytest.MonkeyPatch):

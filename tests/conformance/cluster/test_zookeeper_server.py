@@ -15,6 +15,7 @@ import pytest
 import servers
 import zookeeperkit as kit
 from awake import awake_at_most
+from kazoo.client import TransactionRequest
 from kit import eventually
 from servers import shared
 
@@ -364,3 +365,10 @@ def test_the_death_of_the_ensembles_leader_ends_no_term_and_loses_no_broadcast(o
         cluster.resign(term)
         new = works(lambda: other.campaign("B", 20.0))
         assert new.number > term.number
+
+
+def test_a_term_that_no_session_holds_is_refused(address, opened, monkeypatch):
+    cluster, create = opened(address), TransactionRequest.create
+    monkeypatch.setattr(TransactionRequest, "create", lambda self, *node, **_: create(self, *node))
+    with pytest.raises(ClusterUnavailable, match="election request failed"):
+        cluster.campaign("A", 10.0)

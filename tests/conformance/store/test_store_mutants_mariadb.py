@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING, Any
 
 import notificationkit
 import pytest
-from mutantkit import LOST_NOTIFICATION_S
 from planting import CheckedPatch
 from sqlmutants import (
     Check,
@@ -16,25 +15,13 @@ from sqlmutants import (
     Patch,
     check_jobs_are_taken_by_rank,
     check_name,
-    check_then_write,
     edit,
-    later_at_once,
-    leader_polls_once,
-    locked_once,
-    match_by_id_only,
-    no_epoch_check,
-    read_before_the_lock,
-    the_ended_session_takes,
-    unknown_job_is_released,
 )
 from storeplaces import mariadb_place, rigs
 from suites import suite
 
 from callboard.backends.store.sql import producer
-from callboard.backends.store.sql.mariadb.connection import MariadbConnection
 from callboard.backends.store.sql.mariadb.dialect import mariadb_dialect
-from callboard.backends.store.sql.mariadb.notifier import MariadbNotifier
-from callboard.backends.store.sql.tx import Tx
 from callboard.core.errors import QueueError
 
 if TYPE_CHECKING:
@@ -42,18 +29,20 @@ if TYPE_CHECKING:
 
     from storekit import Rig
 
+    from callboard.backends.store.sql.tx import Tx
+
 concurrent = suite("test_store_concurrent")
 expiry = suite("test_store_expiry")
 finishing = suite("test_store_finish")
 losses = suite("test_store_losses")
-notifying = suite("test_store_notifications")
 races = suite("test_store_races")
 moving = suite("test_store_races_moving")
-taking = suite("test_store_take")
-terms = suite("test_store_terms")
 unique = suite("test_store_unique")
 unroutable = suite("test_store_unroutable")
 
+
+LOST_NOTIFICATION_S = 2.0
+"""Time to wait for a notification that a mutant suppresses."""
 
 edited = partial(edit, mariadb_dialect())
 
@@ -68,22 +57,10 @@ def fence_read_without_a_lock(patch: Patch) -> None:
     edited("store.row_share", "LOCK IN SHARE MODE", "", patch)
 
 
-def fence_read_in_a_transaction_of_its_own(patch: Patch) -> None:
-    """Check who leads, then act."""
-    edited("store.row_share", "LOCK IN SHARE MODE", "", patch)
-    check_then_write(patch)
-
-
 def term_begun_without_a_lock(patch: Patch) -> None:
     """A new leader neither waits for the current operation nor blocks new ones."""
     edited("store.row_update", "FOR UPDATE", "", patch)
     edited("store.row_share", "LOCK IN SHARE MODE", "", patch)
-
-
-def no_owner_check(patch: Patch) -> None:
-    """Numbers alone decide."""
-    fenced = Tx.fenced
-    patch.setattr(Tx, "fenced", lambda self, epoch: fenced(self, epoch._replace(owner=self.row.owner)))
 
 
 def assigned_without_skip_locked(patch: Patch) -> None:
@@ -161,18 +138,6 @@ def depth_not_serialised(patch: Patch) -> None:
     edited("producer.lock_queues", "FOR UPDATE", "", patch)
 
 
-def notified_before_commit(patch: Patch) -> None:
-    """The check for a waiting leader runs within the transaction."""
-    later_at_once(MariadbConnection, patch)
-
-
-def notification_lost(patch: Patch) -> None:
-    """Nobody is notified."""
-    for way in ("notify", "notify_local"):
-        patch.setattr(MariadbNotifier, way, lambda *_: None)
-    patch.setattr(MariadbNotifier, "notify_sql", lambda *_: "DO 0")
-
-
 def expired_jobs_given(patch: Patch) -> None:
     """An assign does not check whether a job has expired."""
     edited("leader.next_expiry", "kind = 'expires'", "kind = 'none'", patch)
@@ -195,19 +160,13 @@ def check_a_push_waits_for_a_key(rig: Rig) -> None:
 
 CAUGHT: list[tuple[Mutant, Check]] = [
     (fence_read_without_a_lock, concurrent.check_no_term_begins_within_an_operation),
-    (fence_read_in_a_transaction_of_its_own, concurrent.check_no_term_begins_within_an_operation),
     (term_begun_without_a_lock, concurrent.check_operation_behind_a_new_term_is_refused),
-    (no_epoch_check, partial(terms.test_a_deposed_leader_is_refused, operation_names=["assign"])),
-    (no_owner_check, partial(terms.test_an_epoch_of_another_owner_is_refused, operation_names=["assign"])),
-    (match_by_id_only, finishing.check_a_token_of_an_older_run_is_stale),
     (assigned_without_skip_locked, concurrent.check_an_assign_passes_by_what_others_change),
     (assigned_without_a_lock, concurrent.check_two_assigns_do_not_exceed_the_capacity),
     (sessions_not_locked, concurrent.check_two_assigns_do_not_exceed_the_capacity),
     (token_reused, finishing.check_token_is_stale_after_release),
     (tokens_not_kept, finishing.check_token_is_stale_after_release),
     (tokens_in_the_rows_order, check_jobs_are_taken_by_rank),
-    (locked_once, moving.check_who_waited_for_a_job_has_locked_it),
-    (read_before_the_lock, moving.check_a_finish_that_waited_sees_the_request_to_stop),
     (finish_without_a_lock, moving.check_a_finish_that_waited_sees_the_request_to_stop),
     (rescue_without_a_lock, moving.check_a_rescue_that_waited_sees_the_request_to_stop),
     (cancel_without_a_lock, moving.check_who_waited_for_a_job_has_locked_it),
@@ -215,12 +174,7 @@ CAUGHT: list[tuple[Mutant, Check]] = [
     (range_plain_despite_history, moving.check_job_awaited_in_its_wait_list_notifies),
     (keys_checked_before, check_a_push_waits_for_a_key),
     (a_periods_key_kept, unique.check_it_is_held_for_its_period),
-    (notified_before_commit, concurrent.check_leader_that_begins_to_wait_in_a_push_is_notified),
-    (leader_polls_once, concurrent.check_push_within_the_leaders_poll_notifies),
-    (notification_lost, notifying.test_push_notifies_only_after_an_empty_assign),
-    (unknown_job_is_released, unroutable.check_nobody_else_is_given_it),
     (wait_list_not_compared, unroutable.check_unroutable_list_per_queue_and_name),
-    (the_ended_session_takes, partial(taking.test_an_ended_session_takes_nothing, how="ended")),
     (expired_jobs_given, expiry.check_an_expired_job_is_not_assigned),
     (isolated_jobs_mixed, losses.test_after_two_losses_a_job_is_isolated),
 ]

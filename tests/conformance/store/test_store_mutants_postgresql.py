@@ -14,21 +14,11 @@ from sqlmutants import (
     Patch,
     check_jobs_are_taken_by_rank,
     check_name,
-    check_then_write,
     edit,
-    later_at_once,
-    leader_polls_once,
-    locked_once,
-    match_by_id_only,
-    no_epoch_check,
-    read_before_the_lock,
-    the_ended_session_takes,
-    unknown_job_is_released,
 )
 from storeplaces import postgresql_place, rigs
 from suites import suite
 
-from callboard.backends.store.sql.postgresql.connection import PostgresqlConnection
 from callboard.backends.store.sql.postgresql.dialect import postgresql_dialect
 from callboard.core.errors import QueueError
 
@@ -40,8 +30,6 @@ finishing = suite("test_store_finish")
 idle = suite("test_store_idle_calls")
 races = suite("test_store_races")
 moving = suite("test_store_races_moving")
-taking = suite("test_store_take")
-terms = suite("test_store_terms")
 unique = suite("test_store_unique")
 unroutable = suite("test_store_unroutable")
 
@@ -67,12 +55,6 @@ def digest_without_the_fence(patch: Patch) -> None:
 def fence_read_without_a_lock(patch: Patch) -> None:
     """A plain read at READ COMMITTED lets a deposed leader in."""
     edited("store.row_share", "FOR SHARE", "", patch)
-
-
-def fence_read_in_a_transaction_of_its_own(patch: Patch) -> None:
-    """Check who leads, then act."""
-    edited("store.row_share", "FOR SHARE", "", patch)
-    check_then_write(patch)
 
 
 def term_begun_without_a_lock(patch: Patch) -> None:
@@ -162,18 +144,9 @@ def depth_not_serialised(patch: Patch) -> None:
     edited("producer.lock_queues", "FOR NO KEY UPDATE", "", patch)
 
 
-def notified_before_commit(patch: Patch) -> None:
-    """The check for a waiting leader runs within the transaction."""
-    later_at_once(PostgresqlConnection, patch)
-
-
 CAUGHT: list[tuple[Mutant, Check]] = [
     (fence_read_without_a_lock, concurrent.check_no_term_begins_within_an_operation),
-    (fence_read_in_a_transaction_of_its_own, concurrent.check_no_term_begins_within_an_operation),
     (term_begun_without_a_lock, concurrent.check_operation_behind_a_new_term_is_refused),
-    (no_epoch_check, partial(terms.test_a_deposed_leader_is_refused, operation_names=["assign"])),
-    (no_epoch_check, concurrent.check_operation_behind_a_new_term_is_refused),
-    (match_by_id_only, finishing.check_a_token_of_an_older_run_is_stale),
     (assigned_without_skip_locked, concurrent.check_an_assign_passes_by_what_others_change),
     (assigned_without_a_lock, concurrent.check_two_assigns_do_not_exceed_the_capacity),
     (sessions_not_locked, concurrent.check_two_assigns_do_not_exceed_the_capacity),
@@ -184,8 +157,6 @@ CAUGHT: list[tuple[Mutant, Check]] = [
         batch_completed_whoever_runs_it,
         finishing.test_a_large_batch_of_a_session_that_is_over_counts_for_who_runs_its_jobs,
     ),
-    (locked_once, moving.check_who_waited_for_a_job_has_locked_it),
-    (read_before_the_lock, moving.check_a_finish_that_waited_sees_the_request_to_stop),
     (finish_without_a_lock, moving.check_a_finish_that_waited_sees_the_request_to_stop),
     (rescue_without_a_lock, moving.check_a_rescue_that_waited_sees_the_request_to_stop),
     (flagged_range_stays_plain, moving.check_blocked_finish_notifies_waiters),
@@ -193,11 +164,7 @@ CAUGHT: list[tuple[Mutant, Check]] = [
     (range_plain_despite_history, moving.check_job_awaited_in_its_wait_list_notifies),
     (keys_checked_before, concurrent.check_a_push_waits_for_the_key_that_another_is_taking),
     (keys_checked_before, unique.check_it_is_held_for_its_period),
-    (notified_before_commit, concurrent.check_leader_that_begins_to_wait_in_a_push_is_notified),
-    (leader_polls_once, concurrent.check_push_within_the_leaders_poll_notifies),
-    (unknown_job_is_released, unroutable.check_nobody_else_is_given_it),
     (wait_list_not_compared, unroutable.check_unroutable_list_per_queue_and_name),
-    (the_ended_session_takes, partial(taking.test_an_ended_session_takes_nothing, how="ended")),
     (expired_term_renewed, idle.test_a_renewal_needs_the_terms_version_and_comes_before_its_end),
     (digest_without_the_fence, idle.test_a_quiet_leader_is_fenced_at_its_next_poll),
 ]

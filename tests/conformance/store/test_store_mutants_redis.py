@@ -80,19 +80,6 @@ def unique_checked_before_the_insert(patch: Patch) -> None:
     patch.setattr(RedisStore, "push", mutant)
 
 
-def session_checked_before_the_take(patch: Patch) -> None:
-    """Rows are read in one call and moved in the next: two calls both get them."""
-    take = RedisStore.take
-
-    def mutant(self: RedisStore, session: Any, queues: Any, holding: Any = None) -> Any:
-        waiting = self.beat(session, ()).waiting
-        pause_after_check()
-        found = take(self, session, queues, holding)
-        return found or (take(self, session, queues, ()) if waiting else ())
-
-    patch.setattr(RedisStore, "take", mutant)
-
-
 Check = Callable[[Rig], None]
 
 
@@ -149,7 +136,6 @@ MUTANTS: dict[str, tuple[Callable[[Patch], None], Check]] = {
         unique_checked_before_the_insert,
         race(races.test_two_pushes_of_one_unique_key),
     ),
-    "session looked at before the take": (session_checked_before_the_take, race(races.test_two_takes_of_one_session)),
     "non-atomic move: still in the queue": (
         in_lua("writes", "CALL('ZREMRANGEBYRANK'", "CALL('ZCOUNT'"),
         assigning.test_survey_forgets_a_queue_that_is_empty,

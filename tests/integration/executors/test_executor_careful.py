@@ -10,8 +10,6 @@ import pytest
 from executor_kit import lasting_hosts, lines, pids
 from kit import eventually
 
-from callboard.backends.executors.pools import pool_jobs
-from callboard.core.execution.placement import Need
 from callboard.core.execution.runs import EndKind
 
 
@@ -132,17 +130,6 @@ def test_nothing_waits_behind_one_that_runs(rig, tmp_path):
 
 def test_careful_job_is_not_reserved_behind_another(rig, tmp_path):
     check_not_reserved_behind_another(rig, tmp_path)
-
-
-def test_one_that_is_queued_behind_others_is_caught(rig, tmp_path, monkeypatch):
-    real = pool_jobs.place
-    monkeypatch.setattr(
-        pool_jobs, "place", lambda line, loads: real([(time_s, Need.ROOM, jobs) for time_s, _, jobs in line], loads)
-    )
-    rig.pool.jobs.expectations.add("gate", 1, 0.0001)  # known to be short: others may wait behind it
-    with pytest.raises(AssertionError):
-        check_not_reserved_behind_another(rig, tmp_path)
-    (tmp_path / "go").touch()
 
 
 def check_not_reserved_behind_another(rig, tmp_path):

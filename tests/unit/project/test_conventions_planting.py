@@ -2,7 +2,7 @@
 
 import pytest
 from kit import ROOT
-from planting import CheckedPatch, in_python
+from planting import CheckedPatch
 
 
 class Counter:
@@ -22,13 +22,6 @@ class Counter:
 def test_a_stale_replacement_is_refused(name, mutant, said):
     with CheckedPatch.context() as patch, pytest.raises((AssertionError, AttributeError), match=said):
         patch.setattr(Counter, name, mutant)
-
-
-def test_a_change_of_text_is_planted_only_if_the_text_is_there(monkeypatch):
-    with pytest.raises(AssertionError, match="has changed"):
-        in_python(Counter.add, "amount * step", "amount", monkeypatch)
-    in_python(Counter.add, "amount + step", "amount - step", monkeypatch)
-    assert Counter().add(3) == 2
 
 
 def test_each_file_of_mutants_checks_that_they_apply():

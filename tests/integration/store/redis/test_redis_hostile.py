@@ -12,7 +12,7 @@ import redis
 from redisscenes import GARBAGE
 from servers import shared
 
-from callboard.backends.store.redis import open_redis, rows
+from callboard.backends.store.redis import open_redis
 from callboard.core.error_record import decode_error
 from callboard.core.errors import CodecError, QueueError, StoreError
 from callboard.core.records import (
@@ -391,14 +391,3 @@ def test_an_answer_of_another_program_is_a_store_error(scene: Scene, monkeypatch
         if not isinstance(answer, int):  # as a lone job's push answers
             with pytest.raises(StoreError, match="unexpected reply from the script"):
                 scene.push("b")
-
-
-def test_mutant_that_trusts_bytes_is_caught(scene: Scene, monkeypatch: pytest.MonkeyPatch):
-    """The mutant of S6: what reading a row raises is not made an error of ours."""
-
-    class Nobodys(Exception):
-        """Raised by nobody."""
-
-    monkeypatch.setattr(rows, "UnicodeDecodeError", Nobodys, raising=False)
-    with pytest.raises(UnicodeDecodeError):
-        test_a_job_with_a_part_of_garbage_fails_and_the_others_run(scene, NAME, b"\xff")

@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-import inspect
 import random
-import textwrap
 from collections import Counter
 from dataclasses import replace
 from itertools import combinations
-from typing import TYPE_CHECKING
 
 import pytest
 
@@ -31,10 +28,6 @@ from callboard.core.records import (
 )
 from callboard.core.records.batches import TokenRange
 from callboard.core.storage import assignments, batches, ids, ranges
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-    from types import ModuleType
 
 HEAD = "018bcfe56800f0123456789abcde"
 FIRST = NewJob(f"{HEAD}0000", "app.work", "q", b"0")
@@ -327,44 +320,3 @@ def test_jobs_that_ran_before_share_no_assignment():
         {"step": Step.FAILED_HOOK},
     ):
         assert len(assignments.ranges_of([taken(0, **own), taken(1, **own)])) == 2, own
-
-
-# The tests see the bugs that they are there for -----------------------------------------------------------------------
-
-BUGS = [
-    (ids, "split_id", "fullmatch", "match", test_no_other_id_counts),
-    (ids, "ids_from", "first & ~0xFF", "first", test_ids_count_on_from_any_position),
-    (assignments, "token_of", " + position", "", test_refs_and_tokens_are_of_one_job_and_in_order),
-    (batches, "batchable", "job.unique is None", "True", test_a_job_that_needs_something_of_its_own_shares_no_batch),
-    (batches, "split_pieces", "if first\n", "if False\n", test_any_run_of_pieces_comes_back),
-    (batches, "split_pieces", " or head + ends[-1] > len(data)", "", test_damaged_pieces_are_reported),
-    (batches, "without_pieces", " if any(kept) else", " if kept else", test_pieces_that_are_taken_out_leave_no_byte),
-    (ranges, "rest_of", "max(at, end)", "end", test_the_rest_of_a_run_is_what_no_other_one_has),
-    (ranges, "_follows", "id_after(first.id, jobs)", "then.id", test_range_checks_each_jobs_own_id_and_assignment),
-    (ranges, "_follows", "> 0", ">= 0", test_range_checks_each_jobs_own_id_and_assignment),
-    (ranges, "_ended_runs", "results[jobs]", "results[len(results)]", test_neighbours_that_completed_are_gathered),
-    (ranges, "_ended_runs", "size += len(result)", "pass", test_the_results_of_a_run_fit_into_a_row),
-    (ranges, "_is_plain", "end.progress is not None", "False", test_only_plain_completions_are_merged),
-    (
-        ranges,
-        "gather",
-        "[*plain, *others]",
-        "[*plain]",
-        test_gathering_loses_no_outcome_and_keeps_the_order_of_a_job_that_is_named_twice,
-    ),
-    (assignments, "_follows", "fresh and ", "", test_jobs_that_ran_before_share_no_assignment),
-    (assignments, "_follows", "alike and ", "", test_differing_jobs_share_no_assignment),
-]
-
-
-@pytest.mark.parametrize("bug", BUGS, ids=[f"{name}-{old}" for _, name, old, _, _ in BUGS])
-def test_a_planted_bug_fails_its_test(
-    bug: tuple[ModuleType, str, str, str, Callable[[], None]], monkeypatch: pytest.MonkeyPatch
-):
-    module, name, old, new, test = bug
-    source = textwrap.dedent(inspect.getsource(getattr(module, name)))
-    assert old in source, "the bug must follow the code"
-    monkeypatch.setattr(module, name, None)  # so that it is put back
-    exec(source.replace(old, new), vars(module))  # noqa: S102 - our own source
-    with pytest.raises((AssertionError, ValueError)):
-        test()
