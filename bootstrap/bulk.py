@@ -27,7 +27,7 @@ from callboard.core.storage.ids import is_compensation
 from callboard.core.storage.permits import is_prefetched
 from callboard.core.text.printable import printable
 from callboard.pushes.job_template import new_job_id
-from callboard.reads.jobs import all_matches
+from callboard.reads.selection import all_matches
 from callboard.reads.step_search import matching
 
 if TYPE_CHECKING:
@@ -35,10 +35,12 @@ if TYPE_CHECKING:
 
     from callboard.core.durable.restarts import Action, Restart
     from callboard.core.ports import JobStore
+    from callboard.core.ports.operators import ProgressCallback
     from callboard.core.records import JobRecord
 
 BulkAction = Literal["fork", "rerun", "cancel"]
 PAST: Final = {"fork": "forked", "rerun": "rerun", "cancel": "cancelled"}
+_STATES: Final = {**restarts.STATES, "cancel": LIVE | {JobState.FAILED}}
 _CAUTIONS: Final = {
     "fork": "A fork has a new id: events must go to that id, and idempotency keys made of the job's id change.",
     "rerun": "The id stays: a service that has seen it as an idempotency key may return its first answer.",
@@ -59,7 +61,7 @@ _LOG: Final = logging.getLogger("callboard.orders")
 
 @dataclass(slots=True)
 class BulkReport:
-    """The outcome of `Queue.fork_all`, `rerun_all` or `cancel_all`, or of its dry run.
+    """The outcome of `Queue.fork_all`, `cancel_all` or another action on many jobs, or of its dry run.
 
     Attributes:
         done: The id of each affected job, mapped to its fork's id or else to itself.
@@ -67,7 +69,7 @@ class BulkReport:
         refused: The error message for each job for which the action is not possible.
         steps: The names of the steps, waits and children that run again, each with its number of jobs.
         kept: The same for those that keep their outcomes.
-        warnings: The guarantees that forks lose, each with its number of jobs.
+        warnings: What else you should know, such as the guarantees that forks lose, each with its number of jobs.
         failed_children: The ids of the failed jobs whose work new children do. A rerun deletes them; a fork does not.
     """
 
@@ -167,8 +169,11 @@ class Bulk:
         dry_run: bool = False,
         report: BulkReport | None = None,
         on_progress: Callable[[BulkReport], object] | None = None,
+        on_scan: ProgressCallback | None = None,
     ) -> BulkReport:
         """Act on each matching job, oldest first, and report progress after each. A given report is continued.
+
+        `on_scan` gets the progress of the search that comes first.
 
         Raises:
             InvalidArgument: The filter has no condition, or a rerun has no step.
@@ -180,11 +185,9 @@ class Bulk:
         if step is None and self.action == "rerun":
             raise InvalidArgument("name the step to rerun the jobs from")
         report = report or BulkReport()
-        # All are found first, so that no new fork is among them.
-        job_ids = all_matches(self.store, wanted)[::-1] if wanted.ids is None else wanted.ids
         cancels_waiting = self.action == "cancel" and wanted.state is JobState.WAITING
-        if cancels_waiting and wanted.ids is None:
-            job_ids = list(dict.fromkeys([*self._prefetched(wanted), *job_ids]))
+        # All are found first, so that no new fork is among them.
+        job_ids = self._find(wanted, on_scan, with_prefetched=cancels_waiting) if wanted.ids is None else wanted.ids
         for job_id in job_ids:
             try:
                 job = job_of(self.store, job_id)
@@ -200,6 +203,10 @@ class Bulk:
             if on_progress is not None:
                 on_progress(report)
         return report
+
+    def _find(self, wanted: JobFilter, on_scan: ProgressCallback | None, *, with_prefetched: bool) -> list[str]:
+        job_ids = all_matches(self.store, wanted, _STATES[self.action], on_scan)[::-1]
+        return list(dict.fromkeys([*self._prefetched(wanted), *job_ids])) if with_prefetched else job_ids
 
     def _prefetched(self, wanted: JobFilter) -> Iterator[str]:
         """Yield the matching jobs that wait for their keys on a node. The store shows them as ready or running."""

@@ -51,7 +51,6 @@ from callboard.core.messages import (
 from callboard.core.messages.commands import RECONCILED
 from callboard.core.records import CancelResult, Desired, KeyLimit, QueueLimits
 from callboard.core.scheduling import debounce, opening_hours
-from callboard.core.scheduling.replacements import successors_of
 from callboard.core.scheduling.schedule import pushed_jobs
 
 if TYPE_CHECKING:
@@ -66,7 +65,6 @@ SCRAPED_S = 300.0
 """Time without a metrics scrape after which a node counts as unmonitored."""
 RUNNING_MAX = 1_000
 """Maximum running jobs in one NodeStatus."""
-_FORKED = "a fork does their work, so only a retry by id runs one"
 _CANCEL_TEXT = {
     CancelResult.CANCELLED: "cancelled: it will not run from now on",
     CancelResult.REQUESTED: "it runs: its node has been told to stop it",
@@ -191,30 +189,6 @@ def _cancel(store: JobStore, job_id: str) -> CancelResult:
     return debounce.cancel(store, job_id) if result is None else result
 
 
-def _retry_these(store: JobStore, command: RetryJobs) -> Done:
-    from callboard.core.durable.restarts import forked_among  # noqa: PLC0415 - as above
-    from callboard.core.durable.sagas import undone_by  # noqa: PLC0415 - as above
-
-    undone = undone_by(store, command.job_ids)
-    replaced = successors_of(store, command.job_ids)
-    forked = forked_among(store, command.job_ids)
-    tokens = zip(command.job_ids, command.tokens or [None] * len(command.job_ids), strict=True)
-    done = store.retry_these(
-        {
-            job_id: token
-            for job_id, token in tokens
-            if job_id not in undone and job_id not in replaced and job_id not in forked
-        }
-    )
-    why = {
-        "run again since, or another job holds their unique key": done.kept,
-        "their compensations have begun": len(undone),
-        "newer jobs have replaced them": len(replaced),
-        _FORKED: len(forked),
-    }
-    return Done(done.jobs, ", or ".join(text for text, jobs in why.items() if jobs))
-
-
 def _set_paused(store: JobStore, command: SetPaused, sleep: Sleep | None) -> Done:
     from callboard.core.commands.recalls import recall_paused  # noqa: PLC0415 - producers don't need it
 
@@ -259,18 +233,14 @@ def _run_bulk(store: JobStore, message: Message, on_progress: ProgressCallback |
             return Done(max(0, store.forget_failed(job_ids, queue, until_ms=until_ms, told=on_progress) - wrappers))
         case PruneFinished(until_ms):
             return Done(store.prune_finished(until_ms=until_ms, told=on_progress))
-        case RetryJobs():
-            return _retry_these(store, message)
-        case RetryAllFailed(queue, until_ms):
-            from callboard.core.commands.retry_all import retry_all_failed  # noqa: PLC0415 - producers don't need it
+        case RetryJobs(job_ids, tokens):
+            from callboard.core.commands.retry_all import retry_jobs  # noqa: PLC0415 - producers don't need it
 
-            wrappers = _failed_wrappers(store, queue, until_ms)
-            done = retry_all_failed(store, queue, until_ms, on_progress)
-            why = {"another job holds their unique key": done.kept, _FORKED: done.forked}
-            return Done(
-                max(0, done.jobs + done.forked_wrappers - wrappers),
-                "; ".join(f"{jobs:,} remain failed: {text}" for text, jobs in why.items() if jobs),
-            )
+            return retry_jobs(store, dict(zip(job_ids, tokens or [None] * len(job_ids), strict=True)))
+        case RetryAllFailed(queue, until_ms):
+            from callboard.core.commands.retry_all import retry_all_failed  # noqa: PLC0415 - as above
+
+            return retry_all_failed(store, queue, until_ms, on_progress)
         case _:
             raise InvalidArgument(f"{type(message).__name__} is not a bulk admin command")
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from callboard.cli.options import client_of, yes_option
-from callboard.cli.output import echo, echo_done, hint, progress
+from callboard.cli.output import echo, echo_done, hint, progress, search_progress
 from callboard.config.sources import Config
 from callboard.core.errors import InvalidArgument
 from callboard.core.text.printable import count, first_names, printable
@@ -30,6 +30,7 @@ _OPTIONS: Final = {
     "version": ("--version", "VERSION", "Only jobs with this version, as in NAME@VERSION."),
     "tag": ("--tag", "TAG", "Only jobs with this tag."),
     "tenant": ("--tenant", "NAME", "Only jobs of this tenant."),
+    "error": ("--error", "ERROR", "Only jobs whose last error has this class or message: KeyError, '*timed out*'."),
     "since": ("--since", "TIME", "Only jobs pushed since then: 2h, or 2026-03-01T14:00 (UTC unless it has an offset)."),
     "until": ("--until", "TIME", "Only jobs pushed before then."),
     "step": ("--step", "STEP", "Only jobs that have reached this step, wait or child."),
@@ -108,7 +109,8 @@ def run_on_all(
     client = client_of(Config(flags))
     bulk = Bulk(client.store, action, client.cancel, step, label)
     wanted = filter_of(conditions, client.store.store_now_ms)
-    report = preview = bulk.run(wanted, dry_run=True)
+    with search_progress() as on_scan:
+        report = preview = bulk.run(wanted, dry_run=True, on_scan=on_scan)
     if confirm(action, preview, dry_run=dry_run, yes=yes, as_json=as_json):
         with progress(action, len(preview.done)) as advance:
             report = bulk.run(wanted._replace(ids=tuple(preview.done)), on_progress=lambda _: advance(1))

@@ -24,6 +24,7 @@ SELECTING: Final = frozenset(
         "--step",
         "--step-state",
         "--result",
+        "--error",
         "--from",
         "--about",
         "--actor",

@@ -169,7 +169,9 @@ class QueueViews(QueueBase):
             **conditions: `tenant`, `version`, and a list of `ids`. `since` and `until` bound the time of the push: an
                 aware datetime, or an age in seconds or as a timedelta. `step` selects the jobs that have reached it,
                 and sets `JobView.step`. With it go `step_state` ("done", "failed" or "open") and `result`: a function
-                that tests the step's result, a number, or a text such as "<0" or "total.currency=EUR".
+                that tests the step's result, a number, or a text such as "<0" or "total.currency=EUR". `error` is
+                the last attempt's error: its class (not a base class), that class's name, or its whole message, in
+                which `*` stands for any text.
 
         Raises:
             InvalidArgument: A condition is invalid, or `limit` is out of range.

@@ -6,13 +6,14 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
+from callboard.core.durable.child_failures import failed_with_child, read_failure
 from callboard.core.durable.children import children_of, parents_of
 from callboard.core.durable.events import awaited_at
 from callboard.core.durable.refusals import refused_among
 from callboard.core.durable.sagas import undone_by
 from callboard.core.durable.steps import WaitKind
 from callboard.core.errors import CodecError
-from callboard.core.monitoring.family import ChildView, Remedy, failed_with_child, read_failure, repeats_failure
+from callboard.core.monitoring.family import ChildView, Remedy, repeats_failure
 from callboard.core.monitoring.refused_jobs import ASK_REFUSED
 from callboard.core.records import JobState
 from callboard.core.scheduling.replacements import successors_of

@@ -140,23 +140,13 @@ def find(
         wanted.ids is None
         and wanted.tag is not None
         and not scan
-        and (_INDEX_CURSOR.fullmatch(before or "") or _index_helps(store, wanted))
+        and (_INDEX_CURSOR.fullmatch(before or "") or index_helps(store, wanted))
     ):
         return _by_index(store, wanted, wanted.tag, number, before)
     return _by_scan(store, wanted, number, before)
 
 
-def all_matches(store: JobStore, wanted: JobFilter) -> list[str]:
-    """Return the ids of all matching jobs, newest first."""
-    ids, before = dict[str, None](), None
-    while True:
-        matches, before = find(store, wanted, _BATCH, before)
-        ids |= {job.id: None for job, _ in matches}
-        if before is None:
-            return list(ids)
-
-
-def _index_helps(store: JobStore, wanted: JobFilter) -> bool:
+def index_helps(store: JobStore, wanted: JobFilter) -> bool:
     """Return True if the tag index should be used.
 
     A scan is preferred if one call covers all jobs: it also finds those pushed before the index existed.

@@ -30,7 +30,7 @@ from callboard.core.registry import registry
 from callboard.core.storage.ids import EVENT_NAME, FLOW_NAME
 from callboard.core.storage.job_states import in_parts
 from callboard.core.workflows.rerun import remembering
-from callboard.reads.jobs import all_matches
+from callboard.reads.selection import all_matches
 from callboard.testing.engine import execute
 
 if TYPE_CHECKING:

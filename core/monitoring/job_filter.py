@@ -13,7 +13,8 @@ from callboard.core.body import read_body
 from callboard.core.checks import did_you_mean, lookup_id, seconds, several
 from callboard.core.definitions.argument_keys import stored_tag
 from callboard.core.durable.steps import step_name
-from callboard.core.errors import CodecError, InvalidArgument
+from callboard.core.error_record import read_error
+from callboard.core.errors import CodecError, InvalidArgument, Unsealed
 from callboard.core.monitoring.search import SEARCH_MAX, Term, fits
 from callboard.core.records import JobState
 from callboard.core.storage.key_lists import is_of_tenant
@@ -23,7 +24,7 @@ from callboard.core.text.typed import age_s, duration_s
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
 
-    from callboard.core.records import JobRecord
+    from callboard.core.records import ErrorRecord, JobRecord
 
 STATES: Final = {state.name.lower(): state for state in JobState if state is not JobState.FORGOTTEN}
 STEP_STATES: Final = ("done", "failed", "open")
@@ -34,6 +35,9 @@ _STRAY_SYNTAX: Final = re.compile(
     r"""^[=~(\[{]|[<>&|,;"`\u201c-\u201e]|\B['\u2018\u2019]|[\s!~]=|^!|(^|\s)(and|or|not|in|is|like)\s""", re.IGNORECASE
 )
 """Quotes, lists and operators of other query languages."""
+_QUALIFIED_NAME: Final = re.compile(r"^([\w.]+)(?::|$)", re.MULTILINE)
+"""A class with its module, as in the last line of a traceback."""
+_PASSED_ON: Final = re.compile(r"(?:^|: )(\w+)(?=[:;] |$)")
 _OPERATORS: Final = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
 _MISSING: Final = object()
 Time = datetime | timedelta | float | str
@@ -50,6 +54,7 @@ class MoreConditions(TypedDict, total=False):
     step_state: str | None
     result: str | float | Callable[[Any], bool] | None
     ids: Iterable[str] | None
+    error: str | type[BaseException] | None
 
 
 class Conditions(MoreConditions, total=False):
@@ -76,11 +81,15 @@ class JobFilter(NamedTuple):
     step_state: str | None = None
     result: Callable[[Any], bool] | None = None
     ids: tuple[str, ...] | None = None
+    error: str | None = None
 
     def fits(self, job: JobRecord) -> bool:
         """Return True if a job meets the conditions on its record. Those on a step need a read.
 
         A child's wrapper fits only if it is asked for, by its id or its name.
+
+        Raises:
+            Unsealed: The filter has an error, and the job's error needs a payload key that this process lacks.
         """
         if self.ids is None and self.name is None and is_wrapper(job.id, job.name):
             return False
@@ -94,7 +103,29 @@ class JobFilter(NamedTuple):
             and (self.until_ms is None or job.pushed_ms < self.until_ms)
             and (self.tenant is None or is_of_tenant(job.key_spec, self.tenant))
             and (self.tag is None or self.tag in tags_of(job))
+            and (self.error is None or _has_error(job, self.error))
         )
+
+
+def _has_error(job: JobRecord, pattern: str) -> bool:
+    if job.error is None:
+        return False
+    error = read_error(job.error)
+    if error.kind == "Unsealed" and pattern != "unsealed":  # or no job would match, and nobody would know why
+        raise Unsealed(f"jobs can't be selected by their error: {error.message}")
+    return fits(Term("error", pattern), error_texts(error))
+
+
+def error_texts(error: ErrorRecord) -> tuple[str, ...]:
+    """Return the texts by which an error is found: its class, its message, and both, as lists show them.
+
+    A job that has passed on the error of a child or step is also found by that error's class.
+    """
+    texts = [error.kind, error.message, f"{error.kind}: {error.message}"]
+    texts += [name for name in _QUALIFIED_NAME.findall(error.traceback) if name.endswith(f".{error.kind}")]
+    if error.kind in {"JobFailed", "StepFailed"}:
+        texts += _PASSED_ON.findall(error.message)[:1]
+    return tuple(texts)
 
 
 def tags_of(job: JobRecord) -> list[str]:
@@ -123,6 +154,7 @@ def filter_of(conditions: Mapping[str, Any], now_ms: Callable[[], int], *, only_
         "step": step_name,
         "step_state": lambda state: _one_of(state, STEP_STATES, "step state"),
         "result": _predicate,
+        "error": _error_pattern,
         "ids": lambda ids: tuple(dict.fromkeys(map(lookup_id, several(ids, "ids")))),
     }
     given.update({key: check(given[key]) for key, check in checks.items() if key in given})
@@ -168,6 +200,14 @@ def _parse_time(text: str, what: str) -> float | datetime:
             time = datetime.fromisoformat(text)
             return time.replace(tzinfo=time.tzinfo or UTC)
     raise InvalidArgument(f"{what} is an age such as 2h or a time such as 2026-03-01T14:00Z, not {text!r:.60}")
+
+
+def _error_pattern(error: object) -> str:
+    if isinstance(error, type) and issubclass(error, BaseException):
+        error = error.__name__
+    if not isinstance(error, str):
+        raise InvalidArgument(f"error is an exception class, its name or a message, not {error!r:.60}")
+    return error.strip().lower()
 
 
 def _predicate(condition: object) -> Callable[[Any], bool]:
