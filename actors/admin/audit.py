@@ -40,8 +40,8 @@ if TYPE_CHECKING:
 
 _COUNTING: Final[tuple[type[Message], ...]] = (*LONG_COMMANDS, RemoveSchedule)
 """Commands that changed nothing if their reply's count is 0."""
-_OMITTED: Final = frozenset(("job_id", "job_ids", "token", "tokens", "tenant", "replace"))
-"""Omitted fields. They may identify people and would outlive their jobs; `replace` is a mode, not a setting."""
+_OMITTED: Final = frozenset(("job_id", "job_ids", "token", "tokens", "tenant", "replace", "delay_s", "eta_ms"))
+"""Omitted fields. They may identify people and would outlive their jobs, or they are no setting."""
 _SUBJECT_FIELDS: Final = ("queue", "key", "name", "node")
 
 

@@ -35,6 +35,7 @@ from callboard.core.messages import (
     PushJobs,
     Refused,
     RemoveSchedule,
+    RescheduleJob,
     RetryAllFailed,
     RetryFailed,
     RetryJobs,
@@ -103,6 +104,8 @@ def execute(
         case CancelJob(job_id):
             result = _cancel(store, job_id)
             return Done(int(result), _CANCEL_TEXT[result])
+        case RescheduleJob():
+            return _reschedule(store, message, sleep)
         case _:
             done = (
                 _run_bulk(store, message, on_progress, sleep)
@@ -187,6 +190,13 @@ def _cancel(store: JobStore, job_id: str) -> CancelResult:
         return CancelResult.CANCELLED
     check_now(store, [job_id])
     return debounce.cancel(store, job_id) if result is None else result
+
+
+def _reschedule(store: JobStore, command: RescheduleJob, sleep: Sleep | None) -> Done:
+    from callboard.core.commands.reschedule import reschedule_one  # noqa: PLC0415 - producers don't need it
+
+    outcome = reschedule_one(store, command.job_id, command.delay_s, command.eta_ms, sleep)
+    return Done(outcome.due_ms, "it was due already, and keeps its place" if outcome.was_due else "")
 
 
 def _set_paused(store: JobStore, command: SetPaused, sleep: Sleep | None) -> Done:

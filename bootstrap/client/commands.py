@@ -19,6 +19,7 @@ from callboard.core.execution.runs import SLOTS_MAX
 from callboard.core.execution.slots import shares
 from callboard.core.leader.stored_retention import read_settings
 from callboard.core.limits.wait_reason import short_period_warning
+from callboard.core.cluster.command_check import reschedule_command
 from callboard.core.messages import (
     AskStatus,
     CancelJob,
@@ -38,6 +39,7 @@ from callboard.core.messages import (
     StopKey,
 )
 from callboard.core.records import CancelResult, KeyLimit
+from callboard.core.storage.store_clock import instant
 from callboard.core.scheduling import opening_hours
 from callboard.core.scheduling.entry_names import full_name
 from callboard.core.storage.retention import STORE, RetentionRule
@@ -110,7 +112,7 @@ class ClientCommands(ClientNodes):
         Args:
             order: A command from `callboard.messages`: SetPaused, Scale, DrainNode, CancelJob, PurgeQueue, SetLimits,
                 RetryFailed, RetryAllFailed, ForgetFailed, PruneFinished, RemoveSchedule, RunSchedule, PauseSchedule,
-                SetKeyLimit, SetHours, SetRetention, StopKey, PurgeTenant or AdoptCluster.
+                SetKeyLimit, SetHours, SetRetention, StopKey, PurgeTenant, RescheduleJob or AdoptCluster.
             by: The command's author, such as the user of a web page. Defaults to the client's `by`.
             told: A progress callback for commands on many jobs. It gets the number of jobs done since its last call.
 
@@ -403,6 +405,15 @@ class ClientCommands(ClientNodes):
             NotFound: No job has this id.
         """
         return CancelResult(self.order(CancelJob(job_id)).count)
+
+    def reschedule(self, job_id: str, delay: float | timedelta | datetime) -> datetime:
+        """Give a waiting job a new due time. Returns and raises as `Queue.reschedule`.
+
+        Args:
+            job_id: The id that the push returned.
+            delay: Seconds or a timedelta from now, or an aware datetime. 0 is now.
+        """
+        return instant(self.order(reschedule_command(job_id, delay)).count)
 
     def purge(self, queue: str, *, told: Callable[[int], None] | None = None, tenant: str | None = None) -> int:
         """Delete a queue's waiting jobs. Running jobs and compensations continue.

@@ -2,11 +2,22 @@
 
 from __future__ import annotations
 
+from datetime import datetime
 from typing import TYPE_CHECKING, Any, Final
 
 from msgspec import structs
 
-from callboard.core.checks import DELAY_MAX_S, INSTANT_MAX_MS, lookup_id, name_of, seconds, text, whole
+from callboard.core.checks import (
+    DELAY_MAX_S,
+    INSTANT_MAX_MS,
+    from_now,
+    instant,
+    lookup_id,
+    name_of,
+    seconds,
+    text,
+    whole,
+)
 from callboard.core.codec import FRAME_MAX_BYTES
 from callboard.core.definitions.options import STORED, check_options
 from callboard.core.errors import CodecError, InvalidArgument, PayloadTooLarge
@@ -23,6 +34,7 @@ from callboard.core.messages import (
     PurgeTenant,
     PushJobs,
     RemoveSchedule,
+    RescheduleJob,
     RetryAllFailed,
     RetryFailed,
     RetryJobs,
@@ -41,6 +53,8 @@ from callboard.core.storage.retention import check_rule
 from callboard.core.text.printable import quoted
 
 if TYPE_CHECKING:
+    from datetime import timedelta
+
     from callboard.core.messages import Message, OrderGiven
     from callboard.core.records import NewJob
 
@@ -88,6 +102,8 @@ def check_command(message: Message) -> None:
             text(tenant, "tenant", KEY_MAX)
         case CancelJob(name) | RetryFailed(name) | RemoveSchedule(name) | RunSchedule(name) | PauseSchedule(name):
             _check_ids(name)
+        case RescheduleJob():
+            _check_reschedule(message)
         case DrainNode(node):
             name_of(node, "node")
         case _:
@@ -114,6 +130,20 @@ def _check_other(message: Message) -> None:
                 name_of(queue, "queue")
         case _:
             pass
+
+
+def reschedule_command(job_id: str, delay: float | timedelta | datetime) -> RescheduleJob:
+    """Build the command from a time as `Queue.later` takes it. Raises InvalidArgument."""
+    if isinstance(delay, datetime):
+        return RescheduleJob(job_id, eta_ms=max(1, round(instant(delay, "eta").timestamp() * 1000)))
+    return RescheduleJob(job_id, from_now(delay, "delay"))
+
+
+def _check_reschedule(command: RescheduleJob) -> None:
+    _check_ids(command.job_id)
+    seconds(command.delay_s, "delay")
+    if command.eta_ms is not None:
+        whole(command.eta_ms, "eta_ms", 1, INSTANT_MAX_MS)
 
 
 def _check_jobs(command: RetryJobs) -> None:

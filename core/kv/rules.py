@@ -47,11 +47,14 @@ MOVES: Final = frozenset(
         Event.RESUME,
         Event.PURGE,
         Event.REWIND,
+        Event.RESCHEDULE,
         Event.FORGET,
     }
 )
 """The lifecycle events that a change may apply. None of them needs a token."""
 _OF_ADMISSION: Final = frozenset({Event.ADMIT, Event.REQUEUE})
+_OF_RESCHEDULING: Final = frozenset({Event.RESCHEDULE, Event.REQUEUE})
+"""The events for `Move.unchanged`. For some others, stores read too little of a job to check it."""
 OTHERS_MAX: Final = 2_000
 """Change-feed entries scanned for `Change.unless_feed_of`. Only a lagging leader has more, and then it waits."""
 _POSITION_MAX: Final = NUMBER_MAX >> 1  # the store's time may be added
@@ -64,6 +67,7 @@ class JobFacts(NamedTuple):
     step: Step
     token: Token | None
     list_name: str
+    pushed_ms: int = 0
 
 
 class Facts(NamedTuple):
@@ -101,6 +105,8 @@ def check(changes: Sequence[Change]) -> None:
         for move in change.moves:
             if move.event not in MOVES:
                 raise InvalidArgument(f"a key-value write can't apply the event {move.event.value!r}", job=move.job_id)
+            if move.unchanged is not None and move.event not in _OF_RESCHEDULING:
+                raise InvalidArgument(f"the event {move.event.value!r} can't require an unchanged job", job=move.job_id)
             if move.event is Event.REQUEUE and not (
                 move.list_name.startswith(FOR_ADMISSION)
                 and len(move.list_name) <= LIST_NAME_MAX
@@ -193,6 +199,8 @@ def happens(move: Move, job: JobFacts | None) -> bool:
     """Return True if the move's event applies to the job."""
     if job is None or job.state is JobState.RUNNING or transition(job.state, job.step, move.event) is None:
         return False
+    if move.unchanged is not None and move.unchanged != (job.pushed_ms, job.token, job.list_name):
+        return False
     if move.event is Event.BEGIN:
         return job.list_name.startswith(STEP)
     return job.state is not JobState.WAITING or move.event not in _OF_ADMISSION or job.list_name == move.leaves
@@ -213,7 +221,7 @@ def moves_of(changes: Iterable[Change], jobs: Mapping[str, JobFacts]) -> tuple[l
 
 def delay_of(move: Move, now_ms: int) -> float:
     """Return the delay of a move's event, in seconds."""
-    if move.position and move.event is Event.BEGIN:
+    if move.position and move.event in {Event.BEGIN, Event.RESCHEDULE}:
         return max(0, move.position - now_ms) / 1000
     return min(0, move.position - now_ms) / 1000 if move.event is Event.ADMIT and move.position else move.delay_s
 

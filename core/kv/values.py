@@ -189,6 +189,14 @@ class Sweep(NamedTuple):
     prefix: bool = False
 
 
+class Unchanged(NamedTuple):
+    """A condition that an id still means the same job, which has had no further run and is in the same wait list."""
+
+    pushed_ms: int
+    token: Token | None
+    list_name: str
+
+
 @former_fields({"line": "list_name", "place": "position"}, keywords=True)
 class Move(NamedTuple):
     """A lifecycle event for a job that is not running. It has no effect if the lifecycle has no such transition.
@@ -200,7 +208,8 @@ class Move(NamedTuple):
         leaves: For ADMIT and REQUEUE of a waiting job, the wait list that it must be in.
         list_name: The target list of REQUEUE.
         position: The target position of REQUEUE. For ADMIT, the past time from which the job counts as due. For
-            BEGIN with a delay, the instant at which that ends.
+            RESCHEDULE, and BEGIN with a delay, the instant at which the job is due.
+        unchanged: For RESCHEDULE and REQUEUE, the job as it was read.
     """
 
     job_id: str
@@ -212,6 +221,7 @@ class Move(NamedTuple):
     leaves: str = ""
     list_name: str = ""
     position: int = 0
+    unchanged: Unchanged | None = None
 
 
 @former_fields(

@@ -37,6 +37,7 @@ from callboard.core.messages.commands import (
     PurgeQueue,
     PurgeTenant,
     RemoveSchedule,
+    RescheduleJob,
     RetryAllFailed,
     RetryFailed,
     RetryJobs,

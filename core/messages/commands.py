@@ -1,4 +1,4 @@
-"""Admin commands and their announcement: tags 82 to 86, 105, 110 to 123. See docs/internals/cluster.md."""
+"""Admin commands and their announcement: tags 82 to 86, 105, 110 to 123, 140, 141. See docs/internals/cluster.md."""
 
 from __future__ import annotations
 
@@ -38,6 +38,21 @@ class CancelJob(Message, frozen=True):
     """Cancel a job that waits or runs; answered with Done, whose count is a CancelResult."""
 
     job_id: str
+
+
+@message(141)
+class RescheduleJob(Message, frozen=True):
+    """Give a waiting job a new due time. Answered with Done, whose count is that time in milliseconds since 1970.
+
+    Attributes:
+        job_id: The job's id.
+        delay_s: Seconds from now. Defaults to 0, which is at once.
+        eta_ms: An instant by the store's clock, instead of `delay_s`.
+    """
+
+    job_id: str
+    delay_s: float = 0.0
+    eta_ms: int | None = None
 
 
 @message(85)
@@ -297,6 +312,7 @@ COMMAND_SPECS: Final[dict[type[Message], CommandSpec]] = {
     ),
     SetPaused: CommandSpec("paused {}", "resumed {}", "paused", weights=(1.0, 0.1, 1.0, 0.1), is_reconciled=True),
     CancelJob: CommandSpec("cancelled {jobs}{in_queue}", category="jobs", is_reconciled=True),
+    RescheduleJob: CommandSpec("rescheduled {jobs}{in_queue}", category="jobs"),
     PurgeQueue: CommandSpec("forgot the {jobs} that waited{in_queue}", is_bulk=True),
     DrainNode: CommandSpec(
         "drained {}",

@@ -295,6 +295,23 @@ def cancel(store: JobStore, job_id: str) -> CancelResult:
     return store.cancel(job_id)
 
 
+def reschedule(store: KvStore, job_id: str, at_ms: int) -> bool:
+    """Give a debounced job a new due time, until the next push of its key. Return False if it is not debounced."""
+    (kept,) = store.read_entries([ByIds(DEBOUNCED, [job_id])]).entries
+    if not kept:
+        return False
+    key = kept[0].list_name
+
+    def decide(found: Found) -> tuple[Change | None, bool]:
+        (own,) = found.entries
+        if not own or (head := _head(own[0])) is None or head.job_id != job_id:
+            return None, False
+        writes = [Put(DEBOUNCE, key, None, position=at_ms), move_guard(WRITTEN)]
+        return Change(writes, [Expect(DEBOUNCE, key, own[0].version)]), True
+
+    return decide_and_write(store, [ByIds(DEBOUNCE, [key])], decide, f"the debounced job of {key!r}", durable=True)
+
+
 def purge(store: KvStore, queue: str, tenant: str | None = None) -> tuple[int, int]:
     """Delete the debounced jobs of a queue, or of one tenant in it. Call it before purging rows, which they become.
 

@@ -35,6 +35,7 @@ _MEANINGS = {
     Event.GIVE_UP: "a step of a workflow has failed",
     Event.REOPEN: "a failed step of a workflow is retried",
     Event.RESUME: "a step of a finished workflow is rerun",
+    Event.RESCHEDULE: "a job gets a new due time; one with keys or a tenant is requeued instead",
     Event.REWIND: "a durable job that is due already is rerun from a step",
     Event.TAKE: "a node accepts an assigned job",
     Event.RELEASE: "the job returns from its node, at no cost of an attempt",

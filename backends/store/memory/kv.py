@@ -135,7 +135,7 @@ def _facts(table: Table, changes: Sequence[Change], now_ms: int) -> Facts:
         if (entry := table.entries.of_kind(one.kind).get(one.id)) is not None
     }
     jobs = {
-        job_id: JobFacts(row.state, row.step, row.token, row.list_name)
+        job_id: JobFacts(row.state, row.step, row.token, row.list_name, row.pushed_ms)
         for job_id in named_jobs(changes)
         if (row := table.by_id.get(job_id)) is not None
     }

@@ -12,7 +12,7 @@ from callboard.core.cluster.leases import renewal_in
 from callboard.core.kv.rules import check, jobs_with_entries
 from callboard.core.kv.values import AckChanges, ByIds, Drop, Found, KvEntry, Scan, Sweep, Waiters, WriteResult
 from callboard.core.leader.direct_dispatch import may_dispatch_child
-from callboard.core.records import JobChange, JobState
+from callboard.core.records import JobChange, JobState, Token
 from callboard.core.storage.assignments import parts_of
 
 from .part import Part, Refusal
@@ -22,7 +22,7 @@ from .values import encode_jobs, shown_text
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from callboard.core.kv.values import Ask, Change, Put
+    from callboard.core.kv.values import Ask, Change, Put, Unchanged
     from callboard.core.records import Epoch
 
 _Rows = list[tuple[object, ...]]
@@ -107,8 +107,9 @@ def pack_changes(changes: Sequence[Change]) -> tuple[object, ...]:
             else:
                 writes[write.kind].append(_write(at, write))
         acks += zip(repeat(at), change.acks)
-        for job_id, event, delay_s, error, *more in change.moves:
-            moves.append((at, job_id, EVENT_NUMBERS[event], round(delay_s * 1000), error or b"", *more))
+        for job_id, event, delay_s, error, *more, unchanged in change.moves:
+            delay_ms = round(delay_s * 1000)
+            moves.append((at, job_id, EVENT_NUMBERS[event], delay_ms, error or b"", *more, _unchanged(unchanged)))
         if any(change[_USUAL_FIELDS:]):
             rare.append(_rare(at, change))
     return (
@@ -132,6 +133,10 @@ def _write(at: int, write: Put | Drop) -> tuple[object, ...]:
     _, entry_id, data, list_name, position, from_now = write
     value = data.n if isinstance(data, AckChanges) else data is not None and data
     return at, entry_id, list_name, position, from_now, value
+
+
+def _unchanged(seen: Unchanged | None) -> object:
+    return seen is not None and (seen.pushed_ms, parts_of(seen.token or Token(0, 0)), seen.list_name)
 
 
 def _rare(at: int, change: Change) -> tuple[object, ...]:

@@ -24,6 +24,7 @@ from callboard.messages import PushJobs, SetPaused
 COMMANDS = {
     "Scale": ("scale emails 3 --node n1", {"queue": "emails", "slots": 3, "of_node": "n1"}),
     "SetPaused": ("pause later", {"queue": "later", "paused": True}),
+    "RescheduleJob": ("reschedule waits --in 1h", {"job": "waits", "delay_s": 3600.0}),
     "CancelJob": ("cancel waits", {"job": "waits"}),
     "PurgeQueue": ("purge later", {"queue": "later", "count": 1}),
     "PurgeTenant": ("purge shared --tenant acme", {"queue": "shared", "tenant": "acme", "count": 1}),
@@ -52,6 +53,7 @@ COMMANDS = {
 SEEN = {
     "Scale": lambda client: [pool.slots for pool in client.status().nodes[0].pools] in ([3], []),
     "SetPaused": lambda client: client.status().paused == ("later",),
+    "RescheduleJob": lambda client: client.store.job("waits").state.name == "DELAYED",
     "CancelJob": lambda client: client.store.job("waits").state.name == "CANCELLED",
     "PurgeQueue": lambda client: client.store.job("to-purge") is None,
     "PurgeTenant": lambda client: client.store.job("of-acme") is None,

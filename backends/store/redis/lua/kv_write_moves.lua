@@ -1,6 +1,7 @@
 -- needs: changing, kv_row, kv_changes, new_waiters
--- A key-value write that moves jobs. Arg = {fence (or false), changes, queue_max, in_round (see round.lua)}. The columns
--- of moves are change, id, event, delay in ms, error, needed, stops, old wait list, new wait list and position.
+-- A key-value write that moves jobs. Arg = {fence (or false), changes, queue_max, in_round (see round.lua)}. The moves
+-- come in columns: Moves = {change, id, event, delay (in ms), error, needed, stops, leaves, joins, position, unchanged}.
+-- The last has false, or Unchanged = {pushed, token, wait_list}.
 -- Returns whether each change was applied, the version, the time, and how many jobs became ready.
 if A[Arg.fence] and not leads(A[Arg.fence][Fence.epoch], A[Arg.fence][Fence.owner]) then return stale() end
 local OF, IDS, WHAT, DELAYS, ERRORS, NEEDED, STOPS, LEAVES, JOINS, POSITIONS = unpack(A[Arg.changes][Changes.moves])
@@ -15,6 +16,9 @@ for i, r in ipairs(jobs_by_id(others)) do JOBS[others[i]] = r end
 local function happens(i, r)
   local event = WHAT[i]
   if not r or r.state == RUNNING or not (r.is_new or transition(r.state, r.step, event)) then return false end
+  local seen = A[Arg.changes][Changes.moves][Moves.unchanged][i]
+  if seen and not (r.batch[Batch.pushed] == seen[Unchanged.pushed] and has_token(r, seen[Unchanged.token])
+    and (r.wait_list or '') == seen[Unchanged.wait_list]) then return false end
   if event == E_BEGIN then return begins(r.wait_list, LIST_STEP) end
   return r.state ~= WAITING or (event ~= E_ADMIT and event ~= E_REQUEUE) or r.wait_list == LEAVES[i]
 end
@@ -26,6 +30,7 @@ local function apply_move(i, r)
   -- As `delay_of`.
   local delay = WHAT[i] == E_ADMIT and POSITIONS[i] ~= 0 and math.min(0, POSITIONS[i] - NOW) or DELAYS[i]
   if WHAT[i] == E_BEGIN and POSITIONS[i] ~= 0 then delay = math.max(0, POSITIONS[i] - NOW) end
+  if WHAT[i] == E_RESCHEDULE and POSITIONS[i] ~= 0 then delay = math.max(0, POSITIONS[i] - NOW) end
   if r.is_new then
     ready = ready + release(r, NOW + delay)
   elseif move(r, WHAT[i], delay, ERRORS[i], '', JOINS[i], POSITIONS[i]) == READY then
