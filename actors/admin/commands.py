@@ -101,11 +101,8 @@ def execute(
             return _set_paused(store, message, sleep)
         case StopKey():
             return _stop_key(store, message, sleep)
-        case CancelJob(job_id):
-            result = _cancel(store, job_id)
-            return Done(int(result), _CANCEL_TEXT[result])
-        case RescheduleJob():
-            return _reschedule(store, message, sleep)
+        case CancelJob() | RescheduleJob():
+            return _execute_on_job(store, message, sleep)
         case _:
             done = (
                 _run_bulk(store, message, on_progress, sleep)
@@ -192,7 +189,11 @@ def _cancel(store: JobStore, job_id: str) -> CancelResult:
     return debounce.cancel(store, job_id) if result is None else result
 
 
-def _reschedule(store: JobStore, command: RescheduleJob, sleep: Sleep | None) -> Done:
+def _execute_on_job(store: JobStore, command: CancelJob | RescheduleJob, sleep: Sleep | None) -> Done:
+    """Execute a command on one job that has not ended."""
+    if isinstance(command, CancelJob):
+        result = _cancel(store, command.job_id)
+        return Done(int(result), _CANCEL_TEXT[result])
     from callboard.core.commands.reschedule import reschedule_one  # noqa: PLC0415 - producers don't need it
 
     outcome = reschedule_one(store, command.job_id, command.delay_s, command.eta_ms, sleep)

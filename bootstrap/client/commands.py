@@ -12,14 +12,13 @@ from msgspec import structs
 from callboard.client.nodes import ClientNodes
 from callboard.control.commands import AdminCommands, carry_out, this_user
 from callboard.core.checks import lookup_id, name_of, seconds, whole
-from callboard.core.cluster.command_check import BY_MAX
+from callboard.core.cluster.command_check import BY_MAX, reschedule_command
 from callboard.core.cluster.versions import Feature, nodes_without
 from callboard.core.errors import InvalidArgument, NotFound, QueueError
 from callboard.core.execution.runs import SLOTS_MAX
 from callboard.core.execution.slots import shares
 from callboard.core.leader.stored_retention import read_settings
 from callboard.core.limits.wait_reason import short_period_warning
-from callboard.core.cluster.command_check import reschedule_command
 from callboard.core.messages import (
     AskStatus,
     CancelJob,
@@ -39,10 +38,10 @@ from callboard.core.messages import (
     StopKey,
 )
 from callboard.core.records import CancelResult, KeyLimit
-from callboard.core.storage.store_clock import instant
 from callboard.core.scheduling import opening_hours
 from callboard.core.scheduling.entry_names import full_name
 from callboard.core.storage.retention import STORE, RetentionRule
+from callboard.core.storage.store_clock import instant
 from callboard.core.text.printable import printable
 from callboard.failed import FailedList
 from callboard.pushes.job_template import new_job_id

@@ -100,12 +100,10 @@ def check_command(message: Message) -> None:
         case PurgeTenant(queue, tenant):
             name_of(queue, "queue")
             text(tenant, "tenant", KEY_MAX)
-        case CancelJob(name) | RetryFailed(name) | RemoveSchedule(name) | RunSchedule(name) | PauseSchedule(name):
-            _check_ids(name)
         case RescheduleJob():
             _check_reschedule(message)
-        case DrainNode(node):
-            name_of(node, "node")
+        case CancelJob(name) | RetryFailed(name) | RemoveSchedule(name) | RunSchedule(name) | PauseSchedule(name):
+            _check_ids(name)
         case _:
             _check_other(message)
 
@@ -118,6 +116,8 @@ def _check_other(message: Message) -> None:
             _check_stop(message)
         case SetKeyLimit():
             _check_key(message)
+        case DrainNode(node):
+            name_of(node, "node")
         case ForgetFailed(job_ids, queue):
             whole(len(job_ids or ()), "the number of jobs", 0, FORGET_MAX)
             _check_ids(*(job_ids or ()))

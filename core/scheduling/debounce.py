@@ -306,7 +306,7 @@ def reschedule(store: KvStore, job_id: str, at_ms: int) -> bool:
         (own,) = found.entries
         if not own or (head := _head(own[0])) is None or head.job_id != job_id:
             return None, False
-        writes = [Put(DEBOUNCE, key, None, position=at_ms), move_guard(WRITTEN)]
+        writes = [Put(DEBOUNCE, key, None, position=at_ms), move_guard(SCHEDULE_GUARD)]
         return Change(writes, [Expect(DEBOUNCE, key, own[0].version)]), True
 
     return decide_and_write(store, [ByIds(DEBOUNCE, [key])], decide, f"the debounced job of {key!r}", durable=True)
