@@ -22,7 +22,7 @@ import pytest
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent.parent
-COMMITS = {"1.0.0": "54a949fb", "1.1.0": "c44886c6", "1.2.0": "1e68a9ed", "1.3.0": "a29fc1f3"}
+COMMITS = {"1.0.0": "54a949fb", "1.1.0": "c44886c6", "1.2.0": "1e68a9ed", "1.3.0": "a29fc1f3", "1.4.0": "f09c288b"}
 SOURCES = ("core", "actors", "backends", "bootstrap")
 PUBLIC = re.compile(
     r"callboard(\.(testing|messages|web|django|sentry|tracing|pydantic_ai|openai_agents|celery"

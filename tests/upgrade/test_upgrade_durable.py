@@ -12,7 +12,7 @@ from pathlib import Path
 import old_version
 import pytest
 from clikit import NodeProcess
-from old_version import V1_0, V1_1, V1_2, V1_3
+from old_version import SINCE_1_0, V1_0, V1_1, V1_2, V1_3, V1_4
 from upgradekit import WAIT_S, becomes, reports, run_command
 
 import callboard
@@ -117,6 +117,9 @@ def test_old_leader_undoes_a_refused_job_only_after_its_cancel(source_of, empty_
     [
         *((V1_0, kind, "", "") for kind in ("sqlite", "sealed", "postgresql", "mariadb", "redis")),
         *((V1_1, kind, "strict", "strict") for kind in ("sealed", "postgresql", "redis")),
+        (V1_4, "sqlite", "", "strict"),
+        (V1_4, "postgresql", "", ""),
+        (V1_4, "redis", "strict", "strict"),
         (V1_3, "sqlite", "strict", "strict"),
         (V1_3, "postgresql", "", "strict"),
         (V1_3, "redis", "", ""),
@@ -157,7 +160,7 @@ def test_jobs_stored_by_a_release_end_rightly_without_warnings(commit, kind, was
         assert [queue.query("taking", name, timeout=0) for name in ("first", "status")] == ["tea", "done"]
     assert visible_pieces(queue, "streaming") == ["first on old", "between", "second on new"]
     # Their client differs, and releases store its checksum since 1.2.0.
-    changed = ["check 0", "check 1"] if commit in {V1_2, V1_3} else []
+    changed = [] if commit in {V1_0, V1_1} else ["check 0", "check 1"]
     assert [event["subject"] for event in node.events if event["event"] == "job.warning"] == changed
     assert [
         event
@@ -168,7 +171,7 @@ def test_jobs_stored_by_a_release_end_rightly_without_warnings(commit, kind, was
 
 @pytest.mark.timeout(400)
 @pytest.mark.parametrize("kind", ["sqlite", "redis"])
-@pytest.mark.parametrize("commit", [V1_0, V1_1, V1_2, V1_3])
+@pytest.mark.parametrize("commit", SINCE_1_0)
 def test_jobs_stored_by_a_release_are_copied_to_each_kind_of_store(commit, source_of, empty_url, check_copies):
     old_source = source_of(commit)
     env = install_app(old_source, empty_url)

@@ -53,7 +53,7 @@ def test_the_packed_version_is_the_released_one(release):
     assert old_version.packed(release) == history
 
 
-@pytest.mark.parametrize("commit", [old_version.V1_0, old_version.V1_1, old_version.V1_2])
+@pytest.mark.parametrize("commit", old_version.SINCE_1_0)
 def test_no_public_name_of_a_later_release_is_gone_or_takes_less(commit, source_of):
     released = json.loads(
         subprocess.run(

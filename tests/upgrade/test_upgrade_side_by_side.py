@@ -17,7 +17,7 @@ from kit import eventually
 from side_cluster import BOTH, DEADLINE_S, NEW, OLD, OTHER, PROGRAMS, Cluster
 from upgradekit import reports
 
-NEIGHBOURS = ("097b9287", old_version.V1_0, old_version.V1_1, old_version.V1_2, old_version.V1_3)
+NEIGHBOURS = ("097b9287", *old_version.SINCE_1_0)
 """The commits beside which today's code has to work."""
 SINCE_1_1 = list(product(("postgresql", "redis"), NEIGHBOURS[2:]))
 KEY, LIMIT = "licence", 2
@@ -172,16 +172,9 @@ class Work:
 @pytest.mark.parametrize(
     ("kind", "old_source"),
     [
-        pytest.param("postgresql", NEIGHBOURS[4], marks=pytest.mark.quick),
-        ("redis", NEIGHBOURS[4]),
-        ("postgresql", NEIGHBOURS[3]),
-        ("redis", NEIGHBOURS[3]),
-        ("postgresql", NEIGHBOURS[2]),
-        ("redis", NEIGHBOURS[2]),
-        ("postgresql", NEIGHBOURS[1]),
-        ("redis", NEIGHBOURS[1]),
-        ("redis", NEIGHBOURS[0]),
-        ("postgresql", NEIGHBOURS[0]),
+        pytest.param("postgresql", old_version.LAST, marks=pytest.mark.quick),
+        *product(["postgresql"], NEIGHBOURS[:-1]),
+        *product(["redis"], NEIGHBOURS),
     ],
     indirect=["old_source"],
 )
