@@ -30,13 +30,16 @@ runpy.run_module("callboard", run_name="__main__")
 
 
 class Producer:
-    """`side_producer.py`, which stays open as a web server would."""
+    """A program that pushes jobs, and stays open as a web server would."""
 
-    def __init__(self, version: str, env: dict[str, str]) -> None:
-        self._errors = Path(f"{version}-producer.txt")
+    def __init__(
+        self, version: str, env: dict[str, str], program: str = "side_producer.py", folder: Path = Path()
+    ) -> None:
+        self._errors = folder / f"{version}-producer.txt"
         with self._errors.open("w") as errors:
             self._process = subprocess.Popen(
-                [sys.executable, "side_producer.py"],
+                [sys.executable, program],
+                cwd=folder,
                 env=env,
                 text=True,
                 stdin=subprocess.PIPE,

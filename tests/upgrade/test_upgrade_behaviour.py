@@ -1,0 +1,66 @@
+"""Jobs fare on the working tree as on the last release, whatever happens in the middle of their runs.
+
+`COMPARE_OLD` and `COMPARE_NEW` choose other versions: a commit, or `tree`. Then each difference fails.
+"""
+
+from __future__ import annotations
+
+import os
+from concurrent.futures import ThreadPoolExecutor
+
+import old_version
+import pytest
+from behaviour_differences import INTENDED, complaints, parse
+from behaviour_run import CASES, WORKERS, Run, rows_of
+from servers import shared
+
+TREE = "tree"
+VERSIONS = os.environ.get("COMPARE_OLD", old_version.LAST), os.environ.get("COMPARE_NEW", TREE)
+
+
+def no_tables(_url):
+    """Each version makes its own."""
+
+
+@pytest.mark.quick
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize(("worker", "disruption"), CASES)
+def test_jobs_record_the_same_as_on_the_last_release(worker, disruption, source_of, tmp_path):
+    def play(run):
+        with run:
+            return {f"{disruption} {row}": record for row, record in run.play().items()}
+
+    with shared.database("postgresql", no_tables) as old_url, shared.database("postgresql", no_tables) as new_url:
+        runs = []
+        for side, version, url in zip(("old", "new"), VERSIONS, (old_url, new_url), strict=True):
+            (folder := tmp_path / side).mkdir()
+            runs.append(Run(WORKERS[worker], disruption, None if version == TREE else source_of(version), url, folder))
+        with ThreadPoolExecutor() as threads:
+            old, new = threads.map(play, runs)
+
+    print(*(f"{row}: {record}" for row, record in new.items()), sep="\n")  # noqa: T201 - for `-rP`
+    if found := complaints(old, new, INTENDED if VERSIONS == (old_version.LAST, TREE) else []):
+        pytest.fail("\n".join([f"old is {VERSIONS[0]}, new is {VERSIONS[1]}", *found]), pytrace=False)
+
+
+@pytest.mark.quick
+def test_each_intended_difference_names_a_row():
+    rows = [f"{disruption} {row}" for worker, disruption in CASES for row in rows_of(WORKERS[worker], disruption)]
+    assert [line for line in INTENDED if not any(map(line.names, rows))] == []
+
+
+@pytest.mark.quick
+@pytest.mark.parametrize(
+    ("record", "line", "complaint"),
+    [
+        ("failed", "", None),
+        ("completed", "", "new: completed"),
+        ("completed", "kill (thread|asyncio) saga | completed | It failed.", None),
+        ("completed", "kill thread | completed | It failed.", "new: completed"),
+        ("cancelled", "kill .* | completed | It failed.", "intended: completed"),
+        ("failed", "kill .* | completed | It failed.", "does not differ"),
+    ],
+)
+def test_a_difference_needs_a_line_and_a_line_its_difference(record, line, complaint):
+    found = complaints({"kill thread saga": "failed"}, {"kill thread saga": record}, parse(line))
+    assert [complaint in text for text in found] == ([True] if complaint else [])
