@@ -302,5 +302,5 @@ def cut(run: Run) -> None:
 DISRUPTIONS = {
     one.__name__: one for one in (sigterm, sigterm_all, sigterm_twice, kill, crash, timeout, cancel, pause, cut)
 }
-CASES = [case for case in product(WORKERS, DISRUPTIONS) if case != ("celery_worker", "sigterm_twice")]
-"""Celery's worker ignores a second SIGTERM."""
+CASES = [(worker, one) for worker, one in product(WORKERS, DISRUPTIONS) if worker == "node" or one != "sigterm_twice"]
+"""Both workers for Celery ignore a second SIGTERM."""
