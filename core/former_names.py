@@ -1,4 +1,4 @@
-"""Former names that keep working: of store methods and their records up to 1.1, and of what has left its module."""
+"""Former names that keep working: of store methods and their records up to 1.1, and of what has moved elsewhere."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def former_methods(store: T) -> T:
 
 
 def former_fields(names: Mapping[str, str], *, keywords: bool = False) -> Callable[[T], T]:
-    """Make a record's fields readable by their former names. With `keywords`, a NamedTuple also accepts those."""
+    """Make a class's members readable by their former names. With `keywords`, a NamedTuple also accepts those."""
 
     def decorate(record: T) -> T:
         for old, new in names.items():

@@ -77,7 +77,7 @@ class KeptTurns:
         ]
         over = self._over
         self._over = set()
-        steps += [step for job_id in sorted(over) if (step := admission.pass_turn(job_id + KEPT))]
+        steps += [step for job_id in sorted(over) if (step := admission.changes.pass_turn(job_id + KEPT))]
         return steps + self._lend(admission, {step.row.id for step in steps}, now_ms) if self._waiting else steps
 
     def _lend(self, admission: Admission, moved: Container[str], now_ms: int) -> list[AdmissionStep]:
@@ -94,7 +94,7 @@ class KeptTurns:
         self._keys.load_rows(admission, rows, now_ms)
         for row in rows:
             if (key := serial_of_list(row.list_name)) is not None and self._is_kept(admission, key):
-                steps.append(admission.lend_turn(key, row, now_ms))
+                steps.append(admission.admitter.lend_turn(key, row, now_ms))
                 del candidates[row.id][row.id]
         return steps
 

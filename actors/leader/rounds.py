@@ -6,8 +6,8 @@
 |---|---|---|
 | read | surveys the pools and ready jobs, and reads the change feed | |
 | advance workflows | wakes sleeping jobs, and starts the next steps of workflows | `core/workflows`, `core/durable` |
-| release keys | frees what ended jobs held | `core/limits/admission.py` |
-| admit | lets jobs with keys or tenants become ready | `core/limits/admission.py` |
+| update holders | frees the keys of jobs that have ended or must wait | `core/limits/job_changes.py` |
+| admit | lets jobs with keys or tenants become ready | `core/limits/admitter.py` |
 | place | chooses the pools, and whether the leader waits | `core/leader/placement.py`, `dispatch.py` |
 | write | stores all that in one fenced operation | |
 | deliver | hands this node's jobs to its Workers; the store notifies the other nodes | |
@@ -141,7 +141,7 @@ class Rounds(Component):
         write = RoundWrite()
         if feed is not None:
             feed.advance_workflows(self.assigner.most)
-            feed.release_keys(survey)
+            feed.update_holders(survey)
             survey = self._admit(epoch, feed, survey)
             write = feed.writer.pending
         plan = self._place(survey, write)._replace(changes=write.changes)

@@ -7,18 +7,20 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.actors.framework.base import DISPATCHER
-from callboard.actors.leader.admission import GATHER_S, READ_MAX, AdmissionControl
+from callboard.actors.leader.admission import AdmissionControl
 from callboard.actors.leader.inboxes import check_inboxes, inboxes_to_check
+from callboard.actors.leader.list_heads import READ_MAX
 from callboard.actors.leader.round_writer import RoundWriter
 from callboard.actors.leader.sagas import Logged, check_sagas, follow_dependents
 from callboard.actors.leader.wakeups import unawaited, wake
 from callboard.core.durable.children import parents_of
 from callboard.core.durable.refusals import with_refused_as_waiting
 from callboard.core.durable.sagas import check_parked, checks_now
+from callboard.core.former_names import former_fields
 from callboard.core.leader.check_budget import CheckBudget
 from callboard.core.leader.round_writes import RoundWrite
 from callboard.core.lifecycle import LIVE
-from callboard.core.limits.deferred_acks import DEFER_MS, ITEMS_MAX, has_only_feed, may_defer
+from callboard.core.limits.deferred_acks import DEFER_MS, GATHER_S, ITEMS_MAX, has_only_feed, may_defer
 from callboard.core.records import FlowEnd, JobState
 from callboard.core.storage.change_feed import LIMITED
 from callboard.core.storage.ids import CHILD
@@ -118,7 +120,7 @@ def advance(
     """
     feed = FeedRound(store, epoch, _read(store, epoch, limit, again, admission, checks), admission, checks)
     feed.advance_workflows(limit)
-    feed.release_keys(None)
+    feed.update_holders(None)
     feed.admit(store.survey(epoch, READ_MAX) if feed.needs_survey else None)
     changes = feed.writer.pending.changes
     return feed.finish(store.apply_changes(changes, epoch) if changes else None)
@@ -141,6 +143,7 @@ def _read(
     )
 
 
+@former_fields({"release_keys": "update_holders"})
 class FeedRound:
     """What one round does about its read of the change feed. The round calls the methods in their order.
 
@@ -178,12 +181,12 @@ class FeedRound:
         done = _advance_flows(self._store, self.writer, limit, self._found, self._checks)
         self._done = done._replace(goes_on=done.goes_on or bool(inbox_ids), logged=logged)
 
-    def release_keys(self, survey: Survey | None) -> None:
-        """See `AdmissionControl.release_keys`."""
+    def update_holders(self, survey: Survey | None) -> None:
+        """See `AdmissionControl.update_holders`."""
         found = self._found
         limited = [one for one in found.feed if one.job_id.startswith(LIMITED)]
         if self._admission is not None and (limited or self._admission.is_due(found.now_ms)):
-            self.admitting = self._admission.release_keys(
+            self.admitting = self._admission.update_holders(
                 self._epoch, limited, more=found.more, read_ms=found.now_ms, heads=found.heads, survey=survey
             )
 

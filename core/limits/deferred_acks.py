@@ -15,11 +15,14 @@ if TYPE_CHECKING:
     from collections.abc import Container, Iterable
 
     from callboard.core.limits.serial import SerialKeys
-    from callboard.core.records import FlowChanges, JobChange
+    from callboard.core.records import AdmissionStep, FlowChanges, JobChange
 
 DEFER_MS: Final = 100
 ITEMS_MAX: Final = 4
 """The most items that wait, apart from those of serial batches. Each round reads them again."""
+GATHER_S: Final = 0.001
+GATHER_MAX_S: Final = 0.02
+"""Cap on the time that changes accumulate, `GATHER_S` per remaining job, while only serial batches are running."""
 
 
 def has_only_feed(found: FlowChanges) -> bool:
@@ -57,3 +60,14 @@ def left_in_batches(feed: Iterable[JobChange], serial: SerialKeys) -> int:
             return 0
         completed.setdefault(key, set()).add(job_id)
     return min((serial.left_in_batch(key, job_ids) for key, job_ids in completed.items()), default=0)
+
+
+def gather_s(steps: Iterable[AdmissionStep], serial: SerialKeys) -> float:
+    """Return how long changes may accumulate. A round per job of a batch would cost more than the jobs do."""
+    left = (serial.left_in_batch(step.ticket.key) if step.ticket else 0 for step in steps)
+    return least_run_s(min(left, default=0))
+
+
+def least_run_s(jobs: int) -> float:
+    """Return a time within which a serial batch with so many jobs left hardly ends."""
+    return max(0.0, min(GATHER_S * (jobs - 1), GATHER_MAX_S))

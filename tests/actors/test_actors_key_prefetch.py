@@ -142,7 +142,7 @@ def test_stopping_node_releases_prefetched_jobs(bench, key):
 def test_a_job_that_awaits_its_rate_on_a_node_goes_back_when_its_key_is_throttled(bench, monkeypatch):
     monkeypatch.setattr(key_capacity.KeyCapacity, "_lookahead_ms", lambda *_: 7_200_000)
     monkeypatch.setattr(start_permits, "PATIENCE_S", 7_200.0)
-    monkeypatch.setattr("callboard.actors.leader.admission.SLOTS_S", 0.0)
+    monkeypatch.setattr("callboard.actors.leader.queue_cache.SLOTS_S", 0.0)
     bench.store.set_key("k", KeyLimit(None, 1, 3_600))
     worker = bench.node(lease_ttl_s=30.0, session_ttl_s=30.0)._parts.directory.ref("worker:default")._actor_weakref()
     bench.push(2, gate=pack_key_spec(KeySpec("default", ("k",), may_wait=True)))

@@ -75,7 +75,7 @@ def test_a_backlogs_job_takes_one_write_of_the_leader_and_no_fetch(bench, cluste
 
 
 def test_a_tenants_job_needs_no_survey_while_most_slots_are_free(bench, cluster, monkeypatch):
-    monkeypatch.setattr("callboard.actors.leader.admission.SLOTS_S", 0.0)  # it may have read them before n2 came
+    monkeypatch.setattr("callboard.actors.leader.queue_cache.SLOTS_S", 0.0)  # it may have read them before n2 came
     made = cluster(20)
     gate = pack_key_spec(KeySpec("default", tenant=Tenant("t")))
     bench.push(1, "first", gate=gate)

@@ -4,29 +4,32 @@ from __future__ import annotations
 
 from simmutants import check_apply, each, expect_caught
 
-from callboard.actors.leader import admission as leader_admission
-from callboard.core.limits import admission, start_permits
-from callboard.core.limits.admission import Admission
+from callboard.actors.leader.holder_sweep import HolderSweep
+from callboard.core.limits import admitter, key_claims, list_choice, start_permits, withdrawals
+from callboard.core.limits.admitted_jobs import AdmittedJobs
+from callboard.core.limits.admitter import Admitter
+from callboard.core.limits.job_changes import JobChanges
 from callboard.core.limits.key_capacity import KeyCapacity, RateWindow
+from callboard.core.limits.tenant_turns import TenantTurns
 from callboard.core.records import ADMITTED, JobState
 from callboard.core.storage.key_lists import KEY, TENANT
 from callboard.core.storage.permits import Start
 
 
 def rule_1_what_has_ended_holds_its_key(patch):
-    patch(Admission, "_leave", lambda _self, _row: None)
+    patch(AdmittedJobs, "remove", lambda _self, _row: None)
 
 
 def rule_2_a_key_is_free_though_its_job_may_begin_again_at_any_time(patch):
-    on_change = Admission.on_change
+    on_change = JobChanges.on_change
 
     def mutant(self, row, state, due_ms, now_ms):
         if state is JobState.DELAYED:
-            self._leave(row)
+            self._admitted.remove(row)
             return None
         return on_change(self, row, state, due_ms, now_ms)
 
-    patch(Admission, "on_change", mutant)
+    patch(JobChanges, "on_change", mutant)
 
 
 def rule_3_one_key_with_room_is_enough(patch):
@@ -35,19 +38,20 @@ def rule_3_one_key_with_room_is_enough(patch):
 
 
 def rule_6_the_leader_never_polls(patch):
-    patch(leader_admission.AdmissionControl, "_sweep", lambda self, *_: self._keys.unchecked.clear() or [])
+    patch(HolderSweep, "release_ended", lambda self, *_: self._keys.unchecked.clear() or [])
 
 
 def what_waits_for_a_key_holds_up_others(patch):
-    patch(admission, "wait_list_of", lambda _spec, _key: f"{KEY}besieged")
+    for module in (admitter, key_claims, list_choice, withdrawals):
+        patch(module, "wait_list_of", lambda _spec, _key: f"{KEY}besieged")
 
 
 def tenants_come_in_the_order_of_their_names(patch):
     patch(
-        Admission,
-        "_turns",
-        lambda self, after_keys: (
-            [] if after_keys else [(name, 10) for name in sorted(self.waiting.lengths) if name.startswith(TENANT)][:1]
+        TenantTurns,
+        "next_lists",
+        lambda self, after_keys, **_: (
+            [] if after_keys else [(name, 10) for name in sorted(self._waiting.lengths) if name.startswith(TENANT)][:1]
         ),
     )
 
@@ -57,15 +61,15 @@ def a_rate_counts_nothing(patch):
 
 
 def rule_8_a_rate_counts_at_admission(patch):
-    admit_or_move = Admission._admit_or_move
+    admit_or_move = Admitter._admit_or_move
 
     def counting(self, row, now_ms, **more):
         step = admit_or_move(self, row, now_ms, **more)
         if step.list_name == ADMITTED:
-            self.capacity.count_start(row._replace(position=step.position), now_ms)
+            self._admitted._capacity.count_start(row._replace(position=step.position), now_ms)
         return step
 
-    patch(Admission, "_admit_or_move", counting)
+    patch(Admitter, "_admit_or_move", counting)
 
 
 def rule_9_a_returning_job_starts_without_a_permit(patch):

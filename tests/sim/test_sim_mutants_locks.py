@@ -8,8 +8,8 @@ from callboard.actors.admin import commands
 from callboard.backends.store.memory.table import Table, UniqueKeys
 from callboard.core.commands import recalls
 from callboard.core.leader import placement
-from callboard.core.limits import admission
-from callboard.core.limits.admission import Admission
+from callboard.core.limits import withdrawals
+from callboard.core.limits.admitted_jobs import AdmittedJobs
 from callboard.core.limits.prefetch_rules import PrefetchRules
 from callboard.testing.simulation.locked_jobs import LIMITS, has_locks
 
@@ -26,12 +26,12 @@ def followers_are_assigned_in_reverse(patch):
 
 
 def a_job_that_gives_up_its_key_goes_to_the_back(patch):
-    take_back = Admission._take_back
-    patch(Admission, "_take_back", lambda *args: take_back(*args) + 5_000)
+    take_back = AdmittedJobs.take_back
+    patch(AdmittedJobs, "take_back", lambda *args: take_back(*args) + 5_000)
 
 
 def a_job_that_waits_for_new_code_gives_up_its_lock(patch):
-    patch(admission, "DEPLOY_MAX_MS", 0)
+    patch(withdrawals, "DEPLOY_MAX_MS", 0)
 
 
 def a_limit_is_never_lowered(patch):

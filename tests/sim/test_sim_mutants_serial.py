@@ -7,8 +7,10 @@ from simmutants import check_apply, each, expect_caught
 from callboard.actors.pool.start_permits import StartPermits
 from callboard.core.durable import state
 from callboard.core.limits import stored_admission as admission
-from callboard.core.limits.admission import Admission
+from callboard.core.limits.admitter import Admitter
 from callboard.core.limits.handover import PoolTurns
+from callboard.core.limits.job_changes import JobChanges
+from callboard.core.limits.list_choice import ListChoice
 from callboard.core.records import FinishReceipt, Outcome, OutcomeKind
 from callboard.core.storage import placement
 from callboard.core.storage.key_lists import NO_TICKET, SERIAL, spec_of
@@ -30,8 +32,8 @@ def rule_1_priority_counts(patch):
 
 
 def rule_1_a_delayed_job_joins_the_head(patch):
-    await_turn = Admission._await_turn
-    patch(Admission, "_await_turn", lambda self, row, key, _asked_ms: await_turn(self, row, key, 1))
+    await_turn = ListChoice.await_turn
+    patch(ListChoice, "await_turn", lambda self, row, key, _asked_ms: await_turn(self, row, key, 1))
 
 
 def rule_2_a_new_leader_reads_no_tickets(patch):
@@ -39,32 +41,31 @@ def rule_2_a_new_leader_reads_no_tickets(patch):
 
 
 def rule_2_a_delayed_job_needs_no_ticket(patch):
-    await_turn = Admission._await_turn
-    patch(
-        Admission,
-        "_await_turn",
-        lambda self, row, key, asked_ms: (
-            await_turn(self, row, key, asked_ms)
-            if row.id in self.serial.ids
-            else self._try_keys(row, spec_of(row.key_spec), row.position, asked_ms)
-        ),
-    )
+    admit_or_move = Admitter._admit_or_move
+
+    def mutant(self, row, now_ms, **more):
+        spec = spec_of(row.key_spec)
+        if spec.serial and row.id not in self._serial.ids:
+            return self._try_keys(row, spec, row.position, now_ms)
+        return admit_or_move(self, row, now_ms, **more)
+
+    patch(Admitter, "_admit_or_move", mutant)
 
 
 def rule_3_a_pause_ends_the_turn(patch):
-    on_change = Admission.on_change
+    on_change = JobChanges.on_change
 
     def passing(self, row, *more):
         step = on_change(self, row, *more)
         if step is not None:
-            self.serial.release(row.id)
+            self._serial.release(row.id)
         return step
 
-    patch(Admission, "on_change", passing)
+    patch(JobChanges, "on_change", passing)
 
 
 def rule_3_an_end_during_a_pause_keeps_the_turn(patch):
-    patch(Admission, "pass_turn", lambda *_: None)
+    patch(JobChanges, "pass_turn", lambda *_: None)
 
 
 def rule_4_any_end_starts_the_follower(patch):
@@ -90,9 +91,9 @@ def rule_5_a_follower_never_returns(patch):
 
 def rule_5_a_follower_returns_to_the_back(patch):
     patch(
-        Admission,
-        "_await_turn",
-        lambda self, row, key, asked_ms: self.waiting.move(row, SERIAL + key, NO_TICKET + asked_ms),
+        ListChoice,
+        "await_turn",
+        lambda self, row, key, asked_ms: self._waiting.move(row, SERIAL + key, NO_TICKET + asked_ms),
     )
 
 

@@ -50,7 +50,7 @@ def one_round(days, before_write=list):
     store, epoch = days.rig.store, days.rig.epoch
     feed = workflows.FeedRound(store, epoch, store.read_feed(epoch, 500), days.admission_control)
     feed.advance_workflows(500)
-    feed.release_keys(None)
+    feed.update_holders(None)
     feed.admit(store.survey(epoch, 500))
     before_write()
     write = feed.writer.pending

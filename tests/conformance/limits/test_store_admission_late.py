@@ -122,7 +122,7 @@ def test_a_leader_that_let_a_job_in_and_could_not_read_the_time_goes_on(rig: Rig
     away.timeless = True
     leader.settle()
     with pytest.raises(StoreUnavailable):
-        leader.admission_control.release_keys(rig.epoch, [])
+        leader.admission_control.update_holders(rig.epoch, [])
     leader.settle()
     assert (rig.state("a"), rig.state("b")) == (S.READY, S.WAITING)
     session = rig.node()

@@ -238,7 +238,7 @@ def test_a_job_that_1_2_0_has_admitted_keeps_its_place_when_it_gives_up_its_key(
     stop(rig, "api", for_s=0.2)
     cluster.push("update", 3, key="api")
     with monkeypatch.context() as as_before:
-        as_before.setattr("callboard.core.limits.admission.asked_ms_of", lambda _position: 0)
+        as_before.setattr("callboard.core.limits.admitter.asked_ms_of", lambda _position: 0)
         cluster.wait(1)
     assert rig.record("update0").due_ms > rig.record("update2").pushed_ms
     cluster.admission_control.begin()

@@ -9,7 +9,7 @@ from admissionkit import Leader, limited
 from durable_rig import Days
 
 import callboard
-from callboard.actors.leader.admission import CHECK_S
+from callboard.actors.leader.holder_sweep import CHECK_S
 from callboard.core.kv.values import Change
 from callboard.core.records import JobState, PoolReport, QueueShare
 

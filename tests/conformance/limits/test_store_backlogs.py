@@ -125,7 +125,7 @@ def test_a_keys_jobs_stay_in_its_own_list_until_another_queue_has_waiting_jobs(r
 
 
 def test_a_long_list_moves_aside_before_another_queue_needs_its_key(rig, monkeypatch):
-    monkeypatch.setattr("callboard.core.limits.admission.BATCH", 5)
+    monkeypatch.setattr("callboard.core.limits.list_choice.BATCH", 5)
     cluster = Cluster(rig, q=1, idle=1)
     cluster.push("report")
     cluster.push("sync", 9, key="api")

@@ -10,10 +10,13 @@ from types import ModuleType
 import pytest
 
 import callboard
+from callboard.actors.leader import admission as leader_admission
 from callboard.celery.exception_data import from_data
 from callboard.core import ports
 from callboard.core.durable import history
 from callboard.core.execution import run_entries
+from callboard.core.limits import admission
+from callboard.core.records import AdmissionView
 from callboard.core.scheduling import stored_cron
 from callboard.core.workflows import stored_plans
 from callboard.moved_modules import MovedModules, moves
@@ -59,6 +62,15 @@ def test_names_that_moved_to_another_floor_are_still_in_their_old_modules():
     assert run_entries.load_history is history.load_history
     assert stored_cron.WRITTEN == "cron"
     assert not hasattr(ports, "NoSuchStore")
+
+
+def test_names_that_admission_had_before_its_split_still_work():
+    assert (admission.UNSURVEYED_MAX, leader_admission.SLOTS_S, leader_admission.READ_MAX) == (4, 5.0, 2_000)
+    state = admission.Admission(AdmissionView((), {}, ()))
+    assert [name for name in admission._MOVED_TO_PARTS if not hasattr(state, name)] == []
+    assert (state.wants(0, {}), state.admit([], 0), state.idle()) == ([], [], [])
+    control = leader_admission.AdmissionControl(None)
+    assert control.release_keys == control.update_holders
 
 
 def test_an_unknown_module_is_still_missing():

@@ -1,0 +1,19 @@
+"""The leader takes keys back from admitted jobs that can't start."""
+
+from __future__ import annotations
+
+from admission_rig import AdmissionRig
+
+
+def test_a_queue_that_is_paused_gives_its_keys_back():
+    rig = AdmissionRig()
+    rig.slots = {"q": 5, "other": 5}
+    rig.push("a", queue="other", keys=["k"])
+    rig.push("b", keys=["k"])
+    rig.slots = {"q": 5}
+    rig.settle()
+    assert rig.admission.withdrawals.of_inactive_queues() == ["a"]
+    rig.apply([rig.admission.withdrawals.requeue(rig.rows["a"], rig.now_ms)])
+    rig.settle()
+    assert rig.began == ["a", "b"]
+    assert rig.admission.withdrawals.of_inactive_queues() == []
