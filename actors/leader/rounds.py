@@ -63,6 +63,8 @@ if TYPE_CHECKING:
 
 POLL_GAP_S: Final = 0.01
 """Minimum interval between checks for due jobs, however many notifications arrive."""
+_PUT_OFF_ROUNDS_MAX: Final = 1
+"""Rounds in a row that leave free slots empty for keys' next jobs. Ready jobs must not wait for a stream of retries."""
 _NO_PLAN: Final = Plan(wait=LeaderWait.KEEP)
 
 
@@ -107,7 +109,7 @@ class Rounds(Component):
         self.due_at_s = 0.0
         self._polled_s = 0.0
         self._assigned_s = -math.inf
-        self._has_put_off_placement = False
+        self._put_off_rounds = 0
 
     def begin(self) -> None:
         """Discard the state of the previous term."""
@@ -142,8 +144,15 @@ class Rounds(Component):
         if feed is not None:
             feed.advance_workflows(self.assigner.most)
             feed.update_holders(survey)
-            survey = self._admit(epoch, feed, survey)
+            later_survey = self._admit(epoch, feed, survey)
             write = feed.writer.pending
+            if survey is not None and self._must_put_off_placement():
+                self._put_off_rounds += 1
+                self._run_again()
+                survey = None
+            else:
+                self._put_off_rounds = 0
+                survey = survey or self._survey_for_admitted(epoch, write, later_survey)
         plan = self._place(survey, write)._replace(changes=write.changes)
         conditions = self._conditions()  # the write changes the size of the next plan
         receipt = self._write(epoch, plan)
@@ -185,13 +194,14 @@ class Rounds(Component):
         self._health.report_progress()
         if self.now() >= self.hours.until_s:
             self.read_hours(epoch)
-        return self._record(without_closed(survey, self.hours.closed))
-
-    def _record(self, survey: Survey) -> Survey:
-        """Record a survey, and return it without silent nodes and without pools whose jobs keep failing."""
+        survey = without_closed(survey, self.hours.closed)
         self._sessions = survey.sessions
-        self.state = self.state.surveyed(outliers.without(self._detector.trusted(survey), self._outliers.held))
+        self.state = self.state.surveyed(self._without_unfit_pools(survey))
         return self.state.seen
+
+    def _without_unfit_pools(self, survey: Survey) -> Survey:
+        """Return a survey without the pools of silent nodes, and without those whose jobs keep failing."""
+        return outliers.without(self._detector.trusted(survey), self._outliers.held)
 
     def _promote(self, epoch: Epoch) -> None:
         """Make the delayed jobs ready that are due, if there may be any."""
@@ -212,27 +222,29 @@ class Rounds(Component):
     # Admit
 
     def _admit(self, epoch: Epoch, feed: FeedRound, survey: Survey | None) -> Survey | None:
-        """Admit waiting jobs, and return the survey by which to place jobs, or None to leave them to the rules."""
+        """Admit waiting jobs. If that needs a survey and the round has none, take one and return it."""
         later_survey = self._survey(epoch) if survey is None and feed.needs_survey else None
         feed.admit(survey or later_survey)
-        write = feed.writer.pending
-
-        # Keys of jobs that must wait are released by a write of their own. The jobs that get those keys in the next
-        # round may rank before the ready ones, so the free slots are kept for one round, but not for two.
-        has_only_released = survey is not None and self._flows.admission.has_only_released
-        self._has_put_off_placement = has_only_released and not self._has_put_off_placement
-        if self._has_put_off_placement:
-            self._run_again()
-            return None
-
-        if survey is not None or not write.admitted:
-            return survey
-        # A survey from after the feed may show slots whose keys are not released yet, so only admitted jobs justify it.
-        if later_survey is None and self._plan_by_rules(write).empty:
-            return self._survey(epoch)
         return later_survey
 
     # Place
+
+    def _must_put_off_placement(self) -> bool:
+        """Return whether the free slots are kept for the next round.
+
+        Keys of jobs that must wait are released by a write of their own. The jobs that get those keys in the next round
+        may rank before the ready ones.
+        """
+        return self._flows.admission.has_only_released and self._put_off_rounds < _PUT_OFF_ROUNDS_MAX
+
+    def _survey_for_admitted(self, epoch: Epoch, write: RoundWrite, later_survey: Survey | None) -> Survey | None:
+        """Return a survey for a round that began without one, or None to leave its jobs to the rules."""
+        # A survey from after the feed may show slots whose keys are not released yet, so only admitted jobs justify it.
+        if not write.admitted:
+            return None
+        if later_survey is None and self._plan_by_rules(write).empty:
+            return self._survey(epoch)
+        return later_survey
 
     def _place(self, survey: Survey | None, write: RoundWrite) -> Plan:
         """Plan the assignments for the time after a write's changes. Without a survey, only the rules can."""
@@ -388,7 +400,8 @@ class Rounds(Component):
         if has_work and self.state.waits:
             self._run_again()
         elif self.rests():
-            self._record(Survey(seen.sessions, {}))
+            self._sessions = seen.sessions  # the survey above may have replaced them
+            self.state = self.state.surveyed(self._without_unfit_pools(Survey(seen.sessions, {})))
             if self.state.with_wait(_NO_PLAN, {}, self._conditions()).wait is LeaderWait.BEGIN:
                 self._run_again()
 

@@ -202,7 +202,10 @@ class Assignment(NamedTuple):
 
 
 class NamedAssignment(NamedTuple):
-    """An assignment of one certain ready job to a session's pool, whatever its rank."""
+    """An assignment of one certain ready job to a session's pool, whatever its rank.
+
+    No store needs its reason, so it has none. The table in `core/leader/placement.py` lists the reasons.
+    """
 
     session: SessionId
     pool: str
