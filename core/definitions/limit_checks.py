@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import warnings
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.definitions.argument_keys import DIGEST_DIGITS, split_pattern
+from callboard.core.definitions.soft_warnings import warn_or_log
 from callboard.core.errors import InvalidJob
 from callboard.core.records import KeyLimit
 from callboard.core.storage.key_spec import KEY_MAX
@@ -61,7 +61,7 @@ def _warn_if_covered(job: JobDefinition, limit: Limit, declared: Collection[str]
         literals = split_pattern(key)[0]
         has_own_limit = literals[0] != pattern[0] and stored_name(key) in declared
         if literals != pattern and literals[0].startswith(pattern[0]) and not has_own_limit:
-            warnings.warn(
+            warn_or_log(
                 f"job {job.name!r}: its key {key!r} begins with {pattern[0]!r}, so {limit} applies to it too; "
                 "rename one of the keys",
                 stacklevel=2,

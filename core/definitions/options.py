@@ -23,6 +23,7 @@ from callboard.core.checks import (
     whole,
 )
 from callboard.core.definitions.limit import Limit, with_plain_keys
+from callboard.core.definitions.soft_warnings import warn_or_log
 from callboard.core.errors import InvalidArgument, UnknownOption
 from callboard.core.records import Backoff, UniqueUntil
 from callboard.core.records.jobs import UNSET_FACTOR, record
@@ -226,7 +227,7 @@ def backoff_of(value: object) -> Backoff:
 def warn_if_constant(retry_after: object) -> None:
     """Warn of a Backoff that a program has made without a factor: elsewhere, a backoff grows by default."""
     if isinstance(retry_after, Backoff) and retry_after.factor is UNSET_FACTOR:
-        warnings.warn(
+        warn_or_log(
             f"Backoff({retry_after.base_s}) has no factor, so its delay never grows: give it factor=2 to double the "
             "delay, or factor=1 to keep it constant",
             stacklevel=2,

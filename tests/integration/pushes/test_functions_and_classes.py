@@ -96,6 +96,32 @@ def test_an_ignored_attribute_warns_once_and_stays_ignored(name, value, meant):
     define(**{name: value, meant: nothing if meant == "failed" else None})
 
 
+def assign_on_an_instance():
+    report = define()()
+    report.timeout = 5
+    callboard.connect().push(report)
+
+
+def cover_a_key():
+    callboard.job(name="first", limit=callboard.Limit("account:{order}", running=2))(nothing)
+    callboard.job(name="second", limit="account:{order}:import")(nothing)
+
+
+@pytest.mark.parametrize(
+    ("program", "message"),
+    [
+        (lambda: define(retries=3), "Report.retries is an ordinary attribute"),
+        (lambda: define(retry_after=callboard.Backoff(10, jitter=0.5)), "has no factor"),
+        (lambda: setattr(callboard.job(nothing), "timeout", 5), "assigned on a job's function"),
+        (assign_on_an_instance, "assigned on an instance"),
+        (cover_a_key, "applies to it too"),
+    ],
+)
+def test_where_warnings_are_errors_those_about_working_programs_are_logged(program, message, caplog):
+    program()
+    assert message in caplog.text
+
+
 def test_other_attributes_and_fields_get_no_warning():
     define(
         relay="smtp",
