@@ -61,7 +61,7 @@ class JobAdmin(StoreAdmin):
         records: list[JobRecord] = []
         following = None
         try:
-            store = callboard.driver().store
+            store = callboard.connect().store
             conditions = {key: value for key, value in asked.items() if key != "before"}
             wanted = filter_of(conditions, store.store_now_ms, only_reads=True)
             matches, following = find(store, wanted, _PAGE, asked["before"])
@@ -86,7 +86,7 @@ class JobAdmin(StoreAdmin):
         del form_url
         need(allowed=self.has_view_permission(request))
         try:
-            record = find_job(callboard.driver().store, object_id)
+            record = find_job(callboard.connect().store, object_id)
         except QueueError as error:
             self.message_user(request, error.message, messages.ERROR)
             return HttpResponseRedirect(self.url("changelist"))

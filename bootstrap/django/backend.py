@@ -69,7 +69,7 @@ class TaskBackend(BaseTaskBackend):
         self.validate_task(task)
         result = self._result(task, args, kwargs, timezone.now())
         job = job_of(task)(args=result.args, kwargs=result.kwargs)
-        found = callboard.driver().push(job, id=result.id, **self.push_options(task, result.enqueued_at))
+        found = callboard.connect().push(job, id=result.id, **self.push_options(task, result.enqueued_at))
         if found != result.id:  # another one holds the task's unique key
             return self.get_result(found)
         signals.task_enqueued.send(type(self), task_result=result)
@@ -90,7 +90,7 @@ class TaskBackend(BaseTaskBackend):
         results = [self._result(task, args, kwargs, now) for args, kwargs in calls]
         options = self.push_options(task, now)
         keyed = "unique" in kind.options or options.get("unique") is not None  # then ids tell which of them are new
-        ids = callboard.driver().push_many(
+        ids = callboard.connect().push_many(
             [kind(args=one.args, kwargs=one.kwargs) for one in results],
             ids=[one.id for one in results] if keyed else None,
             **options,
@@ -151,7 +151,7 @@ class TaskBackend(BaseTaskBackend):
         Raises:
             TaskResultDoesNotExist: No job has this id, or its task is not known here.
         """
-        store = callboard.driver().store
+        store = callboard.connect().store
         record = find_job(store, str(result_id))
         known = None if record is None else known_job(record.name)
         if record is None or known is None:

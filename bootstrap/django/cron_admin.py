@@ -311,7 +311,7 @@ def _at(ms: int | None) -> datetime | None:
 def _row(object_id: str) -> ScheduleRow:
     """Read the entry for an admin object id. Raises NotFound."""
     name = unquote(object_id)
-    for row in callboard.driver().store.schedules([name]):
+    for row in callboard.connect().store.schedules([name]):
         return row
     raise NotFound(
         gettext("%(name)s with ID “%(key)s” doesn’t exist. Perhaps it was deleted?")  # noqa: RUF001 - Django's
@@ -321,7 +321,7 @@ def _row(object_id: str) -> ScheduleRow:
 
 def _write(row: ScheduleRow, by: str) -> None:
     """Create or replace an entry. A paused one is paused first, so that it never fires in its new form."""
-    store = callboard.driver().store
+    store = callboard.connect().store
     was = store.schedules([row.name])
     if row.paused:
         store.set_schedule_paused(row.name, paused=True)
@@ -370,7 +370,7 @@ class CronEntryAdmin(StoreAdmin):
         need(allowed=self.has_view_permission(request))
         entries: list[tuple[Shown, str]] = []
         try:
-            store, jobs = callboard.driver().store, set(callable_names())
+            store, jobs = callboard.connect().store, set(callable_names())
             now_ms = store.store_now_ms()
             entries = [
                 (self._redacted(request, _shown(row, jobs, now_ms)), self.url("change", quote(row.name)))
@@ -398,7 +398,7 @@ class CronEntryAdmin(StoreAdmin):
         """Add an entry."""
         del form_url
         need(allowed=self.has_add_permission(request))
-        taken = {row.name for row in callboard.driver().store.schedules()}
+        taken = {row.name for row in callboard.connect().store.schedules()}
         form = EntryForm(request.POST if request.method == "POST" else None, callable_names(), taken)
         if self._saved(request, form):
             self.log_addition(request, CronEntry(form.row.name), [{"added": {}}])
@@ -415,7 +415,7 @@ class CronEntryAdmin(StoreAdmin):
         del form_url
         need(allowed=self.has_view_permission(request))
         row, jobs = _row(object_id), callable_names()
-        shown = self._redacted(request, _shown(row, jobs, callboard.driver().store.store_now_ms()))
+        shown = self._redacted(request, _shown(row, jobs, callboard.connect().store.store_now_ms()))
         context = {
             "entry": shown,
             "actions": list(_ACTIONS.items()) if self.has_change_permission(request) else [],
@@ -477,7 +477,7 @@ class CronEntryAdmin(StoreAdmin):
                 back=self.url("change", object_id),
                 **(extra_context or {}),
             )
-        carry_out(callboard.driver().store, RemoveSchedule(row.name), by=request.user.get_username())
+        carry_out(callboard.connect().store, RemoveSchedule(row.name), by=request.user.get_username())
         self.log_deletions(request, [CronEntry(row.name)])
         return self._back(
             request,
@@ -502,7 +502,7 @@ class CronEntryAdmin(StoreAdmin):
         return HttpResponseRedirect(self.url("changelist"))
 
     def _apply(self, request: Any, action: str, row: ScheduleRow) -> None:
-        store = callboard.driver().store
+        store = callboard.connect().store
         if action == "run":
             done = carry_out(store, RunSchedule(row.name, job_id := new_job_id()), by=request.user.get_username())
             if done.holder:

@@ -50,6 +50,11 @@ def redirect_like(queue: T, other: object) -> T:
     return redirect(queue, vars(other).get(_FIND_TEST_QUEUE))
 
 
+def without_redirect(queue: T) -> T:
+    """Return the queue or, if a test would redirect it, a copy that no test does."""
+    return queue if vars(queue).get(_FIND_TEST_QUEUE) is None else redirect(copy(queue), None)
+
+
 def target_of(queue: object) -> object:
     """Return the test's queue if this one is redirected to it now, else the queue itself."""
     find = queue.__dict__.get(_FIND_TEST_QUEUE)
@@ -58,7 +63,7 @@ def target_of(queue: object) -> object:
 
 def at_own_address(queue: T) -> T:
     """Return the queue or, while it is redirected, a copy that is not."""
-    return queue if target_of(queue) is queue else redirect(copy(queue), None)
+    return queue if target_of(queue) is queue else without_redirect(queue)
 
 
 def own_store(queue: object) -> JobStore:

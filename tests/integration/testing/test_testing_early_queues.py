@@ -20,9 +20,8 @@ def url(tmp_path, monkeypatch):
     address = f"sqlite:///{tmp_path}/real.db"
     monkeypatch.setenv("CALLBOARD_STORE", address)
     monkeypatch.setattr(connections, "_default", None)
-    real = callboard.connect(address)
     yield address
-    real.close()
+    callboard.connect(address).close()
 
 
 def configured(url):
@@ -96,6 +95,23 @@ def test_a_queue_with_an_address_stays_there(url):
     with testing.as_default(testing.memory_queue()) as queue:
         real.push(early_double.bind(1))
     assert (real.stats().total_jobs, queue.stats().total_jobs) == (1, 0)
+
+
+@pytest.mark.parametrize("order", ["address first", "address last"])
+def test_a_queue_with_the_configured_address_stays_there(url, order):
+    real = callboard.connect(url) if order == "address first" else None
+    early = configured(url)
+    real = real or callboard.connect(url)
+    with testing.as_default(testing.memory_queue()) as queue:
+        real.push(early_double.bind(1))
+        early.push_many([early_double.bind(2), early_double.bind(3)])
+    assert (real.stats().total_jobs, queue.stats().total_jobs) == (1, 2)
+    assert real is callboard.connect(url)
+    assert early is callboard.connect()
+
+
+def test_the_configured_queue_is_the_default_one(url):
+    assert callboard.configure(url) is callboard.connect() is callboard.driver()
 
 
 @pytest.mark.usefixtures("url")
