@@ -16,6 +16,7 @@ from callboard.core.kv.values import NUMBER_MAX, InList
 from callboard.core.lifecycle import LIVE
 from callboard.core.limits.stored_admission import load_tickets
 from callboard.core.limits.wait_reason import HoldReason
+from callboard.core.monitoring.runnable import count_prefetched
 from callboard.core.monitoring.waits import count_runnable, read_keys
 from callboard.core.records import JobState, ListHead, PageMark
 from callboard.core.scheduling import debounce
@@ -31,7 +32,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Sequence
 
     from callboard.core.ports import JobStore
-    from callboard.core.records import JobRecord, ScheduleRow
+    from callboard.core.records import JobRecord, QueueCounts, ScheduleRow
 
 _PAGE: Final = 100
 _PAGES_MAX: Final = 20
@@ -41,7 +42,7 @@ def demand(store: JobStore, queues: Sequence[str] | None, has_leader: Callable[[
     """Return the demand for the slots of these queues, or with None of all. Raises StoreUnavailable."""
     counts, closed = store.counts(queues), closed_of(openings(store))
     waiting = {one.queue for one in counts if one.delayed and not one.paused and one.queue not in closed}
-    if jobs := wanted(counts, closed) + (count_runnable(store, waiting) if waiting else 0):
+    if jobs := _count_active(store, counts, closed) + (count_runnable(store, waiting) if waiting else 0):
         return jobs
     now_ms = store.store_now_ms()
     timed = queues_due(store, now_ms)
@@ -57,6 +58,18 @@ def demand(store: JobStore, queues: Sequence[str] | None, has_leader: Callable[[
         return 1
     is_unknown = any(len(due) >= PAGE_MAX for due in (*timed, debounced)) or any(row.steps for row in ticks)
     return int((is_unknown or needs_leader(store)) and not has_leader())
+
+
+def _count_active(store: JobStore, counts: Sequence[QueueCounts], closed: Collection[str]) -> int:
+    """Count the jobs that run or are ready, except those that wait on a node for their key.
+
+    A queue that has only such jobs counts as 1, since they need a node to go on.
+    """
+    active = {one.queue: jobs for one in counts if (jobs := wanted([one], closed))}
+    if not active:
+        return 0
+    prefetched = count_prefetched(store)
+    return sum(max(1, jobs - prefetched[queue]) for queue, jobs in active.items())
 
 
 def queues_due(store: JobStore, now_ms: int) -> list[list[str]]:

@@ -1,19 +1,20 @@
 """The work that is due for one node, and the work that is left for later. Reads are bounded; store errors propagate.
 
-Unlike `demand`, which asks for a node when in doubt, this counts only what could go on now.
+Unlike `demand`, which asks for a node when in doubt, this counts only what could go on now, or within seconds
+under a rate.
 """
 
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.durable.sleepers import is_asleep, wakes_ms
 from callboard.core.errors import InvalidSchedule
 from callboard.core.kv.values import InList
 from callboard.core.leader.unroutable import takes
 from callboard.core.monitoring.demand import is_tick_due, needs_leader, queues_due
-from callboard.core.monitoring.waits import count_runnable
+from callboard.core.monitoring.waits import is_runnable_within
 from callboard.core.records import ListHead, WaitingCount
 from callboard.core.scheduling import debounce
 from callboard.core.scheduling.opening_hours import closed_of, openings
@@ -27,12 +28,15 @@ if TYPE_CHECKING:
     from callboard.core.ports import JobStore
     from callboard.core.records import QueueCounts, SessionView
 
+_RATE_WAIT_S: Final = 10.0
+"""The longest wait for a rate that still counts as due. It is below `burst.LEADER_S`, after which a burst gives up."""
+
 
 class DueWork(NamedTuple):
     """The work that is due for a node.
 
     Attributes:
-        queues: Its queues that have a job which it could start.
+        queues: Its queues that have a job which it could start, now or once its rate has room within seconds.
         needs_leader: The leader has work that may bring more jobs, such as a cron entry or a workflow's next step.
         progress: Counts that change when jobs of its queues move on.
     """
@@ -58,7 +62,7 @@ def read_due_work(store: JobStore, own: SessionView, ahead_s: float) -> DueWork:
     if not queues and (waiting := {one.queue for one in counts if one.delayed}):
         unroutable = store.unroutable_jobs()
         queues = {group.queue for group in unroutable.groups if takes(unroutable, own.session, group)} & waiting
-        queues |= waiting if count_runnable(store, waiting) else set[str]()
+        queues |= waiting if is_runnable_within(store, waiting, _RATE_WAIT_S) else set[str]()
     progress = tuple(jobs for one in counts for jobs in (one.ready, one.failed, one.completed, one.cancelled))
     return DueWork(frozenset(queues), is_leaders_turn, progress)
 

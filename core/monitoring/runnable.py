@@ -28,14 +28,14 @@ from callboard.core.storage.key_lists import (
     serial_of_list,
     spec_of,
 )
-from callboard.core.storage.permits import PENDING, keys_in_use
+from callboard.core.storage.permits import PENDING, is_prefetched, keys_in_use
 from callboard.core.storage.wait_lists import ADMIT_LATER
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping, Sequence
 
     from callboard.core.ports import JobStore
-    from callboard.core.records import KeyLimit, Waiter
+    from callboard.core.records import Waiter
     from callboard.core.storage.key_spec import KeySpec
 
 LISTS_MAX: Final = 1_000
@@ -92,8 +92,11 @@ class Sample(NamedTuple):
         return {queue: wait for queue in self.groups if (wait := self.runnable([queue])).jobs}
 
 
-def read_sample(store: JobStore, lengths: Mapping[str, int]) -> Sample:
-    """Read the heads of the wait lists with these lengths, and the state of their keys. Raises StoreUnavailable."""
+def read_sample(store: JobStore, lengths: Mapping[str, int], ahead_s: float = 0.0) -> Sample:
+    """Read the heads of the wait lists with these lengths, and the state of their keys. Raises StoreUnavailable.
+
+    A rate counts with the room that it has within `ahead_s`.
+    """
     names = [name for name, jobs in lengths.items() if jobs > 0 and name != ADMIT_LATER]
     if not names:
         return Sample({}, {}, is_cut=False)
@@ -114,7 +117,13 @@ def read_sample(store: JobStore, lengths: Mapping[str, int]) -> Sample:
     turns = {one.key: one.job_id for one in reversed(load_tickets(store, None, serials, ()))} if serials else {}
     groups = _groups(heads, lengths, turns)
     keys = sorted({key for some in groups.values() for group in some for key in group.spec.keys})
-    return Sample(groups, _read_rooms(store, keys, held, unstarted), is_cut=len(chosen) < len(names))
+    return Sample(groups, _read_rooms(store, keys, held, unstarted, ahead_s), is_cut=len(chosen) < len(names))
+
+
+def count_prefetched(store: JobStore) -> Counter[str]:
+    """Count each queue's jobs that are sent to a node to wait there for their key. Raises StoreUnavailable."""
+    holds = store.read_entries([InList(HOLDS, limit=WAITING_MAX)]).entries[0]
+    return Counter(spec_of(entry.data).queue for entry in holds if is_prefetched(entry.position))
 
 
 def _choose(names: Iterable[str], held: Collection[str]) -> list[str]:
@@ -141,7 +150,7 @@ def _groups(
 
 
 def _read_rooms(
-    store: JobStore, keys: Sequence[str], held: Counter[str], unstarted: Counter[str]
+    store: JobStore, keys: Sequence[str], held: Counter[str], unstarted: Counter[str], ahead_s: float
 ) -> dict[str, list[_Room]]:
     rooms: dict[str, list[_Room]] = {}
     for first in range(0, len(keys), PAGE_MAX):
@@ -154,15 +163,12 @@ def _read_rooms(
         prefixes = {key: row for key, row in known.rows.items() if key.endswith("*")}  # spares a search of all rows
         for key in page:
             limit = (key in known.rows and known.rows[key].limit) or limit_of(prefixes, key)
-            rooms[key] = _rooms_of(known, key, limit, held[key], unstarted[key])
-    return rooms
-
-
-def _rooms_of(known: Keys, key: str, limit: KeyLimit, held: int, unstarted: int) -> list[_Room]:
-    window = RateWindow.unpack(known.rows[key].spent if key in known.rows else b"")
-    if known.stops.last(key) is not None or known.now_ms < window.until_ms:
-        return [_Room(0, 0)]
-    rooms = [] if limit.running is None else [_Room(limit.running, limit.running - held)]
-    if limit.rate is not None:
-        rooms.append(_Room(limit.rate, (window.room(limit, known.now_ms) or 0) - unstarted))
+            window = RateWindow.unpack(known.rows[key].spent if key in known.rows else b"")
+            if known.stops.last(key) is not None or known.now_ms < window.until_ms:
+                rooms[key] = [_Room(0, 0)]
+                continue
+            rooms[key] = [] if limit.running is None else [_Room(limit.running, limit.running - held[key])]
+            if limit.rate is not None:
+                free = (window.room(limit, known.now_ms, round(ahead_s * 1000)) or 0) - unstarted[key]
+                rooms[key].append(_Room(limit.rate, limit.rate if limit.per_s <= ahead_s else free))
     return rooms

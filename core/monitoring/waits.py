@@ -295,17 +295,31 @@ def count_runnable(store: JobStore, queues: Collection[str]) -> int:
     return sum(wait.jobs for queue, wait in runnable.items() if queue in queues)
 
 
+def is_runnable_within(store: JobStore, queues: Collection[str], ahead_s: float) -> bool:
+    """Return whether a job of these queues lacks only a slot, or a rate that has room within `ahead_s`."""
+    total = sum(one.lines for one in store.waiting())
+    if total >= WAITING_MAX and count_runnable(store, queues):  # the leader's counts know more lists than a sample
+        return True
+    return bool(_sample(store, total, ahead_s).runnable(sorted(queues)).jobs)
+
+
 def _read_runnable(store: JobStore) -> Sample | dict[str, Wait]:
     """Return a sample of the wait lists or, if too many jobs wait to count them, the leader's counts by queue."""
     total = sum(one.lines for one in store.waiting())
+    if total >= WAITING_MAX:
+        found = store.read_entries([ASK_COUNTS])
+        for entry in found.entries[0]:
+            if found.now_ms - entry.position < COUNT_STALE_MS and (counts := runnable_in(entry)) is not None:
+                return {one.queue: Wait(one.jobs, one.since_ms, one.at_least) for one in counts}
+    return _sample(store, total)
+
+
+def _sample(store: JobStore, total: int, ahead_s: float = 0.0) -> Sample:
+    """Sample the wait lists, which hold `total` jobs. If those are too many to count, only some lists are found."""
     if total < WAITING_MAX:
-        return read_sample(store, store.read_wait_lists([], lengths_of=FOR_ADMISSION).lengths if total else {})
-    found = store.read_entries([ASK_COUNTS])
-    for entry in found.entries[0]:
-        if found.now_ms - entry.position < COUNT_STALE_MS and (counts := runnable_in(entry)) is not None:
-            return {one.queue: Wait(one.jobs, one.since_ms, one.at_least) for one in counts}
+        return read_sample(store, store.read_wait_lists([], lengths_of=FOR_ADMISSION).lengths if total else {}, ahead_s)
     wait_lists, _ = _probed(store, ())
-    return read_sample(store, _lengths_at_least(store, wait_lists))._replace(is_cut=True)
+    return read_sample(store, _lengths_at_least(store, wait_lists), ahead_s)._replace(is_cut=True)
 
 
 def longest_wait_s(store: JobStore, queues: Collection[str] | None) -> float:

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import pytest
 from admissionkit import Leader, stop
+from prefetchkit import Busy, patient, prefetched
 from storekit import Rig, job
 
 from callboard.actors.leader import waiter_counts
+from callboard.core.limits.start_permits import report_started
 from callboard.core.monitoring import runnable, waits
 from callboard.core.monitoring.demand import demand
+from callboard.core.monitoring.due_work import read_due_work
 from callboard.core.records import KeyLimit, PoolReport, QueueShare
 from callboard.core.storage.key_spec import KeySpec, Tenant, pack_key_spec
 
@@ -110,3 +113,38 @@ def test_the_leader_counts_a_backlog_that_is_too_long_for_readers(rig: Rig, monk
     Leader(rig).settle()
     monkeypatch.delattr(waits, "read_sample")
     assert (scale(rig), waits_in(rig).slot.jobs) == (91, 90)
+
+
+@pytest.mark.parametrize("jobs", ["abcdef", "abcdefghij"])
+def test_jobs_that_wait_on_a_node_for_their_key_are_no_demand(rig: Rig, jobs):
+    busy = Busy(rig, patient(*jobs))
+    rig.store.push([job("elsewhere", "other")])
+    assert prefetched(rig) == "ef"
+    assert (scale(rig), scale(rig, "other"), demand(rig.store, None, lambda: True)) == (2, 1, 3)
+    busy.hand_over("ce")
+    busy.complete("c")
+    assert scale(rig) == 2
+
+
+@pytest.mark.parametrize("is_long", [False, True], ids=["short backlog", "long backlog"])
+@pytest.mark.parametrize(("per_s", "after_s", "is_due"), [(10, 0, True), (60, 45, False), (60, 55, True)])
+def test_a_burst_waits_for_a_rate_that_has_room_within_ten_seconds(
+    rig: Rig, monkeypatch, is_long, per_s, after_s, is_due
+):
+    if is_long:
+        for module in (waits, waiter_counts):
+            monkeypatch.setattr(module, "WAITING_MAX", 2)
+    session = rig.node()
+    rig.store.report(session, [PoolReport("q", (QueueShare("q"),), 4, 4)])
+    rig.store.set_key("api", KeyLimit(None, 1, per_s))
+    push(rig, [KeySpec("q", ("api",))])
+    leader = Leader(rig)
+    (first,) = rig.run(session, leader.settle())
+    report_started(rig.store, {first.held: 0})
+    rig.succeed(session, first)
+    leader.settle()
+    (own,) = rig.store.sessions()
+    rig.clock.advance(after_s)
+    assert read_due_work(rig.store, own, 0).queues == ({"q"} if is_due else set())
+    stop(rig, "api")
+    assert not read_due_work(rig.store, own, 0).queues

@@ -51,6 +51,11 @@ def limited():
     note("limited")
 
 
+@job(name="paced", limit=callboard.Limit("mail", rate=1, per=3))
+def paced():
+    note("paced")
+
+
 @job(retry_after=3600)
 def retried():
     raise ValueError
@@ -131,6 +136,14 @@ def test_it_runs_a_job_and_what_that_pushes(place):
     (place.folder / "release").touch()
     assert "queue" not in place.burst()
     assert place.notes() == ["after", "begun"]
+
+
+@pytest.mark.slow
+def test_it_stays_for_a_rate_that_soon_has_room(place):
+    for _ in range(3):
+        place.ok("push", "paced", "--app=shop")
+    assert "queue" not in place.burst()
+    assert place.notes() == ["paced"] * 3
 
 
 @pytest.mark.slow
