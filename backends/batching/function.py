@@ -8,6 +8,7 @@ from inspect import iscoroutinefunction
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from callboard.backends.interpreter.error_frames import release_frames
+from callboard.backends.interpreter.plain_data import is_unshared
 from callboard.core.errors import UsageError
 from callboard.core.execution.batch_copies import copy_buffers, objects_in
 from callboard.core.execution.batch_restores import save_items
@@ -33,13 +34,13 @@ class BatchFunction:
     def call(self, batch: Sequence[Request]) -> list[Any]:
         """Return the outcome of each item. Raises what the function raises."""
         with _Call(self, batch) as call:
-            return call.outcomes_of(self._function(call.items))
+            return call.outcomes_of([self._function(call.items)])
 
     async def acall(self, batch: Sequence[Request]) -> list[Any] | BaseException:
         """Return the outcome of each item, or what the async function has raised."""
         try:
             with _Call(self, batch) as call:
-                return call.outcomes_of(await self._function(call.items))
+                return call.outcomes_of([await self._function(call.items)])
         except (Exception, SystemExit) as error:  # noqa: BLE001 - callers raise it; a SystemExit would stop the loop
             return error
 
@@ -78,17 +79,24 @@ class _Call:
                         self._function.checks.note_not_restored(error)
         self._restores = []
 
-    def outcomes_of(self, returned: Any) -> list[Any]:
-        """Return each item's part of what the function has returned, safe from its next call."""
+    def outcomes_of(self, holder: list[Any]) -> list[Any]:
+        """Return each item's part of what the function has returned, safe from its next call.
+
+        That value comes in a list, which must be the caller's only reference to it: see `is_unshared`.
+        """
         checks = self._function.checks
-        outcomes = checks.outcomes_of(returned, len(self._batch))
+        is_new = self._function.options.copy is None and is_unshared(holder)
+        outcomes = checks.outcomes_of(holder[0], len(self._batch))
+        if is_new:  # the function has kept nothing that its next call could overwrite
+            checks.check_reuse([], ())
+            return outcomes
         if self._function.options.copy is not False:
             checks.check_distinct(outcomes)
         if self._function.options.copy:
             # The deep copy of a tensor's row would have the whole tensor.
             return [one if isinstance(one, BaseException) else copy.deepcopy(copy_buffers(one, ())) for one in outcomes]
         if self._function.options.copy is None:
-            of_items = {key for objects in self._objects for key in objects}
+            of_items = set[int]().union(*self._objects)
             outcomes = [copy_buffers(one, of_items) for one in outcomes]
             checks.check_reuse([one for one in outcomes if id(one) not in of_items], of_items)
         return outcomes

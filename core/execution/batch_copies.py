@@ -3,18 +3,20 @@
 `copy.deepcopy` can't be the default: callers read what the function has set on their items, compare results by
 identity, and pass clients and models. So items are restored in place (`batch_restores.py`), and of results only the
 numbers are copied.
+
+Constructors, copy hooks and accessors of users' classes can do anything, so objects are read and rebuilt by the methods
+of their built-in bases. Only arrays and images are asked for their own copies.
 """
 
 from __future__ import annotations
 
-import copy
 from array import array
-from collections import deque
+from collections import OrderedDict, defaultdict, deque
 from contextlib import suppress
 from enum import Enum
-from functools import partial
 from numbers import Number
-from types import MemberDescriptorType, ModuleType
+from operator import is_
+from types import MemberDescriptorType, ModuleType, SimpleNamespace
 from typing import TYPE_CHECKING, Any, Final
 
 if TYPE_CHECKING:
@@ -23,6 +25,7 @@ if TYPE_CHECKING:
 SCALARS: Final[frozenset[type]] = frozenset({str, bytes, int, float, bool, complex, type(None)})
 COLLECTIONS: Final[tuple[type, ...]] = (dict, list, set, deque)
 BUFFERS: Final[tuple[type, ...]] = (bytearray, array, memoryview)
+_BASES: Final[tuple[type, ...]] = (OrderedDict, defaultdict, dict, tuple, list, SimpleNamespace, object)
 _DEPTH_MAX: Final = 20
 
 
@@ -38,25 +41,33 @@ def is_image(value: object) -> bool:
     return hasattr(type(value), "__array_interface__") and hasattr(type(value), "putpixel")
 
 
+def base_of(value: object) -> Any:
+    """Return the built-in class whose methods read and rebuild a value."""
+    return next(base for base in _BASES if issubclass(type(value), base))
+
+
 def parts_of(value: Any) -> Collection[Any]:
     """Return the values in a collection or a record. Other objects have none."""
     kind = class_of(value)
-    parts: Collection[Any] = value
-    if issubclass(kind, dict):
+    if kind is dict:
         return list(value.values())
-    return tuple(parts) if kind in COLLECTIONS or issubclass(kind, tuple) else (fields_of(value) or {}).values()
+    if kind is tuple or kind in COLLECTIONS:
+        return tuple(value)
+    if issubclass(kind, dict):
+        return list(base_of(value).values(value))
+    return tuple(base_of(value).__iter__(value)) if issubclass(kind, tuple) else (fields_of(value) or {}).values()
 
 
 def objects_in(item: object) -> dict[int, Any]:
     """Return an item and all objects within it, except scalars, by their ids."""
     found: dict[int, Any] = {}
-    pending = [item]
-    while pending:
-        value = pending.pop()
-        if type(value) not in SCALARS and id(value) not in found:
-            found[id(value)] = value
-            if not is_flat(parts := parts_of(value)):
-                pending += parts
+    level: list[Any] = [item]
+    while not is_flat(level):
+        new = {key: one for one in level if type(one) not in SCALARS and (key := id(one)) not in found}
+        found |= new
+        level = []
+        for one in new.values():
+            level += one.values() if type(one) is dict else one if type(one) is list else parts_of(one)
     return found
 
 
@@ -76,37 +87,46 @@ def copy_buffers(result: Any, kept: Container[int]) -> Any:
     """Return a result with copies of its arrays, images and lists of numbers, except those whose ids are in `kept`."""
     seen: dict[int, Any] = {}
 
+    def copies_of(parts: Collection[Any], depth: int) -> list[Any]:
+        if depth > _DEPTH_MAX or is_flat(parts):
+            return list(parts)
+        return [part if type(part) in SCALARS or id(part) in kept else visit(part, depth) for part in parts]
+
     def visit(value: Any, depth: int) -> Any:
-        if class_of(value) in SCALARS or id(value) in kept or depth > _DEPTH_MAX:
-            return value
-        if id(value) not in seen:
-            seen[id(value)] = value  # it may contain itself
-            seen[id(value)] = _copy(value, partial(visit, depth=depth + 1))
-        return seen[id(value)]
+        key = id(value)
+        if key not in seen:
+            seen[key] = value  # it may contain itself
+            try:  # noqa: SIM105 - `suppress` would cost more than most copies
+                seen[key] = _copy(value, lambda parts: copies_of(parts, depth + 1))
+            except (TypeError, AttributeError, NotImplementedError):  # its class has no copies, so it stays shared
+                pass
+        return seen[key]
 
-    return visit(result, 0)
+    return copies_of([result], 0)[0]
 
 
-def _copy(value: Any, visit: Callable[[Any], Any]) -> Any:
+def _copy(value: Any, copies_of: Callable[[Collection[Any]], list[Any]]) -> Any:
     kind: Any = class_of(value)
-    if is_array(value):
-        return copy_array(value)
-    if is_image(value) and value.format is None:  # one of a file is no canvas, and may not be loaded
-        image = value.copy()
-        pixels = image.im
-        vars(image).update(vars(value))  # `copy` omits EXIF edits and the user's attributes
-        image.im = pixels
-        return image
+    if kind is not tuple and kind not in COLLECTIONS:
+        if is_array(value):
+            return copy_array(value)
+        if is_image(value) and value.format is None:  # one of a file is no canvas, and may not be loaded
+            return _copy_image(value)
     parts = parts_of(value)
     if kind.__eq__ is object.__eq__ and not any(map(_is_view, parts)):  # no copy would be equal to it
         return value
-    copies = list(parts if is_flat(parts) else map(visit, parts))
-    if kind is list and copies and isinstance(copies[0], Number):
+    copies = copies_of(parts)
+    if kind is list and copies and issubclass(class_of(copies[0]), (float, int, Number)):
         return copies
-    if any(new is not old for new, old in zip(copies, parts, strict=True)):
-        with suppress(TypeError, AttributeError, copy.Error):  # its class forbids copies
-            return _with_parts(value, copies)
-    return value
+    return value if all(map(is_, copies, parts)) else _with_parts(value, parts, copies)
+
+
+def _copy_image(value: Any) -> Any:
+    image = value.copy()
+    pixels = image.im
+    vars(image).update(vars(value))  # `copy` omits EXIF edits and the user's attributes
+    image.im = pixels
+    return image
 
 
 def _is_view(value: Any) -> bool:
@@ -119,16 +139,33 @@ def _is_view(value: Any) -> bool:
     return class_of(value) is memoryview or getattr(value, "base", None) is not None
 
 
-def _with_parts(value: Any, parts: list[Any]) -> Any:
+def _with_parts(value: Any, parts: Collection[Any], copies: list[Any]) -> Any:
+    """Return an object like this one, with copies in place of its parts. Raises TypeError for most classes of C."""
     kind: Any = class_of(value)
-    if isinstance(value, tuple) or kind in (list, set, deque):
-        return getattr(kind, "_make", kind)(parts)
-    duplicate = copy.copy(value)
-    if issubclass(kind, dict):
-        for key, part in zip(value, parts, strict=True):
-            duplicate[key] = part
+    if kind is dict:
+        return dict(zip(value, copies, strict=True))
+    if kind is deque:
+        return deque(copies, value.maxlen)
+    if kind in (list, tuple, set) or "n_sequence_fields" in vars(kind):  # a named tuple of C, as from `torch.max`
+        return kind(copies)
+    base = base_of(value)
+    duplicate = base.__new__(kind, copies) if base is tuple else base.__new__(kind)
+    if base is list:
+        base.extend(duplicate, base.__iter__(value))
+    elif issubclass(kind, dict):
+        for key, part in zip(base.keys(value), copies, strict=True):
+            base.__setitem__(duplicate, key, part)
+    replaced = dict(zip(map(id, parts), copies, strict=True))
+    for slot in (
+        one for owner in class_of(value).__mro__ for one in vars(owner).values() if type(one) is MemberDescriptorType
+    ):
+        with suppress(AttributeError):  # it is not set, or read-only
+            part = slot.__get__(value)
+            slot.__set__(duplicate, replaced.get(id(part), part))
+    if dict_of(value) is value:
+        object.__setattr__(duplicate, "__dict__", duplicate)
     else:
-        set_fields(duplicate, dict(zip(fields_of(value) or (), parts, strict=True)))
+        dict_of(duplicate).update({name: replaced.get(id(part), part) for name, part in dict_of(value).items()})
     return duplicate
 
 
@@ -143,7 +180,12 @@ def fields_of(value: object) -> dict[str, Any] | None:
     An object manages its own state if it is or has a resource such as a lock, or has private attributes and holds
     more than plain data, as an ORM's row does.
     """
-    if callable(value) or _is_resource(value) or _is_opaque(value) or isinstance(value, Enum | ModuleType | Exception):
+    if (
+        callable(value)
+        or _is_resource(value)
+        or _is_opaque(value)
+        or issubclass(type(value), Enum | ModuleType | Exception)
+    ):
         return None
     fields = attributes_of(value)
     if any(name.startswith("_") for name in fields):
@@ -156,13 +198,21 @@ def attributes_of(value: object) -> dict[str, Any]:
     """Return an object's own attributes, with its slots."""
     kind = type(value)
     slots = [name for base in kind.__mro__ for name in vars(base).get("__slots__", ()) if not name.startswith("__")]
-    fields: dict[str, Any] = {}
-    with suppress(AttributeError):  # not `vars`, which would wake a lazy proxy
-        fields.update(object.__getattribute__(value, "__dict__"))
+    own = dict_of(value)
+    fields = {name: part for name, part in base_of(own).items(own) if type(name) is str}
     for name in slots:
         with suppress(AttributeError):  # it is not set
             fields[name] = object.__getattribute__(value, name)
     return fields
+
+
+def dict_of(value: object) -> dict[str, Any]:
+    """Return an object's `__dict__`, or an empty dict. Unlike `vars`, this wakes no lazy proxy."""
+    try:
+        found: dict[str, Any] = object.__getattribute__(value, "__dict__")
+    except AttributeError:
+        return {}
+    return found if issubclass(type(found), dict) else {}
 
 
 def _is_opaque(value: object) -> bool:
@@ -186,7 +236,7 @@ def set_fields(record: object, fields: dict[str, Any]) -> None:
         if isinstance(slot, MemberDescriptorType):
             slot.__set__(record, part)
         else:
-            vars(record)[name] = part
+            dict_of(record)[name] = part
 
 
 def copy_array(value: Any) -> Any:

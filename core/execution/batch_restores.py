@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
 from io import IOBase
+from itertools import chain
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.core.errors import UsageError
@@ -15,9 +16,11 @@ from callboard.core.execution.batch_copies import (
     COLLECTIONS,
     SCALARS,
     attributes_of,
+    base_of,
     class_of,
     contents_of,
     copy_array,
+    dict_of,
     fields_of,
     is_array,
     is_image,
@@ -26,7 +29,7 @@ from callboard.core.execution.batch_copies import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Collection, Sequence
 
 _DICT_SETTERS: Final[tuple[object, ...]] = tuple(vars(kind)["__setitem__"] for kind in (dict, OrderedDict))
 """A subclass with a setter of its own may not give back what is put into it."""
@@ -37,11 +40,20 @@ def save_items(items: Sequence[dict[int, Any]]) -> list[list[Callable[[], object
 
     What several items share, such as a cache, is left alone: other threads may be using it.
     """
-    users = Counter(key for objects in items for key in objects)
-    return [
-        [restore for key, value in objects.items() if users[key] == 1 and (restore := _save(value))]
-        for objects in items
-    ]
+    if len(set[int]().union(*items)) == sum(map(len, items)):
+        return [_save_all(objects.values()) for objects in items]
+    users = Counter(chain.from_iterable(items))
+    return [_save_all([value for key, value in objects.items() if users[key] == 1]) for objects in items]
+
+
+def _save_all(values: Collection[Any]) -> list[Callable[[], object]]:
+    """Save the built-in collections together: a document has thousands, and few calls fail."""
+    collections = [value for value in values if type(value) in COLLECTIONS]
+    saved = [value.copy() for value in collections]
+    restores: list[Callable[[], object]] = [lambda: list(map(_restore_collection, collections, saved))]
+    if len(collections) < len(values):
+        restores += filter(None, (_save(value) for value in values if type(value) not in (*COLLECTIONS, tuple)))
+    return restores
 
 
 def _save(value: Any) -> Callable[[], object] | None:
@@ -49,9 +61,7 @@ def _save(value: Any) -> Callable[[], object] | None:
     if is_array(value) or is_image(value):
         return _save_array(value) if is_array(value) else _save_image(value)
     if getattr(kind, "__setitem__", None) in _DICT_SETTERS:
-        return partial(_restore_collection, value, dict(value))
-    if kind in COLLECTIONS:
-        return partial(_restore_collection, value, value.copy())
+        return partial(_restore_collection, value, dict(base_of(value).items(value)))
     if issubclass(kind, Iterator):
         return _save_position(value)
     if (fields := fields_of(value)) is not None and not issubclass(kind, dict):
@@ -117,15 +127,21 @@ def _restore_tensor(tensor: Any, data: Any, saved: Any, *, has_no_grad: bool) ->
 
 
 def _restore_collection(value: Any, saved: Any) -> None:
-    if list(map(id, (*value, *parts_of(value)))) != list(map(id, (*saved, *parts_of(saved)))):
-        value.clear()
-        refill = value.extend if hasattr(value, "extend") else value.update
-        refill(saved)
+    kind = class_of(value)
+    base: Any = kind if kind in COLLECTIONS else base_of(value)
+    if list(map(id, (*base.__iter__(value), *parts_of(value)))) == list(map(id, (*saved, *parts_of(saved)))):
+        return
+    base.clear(value)
+    if class_of(saved) is dict:
+        for key, part in saved.items():
+            base.__setitem__(value, key, part)
+    else:
+        (value.update if kind is set else value.extend)(saved)
 
 
 def _restore_record(record: object, fields: dict[str, Any]) -> None:
-    for name in getattr(record, "__dict__", fields).keys() - fields.keys():
-        del vars(record)[name]
+    for name in dict_of(record).keys() - fields.keys():
+        del dict_of(record)[name]
     set_fields(record, fields)
 
 

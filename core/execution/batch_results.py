@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from callboard.core.errors import UsageError
 from callboard.core.execution.batch_copies import (
+    COLLECTIONS,
     SCALARS,
     contents_of,
     fields_of,
@@ -84,8 +85,12 @@ class ResultChecks:
         self._before = {id(one): (one, contents_of(one)) for one in self._last_results}
 
     def check_reuse(self, results: list[object], of_items: Container[int]) -> None:
-        """Warn if a call has overwritten a result of the last one. That may be meant, so it is not copied."""
-        outer = [one for result in results if type(result) not in SCALARS for one in (result, *parts_of(result))]
+        """Warn if a call has overwritten a result of the last one. That may be meant, so it is not copied.
+
+        Only the first result of each call is watched, with its parts, since that takes several walks through it.
+        """
+        results = [result for result in results if type(result) not in SCALARS]
+        outer = [one for result in results for one in (result, *parts_of(result))]
         found = {id(one): one for one in outer if type(one) not in SCALARS and id(one) not in of_items}
         for key, (one, before) in self._before.items():
             if key in found and contents_of(one) != before:
@@ -95,7 +100,8 @@ class ResultChecks:
                     "(copy=False if jobs are meant to share it)"
                 )
         self._before = {}
-        self._last_results = list(filter(_is_plain, found.values()))
+        watched = [one for result in results[:1] for one in (result, *parts_of(result)) if id(one) in found]
+        self._last_results = list(filter(_is_plain, watched))
 
     def check_distinct(self, results: list[Any]) -> None:
         """Warn if all items have one mutable result, as from a loop that refills a dict. No copy can mend that."""
@@ -121,10 +127,11 @@ class ResultChecks:
 
 def _is_plain(value: object) -> bool:
     """Return True for collections and records of plain values. Others may keep a device's memory."""
-    return bool(parts_of(value)) and all(fields_of(one) is not None for one in objects_in(value).values())
+    others = (one for one in objects_in(value).values() if type(one) not in COLLECTIONS)
+    return bool(parts_of(value)) and all(fields_of(one) is not None for one in others)
 
 
 def _length_of(part: Any) -> int | None:
     """Return the length of a list or an array, and None for anything else."""
-    has_length = part.__class__ is list or (is_array(part) and getattr(part, "ndim", 1) > 0)
+    has_length = type(part) is list or (is_array(part) and getattr(part, "ndim", 1) > 0)
     return len(part) if has_length else None

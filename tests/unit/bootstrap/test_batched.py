@@ -7,17 +7,22 @@ import contextvars
 import gc
 import io
 import random
+import sys
 import threading
 import time
 import weakref
 from array import array
+from collections import OrderedDict, defaultdict, deque, namedtuple
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from types import SimpleNamespace
 
 import pytest
 from PIL import Image
+from pydantic import BaseModel
 
 import callboard
+from callboard.backends.batching.function import BatchFunction
 from callboard.backends.executors.runs.job_runner import describe
 from callboard.backends.interpreter.error_frames import release_frames
 from callboard.core.execution.batch_timeouts import FREE_TIMEOUTS_MAX, Caller
@@ -489,6 +494,146 @@ def test_a_split_does_not_change_an_item_twice(together, kind, tmp_path, caplog)
 def test_a_change_that_a_split_cannot_undo_gets_a_warning(together, make, change, warnings, caplog):
     together(fits_one(change), [make(), make()])
     assert caplog.text.count("can't be restored") == warnings
+
+
+@dataclass
+class Forwarding:
+    fields: dict
+
+    def __getattr__(self, name):
+        return self.fields[name]
+
+
+class Pair(tuple):
+    __slots__ = ()
+
+    def __new__(cls, numbers, label="none"):
+        return super().__new__(cls, (label, numbers))
+
+
+class ReadOnly(dict):
+    def refuse(self, *_):
+        raise NotImplementedError
+
+    __setitem__ = __copy__ = __reduce_ex__ = __iter__ = values = items = refuse
+
+
+class Attributes(dict):
+    def __init__(self, **fields):
+        super().__init__(fields)
+        self.__dict__ = self
+
+
+class Mirrored(OrderedDict):
+    def __setitem__(self, key, value):
+        super().__setitem__(key, value)
+        setattr(self, key, value)
+
+
+@dataclass
+class Hidden:
+    __slots__ = ("__label", "numbers")
+    numbers: list
+
+    def __post_init__(self):
+        self.__label = "kept"
+
+    def label(self):
+        return self.__label
+
+
+class Scores(BaseModel):
+    numbers: object
+    label: str = "none"
+
+
+class Lazy:
+    def __getattribute__(self, name):
+        raise NotImplementedError(name)
+
+
+RESULTS = {
+    "__getattr__": (lambda numbers: Forwarding({"numbers": numbers}), lambda one: one.numbers),
+    "tuple with a constructor": (Pair, tuple),
+    "named tuple": (namedtuple("Named", "numbers"), lambda one: one.numbers),  # noqa: PYI024
+    "tuple of C": (lambda numbers: time.struct_time([numbers] * 9), lambda one: one.tm_year),
+    "read-only dict": (lambda numbers: ReadOnly(numbers=numbers), lambda one: one["numbers"]),
+    "dict of attributes": (lambda numbers: Attributes(numbers=numbers), lambda one: (one.numbers, vars(one) is one)),
+    "dict with attributes": (lambda numbers: Mirrored(numbers=numbers), lambda one: (one.numbers, list(one.items()))),
+    "defaultdict": (lambda numbers: defaultdict(int, numbers=numbers), lambda one: (one["numbers"], one["other"])),
+    "deque": (lambda numbers: deque([numbers], 3), lambda one: (one[0], one.maxlen)),
+    "namespace": (lambda numbers: SimpleNamespace(numbers=numbers), vars),
+    "private slot": (Hidden, lambda one: (one.numbers, one.label())),
+    "pydantic": (lambda numbers: Scores(numbers=numbers), lambda one: one.model_dump(exclude_unset=True)),
+    "beside a proxy": (lambda numbers: [Lazy(), numbers], lambda one: one[1]),
+}
+
+
+@pytest.mark.parametrize("kind", RESULTS)
+def test_a_result_of_any_class_gets_its_own_numbers_and_is_otherwise_the_same(kind):
+    wrap, read = RESULTS[kind]
+    output = [0]
+
+    @callboard.batched
+    def model(numbers):
+        output[0] = numbers[0]
+        return [wrap(output)]
+
+    results = [model(1), model(2)]
+    assert [(type(one), read(one)) for one in results] == [(type(one), read(one)) for one in (wrap([1]), wrap([2]))]
+
+
+def test_an_item_is_saved_and_restored_without_its_own_methods(together, caplog):
+    class Guarded(dict):
+        __getattr__ = __iter__ = keys = values = clear = update = ReadOnly.refuse
+
+    items = [(Guarded(text="a"), ReadOnly(text="a"), Lazy()) for _ in range(2)]
+    assert together(fits_one(lambda item: item[0].pop("text")), items) == ["a", "a"]
+    assert not caplog.text
+
+
+@pytest.mark.parametrize("kept", ["list of results", "result", "part", "numbers"])
+def test_plain_numbers_are_copied_at_whichever_depth_the_function_keeps_them(together, kept):
+    path = {"list of results": [], "result": [0], "part": [0, "spans"], "numbers": [0, "spans", 0]}[kept]
+    state = {}
+
+    def model(numbers):
+        holder, key = (root := [[{"spans": [[0]]}]]), 0
+        for step in path:
+            holder, key = holder[key], step
+        holder[key] = state.setdefault("kept", holder[key])
+        root[0][0]["spans"][0][0] = numbers[0]
+        return root[0]
+
+    assert together(model, [1, 2, 3], 1) == [{"spans": [[number]]} for number in (1, 2, 3)]
+
+
+def test_results_that_share_new_numbers_get_their_own(together):
+    def model(texts):
+        numbers = [0.5]
+        return [{"numbers": numbers} for _ in texts]
+
+    first, second = together(model, "ab")
+    assert first["numbers"] is not second["numbers"]
+
+
+def test_no_function_is_called_for_each_part_of_plain_items_and_results():
+    def tag(documents):
+        return [[{"word": one["word"], "span": [0, 1]} for one in document] for document in documents]
+
+    def calls(words):
+        events = []
+        function = BatchFunction(tag, BatchOptions("tag", 2, 0.0, split_on_error=True))
+        batch = [Request([{"word": "a", "span": [0, 1]} for _ in range(words)], 0.0, list) for _ in range(2)]
+        sys.setprofile(lambda _frame, event, _: events.append(event))
+        try:
+            contextvars.Context().run(function.call, batch)
+        finally:
+            sys.setprofile(None)
+        return events.count("call")
+
+    calls(1)
+    assert calls(100) == calls(2)
 
 
 def test_a_reused_canvas_is_copied():
