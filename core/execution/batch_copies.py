@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 SCALARS: Final[frozenset[type]] = frozenset({str, bytes, int, float, bool, complex, type(None)})
 COLLECTIONS: Final[tuple[type, ...]] = (dict, list, set, deque)
 BUFFERS: Final[tuple[type, ...]] = (bytearray, array, memoryview)
-_BASES: Final[tuple[type, ...]] = (OrderedDict, defaultdict, dict, tuple, list, SimpleNamespace, object)
+_BASES: Final[tuple[type, ...]] = (OrderedDict, defaultdict, dict, tuple, list, SimpleNamespace)
 _DEPTH_MAX: Final = 20
 
 
@@ -43,7 +43,7 @@ def is_image(value: object) -> bool:
 
 def base_of(value: object) -> Any:
     """Return the built-in class whose methods read and rebuild a value."""
-    return next(base for base in _BASES if issubclass(type(value), base))
+    return next((base for base in _BASES if issubclass(type(value), base)), object)
 
 
 def parts_of(value: Any) -> Collection[Any]:
@@ -149,7 +149,7 @@ def _with_parts(value: Any, parts: Collection[Any], copies: list[Any]) -> Any:
     if kind in (list, tuple, set) or "n_sequence_fields" in vars(kind):  # a named tuple of C, as from `torch.max`
         return kind(copies)
     base = base_of(value)
-    duplicate = base.__new__(kind, copies) if base is tuple else base.__new__(kind)
+    duplicate = base.__new__(kind, copies) if issubclass(kind, tuple) else base.__new__(kind)
     if base is list:
         base.extend(duplicate, base.__iter__(value))
     elif issubclass(kind, dict):
@@ -209,10 +209,10 @@ def attributes_of(value: object) -> dict[str, Any]:
 def dict_of(value: object) -> dict[str, Any]:
     """Return an object's `__dict__`, or an empty dict. Unlike `vars`, this wakes no lazy proxy."""
     try:
-        found: dict[str, Any] = object.__getattribute__(value, "__dict__")
+        found: Any = object.__getattribute__(value, "__dict__")
     except AttributeError:
         return {}
-    return found if issubclass(type(found), dict) else {}
+    return found if issubclass(class_of(found), dict) else {}
 
 
 def _is_opaque(value: object) -> bool:
