@@ -35,6 +35,7 @@ from callboard.core.errors import (
     TimeLimitExceeded,
 )
 from callboard.core.execution.error_groups import causes_of, parts_of
+from callboard.core.execution.stopping import Interrupted
 from callboard.core.lifecycle import Event
 from callboard.core.records import JobState
 from callboard.core.text.printable import storable
@@ -171,7 +172,7 @@ class RunState:
         is_over: True once nothing more that the job sees is to be stored.
         misuse: The error with which the job fails permanently.
         has_unfit_arguments: True if the job's own arguments can't be read by its annotations.
-        broken: The error that has ended an async run: that of the store, or a snooze for a replay.
+        broken: The error that has ended the run: an interruption, or if async, the store's or a snooze for a replay.
         concurrent: True if several things were awaited at once since the last commit.
         stream: None until the job emits, or is known to have emitted.
         values: None until the job publishes.
@@ -217,6 +218,13 @@ class RunState:
     def ending(self) -> BaseException | None:
         """Return the exception that ends this run whatever its code does next, or None."""
         return self.misuse or self.broken or (None if self.sleeping is None else self.sleeping.leave())
+
+    def interrupt(self, error: BaseException) -> Exception:
+        """End the run as a kill would: no further step begins, not even as cleanup. Return the error to raise."""
+        interrupted = Interrupted(self.execution.describe_error(error)).with_traceback(error.__traceback__)
+        self.broken = self.execution.stopped = interrupted
+        self.is_over = True
+        return interrupted
 
     def check_going(self) -> None:
         """Raise the exception of `ending`, if there is one."""

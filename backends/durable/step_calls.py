@@ -143,7 +143,12 @@ class StepCall(Checkpoint):
         if not self._may_begin():
             return
         with self._attempt() as returned:
-            value = self._transact() if self._is_plain_transaction else self._call()
+            try:
+                value = self._transact() if self._is_plain_transaction else self._call()
+            except Exception as error:
+                if not self._current.stopped_ns:
+                    self.state.execution.wait_for_sigterm(error)
+                raise
             if hasattr(value, "__await__"):
                 if hasattr(value, "close"):
                     value.close()
@@ -168,13 +173,18 @@ class StepCall(Checkpoint):
         follow_anyio()
         follow_async_drivers()
         with self._attempt() as returned:
-            if self._is_plain_transaction:  # shielded, since Django would hold a cancel back until after the commit
-                task = asyncio.ensure_future(in_database_thread(self._transact_in_thread))
-                task.add_done_callback(lambda ended: ended.cancelled() or ended.exception())
-                self._current.awaited_tasks.append(task)
-                returned(await asyncio.shield(task))
-            else:
-                returned(await (self._transact_async() if self.call.in_transaction else self._call_async()))
+            try:
+                if self._is_plain_transaction:  # shielded, since Django would hold a cancel back until after the commit
+                    task = asyncio.ensure_future(in_database_thread(self._transact_in_thread))
+                    task.add_done_callback(lambda ended: ended.cancelled() or ended.exception())
+                    self._current.awaited_tasks.append(task)
+                    returned(await asyncio.shield(task))
+                else:
+                    returned(await (self._transact_async() if self.call.in_transaction else self._call_async()))
+            except Exception as error:
+                if not self._current.stopped_ns:
+                    await self.state.execution.await_sigterm(error)
+                raise
         if self._current.stopped_ns:
             await stops.await_stopped(self.state, self.call)
 
@@ -440,6 +450,7 @@ class StepCall(Checkpoint):
         if self.state.misuse is not None:
             raise raised
         if is_failure and isinstance(error, Exception):
+            self._stop_if_interrupted(error)
             if attempt.timed_out and (is_database_error(error) or replaces_interruption(error)):
                 error, error.__cause__ = StepTimeout(), raised
             self._failed(error)
@@ -458,8 +469,15 @@ class StepCall(Checkpoint):
             self.state.execution.stopped = error
         stops.stop_from(self.call, stop.with_traceback(raised.__traceback__))
 
+    def _stop_if_interrupted(self, error: Exception) -> None:
+        """Stop the run if the error has come after SIGTERM. Nothing is stored, so the step keeps its attempt."""
+        if self.state.execution.interrupts(error):
+            stops.stop_from(self.call, self.state.execution.stopped or self.state.interrupt(error))
+
     def _count_stop(self, attempts: int) -> None:
         if isinstance(stop := self.state.execution.stopped, Snooze) or self.state.execution.is_timeout_free():
+            return
+        if stop is not None and self.state.execution.interrupts(stop):
             return
         if self._policy is not None:
             tries = Tries(attempts, self.history.now_ms(), ("Timeout", _STOPPED), self.state.context.token)

@@ -14,7 +14,7 @@ from callboard.backends.interpreter.process_state import in_loop
 from callboard.backends.system import NS, boot_ns
 from callboard.core.errors import Snooze, TimeLimitExceeded
 from callboard.core.execution.error_groups import decisive
-from callboard.core.execution.stopping import StepTimeout, as_stopped
+from callboard.core.execution.stopping import Interrupted, StepTimeout, as_stopped
 
 if TYPE_CHECKING:
     from callboard.backends.durable.run_state import DurableCall, RunState
@@ -80,7 +80,10 @@ def stop_from(call: DurableCall, error: Exception) -> NoReturn:
 
 
 def raise_stop(state: RunState, error: Exception, *, has_run: bool) -> NoReturn:
-    """Raise a stop in the job's code. It passes `except Exception` if the job is strict, or the call has not run."""
+    """Raise a stop in the job's code. It passes `except Exception` if the job is strict, or the call has not run.
+
+    So does an interruption, which stands for a kill.
+    """
     if type(threading.current_thread()).__module__ == "multiprocessing.dummy":  # a BaseException would hang its pool
         raise error
     if in_loop():
@@ -91,7 +94,7 @@ def raise_stop(state: RunState, error: Exception, *, has_run: bool) -> NoReturn:
             # For any other error, a task group of Python 3.13 would cancel the job's cleanup, too.
             if task.cancelling() and task is not main_task.get() and type(error) is TimeLimitExceeded:
                 raise asyncio.CancelledError
-    if has_run and not state.strict:
+    if has_run and not state.strict and not isinstance(error, Interrupted):
         raise error
     raise as_stopped(error) from None
 

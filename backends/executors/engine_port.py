@@ -51,6 +51,7 @@ class DurableRun(Protocol):
     def deferred_state(self) -> StateSave | None: ...
 
     def stop(self, thread: int | None) -> None: ...
+    def interrupt(self, error: BaseException) -> Exception: ...
     async def await_stopped(self) -> None: ...
     def check_going(self) -> None: ...
     def returned(self) -> None: ...
@@ -91,6 +92,8 @@ class Execution:
     batch_caller: Caller | None = None
     sent_retry: tuple[BaseException, float] | None = None
     """The error and the delay of a retry that the job has pushed as a new job, as a Celery task does."""
+    is_failure_recorded = False
+    """True if the job has acted on its own failure, as Celery does by errbacks. It is then not interrupted."""
 
     @property
     def executor(self) -> str:
@@ -110,6 +113,17 @@ class Execution:
     def is_timeout_free(self) -> bool:
         """Return True if it has timed out because of other jobs' items in a batched function."""
         return False
+
+    def interrupts(self, error: BaseException) -> bool:
+        """Return True if the run is interrupted by this error, since its process has got SIGTERM before."""
+        del error
+        return False
+
+    def wait_for_sigterm(self, error: BaseException) -> None:
+        """After the failure of a program, give SIGTERM the time to reach this process too."""
+
+    async def await_sigterm(self, error: BaseException) -> None:
+        """Do as `wait_for_sigterm` without blocking the event loop."""
 
     def join_batches(self) -> None:
         """Set `batch_caller`. All threads get the same object."""

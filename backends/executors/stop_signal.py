@@ -17,16 +17,27 @@ if TYPE_CHECKING:
 _WINDOWS_POLL_S: Final = 0.1
 _POLL_S: Final = 0.25
 """The longest single wait. A time limit can be raised in a thread only between waits."""
+_NODE_STOP_S: Final = 5.0
+"""The time in which a node that got SIGTERM with its worker processes has begun to stop."""
 
 
 class NodeStopSignal:
-    """A `callboard.core.execution.stop_signal.StopSignal` built on a waker that is never cleared."""
+    """A `callboard.core.execution.stop_signal.StopSignal` built on a waker that is never cleared.
+
+    Attributes:
+        has_sigterm: This worker process has got SIGTERM itself.
+    """
 
     def __init__(self, fd: int | None = None) -> None:
         """Create a signal, or attach to an existing one by its descriptor. Raises OSError."""
         self._waker = Waker() if fd is None else None
         self.fd = self._waker.fileno() if self._waker else fd or 0
         self.in_worker_process = False
+        self.has_sigterm = False
+
+    def is_sigterm_to_all(self) -> bool:
+        """Return True if this process has got SIGTERM, and its node stops. Only after the former does it wait."""
+        return self.has_sigterm and self.seen(_NODE_STOP_S)
 
     def show(self) -> None:
         """Signal that the node is stopping. Idempotent."""

@@ -17,7 +17,7 @@ from kombu.exceptions import ContentDisallowed
 from kombu.utils.encoding import safe_str
 
 from callboard.celery_broker import internals
-from callboard.celery_broker.fencing import Fence, TaskLost
+from callboard.celery_broker.fencing import Fence, TaskInterrupted, TaskLost
 from callboard.celery_broker.publisher import new_delivery_tag, sending_as
 from callboard.celery_broker.sidecar_protocol import End
 from callboard.celery_broker.sigterm import pool_signals
@@ -54,17 +54,21 @@ _LOG: Final = logging.getLogger("callboard.celery_broker")
 _CLOCK_SKEW: Final = timedelta(seconds=1)
 _REMARK_MAX: Final = 1_000
 _LOST: Final = "lost"
+_INTERRUPTED: Final = "interrupted"
 _KILLED_GREENLET: Final = (False, None, None)
 
 
 def trace_as(sender: str, fence: Fence, trace: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
     """Run a task in the pool. Pools of threads would report no error from outside the task's body."""
     pool_signals().before_task()
-    with sending_as(sender), fence.applied():
+    with sending_as(sender), fence.applied(pool_signals().interrupts):
         try:
             return trace(*args, **kwargs)
         except TaskLost:
             return _LOST
+        except TaskInterrupted as interrupted:
+            _LOG.warning("Job %s runs again, since it failed after SIGTERM: %r", fence.job_id, interrupted.__cause__)
+            return _INTERRUPTED
         except Exception:  # noqa: BLE001 - it becomes the task's failure
             return ExceptionInfo()
 
@@ -223,6 +227,11 @@ class Delivery:
             return
         if outcome == _LOST or (self.is_abandoned and outcome == _KILLED_GREENLET):
             self._drop()
+            return
+        if outcome == _INTERRUPTED:
+            if self.request is not None:
+                state.task_ready(self.request)
+            self.end(End(EndKind.CANCELLED if self._is_cancelled else EndKind.INTERRUPTED))
             return
         try:
             callback(outcome, **options)

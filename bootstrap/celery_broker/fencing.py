@@ -15,7 +15,7 @@ from callboard.core.cluster.process_identity import GONE
 from callboard.core.errors import StoreUnavailable
 
 if TYPE_CHECKING:
-    from collections.abc import Generator
+    from collections.abc import Callable, Generator
 
     from callboard.core.records import Token
 
@@ -29,6 +29,10 @@ class TaskLost(BaseException):
     """Raised in a task that was declared lost. Celery would record an `Exception`, and send its errbacks."""
 
 
+class TaskInterrupted(BaseException):
+    """Raised from a task's error that came after SIGTERM to all processes. Celery records nothing, as for TaskLost."""
+
+
 @dataclass(slots=True)
 class Fence:
     """A run's right to write.
@@ -37,6 +41,7 @@ class Fence:
         lease_boot_s: Until then the run can't be declared lost, unless its sidecar has died.
         sidecar_pid: 0 on a `--celery` node, whose processes die with it.
         has_begun: The task's function has been called.
+        interrupts: While the fence is applied, returns True for an error that SIGTERM may have caused.
     """
 
     job_id: str
@@ -45,14 +50,15 @@ class Fence:
     lease_boot_s: float
     sidecar_pid: int = 0
     has_begun: bool = False
+    interrupts: Callable[[Exception], bool] | None = None
     _pid: int = 0
     _checked_until_s: float = 0.0
     _unreachable_until_s: float = 0.0
 
     @contextmanager
-    def applied(self) -> Generator[None]:
+    def applied(self, interrupts: Callable[[Exception], bool] | None = None) -> Generator[None]:
         """Fence this block, but not the processes and contexts that it leaves behind."""
-        self._pid = os.getpid()
+        self._pid, self.interrupts = os.getpid(), interrupts
         mark = _current.set(self)
         try:
             yield
@@ -79,6 +85,11 @@ class Fence:
             self.check()
         except StoreUnavailable:
             self._unreachable_until_s = boot_ns() / NS + _OUTAGE_PAUSE_S
+
+    def check_interrupted(self, error: Exception) -> None:
+        """Raise TaskInterrupted if the task is to run again in place of failing with this error."""
+        if not self.at_most_once and self._pid == os.getpid() and self.interrupts and self.interrupts(error):
+            raise TaskInterrupted from error
 
     def end(self, *, has_callbacks: bool) -> None:
         """Get the right to end the task. Raises as `check`."""

@@ -20,7 +20,7 @@ from callboard.backends.executors.runs.job_runner import in_a_line
 from callboard.backends.executors.runs.time_limit import raising
 from callboard.backends.system import NS, boot_ns
 from callboard.celery_broker import internals
-from callboard.celery_broker.fencing import RECHECK_S, Fence, TaskLost
+from callboard.celery_broker.fencing import RECHECK_S, Fence, TaskInterrupted, TaskLost
 from callboard.celery_broker.publisher import new_delivery_tag, sending_as, wait_in_task
 from callboard.celery_broker.task_runs import (
     TIMED_OUT,
@@ -76,17 +76,26 @@ class TaskJob(Job, abstract=True):
         context = self.context
         message = self._message(context)
         fence = Fence(context.job_id, context.token, context.at_most_once, boot_ns() / NS + RECHECK_S)
-        with sending_as(f"{context.job_id} {message.delivery_tag}"), fence.applied():
+        run = run_parts(context).run
+
+        def interrupts(error: Exception) -> bool:
+            run.wait_for_sigterm(error)
+            return run.interrupts(error)
+
+        with sending_as(f"{context.job_id} {message.delivery_tag}"), fence.applied(interrupts):
             try:
                 outcome = self._deliver(message, context)
             except TaskLost:
                 raise Discard from None
+            except TaskInterrupted as interrupted:
+                raise interrupted.__cause__ or interrupted from None  # the executor finds it interrupted too
             except (Discard, TaskStopped, TimeLimitExceeded, SystemExit, KeyboardInterrupt, MemoryError):
                 raise  # these have a meaning to the executor
             except BaseException as error:
                 raise Interrupted(in_a_line(error)) from error
         if not isinstance(outcome, BaseException):
             return outcome
+        run.is_failure_recorded = True
         if type(outcome).__name__ in UNRECORDED:  # such as requests.Timeout, which `failed` would mistake
             raise type(qualname(outcome), (Exception,), {})(str(outcome)) from outcome
         raise outcome

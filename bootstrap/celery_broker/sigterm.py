@@ -15,6 +15,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 from billiard import pool, popen_fork
 from celery import signals
+from celery.worker import state
+
+from callboard.backends.executors.runs.interruption import sigterm_wait_s, wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -35,6 +38,7 @@ class PoolSignals:
         self._flags = mmap.mmap(-1, _PIDS)  # only written pages take memory
         self._worker_pid = os.getpid()
         self._pool_pid = 0
+        self._has_sigterm = False
         self._exit: Callable[[int, FrameType | None], object] | None = None
 
     def install(self) -> None:
@@ -73,10 +77,21 @@ class PoolSignals:
             self._exit = handler
             signal.signal(signal.SIGTERM, self._on_sigterm)
 
+    def interrupts(self, error: Exception) -> bool:
+        """Return True if a task's error comes after SIGTERM to all processes."""
+        wait_s = sigterm_wait_s(error)
+        if self._pool_pid:
+            return wait_until(lambda: self._has_sigterm, wait_s)
+        # Any other pool runs in the worker, which gets the signal at each shutdown. Only a failed program shows more.
+        return wait_s > 0 and wait_until(
+            lambda: state.should_stop is not None and state.should_stop is not False, wait_s
+        )
+
     def _on_sigterm(self, number: int, frame: FrameType | None) -> None:
         deadline_s = time.monotonic() + _WAIT_S
         while self._pool_pid == os.getpid() and not self._flags[self._pool_pid] and time.monotonic() < deadline_s:
             if self._flags[_SHUTDOWN]:
+                self._has_sigterm = True
                 return
             time.sleep(_POLL_S)  # a lock that is shared with the worker would stay held if this process were killed
         if self._exit is not None:

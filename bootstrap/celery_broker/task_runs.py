@@ -126,7 +126,9 @@ def _fenced(task: Any, function: Callable[..., Any]) -> Callable[..., Any]:
         end = partial(fence.end, has_callbacks=bool(request.callbacks or request.errbacks or request.chain))
         try:
             result = function(*args, **kwargs)
-        except Exception:
+        except Exception as error:
+            if not isinstance(error, exceptions.Retry | exceptions.Ignore):  # these may have sent its successor
+                fence.check_interrupted(error)
             _wait_for_end(end)
             raise
         _wait_for_end(end)

@@ -20,7 +20,7 @@ class EndKind(IntEnum):
     NEIGHBOUR_DIED = 4  # its process died while running several jobs; the culprit is unknown
     NOT_STARTED = 5  # it never started: its worker process was stopped, or the lease or its expiry had passed
     CANCELLED = 6
-    INTERRUPTED = 7  # killed by a stop of its node: at the deadline, or by a signal to all processes
+    INTERRUPTED = 7  # ended by a stop of its node: at the deadline, or by a signal to all processes
     UNKNOWN_JOB = 8  # the app of this node does not define it
     DISPLACED = 9  # it was stopped because of another job, so it is not at fault
     ASLEEP = 10  # it sleeps, or waits for an event or another job

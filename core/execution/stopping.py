@@ -3,10 +3,15 @@
 from __future__ import annotations
 
 import functools
-from typing import Any
+from typing import TYPE_CHECKING, Any, Final
 
 from callboard.core.errors import Snooze, Throttled, TimeLimitExceeded
 from callboard.core.execution.error_groups import decisive
+
+if TYPE_CHECKING:
+    from callboard.core.records import ErrorRecord
+
+_MESSAGE_MAX: Final = 1_000
 
 
 class StepTimeout(TimeLimitExceeded):
@@ -15,6 +20,14 @@ class StepTimeout(TimeLimitExceeded):
     def __init__(self) -> None:
         """Take no argument: another thread can raise only a class."""
         super().__init__("the step ran longer than its timeout")
+
+
+class Interrupted(Snooze):
+    """Takes the place of an error that came after SIGTERM to all processes. The run ends as if it had been killed."""
+
+    def __init__(self, error: ErrorRecord) -> None:
+        """Name the error in the message."""
+        super().__init__(0, f"the node stopped before the job was done ({error.kind}: {error.message[:_MESSAGE_MAX]})")
 
 
 class Stopped(BaseException):

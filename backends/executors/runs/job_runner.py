@@ -13,7 +13,9 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.backends.executors.engine_port import DurableRun, Execution, RunParts
 from callboard.backends.executors.ports import providers
+from callboard.backends.executors.runs.interruption import sigterm_wait_s, wait_until, wait_until_async
 from callboard.backends.executors.runs.leftovers import left_running
+from callboard.backends.executors.stop_signal import node_signal
 from callboard.backends.interpreter.statements import replaces_interruption
 from callboard.backends.system import NS, boot_ns
 from callboard.core.body import Body, plain_arguments, read_body
@@ -39,6 +41,7 @@ from callboard.core.errors import (
 from callboard.core.execution.error_groups import decisive, only_sleeps, parts_of
 from callboard.core.execution.result import RESULT_MAX_BYTES, encode_returned, lost_result
 from callboard.core.execution.runs import Discard, EndKind
+from callboard.core.execution.stopping import Interrupted, stop_in, unwrapped
 from callboard.core.job import FailedJobError
 from callboard.core.records import Backoff, ErrorRecord, Step, TakenJob, Token
 from callboard.core.registry import registry
@@ -244,6 +247,42 @@ class Run(Execution):
             steps.stop(thread)
         return message
 
+    def interrupts(self, error: BaseException) -> bool:
+        stop_signal = node_signal()
+        if stop_signal is None or not stop_signal.has_sigterm:
+            return False
+        return self._may_interrupt(error) and stop_signal.is_sigterm_to_all()
+
+    def _may_interrupt(self, error: BaseException) -> bool:
+        """Return False for a snooze or a sleep, and if the job can't run again, so that its own error says more."""
+        if self.is_failure_recorded or self._is_cancelled or (self.job.at_most_once and self.job.step == _HANDLE):
+            return False
+        return not (isinstance(error, Discard) or isinstance(stop_in(unwrapped(error)), Snooze) or only_sleeps(error))
+
+    def _sigterm_wait_s(self, error: BaseException) -> float:
+        if node_signal() is None or self.stopped is not None:
+            return 0.0
+        wait_s = sigterm_wait_s(error, self.leftovers.programs.exit_statuses if self.known_leftovers else ())
+        if not (wait_s and self._may_interrupt(error)):
+            return 0.0
+        left_s = self.batch.timeout_s + self.extra_s - (boot_ns() - self.started_ns) / NS
+        return min(wait_s, left_s / 2)  # the error must not turn into a timeout
+
+    def wait_for_sigterm(self, error: BaseException) -> None:
+        if wait_s := self._sigterm_wait_s(error):
+            wait_until(_has_sigterm, wait_s)
+
+    async def await_sigterm(self, error: BaseException) -> None:
+        if wait_s := self._sigterm_wait_s(error):
+            await wait_until_async(_has_sigterm, wait_s)
+
+    def _cause(self, steps: DurableRun, error: BaseException) -> BaseException:
+        """Return the error with which a run with steps ends. An interruption forgets none of their outcomes."""
+        cause = steps.behind(error)
+        if self.stopped is None and steps.misuse is None and self.interrupts(cause):
+            return steps.interrupt(cause)
+        return cause
+
     def _end_programs(self) -> None:
         """After a stop in a shared process, kill the subprocesses that the job waited for, and warn of other work."""
         if not isinstance(self.stopped, TimeLimitExceeded) or not self.leftovers.shares_process:
@@ -277,7 +316,11 @@ class Run(Execution):
         """Run the user's code, and return its result, which may be awaitable."""
         try:
             arguments = self.arguments
-            returned = self._call() if arguments is None else self.batch.function(**arguments)
+            try:
+                returned = self._call() if arguments is None else self.batch.function(**arguments)
+            except Exception as error:
+                self.wait_for_sigterm(error)
+                raise
             if returned is not None and hasattr(returned, "__await__"):
                 return self._awaited(returned)
             if self.made is not None or self.stopped is not None:
@@ -290,7 +333,7 @@ class Run(Execution):
             self._end_programs()
             if self.made is None or (steps := engine.steps_at_end(self.made)) is None:
                 raise
-            steps.end(cause := steps.behind(error), waits=not self.within_hooks)
+            steps.end(cause := self._cause(steps, error), waits=not self.within_hooks)
             if cause is not error:
                 raise cause from None
             raise
@@ -303,7 +346,11 @@ class Run(Execution):
     async def _awaited(self, returned: Awaitable[Any]) -> Any:
         engine.enter_task(self.made)
         try:
-            returned = await returned
+            try:
+                returned = await returned
+            except Exception as error:
+                await self.await_sigterm(error)
+                raise
             if self.made is not None or self.stopped is not None:
                 if (steps := engine.steps_at_end(self.context)) is not None:
                     await steps.areturned()
@@ -314,7 +361,7 @@ class Run(Execution):
             self._end_programs()
             if self.made is None or (steps := engine.steps_at_end(self.made)) is None:
                 raise
-            await steps.aend(cause := steps.behind(error), waits=not self.within_hooks)
+            await steps.aend(cause := self._cause(steps, error), waits=not self.within_hooks)
             if cause is not error:
                 raise cause from None
             raise
@@ -522,6 +569,11 @@ class Run(Execution):
         return ending._replace(error=_kind_of(steps.retried_error))
 
 
+def _has_sigterm() -> bool:
+    stop_signal = node_signal()
+    return stop_signal is not None and stop_signal.has_sigterm
+
+
 def _kind_of(error: BaseException) -> ErrorRecord:
     """Return only an error's type, which is all that outlier detection reports."""
     return error_record(type(error).__name__, "")
@@ -652,6 +704,8 @@ class Runs:
         if steps is not None and (left_s := steps.sleep_left_s()) is not None and only_sleeps(error):
             return Ending(EndKind.ASLEEP, snooze_s=left_s)
         ending = self._judge(run, error)
+        if isinstance(run.stopped, Interrupted) or (ending.result is None and run.interrupts(error)):
+            ending = _interrupted(ending.error)
         if steps is not None and ending.error is not None and (replayed := steps.replayed_failures):
             kind, message, trace = ending.error[:3]
             ending = ending._replace(error=error_record(kind, message, f"{trace}{describe_replayed(replayed)}\n"))
@@ -716,6 +770,13 @@ class Runs:
             return None
 
 
+def _interrupted(error: ErrorRecord | None) -> Ending:
+    """Return the outcome of a run that has failed after SIGTERM to all processes. It shows the job's own error."""
+    if error is None or error.kind == Interrupted.__name__:
+        return Ending(EndKind.INTERRUPTED, error)
+    return Ending(EndKind.INTERRUPTED, error_record(Interrupted.__name__, str(Interrupted(error)), error.traceback))
+
+
 def unfit(job: TakenJob, need: str, error: ErrorRecord) -> Ending:
     """Return the outcome of a job that does not fit this node's code, with the mark of nodes that meet `need`."""
     return Ending(EndKind.RAISED, error, permanent=True, result=mark(job.name, need).encode())
@@ -751,7 +812,8 @@ def _final_if_unsafe(run: Run, ending: Ending) -> Ending:
     message = error.message[:_MESSAGE_MAX]
     if why not in error.message:
         message = f"{message}; {why}" if message else why
-    return Ending(ending.kind, error._replace(message=message), permanent=True)
+    kind = EndKind.RAISED if ending.kind is EndKind.INTERRUPTED else ending.kind
+    return Ending(kind, error._replace(message=message), permanent=True)
 
 
 def describe(error: BaseException) -> ErrorRecord:

@@ -72,6 +72,11 @@ class Programs:
         return self._live([one for one, is_awaited in list(self._started.items()) if is_awaited])
 
     @property
+    def exit_statuses(self) -> list[int]:
+        """The statuses of those that have exited since the last one was started."""
+        return [one.returncode for one in list(self._started) if one.returncode is not None]
+
+    @property
     def are_dying(self) -> bool:
         """True while one that was killed still runs."""
         return bool(self._live(list(self._killed)))

@@ -11,14 +11,12 @@ from typing import TYPE_CHECKING, Final
 from callboard.backends.system import at_fork, known
 
 if TYPE_CHECKING:
-    from callboard.core.execution.stop_signal import StopSignal
+    from callboard.backends.executors.stop_signal import NodeStopSignal
 
-_NODE_STOP_S: Final = 5.0
-"""The time in which a node that got the signal too has begun to stop."""
 _POSIX: Final = known(signal, "pthread_sigmask", "SIG_BLOCK", "SIG_SETMASK")
 
 
-def leave_sigterm_to_node(stop_signal: StopSignal) -> None:
+def leave_sigterm_to_node(stop_signal: NodeStopSignal) -> None:
     """Go on after SIGTERM if the node stops, and else die of it. Programs and forks of jobs keep the default."""
     if "pthread_sigmask" not in _POSIX or signal.getsignal(signal.SIGTERM) is not signal.SIG_DFL:
         return
@@ -26,7 +24,8 @@ def leave_sigterm_to_node(stop_signal: StopSignal) -> None:
     forking = threading.local()
 
     def on_sigterm(*_: object) -> None:
-        if not stop_signal.seen(_NODE_STOP_S):
+        stop_signal.has_sigterm = True
+        if not stop_signal.is_sigterm_to_all():
             signal.signal(signal.SIGTERM, signal.SIG_DFL)
             signal.raise_signal(signal.SIGTERM)
 

@@ -4,19 +4,37 @@ from __future__ import annotations
 
 import os
 import signal
-from contextlib import closing
+from contextlib import closing, suppress
 from urllib.parse import urlsplit
 
 import pytest
 import servers
 from brokerkit import WAIT_S, Project
-from kit import family
+from kit import eventually, family
 from ownworkerkit import own_worker, sidecar_pid
 from servers.proxy import Proxy, through
 
 pytestmark = pytest.mark.slow
 LINKS = "link=note.si('ship'), link_error=note.si('refund')"
 DROPPED = "its result and its callbacks are dropped"
+PROGRAMS = """
+import subprocess
+
+def convert():
+    if not os.path.exists("deployed"):
+        try:
+            subprocess.run("echo $$ >> programs; exec sleep 100", shell=True, check=True)
+        finally:
+            record("died")
+    record("converted")
+    return "video"
+
+convert_late = app.task(convert, name="convert_late", acks_late=True)
+convert_early = app.task(convert, name="convert_early")
+convert_retried = app.task(
+    convert, name="convert_retried", acks_late=True, autoretry_for=[Exception], default_retry_delay=0
+)
+"""
 ENDINGS = """
 class InContext(app.Task):
     def __call__(self, *args):
@@ -146,6 +164,37 @@ def test_sigterm_to_all_processes_is_a_warm_shutdown(shop):
         assert worker.wait(WAIT_S) == 0
     assert [shop.queue.job(one).state for one in ids] == ["completed"] * 2
     assert "callboard: " not in worker.log
+
+
+@pytest.mark.parametrize("pool", ["prefork", "threads", "node"])
+@pytest.mark.parametrize("programs_first", [False, True])
+def test_an_acks_late_task_whose_program_got_sigterm_too_runs_again(shop, pool, programs_first):
+    shop.append(PROGRAMS)
+    (programs := shop.folder / "programs").touch()
+    node = shop.worker("--queue=celery:3", "--stop-grace", "60")
+    with node if pool == "node" else own_worker(shop, "-P", pool, "-c", "3") as worker:
+        process = worker.process if pool == "node" else worker
+        late, early, retried = shop(
+            f"[convert_late.apply_async({LINKS}), convert_early.delay(), convert_retried.delay()]"
+        )
+        eventually(lambda: len(programs.read_text().split()) == 3, WAIT_S, "the programs run")
+        (shop.folder / "deployed").touch()
+        pids = family(process.pid)
+        if programs_first:
+            terminate(map(int, programs.read_text().split()))
+            shop.wait_line("died", 3)
+        terminate(pids)
+        assert process.wait(WAIT_S) == 0
+    with own_worker(shop, "-P", "solo"):
+        assert [shop.outcome(one) for one in (late, early, retried)] == ["video", "CalledProcessError", "video"]
+        shop.wait_line("ship")
+    assert [line for line in shop.ledger if line in ("converted", "refund")] == ["converted"] * 2
+
+
+def terminate(pids):
+    for pid in pids:
+        with suppress(ProcessLookupError):
+            os.kill(pid, signal.SIGTERM)
 
 
 def test_sigterm_to_one_process_still_ends_its_task(shop):

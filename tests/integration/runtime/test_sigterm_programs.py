@@ -1,0 +1,229 @@
+"""G13: SIGTERM to every process ends the programs of jobs. The runs that fail of it cost nothing."""
+
+import os
+import signal
+from contextlib import suppress
+
+import pytest
+from clikit import Place
+from kit import eventually, family
+
+pytestmark = pytest.mark.slow
+WAIT_S = 60
+APP = """
+import asyncio, multiprocessing, os, pathlib, subprocess, time
+from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
+import callboard
+
+
+def record(line):
+    with open("ledger", "a") as ledger:
+        ledger.write(f"{line}\\n")
+
+
+def command(name):
+    return ["true"] if os.path.exists("deployed") else ["sh", "-c", "echo $$ >> programs; exec sleep 100", name]
+
+
+def convert(name):
+    try:
+        subprocess.run(command(name), check=True)
+    except subprocess.CalledProcessError:
+        record(f"{name} failed")
+        raise
+
+
+async def aconvert(name):
+    if await (await asyncio.create_subprocess_exec(*command(name))).wait():
+        record(f"{name} failed")
+        raise RuntimeError("no video")
+
+
+def compute():
+    if not os.path.exists("deployed"):
+        with open("programs", "a") as programs:
+            programs.write(f"{os.getpid()}\\n")
+        time.sleep(100)
+
+
+def job(function=None, **options):
+    if function is None:
+        return lambda function: job(function, **options)
+    return callboard.job(name=function.__name__, **{"max_attempts": 1, **options})(function)
+
+
+@job
+def plain():
+    convert("plain")
+
+
+@job
+async def awaiting():
+    await aconvert("awaiting")
+
+
+@job
+def permanent():
+    if subprocess.run(command("permanent")).returncode:
+        record("permanent failed")
+        raise callboard.PermanentError("no video")
+
+
+@job
+def pool():
+    with ProcessPoolExecutor(1, multiprocessing.get_context("fork")) as processes:
+        if error := processes.submit(compute).exception():
+            record("pool failed")
+            raise error
+
+
+@job
+def threads():
+    with ThreadPoolExecutor() as helpers:
+        helpers.submit(convert, "threads").result()
+
+
+@job
+def refund():
+    record("refund")
+
+
+@job
+def saga():
+    run = callboard.current_job()
+    run.compensate("refund", refund.bind())
+    run.step("charge", record, "charge")
+    run.step("convert", convert, "saga")
+
+
+@callboard.step(max_attempts=1)
+def convert_once():
+    convert("fallback")
+
+
+@job
+def fallback():
+    run = callboard.current_job()
+    try:
+        run.step("outer", lambda: run.step("convert", convert_once))
+    except Exception:
+        record("handler")
+        run.step("refund", record, "refund")
+        raise
+    finally:
+        run.step("unlock", record, "unlock")
+
+
+@job
+async def async_steps():
+    run = callboard.current_job()
+    try:
+        await asyncio.gather(run.astep("convert", aconvert, "async_steps"), run.astep("other", asyncio.sleep, 0))
+    except Exception:
+        await run.astep("refund", record, "refund")
+
+
+def decline():
+    record("declined")
+    raise ValueError("declined")
+
+
+@job
+def own_saga():
+    run = callboard.current_job()
+    try:
+        run.step("ship", decline)
+    except ValueError:
+        run.step("apologise", len, "")
+        convert("own_saga")
+
+
+@callboard.batched(size=1)
+def convert_many(names):
+    return [convert(name) for name in names]
+
+
+@job
+def batched():
+    convert_many("batched")
+
+
+@job(at_most_once=True)
+def once():
+    convert("once")
+
+
+@job
+def own_error():
+    record("own_error runs")
+    while not callboard.current_job().stopping:
+        time.sleep(0.01)
+    subprocess.run(["false"], check=True)
+"""
+INTERRUPTED = [
+    "plain",
+    "awaiting",
+    "permanent",
+    "pool",
+    "threads",
+    "saga",
+    "fallback",
+    "async_steps",
+    "own_saga",
+    "batched",
+]
+
+
+def lines(path):
+    return path.read_text().splitlines() if path.exists() else []
+
+
+def terminate(pids):
+    for pid in pids:
+        with suppress(ProcessLookupError):
+            os.kill(int(pid), signal.SIGTERM)
+
+
+@pytest.fixture
+def place(tmp_path):
+    place = Place(tmp_path)
+    (tmp_path / "shop.py").write_text(APP)
+    return place
+
+
+@pytest.mark.parametrize("programs_first", [False, True])
+@pytest.mark.parametrize("executor", ["process", "thread", "asyncio"])
+def test_a_run_whose_program_got_sigterm_too_costs_no_attempt(place, tmp_path, executor, programs_first):
+    ledger, programs = tmp_path / "ledger", tmp_path / "programs"
+    flags = "--executor", executor, "--queue=default:11"
+    with place.node(*flags) as node:
+        ids = {name: place.client.push_named(name, {}) for name in INTERRUPTED}
+        once = place.client.push_named("once", {}, at_most_once=True)
+        eventually(lambda: len(lines(programs)) == len(ids) + 1, WAIT_S, "the programs run")
+        (tmp_path / "deployed").touch()
+        pids = family(node.process.pid)
+        if programs_first:
+            terminate(lines(programs))
+            eventually(lambda: "saga failed" in lines(ledger), WAIT_S, "a job has seen its program die")
+        terminate(pids)
+        node.wait()
+    queue = place.client.queue
+    assert {name: queue.job(one).state for name, one in ids.items()} == dict.fromkeys(ids, "ready")
+    errors = {event["job"]: event["error"] for event in node.events if event["event"] == "job.interrupted"}
+    assert errors.keys() == set(ids.values())
+    assert all("CalledProcessError" in errors[ids[name]] for name in ("plain", "saga"))
+    assert queue.job(once).error.startswith("Command ")
+    with place.node(*flags):
+        for job_id in ids.values():
+            queue.result(job_id, timeout=WAIT_S)
+    assert sorted(line for line in lines(ledger) if not line.endswith(" failed")) == ["charge", "declined", "unlock"]
+
+
+def test_a_failure_counts_if_the_jobs_process_got_no_sigterm(place, tmp_path):
+    with place.node("--queue=default:2") as node:
+        killed, own = (place.client.push_named(name, {}) for name in ("plain", "own_error"))
+        terminate(eventually(lambda: lines(tmp_path / "programs"), WAIT_S, "the program runs"))
+        node.wait_event("job.failed")
+        eventually(lambda: "own_error runs" in lines(tmp_path / "ledger"), WAIT_S, "the other job runs")
+        assert node.stop() == 0
+    assert [place.client.queue.job(one).state for one in (killed, own)] == ["failed"] * 2
