@@ -90,6 +90,13 @@ class SidecarConsumer(Consumer):  # type: ignore[misc]  # Celery has no types
         if self._bridge is not None:
             self._bridge.changed()
 
+    def apply_eta_task(self, task: Any) -> None:
+        """Grow the pool for a task whose ETA has come. Celery's event loop would do so only every 30 seconds."""
+        if self.hub and (autoscaler := getattr(self.controller, "autoscaler", None)):
+            state.task_reserved(task)  # the autoscaler counts these
+            autoscaler.maybe_scale(task)
+        super().apply_eta_task(task)
+
     def shutdown(self) -> None:
         """Leave the cluster, after the pool has stopped."""
         try:

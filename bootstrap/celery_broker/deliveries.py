@@ -93,7 +93,7 @@ class Delivery:
         self._process, self._consumer, self._on_end = process, process.worker.consumer, on_end
         name, options = sidecar.spec.tasks[run.name]
         self._task, self._options = self._consumer.app.tasks[name], TaskOptions(*options)
-        self._has_ended = self._is_cancelled = False
+        self._has_ended = self._is_cancelled = self._is_waiting = False
         self._requeued_id = ""
         self._retry: Any = None
 
@@ -157,6 +157,14 @@ class Delivery:
         except (exceptions.InvalidTaskError, ContentDisallowed) as error:
             signals.task_rejected.send(sender=consumer, message=message, exc=error)
             raise
+        if self.request is None and not (self._has_ended or self.is_buffered):  # for its ETA, or for the pool to grow
+            self._set_waiting(is_waiting=True)
+        if self._is_waiting and self.request is not None:  # Celery's timer may be a thread, and just have started it
+            self._set_waiting(is_waiting=False)
+
+    def _set_waiting(self, *, is_waiting: bool) -> None:
+        self.sidecar.send_now("waiting", self.run.number, is_waiting)
+        self._is_waiting = is_waiting
 
     def _new_request(self) -> Any:
         consumer = self._consumer
@@ -205,6 +213,8 @@ class Delivery:
             state.task_ready(request)
             raise exceptions.TaskRevokedError(request.id)
         self.request = request
+        if self._is_waiting:
+            self._set_waiting(is_waiting=False)
         for name, callback in (
             ("accept_callback", self._accepted),
             ("callback", self._returned),

@@ -47,6 +47,7 @@ _BLOCKED: Final = "WorkerBlocked: Celery's worker takes no task, since it is fro
 class _Sent(NamedTuple):
     job: TakenJob
     sent_s: float
+    is_waiting: bool = False  # in the worker, which has not given it to its pool
 
 
 class CeleryExecutor:
@@ -198,8 +199,8 @@ class CeleryExecutor:
             pid = self._spec.pid
             return tuple(
                 RunningJob(job.token, job.id, job.name, pid, sent_s)
-                for number, (job, sent_s) in self._running.items()
-                if number not in self._unread
+                for number, (job, sent_s, is_waiting) in self._running.items()
+                if number not in self._unread and not is_waiting
             )
 
     def abandon(self) -> int:
@@ -248,6 +249,12 @@ class CeleryExecutor:
                 self._last_start_s = self._clock.boot_s()
                 if self._last_start_s < run.sent_boot_s + _ACCEPT_S:
                     self._accept_s = _ACCEPT_S
+
+    def set_waiting(self, number: int, *, is_waiting: bool) -> None:
+        """Record that a run waits in the worker, so that the worker's death does not lose it, or that it now starts."""
+        with self._lock:
+            if (sent := self._running.get(number)) is not None:
+                self._running[number] = _Sent(sent.job, self._clock.boot_s(), is_waiting)
 
     def release_overdue(self, read_until_boot_s: float) -> None:
         """Release the jobs of a blocked worker. All that it has sent until this time must have been reported."""
@@ -381,7 +388,8 @@ class CeleryExecutor:
 
     def _end_sent(self, kind: EndKind, error: ErrorRecord | None) -> None:
         for sent in self._running.values():
-            self._report(RunEnd(sent.job.token, kind, error))
+            token = sent.job.token
+            self._report(RunEnd(token, EndKind.NOT_STARTED) if sent.is_waiting else RunEnd(token, kind, error))
         for sent in self._buffered.values():
             self._report(RunEnd(sent.job.token, EndKind.NOT_STARTED))
         self._running.clear()

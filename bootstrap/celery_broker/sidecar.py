@@ -84,6 +84,11 @@ class Sidecar:
         self._unsent.append(pack(*message))
         self._flush(blocking=False)
 
+    def send_now(self, *message: object) -> None:
+        """Send, and return only once the message is written."""
+        self._unsent.append(pack(*message))
+        self._flush(blocking=True)
+
     def _flush(self, *, blocking: bool) -> None:
         while (blocking or self._unsent) and self._lock.acquire(blocking):
             blocking = False
@@ -102,8 +107,7 @@ class Sidecar:
         before_s = boot_ns() / NS
         if run.is_overdue(self._last_start_s, before_s):
             return False
-        self._unsent.append(pack("started", run.number))
-        self._flush(blocking=True)
+        self.send_now("started", run.number)
         if self._has_ended or run.is_overdue(self._last_start_s, boot_ns() / NS):
             return False
         self._last_start_s = before_s

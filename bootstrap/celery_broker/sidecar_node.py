@@ -257,6 +257,8 @@ class SidecarNode(Node):
         match message:
             case ["started", number]:
                 self._host.current.started(number)
+            case ["waiting", number, is_waiting]:
+                self._host.current.set_waiting(number, is_waiting=is_waiting)
             case ["spec", fields]:
                 self._host.set_spec(spec := WorkerSpec(*fields))
                 self.specs = self._host.start()

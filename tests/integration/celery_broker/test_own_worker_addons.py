@@ -167,6 +167,44 @@ def test_embedded_beat_autoscale_and_shutdown(shop):
         assert worker.wait(WAIT_S) == 0
 
 
+def test_autoscale_grows_the_pool_for_tasks_with_a_countdown(shop):
+    shop.env["AUTOSCALE_KEEPALIVE"] = "3600"  # Celery's own timer
+    shop.append(
+        "import datetime\n"
+        "@signals.task_received.connect\n"
+        "def due_soon(request, **_):  # so that it waits for Celery's timer, however late it arrives\n"
+        "    request._eta = app.now() + datetime.timedelta(seconds=0.5)"
+    )
+    with own_worker(shop, "--autoscale", "3,1"):
+        shop("[early.apply_async(['long'], countdown=0.1) for _ in range(3)]")
+        shop.wait_line("long", 3)
+        shop.release("long")
+
+
+def test_a_killed_worker_loses_no_task_that_waited_for_its_pool_to_grow(shop):
+    shop.append(
+        "from celery.worker.autoscale import Autoscaler\n"
+        "from celery.worker.control import control_command\n"
+        "class Frugal(Autoscaler):\n"
+        "    def scale_up(self, n): pass\n"
+        "@control_command()\n"
+        "def mark(state): record('marked')"
+    )
+    shop.configure(worker_autoscaler="broker_app:Frugal")
+    with own_worker(shop, "--autoscale", "3,1") as worker:
+        ids = shop("[early.delay('long') for _ in range(3)]")
+        worker.wait_text("] received", 3)
+        shop.wait_line("long")
+        shop("app.control.broadcast('mark')")  # its loop has then finished with the last task
+        shop.wait_line("marked")
+        worker.kill()
+        worker.wait()
+    shop.release("long")
+    with own_worker(shop, "-P", "solo", name="w2@shop"):
+        assert [shop.outcome(one) for one in ids[1:]] == ["long"] * 2
+    assert shop.ledger.count("long") == 3
+
+
 def test_each_live_worker_gets_a_task_of_a_broadcast_queue(shop):
     shop.append("from kombu.common import Broadcast\napp.conf.task_queues = [Broadcast('all')]")
     with own_worker(shop, "-P", "solo"):
