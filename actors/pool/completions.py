@@ -25,12 +25,14 @@ class CompletionBuffer:
         wake_progress: Callable[[], object],
         wake_readiness: Callable[[], object],
         log_event: Callable[[str, int, Token | None, dict[str, Any]], None],
+        set_lost_waiting: Callable[[int], None] = lambda _jobs: None,
     ) -> None:
         """Start empty. The `wake` functions notify the Worker; `log_event` logs an event."""
         self._wake = wake
         self._wake_progress = wake_progress
         self._wake_readiness = wake_readiness
         self._log_event = log_event
+        self._set_lost_waiting = set_lost_waiting
         self._lock = threading.Lock()
         self._completed: list[TokenRange] = []
         self._others: list[RunEnd] = []
@@ -57,6 +59,11 @@ class CompletionBuffer:
 
     def on_readiness(self) -> None:
         """Have the Worker report its capacity. Called on the executor's thread."""
+        self._wake_readiness()
+
+    def on_lost_waiting(self, jobs: int) -> None:
+        """Have the Worker ask for so many more jobs. Called on the executor's thread."""
+        self._set_lost_waiting(jobs)
         self._wake_readiness()
 
     def on_events(self, events: Sequence[ChildEvent]) -> None:

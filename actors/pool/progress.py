@@ -90,6 +90,7 @@ class JobReports(Component):
             actor.callback_for(self.name, ProgressDue()),
             actor.callback_for(self.name, ReadinessChanged()),
             self._log_event,
+            pool.set_lost_waiting,
         )
         self._reported_s = -PROGRESS_S
         self._reporting = False

@@ -60,6 +60,7 @@ class WorkerPool:
         self.meter = parts.meters.setdefault(name, Meter()) if parts.metered else None
         self.minutes = PoolMinutes(parts, name, pool.name, self.held, self.meter)
         self.take_error = ""
+        self.lost_waiting = 0  # lost jobs that wait for an extra process, and meanwhile need no slot
         self.stopping = False
         self.stopped = False  # its worker processes have exited
 
@@ -83,9 +84,14 @@ class WorkerPool:
             del self.begun[token]  # last, so that `JobReports` always finds it in one of the two
         return bool(begun)
 
+    def set_lost_waiting(self, jobs: int) -> None:
+        """Store the executor's count. Called on its thread."""
+        self.lost_waiting = jobs
+
     def busy(self) -> int:
         """Count the jobs that have or await a slot. The store also counts prefetched jobs and unconfirmed outcomes."""
-        return len(self.held) - len(self.outbox) - self.starts.prefetched
+        busy = len(self.held) - len(self.outbox) - self.starts.prefetched
+        return max(busy - self.lost_waiting, 0) if self.lost_waiting else busy
 
     def flush(self) -> None:
         """Send the next batch of outcomes, unless one is in flight."""
@@ -218,6 +224,8 @@ class PoolCapacity(Component):
         capacity = 0 if pool.stopping else pool.executor.capacity(self._wanted_s())
         if limit is not None:
             capacity = min(capacity, self._ready + limit)
+        if capacity:
+            capacity += pool.lost_waiting
         slots = 0 if pool.stopping else self.slots  # so the store knows, even if the node is killed mid-stop
         last = self._reported
         if (

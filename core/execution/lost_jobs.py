@@ -3,8 +3,9 @@
 A job that was lost with a process or a node may have killed it. It runs again in an extra process, so that it can't
 take the pool's other jobs with it, and its own death shows the cause. It still takes one of the pool's slots.
 
-Each is a copy of the app, so a setting bounds their number. Further lost jobs share them: waiting for one, they would
-fill the pool and stop it. Only a job whose next loss is its last waits for an empty one. A node has one such at most.
+Each is a copy of the app, so a setting bounds their number. Jobs that were lost with a process of this pool take turns,
+as one of them has killed it. So does a job whose next loss is its last. Others share: a node seldom dies of a job, and
+an extra process would not protect them from one that kills a node.
 """
 
 from __future__ import annotations
@@ -19,6 +20,8 @@ if TYPE_CHECKING:
 
 EXTRA_PROCESSES: Final = 1
 """The default for the most extra processes of a pool."""
+TURNS_MAX_S: Final = 60.0
+"""The time after a crash for which its jobs take turns. Without it, one long job would hold up the rest."""
 
 
 class Extra(NamedTuple):
@@ -45,13 +48,13 @@ def extras_allowed(slots: int, extra_processes: int) -> int:
     return min(slots, extra_processes) if slots > 1 else 0
 
 
-def extra_for(losses: int, extras: Sequence[Extra], allowed: int) -> int | NoExtra:
+def extra_for(losses: int, extras: Sequence[Extra], allowed: int, *, takes_turns: bool = False) -> int | NoExtra:
     """Return the index of the extra process for a job with these losses. `allowed` is 0 if none can be forked."""
     needs_own = isolated(losses)
     empty = [index for index, extra in enumerate(extras) if extra.is_ready and not extra.jobs]
     if empty:
         return empty[0]
-    if not all(extra.is_ready for extra in extras) or (allowed and (needs_own or len(extras) < allowed)):
+    if not all(extra.is_ready for extra in extras) or (allowed and (needs_own or takes_turns or len(extras) < allowed)):
         return NoExtra.NOT_YET
     shared = [(extra.jobs, index) for index, extra in enumerate(extras) if extra.jobs and not extra.is_alone]
     return min(shared)[1] if shared and not needs_own else NoExtra.UNAVAILABLE

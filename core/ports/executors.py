@@ -31,6 +31,10 @@ class ExecutorEvents(Protocol):
         """Receive notice that the number of ready slots has changed."""
         ...
 
+    def on_lost_waiting(self, jobs: int) -> None:
+        """Receive the number of lost jobs that wait for their turn in an extra process. They leave their slots free."""
+        ...
+
     def on_events(self, events: Sequence[ChildEvent]) -> None:
         """Receive job output, progress, and reports of worker processes that started, were recycled, killed or died."""
         ...

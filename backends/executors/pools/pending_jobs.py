@@ -120,9 +120,9 @@ class PendingJobs:
         return bool(self._plain or (self._suspects and not suspect))
 
     @property
-    def next_losses(self) -> int:
-        """The losses of the next suspect, or 0 if there is none."""
-        return self._suspects[0].job.losses if self._suspects else 0
+    def next_suspect(self) -> TakenJob | None:
+        """The suspect that starts next, if there is one."""
+        return self._suspects[0].job if self._suspects else None
 
     def count_lost(self) -> int:
         """Count the lost jobs."""

@@ -15,7 +15,7 @@ from callboard.core.codec import FRAME_MAX_BYTES
 from callboard.core.error_record import RECORD_MAX_BYTES, error_record
 from callboard.core.errors import CodecError
 from callboard.core.execution.crash_report import crash_traceback
-from callboard.core.execution.lost_jobs import NoExtra, extra_for
+from callboard.core.execution.lost_jobs import TURNS_MAX_S, NoExtra, extra_for
 from callboard.core.execution.placement import UNKNOWN, leave_slots, place
 from callboard.core.execution.prefetch import Expectations
 from callboard.core.execution.process_death import death_outcomes, may_be_a_stop
@@ -68,6 +68,7 @@ class PoolJobs:
         self.unsettled: dict[Token, RunEnd] = {}
         self.expectations = Expectations()
         self._pending = PendingJobs()
+        self._turns_until_s: dict[str, float] = {}  # by the ids of the jobs that were lost with a process here
         self._withheld: list[Token] = []
         self._withdrawn: frozenset[Token] = frozenset()
         self._key_holders: frozenset[Token] = frozenset()
@@ -174,15 +175,24 @@ class PoolJobs:
 
     def _extra_for_next(self, links: Sequence[ProcessLink]) -> ProcessLink | NoExtra:
         """Return the extra process for the next suspect."""
-        if not (losses := self._pending.next_losses):
+        if (job := self._pending.next_suspect) is None:
             return NoExtra.UNAVAILABLE
         extras = extras_among(links)
-        found = extra_for(losses, list(extras.values()), self.extras_allowed)
+        found = extra_for(
+            job.losses, list(extras.values()), self.extras_allowed, takes_turns=job.id in self._turns_until_s
+        )
         return found if isinstance(found, NoExtra) else list(extras)[found]
 
     def count_lost(self) -> int:
         """Count the pending lost jobs."""
         return self._pending.count_lost()
+
+    def check_turns(self, now_s: float) -> int:
+        """Let lost jobs share an extra process once their time for turns is over. Return how many still wait."""
+        if self._turns_until_s:
+            self._turns_until_s = {job_id: end_s for job_id, end_s in self._turns_until_s.items() if now_s < end_s}
+        job = self._pending.next_suspect
+        return self.count_lost() if self.extras_allowed and job and job.id in self._turns_until_s else 0
 
     def admit(
         self,
@@ -323,6 +333,8 @@ class PoolJobs:
             duration_s = max(now_s - starts.get(index, now_s), 0.0)
             error = _death_error(kind, how, entries[index].piece.timeout_s, link.memory.steps_of(index), stack)
             end = RunEnd(entries[index].token, kind, error, duration_s=duration_s)
+            if kind is EndKind.NEIGHBOUR_DIED or (kind is EndKind.CHILD_DIED and link.is_extra):
+                self._turns_until_s[entries[index].job.id] = now_s + TURNS_MAX_S
             if maybe_stop and kind is EndKind.CHILD_DIED:
                 self.unsettled[end.token] = end
             else:

@@ -40,6 +40,7 @@ class Recorder:
         self.doubled: list[Token] = []
         self.runs = []
         self.events = []
+        self.lost_waiting = 0
         self.reserved = []
         self.changed = threading.Condition()
 
@@ -56,6 +57,10 @@ class Recorder:
         with self.changed:
             self.reserved += tokens
             self.changed.notify_all()
+
+    def on_lost_waiting(self, jobs):
+        self.lost_waiting = jobs
+        self.on_readiness()
 
     def on_readiness(self):
         with self.changed:

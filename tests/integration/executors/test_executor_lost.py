@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import pytest
-from executor_kit import lasting_hosts, pids, running
+from executor_kit import id_of, lasting_hosts, pids, running
 from kit import eventually
 
+from callboard.core.execution.lost_jobs import TURNS_MAX_S
 from callboard.core.execution.runs import EndKind
 
 ONE_PROCESS = """
@@ -87,7 +88,7 @@ def test_jobs_in_extra_processes_take_slots_of_the_pool(rig, tmp_path):
     assert rig.kinds(tokens + more) == [EndKind.COMPLETED] * 4
 
 
-def test_by_default_lost_jobs_share_one_process_and_a_job_with_two_losses_waits_for_it(kind, tmp_path):
+def test_by_default_jobs_of_a_lost_node_share_one_process_and_a_job_with_two_losses_waits_for_it(kind, tmp_path):
     with running(kind, 4) as rig:
         tokens, (first, second) = start_blocked(rig, tmp_path, 1, 1)
         assert first == second
@@ -99,6 +100,27 @@ def test_by_default_lost_jobs_share_one_process_and_a_job_with_two_losses_waits_
         (tmp_path / "go").touch()
         admit(rig, last)
         assert rig.kinds([*tokens, last]) == [EndKind.COMPLETED] * 3
+
+
+def test_jobs_of_a_crash_take_turns_for_a_limited_time(kind, tmp_path):
+    with running(kind, 4) as rig:
+        crashed, _ = start_blocked(rig, tmp_path, 0, 0)
+        rig.run("kills_itself")
+        assert rig.kinds(crashed) == [EndKind.NEIGHBOUR_DIED] * 2
+        first, second = rig.submit(
+            *(rig.job("gate", path=str(tmp_path / "go"), losses=1)._replace(id=id_of(one)) for one in crashed)
+        )
+        admit(rig, first)
+        rig.recorder.wait(lambda recorder: recorder.lost_waiting == 1, "the second waits")
+        eventually(lambda: not any(link.work.kept.suspect for link in rig.pool.processes.links), 20, "none is on trial")
+        assert rig.run("nothing").kind is EndKind.COMPLETED
+        assert second not in rig.recorder.reserved
+        with rig.pool.lock:
+            rig.pool.jobs.check_turns(rig.pool.host.clock.boot_s() + TURNS_MAX_S)
+        admit(rig, second)
+        rig.recorder.wait(lambda recorder: recorder.lost_waiting == 0, "none waits")
+        (tmp_path / "go").touch()
+        assert rig.kinds([first, second]) == [EndKind.COMPLETED] * 2
 
 
 def test_without_extra_processes_lost_jobs_run_in_the_pools_own(kind, tmp_path):

@@ -32,6 +32,14 @@ def test_process_of_a_lost_job(losses, extras, allowed, found):
     assert extra_for(losses, extras, allowed) == found
 
 
+@pytest.mark.parametrize(
+    ("extras", "allowed", "found"),
+    [([BUSY], 1, NoExtra.NOT_YET), ([BUSY, EMPTY], 2, 1), ([BUSY], 0, 0), ([], 0, NoExtra.UNAVAILABLE)],
+)
+def test_job_that_takes_turns_waits_for_an_empty_process_if_one_can_be_had(extras, allowed, found):
+    assert extra_for(1, extras, allowed, takes_turns=True) == found
+
+
 def test_processes_are_forked_together_up_to_the_bound_and_end_when_no_job_waits():
     assert extras_missing(3, [BUSY, STARTING], 8) == 2
     assert extras_missing(100, [BUSY], 8) == 7
