@@ -12,6 +12,7 @@ from callboard.actors.pool.recalls import Recalls
 from callboard.core.execution.prefetch import Supply
 from callboard.core.execution.runs import EndKind, RunEnd
 from callboard.core.messages import AskStatus, CancelJobs, Freed, NodeStatus, Refused, Scale
+from callboard.core.monitoring.work_tally import Stopwatch
 from callboard.core.records import CancelResult, Desired, JobState, Token
 
 
@@ -231,14 +232,16 @@ def test_job_does_not_expire_early_after_the_stores_clock_has_stepped_back(bench
             raise RuntimeError(RunEnd(job.token, EndKind.NOT_STARTED))
 
     bench.handler = expire_as_a_process_would
+    compared, compare_clocks = threading.Event(), Stopwatch.compare_clocks
+    monkeypatch.setattr(Stopwatch, "compare_clocks", lambda *reading: compare_clocks(*reading) or compared.set())
+    monkeypatch.setattr("callboard.actors.worker.to_next_minute_s", lambda _: 600.0)  # each minute has a reading, too
     bench.node()
-    bench.push(1, prefix="before")
-    bench.wait_completed(1)
+    assert compared.wait(10), "the reading at the pool's start must not be the one that sees the step"
     now_ms = bench.store._now_ms
     monkeypatch.setattr(bench.store, "_now_ms", lambda: now_ms() - 3_600_000)
     bench.push(1, expires_s=600.0)
-    bench.wait_completed(2)
-    assert len(bench.runs) <= 3, "it is handed back once"
+    bench.wait_completed(1)
+    assert [job.id for job in bench.runs] == ["j0"]
 
 
 def test_pool_with_enough_jobs_does_not_report_each_completion_to_the_leader(bench):

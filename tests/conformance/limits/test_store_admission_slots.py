@@ -166,6 +166,15 @@ def test_a_tenants_backlog_under_a_key_holds_up_no_other_tenant(rig: Rig):
     assert cluster.run(4).count("q") + cluster.started[0].count("q") == 2
 
 
+@pytest.mark.smoke("memory")
+def test_a_keys_next_slot_goes_to_its_least_served_list(rig: Rig):
+    rig.store.set_key("api", KeyLimit(running=2))
+    cluster = Cluster(rig, q=1)
+    cluster.push("noisy", 8, key="api")
+    cluster.push("quiet", tenant="quiet", key="api")
+    assert "q" in cluster.run(3), "the noisy list has waited longer, but has had three turns by then"
+
+
 def test_tenants_keep_their_queues_share_of_a_pool(rig: Rig):
     cluster = Cluster(rig, p_q=1)
     cluster.push("plain", 20, queue="p")

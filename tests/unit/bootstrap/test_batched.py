@@ -118,7 +118,14 @@ def test_an_error_of_the_whole_batch_is_copied_for_each_caller(together, error, 
 
 @pytest.mark.parametrize(
     ("returned", "named"),
-    [([1], "a list of 1"), ([1, 2, 3], "a list of 3"), (None, "None"), ("ab", "type str"), ({1: 1, 2: 2}, "type dict")],
+    [
+        ([1], "a list of 1"),
+        ([1, 2, 3], "a list of 3"),
+        (None, "None"),
+        ("ab", "type str"),
+        ({1: 1, 2: 2}, "type dict"),
+        (iter([1, 2]), "an iterator (list_iterator)"),
+    ],
 )
 def test_a_result_that_does_not_fit_fails_every_caller(together, returned, named):
     for error in together(lambda _items: returned, [1, 2]):

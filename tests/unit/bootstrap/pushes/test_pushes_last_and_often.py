@@ -80,6 +80,7 @@ def test_a_job_with_a_cron_line_is_not_debounced():
 @pytest.mark.parametrize(
     ("line", "period_s", "words"),
     [
+        ("@every 1s", 1, "Every second"),
         ("@every 30s", 30, "Every 30 seconds"),
         (" @EVERY  90m", 5_400, "Every 90 minutes"),
         ("@every 1h", 3_600, "Every hour"),
