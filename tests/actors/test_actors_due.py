@@ -1,8 +1,10 @@
-"""Short delays are exact: a job that is due soon notifies the leader, which polls at its due time."""
+"""A job that is due soon notifies the leader, which polls at its due time.
+
+How exact that is shows in virtual time: see test_sim_days.py.
+"""
 
 from __future__ import annotations
 
-import statistics
 import threading
 import time
 
@@ -14,9 +16,8 @@ from callboard.core.messages import PushJobs
 from callboard.core.records import NewJob
 
 DELAY_S = 0.3
-TIMES = 7
-LATE_S = 0.1
-"""Half of what the leader's poll alone would be late on average, at least."""
+TIMES = 3
+ROUNDING_S = 0.005
 
 
 class Starts:
@@ -24,12 +25,13 @@ class Starts:
 
     def __init__(self, bench, *, fails_first=False):
         self.times, self.changed, self.fails_first = {}, threading.Condition(), fails_first
+        self.clock = bench.clock
         bench.handler = self
 
     def __call__(self, job):
         with self.changed:
             runs = self.times.setdefault(job.id, [])
-            runs.append(time.monotonic())
+            runs.append(self.clock.boot_s())
             self.changed.notify_all()
             first = len(runs) == 1
         if first and self.fails_first:
@@ -43,61 +45,41 @@ class Starts:
 
 @pytest.fixture
 def idle(bench):
-    """A leader whose polls are far apart, and that has found nothing to do."""
-    node = bench.node(lease_ttl_s=6.0, session_ttl_s=6.0)
+    """A leader that has found nothing to do, and whose next poll comes after any test's deadline."""
+    node = bench.node(lease_ttl_s=600.0, session_ttl_s=600.0, config={"due_poll_s": 60.0, "check_sessions_s": 60.0})
     bench.push(1, prefix="warm")
     bench.wait_completed(1)
     return node
 
 
-def late_s(push, starts):
-    """By how much jobs began late that were pushed one after the other, the median."""
-    late = []
-    for number in range(TIMES):
-        pushed_s = time.monotonic()
-        push(f"due{number}")
-        late.append(starts.of(f"due{number}") - pushed_s - DELAY_S)
-        time.sleep(0.037 * number)  # not in step with the leader's polls
-    assert min(late) > -0.005  # never early
-    return statistics.median(late)
-
-
-def test_a_job_with_a_short_delay_that_a_node_was_asked_to_push_runs_in_time(bench, idle):
+def test_a_job_with_a_short_delay_that_a_node_was_asked_to_push_needs_no_poll(bench, idle):
     starts = Starts(bench)
-
-    def push(job_id):
-        idle.tell("dispatcher", PushJobs((NewJob(job_id, "work", "default", b"", delay_s=DELAY_S),)))
-
-    assert late_s(push, starts) < LATE_S
+    for number in range(TIMES):
+        pushed_s = bench.clock.boot_s()
+        idle.tell("dispatcher", PushJobs((NewJob(f"due{number}", "work", "default", b"", delay_s=DELAY_S),)))
+        assert starts.of(f"due{number}") > pushed_s + DELAY_S - ROUNDING_S
 
 
 @pytest.mark.usefixtures("idle")
-def test_a_short_backoff_is_exact(bench):
+def test_a_short_backoff_needs_no_poll(bench):
     starts = Starts(bench, fails_first=True)
-    late = []
     for number in range(TIMES):
         bench.push(1, prefix=f"again{number}-", max_attempts=2)
-        failed_s = starts.of(f"again{number}-0")
-        late.append(starts.of(f"again{number}-0", 1) - failed_s - DELAY_S)
-        time.sleep(0.037 * number)  # as above
-    assert min(late) > -0.005
-    assert statistics.median(late) < LATE_S
+        assert starts.of(f"again{number}-0", 1) > starts.of(f"again{number}-0") + DELAY_S - ROUNDING_S
 
 
 @pytest.mark.usefixtures("idle")
-def test_of_several_delayed_jobs_each_comes_when_it_is_due(bench):
+def test_one_notification_is_enough_for_several_delayed_jobs(bench):
     starts = Starts(bench)
     delays = [0.05 * number for number in range(1, 11)]
-    pushed_s = time.monotonic()
+    pushed_s = bench.clock.boot_s()
     bench.store.push([NewJob(f"d{delay}", "work", "default", b"", delay_s=delay) for delay in delays])
     bench.store.notify(DUE_TOPIC)
-    late = [starts.of(f"d{delay}") - pushed_s - delay for delay in delays]
-    assert min(late) > -0.005
-    assert statistics.median(late) < LATE_S / 2
+    assert min(starts.of(f"d{delay}") - pushed_s - delay for delay in delays) > -ROUNDING_S
 
 
-@pytest.mark.usefixtures("idle")
 def test_poll_finds_a_due_job_without_a_notification(bench):
+    bench.node(lease_ttl_s=6.0, session_ttl_s=6.0).events.wait("dispatcher.term_begun")
     starts = Starts(bench)
     bench.push(1, prefix="silent", delay_s=DELAY_S)
     starts.of("silent0")
@@ -108,8 +90,9 @@ def test_notification_flood_causes_few_polls(bench, monkeypatch):
     polls = []
     promote_due = bench.store.promote_due
     monkeypatch.setattr(bench.store, "promote_due", lambda *args: polls.append(1) or promote_due(*args))
-    end_s = time.monotonic() + 0.5
-    while time.monotonic() < end_s:
+    began_s = bench.clock.boot_s()
+    while len(polls) < 30:
+        assert bench.clock.boot_s() < began_s + 10, "the notifications cause no polls"
         bench.store.notify(DUE_TOPIC)
         time.sleep(0.0005)
-    assert 2 <= len(polls) <= 70
+    assert len(polls) <= 2 + 140 * (bench.clock.boot_s() - began_s)

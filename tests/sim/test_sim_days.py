@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import os
+import statistics
 
 import pytest
 from day_kinds import DAYS, plan_of
@@ -83,3 +84,21 @@ def test_a_slot_that_becomes_free_as_the_leader_begins_to_wait_needs_no_poll(mon
     notes, _ = SimulatedDay(plan, seed, monkeypatch).play()
     starts, ends = ([note.at_s for note in notes if note.what == what] for what in ("start", "end"))
     assert max(start - end for start, end in zip(starts[16:32], ends, strict=False)) < 0.03
+
+
+def test_delayed_jobs_and_short_retries_start_when_they_are_due(monkeypatch):
+    plan = Plan(1)
+    plan.join(4)
+    for number in range(7):  # not in step with the leader's polls
+        plan.push("delayed", 0, [0.01], delay_s=2 + 0.087 * number)
+        plan.push("retried", 3 + 0.537 * number, [(0.01, 0.01)], between="retry", gap_s=0.1)
+    notes, _ = SimulatedDay(plan, 1, monkeypatch).play()
+    at_s = {(note.what, note.number, note.part): note.at_s for note in notes}
+    late_s = [
+        at_s["start", job.number, 1] - at_s["end", job.number, 0] - job.gap_s
+        if job.between
+        else at_s["start", job.number, 0] - job.delay_s
+        for job in plan.jobs
+    ]
+    assert min(late_s) >= 0
+    assert statistics.median(late_s) < 0.02

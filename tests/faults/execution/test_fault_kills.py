@@ -4,7 +4,7 @@ import faultjobs
 import pytest
 from faulthistory import bit, hold
 from faultkills import Killer, Load
-from faultkit import FULL, tell
+from faultkit import FULL, LONG_LEASES, tell
 from faultstores import KINDS, on_short_stores, on_stores, with_mutants
 from kit import eventually
 
@@ -82,7 +82,7 @@ def test_worker_processes_and_nodes_killed_under_load(fleet, kind):
 @pytest.mark.smoke("sqlite")
 @on_stores("sqlite", "redis")
 def test_without_faults_each_of_10000_jobs_runs_once_and_both_nodes_work(fleet, kind):
-    nodes = fleet(kind=kind, slots=4)
+    nodes = fleet(kind=kind, slots=4, **LONG_LEASES)
     nodes.start_all("n1", "n2")
     ids = nodes.queue.push_many(faultjobs.noop.bind() for _ in range(10_000))
     nodes.settle(60)

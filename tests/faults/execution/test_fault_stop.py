@@ -6,7 +6,7 @@ import signal
 import faultjobs
 import pytest
 from faulthistory import bit, hold
-from faultkit import FULL, READY_S, boot_s, tell
+from faultkit import FULL, LONG_LEASES, READY_S, boot_s, tell
 from faultstores import on_short_stores
 from kit import eventually, state_of
 
@@ -20,7 +20,7 @@ IN_ORDER = ["elector.stepped_down", "heartbeat.session_closed"]
 @pytest.mark.quick
 @on_short_stores
 def test_sigterm_under_load_repeats_nothing_and_charges_nothing(fleet, kind):
-    made = fleet(kind=kind, slots=2)
+    made = fleet(kind=kind, slots=2, **LONG_LEASES)
     made.start_all("n1", "n2")
     ids = made.queue.push_many(faultjobs.work.bind(JOB_S) for _ in range(STOPS * JOBS))
     handovers, gaps = 0, []
@@ -45,7 +45,7 @@ def test_sigterm_under_load_repeats_nothing_and_charges_nothing(fleet, kind):
     history.check_once("G13")
     wrong = [row for row in history.rows.values() if (row.attempts, row.losses) != (1, 0)]
     hold(not wrong, "G13", f"{len(wrong)} jobs are charged for a stop: {wrong[:3]}")
-    hold(max(gaps) < 1.0 + made.lease_ttl_s, "G13", f"the next leader came after {max(gaps):.2f} s")
+    hold(max(gaps) < made.lease_ttl_s / 2, "G13", f"the next leader waited {max(gaps):.2f} s for the lease to end")
     bit(handovers > 0, "nothing waited in a node that was stopped")
     tell(
         f"G13: {STOPS} x SIGTERM under load: {handovers} jobs handed back, none ran twice; next leader after "
@@ -72,4 +72,4 @@ def overstay(made):
 
 @pytest.mark.parametrize("mutant", ["", "released_before_the_child_is_dead"])
 def test_job_past_the_deadline_is_dead_before_it_runs_elsewhere(fleet, caught, mutant):
-    caught(mutant, lambda: overstay(fleet(mutant, slots=1)))
+    caught(mutant, lambda: overstay(fleet(mutant, slots=1, **LONG_LEASES)))

@@ -6,7 +6,7 @@ no kill can show, but a push that is acknowledged before it is committed.
 
 import pytest
 from faulthistory import COMPLETED, bit, hold
-from faultkit import FULL, tell
+from faultkit import FULL, LONG_LEASES, tell
 from kit import eventually
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300 if FULL else 120)]
@@ -73,7 +73,8 @@ def push_under_kills(nodes, mutant):
 @pytest.mark.parametrize("mutant", ["", "push_acknowledged_before_commit"])
 def test_an_acknowledged_push_survives_kill_9_and_a_repeated_one_makes_no_duplicate(fleet, caught, mutant):
     def check():
-        nodes = fleet(slots=4)
+        nodes = fleet(slots=4, **LONG_LEASES)
+        nodes.one_machine = True  # so a death is seen before a lease ends
         pushing, killed = push_under_kills(nodes, mutant)
         acknowledged = pushing.lines("acknowledged.txt")
         assert len(set(acknowledged)) == pushing.jobs

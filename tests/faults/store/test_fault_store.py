@@ -7,7 +7,7 @@ import time
 import faultjobs
 import pytest
 from faulthistory import COMPLETED, bit, hold
-from faultkit import FULL, boot_s, rss_bytes, tell, within
+from faultkit import FULL, LONG_LEASES, boot_s, rss_bytes, tell, within
 from faultstores import on_servers, on_stores
 from kit import eventually
 
@@ -27,7 +27,7 @@ SLOTS = 2
 
 @on_servers("mariadb", "mysql")
 def test_an_acknowledged_push_survives_kill_9_of_the_store(fleet, kind):
-    nodes = fleet(kind=kind, slots=4)
+    nodes = fleet(kind=kind, slots=4, **LONG_LEASES)
     server = nodes.store.server
     nodes.start_all("n1", "n2")
     pusher = nodes.program("pusher", "store/fault_pusher.py", nodes.url, str(nodes.folder), str(PUSHES), "0")

@@ -1,10 +1,10 @@
 """The `store` cluster on SQLite: boots, clocks, locked files; the rest: test_cluster_kv.py."""
 
 import sqlite3
-import time
 from contextlib import closing
 
 import pytest
+from awake import awake_at_most
 from kit import eventually
 
 from callboard.backends.cluster.sql import SqliteCluster
@@ -171,10 +171,8 @@ def test_a_file_that_another_has_locked_is_an_error_in_time_and_reads_go_on(open
             lambda: cluster.acquire_lock("k", "h", 9.0),
             lambda: cluster.register(node(), 9.0),
         ):
-            began_s = time.monotonic()
-            with pytest.raises(ClusterUnavailable, match="locked"):
+            with awake_at_most(2.0), pytest.raises(ClusterUnavailable, match="locked"):
                 call()
-            assert time.monotonic() - began_s < 2.0
         assert cluster.leader() == term
         assert cluster.campaign("B", 10.0) is None
         other.execute("ROLLBACK")

@@ -5,13 +5,13 @@ from __future__ import annotations
 import http.server
 import logging
 import threading
-import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 from urllib.parse import urlsplit
 
 import pytest
 import servers
+from awake import awake_at_most
 from kit import eventually
 from servers import shared
 from servers.proxy import Proxy, through
@@ -118,13 +118,10 @@ def test_a_server_that_is_stopped_costs_the_timeout_and_holds_nobody_up(opened):
         a.watch(lambda: None)
         term = a.campaign("A", 60.0)
         server.pause()
-        begun_s = time.monotonic()
-        with pytest.raises(ClusterUnavailable, match=r"no answer within 1\.0 s"):
+        with awake_at_most(3.0), pytest.raises(ClusterUnavailable, match=r"no answer within 1\.0 s"):
             a.renew(term, 60.0)
-        assert time.monotonic() - begun_s < 3.0
-        begun_s = time.monotonic()
-        a.close()
-        assert time.monotonic() - begun_s < 3.0
+        with awake_at_most(3.0):
+            a.close()
         server.resume()
 
 

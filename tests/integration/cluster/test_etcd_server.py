@@ -1,10 +1,10 @@
 """The cluster on etcd: a server that is killed, stopped and emptied; calls whose outcome is not known."""
 
 import threading
-import time
 
 import etcdkit
 import pytest
+from awake import awake_at_most
 from etcdkit import TIMEOUT_S, WAIT_S, keys, node, raw, works
 from kit import eventually
 
@@ -27,10 +27,8 @@ def fail_in_time(cluster, term, timeout_s=TIMEOUT_S):
         lambda: cluster.resign(term), lambda: cluster.acquire_lock("k", "h", 9.0), lambda: cluster.broadcast(b"x"),
         lambda: cluster.register(node(), 9.0), lambda: cluster.unregister("b"),
     ):  # fmt: skip
-        began_s = time.monotonic()
-        with pytest.raises(ClusterUnavailable, match="does not answer"):
+        with awake_at_most(timeout_s + 1.0), pytest.raises(ClusterUnavailable, match="does not answer"):
             call()
-        assert time.monotonic() - began_s < timeout_s + 1.0
 
 
 def test_a_killed_server_is_an_error_and_what_it_promised_is_there_when_it_is_back(server, opened):

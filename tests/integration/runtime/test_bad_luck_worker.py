@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import os
+import shutil
 import signal
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
-from kit import eventually
+from kit import ROOT, eventually
 
 import callboard
 from callboard.core.errors import InvalidArgument, Unavailable
@@ -26,9 +27,11 @@ PROGRAM = (
     + """
 import time
 from pathlib import Path
+from awake import AwakeClock
 from callboard.core.errors import Unavailable
 
 if __name__ == "__main__":
+    awake = AwakeClock()
     queue = callboard.connect("sqlite:///jobs.db")
     config = callboard.WorkerConfig(log_style="off", lease_ttl=0.5, session_ttl=0.5)
     worker = callboard.Worker(queue, config)
@@ -38,11 +41,11 @@ if __name__ == "__main__":
         file.rename("gone-" + file.name)
     deadline_s = time.monotonic() + 20
     while time.monotonic() < deadline_s:
-        asked_s = time.monotonic()
+        asked_s = awake.boot_s()
         try:
             worker.pool.stats()
         except Unavailable as error:
-            print(error, time.monotonic() - asked_s < 2)
+            print(error, awake.boot_s() - asked_s < 2)
             break
     worker.stop()
     for file in list(Path().glob("gone-*")):
@@ -58,6 +61,7 @@ if __name__ == "__main__":
 
 def run(folder, program):
     (folder / "program.py").write_text(program)
+    shutil.copy(ROOT / "tests/support/awake.py", folder)
     return subprocess.run(
         [sys.executable, "program.py"], capture_output=True, text=True, timeout=100, check=False, cwd=folder
     )

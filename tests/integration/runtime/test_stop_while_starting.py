@@ -8,10 +8,10 @@ import signal
 import subprocess
 import sys
 import threading
-import time
 from contextlib import suppress
 
 import pytest
+from awake import awake_at_most
 from clikit import NodeProcess
 from kit import eventually
 
@@ -49,10 +49,9 @@ def test_a_program_can_stop_its_node_while_that_imports_the_app(settings, tmp_pa
     starting = threading.Thread(target=start)
     starting.start()
     eventually((tmp_path / "importing").exists, 30.0, "the import runs")
-    start_s = time.monotonic()
-    assert node.stop(20.0) == 0
-    starting.join(BOUND_S)
-    assert time.monotonic() - start_s < BOUND_S
+    with awake_at_most(BOUND_S):
+        assert node.stop(20.0) == 0
+        starting.join(BOUND_S)
     assert errors
 
 

@@ -14,6 +14,7 @@ import psycopg
 import pytest
 import redis
 import servers
+from awake import awake_at_most
 from clikit import Place
 from idlekit import APP
 from kit import eventually
@@ -31,7 +32,7 @@ pytestmark = pytest.mark.slow
 WINDOW_S = 4.0
 CALM_S = 60.0
 START_S = 1.0
-"""From a push to the job's start, on a busy machine too; without a notification it takes up to ten."""
+"""From a push to the job's result; without a notification it takes up to ten."""
 
 
 @contextmanager
@@ -98,11 +99,11 @@ def test_an_idle_node_is_quiet_and_a_job_starts_at_once(server, most, tmp_path, 
         with place.node("--lease-ttl", "5", "--session-ttl", "10", app="idle_clock") as node:
             node.wait_event("dispatcher.term_begun")
             rate = rate_once_calm(count, most)
-            pushed_s = time.time()
-            job = queue.push(import_module("idle_clock").now.bind())
-            took_s = queue.result(job, timeout=10) - pushed_s
+            call = import_module("idle_clock").now.bind()
+            with awake_at_most(START_S):
+                pushed_s = time.time()
+                took_s = queue.result(queue.push(call), timeout=10) - pushed_s
     record_property(
         "figures",
         f"idle node, {server.__name__}: {rate:.1f} acts a second; then a job starts after {took_s * 1000:.0f} ms",
     )
-    assert took_s < START_S

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 import servers
-from awake import awake_at_most
+from awake import AwakeClock, awake_at_most
 from kit import Topic, eventually, in_child
 from mariadbkit import KINDS, asked, database, job, prepare
 from pymysql.err import MySQLError
@@ -91,11 +91,12 @@ def test_notification_arrives_promptly(two):
     one, other = two
     ear = Ear(one, "leader")
     waits = []
-    for _ in range(30):
-        began_s = time.monotonic()
-        other.notify("leader")
-        assert ear.wait_notified()
-        waits.append(time.monotonic() - began_s)
+    with closing(AwakeClock()) as clock:
+        for _ in range(30):
+            began_s = clock.boot_s()
+            other.notify("leader")
+            assert ear.wait_notified()
+            waits.append(clock.boot_s() - began_s)
     print(f"p50 {statistics.median(waits) * 1000:.1f} ms, max {max(waits) * 1000:.1f} ms")  # noqa: T201 - measured
     assert statistics.median(waits) < listener.POLL_S + 0.2
 

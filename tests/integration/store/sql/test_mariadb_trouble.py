@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import os
 import threading
-import time
 from contextlib import closing
 
 import pytest
 import servers
+from awake import awake_at_most
 from clikit import Place
 from kit import eventually
 from mariadbkit import KINDS, asked, connect, database, job, line
@@ -71,10 +71,8 @@ def test_a_server_that_keeps_silent_is_given_up_in_time(kind: str):
         store.push([job("a")])
         server.pause()
         try:
-            began_s = time.monotonic()
-            with pytest.raises(StoreUnavailable):
+            with awake_at_most(2 * READ_TIMEOUT_S), pytest.raises(StoreUnavailable):
                 store.push([job("b")])
-            assert time.monotonic() - began_s < 2 * READ_TIMEOUT_S
         finally:
             server.resume()
         assert store.push([job("b")]).new == 1
@@ -159,9 +157,8 @@ def test_client_stopped_in_a_leader_operation_blocks_no_new_leader(url: str, sto
         operation = stopped._fenced(epoch)
         tx = operation.__enter__()
         tx.run("store.row_share")
-        began_s = time.monotonic()
-        assert store.begin_term(claim(2, "boot-2")).number > epoch.number
-        assert time.monotonic() - began_s < IDLE_TRANSACTION_S + 5
+        with awake_at_most(IDLE_TRANSACTION_S + 5):
+            assert store.begin_term(claim(2, "boot-2")).number > epoch.number
         with pytest.raises(StoreUnavailable):  # its transaction was ended by the server
             operation.__exit__(None, None, None)
     assert store.fence().owner == "boot-2"
@@ -173,10 +170,11 @@ def test_long_row_lock_is_reported_in_time(url: str, store):
     with connection.cursor() as cursor:
         cursor.execute("START TRANSACTION")
         cursor.execute("SELECT * FROM callboard_store FOR UPDATE")
-        began_s = time.monotonic()
-        with pytest.raises(StoreUnavailable, match="conflict with another transaction"):
+        with (
+            awake_at_most(5 * LOCK_WAIT_S + 5),
+            pytest.raises(StoreUnavailable, match="conflict with another transaction"),
+        ):
             store.begin_term(claim())
-        assert time.monotonic() - began_s < 5 * LOCK_WAIT_S + 5
         cursor.execute("ROLLBACK")
     connection.close()
     assert store.begin_term(claim()).number == 1

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import os
 import threading
-import time
 from contextlib import closing, suppress
 
 import psycopg
 import pytest
 import servers
+from awake import awake_at_most
 from kit import eventually
 from postgresqlkit import QUICK, WAIT_S, cut, edit, opened, prepare
 from psycopg.conninfo import make_conninfo
@@ -107,10 +107,8 @@ def test_a_restart_is_survived_and_nothing_acknowledged_is_lost(own):
             known.add(f"job-{len(known)}")
             store.push([job(f"job-{len(known) - 1}")])
         stop()
-        begun_s = time.monotonic()
-        with pytest.raises(StoreUnavailable, match=r"reached|shutting down|starting up|ended this"):
+        with awake_at_most(5.0), pytest.raises(StoreUnavailable, match=r"reached|shutting down|starting up|ended this"):
             store.push([job("never")])
-        assert time.monotonic() - begun_s < 5.0
         own.start()
         eventually(lambda: answers(store), WAIT_S, "the store answers")
         assert {one.id for one in store.jobs(JobState.READY, None, 100)} - {"never"} == known
@@ -128,10 +126,8 @@ def test_a_server_that_keeps_silent_is_given_up_within_the_timeout(own):
     store = opened(own.url, QUICK)
     own.pause()
     try:
-        begun_s = time.monotonic()
-        with pytest.raises(StoreUnavailable, match=r"no answer|timeout|reached"):
+        with awake_at_most(8.0), pytest.raises(StoreUnavailable, match=r"no answer|timeout|reached"):
             store.push([job("silent")])
-        assert time.monotonic() - begun_s < 8.0
     finally:
         own.resume()
     eventually(lambda: answers(store), WAIT_S, "the store answers")
@@ -213,10 +209,8 @@ def test_a_lock_that_is_held_for_long_is_given_up(url):
     store = opened(url, QUICK)
     with psycopg.connect(url) as other:
         other.execute("SELECT 1 FROM callboard_store FOR UPDATE")
-        begun_s = time.monotonic()
-        with pytest.raises(StoreUnavailable, match=r"locked|too long"):
+        with awake_at_most(5.0), pytest.raises(StoreUnavailable, match=r"locked|too long"):
             lead(store)
-        assert time.monotonic() - begun_s < 5.0
     assert lead(store).number == 1
     store.close()
 

@@ -50,10 +50,10 @@ print([name for name in ("sqlalchemy", "callboard.backends.store.migration") if 
         assert output_of(process).strip() == "[]"
     best_s = 1.0
     for _ in range(5):
-        start_s = time.perf_counter()
+        start_s = time.thread_time()
         opened(path).close()
-        best_s = min(best_s, time.perf_counter() - start_s)
-    assert best_s < 0.02
+        best_s = min(best_s, time.thread_time() - start_s)
+    assert best_s < 0.02, "in CPU time, to which a busy machine adds no waits"
 
 
 def test_store_opens_in_a_folder_whose_name_needs_quoting(tmp_path):
