@@ -83,3 +83,8 @@ def test_each_case_is_in_one_tier_or_slice(collected, chosen):
     rest = rules.of_tier(collected, "rest")
     parts = [chosen, rules.of_tier(collected, "ci"), *(extra.slice_of(rest, number) for number in range(extra.SLICES))]
     assert sorted(case.id for part in parts for case in part) == sorted(case.id for case in collected)
+
+
+def test_a_release_runs_each_function_that_is_no_mutant(collected):
+    cases = rules.of_tier(collected, "quick") + rules.of_tier(collected, "release")
+    assert {case.function for case in cases} == {case.function for case in collected if not case.mutant}

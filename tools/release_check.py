@@ -1,41 +1,62 @@
-"""Run all that a release needs, and say what is left: `make release-check`.
+"""Run all that a release needs (`make release-check`), or the repetition that it leaves out (`make weekly`).
 
-Each step that passes is recorded with its commit. The next run skips it, so a run resumes after an interruption.
+A step that passes is recorded as the git reference refs/passed/NAME. The next run at that commit skips it, so a run
+resumes after an interruption.
 """
 
 # ruff: noqa: S603, S607, T201 - the commands are fixed, and it talks to a person
 from __future__ import annotations
 
 import argparse
-import json
 import shlex
 import subprocess
 import sys
+import time
 from contextlib import suppress
-from pathlib import Path
+from typing import NamedTuple
 
+from each_python import VERSIONS as PYTHONS
+from releases.released_suite import COMMITS as RELEASES
 from tiers.extra import SLICES
 
-PASSED = Path(".venv/release-check.json")
-STEPS = (
-    "check",
-    "types-elsewhere",
-    "dist",
-    "site",
-    "test",
-    "test-ci",
-    *(f"test-rest ARGS=--slice={number}" for number in range(SLICES)),
-    "test-releases",
-    "test-systems",
-    "test-pythons",
-    "lowest",
-    "apps",
-    "cluster",
-    "day",
-    "faults",
-    "bench",  # last, since it rewrites the published figures
+PASSED = "refs/passed"
+
+
+class Step(NamedTuple):
+    """A name, the arguments of make, and an estimate for two cores."""
+
+    name: str
+    arguments: str
+    minutes: int
+
+
+*OLDER_RELEASES, LAST_RELEASE = RELEASES
+RELEASE = (
+    Step("check", "check", 2),
+    Step("types-elsewhere", "types-elsewhere", 2),
+    Step("dist", "dist", 1),
+    Step("site", "site", 1),
+    Step("test", "test", 7),
+    Step("test-ci", "test-ci", 22),
+    Step("test-slow", "test-slow", 35),
+    Step("simulate", "simulate", 1),
+    Step("last-release", f"test-releases ARGS={LAST_RELEASE}", 12),
+    Step("systems", "test-systems", 15),
+    Step("newest-python", f"test-pythons ARGS={PYTHONS[-1]}", 7),
+    Step("lowest", "lowest", 7),
+    Step("cluster", "cluster", 10),
 )
-"""Arguments of make."""
+WEEKLY = (
+    *(Step(f"matrix-{number}", f"test-rest ARGS=--slice={number}", 8) for number in range(SLICES)),
+    Step("faults", "faults", 120),
+    Step("more-seeds", "simulate SEEDS=100", 10),
+    Step("day", "day", 30),
+    Step("apps", "apps", 25),
+    Step("older-releases", f"test-releases ARGS='{' '.join(OLDER_RELEASES)}'", 35),
+    Step("middle-pythons", f"test-pythons ARGS='{' '.join(PYTHONS[1:-1])}'", 21),
+    Step("lowest-ci", "lowest TIER=ci", 20),
+    Step("lowest-rest", "lowest TIER=rest", 30),
+)
 
 
 def git(*arguments: str) -> str:
@@ -43,44 +64,78 @@ def git(*arguments: str) -> str:
     return subprocess.check_output(["git", *arguments], text=True).strip()
 
 
-def run(steps: list[str], commit: str, passed: dict[str, str]) -> None:
+def last_passes() -> dict[str, str]:
+    """Return the commit at which each step last passed, by the step's name."""
+    lines = git("for-each-ref", "--format=%(refname:lstrip=2) %(objectname)", PASSED).splitlines()
+    return dict(map(str.split, lines))
+
+
+def history_of(step: Step) -> str:
+    """Say when a step last passed, and how much has changed since."""
+    if not (commit := last_passes().get(step.name)):
+        return "no pass is recorded"
+    behind = git("rev-list", "--count", f"{commit}..HEAD")
+    return f"last passed at {git('log', '-1', '--format=%h (%cs)', commit)}, commits since: {behind}"
+
+
+def run(steps: list[Step], commit: str) -> None:
     """Run the steps, also after one has failed, and record each that passes."""
-    for number, step in enumerate(steps, 1):
-        if git("status", "--porcelain") or git("rev-parse", "HEAD") != commit:
+
+    def has_changed() -> bool:
+        if changed := bool(git("status", "--porcelain")) or git("rev-parse", "HEAD") != commit:
             print(f"The files differ from commit {commit[:8]}. Commit or undo the changes, then run this again.")
-            return
-        print(f"Step {number} of {len(steps)}: make {step}", flush=True)
+        return changed
+
+    if has_changed():
+        return
+    for number, step in enumerate(steps, 1):
+        print(f"Step {number} of {len(steps)}: make {step.arguments} (estimate: {step.minutes} min)", flush=True)
+        began_s = time.monotonic()
         # Without ARGS=, make would hand this program's own arguments on.
-        if subprocess.call(["make", "--no-print-directory", "ARGS=", *shlex.split(step)]) == 0:
-            passed[step] = commit
-            written = PASSED.with_suffix(".new")
-            written.write_text(json.dumps(passed, indent=0))
-            written.replace(PASSED)
+        failed = subprocess.call(["make", "--no-print-directory", "ARGS=", *shlex.split(step.arguments)])
+        took_minutes = (time.monotonic() - began_s) / 60
+        print(f"Step {step.name} {'failed' if failed else 'passed'} after {took_minutes:.1f} min", flush=True)
+        if has_changed():
+            return
+        if not failed:
+            git("update-ref", f"{PASSED}/{step.name}", commit)
 
 
 def main() -> int:
     """Return 0 if no step is left."""
     parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("names", nargs="*", metavar="STEP", help="only these steps")
+    parser.add_argument("--weekly", action="store_true", help="the steps of `make weekly`")
     parser.add_argument("--list", action="store_true", help="only say what is left")
     parser.add_argument("--since", default="HEAD", metavar="COMMIT", help="accept passes from this commit on")
     options = parser.parse_args()
+    by_name = {step.name: step for step in (WEEKLY if options.weekly else RELEASE)}
+    if unknown := [name for name in options.names if name not in by_name]:
+        parser.error(f"there is no step {unknown[0]}; choose from: {' '.join(by_name)}")
+    steps = [by_name[name] for name in options.names or by_name]
     commit = git("rev-parse", "HEAD")
     try:
         first = git("rev-parse", "--verify", "--quiet", "--end-of-options", f"{options.since}^{{commit}}")
     except subprocess.CalledProcessError:
         parser.error(f"--since {options.since}: git knows no such commit")
     accepted = {first, commit, *git("rev-list", f"{first}..HEAD").split()}
-    passed = json.loads(PASSED.read_text()) if PASSED.exists() else {}
 
-    def left() -> list[str]:
-        return [step for step in STEPS if passed.get(step) not in accepted]
+    def left() -> list[Step]:
+        passes = last_passes()
+        return [step for step in steps if passes.get(step.name) not in accepted]
 
     if not options.list:
         with suppress(KeyboardInterrupt):
-            run(left(), commit, passed)
-    print(f"\n{len(STEPS) - len(left())} of {len(STEPS)} steps have passed.")
+            run(left(), commit)
+    if not options.weekly:
+        print("\nNot a part of this check, but of `make weekly`:")
+        for step in WEEKLY:
+            print(f"  {step.name}: {history_of(step)}")
+    print(f"\n{len(steps) - len(left())} of {len(steps)} steps have passed.")
     for step in left():
-        print(f"Left: make {step}" + (f" (last passed at {passed[step][:8]})" if step in passed else ""))
+        print(f"Left: {step.name}: make {step.arguments} ({history_of(step)})")
+    if left():
+        print(f"These need an estimated {sum(step.minutes for step in left())} minutes on two cores.")
     return 1 if left() else 0
 
 

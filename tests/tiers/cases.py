@@ -48,6 +48,11 @@ class Case:
         return " ".join((self.name, *self.runs_on))
 
     @property
+    def arguments(self) -> tuple[str, ...]:
+        """The words of its parameters, without what it runs on."""
+        return tuple(word for word in self.id.partition("[")[2][:-1].split("-") if word and word not in self.runs_on)
+
+    @property
     def file(self) -> str:
         return self.id.partition("::")[0]
 

@@ -20,7 +20,11 @@ _SUMMARY: pytest.StashKey[list[str]] = pytest.StashKey()
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     add = parser.getgroup("tiers", "which of callboard's tests run").addoption
-    add("--tier", choices=rules.TIERS, help="commit is `make test`, quick is commit and ci, and rest is all others")
+    add(
+        "--tier",
+        choices=rules.TIERS,
+        help="commit is `make test`, quick is commit and ci, rest is all others, and release a part of rest",
+    )
     add("--feature", choices=list(FEATURES), metavar="NAME", help=f"those of a feature: {', '.join(FEATURES)}")
     add("--slice", type=int, metavar="N", help=f"one of {extra.SLICES} parts, by N modulo {extra.SLICES}")
     add("--changed-since", metavar="COMMIT", help="a bounded choice for what has changed since; adds to --slice")

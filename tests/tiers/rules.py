@@ -13,11 +13,13 @@ if TYPE_CHECKING:
 
     from tiers.cases import Case
 
-TIERS = ("commit", "ci", "quick", "rest")
+TIERS = ("commit", "ci", "quick", "rest", "release")
 MEASURED = Path(__file__).with_name("measured.txt")
 SLOW_FOLDERS = ("faults", "upgrade", "systems")
 WHOLE_FOLDERS = ("unit", "actors", "scenarios", "sim")
 """Their parameters are values: a store's name there starts no server."""
+WHOLE_IN_A_RELEASE = frozenset(("test_upgrade_stored.py",))
+"""What each release has stored differs on each store."""
 IN_PROCESS = frozenset(("memory", "sqlite"))
 _SQL_AND_LUA = frozenset((("sqlite",), ("redis",)))
 CORE_FEATURES = frozenset(
@@ -73,7 +75,39 @@ def of_tier(cases: Sequence[Case], tier: str) -> list[Case]:
     if tier in {"commit", "ci"}:
         cases = [case for case in cases if case.id in ids]
         ids = commit(cases, set(MEASURED.read_text().splitlines()))
-    return [case for case in cases if (case.id in ids) == (tier in {"commit", "quick"})]
+    elif tier == "release":
+        ids = release(cases, ids)
+    return [case for case in cases if (case.id in ids) == (tier in {"commit", "quick", "release"})]
+
+
+def release(cases: Sequence[Case], quick_ids: Collection[str]) -> set[str]:
+    """Return the ids of the slow cases that a release adds to the quick ones. The others only repeat these."""
+    functions: dict[str, list[Case]] = {}
+    for case in cases:
+        if not case.mutant:
+            functions.setdefault(case.function, []).append(case)
+    return {case.id for of_function in functions.values() for case in _completing(of_function, quick_ids)}
+
+
+def _completing(cases: list[Case], quick_ids: Collection[str]) -> list[Case]:
+    """Return the slow cases that give a function each set of arguments, and each implementation, at least once."""
+    first = cases[0]
+    slow = [case for case in cases if case.id not in quick_ids]
+    if first.folder in WHOLE_FOLDERS or first.file.rpartition("/")[2] in WHOLE_IN_A_RELEASE:
+        return slow
+    differs = first.file.rpartition("/")[2] not in CORE_FEATURES
+    arguments = {case.arguments for case in cases if case.id in quick_ids}
+    implementations = {name for case in cases if case.id in quick_ids for name in case.runs_on}
+
+    def new_in(case: Case) -> int:
+        return (case.arguments not in arguments) + differs * len(set(case.runs_on) - implementations)
+
+    chosen = []
+    while slow and new_in(best := max(slow, key=new_in)):
+        chosen.append(best)
+        arguments.add(best.arguments)
+        implementations.update(best.runs_on)
+    return chosen
 
 
 def commit(quick_cases: Sequence[Case], measured: Collection[str]) -> set[str]:

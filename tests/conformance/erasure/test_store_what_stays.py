@@ -1,4 +1,4 @@
-"""What stays after a purge, an expiry, an erasure or a rerun. `make mutate-deletions` finds what is missing here."""
+"""What stays after a purge, an expiry, an erasure or a rerun. `make mutate` finds what is missing here."""
 
 from __future__ import annotations
 

@@ -1,8 +1,7 @@
-"""`make release-check` and `make ci`, with stand-ins for the targets that they run."""
+"""`make release-check`, `make weekly` and `make ci`, with stand-ins for the targets that they run."""
 
 import os
 import re
-import runpy
 import subprocess
 import sys
 
@@ -11,11 +10,12 @@ from kit import ROOT
 from tiers.extra import SLICES
 
 TOOL = ROOT / "tools" / "release_check.py"
-STEPS = list(runpy.run_path(str(TOOL))["STEPS"])
+STEPS = ["check", "types-elsewhere", "dist", "site", "test"]
 MAKE = """#!/bin/sh
 shift 2
 echo "ran $*"
 [ "$1" != "$INTERRUPTED" ] || { kill -INT $PPID; exit 130; }
+[ "$1" != "$EDITS" ] || touch edited.py
 [ "$1" != "$FAILS" ]
 """
 
@@ -36,36 +36,63 @@ def project(tmp_path):
     return tmp_path
 
 
-def release_check(project, *args, **variables):
-    """Return the exit code, the steps that ran, and those that are left."""
+def output_of(project, *args, **variables):
     env = {"PATH": f"{project}/.venv:{os.environ['PATH']}", "PYTHONPATH": str(ROOT / "tests"), **variables}
     done = subprocess.run(
         [sys.executable, TOOL, *args], cwd=project, env=env, capture_output=True, text=True, check=False
     )
-    return done.returncode, re.findall(r"ran (.*)", done.stdout), re.findall(r"Left: make (.*?)(?: \(|\n)", done.stdout)
+    return done.returncode, done.stdout + done.stderr
+
+
+def release_check(project, *args, **variables):
+    """Return the exit code, the targets that ran, and the steps that are left."""
+    code, output = output_of(project, *args, **variables)
+    return code, re.findall(r"ran (.*)", output), re.findall(r"Left: (.*?):", output)
 
 
 def test_a_run_resumes_with_what_failed_or_was_interrupted(project):
     left = [STEPS[1], *STEPS[3:]]
-    assert release_check(project, FAILS=STEPS[1], INTERRUPTED=STEPS[3]) == (1, STEPS[:4], left)
-    assert release_check(project, "--list") == (1, [], left)
-    assert release_check(project) == (0, left, [])
+    assert release_check(project, *STEPS, FAILS=STEPS[1], INTERRUPTED=STEPS[3]) == (1, STEPS[:4], left)
+    assert release_check(project, *STEPS, "--list") == (1, [], left)
+    assert release_check(project, *STEPS) == (0, left, [])
 
 
 def test_passes_of_an_earlier_commit_count_only_on_request(project):
-    release_check(project, FAILS="day")
+    release_check(project, FAILS="cluster")
     commit(project)
-    assert release_check(project, "--list") == (1, [], STEPS)
-    assert release_check(project, "--since", "HEAD~") == (0, ["day"], [])
+    assert release_check(project, *STEPS, "--list") == (1, [], STEPS)
+    assert release_check(project, "--since", "HEAD~") == (0, ["cluster"], [])
 
 
 def test_nothing_runs_on_uncommitted_changes(project):
     (project / "new.py").touch()
-    assert release_check(project) == (1, [], STEPS)
+    assert release_check(project, *STEPS) == (1, [], STEPS)
 
 
-def test_each_step_is_a_target():
-    assert {step.split()[0] for step in STEPS} <= set(re.findall(r"\n([a-z-]+):", (ROOT / "Makefile").read_text()))
+def test_a_step_during_which_files_have_changed_is_not_recorded(project):
+    assert release_check(project, *STEPS, EDITS=STEPS[1]) == (1, STEPS[:2], STEPS[1:])
+
+
+def test_a_release_says_at_which_commit_each_weekly_step_last_passed(project):
+    assert release_check(project, "--weekly", "day", "apps", FAILS="apps") == (1, ["day", "apps"], ["apps"])
+    passed = subprocess.check_output(["git", "rev-parse", "--short", "HEAD"], cwd=project, text=True).strip()
+    commit(project)
+    _, output = output_of(project, "--list")
+    assert re.search(rf"day: last passed at {passed} .*, commits since: 1\n", output)
+    assert "apps: no pass is recorded" in output
+
+
+def test_an_unknown_step_is_refused_with_the_names_of_the_others(project):
+    code, output = output_of(project, "day")
+    assert (code, "no step day; choose from: check " in output) == (2, True)
+
+
+def test_each_step_is_a_target_and_the_workflow_has_each_weekly_one(project):
+    release, weekly = (output_of(project, "--list", *args)[1] for args in ((), ("--weekly",)))
+    targets = re.findall(r"\n([a-z-]+):", (ROOT / "Makefile").read_text())
+    assert {"test-slow", "faults"} <= set(re.findall(r"Left: .*?: make (\S+)", release + weekly)) <= set(targets)
+    (matrix,) = re.findall(r"step: \[([^]]*)\]", (ROOT / ".github/workflows/weekly.yml").read_text())
+    assert matrix.replace(",", " ").split() == re.findall(r"Left: (.*?):", weekly)
 
 
 def make_ci(*args):

@@ -76,6 +76,31 @@ def test_make_test_runs_a_function_once_unless_a_measurement_says_otherwise(file
     assert [case.runs_on[0] for case in cases if case.id in rules.commit(cases, lines)] == expected.split()
 
 
+def for_a_release(cases):
+    return sorted(case.id.partition("[")[2].rstrip("]") for case in rules.of_tier(cases, "release"))
+
+
+@pytest.mark.parametrize(
+    ("file", "marks", "expected"),
+    [
+        ("conformance/test_store_x.py", {}, "mysql-a"),
+        ("conformance/test_store_x.py", {"slow": True}, "mysql-a redis-b sqlite-a"),
+        ("conformance/test_store_durable.py", {}, ""),
+        ("conformance/test_store_durable.py", {"slow": True}, "sqlite-a sqlite-b"),
+        ("conformance/test_store_x.py", {"mutant": True}, ""),
+        ("upgrade/test_upgrade_stored.py", {}, "mysql-a mysql-b redis-a redis-b sqlite-a sqlite-b"),
+    ],
+)
+def test_a_release_adds_each_argument_and_each_store_that_differs_once(file, marks, expected):
+    assert for_a_release(matrix(f"{file}::test_y", ("sqlite", "redis", "mysql"), **marks)) == expected.split()
+
+
+def test_a_release_adds_the_executors_on_which_a_quick_test_does_not_run():
+    cases = matrix("integration/test_x.py::test_y", EXECUTORS)
+    assert len(for_a_release(cases)) == len(EXECUTORS) - 1
+    assert {name.partition("-")[0] for name in for_a_release(cases) + quick(cases)} == set(EXECUTORS)
+
+
 def test_smoke_outranks_a_measurement():
     cases = matrix("faults/test_x.py::test_y", ("sqlite", "redis"), smoke=True)
     assert len(rules.commit(cases, ["- test_x.py::test_y"])) == len(cases)
