@@ -12,7 +12,7 @@ from callboard.actors.framework.base import DISPATCHER, ELECTOR, Actor, Componen
 from callboard.core.cluster import election
 from callboard.core.cluster.election import answer_to
 from callboard.core.cluster.foreign_leader import ForeignLeader, checked, checked_member, remedy, unread
-from callboard.core.errors import QueueError
+from callboard.core.errors import ClusterReset, QueueError
 from callboard.core.messages import (
     AskMembers,
     Begin,
@@ -125,6 +125,7 @@ class ClusterActor(Actor):
         self._broadcasts: Broadcasts | None = None
         self._foreign_leader: ForeignLeaderWatch | None = None
         self._nudged_s = -math.inf
+        self._reset_since_s = math.inf
         self._watch: Subscription | None = None
         self._candidate = election.Candidate()
         self._term: Term | None = None
@@ -247,11 +248,22 @@ class ClusterActor(Actor):
                 self.parts.registered_s[0] = started_s
             except QueueError as error:
                 self.emit("cluster.register_failed", error=str(error))
+                if isinstance(error, ClusterReset):
+                    self._confirm_reset(error, started_s)
                 return
+            self._reset_since_s = math.inf
             if self._foreign_leader is not None and not (self.parts.config.lead or self.parts.config.cluster_in_store):
                 self._foreign_leader.check_leader()
 
         self._run(self._calls, call)
+
+    def _confirm_reset(self, error: ClusterReset, asked_s: float) -> None:
+        """Stop the node if the backend stays empty for a lease TTL. One answer may come from a server that starts."""
+        if self.parts.config.cluster_in_store:  # the Heartbeat exits when the store is emptied
+            return
+        self._reset_since_s = min(self._reset_since_s, asked_s)
+        if asked_s - self._reset_since_s >= self.parts.config.lease_ttl_s:
+            self.parts.cluster_reset(str(error))
 
     @handles(LeaveCluster)
     def leave(self, message: LeaveCluster) -> None:

@@ -139,6 +139,10 @@ class ClusterUnavailable(Unavailable):
     """Raised when the cluster backend can't be reached in time."""
 
 
+class ClusterReset(ClusterUnavailable):
+    """Raised when the cluster backend is not the one that was opened: it was emptied or replaced."""
+
+
 class WriteOutcomeUnknown(StoreUnavailable):
     """Raised by a store when a request got no reply, so it may have taken effect."""
 

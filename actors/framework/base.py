@@ -58,6 +58,7 @@ class Parts:
         emit: Logs an event: `emit(actor, event, **fields)`. It adds the fields node and epoch.
         wants_jobs: Returns whether per-job events have a consumer (callbacks, or the debug level).
         exit_node: Stops the node with an exit code.
+        cluster_reset: Stops the node gracefully, since its cluster backend has lost its data. It may block.
         keys: The keys that sign and verify broadcasts.
         replays: The broadcasts already received; survives actor restarts.
         answer: Answers requests that need no actor (the node's jobs and events); returns None for others.
@@ -95,6 +96,7 @@ class Parts:
     emit: Callable[..., None]
     wants_jobs: Callable[[], bool]
     exit_node: Callable[[int, str], None]
+    cluster_reset: Callable[[str], None] = lambda _error: None
     keys: ClusterKeys = field(default_factory=ClusterKeys)
     replays: Replays = field(default_factory=Replays)
     answer: Callable[[Message], Message | None] = lambda _message: None

@@ -18,7 +18,7 @@ from callboard.core.cluster import counters as cluster
 from callboard.core.cluster.counters import HEAD, Damaged
 from callboard.core.cluster.leases import LOCK, MEMBER, THE_TERM, Now
 from callboard.core.codec import BROADCAST_MAX_BYTES
-from callboard.core.errors import ClusterUnavailable, StoreReset
+from callboard.core.errors import ClusterReset, ClusterUnavailable, StoreReset
 from callboard.core.kv.values import ByIds, InList
 from callboard.core.records import LockToken, Term
 
@@ -374,8 +374,8 @@ class KvCluster(ClusterBase):
         if self._closed:
             raise self._error("this cluster backend was closed; open another")
 
-    def _replaced(self) -> ClusterUnavailable:
-        return self._error("it was emptied, or replaced by another; start the node again")
+    def _replaced(self) -> ClusterReset:
+        return ClusterReset(self._error("it was emptied, or replaced by another; start the node again").message)
 
     def _damaged(self, error: Damaged) -> ClusterUnavailable:
         return self._error(f"{error.message}; restore the database from a copy")

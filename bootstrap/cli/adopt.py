@@ -34,9 +34,9 @@ def adopt(*, yes: bool, as_json: bool, **flags: Any) -> None:
     \b
       callboard cluster adopt --store postgresql://... --cluster redis://...
 
-    A store takes leaders from one cluster backend only. If you change it, or if it was emptied, nodes report that their
-    term is refused. Run this as soon as one node uses the new backend. From then on, the store refuses leaders of the
-    old one. Running jobs finish.
+    A store takes leaders from one cluster backend only. If you change it, or if it was emptied while no node ran, nodes
+    report that their term is refused. Run this as soon as one node uses the new backend. From then on, the store
+    refuses leaders of the old one. Running jobs finish.
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
     config = Config(flags)
     client = client_of(config)

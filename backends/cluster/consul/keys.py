@@ -20,7 +20,7 @@ import threading
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.codec import BROADCAST_MAX_BYTES, decode, encode
-from callboard.core.errors import CodecError
+from callboard.core.errors import ClusterReset, CodecError
 
 from .client import CONFLICT, OK, Answer, rows
 
@@ -128,7 +128,7 @@ class Keys:
         }
         own = found.get(self._id_key)
         if own is None or own.value != self.cluster_id.encode():
-            raise self.client.unavailable("was emptied or replaced; start the node again")
+            raise ClusterReset(self.client.unavailable("was emptied or replaced; start the node again").message)
         self._id_index = own.modified
         term, sequence = found.get(self.term), found.get(self.sequence)
         held = held_of(term, "") if term is not None else None

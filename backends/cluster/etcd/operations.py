@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from callboard.backends.cluster.checks import is_term
 from callboard.core.cluster.leases import LEASE_TTL_MAX_S
 from callboard.core.codec import decode, encode
-from callboard.core.errors import ClusterUnavailable, CodecError
+from callboard.core.errors import ClusterReset, ClusterUnavailable, CodecError
 from callboard.core.records import Term
 
 from . import requests as ask
@@ -100,7 +100,7 @@ class EtcdOperations:
         if not answer.succeeded:
             keys, parts = parts[0].kvs, parts[1:]
             if not keys or keys[0].value != self._id:
-                raise ClusterUnavailable(f"the cluster on {self._shown} was emptied or replaced; start the node again")
+                raise ClusterReset(f"the cluster on {self._shown} was emptied or replaced; start the node again")
         return Done(bool(answer.succeeded), int(answer.header.revision), int(answer.header.raft_term), parts)
 
     def _remove(self, kv: Any, why: str) -> None:

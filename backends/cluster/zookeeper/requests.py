@@ -14,7 +14,7 @@ from kazoo.exceptions import (  # type: ignore[import-untyped]  # kazoo has no t
     RuntimeInconsistency,
 )
 
-from callboard.core.errors import ClusterUnavailable
+from callboard.core.errors import ClusterReset
 
 __all__ = [
     "ANSWERS",
@@ -108,6 +108,6 @@ def failure(answers: Any) -> Exception | None:
     return next((one for one in answers if isinstance(one, Exception) and not isinstance(one, RolledBackError)), None)
 
 
-def emptied() -> ClusterUnavailable:
+def emptied() -> ClusterReset:
     """Return the error for a cluster that no longer exists."""
-    return ClusterUnavailable("the cluster in ZooKeeper was emptied or replaced; start the node again")
+    return ClusterReset("the cluster in ZooKeeper was emptied or replaced; start the node again")

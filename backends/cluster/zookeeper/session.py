@@ -47,6 +47,8 @@ _WATCH_XID: Final = -1
 _SILENT_SHARE: Final = 0.7
 """The fraction of its timeout for which a session may safely be silent: see docs/internals/cluster.md."""
 _DOUBT_SHARE: Final = 0.5
+_REFUSED_MAX_S: Final = 2.0
+"""How long a client insists on a server that has all the transactions that it has seen."""
 _LOG: Final = logging.getLogger(__name__)
 _clock = SystemClock()
 
@@ -81,6 +83,7 @@ class _Connection(ConnectionHandler):  # type: ignore[misc]  # kazoo has no type
         """The time, by the boot clock, at which the last answered request was sent."""
         self.doubted_s = -math.inf
         self._sent: deque[float] = deque()
+        self._connecting_since_s = math.inf
 
     @property
     def alive(self) -> bool:
@@ -90,7 +93,13 @@ class _Connection(ConnectionHandler):  # type: ignore[misc]  # kazoo has no type
     def _connect(self, host: str, hostip: str, port: int) -> tuple[float, float]:
         self._sent.clear()
         asked_s = _clock.boot_s()
+        self._connecting_since_s = min(self._connecting_since_s, asked_s)
+        if asked_s - self._connecting_since_s > _REFUSED_MAX_S:
+            # A server drops a client that has seen a later transaction than its own, so one that has lost its data
+            # would never be reached. The session is kept, and a server that is merely behind catches up at `sync`.
+            self.client.last_zxid = 0
         read_ms, connect_ms = super()._connect(host, hostip, port)
+        self._connecting_since_s = math.inf
         self.granted_s = read_ms * 1.5 / 1000  # kazoo keeps two thirds of it only
         self._sent.clear()
         self.contact_s, self.doubted_s = asked_s, -math.inf  # the ensemble's leader has just accepted the session
