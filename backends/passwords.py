@@ -8,6 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from callboard.backends.forks import renew_in_children
+from callboard.backends.interpreter.import_locks import waits_for_our_import
 from callboard.backends.threads import started
 from callboard.core.errors import StoreUnavailable
 
@@ -18,6 +19,7 @@ TIMEOUT_S: Final = 10.0
 HUNG_MAX: Final = 16
 """The most calls that are left hanging. Python can't end their threads."""
 _ERROR_CHARS: Final = 300
+_IMPORT_CHECK_S: Final = 0.1
 _OF_ACCOUNT: Final = frozenset({"user", "username", "host", "hostaddr", "port", "service", "socket", "unix_socket"})
 
 
@@ -37,11 +39,23 @@ class _Call:
     def is_running(self) -> bool:
         return self.thread is not None and self.thread.is_alive()
 
+    def wait(self) -> bool:
+        """Wait until the call ends or times out. Return False, sooner, if it can't end while this thread waits."""
+        while self.thread is not None and self.is_running and (left_s := self.end_s - time.monotonic()) > 0:
+            self.thread.join(min(left_s, _IMPORT_CHECK_S))
+            if waits_for_our_import(self.thread):
+                return False
+        return True
+
     def _run(self, function: Callable[[], object]) -> None:
-        try:
-            self.outcome = function()
-        except BaseException as error:  # noqa: BLE001 - the callers report it, a `sys.exit` too
-            self.outcome = error
+        self.outcome = _outcome_of(function)
+
+
+def _outcome_of(function: Callable[[], object]) -> object:
+    try:
+        return function()
+    except BaseException as error:  # noqa: BLE001 - the callers report it, a `sys.exit` too
+        return error
 
 
 class PasswordFunction:
@@ -69,11 +83,12 @@ class PasswordFunction:
                 calls.append(_Call(self._function))
             self._calls = calls
         call = calls[-1]
-        if call.thread is not None:
-            call.thread.join(max(0.0, call.end_s - time.monotonic()))
-        if call.is_running:
+        if not call.wait():  # it imports the module that is connecting, which only this thread can do
+            found = _outcome_of(self._function)
+        elif call.is_running:
             raise self._error(f"has not returned within {TIMEOUT_S:g} s: give its requests a timeout")
-        found = call.outcome
+        else:
+            found = call.outcome
         if isinstance(found, self._passes):
             raise found
         if isinstance(found, BaseException):  # not chained: error trackers would show the variables in its frames

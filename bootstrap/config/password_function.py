@@ -67,6 +67,11 @@ def _imported(name: str) -> PasswordFunction:
     try:
         function = resolve_name(name)
     except Exception as error:
+        if ":" not in name and isinstance(error, ModuleNotFoundError) and error.name == name.partition(".")[0]:
+            raise InvalidArgument(  # not shown either: a password with dots looks like this
+                f"{PASSWORD_FUNCTION} must name a module and its function, such as myapp.db:token, "
+                "and no module has the name before its first dot"
+            ) from None
         raise InvalidArgument(
             f"{PASSWORD_FUNCTION}: {name} can't be imported: {type(error).__name__}: {error}", cause=error
         ) from error

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import importlib
 import sys
 import threading
 
@@ -83,6 +84,7 @@ def test_no_other_server_gets_the_password(monkeypatch, named, address, is_store
     ("name", "message"),
     [
         ("s3cret", "must name a module and its function"),
+        ("s3cret.with.dots", "no module has the name before its first dot"),
         ("secrets:token_hex()", "must name a module and its function"),
         ("no_such_module:token", "No module named 'no_such_module'"),
         ("secrets.token", "has no attribute 'token'"),
@@ -95,3 +97,18 @@ def test_a_wrong_name_is_refused(monkeypatch, name, message):
     with pytest.raises(InvalidArgument, match=message) as caught:
         find_password_function(STORE)
     assert "s3cret" not in str(caught.value)
+
+
+def test_a_function_may_import_the_package_that_is_connecting(tmp_path, monkeypatch):
+    package = tmp_path / "connecting_shop"
+    package.mkdir()
+    (package / "config.py").write_text("TOKEN = 's3cret'")
+    (package / "__init__.py").write_text(
+        "from callboard.backends.passwords import PasswordFunction\n"
+        "def token():\n"
+        "    from connecting_shop import config\n"
+        "    return config.TOKEN\n"
+        "found = PasswordFunction('connecting_shop:token', token)()\n"
+    )
+    monkeypatch.syspath_prepend(tmp_path)
+    assert importlib.import_module("connecting_shop").found == "s3cret"
