@@ -125,6 +125,13 @@ def test_innodb_names_a_transaction_or_the_missing_privilege(kind, monkeypatch):
 
 
 @pytest.mark.slow
+def test_postgresql_does_not_count_reserved_connections_as_free():
+    settings = {"max_connections": "42", "reserved_connections": "15"}  # and 3 for superusers
+    with servers.postgresql(release="trixie", settings=settings) as server, closing(opened(server.url)) as store:
+        assert (store.server_load().connections_max, store.pool.cap) == (24, 2)
+
+
+@pytest.mark.slow
 def test_redis_reports_memory_and_connections():
     with (
         servers.redis() as server,

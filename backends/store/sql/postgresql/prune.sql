@@ -75,8 +75,8 @@ FROM (
         count(*) FILTER (WHERE datname = current_database()) AS of_database
     FROM pg_stat_activity WHERE usesysid IS NOT NULL AND datid IS NOT NULL) AS n,
 LATERAL (VALUES
-    (total, current_setting('max_connections')::integer - current_setting('superuser_reserved_connections')::integer,
-        'max_connections'),
+    (total, current_setting('max_connections')::integer - current_setting('superuser_reserved_connections')::integer
+        - coalesce(current_setting('reserved_connections', true)::integer, 0), 'max_connections'),
     (of_role, (SELECT rolconnlimit FROM pg_roles WHERE rolname = session_user), 'the CONNECTION LIMIT of the role'),
     (of_database, (SELECT datconnlimit FROM pg_database WHERE datname = current_database()),
         'the CONNECTION LIMIT of the database')) AS limits (used, most, setting)
