@@ -26,7 +26,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgpack
 
-from callboard.core.codec import FRAME_MAX_BYTES, SMALL, decode, encode, unpackb
+from callboard.core.codec import FRAME_MAX_BYTES, SMALL, decode, encode, refuse_huge, unpackb
 from callboard.core.definitions.annotations import check_plain
 from callboard.core.definitions.inputs import Input, inputs_of
 from callboard.core.definitions.options import CARRIED, JobOptions
@@ -161,6 +161,8 @@ def _encode_new(
     """Validate and encode arguments that can't take the fast path."""
     checked = {} if annotations is None else annotations.checked
     kinds, what = tuple(map(type, arguments.values())), f"the arguments of job {job!r}"
+    if not _SCALARS.issuperset(kinds):
+        refuse_huge(arguments, what)
     try:
         data = encode({"a": arguments, **more}, what=what, packer=packer)  # first, so that excess size is reported
         check_plain(job, arguments, checked)

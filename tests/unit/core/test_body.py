@@ -10,6 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from callboard.core.body import Body, encode_body, plain_arguments, read_body
+from callboard.core.errors import PayloadTooLarge
 
 
 @pytest.mark.parametrize("arguments", [{}, {"n": 1}, {"at": datetime(2030, 1, 1, tzinfo=UTC), "l": [b"x", {"y": "é"}]}])
@@ -43,3 +44,14 @@ def test_whatever_it_reads_the_whole_reading_reads_alike(begin, rest):
     body = b"\x81\xa1a" + begin + rest
     if (found := plain_arguments(body)) is not None:
         assert repr(read_body(body)) == repr(Body(found))
+
+
+@pytest.mark.parametrize(
+    "nest", [lambda inner: [inner] * 100, lambda inner: dict.fromkeys(map(str, range(100)), inner)]
+)
+def test_nested_repeats_are_refused_without_being_encoded(nest):
+    value = "x" * 1_000
+    for _ in range(3):
+        value = nest(value)
+    with pytest.raises(PayloadTooLarge, match=r"is over [\d,]+ bytes encoded, the limit is 1,048,576"):
+        encode_body("job", {"rows": value}, {})

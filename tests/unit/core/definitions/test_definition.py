@@ -334,7 +334,9 @@ def test_progress_that_is_no_number_is_refused(bad):
         context.progress(bad)
 
 
-@pytest.mark.parametrize("value", [float("nan"), float("inf"), -0.1, "5", None, True])
+@pytest.mark.parametrize(
+    "value", [float("nan"), float("inf"), 10**400, -0.1, "5", None, True], ids=lambda one: str(one)[:8]
+)
 def test_invalid_time_is_refused(value):
     with pytest.raises(InvalidArgument, match="delay"):
         seconds(value, "delay")

@@ -17,6 +17,9 @@ from callboard.core.errors import UnknownOption
         "host=/cloudsql/a:b:c user=app",
         "host=a,b port=1,2 dbname=shop",
         "service=shop",
+        "host=localhost port=5432",
+        "hostaddr=127.0.0.1",
+        "host=@abstract dbname=shop",
     ],
 )
 def test_it_means_what_it_means_to_libpq(text):
@@ -26,7 +29,14 @@ def test_it_means_what_it_means_to_libpq(text):
 
 
 @pytest.mark.parametrize(
-    "text", ["user=app;password=canary", "user= password=canary", "user=a password=b canary", "user=a password='canary"]
+    "text",
+    [
+        "user=app;password=canary",
+        "user= password=canary",
+        "user=a password=b canary",
+        "user=a password='canary",
+        "user=a options= password=canary",
+    ],
 )
 def test_a_malformed_one_is_refused_and_not_shown(text):
     with pytest.raises(UnknownOption) as caught:
