@@ -63,6 +63,10 @@ def _store_cron_entries(store: JobStore, app: App, emit: Callable[..., None]) ->
         emit("node", "node.schedules_kept", error=error.message)
         return
     emit("node", "node.schedules", entries=len(rows), removed=list(removed))
+    added = sorted(rows.keys() - stored.keys())
+    for name in [row.name for row in store.schedules(added) if row.paused] if added else ():
+        text = f"cron entry {name} begins paused, as its job was. To end that, run `callboard schedule resume {name}`"
+        emit("node", "node.declaration_warning", text=text)
     for row in rows.values():
         if (before := stored.get(row.name)) and not before.unreadable and before.timezone != row.timezone:
             emit("node", "node.schedule_moved", entry=row.name, before=before.timezone, now=row.timezone)

@@ -9,14 +9,15 @@ from dataclasses import fields
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
-from callboard.core.codec import FRAME_MAX_BYTES, decode, encode
+from callboard.core.codec import FRAME_MAX_BYTES, decode, decode_or_none, encode
 from callboard.core.errors import CodecError, PayloadTooLarge
 from callboard.core.former_names import moved_names
-from callboard.core.kv.compare_and_set import ask_guard, decide_and_write, hold_guard, move_guard
+from callboard.core.kv.compare_and_set import GUARD, ask_guard, decide_and_write, hold_guard, move_guard
 from callboard.core.kv.kinds import SCHEDULE_GUARD
 from callboard.core.kv.store import KvStore
 from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect, InList, Put
 from callboard.core.records import Backoff, NewJob, ScheduleRow, UniqueUntil
+from callboard.core.scheduling.cron_pauses import inherited_pauses
 from callboard.core.scheduling.replacements import with_requests
 
 if TYPE_CHECKING:
@@ -28,6 +29,8 @@ if TYPE_CHECKING:
 CRON: Final = "cron"
 _SYNCED: Final = "cron-sync"
 """The entry that serialises all syncs, because two programs may name the same cron entries."""
+_PAUSED_JOBS: Final = "cron-paused"
+"""The entry with `Pauses.removed_jobs`. Only a sync writes it."""
 FLOW_MAX_BYTES: Final = FRAME_MAX_BYTES
 """The size limit for all encoded jobs of a cron entry's workflow."""
 _MAX_BYTES: Final = 2 * FRAME_MAX_BYTES  # a body or workflow, its metadata, and each job's encryption overhead
@@ -144,7 +147,7 @@ class CronEntries(KvStore, Protocol):
         """Replace a program's entries atomically: write these, and remove its others.
 
         Concurrent syncs are serialised, so the result is exactly one of them. `is_replaced` selects the entries to
-        replace, instead of their program.
+        replace, instead of their program. New entries take over their jobs' pauses: see `inherited_pauses`.
 
         Returns:
             The names of those that were removed.
@@ -154,15 +157,23 @@ class CronEntries(KvStore, Protocol):
 
         def decide(found: Found) -> tuple[Change | None, tuple[str, ...]]:
             guard, existing = found.entries[0], _by_name(found.entries[1])
-            gone = tuple(name for name in sorted(existing.keys() - stay) if is_own(entry_of(existing[name])))
-            change = _change([*_puts(rows, existing), *(Drop(CRON, name) for name in gone)], existing)
+            stored = {name: entry_of(entry) for name, entry in existing.items()}
+            gone = tuple(name for name in sorted(stored.keys() - stay) if is_own(stored[name]))
+            removed_jobs = _job_names(found.entries[2])
+            pauses = inherited_pauses(
+                {name: row.paused for name, row in stored.items()}, stay - stored.keys(), gone, removed_jobs
+            )
+            new = [row._replace(paused=True) if row.name in pauses.entries else row for row in rows]
+            change = _change([*_puts(new, existing), *(Drop(CRON, name) for name in gone)], existing)
             if change is None:
                 return None, gone
-            return Change((*change.writes, move_guard(_SYNCED)), (*change.expects, hold_guard(_SYNCED, guard))), gone
+            writes = [*change.writes, move_guard(_SYNCED)]
+            if pauses.removed_jobs != removed_jobs:
+                writes.append(Put(GUARD, _PAUSED_JOBS, encode(pauses.removed_jobs)))
+            return Change(writes, (*change.expects, hold_guard(_SYNCED, guard))), gone
 
-        return decide_and_write(
-            self, [ask_guard(_SYNCED), InList(CRON)], decide, f"the schedules of program {program!r}", durable=True
-        )
+        asks = [ask_guard(_SYNCED), InList(CRON), ByIds(GUARD, (_PAUSED_JOBS,))]
+        return decide_and_write(self, asks, decide, f"the schedules of program {program!r}", durable=True)
 
     def set_schedule_paused(self, name: str, *, paused: bool) -> bool:
         """Pause or resume an entry; see `ScheduleRow.set_paused`.
@@ -227,6 +238,14 @@ def _fired(existing: Mapping[str, KvEntry], ticks: Sequence[Tick]) -> tuple[dict
         )
         for name, pushed in jobs.items()
     }, follows
+
+
+def _job_names(entries: Sequence[KvEntry]) -> list[str]:
+    match decode_or_none(entries[0].data) if entries else None:
+        case [*names]:
+            return [name for name in names if isinstance(name, str)]
+        case _:
+            return []
 
 
 def _by_name(existing: Sequence[KvEntry]) -> dict[str, KvEntry]:

@@ -14,6 +14,7 @@ from callboard.core.errors import Conflict, QueueFull
 from callboard.core.kv import compare_and_set
 from callboard.core.kv.values import ByIds, Change
 from callboard.core.records import Backoff, JobState, NewJob, ScheduleRow, Tick
+from callboard.core.scheduling.job_cron import entry_name
 from callboard.core.scheduling.stored_cron import CRON, entry_put
 
 TEMPLATE = NewJob(
@@ -168,6 +169,44 @@ def test_a_paused_entry_stays_so_whatever_its_program_writes(rig: Rig):
         assert rig.store.schedules() == (changed._replace(last_tick_ms=row.last_tick_ms, paused=True),)
         rig.store.put_schedule(changed._replace(missed="all"))
         assert rig.store.schedules()[0].paused
+
+
+def deploy(rig: Rig, *lines: str, job: str = "report") -> list[bool]:
+    """Sync a job's expressions beside another job's, and return which of them are paused."""
+    names = [entry_name(job, line) for line in lines]
+    rig.store.sync_schedules("shop", [ROW._replace(name=name, program="shop") for name in (*names, "other@daily")])
+    paused = {row.name: row.paused for row in rig.store.schedules()}
+    assert not paused["other@daily"]
+    return [paused[name] for name in names]
+
+
+def test_a_jobs_pause_outlasts_new_expressions_and_rollbacks_until_it_is_resumed(rig: Rig):
+    assert deploy(rig, "0 3 * * *") == [False]
+    rig.store.set_schedule_paused(entry_name("report", "0 3 * * *"), paused=True)
+    for line in ("@every 30s", "@daily", "*/5 1-3,7 * * MON#2", "0 3 * * *"):
+        assert deploy(rig, line) == [True], line
+    assert deploy(rig, "0 3 * * *", "@hourly") == [True, True], "an added expression"
+    assert deploy(rig) == [], "a release without the job"
+    assert deploy(rig, "@daily", job="reports") == [False], "another job"
+    assert deploy(rig, "@weekly") == [True]
+    rig.store.set_schedule_paused("report@weekly", paused=False)
+    assert deploy(rig, "@daily") == [False]
+    deploy(rig)
+    assert deploy(rig, "@daily") == [False]
+
+
+def test_a_pause_of_one_of_a_jobs_entries_passes_only_to_the_one_that_replaces_it(rig: Rig):
+    deploy(rig, "@daily", "@hourly")
+    rig.store.set_schedule_paused("report@hourly", paused=True)
+    assert deploy(rig, "@weekly", "@hourly") == [False, True]
+    assert deploy(rig, "@weekly", "@every 5m") == [False, True]
+
+
+def test_an_entry_with_a_chosen_name_passes_its_pause_to_no_other(rig: Rig):
+    rig.store.sync_schedules("shop", [ROW._replace(name="report@acme", program="shop")])
+    rig.store.set_schedule_paused("report@acme", paused=True)
+    rig.store.sync_schedules("shop", [ROW._replace(name="report@globex", program="shop")])
+    assert [row.paused for row in rig.store.schedules()] == [False]
 
 
 def test_a_resumed_entry_goes_on_from_now(rig: Rig):

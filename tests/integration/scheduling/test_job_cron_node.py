@@ -93,3 +93,14 @@ def test_an_entry_that_is_stored_takes_the_projects_time_zone_and_says_so(place)
         moved = node.wait_event("node.schedule_moved")
     assert (moved["entry"], moved["before"], moved["now"]) == ("clean@0_3_any_any_any", "UTC", "Asia/Tokyo")
     assert [(row.timezone, row.paused) for row in place.client.store.schedules()] == [("Asia/Tokyo", True)]
+
+
+def test_a_pause_passes_to_a_new_expression_and_the_node_says_so(place):
+    release(place, clean='(cron="0 3 * * *")')
+    with place.node(app="shop_cron") as node:
+        node.wait_event("node.schedules")
+    place.client.pause_entry("clean@0_3_any_any_any")
+    release(place, clean='(cron="@hourly")')
+    with place.node(app="shop_cron") as node:
+        assert "callboard schedule resume clean@hourly" in node.wait_event("node.declaration_warning")["text"]
+    assert [(row.name, row.paused) for row in place.client.store.schedules()] == [("clean@hourly", True)]

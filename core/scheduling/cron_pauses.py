@@ -1,0 +1,53 @@
+"""A cron job's pause across deploys. A generated name has the expression, so a new time makes a new entry."""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Mapping, Sequence
+
+_GENERATED: Final = re.compile(
+    r"(.+)@(?:[^_@]+(?:_[^_@]+){4}|every[^@]+|hourly|daily|midnight|weekly|monthly|yearly|annually)", re.IGNORECASE
+)
+"""A name that `job_cron.entry_name` makes. Its group is the job's name."""
+_REMOVED_MAX: Final = 1_000
+
+
+class Pauses(NamedTuple):
+    """The pauses after a sync.
+
+    Attributes:
+        entries: The new entries that begin paused.
+        removed_jobs: The jobs that have lost a paused entry and got no new one, oldest first.
+    """
+
+    entries: set[str]
+    removed_jobs: list[str]
+
+
+def inherited_pauses(
+    is_paused: Mapping[str, bool], added: Collection[str], removed: Collection[str], removed_jobs: Sequence[str]
+) -> Pauses:
+    """Pause a job's new entries if it loses a paused one, now or in an earlier sync, or if all its entries are paused.
+
+    Args:
+        is_paused: The state of each stored entry, by name.
+        added: The names of the new entries.
+        removed: The names of the entries that go.
+        removed_jobs: As the last sync has returned them.
+    """
+    running = {_job_of(name) for name, paused in is_paused.items() if not paused}
+    lost = dict.fromkeys([*removed_jobs, *(_job_of(name) for name in removed if is_paused[name])])
+    paused_jobs = ({_job_of(name) for name in is_paused} - running).union(lost) - {""}
+    renewed = {_job_of(name) for name in added}
+    return Pauses(
+        {name for name in added if _job_of(name) in paused_jobs},
+        [job for job in lost if job and job not in renewed][-_REMOVED_MAX:],
+    )
+
+
+def _job_of(entry_name: str) -> str:
+    """Return the job in a generated name. A name that a program has chosen gives an empty string."""
+    return found[1] if (found := _GENERATED.fullmatch(entry_name)) else ""
