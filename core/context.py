@@ -310,7 +310,8 @@ class JobContext(NamedTuple):
         """Register a saga compensation: a job to run if this one fails permanently, expires, or is cancelled or purged.
 
         A job can have up to 100, which run one at a time in reverse order. Call this before the step that it undoes.
-        If callboard itself refuses the job, as after a faulty deploy, they run only once you cancel it.
+        Give the job `compensate_on`, so that only the errors named there undo it. After any other failure, or if
+        callboard itself refuses the job, they run only once you cancel it.
 
         Args:
             name: A name for this call, unique within the job.

@@ -240,6 +240,9 @@ def _run_bulk(store: JobStore, message: Message, on_progress: ProgressCallback |
         case PurgeQueue() | PurgeTenant():
             return _purge(store, message, on_progress, sleep)
         case ForgetFailed(job_ids, queue, until_ms):
+            from callboard.core.durable.refusals import refuse_now  # noqa: PLC0415 - producers don't need it
+
+            refuse_now(store, job_ids)
             wrappers = _failed_wrappers(store, queue, until_ms) if job_ids is None else 0
             return Done(max(0, store.forget_failed(job_ids, queue, until_ms=until_ms, told=on_progress) - wrappers))
         case PruneFinished(until_ms):

@@ -40,7 +40,8 @@ class KeptTurns:
     def checked(self, saga: Saga, *, is_ending: bool) -> None:
         """Record the result of a saga's check. Store errors propagate."""
         job_id = saga.entry.id
-        is_refused = Mark.REFUSED in saga.facts.marks and Mark.KEEPS_TURN in saga.facts.marks
+        marks = saga.facts.marks
+        is_refused = (Mark.REFUSED in marks or saga.facts.needs_refusal) and Mark.KEEPS_TURN in marks
         if is_ending or is_refused:
             self._over.discard(job_id)
         elif Mark.KEEPS_TURN in saga.facts.marks or (saga.job is not None and serial_key(saga.job.key_spec)):

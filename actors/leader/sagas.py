@@ -10,7 +10,7 @@ from callboard.core.durable import ending, sagas
 from callboard.core.durable.dependents import dependents_among, drop_dependent, drop_mark, put_dependent, put_mark
 from callboard.core.durable.ending import Dependent, Mark, Phase, Role
 from callboard.core.durable.events import WakeRequest, put_call
-from callboard.core.durable.refusals import end_refusal
+from callboard.core.durable.refusals import end_refusal, refuse
 from callboard.core.durable.sagas import read_due
 from callboard.core.errors import CodecError, Conflict, QueueFull
 from callboard.core.execution.run_entries import RETURNED, SAGA_CHECK_MS, put_saga, undone_id
@@ -84,6 +84,8 @@ class _Check:
         """Return the change for a decision that undoes nothing."""
         job_id = self.job_id
         decision = self.decision
+        if decision.phase is Phase.REFUSE and self.saga.job is not None:
+            return refuse(self.saga.job, self.saga.facts.marks, self.unchanged)
         if decision.phase in (Phase.END_REFUSAL, Phase.FORGET):
             return end_refusal(
                 job_id, self.saga.facts.state, self.unchanged, RETURNED if decision.phase is Phase.FORGET else None
@@ -155,11 +157,12 @@ class _Check:
         self._workflow = flow_id
         jobs = sagas.workflow_of(flow_id, compensations)
         tags.index(store, jobs)
+        kept_marks = set(self.saga.facts.marks) - {Mark.COMPENSATE_ON}
         return Change(
             [
                 Sweep(UNDO, job_id),
                 self._next_check(),
-                *(put_mark(job_id, mark) for mark in Mark if mark in self.saga.facts.marks),
+                *(put_mark(job_id, mark) for mark in Mark if mark in kept_marks),
                 put_dependent(Dependent(flow_id, job_id, Role.COMPENSATIONS)),
             ],
             self.unchanged,

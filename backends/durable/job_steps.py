@@ -19,7 +19,7 @@ from callboard.backends.interpreter.call_sites import Unawaited, passed_values
 from callboard.backends.interpreter.process_state import in_loop
 from callboard.backends.system import boot_ns
 from callboard.core.durable.steps import PRIMITIVE_OF, describe_unstored
-from callboard.core.errors import CodecError, PermanentError, QueueError, Snooze, TimeLimitExceeded
+from callboard.core.errors import CodecError, PermanentError, QueueError, Snooze, StoreUnavailable, TimeLimitExceeded
 from callboard.core.execution.error_groups import only_sleeps
 from callboard.core.execution.result import decode_result
 from callboard.core.execution.stopping import stop_in, unwrapped
@@ -75,6 +75,7 @@ class JobSteps(RunState):
         self._inbox: RunInbox | None = None
         self._has_returned = False
         self._is_refusal_stored = False
+        self._lacks_mark = False
         self._unchecked: list[tuple[Primitive, DurableCall]] = []  # the calls that began before the history was read
 
     @contextmanager
@@ -652,6 +653,8 @@ class JobSteps(RunState):
     @property
     def owes_refusal(self) -> bool:
         """True if the job is refused, and the leader would still take its failure for an ordinary one."""
+        if self._lacks_mark:
+            return True
         return self.is_refused and not (self._is_refusal_stored or self.execution.is_failed_hook) and has_store()
 
     def _store_refusal(self) -> None:
@@ -670,11 +673,45 @@ class JobSteps(RunState):
             history.write()
         self._is_refusal_stored = True
 
+    def mark_saga(self) -> None:
+        """Have the leader refuse a job with `compensate_on` if it fails. Raises store errors."""
+        from callboard.backends.durable.compensate_on import mark_saga  # noqa: PLC0415 - see the class
+
+        if has_store():
+            try:
+                mark_saga(self)
+            except StoreUnavailable:
+                self._lacks_mark = not self.history.is_read
+                raise
+            self._lacks_mark = False
+
+    def record_failure(self, error: BaseException, attempts_max: int) -> None:
+        """Store what the run's error means for its compensations and its parent's. Raises store errors.
+
+        `attempts_max` is 1 if the error is permanent.
+        """
+        from callboard.backends.durable import compensate_on  # noqa: PLC0415 - see the class
+
+        if self._process != os.getpid() or not has_store():
+            return
+        forgiven = self.history.forgiven.get()
+        attempt = self.context.attempt - (forgiven if forgiven < self.context.attempt else 0)
+        is_final = attempt >= attempts_max or self.misuse is not None
+        if is_final and self.context.job_id.startswith(CHILD):
+            compensate_on.store_classes(self, error)
+        if self.execution.compensate_on is None or self.is_refused:
+            return
+        self.mark_saga()  # a hook may have raised before the job's code
+        if compensate_on.is_named(error, self.execution.compensate_on):
+            compensate_on.allow_undo(self)
+        elif is_final:  # the mark would do, but not for a leader of version 1.4
+            self._store_refusal()
+
     def _write_all(self) -> None:
         if self.values is not None and self.values.has_failed:
             self.values.commit_after_error()
         self.history.write()
-        if self.owes_refusal:
+        if self.is_refused and self.owes_refusal:
             self._store_refusal()
         if self.stream is not None:
             self.stream.flush()

@@ -188,6 +188,7 @@ class RunState:
         self.retried_errors: list[tuple[str, Exception]] = []
         self.history = StepHistory(context.job_id, context.token)
         self.history.ends_refusal = not self.execution.is_failed_hook
+        self.history.has_compensate_on = self.execution.compensate_on is not None
         self.changed = threading.Condition()
         self.names: set[str] = set()
         self.calls = 0

@@ -13,6 +13,7 @@ from callboard.backends.executors.ports import providers
 from callboard.backends.executors.stop_signal import node_signal
 from callboard.backends.system import NS, boot_ns
 from callboard.core.cluster.versions import Feature, nodes_without
+from callboard.core.durable.ending import Mark
 from callboard.core.durable.history import History, history_in
 from callboard.core.durable.history_format import (
     Begun,
@@ -124,6 +125,7 @@ class StepHistory(History):
         is_saga: True if the leader has to act should the job not complete.
         has_predecessor: True if an earlier job with this id is still being undone. No steps are stored meanwhile.
         ends_refusal: True if the read makes a refused job an ordinary one again.
+        has_compensate_on: True if the job's saga gets that mark.
         refusal: The reason why the job must not continue, or an empty string.
         stream_head: The head entry of the job's stream, if it has one.
         first_events: The oldest events of its own mailbox, which save a woken job a read.
@@ -150,6 +152,7 @@ class StepHistory(History):
         self.starts_empty = self.is_read = self.is_saga = self._saw_old_node = False
         self.has_predecessor = False
         self.ends_refusal = True
+        self.has_compensate_on = False
         self.refusal = ""
         self.stream_head: Sequence[KvEntry] = ()
         self.first_events: Sequence[KvEntry] = ()
@@ -206,13 +209,20 @@ class StepHistory(History):
             self.has_predecessor = store.apply_changes([await_predecessor(saga, self.run, self.read_ms)]).done[0]
         else:
             writes: list[Put | Drop] = [put_saga(saga.id, SAGA_CHECK_MS, b"")]
-            if self.ends_refusal and self.was_refused.key() in self._kept:
+            may_be_refused = self.has_compensate_on or self.had_compensate_on.has() or self.was_refused.has()
+            if self.ends_refusal and may_be_refused:
                 from callboard.core.durable.refusals import drop_refusal  # noqa: PLC0415 - few jobs are refused
 
-                writes += drop_refusal(saga.id)
+                writes += [*drop_refusal(saga.id), self._compensate_on_mark()]
             change = Change(writes, [Expect(SAGA, saga.id, saga.version)], run=self.run)
             self.is_saga = store.apply_changes([change]).done[0]
         return self.is_saga or self.has_predecessor
+
+    def _compensate_on_mark(self) -> Put | Drop:
+        """Return the write by which the saga's mark follows this run's code."""
+        from callboard.core.durable.dependents import drop_mark, put_mark  # noqa: PLC0415 - only sagas need it
+
+        return (put_mark if self.has_compensate_on else drop_mark)(self._job_id, Mark.COMPENSATE_ON)
 
     def _entries(self, store: JobStore) -> Sequence[Sequence[KvEntry]]:
         """Return the job's pages, waits, saga, other data and first events, and record the store's time."""
@@ -410,6 +420,8 @@ class StepHistory(History):
             puts = [*puts, *(one for one in also if not isinstance(one, Move))]
             if begins_saga := not self.is_saga and any(put.kind == UNDO for put in puts):
                 puts.append(put_saga(job_id, SAGA_CHECK_MS, b""))
+                if self.has_compensate_on:
+                    puts.append(self._compensate_on_mark())
             change = change._replace(
                 writes=puts,
                 moves=tuple(one for one in also if isinstance(one, Move)),

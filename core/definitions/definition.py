@@ -48,6 +48,7 @@ class JobDefinition(NamedTuple):
         calls: The function to which it forwards `args` and `kwargs`, if any.
         positional: For a Celery or Django task, the names of the parameters that receive its `args`.
         strict: A warning fails the job permanently.
+        compensate_on: The errors that undo it. None means any failure.
         record_arguments: Its steps' records have a short form of their arguments.
         limits: The limits that it declares for its keys.
         on_failure: A function's handler of a permanent failure.
@@ -72,6 +73,7 @@ class JobDefinition(NamedTuple):
     calls: InnerCall | None = None
     positional: tuple[str, ...] = ()
     strict: bool = False
+    compensate_on: tuple[type[Exception], ...] | None = None
     record_arguments: bool = False
     limits: tuple[Limit, ...] = ()
     on_failure: Callable[..., Any] | None = None

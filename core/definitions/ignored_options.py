@@ -22,6 +22,7 @@ _IN_CLASS: Final = {
 _NEED_PREFIX: Final[dict[str, type]] = {
     "cron": object,
     "strict": bool,
+    "compensate_on": object,
     "record_arguments": bool,
 }
 """Names that have no effect without `job_`, and the type of a value that may be meant as the option."""

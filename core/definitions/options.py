@@ -24,7 +24,7 @@ from callboard.core.checks import (
 )
 from callboard.core.definitions.limit import Limit, with_plain_keys
 from callboard.core.definitions.soft_warnings import warn_or_log
-from callboard.core.errors import InvalidArgument, UnknownOption
+from callboard.core.errors import InvalidArgument, TimeLimitExceeded, UnknownOption
 from callboard.core.records import Backoff, UniqueUntil
 from callboard.core.records.jobs import UNSET_FACTOR, record
 from callboard.core.storage.key_spec import HOW_TO_LIMIT, KEY_MAX, Tenant, costs_of, keys_of, looks_like_rate, tenant_of
@@ -277,6 +277,24 @@ def exception_classes(value: object) -> tuple[type[BaseException], ...]:
     return tuple(cast("Sequence[type[BaseException]]", classes))
 
 
+def compensated_errors(value: object) -> tuple[type[Exception], ...] | None:
+    """Convert the value of `compensate_on` to a tuple, or leave it None. Raises InvalidArgument."""
+    if value is None:
+        return None
+    classes = cast("Sequence[object]", value if isinstance(value, (tuple, list)) else (value,))
+    for one in classes:
+        if not isinstance(one, type) or not issubclass(one, Exception):
+            raise InvalidArgument(
+                f"compensate_on must be a subclass of Exception or a tuple of them, not {quoted(value)}"
+            )
+        if issubclass(one, TimeLimitExceeded):
+            raise InvalidArgument(
+                "compensate_on can't name a timeout, since that may kill the job's process. To undo the job, catch "
+                "the StepFailed of a step with a timeout, and raise an error of your own"
+            )
+    return tuple(cast("Sequence[type[Exception]]", classes))
+
+
 Kind = Literal["name", "key", "seconds", "whole", "flag", "words", "pairs", "instant", "classes"]
 
 
@@ -398,6 +416,15 @@ OPTIONS: Final = {
             default="False",
             of_push=False,
             in_code="; see [what changes](durable.md#strict-jobs)",
+        ),
+        Option(
+            "compensate_on",
+            "classes",
+            "the errors that undo a saga; after any other failure it waits for an operator",
+            compensated_errors,
+            default="any failure",
+            of_push=False,
+            in_code="; see [the rules](durable.md#errors-that-undo-a-job)",
         ),
         Option(
             "record_arguments",
@@ -562,6 +589,7 @@ class JobSettings(TypedDict, total=False):
     retry_after: Any
     permanent: type[BaseException] | Sequence[type[BaseException]]
     strict: bool
+    compensate_on: type[Exception] | Sequence[type[Exception]] | None
     record_arguments: bool
     priority: int | None
     unique: str | Unique | None

@@ -33,6 +33,7 @@ class Mark(Enum):
     DISCARDS = "discards"  # it has discarded children
     KEEPS_TURN = "turn"  # its serial key's turn passes only when it is undone
     REFUSED = "refused"  # callboard itself has failed it, so its end waits for an operator
+    COMPENSATE_ON = "named"  # only named errors undo it, and its last run has raised none
 
 
 class Dependent(NamedTuple):
@@ -93,6 +94,7 @@ class SagaFacts(NamedTuple):
         undo_begun: Something was undone, so a retry changes nothing.
         has_parent: A parent's end may still undo it.
         is_called_off: It is refused, and its workflow has cancelled it or restarted it.
+        has_expired: It has failed because its `expires` has passed.
     """
 
     state: JobState
@@ -103,13 +105,20 @@ class SagaFacts(NamedTuple):
     has_parent: bool = False
     dependents: Sequence[DependentState] = ()
     is_called_off: bool = False
+    has_expired: bool = False
+
+    @property
+    def needs_refusal(self) -> bool:
+        """True if it has failed in a way that its `compensate_on` does not name, and is not yet refused."""
+        is_marked = Mark.COMPENSATE_ON in self.marks and Mark.REFUSED not in self.marks
+        return is_marked and self.state is JobState.FAILED and not (self.has_expired or self.undo_begun)
 
     @property
     def is_live(self) -> bool:
         """True if the job may still complete. A refused one does after a retry."""
         if self.state is JobState.FAILED and Mark.REFUSED in self.marks:
             return not (self.undo_begun or self.is_called_off)
-        return self.state in LIVE and not self.undo_begun
+        return self.needs_refusal or (self.state in LIVE and not self.undo_begun)
 
 
 class Phase(Enum):
@@ -118,6 +127,7 @@ class Phase(Enum):
     WATCH = auto()  # its job is live
     WAIT = auto()  # for its dependents
     KEEP = auto()  # until its parent's end
+    REFUSE = auto()  # it has failed, and `compensate_on` does not name its error
     END_REFUSAL = auto()  # a refused job was cancelled, or has completed
     FORGET = auto()  # a refused job was deleted, so its work stays
     COMPENSATE = auto()
@@ -152,6 +162,8 @@ def needs_undo(saga: SagaFacts) -> bool:
 
 def decide(saga: SagaFacts) -> Decision:
     """Return the next action for a saga."""
+    if saga.needs_refusal:
+        return Decision(Phase.REFUSE)
     if Mark.REFUSED in saga.marks and not saga.is_live:
         is_deleted = saga.state is JobState.FORGOTTEN and not (saga.is_called_off or saga.returned)
         return Decision(Phase.FORGET if is_deleted else Phase.END_REFUSAL)

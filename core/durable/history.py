@@ -134,6 +134,7 @@ class History:
     asking = _Field(history_format.ASKING, _BYTES)
     cleanup = _Field(history_format.CLEANUP, _BYTES)
     was_refused = _Field(history_format.WAS_REFUSED, _BYTES)
+    had_compensate_on = _Field(history_format.HAD_COMPENSATE_ON, _BYTES)
 
     def __init__(self, stored: Mapping[str, bytes]) -> None:
         self._kept = dict(stored)

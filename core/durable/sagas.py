@@ -36,6 +36,7 @@ from callboard.core.kv.values import ABSENT, ByIds, Change, Cursor, Expect, InLi
 from callboard.core.lifecycle import CALLED_OFF, HELD, LIVE
 from callboard.core.records import JobState, NewJob, Step
 from callboard.core.scheduling.stored_cron import job_data, job_in
+from callboard.core.storage.end_errors import has_expired
 from callboard.core.storage.ids import CHILD, COMPENSATIONS, FLOW_NAME, MEMBER, flow_of, is_compensation, is_member
 from callboard.core.storage.job_states import IDS_MAX, in_parts, states_of
 from callboard.core.storage.key_lists import is_of_tenant, serial_key
@@ -285,7 +286,7 @@ def read_due(store: JobStore, epoch: Epoch) -> tuple[list[Saga], int]:
     for entry in found.entries[0]:
         job = jobs.get(entry.id)
         state = job.state if job is not None and entry.id in pages else JobState.FORGOTTEN
-        facts = SagaFacts(state, entry.data == RETURNED, entry.id in undone)
+        facts = SagaFacts(state, entry.data == RETURNED, entry.id in undone, has_expired=has_expired(job))
         (idle if facts.is_live and entry.id not in marked else active).append(
             Saga(entry, job, pages.get(entry.id, ABSENT), facts)
         )

@@ -6,7 +6,7 @@ from typing import Final
 
 from callboard.core.error_record import encode_error
 from callboard.core.lifecycle import Event
-from callboard.core.records import ErrorRecord, OutcomeKind
+from callboard.core.records import ErrorRecord, JobRecord, OutcomeKind
 from callboard.core.storage.history import may_have_run, runs_in
 
 EXPIRED: Final = encode_error(ErrorRecord("Expired", "it had not started when its time was up (`expires`)"))
@@ -33,6 +33,11 @@ def expiry_error(history: bytes | None, *, flow: bool) -> bytes:
     if flow:
         return FLOW_EXPIRED
     return BEGUN_EXPIRED if may_have_run(runs_in(history)) else EXPIRED
+
+
+def has_expired(job: JobRecord | None) -> bool:
+    """Return True if a job has expired after it had started."""
+    return job is not None and job.error == BEGUN_EXPIRED
 
 
 def node_lost(node: str, reason: str) -> bytes:

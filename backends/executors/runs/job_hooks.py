@@ -50,6 +50,7 @@ class Around:
                 steps.end(error, waits=not run.definition.is_async)
                 if run.definition.is_async and steps.has_stopped_work:  # its tasks need the loop
                     wait(steps.await_stopped())
+            run.record_failure(error)
             raise
         return returned
 
@@ -79,6 +80,7 @@ class Around:
         except BaseException as error:
             if (steps := run.steps()) is not None:
                 await steps.aend(error, waits=True)
+            await run.arecord_failure(error)
             raise
         return returned
 

@@ -45,7 +45,7 @@ from callboard.core.execution.stopping import Interrupted, stop_in, unwrapped
 from callboard.core.job import FailedJobError
 from callboard.core.records import Backoff, ErrorRecord, Step, TakenJob, Token
 from callboard.core.registry import registry
-from callboard.core.storage.ids import id_after, is_fresh, is_member
+from callboard.core.storage.ids import CHILD, id_after, is_fresh, is_member
 from callboard.core.text.terminal import last_drawn, plain_line
 
 if TYPE_CHECKING:
@@ -223,6 +223,10 @@ class Run(Execution):
         return self.definition.strict
 
     @property
+    def compensate_on(self) -> tuple[type[Exception], ...] | None:
+        return None if self.is_failed_hook else self.definition.compensate_on
+
+    @property
     def records_arguments(self) -> bool:
         return self.definition.record_arguments
 
@@ -331,9 +335,11 @@ class Run(Execution):
                     self.complete()
         except BaseException as error:
             self._end_programs()
-            if self.made is None or (steps := engine.steps_at_end(self.made)) is None:
-                raise
-            steps.end(cause := self._cause(steps, error), waits=not self.within_hooks)
+            cause = error
+            if self.made is not None and (steps := engine.steps_at_end(self.made)) is not None:
+                steps.end(cause := self._cause(steps, error), waits=not self.within_hooks)
+            if not self.within_hooks:
+                self.record_failure(cause)
             if cause is not error:
                 raise cause from None
             raise
@@ -359,15 +365,58 @@ class Run(Execution):
                     await self.acomplete()
         except BaseException as error:
             self._end_programs()
-            if self.made is None or (steps := engine.steps_at_end(self.made)) is None:
-                raise
-            await steps.aend(cause := self._cause(steps, error), waits=not self.within_hooks)
+            cause = error
+            if self.made is not None and (steps := engine.steps_at_end(self.made)) is not None:
+                await steps.aend(cause := self._cause(steps, error), waits=not self.within_hooks)
+            if not self.within_hooks:
+                await self.arecord_failure(cause)
             if cause is not error:
                 raise cause from None
             raise
         finally:
             engine.leave_task()
         return returned
+
+    def record_failure(self, error: BaseException) -> None:
+        """Store what the error that has left the job and its hooks means for `compensate_on`."""
+        with suppress(Exception):  # the job's own error is reported, and without this write nothing is undone
+            if attempts_max := self._attempts_to_record(error):
+                steps = engine.steps_of_run(self.context)
+                steps.with_retries(functools.partial(steps.record_failure, error, attempts_max))
+
+    async def arecord_failure(self, error: BaseException) -> None:
+        """Do as `record_failure` without blocking the event loop."""
+        with suppress(Exception):  # as there
+            if attempts_max := self._attempts_to_record(error):
+                steps = engine.steps_of_run(self.context)
+                await steps.with_retries_async(functools.partial(steps.record_failure, error, attempts_max))
+
+    def _attempts_to_record(self, error: BaseException) -> int:
+        """Return how many attempts the job has with this error, or 0 if the error is nothing to record."""
+        if self.compensate_on is None and not self.job.id.startswith(CHILD):
+            return 0
+        if self.is_failed_hook or self.stopped is not None or not isinstance(error, Exception):
+            return 0
+        if isinstance(decisive(error, self.permanent), Snooze | TimeLimitExceeded | Discard):
+            return 0
+        attempts_max = 1 if self.job.at_most_once or self.is_permanent(error) else self.attempts_max
+        return attempts_max if self.compensate_on is not None or self.job.attempt >= attempts_max else 0
+
+    @property
+    def attempts_max(self) -> int:
+        """The job's `max_attempts`, or else its pool's."""
+        return self.job.max_attempts or self.batch.runs.retries[0]
+
+    @property
+    def permanent(self) -> tuple[type[BaseException], ...]:
+        """The exception classes that are not retried."""
+        return (PermanentError, *self.definition.permanent)
+
+    def is_permanent(self, error: BaseException) -> bool:
+        """Return True if this error fails the job, however many attempts it has left."""
+        if self.is_strict and self.made is not None and engine.failed_with_child(self.made, error):
+            return True
+        return isinstance(decisive(error, self.permanent), self.permanent)
 
     def complete(self) -> None:
         """Store the state of a run whose hooks have ended. Raises a stop or a sleep that was swallowed."""
@@ -415,6 +464,20 @@ class Run(Execution):
         return encoded if self.job.step == _HANDLE else None
 
     def _call(self) -> Any:
+        if self.compensate_on is None:
+            return self._call_with_state()
+        steps = engine.steps_of_run(self.context)
+        if self.definition.is_async:
+            return self._call_marked_async(steps)
+        steps.with_retries(steps.mark_saga)
+        return self._call_with_state()
+
+    async def _call_marked_async(self, steps: DurableRun) -> Any:
+        await steps.with_retries_async(steps.mark_saga)
+        returned = self._call_with_state()
+        return await returned if hasattr(returned, "__await__") else returned
+
+    def _call_with_state(self) -> Any:
         if not self.body.options.get("serial") or self.job.step != _HANDLE:
             return self._call_function()
         steps = engine.steps_of_run(self.context)
@@ -455,10 +518,10 @@ class Run(Execution):
 
     def _options_in_force(self, body: Body) -> dict[str, Any]:
         job = self.batch.job
-        max_attempts, backoff = self.batch.runs.retries
+        _, backoff = self.batch.runs.retries
         return {
             "queue": job.queue,
-            "max_attempts": job.max_attempts or max_attempts,
+            "max_attempts": self.attempts_max,
             "timeout": self.batch.timeout_s,
             "retry_after": Backoff(*(job.backoff or backoff)),  # a worker process receives a list
             "priority": job.priority,
@@ -625,7 +688,7 @@ class Batch:
         callee = definition.callee
         self.function = callee.target
         simple = callee.outer is None and definition.calls is None and not definition.is_class
-        if simple and callee.parameters is not None and job.step == _HANDLE:
+        if simple and definition.compensate_on is None and callee.parameters is not None and job.step == _HANDLE:
             self._names, self._required = _as_set(callee.parameters.names), callee.parameters.required
 
     def begin(self, index: int, data: bytes, started_ns: int) -> Run | Ending:
@@ -713,9 +776,8 @@ class Runs:
 
     def _judge(self, run: Run, error: BaseException) -> Ending:
         record = describe(error)
-        permanent: tuple[type[BaseException], ...] = (PermanentError, *run.definition.permanent)
-        is_final = run.is_strict and run.made is not None and engine.failed_with_child(run.made, error)
-        error = decisive(error, permanent)
+        is_permanent = run.is_permanent(error)
+        error = decisive(error, run.permanent)
         if isinstance(error, Snooze):
             return self._snoozed(run, error, record)
         misfit = isinstance(error, TypeError) and self._misfit(run, error)
@@ -723,7 +785,7 @@ class Runs:
             return unfit(run.job, need, record._replace(kind="InvalidArgument"))
         if error is run.unreadable or misfit:
             return Ending(EndKind.RAISED, record._replace(kind="InvalidArgument"), permanent=True)
-        if is_final or isinstance(error, permanent):
+        if is_permanent:
             return Ending(EndKind.RAISED, record, permanent=True)
         retry_after_s = self._retry_after(run, error)
         if isinstance(run.stopped, TimeLimitExceeded) and replaces_interruption(error):

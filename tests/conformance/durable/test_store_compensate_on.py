@@ -1,0 +1,303 @@
+"""With `compensate_on`, only the named errors undo a job. After any other failure it waits for an operator."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import contextmanager
+
+import pytest
+from durable_rig import DAY_S, Days
+
+import callboard
+from callboard import current_job
+from callboard.actors.admin.commands import execute
+from callboard.core.definitions import hooks
+from callboard.core.durable.refusals import refused_among
+from callboard.core.error_record import encode_error
+from callboard.core.kv.kinds import REFUSED, SAGA, UNDO
+from callboard.core.limits.stored_admission import TURN
+from callboard.core.messages import PurgeQueue
+from callboard.core.records import CancelResult, ErrorRecord, Outcome, OutcomeKind
+from callboard.core.registry import registry
+
+LOG = []
+FAULTS = {}
+
+
+class OutOfStock(Exception):
+    pass
+
+
+class Discontinued(OutOfStock):
+    pass
+
+
+class Warehouse:
+    class OutOfStock(Exception):
+        """A namesake, as Django's models have them."""
+
+
+NAMED = (callboard.PermanentError, OutOfStock)
+
+
+@pytest.fixture
+def days(rig):
+    LOG.clear()
+    FAULTS.clear()
+    yield (days := Days(rig))
+    days.work(2)
+    assert [kind for kind in (SAGA, UNDO, TURN, REFUSED) if rig.store.read_entries([], lengths_of=kind).lengths] == []
+
+
+def reach(place):
+    if place in FAULTS:
+        raise FAULTS[place]
+
+
+@callboard.job(name="named.note")
+def note(text):
+    LOG.append(text)
+
+
+@callboard.step(max_attempts=2, retry_after=0)
+def pack():
+    reach("step")
+
+
+@callboard.job(name="named.label", max_attempts=1)
+def label():
+    reach("grandchild")
+
+
+@callboard.job(name="named.courier", max_attempts=2, retry_after=0)
+async def courier():
+    reach("child")
+    await current_job().astep("scan", scan)
+    await current_job().arun("label", label.bind())
+
+
+@callboard.step(max_attempts=1)
+def scan():
+    reach("child's step")
+
+
+def fulfil():
+    reach("top")
+    job = current_job()
+    job.compensate("refund", note.bind("refund"))
+    job.sleep("approval", 10)
+    reach("function")
+    job.step("pack", pack)
+    job.run("courier", courier.bind())
+    job.step("ship", LOG.append, "ship")
+
+
+OPTIONS = {"strict": True, "max_attempts": 2, "retry_after": 1, "compensate_on": NAMED}
+order = callboard.job(fulfil, name="named.order", **OPTIONS)
+with_hook = callboard.job(fulfil, name="named.with_hook", on_failure=lambda error: LOG.append(error.kind), **OPTIONS)
+
+
+@callboard.job(name="named.async_order", **OPTIONS)
+async def async_order():
+    await asyncio.to_thread(fulfil)
+
+
+class Order(callboard.Job):
+    job_name = "named.class"
+    job_strict = True
+    job_compensate_on = NAMED
+    max_attempts = 2
+    retry_after = 1
+
+    def handle(self):
+        fulfil()
+
+
+@callboard.job(name="named.parent", strict=True)
+def parent():
+    current_job().compensate("undo", note.bind("undo parent"))
+    current_job().run("order", order.bind(), parent_close_policy="cancel")
+
+
+@contextmanager
+def deployed(name, compensate_on):
+    """Give a job another `compensate_on` for a while."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setitem(vars(registry)["_jobs"], name, registry.get(name)._replace(compensate_on=compensate_on))
+        yield
+
+
+def asleep(days, job=None, **options):
+    job_id = days.queue.push(job or order.bind(), **options)
+    days.work()
+    return job_id
+
+
+def log_after_work(days):
+    for _ in range(5):
+        days.work(10)
+    return LOG
+
+
+def assert_waits_and_then_ships(days, job_id):
+    log_after_work(days)
+    days.work(DAY_S)
+    assert (days.queue.job(job_id).state, refused_among(days.rig.store, None), LOG) == ("failed", {job_id}, [])
+    FAULTS.clear()
+    days.queue.failed.retry(job_id)
+    assert log_after_work(days) == ["ship"]
+
+
+def kill(days):
+    """Wake the job, and report its run as the node does once it has killed it. The leader has yet to see that."""
+    days.rig.clock.advance(10)
+    days.lead()
+    job = days.take()
+    FAULTS["function"] = SystemExit()  # nothing is stored on its way out
+    days.execute(job)
+    days.finish(Outcome(job.held, OutcomeKind.FAILED, error=encode_error(ErrorRecord("ChildDied", "killed"))))
+    FAULTS.clear()
+    return job.id
+
+
+PLACES = ["top", "function", "step", "child", "child's step", "grandchild"]
+
+
+@pytest.mark.parametrize("place", PLACES)
+def test_another_error_undoes_nothing_and_a_retry_goes_on(days, place):
+    job_id = asleep(days)
+    FAULTS[place] = Warehouse.OutOfStock()
+    assert_waits_and_then_ships(days, job_id)
+
+
+@pytest.mark.parametrize("place", PLACES)
+def test_a_subclass_of_a_named_error_undoes_the_job(days, place):
+    asleep(days)
+    FAULTS[place] = Discontinued()
+    assert log_after_work(days) == ["refund"]
+
+
+@pytest.mark.parametrize("job", [async_order.bind(), Order()], ids=["async", "class"])
+def test_async_jobs_and_classes_follow_the_same_rule(days, job):
+    job_id = asleep(days, job)
+    FAULTS["function"] = NameError()
+    assert_waits_and_then_ships(days, job_id)
+    asleep(days, job)
+    FAULTS["function"] = callboard.PermanentError()
+    assert log_after_work(days) == ["ship", "refund"]
+
+
+@pytest.mark.parametrize("place", ["function", "child"])
+def test_a_group_undoes_the_job_only_if_each_error_is_named(days, place):
+    job_id = asleep(days)
+    FAULTS[place] = ExceptionGroup("tasks", [OutOfStock(), NameError()])
+    assert_waits_and_then_ships(days, job_id)
+    asleep(days)
+    FAULTS[place] = ExceptionGroup("tasks", [OutOfStock(), Discontinued()])
+    assert log_after_work(days) == ["ship", "refund"]
+
+
+@pytest.mark.parametrize(("place", "named"), [("step", callboard.StepFailed), ("child", callboard.JobFailed)])
+def test_a_wrapper_that_is_named_covers_any_error_in_it(days, place, named):
+    with deployed("named.order", (named,)):
+        asleep(days)
+        FAULTS[place] = NameError()
+        assert log_after_work(days) == ["refund"]
+
+
+def test_only_the_last_attempts_error_counts(days):
+    job_id = asleep(days)
+    FAULTS["function"] = OutOfStock()
+    days.work(10)
+    FAULTS["function"] = NameError()
+    assert_waits_and_then_ships(days, job_id)
+
+
+def test_a_timeout_undoes_nothing_even_if_all_errors_are_named(days):
+    with deployed("named.order", (Exception,)):
+        job_id = asleep(days)
+        FAULTS["function"] = callboard.TimeLimitExceeded()
+        assert_waits_and_then_ships(days, job_id)
+
+
+@pytest.mark.parametrize("failure", ["top", "hook", "kill"])
+def test_it_protects_a_job_that_fell_asleep_without_it(days, failure, monkeypatch):
+    with deployed("named.order", None):
+        job_id = asleep(days)
+    if failure == "kill":
+        kill(days)
+    else:
+        monkeypatch.setattr(hooks.hooks, "around", [contextmanager(lambda _: (yield reach("hook")))])
+        FAULTS[failure] = NameError()
+    assert_waits_and_then_ships(days, job_id)
+
+
+def test_code_without_it_undoes_the_job_after_any_failure(days):
+    asleep(days)
+    job_id = kill(days)
+    log_after_work(days)
+    with deployed("named.order", None):
+        FAULTS["function"] = NameError()
+        days.queue.failed.retry(job_id)
+        assert log_after_work(days) == ["refund"]
+
+
+def test_a_run_stores_its_own_refusal_for_an_older_leader(days):
+    job_id = asleep(days, max_attempts=1)
+    FAULTS["function"] = NameError()
+    days.rig.clock.advance(10)
+    days.lead()
+    days.execute(job := days.take())
+    assert refused_among(days.rig.store, None) == {job_id}
+    days.finish(Outcome(job.held, OutcomeKind.FAILED))
+    assert_waits_and_then_ships(days, job_id)
+
+
+@pytest.mark.parametrize("has_leader_seen_it", [False, True])
+@pytest.mark.parametrize(("action", "log"), [("cancel", ["refund"]), ("forget", []), ("forget all", [])])
+def test_an_operator_decides_a_killed_job(days, action, log, has_leader_seen_it):
+    asleep(days, serial="k")
+    days.queue.push(note.bind("next"), serial="k")
+    job_id = kill(days)
+    if has_leader_seen_it:
+        assert log_after_work(days) == []
+    if action == "cancel":
+        assert days.queue.cancel(job_id) is CancelResult.CANCELLED
+    else:
+        days.queue.failed.forget(job_id) if action == "forget" else days.queue.failed.flush()
+    assert log_after_work(days) == [*log, "next"]
+
+
+def test_a_killed_child_lets_its_parent_sleep_on(days):
+    parent_id = asleep(days, parent.bind())
+    child_id = kill(days)
+    assert_waits_and_then_ships(days, child_id)
+    assert days.queue.job(parent_id).state == "completed"
+
+
+@pytest.mark.parametrize("is_between_attempts", [False, True])
+@pytest.mark.parametrize("end", ["cancel", "expiry", "purge"])
+def test_a_cancel_an_expiry_and_a_purge_undo_it(days, end, is_between_attempts):
+    job_id = asleep(days, expires=10.5 if is_between_attempts else 5)
+    if is_between_attempts:
+        FAULTS["function"] = NameError()
+        days.work(10)
+    if end == "cancel":
+        days.queue.cancel(job_id)
+    elif end == "purge":
+        execute(days.rig.store, PurgeQueue("q"))
+    assert log_after_work(days) == ["refund"]
+
+
+def test_its_failure_handler_runs_and_decides_nothing(days):
+    job_id = asleep(days, with_hook.bind())
+    FAULTS["function"] = NameError()
+    assert log_after_work(days) == ["NameError"]
+    LOG.clear()
+    assert_waits_and_then_ships(days, job_id)
+
+
+@pytest.mark.parametrize("value", ["OutOfStock", OutOfStock(), (KeyboardInterrupt,), callboard.TimeLimitExceeded])
+def test_what_is_no_error_class_is_rejected(value):
+    with pytest.raises(callboard.InvalidArgument, match="compensate_on"):
+        callboard.job(fulfil, name="named.invalid", compensate_on=value)
