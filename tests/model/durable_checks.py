@@ -27,7 +27,8 @@ def disturbed_variants(model):
 
 def model_of(seed, *, transactions=True, disturbances=(0, 1, 1, 2, 2, 3, 4)):
     rng = random.Random(seed)
-    program = Generator(rng, transactions=transactions).program()
+    compensate_on = {2: "PermanentError", 5: "DeclinedError"}.get(seed % 7, "")
+    program = Generator(rng, transactions=transactions, compensate_on=compensate_on).program()
     leaves = {0: "cancel", 1: "cancel_always"}.get(seed % 5, "") * program.main.is_async
     model = Model(replace(program, publishes=seed % 3 == 1, replaces=seed % 4 == 1, leaves=leaves))
     for _ in range(rng.choice(disturbances)):

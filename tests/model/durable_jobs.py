@@ -13,7 +13,7 @@ from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass
 from functools import lru_cache
 
-from durable_programs import JOB_ATTEMPTS, LEFT, SPARED, Step
+from durable_programs import JOB_ATTEMPTS, NAMED_ERRORS, LEFT, SPARED, Step
 
 import callboard
 from callboard import PermanentError, Snooze, TimeLimitExceeded
@@ -296,7 +296,7 @@ def hook(job):
                 raise ConnectionError("the hook's commit has failed")
 
 
-def define(is_async, strict, timeout_s):
+def define(is_async, strict, compensate_on, timeout_s):
     def plain(world, label, function):
         run = Run(callboard.current_job(), world, label, function)
         return compiled(run.source)(run.job, run)
@@ -306,19 +306,20 @@ def define(is_async, strict, timeout_s):
         run.task = run.main_task = asyncio.current_task()
         return await compiled(run.source)(run.job, run)
 
-    name = definition_name(is_async, strict, timeout_s)
+    name = definition_name(is_async, strict, compensate_on, timeout_s)
     return name, callboard.job(
         awaiting if is_async else plain,
         name=name,
         strict=strict,
+        compensate_on={"PermanentError": callboard.PermanentError, "DeclinedError": DeclinedError}.get(compensate_on),
         timeout=timeout_s,
         max_attempts=JOB_ATTEMPTS,
         retry_after=0,
     )
 
 
-def definition_name(is_async, strict, timeout_s):
-    return f"model.{'async' if is_async else 'plain'}{'_strict' * strict}_{timeout_s}"
+def definition_name(is_async, strict, compensate_on, timeout_s):
+    return f"model.{'async' if is_async else 'plain'}{'_strict' * strict}{compensate_on}_{timeout_s}"
 
 
-DEFINITIONS = dict(itertools.starmap(define, itertools.product((False, True), (False, True), TIMEOUTS_S)))
+DEFINITIONS = dict(itertools.starmap(define, itertools.product((False, True), (False, True), NAMED_ERRORS, TIMEOUTS_S)))

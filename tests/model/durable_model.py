@@ -34,6 +34,13 @@ class Error(Exception):
     kind: str
     call: str = ""  # the step or child that raised it
     permanent: bool = False
+    cause: str = ""  # for StepFailed and JobFailed, the class of the step's or child's own error
+
+    @property
+    def own_class(self):
+        if self.kind in ("StepFailed", "JobFailed"):
+            return self.cause
+        return "DeclinedError" if self.kind.startswith("Declined") else self.kind
 
 
 class Stop(BaseException):
@@ -73,6 +80,7 @@ class Run:
     progressed: bool = False
     has_thread: bool = False
     is_durable: bool = False
+    error_class: str = ""  # of the error that has ended it
 
 
 class Record:
@@ -311,6 +319,7 @@ class Model:
         """Run a job until it has ended, or waits as the slow child of a race."""
         while job.state == "live":
             job.run = run = Run(dict(self.state), is_durable=self.program.serial and "/" not in job.label)
+            run.is_durable |= bool(job.code.compensate_on)
             self.after([job.label + STOPPED], job.label)
             try:
                 outcome = self.run_once(job, run)
@@ -323,7 +332,8 @@ class Model:
                 job.attempt += 1
             if outcome == "permanent" or job.attempts >= JOB_ATTEMPTS:
                 job.state = "failed"
-                if outcome == "permanent" and run.refused and not job.undone:
+                is_unnamed = job.code.compensate_on not in ("", run.error_class)  # E10
+                if ((outcome == "permanent" and run.refused) or is_unnamed) and not job.undone:
                     self.await_operator(job)
             elif outcome == "returned":  # E1
                 job.has_saved = run.state != self.state
@@ -342,7 +352,7 @@ class Model:
             self.may_be_refused.add(job.label)
             return
         keeps_order = job.parent or job.code.strict or not self.program.serial
-        self.point(job, "refused", "", ["prune", "retry"] if keeps_order else ["prune"])
+        self.point(job, "refused", "", ["prune", "retry"] if keeps_order and not self.races_on_retry else ["prune"])
         if job.state == "failed":
             self.effects[job.label + OPERATOR].append("cancel")
             job.ending.append(job.label + OPERATOR)
@@ -367,6 +377,7 @@ class Model:
             if not (run.refused or run.has_returned):  # P2
                 job.published = run.published or job.published
             self.point(job, "raised", str(self.effects[job.label].count("hook rolls back") + 1), ["crash"])
+            run.error_class = "" if is_stop or run.stop else error.own_class
             self.effect(job, "hook rolls back")
             if run.refused or (not is_stop and self.is_final(job, error)):
                 return "permanent"
@@ -550,12 +561,14 @@ class Model:
 
     def step(self, job, step, name):
         self.begin_call(job, name)
+        cause = ""
         while name not in job.results:  # R1
             if step.attempts and job.step_attempts[name] >= step.attempts:  # R3
-                job.errors[name] = Error("StepFailed", name, permanent=True)
+                job.errors[name] = Error("StepFailed", name, permanent=True, cause=cause)
                 self.fail(job, job.errors[name])
             self.go_on(job)
             self.attempt(job, step, name)
+            cause = "" if step.has_timer else "DeclinedError"
         return job.results[name]
 
     def attempt(self, job, step, name):
@@ -747,7 +760,7 @@ class Model:
         self.wake(job)
         if child.state != "completed":
             job.ending.append(child.label)
-            self.fail(job, Error("JobFailed", name))
+            self.fail(job, Error("JobFailed", name, cause=child.run.error_class if child.state == "failed" else ""))
         self.after([child.label], job.label)
         job.results[name] = child.result
 

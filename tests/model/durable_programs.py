@@ -15,6 +15,8 @@ OPERATOR = " (operator)"
 LEFT = "left child"
 SPARED = "spared"
 """The queue of that child, the follower and the reuser, which is never purged."""
+NAMED_ERRORS = ("", "PermanentError", "DeclinedError")
+"""What a job's `compensate_on` can name. The first is for a job without it."""
 ROUNDS = (".0", ".1")
 """The suffixes of the names within a loop."""
 
@@ -147,6 +149,7 @@ class Job:
     is_async: bool = False
     strict: bool = False
     hook: str = "commits"  # or "fails" once after the return, or "swallows" a cancel or timeout
+    compensate_on: str = ""  # one of NAMED_ERRORS
 
 
 @dataclass(frozen=True)
@@ -202,7 +205,8 @@ FOLLOWER = Job("follower", (Step("follow"), ChangeState("followed")))
 class Generator:
     """Random programs. Each weighs the kinds of statement anew, so that rare combinations are common in some."""
 
-    def __init__(self, rng, *, transactions):
+    def __init__(self, rng, *, transactions, compensate_on=""):
+        self.compensate_on = compensate_on  # of the topmost job, and of some children
         self.rng, self.transactions, self.numbers = rng, transactions, itertools.count(1)
         self.serial, self.strictness = self.chance(0.3), rng.choice((0, 0.5, 1))
         weights = {
@@ -238,6 +242,8 @@ class Generator:
         job = Job(
             name, (), self.chance(0.4), self.chance(self.strictness), self.pick(*["commits"] * 6, "fails", "swallows")
         )
+        if self.compensate_on and (not depth or self.chance(0.6)):
+            job = replace(job, compensate_on=self.compensate_on)
         kinds = [kind for kind in self.weights if not (depth and kind is ChangeState)]
         last = (Raise("end", permanent=True, times=self.pick(1, ALWAYS)),) * self.chance(0.15 if depth else 0.3)
         return replace(job, body=self.block(job, depth, kinds, 1 if depth else 2) + last)

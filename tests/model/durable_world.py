@@ -75,7 +75,8 @@ class World:
         self.wait_until(lambda: self.status(label) in ENDED, f"{label} ends")
 
     def definition(self, _, function, label):
-        return definition_name(self.code[function].is_async, self.code[function].strict, self.timeout_s(label))
+        code = self.code[function]
+        return definition_name(code.is_async, code.strict, code.compensate_on, self.timeout_s(label))
 
     def effect(self, label, name):
         self.go_on(label)
