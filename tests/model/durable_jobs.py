@@ -13,7 +13,7 @@ from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass
 from functools import lru_cache
 
-from durable_programs import JOB_ATTEMPTS, NAMED_ERRORS, LEFT, SPARED, Step
+from durable_programs import JOB_ATTEMPTS, LEFT, NAMED_ERRORS, SPARED, Step
 
 import callboard
 from callboard import PermanentError, Snooze, TimeLimitExceeded
