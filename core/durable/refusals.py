@@ -85,7 +85,11 @@ def end_refusal(
     feed_items: list[tuple[str, JobState, bytes | None]] = []
     if job_id.startswith(CHILD) and state is JobState.FAILED:
         feed_items.append((job_id, state, None))
-    writes = [*drop_refusal(job_id), drop_mark(job_id, Mark.COMPENSATE_ON), put_saga(job_id, 0, saga_data)]
+    writes: list[Put | Drop] = [
+        *drop_refusal(job_id),
+        drop_mark(job_id, Mark.COMPENSATE_ON),
+        put_saga(job_id, 0, saga_data),
+    ]
     return Change(writes, expects, feed_items=feed_items, notify=[TOPIC])
 
 

@@ -23,7 +23,7 @@ from callboard.core.scheduling.replacements import with_requests
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
-    from callboard.core.kv.values import Found, KvEntry
+    from callboard.core.kv.values import Ask, Found, KvEntry
     from callboard.core.records import Epoch, Tick
 
 CRON: Final = "cron"
@@ -172,7 +172,7 @@ class CronEntries(KvStore, Protocol):
                 writes.append(Put(GUARD, _PAUSED_JOBS, encode(pauses.removed_jobs)))
             return Change(writes, (*change.expects, hold_guard(_SYNCED, guard))), gone
 
-        asks = [ask_guard(_SYNCED), InList(CRON), ByIds(GUARD, (_PAUSED_JOBS,))]
+        asks: list[Ask] = [ask_guard(_SYNCED), InList(CRON), ByIds(GUARD, (_PAUSED_JOBS,))]
         return decide_and_write(self, asks, decide, f"the schedules of program {program!r}", durable=True)
 
     def set_schedule_paused(self, name: str, *, paused: bool) -> bool:
