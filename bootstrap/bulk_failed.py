@@ -70,6 +70,12 @@ def only_failed(wanted: JobFilter) -> JobFilter:
     return wanted._replace(state=JobState.FAILED)
 
 
+def check_conditions(action: FailedAction, wanted: JobFilter) -> None:
+    """Raise InvalidArgument if a filter would forget every failed job, which `flush` is for."""
+    if action == "forget" and only_failed(wanted) == JobFilter(JobState.FAILED):
+        raise InvalidArgument("give at least one condition, such as a name; `flush` forgets every failed job")
+
+
 @dataclass(frozen=True, slots=True)
 class FailedBulk:
     """An action on many failed jobs.
@@ -83,14 +89,8 @@ class FailedBulk:
     order: Callable[[Message, ProgressCallback | None], Done]
 
     def plan(self, wanted: JobFilter, until_ms: int | None = None, on_scan: ProgressCallback | None = None) -> Plan:
-        """Find the jobs that have failed by `until_ms` (None: now), and change nothing.
-
-        Raises:
-            InvalidArgument: The filter asks for another state, or would forget every failed job.
-        """
+        """Find the jobs that have failed by `until_ms` (None: now), and change nothing. Raises as `only_failed`."""
         wanted = only_failed(wanted)
-        if self.action == "forget" and wanted == JobFilter(JobState.FAILED):
-            raise InvalidArgument("give at least one condition, such as a name; `flush` forgets every failed job")
         plan = Plan(wanted, self.store.store_now_ms() if until_ms is None else until_ms)
         parents: list[str] = []
         for page in Selection(self.store, wanted, on_scan=on_scan).pages():

@@ -262,7 +262,11 @@ class Top:
             return
 
         pending = RetryAllFailed(queue.queue, self._snapshot.now_ms)
-        self._on_confirm = partial(self._send, pending, lambda done: f"{done.count:,} jobs of {queue.queue} run again")
+
+        def describe(done: Done) -> str:
+            return "; ".join(filter(None, (f"{done.count:,} jobs of {queue.queue} run again", done.text)))
+
+        self._on_confirm = partial(self._send, pending, describe)
         self._message = f"Retry {queue.failed:,} failed jobs of {queue.queue}? y/n"
 
     def _send(self, command: Message, describe: Callable[[Done], str]) -> None:

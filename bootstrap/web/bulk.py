@@ -11,11 +11,13 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.errors import QueueError, Unavailable
-from callboard.core.messages import LONG_COMMANDS, RetryJobs
+from callboard.core.messages import LONG_COMMANDS, CancelJob, RetryJobs
+from callboard.core.records import CancelResult
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
+    from callboard.bulk import BulkReport
     from callboard.core.messages import Done, Message
 
 SOON_S: Final = 1.0
@@ -23,6 +25,7 @@ SOON_S: Final = 1.0
 SHOWN_S: Final = 60.0
 """The time a finished task's outcome stays on the pages."""
 _KEPT_MAX: Final = 5
+_REASONS_MAX: Final = 4
 
 
 @dataclass(slots=True)
@@ -34,6 +37,7 @@ class Task:
         total: The number of jobs it targets.
         given: The number of jobs it was applied to.
         refused: Counts of the other jobs, by reason.
+        notes: Sentences to show after the counts, each preceded by a space.
         over: Set when the task has finished.
         shown_until_s: The monotonic time until which pages show it.
     """
@@ -43,6 +47,7 @@ class Task:
     total: int
     given: int = 0
     refused: Counter[str] = field(default_factory=Counter)
+    notes: str = ""
     over: threading.Event = field(default_factory=threading.Event)
     shown_until_s: float = math.inf
 
@@ -50,8 +55,15 @@ class Task:
     def summary(self) -> str:
         """The progress text for a page."""
         done = f"{self.title}: {self.given:,} of {self.total:,} done"
-        most = "".join(f"; {times:,} refused: {why}" for why, times in self.refused.most_common(1))
-        return f"{done}{most}{'' if self.over.is_set() else ' so far'}."
+        reasons = self.refused.most_common(_REASONS_MAX)
+        others = self.refused.total() - sum(jobs for _, jobs in reasons)
+        skipped = "".join(f"; {jobs:,} skipped: {why}" for why, jobs in reasons)
+        skipped += f"; {others:,} skipped for other reasons" * bool(others)
+        return f"{done}{skipped}{'' if self.over.is_set() else ' so far'}.{self.notes}"
+
+    def show(self, report: BulkReport) -> None:
+        """Take the counts of a report."""
+        self.given, self.refused = len(report.done), Counter([*report.skipped.values(), *report.refused.values()])
 
 
 class Tasks:
@@ -78,6 +90,9 @@ class Tasks:
         for message, jobs in commands:
             try:
                 done = self._command(message, task.by)
+                if isinstance(message, CancelJob) and done.count == CancelResult.TOO_LATE:
+                    task.refused["already ended"] += jobs
+                    continue
                 given = done.count if isinstance(message, LONG_COMMANDS) else jobs
                 task.given += given
                 if isinstance(message, RetryJobs) and given < jobs:

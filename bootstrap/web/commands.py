@@ -10,8 +10,11 @@ from __future__ import annotations
 
 import math
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from callboard.bulk import Bulk
+from callboard.bulk_failed import FailedBulk
 from callboard.client import send_event
 from callboard.core.cluster.command_check import FORGET_MAX
 from callboard.core.errors import Conflict, InvalidArgument, NotFound, QueueError
@@ -22,7 +25,6 @@ from callboard.core.messages import (
     PauseSchedule,
     PurgeQueue,
     RemoveSchedule,
-    RetryAllFailed,
     RetryFailed,
     RetryJobs,
     RunSchedule,
@@ -30,7 +32,9 @@ from callboard.core.messages import (
     SetLimits,
     SetPaused,
 )
+from callboard.core.monitoring.job_filter import JobFilter
 from callboard.core.monitoring.stored_causes import failed_for
+from callboard.core.records import CancelResult
 from callboard.core.storage.job_states import in_parts
 from callboard.core.text.printable import count
 from callboard.core.workflows.plan import At, FlowPlan
@@ -45,8 +49,9 @@ from callboard.web.search import SCAN_MAX, Query, Target, find
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence
 
+    from callboard.bulk import BulkAction, BulkReport
+    from callboard.bulk_failed import FailedAction
     from callboard.core.messages import Message
-    from callboard.core.monitoring.causes import Failure
     from callboard.core.records import JobRecord
     from callboard.web.failed import Group
     from callboard.web.page_context import Links, PageContext
@@ -82,29 +87,44 @@ def _whole_list(fields: Fields) -> Query | None:
     return query if query.state == "failed" and not query.terms and not fields.get("id") else None
 
 
-def _count_failed(context: PageContext, query: Query) -> int:
-    return sum(queue.failed for queue in context.now.status.queues if query.queue in (None, queue.queue))
-
-
 def retry(context: PageContext, fields: Fields) -> None:
     """Make failed jobs ready again, if they have not run since."""
     if query := _whole_list(fields):
-        order = RetryAllFailed(query.queue, _number_up_to(fields, "until", context.now.now_ms))
-        context.many("Retry", [(order, _number_up_to(fields, "jobs", _count_failed(context, query)))])
-        return
-    retry_these(context, _targets(context, fields))
+        _run_on_failed(context, "retry", JobFilter(queue=query.queue), fields)
+    else:
+        retry_these(context, _targets(context, fields))
 
 
-def retry_these(context: PageContext, jobs: Sequence[Target | Failure]) -> None:
+def retry_these(context: PageContext, jobs: Sequence[Target]) -> None:
     """Retry jobs in batches. For a single job, a refusal is raised with its reason."""
     context.kept.failures.forget([one.id for one in jobs])
     if len(jobs) == 1:
         context.order(RetryFailed(jobs[0].id, jobs[0].token))
-        return
-    context.many("Retry", _retries(jobs))
+    elif jobs:
+        _run_on_failed(context, "retry", JobFilter(ids=tuple(one.id for one in jobs)), {})
 
 
-def _retries(jobs: Sequence[Target | Failure | JobRecord]) -> list[tuple[Message, int]]:
+def _run_on_failed(context: PageContext, action: FailedAction, wanted: JobFilter, fields: Fields) -> None:
+    """Start a task on the matching jobs that had failed when the button was rendered."""
+    client, name = context.client, context.person.name
+    bulk = FailedBulk(client.store, action, lambda command, told: client.order(command, by=name, told=told))
+    until_ms = _number_up_to(fields, "until", client.store.store_now_ms())
+    listed = sum(queue.failed for queue in context.now.status.queues if wanted.queue in (None, queue.queue))
+    task = Task(action.capitalize(), name, listed if wanted.ids is None else len(wanted.ids))
+
+    def advance(_report: BulkReport, jobs: int) -> None:
+        task.given = min(task.given + jobs, task.total)
+
+    def work() -> None:
+        plan = bulk.plan(wanted, until_ms)
+        task.total = len(plan.report.done) + len(plan.report.skipped)
+        task.notes = "".join(f" {jobs:,} {warning}." for warning, jobs in plan.report.warnings.items())
+        task.show(bulk.apply(plan, advance))
+
+    context.tasks.run(task, work)
+
+
+def _retries(jobs: Sequence[JobRecord]) -> list[tuple[Message, int]]:
     parts = in_parts(jobs, FORGET_MAX)
     return [(RetryJobs(tuple(one.id for one in part), tuple(one.token for one in part)), len(part)) for part in parts]
 
@@ -125,19 +145,40 @@ def retry_steps(context: PageContext, fields: Fields) -> None:
 
 
 def cancel(context: PageContext, fields: Fields) -> None:
-    """Cancel waiting jobs and stop running ones."""
-    context.many("Cancel", [(CancelJob(one.id), 1) for one in _targets(context, fields)])
+    """Cancel waiting jobs and stop running ones. A search spares compensations, as `callboard cancel --all` does."""
+    ids = tuple(one.id for one in _targets(context, fields))
+    if fields.get("id"):
+        context.many("Cancel", [(CancelJob(job_id), 1) for job_id in ids])
+    elif ids:
+        run_bulk(context, bulk_of(context, "cancel"), ids)
+
+
+def bulk_of(context: PageContext, action: BulkAction, step: str | None = None) -> Bulk:
+    """Return an action on many jobs, on behalf of the user."""
+
+    def cancel_one(job_id: str) -> CancelResult:
+        return CancelResult(context.order(CancelJob(job_id)).count)
+
+    return Bulk(context.client.store, action, cancel_one, step, by=context.person.name)
+
+
+def run_bulk(context: PageContext, bulk: Bulk, job_ids: tuple[str, ...]) -> None:
+    """Start a task that applies an action to these jobs."""
+    task = Task(bulk.action.capitalize(), context.person.name, len(job_ids))
+    context.tasks.run(task, partial(bulk.run, JobFilter(ids=job_ids), on_progress=task.show))
 
 
 def forget(context: PageContext, fields: Fields) -> None:
     """Delete failed jobs."""
     if query := _whole_list(fields):
-        order = ForgetFailed(None, query.queue, _number_up_to(fields, "until", context.now.now_ms))
-        context.many("Forget", [(order, _number_up_to(fields, "jobs", _count_failed(context, query)))])
+        _run_on_failed(context, "forget", JobFilter(queue=query.queue), fields)
         return
-    ids = [one.id for one in _targets(context, fields)]
+    ids = tuple(one.id for one in _targets(context, fields))
     context.kept.failures.forget(ids)
-    context.many("Forget", [(ForgetFailed(tuple(part)), len(part)) for part in in_parts(ids, FORGET_MAX)])
+    if len(ids) == 1:
+        context.order(ForgetFailed(ids))
+    elif ids:
+        _run_on_failed(context, "forget", JobFilter(ids=ids), {})
 
 
 class Ask(NamedTuple):
@@ -377,15 +418,20 @@ def _of_jobs(order: str, label: str, question: str, tone: str, *, typed: bool = 
     def ask(fields: Fields) -> Ask:
         ids = field(fields, "id").split() if fields.get("id") else []
         number = len(ids) if ids else number_in(fields, "jobs")
+        total = {} if ids else {"jobs": str(number)}
+        skipped = (
+            _number_up_to(fields, "skipped", number) if order == "retry" and "skipped" in fields and not ids else 0
+        )
+        number -= skipped
         one = "job" in fields
         what = "this job" if one else count(number, "job")
-        sent = {name: fields[name] for name in ("id", "q", "job", "looked", "until") if fields.get(name)}
-        text = label if one else f"{label} {'' if ids else 'all '}{number:,}{'…' if typed else ''}"
+        sent = {name: fields[name] for name in ("id", "q", "job", "looked", "until", "skipped") if fields.get(name)}
+        text = label if one else f"{label} {'' if ids or skipped else 'all '}{number:,}{'…' if typed else ''}"
         return Ask(
             order,
             text,
             question.format(what),
-            {**sent, **({} if ids else {"jobs": str(number)})},
+            sent | total,
             str(number) if typed and not one else "",
             tone,
         )

@@ -8,6 +8,7 @@ from heapq import nlargest
 from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from callboard.core.commands.retry_all import skip_reasons
 from callboard.core.errors import CodecError, QueueError
 from callboard.core.lifecycle import LIVE
 from callboard.core.monitoring import causes
@@ -44,6 +45,7 @@ class Group(NamedTuple):
         known: Their counts and newest failure.
         remedy: The way to recover the newest job.
         tried: The outcome of a trial retry: "waits", "works" or "failed". Empty if there was none.
+        is_retryable: False if a bulk retry would skip the job that `remedy` names.
         doubt: A format string for the count, which is approximate while counting is in progress.
     """
 
@@ -51,6 +53,7 @@ class Group(NamedTuple):
     remedy: Remedy
     tried: str = ""
     doubt: str = "{}"
+    is_retryable: bool = True
 
     @property
     def cause(self) -> Cause:
@@ -152,7 +155,11 @@ class Failures:
         self._repeats |= {job.id: has_listed_cause(store, job) for job in found.values() if job.id not in self._repeats}
         own = {known: job for known, job in found.items() if not self._repeats[job.id]}
         advice = remedies(store, list(own.values()))
-        groups = tuple(Group(known, advice[job.id], self._outcome(known, records), doubt) for known, job in own.items())
+        skipped = skip_reasons(store, [one.retry for one in advice.values()]) if advice else {}
+        groups = tuple(
+            Group(known, advice[job.id], self._outcome(known, records), doubt, advice[job.id].retry.id not in skipped)
+            for known, job in own.items()
+        )
         return Failed(
             groups,
             len(sums) - len(found) + len(own),

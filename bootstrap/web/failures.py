@@ -98,7 +98,7 @@ def _row(context: PageContext, group: Group) -> CauseRow:
 
 def buttons_of(context: PageContext, group: Group) -> list[Ask]:
     """Return the button to retry one job or, once that has succeeded, the rest."""
-    if group.tried == "waits" or group.remedy.compensated:
+    if group.tried == "waits" or group.remedy.compensated or not group.is_retryable:
         return []
     name = "retry-cause" if group.tried == "works" else "retry-one"
     fields = {

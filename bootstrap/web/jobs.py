@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core import tags
@@ -43,7 +44,7 @@ if TYPE_CHECKING:
 
 SEARCH_EVERY_S: Final = 10.0
 """The refresh interval of pages that scan thousands of jobs."""
-_COMMANDS: Final = {
+_COMMANDS: Final[dict[str, tuple[str, ...]]] = {
     "failed": ("retry", "forget"),
     "waiting": ("cancel",),
     "delayed": ("cancel",),
@@ -62,6 +63,8 @@ _TITLES: Final = {
 _STATES: Final = ("waiting", "delayed", "ready", "running", "failed", "completed", "cancelled")
 _LABELS: Final = {"waiting": "waiting for a limit, step or event", "ready": "ready, waiting for a slot"}
 """Other pages count the jobs of both states as waiting."""
+CHECKED_MAX: Final = 1_000
+"""The jobs of the plain failed list that are checked before a retry is offered."""
 _OUTCOME_MAX: Final = 120
 HINTS_MAX: Final = 6
 HINT_MAX: Final = 40
@@ -109,16 +112,17 @@ def page(context: PageContext) -> dict[str, Any]:
     found = find(context, text, SCAN_MAX if query.searches else SHOWN_MAX, after, skip=skip)
     number = len(found.targets) if query.searches else _count(context, query.state, query.queue)
     named = [] if after or skip else matching_names(context, query)
+    checked = _checked_for_retry(context, query, number, found)
     return {
         "query": text,
         "state": query.state,
         "states": _states(context),
         "named": named,
         "sentence": _sentence(found, query, number, later=bool(after) and query.searches),
-        "under": _subheading(found, query, number, skip) + _tag_hint(context, query),
-        "actions": [] if after or skip else _actions(context, query, number, found),
+        "under": _subheading(found, query, number, skip) + _tag_hint(context, query) + _retry_hint(checked, number),
+        "actions": [] if after or skip else _actions(context, query, number, found, checked),
         "titles": _TITLES.get(query.state, ("State", "When")),
-        "rows": [_row(context, job, query.state, found.steps.get(job.id)) for job in found.shown],
+        "rows": [_row(context, job, query.state, found) for job in found.shown],
         "menus": menus(context, query, found, _STATES),
         "step": query.step,
         "links": search_links(context, query, found),
@@ -203,7 +207,20 @@ def _subheading(found: Found, query: Query, number: int, skip: int) -> str:
     return f"{scanned} searched; there are more{f' with the tag {found.tag}' if found.tag else ''}.{shown}"
 
 
-def _actions(context: PageContext, query: Query, number: int, found: Found) -> list[Ask]:
+def _checked_for_retry(context: PageContext, query: Query, number: int, found: Found) -> Found:
+    """Return the search that tells which jobs a retry would skip. The plain failed list has read only one page."""
+    is_partial = query.state == "failed" and not query.searches and number > len(found.targets)
+    return find(context, query.text, CHECKED_MAX) if is_partial else found
+
+
+def _retry_hint(checked: Found, number: int) -> str:
+    """Return a sentence for each reason why a retry would skip jobs."""
+    among = f" of the latest {len(checked.targets):,}" * (len(checked.targets) < number)
+    reasons = Counter(checked.not_retryable.values()).most_common()
+    return "".join(f" {jobs:,}{among} can't be retried: {reason}." for reason, jobs in reasons)
+
+
+def _actions(context: PageContext, query: Query, number: int, found: Found, checked: Found) -> list[Ask]:
     """Return the bulk buttons.
 
     They cover the jobs that a search scanned, all failed jobs, or else as many as one scan reaches.
@@ -215,11 +232,18 @@ def _actions(context: PageContext, query: Query, number: int, found: Found) -> l
         fields["jobs"] = str(min(number, SCAN_MAX))
     elif found.shown:  # exclude jobs that fail while the user reads the confirmation
         fields["until"] = str(found.shown[0].finished_ms or 0)
-    return buttons(context, _COMMANDS.get(query.state, ()), fields) if number > 0 else []
+    names = _COMMANDS.get(query.state, ())
+    if skipped := len(checked.not_retryable):
+        fields["skipped"] = str(skipped)
+        names = tuple(name for name in names if name != "retry" or skipped < number)
+    return buttons(context, names, fields) if number > 0 else []
 
 
-def _row(context: PageContext, job: JobRecord, state: str, step: StepView | None) -> JobListRow:
+def _row(context: PageContext, job: JobRecord, state: str, found: Found) -> JobListRow:
     remark, when = _summary(context, job)
+    step = found.steps.get(job.id)
+    if job.id in found.not_retryable:
+        remark += " (can't be retried)"
     if not state:
         remark = ": ".join(filter(None, (job.state.name.lower(), remark)))
     most = "" if job.max_attempts is None else f" of {job.max_attempts:,}"

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote, unquote
 
@@ -12,13 +11,10 @@ from callboard.bulk import PAST, Bulk, BulkReport, cautions, new_fork_id, restar
 from callboard.core.durable.restarts import refusal
 from callboard.core.errors import InvalidArgument
 from callboard.core.lifecycle import LIVE
-from callboard.core.messages import CancelJob
 from callboard.core.monitoring.job_filter import JobFilter
-from callboard.core.records import CancelResult
 from callboard.core.text.printable import count
 from callboard.web.access import RefusedError, Role
-from callboard.web.bulk import Task
-from callboard.web.commands import TICKED_MAX, Ask, Command, bring, field
+from callboard.web.commands import TICKED_MAX, Ask, Command, bring, bulk_of, field, run_bulk
 from callboard.web.search import SCAN_MAX, SHOWN_MAX, Query, find
 
 if TYPE_CHECKING:
@@ -72,7 +68,7 @@ def page(context: PageContext) -> dict[str, Any]:
         report = restart_job(context.client.store, action, job_id, step or None, dry_run=True)
         fields |= {"job": job_id, "fork": new_fork_id(job_id) if action == "fork" else ""}
     else:
-        report, is_partial = _preview(context, _bulk(context, fields))
+        report, is_partial = _preview(context, bulk_of(context, action, _step(fields)))
         fields |= {"q": context.query["q"], "id": " ".join(report.done)}
     return {
         "title": action.capitalize(),
@@ -111,13 +107,6 @@ def _step(fields: Mapping[str, str]) -> str | None:
     return unquote(fields.get("step", "")) or None
 
 
-def _bulk(context: PageContext, fields: Mapping[str, str]) -> Bulk:
-    def cancel(job_id: str) -> CancelResult:
-        return CancelResult(context.order(CancelJob(job_id)).count)
-
-    return Bulk(context.client.store, _action(fields), cancel, _step(fields), by=context.person.name)
-
-
 def _ask(fields: Mapping[str, str]) -> Ask:
     action, step = _action(fields), _step(fields)
     jobs = 0 if fields.get("job") else len(field(fields, "id").split())
@@ -145,13 +134,8 @@ def _execute(context: PageContext, fields: Mapping[str, str]) -> None:
             fork_id=field(fields, "fork") if action == "fork" else None,
         )
         return
-    wanted = JobFilter(ids=(ids := tuple(dict.fromkeys(field(fields, "id").split()))))
-    task = Task(action.capitalize(), context.person.name, len(ids))
-
-    def show(report: BulkReport) -> None:
-        task.given, task.refused = len(report.done), Counter([*report.skipped.values(), *report.refused.values()])
-
-    context.tasks.run(task, partial(_bulk(context, fields).run, wanted, on_progress=show))
+    job_ids = tuple(dict.fromkeys(field(fields, "id").split()))
+    run_bulk(context, bulk_of(context, action, _step(fields)), job_ids)
 
 
 def _back(to: Links, fields: Mapping[str, str]) -> str:

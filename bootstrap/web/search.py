@@ -12,10 +12,12 @@ from urllib.parse import parse_qsl, urlencode
 
 from callboard.core import tags
 from callboard.core.checks import single_values
+from callboard.core.commands.retry_all import skip_reasons
 from callboard.core.definitions.argument_keys import stored_tag
+from callboard.core.error_record import read_error
 from callboard.core.errors import InvalidArgument
 from callboard.core.kv.values import LIST_NAME_MAX, NUMBER_MAX
-from callboard.core.monitoring.job_filter import JobFilter, filter_of, tags_of
+from callboard.core.monitoring.job_filter import JobFilter, error_texts, filter_of, tags_of
 from callboard.core.monitoring.search import SEARCH_MAX, Term, fits, pairs_of, terms_of
 from callboard.core.records import JobState, PageMark
 from callboard.core.storage.key_lists import tenant_and_keys
@@ -125,6 +127,8 @@ class Query:
             return True
         sees = context.person.sees
         texts = _texts(context.shown(job) if sees else job, sees=sees)
+        if any(term.key == "version" for term in terms):  # as in `JobFilter`, the name may then lack it
+            texts["name"] += (job.name.partition("@")[0],)
         return all(_term_matches(term, self.as_tags[term], texts) for term in terms)
 
     def other_case_in(self, job: JobRecord) -> str:
@@ -170,7 +174,7 @@ def _texts(job: JobRecord, *, sees: bool) -> dict[str, tuple[str, ...]]:
         "tenant": (tenant_and_keys(job.key_spec)[0] or "",),
         "version": (job.name.partition("@")[2],),
         "node": (view.node or "",),
-        "error": (view.error_kind, view.error[:_TEXT_MAX] if sees else ""),
+        "error": error_texts(read_error(job.error)) if sees else (view.error_kind, ""),
     }
     for name, value in view.arguments.items() if sees else ():
         known[name] = (*known.get(name, ()), _text(value))
@@ -200,6 +204,7 @@ class Found(NamedTuple):
         tag_whole: True if all index entries for that tag were read.
         steps: The step that the query names, by the id of each displayed job.
         other_case: A tag or tenant that matched only because a search ignores case, or "".
+        not_retryable: In a search for failed jobs, why a retry would skip a match, by its id.
     """
 
     shown: tuple[JobRecord, ...]
@@ -211,6 +216,7 @@ class Found(NamedTuple):
     tag_whole: bool = False
     steps: Mapping[str, StepView] = MappingProxyType({})
     other_case: str = ""
+    not_retryable: Mapping[str, str] = MappingProxyType({})
 
     def checked_targets(self) -> tuple[Target, ...]:
         """Return the matches for a command. Raises InvalidArgument, since case may tell two customers apart."""
@@ -268,6 +274,7 @@ class _Search:
     shown: list[JobRecord] = field(default_factory=list["JobRecord"])
     targets: dict[str, Target] = field(default_factory=dict[str, Target])
     steps: dict[str, StepView] = field(default_factory=dict[str, "StepView"])
+    not_retryable: dict[str, str] = field(default_factory=dict[str, str])
 
     def run(self, after: str) -> Found:
         store, tag = self.context.client.store, ""
@@ -289,6 +296,7 @@ class _Search:
             bool(tag) and _INDEX not in marks,
             self.steps,
             self.other_case,
+            self.not_retryable,
         )
 
     def _share(self, marks: dict[str, str]) -> None:
@@ -319,7 +327,10 @@ class _Search:
 
     def _keep(self, jobs: Sequence[JobRecord]) -> None:
         store, masks = self.context.client.store, self.context.person.masks
-        for job, step in matching(store, self.wanted, jobs, lambda step: step.preview(masks=masks)):
+        matches = list(matching(store, self.wanted, jobs, lambda step: step.preview(masks=masks)))
+        if matches and self.query.state == "failed":
+            self.not_retryable |= skip_reasons(store, [match.job for match in matches])
+        for job, step in matches:
             if job.id not in self.targets:
                 if self.skip <= len(self.targets) < self.skip + SHOWN_MAX:
                     self.shown.append(job)

@@ -121,7 +121,7 @@ def error_texts(error: ErrorRecord) -> tuple[str, ...]:
 
     A job that has passed on the error of a child or step is also found by that error's class.
     """
-    texts = [error.kind, error.message, f"{error.kind}: {error.message}"]
+    texts = [error.kind, error.message, f"{error.kind}: {error.message}" if error.kind else ""]
     texts += [name for name in _QUALIFIED_NAME.findall(error.traceback) if name.endswith(f".{error.kind}")]
     if error.kind in {"JobFailed", "StepFailed"}:
         texts += _PASSED_ON.findall(error.message)[:1]

@@ -1,0 +1,124 @@
+"""The dashboard and the commands select what Python selects, and offer no retry that can't work."""
+
+from __future__ import annotations
+
+import html
+import json
+
+import pytest
+from webkit import Board
+
+import callboard
+from callboard import testing
+from callboard.cli.main import run
+from callboard.config.settings import DEFAULT_STORE
+from callboard.core.monitoring.job_filter import Conditions
+
+
+@callboard.job(name="web_selection.refund")
+def refund():
+    pass
+
+
+@callboard.job(name="web_selection.fulfil", version="2", strict=True, max_attempts=1)
+def fulfil(cents):
+    job = callboard.current_job()
+    if job.step("charge", int, cents):
+        job.compensate("refund", refund.bind())
+        raise callboard.PermanentError("out of stock")
+    raise KeyError("sku")
+
+
+@pytest.fixture
+def queue(monkeypatch):
+    for command in ("jobs", "failed"):
+        monkeypatch.setattr(f"callboard.cli.{command}.client_of", lambda _: callboard.Client())  # on the test queue
+    monkeypatch.setattr("callboard.web.bulk.SOON_S", 60)
+    with testing.as_default(queue := testing.memory_queue(cron=False)):
+        for job_id, cents in {"a": 0, "b": 0, "c": 5, "d": 5, "e": 5}.items():
+            queue.push(fulfil.bind(cents), id=job_id, tenant=f"shop-{job_id}", tags=[f"order-{job_id}"])
+        testing.drain(queue)
+        yield queue
+
+
+def text_of(board, *page, **query):
+    return html.unescape(board.page(*page, **query))
+
+
+def failed_ids(queue, /, **conditions):
+    return "".join(sorted(job.id for job in queue.failed.list(**conditions)))
+
+
+SELECTIONS = [
+    ({"state": "failed", "queue": "default", "since": "1h"}, "abcde"),
+    ({"until": "2001-01-01"}, ""),
+    ({"name": "web_selection.fulfil", "version": "2"}, "abcde"),
+    ({"tag": "order-a"}, "a"),
+    ({"tenant": "shop-c"}, "c"),
+    ({"error": "KeyError"}, "ab"),
+    ({"error": "PermanentError: out of*"}, "cde"),
+    ({"step": "charge", "step_state": "done", "result": ">0"}, "cde"),
+    ({"ids": ["b"]}, "b"),
+]
+
+
+def test_search_and_commands_take_each_condition_of_the_filter(queue, capsys):
+    assert {key for conditions, _ in SELECTIONS for key in conditions} == Conditions.__annotations__.keys()
+    board = Board(DEFAULT_STORE)
+    for conditions, expected in SELECTIONS:
+        terms = {"state": "failed"} | {key: value for key, value in conditions.items() if key != "ids"}
+        search = [f'{key}:"{value}"' for key, value in terms.items()] + [
+            f"id:{one}" for one in conditions.get("ids", ())
+        ]
+        exported = board.http.get("/jobs.csv", params={"q": " ".join(search)}).text.splitlines()[1:]
+        found = ["".join(sorted(line.strip('"')[0] for line in exported)), failed_ids(queue, **conditions)]
+        flags = [f"--{key.replace('_', '-')}={value}" for key, value in terms.items()]
+        flags += [f"--job={one}" for one in conditions.get("ids", ())]
+        for command in ("jobs", "failed list", "failed retry --all --dry-run", "failed forget --all --dry-run"):
+            if len(flags) > 1:
+                assert not run([*command.split(), *flags, "--json"])
+                said = json.loads(capsys.readouterr().out)
+                ids = [*said["done"], *said["skipped"]] if "--all" in command else [job["id"] for job in said]
+                found.append("".join(sorted(ids)))
+        assert set(found) == {expected}, conditions
+    assert failed_ids(queue) == "abcde"
+
+
+def test_the_commands_say_what_they_change_and_skip(queue, capsys):
+    for command, code, said in [
+        ("failed retry --all --dry-run", 0, "2 jobs would be retried\n3 skipped: their compensations have begun\n"),
+        ("failed retry a unknown --dry-run", 1, "1 job would be retried\n"),
+        ("failed forget --all", 2, ""),
+        ("failed retry a --error KeyError", 2, ""),
+        ("failed forget --all --tenant shop-c", 0, "1 job forgotten\n"),
+        ("failed retry --all --tag order-a", 0, "1 job ready again\n"),
+    ]:
+        assert (run(command.split()) or 0, capsys.readouterr().out) == (code, said), command
+    assert failed_ids(queue) == "bde"
+
+
+@pytest.mark.parametrize("search", ["state:failed", "state:failed since:1h"])
+def test_retry_is_offered_only_for_the_jobs_that_can_be_retried(queue, monkeypatch, search):
+    monkeypatch.setattr("callboard.web.jobs.SHOWN_MAX", 2)
+    board = Board(DEFAULT_STORE)
+    page = text_of(board, "jobs", q=search)
+    for text in (">Retry 2<", ">Forget all 5…<", "3 can't be retried: their compensations have begun."):
+        assert text in page
+    board.give("retry", q=search, jobs="5", skipped="3", sure="yes")
+    page = text_of(board, "jobs", q=search)
+    assert "Retry: 2 of 5 done; 3 skipped: their compensations have begun." in page
+    assert ('value="retry"' in page, "PermanentError (can't be retried)" in page) == (False, True)
+    assert failed_ids(queue, error="out of stock") == "cde"
+
+
+def test_the_failures_page_offers_no_retry_of_a_forked_job(queue):
+    assert "Retry one first" in text_of(Board(DEFAULT_STORE), "failures")
+    queue.fork_all(error=KeyError)
+    assert "Retry one first" not in text_of(Board(DEFAULT_STORE), "failures")
+
+
+def test_cancel_counts_no_job_that_had_ended(queue):
+    queue.push(refund.bind(), id="g", delay=60)
+    board = Board(DEFAULT_STORE)
+    board.give("cancel", q="state:delayed", id="a g", sure="yes", typed="2")
+    assert "Cancel: 1 of 2 done; 1 skipped: already ended." in board.page("jobs")
