@@ -69,7 +69,7 @@ class Counted:
 
 @pytest.fixture
 def days(rig: Rig, monkeypatch) -> Days:
-    monkeypatch.setattr(jobs, "_index_helps", lambda *_: True)  # else so few jobs are looked at one by one
+    monkeypatch.setattr(jobs, "index_helps", lambda *_: True)  # else so few jobs are looked at one by one
     return Days(rig)
 
 

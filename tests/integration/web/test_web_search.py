@@ -224,7 +224,7 @@ def crawl(address: str) -> None:
 
 @pytest.mark.parametrize("indexed", [False, True])
 def test_a_tag_that_was_shortened_is_found_as_it_is_spelled(board, monkeypatch, indexed):
-    monkeypatch.setattr(jobs, "_index_helps", lambda *_: indexed)
+    monkeypatch.setattr(jobs, "index_helps", lambda *_: indexed)
     queue, address = board.client.queue, "https://example.org/" + "Chapter/" * 12
     job_id, _other = (queue.push(crawl.bind(address + end)) for end in "12")
     queue.push_many(map(mail.bind, range(150 * indexed)))
