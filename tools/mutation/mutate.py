@@ -88,6 +88,8 @@ def find_tests(
         numbers = {mutant.statement: number for number, mutant in enumerate(mutants) if mutant.path == path}
         sandbox.write(path, with_probes(sources[path], numbers))
     run = sandbox.pytest(["--tier=commit", "--tb=line", *arguments])
+    if run.exit_code == pytest.ExitCode.NO_TESTS_COLLECTED:
+        sys.exit("None of these tests is in this tier. For slower ones, add --tier quick or --tier rest.")
     if run.exit_code not in {pytest.ExitCode.OK, pytest.ExitCode.TESTS_FAILED}:
         sys.exit(f"The tests did not run to their end: pytest's exit code is {run.exit_code}.")
     if run.failed:
