@@ -22,7 +22,7 @@ from callboard.core.storage.push_errors import after_push
 from callboard.pushes.batches import reporting_written
 from callboard.pushes.hooks import within_hooks
 from callboard.pushes.job_template import Debounced, JobsTogether, push_debounced
-from callboard.pushes.taken_ids import report_duplicates
+from callboard.pushes.taken_ids import chosen_ids, report_cancelled, report_duplicates
 from callboard.queue import bound_job
 
 if TYPE_CHECKING:
@@ -94,6 +94,7 @@ def _send(queue: Queue, jobs: Sequence[_Prepared], send: Callable[[PushJobs], Me
         if not isinstance(reply, Pushed):
             return [record.id for record in records]
         with after_push(record.id for record in records):
+            report_cancelled(queue.store, chosen_ids(records))  # the reply does not say which jobs were new
             report_duplicates(queue.store, records, reply.ids)
         return reply.ids
 

@@ -22,7 +22,7 @@ from callboard.core.storage.push_errors import after_push, before_push
 from callboard.pushes.hooks import within_hooks
 from callboard.pushes.job_template import Debounced, job_of_spec, push_debounced
 from callboard.pushes.shared_writes import push_one
-from callboard.pushes.taken_ids import report_duplicates
+from callboard.pushes.taken_ids import possible_repeats, report_cancelled, report_duplicates
 from callboard.queue import DEFAULT_QUEUE, bound_job
 
 if TYPE_CHECKING:
@@ -125,7 +125,8 @@ class ClientPushes(ClientNodes):
         if isinstance(job, Debounced):
             return push_debounced(self.store, job)
         check_command(PushJobs((job,)))
-        ids = push_one(self.store, job).ids
+        receipt = push_one(self.store, job)
         with after_push((job.id,)):
-            report_duplicates(self.store, (job,), ids)
-        return ids[0]
+            report_cancelled(self.store, list(possible_repeats((job,), receipt)))
+            report_duplicates(self.store, (job,), receipt.ids)
+        return receipt.ids[0]

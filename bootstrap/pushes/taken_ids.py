@@ -1,7 +1,8 @@
-"""Reports of pushes that were dropped: the pushing job holds their id or key, or a caller of the HTTP API does."""
+"""Reports of pushes that were dropped: a cancelled job has their id, the pushing job, or a caller of the HTTP API."""
 
 from __future__ import annotations
 
+import logging
 import time
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
@@ -9,8 +10,10 @@ from typing import TYPE_CHECKING, Final
 from callboard.core.body import read_body
 from callboard.core.errors import CodecError, Conflict, NotFound
 from callboard.core.job import job_here
+from callboard.core.records import JobState
 from callboard.core.storage.batches import ids_in
 from callboard.core.storage.ids import MEMBER, flow_of, is_fresh
+from callboard.core.storage.job_states import states_of
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -19,6 +22,7 @@ if TYPE_CHECKING:
     from callboard.core.records import JobRecord, NewJob, PushReceipt
 
 _PAGE: Final = 250
+_LOG: Final = logging.getLogger("callboard")
 
 
 def possible_repeats(jobs: Sequence[NewJob], receipt: PushReceipt) -> dict[str, str]:
@@ -28,17 +32,43 @@ def possible_repeats(jobs: Sequence[NewJob], receipt: PushReceipt) -> dict[str, 
     own = [job for job, stored_id in zip(jobs, receipt.ids, strict=False) if job.id == stored_id]
     if len(own) <= receipt.new:
         return {}
-    now_ms = time.time_ns() // 1_000_000  # no token can have taken an id that was generated for this push
-    return {job.id: job.name for job in own if MEMBER not in job.id and not is_fresh(job.id, now_ms)}
+    chosen = set(chosen_ids(own)) if len(own) > 1 else {own[0].id}  # a single one may be a new job's id, pushed again
+    return {job.id: job.name for job in own if MEMBER not in job.id and job.id in chosen}
+
+
+def chosen_ids(jobs: Sequence[NewJob]) -> list[str]:
+    """Return the jobs' ids, except those that were generated for this push, which no other job can have."""
+    now_ms = time.time_ns() // 1_000_000
+    return [job.id for job in jobs if not is_fresh(job.id, now_ms)]
 
 
 def check_id_holders(store: JobStore, names: Mapping[str, str]) -> None:
-    """Raise Conflict if one of these jobs was no repeat, but lost its id to a token's job."""
+    """Raise Conflict if one of these jobs was no repeat, but lost its id to a token's job. Warn of cancelled ones."""
     ids = list(names)
+    cancelled: list[str] = []
     for start in range(0, len(ids), _PAGE):
         with suppress(NotFound):  # a replay has pushed them
             for holder in store.records(ids[start : start + _PAGE]):
                 _check_holder(holder, names[holder.id])
+                if holder.state is JobState.CANCELLED:
+                    cancelled.append(holder.id)
+    warn_of_cancelled(cancelled)
+
+
+def report_cancelled(store: JobStore, job_ids: Sequence[str]) -> None:
+    """Warn if any of these ids, which were just pushed, belongs to a cancelled job."""
+    warn_of_cancelled([job_id for job_id, state in states_of(store, job_ids).items() if state is JobState.CANCELLED])
+
+
+def warn_of_cancelled(job_ids: Sequence[str]) -> None:
+    """Log that a push made no job for these ids, which belong to cancelled jobs."""
+    if job_ids:
+        _LOG.warning(
+            "a push made no job, because its id %r belongs to a cancelled job%s: use a new id, or `reschedule` to "
+            "give a waiting job another time",
+            min(job_ids),
+            f", like {len(job_ids) - 1:,} more of its ids" if len(job_ids) > 1 else "",
+        )
 
 
 def _check_holder(holder: JobRecord, name: str) -> None:

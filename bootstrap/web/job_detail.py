@@ -5,6 +5,7 @@ from __future__ import annotations
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from callboard.core.commands.reschedule import can_run_now
 from callboard.core.commands.retry_now import waits_to_retry
 from callboard.core.durable.published import newest_values
 from callboard.core.durable.sleepers import is_asleep, wakes_ms
@@ -13,7 +14,7 @@ from callboard.core.errors import InvalidArgument, NotFound
 from callboard.core.execution import output
 from callboard.core.leader.unroutable import is_unroutable
 from callboard.core.lifecycle import FINISHED, Event
-from callboard.core.messages import RetryFailed
+from callboard.core.messages import RescheduleJob, RetryFailed
 from callboard.core.monitoring.causes import fold_frames
 from callboard.core.monitoring.forecast import ends_ms
 from callboard.core.monitoring.job_waits import (
@@ -308,6 +309,8 @@ def _actions(context: PageContext, record: JobRecord) -> list[Ask]:
     retry = family.retry_buttons(context, record) if record.state is JobState.FAILED else []
     if record.token is not None and waits_to_retry(record):
         names, fields = ("retry-now", *names), {**fields, "epoch": str(record.token[0]), "seq": str(record.token[1])}
+    elif can_run_now(record, context.now.now_ms):
+        names = ("run-now", *names)
     return [*retry, *buttons(context, names, fields)]
 
 
@@ -322,11 +325,21 @@ def _retry_now(fields: Mapping[str, str]) -> RetryFailed:
     return RetryFailed(field(fields, "job"), Token(number_in(fields, "epoch"), number_in(fields, "seq")))
 
 
+def _run_now_button(fields: Mapping[str, str]) -> Ask:
+    return Ask("run-now", "Run now", "", {"job": field(fields, "job")}, tone="main")
+
+
 bring(
     {
+        "run-now": Command(
+            Role.OPERATE,
+            _run_now_button,
+            gives(lambda fields: RescheduleJob(field(fields, "job"))),
+            lambda to, fields: to.job(field(fields, "job")),
+        ),
         "retry-now": Command(
             Role.OPERATE, _retry_now_button, gives(_retry_now), lambda to, fields: to.job(field(fields, "job"))
-        )
+        ),
     }
 )
 

@@ -28,6 +28,8 @@ class Feature(Enum):
     """Prefetching the jobs of `PrefetchRules.needs_new_nodes`."""
     DELIVERIES = auto()
     """Taking a round's jobs from a PostgreSQL notification."""
+    RESCHEDULE = auto()
+    """Logging the command `RescheduleJob`. Its effects need no new node."""
 
 
 _SINCE: Final = {
@@ -36,6 +38,7 @@ _SINCE: Final = {
     Feature.WORKFLOW_EVENTS: (1, 1),
     Feature.PREFETCH_ANY_JOB: (1, 3),
     Feature.DELIVERIES: (1, 3),
+    Feature.RESCHEDULE: (1, 5),
 }
 _RELEASE: Final = re.compile(r"([0-9]{1,9})\.([0-9]{1,9})")
 

@@ -153,7 +153,7 @@ def _try_page(
     due_ms = max(due_ms, now_ms)
 
     outcomes = {job_id: _debounced(store, job_id, due_ms, dry_run=dry_run) for job_id in job_ids if job_id not in jobs}
-    outcomes |= {job.id: decide(job, holds.get(job.id), due_ms, now_ms) for job in jobs.values()}
+    outcomes |= {job.id: _decide(job, holds.get(job.id), due_ms, now_ms) for job in jobs.values()}
     moving = [job for job in jobs.values() if outcomes[job.id].reason is None and not outcomes[job.id].was_due]
     if dry_run or not moving:
         return outcomes
@@ -182,13 +182,13 @@ def _debounced(store: JobStore, job_id: str, due_ms: int, *, dry_run: bool) -> R
     return Rescheduled(Reason.CHANGING)
 
 
-def decide(job: JobRecord, holds: KvEntry | None, due_ms: int, now_ms: int) -> Rescheduled:
+def _decide(job: JobRecord, holds: KvEntry | None, due_ms: int, now_ms: int) -> Rescheduled:
     """Return what rescheduling does to a job. `holds` is its entry, if it is admitted."""
-    if (reason := why_not(job)) is not None:
+    if (reason := _why_not(job)) is not None:
         return Rescheduled(reason)
     if job.expires_ms is not None and job.expires_ms <= due_ms:
         return Rescheduled(Reason.EXPIRES)
-    if due_ms <= now_ms and not waits_for_time(job, now_ms):
+    if due_ms <= now_ms and not _waits_for_time(job, now_ms):
         return Rescheduled(due_ms=now_ms, was_due=True)
     if job.list_name.startswith(SERIAL):
         return Rescheduled(Reason.SERIAL_ORDER)
@@ -197,7 +197,12 @@ def decide(job: JobRecord, holds: KvEntry | None, due_ms: int, now_ms: int) -> R
     return Rescheduled(due_ms=due_ms)
 
 
-def why_not(job: JobRecord) -> Reason | None:
+def can_run_now(job: JobRecord, now_ms: int) -> bool:
+    """Return whether a job waits for a time that `reschedule` may bring forward."""
+    return _why_not(job) is None and _waits_for_time(job, now_ms)
+
+
+def _why_not(job: JobRecord) -> Reason | None:
     """Return why a job can't be rescheduled to any time, or None."""
     last_end = next((run.end for run in reversed(job.history) if run.end not in INTERRUPTIONS), None)
     if job.state not in LIVE:
@@ -211,7 +216,7 @@ def why_not(job: JobRecord) -> Reason | None:
     return next((reason for prefix, reason in _OF_WAIT_LISTS.items() if job.list_name.startswith(prefix)), None)
 
 
-def waits_for_time(job: JobRecord, now_ms: int) -> bool:
+def _waits_for_time(job: JobRecord, now_ms: int) -> bool:
     """Return whether a job is not due yet."""
     return job.list_name in {LATER, ADMIT_LATER, debounce.WAIT_LIST} and job.position > now_ms
 

@@ -197,7 +197,7 @@ class Checks:
         self.limits.started(job.id)
         self.entities.started(job.id)
         self.locks.started(job.id, job.token)
-        self.commands.started(self.store._table.by_id[job.id].job, job.token)
+        self.commands.started(self.store._table.by_id[job.id].job, job.token, self.store.store_now_ms())
         self.starts[job.token] = job.id
         self.runs[job.id] += 1
         self.handles[job.id] += 1
@@ -458,6 +458,7 @@ def _moves(*allowed: tuple[JobState, JobState]) -> Callable[..., bool]:
 _promoted = _moves((S.DELAYED, S.READY), (S.WAITING, S.CANCELLED))  # the latter: a workflow's deadline
 _cancelled = _moves(*((state, S.CANCELLED) for state in (S.WAITING, S.DELAYED, S.READY, S.ASSIGNED)))
 _woken = _moves((S.DELAYED, S.READY))
+_woken_or_rescheduled = _moves((S.DELAYED, S.READY), (S.READY, S.DELAYED), (S.READY, S.WAITING))
 _withdrawn = _moves((S.ASSIGNED, S.READY))
 
 
@@ -610,6 +611,6 @@ RULES: dict[str, Any] = {
     "retry": _retried,
     "fire_ticks": _written,
     "add_steps": _written,
-    "apply_changes": _woken,
+    "apply_changes": _woken_or_rescheduled,
     "round": _moved_and_assigned,
 }

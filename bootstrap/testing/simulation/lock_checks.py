@@ -132,6 +132,11 @@ class LockChecks:
         if kind is not EndKind.COMPLETED and job_id in self._jobs:
             self._jobs[job_id].has_place = False
 
+    def gives_up_place(self, job_id: str) -> None:
+        """Record that the operator reschedules a job, so that others may pass it."""
+        if job_id in self._jobs:
+            self._jobs[job_id].has_place = False
+
     def not_defined(self, job_id: str) -> None:
         """Record that a job waits for a node with newer code. Others may pass it if it could run beside its like."""
         job = self._jobs[job_id]

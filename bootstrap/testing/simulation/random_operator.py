@@ -1,4 +1,7 @@
-"""An operator who pauses, stops keys, changes limits, cancels, scales, drains and deploys, by the real commands."""
+"""An operator who pauses, stops keys, changes limits, cancels, reschedules, scales, drains and deploys.
+
+It uses the real commands.
+"""
 
 from __future__ import annotations
 
@@ -6,8 +9,9 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from callboard.actors.admin.commands import execute
+from callboard.core.errors import Conflict
 from callboard.core.lifecycle import LIVE
-from callboard.core.messages import CancelJob, Done, DrainNode, Scale, SetKeyLimit, SetPaused, StopKey
+from callboard.core.messages import CancelJob, Done, DrainNode, RescheduleJob, Scale, SetKeyLimit, SetPaused, StopKey
 from callboard.core.records import JobState
 from callboard.core.storage.key_lists import tenant_and_keys
 
@@ -72,6 +76,7 @@ class RandomOperator:
             self._stop_key: self._keys,
             self._change_limit: self._keys,
             self._cancel: self._keys,
+            self._reschedule: ("with keys", "without keys", "with a serial key"),
             self._scale: "a",
             self._drain: names,
             self._deploy: ("rolling", "at once"),
@@ -138,6 +143,32 @@ class RandomOperator:
         live = [one for one, spec in specs.items() if key in spec.keys and self._checks.rows[one].state in LIVE]
         if live:
             self._order(CancelJob(self._rng.choice(live[:4])))
+
+    def _reschedule(self, kind: str) -> None:
+        """Put off one of the next jobs of a kind, and move it again just as it becomes due."""
+        rows = self._checks.rows
+        waiting = [
+            one for one, row in rows.items() if row.state in LIVE and not row.started and self._kind(one) == kind
+        ]
+        if not waiting:
+            return
+        job_id = self._rng.choice(waiting[:4])
+        for _ in range(4):
+            delay_s = self._rng.choice((0.0, 0.1, 0.4, 1.5))
+            self._checks.commands.moves(job_id)
+            self._checks.locks.gives_up_place(job_id)
+            try:
+                due_ms = self._order(RescheduleJob(job_id, delay_s)).count
+            except Conflict as error:
+                self._world.tell("user", "is refused", error)
+                return
+            self._world.tell("user", "has rescheduled", job_id)
+            self._checks.commands.rescheduled(job_id, due_ms, self._checks.store.store_now_ms())
+            self._sleep(max(0.0, delay_s - self._rng.uniform(0.02, 0.08)))
+
+    def _kind(self, job_id: str) -> str:
+        spec = self._checks.limits.specs.get(job_id)
+        return "without keys" if spec is None else "with a serial key" if spec.serial else "with keys"
 
     def _scale(self, queue: str) -> None:
         self._order(Scale(queue, self._rng.choice((0, 1, 1, 4)), self._rng.choice((None, None, None, *self._nodes))))

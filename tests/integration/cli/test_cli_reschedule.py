@@ -11,6 +11,7 @@ from kit import eventually
 
 import callboard
 from callboard import testing
+from callboard.messages import PushJobs
 
 
 @callboard.job(name="reschedule.double")
@@ -36,6 +37,23 @@ def test_command_moves_what_it_can_and_says_why_not_the_rest(place):
     }
     assert place.ok("reschedule", "a", "--in", "0").strip() == "a: it was due already, and keeps its place"
     assert "rescheduled" in place.ok("changes")
+
+
+def test_push_with_the_id_of_a_cancelled_job_warns(place):
+    place.ok("cancel", place.push("send_email", "--arg", "to=x", "--id", "a"))
+    done = place.run("push", "send_email", "--arg", "to=x", "--id", "a", "--app", "shop")
+    assert (done.code, done.out) == (0, "a\n")
+    assert "a push made no job, because its id 'a' belongs to a cancelled job" in done.err
+
+
+@pytest.mark.slow
+def test_push_message_with_the_id_of_a_cancelled_job_warns(place, caplog):
+    with place.node("--queue", "emails:1") as node:
+        node.wait_event("dispatcher.term_begun")
+        client = place.client
+        client.cancel(client.queue.push(double.bind(1), id="a"))
+        client.dispatcher.ask(PushJobs((client.queue.prepare(double.bind(1), {"id": "a"}),)))
+    assert "its id 'a' belongs to a cancelled job" in caplog.text
 
 
 @pytest.mark.parametrize(

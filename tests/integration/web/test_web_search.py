@@ -13,6 +13,7 @@ from webkit import Board, without_nodes
 import callboard
 from callboard import Workflow
 from callboard.core.body import encode_body
+from callboard.core.commands.reschedule import can_run_now
 from callboard.core.records import KeyLimit, NewJob, Outcome, OutcomeKind
 from callboard.reads import jobs
 from callboard.web import search
@@ -203,6 +204,21 @@ def test_operator_can_run_a_delayed_retry_now(url, board):
     form = re.search(r'value="retry-now">(.*?)<button', board.page("job", id=job_id), re.DOTALL)[1]
     assert board.give("retry-now", **dict(re.findall(r'name="(\w+)" value="([^"]*)"', form))).status_code == 303
     assert (board.client.queue.job(job_id).state, store.job(job_id).attempts) == ("ready", 1)
+
+
+@pytest.mark.parametrize("options", [{}, {"limit": "api"}], ids=["plain", "limit"])
+def test_operator_can_run_a_delayed_job_now(url, board, options):
+    queue = board.client.queue
+    job_id, cancelled = (queue.push(mail.bind(1), delay=86_400, **options) for _ in range(2))
+    queue.cancel(cancelled)
+    assert "Run now" in board.page("job", id=job_id)
+    assert "Run now" not in board.page("job", id=cancelled)
+    reader = Board(url, "read")
+    assert "Run now" not in reader.page("job", id=job_id)
+    assert reader.give("run-now", job=job_id).status_code == 403
+    assert board.give("run-now", job=job_id).status_code == 303
+    assert not can_run_now(queue.store.job(job_id), queue.store.store_now_ms())
+    assert "it has ended" in board.give("run-now", job=cancelled).text
 
 
 def test_jobs_of_an_earlier_version_are_found_in_a_small_store_and_by_a_scan(board, monkeypatch):
