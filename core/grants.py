@@ -51,6 +51,7 @@ class ApiToken(_Grant, frozen=True):
     jobs: tuple[str, ...] = ()
     tenant: str | None = None
     ids: tuple[str, ...] = ()
+    reschedule: bool = False
 
     @property
     def by(self) -> str:
@@ -95,6 +96,8 @@ class Link(_Grant, frozen=True):
 Grant = ApiToken | Link
 G = TypeVar("G", ApiToken, Link)
 _PREFIXES: Final[dict[type, str]] = {ApiToken: "cbt_", Link: "cbl_"}
+_ADDED_FIELDS: Final[dict[type, int]] = {ApiToken: 2, Link: 1}
+"""The number of last fields that 1.0.0 does not know. Unused ones are left out, so older servers accept the grant."""
 
 
 class ApiKeys:
@@ -107,8 +110,9 @@ class ApiKeys:
     def sign(self, grant: Grant) -> str:
         """Return the grant as URL-safe text, which is signed but not encrypted. Raises InvalidArgument."""
         fields = msgspec.structs.astuple(grant)
-        if not (grant.ids if isinstance(grant, ApiToken) else grant.holder):  # 1.0.0 knows neither field
-            fields = fields[:-1]
+        for _ in range(_ADDED_FIELDS[type(grant)]):
+            if not fields[-1]:
+                fields = fields[:-1]
         claims = _PREFIXES[type(grant)] + _base64(msgspec.msgpack.encode(fields))
         signed = f"{claims}.{_mac(self._keys[0], claims)}"
         if len(signed) > SIGNED_MAX_CHARS:

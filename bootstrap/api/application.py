@@ -47,7 +47,7 @@ _ROUTE_MAX_SEGMENTS: Final = 5
 
 class _Route(NamedTuple):
     handler: Callable[[ApiCall], Awaitable[ASGIApp]]
-    needs: Literal["token", "push", "read", "send", "post", "cancel", "why", "question", "approvals"]
+    needs: Literal["token", "push", "read", "send", "post", "cancel", "reschedule", "why", "question", "approvals"]
 
 
 class _Path(NamedTuple):
@@ -73,6 +73,7 @@ _BELOW_JOB: Final = {
     "stream": {"GET": _Route(sse.stream, "read")},
     "messages": {"POST": _Route(handlers.post, "post")},
     "cancel": {"POST": _Route(handlers.cancel, "cancel")},
+    "reschedule": {"POST": _Route(handlers.reschedule, "reschedule")},
     "approvals": {"GET": _Route(handlers.job_approvals, "approvals")},
     "why": {"GET": _Route(handlers.why, "why")},
 }
@@ -234,8 +235,9 @@ def _authorise(grant: Grant, route: _Route, event: str) -> None:
     match route.needs:
         case "token":
             return
-        case "push":
-            may, needs = isinstance(grant, ApiToken) and bool(grant.push), "the permission `push`"
+        case "push" | "reschedule":  # no link has these
+            may = isinstance(grant, ApiToken) and bool(grant.push if route.needs == "push" else grant.reschedule)
+            needs = f"the permission `{route.needs}`"
         case "read":
             may, needs = grant.read, "the permission `read`"
         case "send" | "post":

@@ -35,6 +35,18 @@ class Pushed(Struct):
     created: bool
 
 
+class NewTime(Struct, forbid_unknown_fields=True):
+    """A waiting job's new time. A delay of 0 is now."""
+
+    delay: _Delay
+
+
+class Due(Struct):
+    """The time at which the job is due now."""
+
+    due: datetime
+
+
 class Progress(Struct):
     """The progress that the job last reported."""
 

@@ -10,7 +10,19 @@ import msgspec
 from starlette.responses import Response
 
 from callboard.api import approvals, jobs
-from callboard.api.bodies import CurrentState, Decision, FieldError, JobResult, Posted, Push, Sent, Why, to_json
+from callboard.api.bodies import (
+    CurrentState,
+    Decision,
+    Due,
+    FieldError,
+    JobResult,
+    NewTime,
+    Posted,
+    Push,
+    Sent,
+    Why,
+    to_json,
+)
 from callboard.api.json_input import parse_json
 from callboard.api.limits import WAIT_MAX_S, read_body
 from callboard.api.link_pages import approval_forms, form, page
@@ -20,16 +32,17 @@ from callboard.api.webhooks import event_value, ping_response
 from callboard.core.checks import NAME_MAX, single_values
 from callboard.core.durable.children import children_of
 from callboard.core.durable.events import REASON_MAX, Reach, checked_reply, read_question
-from callboard.core.errors import JobFailed, NotFound, QueueError, QueueFull, ResultLost, ResultTimeout
+from callboard.core.errors import Conflict, JobFailed, NotFound, QueueError, QueueFull, ResultLost, ResultTimeout
 from callboard.core.grants import ApiToken, Link
 from callboard.core.kv.values import NUMBER_MAX
 from callboard.core.lifecycle import LIVE
-from callboard.core.messages import CancelJob
+from callboard.core.messages import CancelJob, RescheduleJob
 from callboard.core.monitoring.changes import API_POST, API_PUSH, API_SEND
 from callboard.core.records import CancelResult, JobState
 from callboard.core.scheduling import debounce
 from callboard.core.storage.ids import FLOW_NAME, flow_of
 from callboard.core.storage.shared_calls import SHARED_MAX_BYTES
+from callboard.core.storage.store_clock import instant
 from callboard.pushes import events
 from callboard.reads.approvals import key_of, read_page
 from callboard.reads.sleepers import sleeper_of
@@ -261,6 +274,22 @@ async def cancel(call: ApiCall) -> Response:
     LOG.info("%s cancelled job %s%s", call.grant.by, call.job_id, too_late)
     at_once = done.count == CancelResult.CANCELLED and before.state != "failed"  # a refused job stays failed
     return json_response(CurrentState("cancelled") if at_once else await current_state(call), 202)
+
+
+@_in_thread_with_body
+def reschedule(call: ApiCall, data: bytes) -> Response:
+    """Give the job a new due time."""
+    job, body = _job(call), _validated(parse_json(data), NewTime)
+    if body.delay and job.unique is not None and cast("ApiToken", call.grant).tenant is not None:
+        raise Refusal(
+            403, "Forbidden", "other tenants may share this job's unique key, so a tenant's token can only run it now"
+        )
+    try:
+        done = call.service.client.order(RescheduleJob(job.id, body.delay), by=call.grant.by)
+    except Conflict as error:
+        raise Refusal(409, "Conflict", error.message) from error
+    LOG.info("%s rescheduled job %s", call.grant.by, job.id)
+    return json_response(Due(instant(done.count)))
 
 
 @_in_thread

@@ -41,7 +41,7 @@ _ERRORS: Final = {
     403: "The token or link does not permit this.",
     404: "The job does not exist, or the token or link does not cover it.",
     408: "The body did not arrive in time.",
-    409: "The job failed, was cancelled or is being debounced; or its id or unique key is taken.",
+    409: "The job failed, was cancelled, is being debounced or can't be rescheduled; or its id or unique key is taken.",
     410: "The job has ended, or its result is not retained.",
     413: "The body is too large.",
     422: "A value is invalid. `errors` names the fields.",
@@ -74,6 +74,8 @@ def document(offers: Sequence[Offer], server: str) -> Json:
         bodies.Why,
         bodies.ApprovalPage,
         bodies.Decision,
+        bodies.NewTime,
+        bodies.Due,
         bodies.Posted,
         bodies.Problem,
     )
@@ -303,6 +305,16 @@ def _job_operations() -> dict[str, tuple[str, Json]]:
                 "cancelJob", "Cancel a job", {202: _json(bodies.CurrentState, "A running job stops soon.")}, (403, 404)
             ),
         ),
+        "/reschedule": (
+            "post",
+            _operation(
+                "rescheduleJob",
+                "Give a waiting job a new time",
+                {200: _json(bodies.Due, "It has the new time.")},
+                (*_BODY_ERRORS, 403, 404, 409),
+                requestBody=_body({"$ref": _REF + "NewTime"}),
+            ),
+        ),
         "/why": (
             "get",
             _operation("getWhy", "Explain a job's state", {200: _json(bodies.Why, "The reason.")}, (403, 404)),
@@ -321,7 +333,7 @@ def _link_paths() -> Json:
     paths = {
         "/v1/links/{link}" + suffix: {method: by_link(operation)}
         for suffix, (method, operation) in _job_operations().items()
-        if suffix != "/why"
+        if suffix not in {"/why", "/reschedule"}
     }
     form = {
         "type": "object",

@@ -101,6 +101,7 @@ def _serve(config: Config) -> None:
 @click.option("--read", is_flag=True, help="It may read the state, results and stream of its jobs.")
 @click.option("--send", multiple=True, metavar="EVENT", help="It may send this event to its jobs. May be repeated.")
 @click.option("--cancel", is_flag=True, help="It may cancel its jobs.")
+@click.option("--reschedule", is_flag=True, help="It may give its waiting jobs a new time.")
 @click.option("--tenant", metavar="NAME", help="It covers only this tenant's jobs.")
 @click.option("--id", "ids", multiple=True, metavar="ID", help="It may choose only such ids. May be repeated.")
 @click.option("--expires", "expires_s", type=Seconds(1), default="90d", show_default=True, help="Its lifetime.")

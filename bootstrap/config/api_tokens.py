@@ -58,6 +58,7 @@ def make_token(  # noqa: PLR0913 - one for each flag
     tenant: str | None = None,
     expires_s: float = TOKEN_TTL_S,
     ids: Iterable[str] = (),
+    reschedule: bool = False,
 ) -> str:
     """Return a signed token, as `callboard api token` prints it. Raises UsageError."""
     issued_ms = now_ms()
@@ -72,12 +73,14 @@ def make_token(  # noqa: PLR0913 - one for each flag
         _patterns(jobs, "--job"),
         None if tenant is None else text(tenant, "--tenant", KEY_MAX),
         _patterns(ids, "--id"),
+        reschedule,
     )
     if token.ids and tenant is not None:
         raise InvalidArgument("a tenant's token chooses no ids: leave out --id or --tenant")
-    if not token.push and not (token.jobs and (read or token.send or cancel)):
+    if not token.push and not (token.jobs and (read or token.send or cancel or reschedule)):
         raise InvalidArgument(
-            "this token would permit nothing: give --push NAME, or --job NAME with --read, --send or --cancel"
+            "this token would permit nothing: give --push NAME, or --job NAME with --read, --send, --cancel or "
+            "--reschedule"
         )
     return api_keys().sign(token)
 

@@ -134,6 +134,7 @@ def _check_other(message: Message) -> None:
 
 def reschedule_command(job_id: str, delay: float | timedelta | datetime) -> RescheduleJob:
     """Build the command from a time as `Queue.later` takes it. Raises InvalidArgument."""
+    _check_ids(job_id)
     if isinstance(delay, datetime):
         return RescheduleJob(job_id, eta_ms=max(1, round(instant(delay, "eta").timestamp() * 1000)))
     return RescheduleJob(job_id, from_now(delay, "delay"))

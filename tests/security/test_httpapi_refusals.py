@@ -45,6 +45,7 @@ APPROVAL_ROUTES = [
     ),
 ]
 MESSAGE_ROUTES = [("POST", "/v1/jobs/{id}/messages"), ("POST", "/v1/links/{link}/messages")]
+RESCHEDULE_ROUTE = ("POST", "/v1/jobs/{id}/reschedule")
 VALUE_ROUTES = [("GET", "/v1/jobs/{id}/values/approved"), ("GET", "/v1/links/{link}/values/approved")]
 FOREVER_MS = 1 << 50
 TOKEN = ApiToken(0, FOREVER_MS, read=True, send=("approved",), cancel=True, name="shop", push=("http.ask",))
@@ -199,11 +200,31 @@ def test_messages_are_posted_only_within_the_grant(http, queue, signed, status):
     assert queue.inbox("ours").messages == [1] * (status == 200)
 
 
+@pytest.mark.parametrize(
+    ("signed", "status"),
+    [
+        (token(reschedule=True), 200),
+        (token(reschedule=True, tenant="acme"), 200),
+        (token(), 403),
+        (token(reschedule=True, tenant="acme2"), 404),
+        (token(reschedule=True, push=("x",)), 404),
+        (link(), 403),
+    ],
+    ids=count(),
+)
+def test_a_job_is_rescheduled_only_within_the_grant(http, queue, signed, status):
+    queue.push(apijobs.ask.bind("acme"), id="ours", delay=60)
+    before = queue.store.job("ours")
+    url = f"/v1/links/{signed}/reschedule" if signed.startswith("cbl_") else RESCHEDULE_ROUTE[1].format(id="ours")
+    assert http.post(url, json={"delay": 0}, headers={"Authorization": f"Bearer {signed}"}).status_code == status
+    assert (queue.store.job("ours") != before) == (status == 200)
+
+
 def test_the_tables_have_each_route_of_the_document(http):
     paths = http.get("/v1/openapi.json", headers=bearer()).json()["paths"]
     documented = {(method.upper(), path.replace("{name}", "approved")) for path in paths for method in paths[path]}
     tried = {(method, path.partition("?")[0]) for method, path in TOKEN_ROUTES + LINK_ROUTES + APPROVAL_ROUTES}
-    tried |= set(MESSAGE_ROUTES)
+    tried |= {*MESSAGE_ROUTES, RESCHEDULE_ROUTE}
     tried.update(VALUE_ROUTES)
     assert documented == tried - {("GET", "/v1/links/{link}/why")}
 

@@ -16,7 +16,9 @@ from callboard.actors.leader import workflows
 from callboard.core.commands.reschedule import NEARLY_DUE_MS, PAGE, Reason, reschedule
 from callboard.core.errors import Conflict, InvalidArgument, NotFound
 from callboard.core.kv.compare_and_set import ask_guard
+from callboard.core.kv.values import Change, Move, Unchanged
 from callboard.core.leader.due import DUE_TOPIC
+from callboard.core.lifecycle import Event
 from callboard.core.limits.stored_admission import ADMISSION_GUARD
 from callboard.core.records import JobState, KeyLimit, OutcomeKind
 from callboard.core.scheduling import debounce
@@ -323,6 +325,19 @@ def test_many_jobs_are_moved_beside_those_that_cannot_be(days: Days):
 
 
 # Races ----------------------------------------------------------------------------------------------------------------
+
+
+def test_move_applies_only_to_the_job_as_it_was_read(rig: Rig):
+    session = rig.node()
+    rig.push("a")
+    rig.succeed(session, rig.run_one(session), OutcomeKind.RETRY, delay_s=60.0, error=BOOM)
+    job = rig.record("a")
+    seen = Unchanged(job.pushed_ms, job.token, job.list_name)
+    others = seen._replace(pushed_ms=job.pushed_ms - 1), seen._replace(token=None), seen._replace(list_name="q")
+    for unchanged in (*others, seen):
+        move = Move("a", Event.RESCHEDULE, needed=True, position=job.due_ms + 5, unchanged=unchanged)
+        assert rig.store.apply_changes([Change(moves=[move])]).done == (unchanged is seen,)
+    assert rig.record("a").due_ms == job.due_ms + 5
 
 
 @PLAIN_AND_LIMITED

@@ -63,6 +63,30 @@ def test_a_job_from_its_push_to_its_result(queue, make_api):
     assert answer(shop.post(f"{job}/cancel")) == (202, {"state": "completed"})
 
 
+def test_token_with_the_permission_reschedules_a_waiting_job(shop, queue, make_api):
+    mover, path = Http(make_api(), bearer(reschedule=True)), "/v1/jobs/a/reschedule"
+    push(shop, "add", {"a": 1}, id="a", delay=3_600)
+    link = queue.link("a", cancel=True)
+    assert [shop.post(one, json={"delay": 0}).status_code for one in (path, f"{link}/reschedule")] == [403, 403]
+    assert [mover.post(path, json=body).status_code for body in ({}, {"delay": -1}, {"delay": "5"})] == [422] * 3
+    assert mover.post("/v1/jobs/nobody/reschedule", json={"delay": 0}).status_code == 404
+    status, body = answer(mover.post(path, json={"delay": 60}))
+    assert (status, body["due"]) == (200, shop.get("/v1/jobs/a").json()["times"]["due"])
+    assert mover.post(path, json={"delay": 0}).status_code == 200
+    testing.drain(queue)
+    status, body = answer(mover.post(path, json={"delay": 0}))
+    assert (status, "it has ended" in body["detail"]) == (409, True)
+
+
+def test_tenants_token_puts_off_no_job_with_a_unique_key(queue, make_api):
+    mover = Http(make_api(), bearer(reschedule=True, tenant="acme"))
+    for job_id, tenant, unique in (("own", "acme", None), ("unique", "acme", "k"), ("other", "globex", None)):
+        queue.push(apijobs.add.bind(1), id=job_id, tenant=tenant, unique=unique, delay=60)
+    asked = (("own", 600), ("unique", 600), ("unique", 0), ("other", 0))
+    found = [mover.post(f"/v1/jobs/{job_id}/reschedule", json={"delay": delay}) for job_id, delay in asked]
+    assert [one.status_code for one in found] == [200, 403, 200, 404]
+
+
 def test_arguments_arrive_as_their_types(shop, queue):
     who = {"homes": [{"zip": 1}]}
     push(

@@ -52,7 +52,7 @@ def test_push_message_with_the_id_of_a_cancelled_job_warns(place, caplog):
         node.wait_event("dispatcher.term_begun")
         client = place.client
         client.cancel(client.queue.push(double.bind(1), id="a"))
-        client.dispatcher.ask(PushJobs((client.queue.prepare(double.bind(1), {"id": "a"}),)))
+        client.dispatcher.ask(PushJobs(double.using(id="a").bind(1)))
     assert "its id 'a' belongs to a cancelled job" in caplog.text
 
 
