@@ -9,7 +9,7 @@ from day_plan import NEVER, UNDEPLOYED, Job
 RECOVERY_S = 12.0
 """At most, from a node's death until its jobs are free: the default session TTL of 10 s, and time to notice its end."""
 ASSIGNED_TO_DEAD_S = 5.0
-"""For so long a dead node may still be assigned jobs, which then wait with its others (G7 in docs/guarantees.md)."""
+"""For so long a dead node may still be assigned jobs, which then wait with its others (promise G7)."""
 _RESULT_UNSAVED_S = 1.0
 """A job that ended so shortly before its node died may run again."""
 _RESTART_S = 0.5

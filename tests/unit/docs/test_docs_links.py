@@ -18,7 +18,6 @@ PAGES = sorted(
 )
 CODE = re.compile(r"^```.*?^```|`[^`\n]*`", re.DOTALL | re.MULTILINE)
 FILE = re.compile(r"`((?:core|actors|backends|bootstrap|tests|docs|benchmarks)/[\w/.*-]+|test_\w+\.py)`")
-PROMISE = re.compile(r"\b[GS]\d+\b")
 LINK = re.compile(r"\]\((?!\w+:)([^)#\s]*)(?:#([^)\s]*))?\)")
 
 
@@ -72,11 +71,13 @@ def rows(text: str) -> list[list[str]]:
 
 
 def test_each_promise_has_its_tests_in_the_internals():
-    pages = "".join((ROOT / "docs" / name).read_text() for name in ("guarantees.md", "reference/servers.md"))
-    promised = set(PROMISE.findall(pages))
-    tested = rows((ROOT / "docs" / "internals" / "testing.md").read_text().partition("## The tests behind")[2])
-    assert promised
-    assert {row[0] for row in tested if PROMISE.fullmatch(row[0])} == promised
+    text = (ROOT / "docs" / "internals" / "testing.md").read_text().partition("## The tests behind")[2]
+    tested = rows(text)
+    sections = headings(ROOT / "docs" / "guarantees.md") - {"guarantees", "idempotency", "at-most-once"}
+    assert {heading for target, heading in LINK.findall(text) if target == "../guarantees.md" and heading} == sections
+    checks = (ROOT / "docs" / "reference/servers.md").read_text().partition("## What callboard checks")[2]
+    numbers = {row[0] for row in tested if re.fullmatch(r"S\d+", row[0])}
+    assert len(numbers) == len(re.findall(r"^\*\*", checks, re.MULTILINE))
     assert [row for row in tested if not FILE.search(row[-1])] == []
 
 
