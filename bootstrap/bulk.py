@@ -1,15 +1,17 @@
-"""Forks, reruns and cancels of one job, or of all that match a filter, with their audit entries."""
+"""Forks, reruns, cancels and new due times of one job or of all that match a filter, with their audit entries."""
 
 from __future__ import annotations
 
 import logging
+import time
 from collections import Counter
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, Literal
 
 from callboard.control.commands import this_user
 from callboard.core.checks import PAGE_MAX, name_of
-from callboard.core.cluster.command_check import BY_MAX
+from callboard.core.cluster.command_check import BY_MAX, reschedule_command
+from callboard.core.commands import reschedule
 from callboard.core.durable import restarts
 from callboard.core.durable.inbox import inbox_id_in, reader_id
 from callboard.core.durable.refusals import refused_among
@@ -24,27 +26,30 @@ from callboard.core.monitoring.job_filter import JobFilter
 from callboard.core.monitoring.job_waits import is_unstarted
 from callboard.core.records import CancelResult, JobState
 from callboard.core.storage.ids import is_compensation
+from callboard.core.storage.job_states import in_parts
 from callboard.core.storage.permits import is_prefetched
-from callboard.core.text.printable import printable
+from callboard.core.text.printable import count, printable
 from callboard.pushes.job_template import new_job_id
 from callboard.reads.selection import all_matches
 from callboard.reads.step_search import matching
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Iterator, Sequence
+    from datetime import datetime, timedelta
 
     from callboard.core.durable.restarts import Action, Restart
     from callboard.core.ports import JobStore
     from callboard.core.ports.operators import ProgressCallback
     from callboard.core.records import JobRecord
 
-BulkAction = Literal["fork", "rerun", "cancel"]
-PAST: Final = {"fork": "forked", "rerun": "rerun", "cancel": "cancelled"}
-_STATES: Final = {**restarts.STATES, "cancel": LIVE | {JobState.FAILED}}
+BulkAction = Literal["fork", "rerun", "cancel", "reschedule"]
+PAST: Final = {"fork": "forked", "rerun": "rerun", "cancel": "cancelled", "reschedule": "rescheduled"}
+_STATES: Final = {**restarts.STATES, "cancel": LIVE | {JobState.FAILED}, "reschedule": LIVE}
 _CAUTIONS: Final = {
     "fork": "A fork has a new id: events must go to that id, and idempotency keys made of the job's id change.",
     "rerun": "The id stays: a service that has seen it as an idempotency key may return its first answer.",
     "cancel": "Waiting jobs end at once, running ones are stopped, and compensations run.",
+    "reschedule": "Their limits still apply, and their old times are not kept.",
 }
 _FAILED_CHILDREN: Final = {
     "fork": "The old child stays in the failed list, and a retry of all failed jobs skips it.",
@@ -56,6 +61,7 @@ _OTHER_STATE: Final = {
     "cancel": "already ended",
 }
 _REPEATED: Final = "already forked or rerun"
+_NOT_MATCHING: Final = "no longer matching"
 _LOG: Final = logging.getLogger("callboard.orders")
 
 
@@ -96,6 +102,12 @@ def cautions(action: BulkAction, preview: BulkReport) -> list[str]:
     return [*lines, _CAUTIONS[action], *(f"Warning: {warning}." for warning in preview.warnings)]
 
 
+def describe_skipped(action: BulkAction, report: BulkReport) -> list[str]:
+    """Return a phrase for each reason why jobs were skipped, with their number."""
+    label = "skipped: " if action == "reschedule" else ""
+    return [f"{jobs:,} {label}{reason}" for reason, jobs in Counter(report.skipped.values()).items()]
+
+
 def new_fork_id(job_id: str, seed: str = "") -> str:
     """Return an id for a fork. It must not look generated: the first run of such a job reads no history."""
     inbox_id, seed = inbox_id_in(job_id), seed or new_job_id()
@@ -130,6 +142,17 @@ def _add(report: BulkReport, planned: Restart, new_id: str) -> None:
     report.warnings.update(warning.message for warning in planned.warnings)
 
 
+def _add_outcome(report: BulkReport, job_id: str, outcome: reschedule.Rescheduled) -> bool:
+    """Add the outcome of a reschedule to a report. Return True if the job has the new time."""
+    if outcome.reason is reschedule.Reason.CHANGING:
+        report.refused[job_id] = f"job {job_id} was not rescheduled: {outcome.reason.value}; repeat the command"
+    elif outcome.reason is not None or outcome.was_due:
+        report.skipped[job_id] = "it is due already" if outcome.reason is None else outcome.reason.value
+    else:
+        report.done[job_id] = job_id
+    return job_id in report.done
+
+
 def _apply(action: Action, planned: Restart, fork_id: str, by: str) -> bool:
     """Carry out a plan, and record it. Return False if that fork exists already."""
     job, by = planned.stored.job, printable(by or this_user())[:BY_MAX]
@@ -138,11 +161,16 @@ def _apply(action: Action, planned: Restart, fork_id: str, by: str) -> bool:
     elif not restarts.fork(planned, fork_id):
         return False
     _LOG.info("job %s was %s, by %s", job.id, "rerun" if action == "rerun" else f"forked as {fork_id}", by)
-    try:
-        record(planned.stored.store, Changed("RerunJobs" if action == "rerun" else "ForkJobs", job.queue, by, number=1))
-    except QueueError as error:
-        _LOG.warning("the %s of job %s took effect, but is missing in the list of changes: %s", action, job.id, error)
+    changed = Changed("RerunJobs" if action == "rerun" else "ForkJobs", job.queue, by, number=1)
+    _record(planned.stored.store, changed, f"{action} of job {job.id}")
     return True
+
+
+def _record(store: JobStore, changed: Changed, what: str) -> None:
+    try:
+        record(store, changed)
+    except QueueError as error:
+        _LOG.warning("the %s took effect, but is missing in the list of changes: %s", what, error)
 
 
 @dataclass(frozen=True, slots=True)
@@ -153,6 +181,7 @@ class Bulk:
         cancel: Cancels one job, and records that.
         step: The step to start again from. Defaults to the filter's.
         label: Tells this action from an earlier one with the same step.
+        when: The new time of a reschedule, as `Queue.later` takes it.
     """
 
     store: JobStore
@@ -161,6 +190,7 @@ class Bulk:
     step: str | None = None
     label: str = ""
     by: str = ""
+    when: float | timedelta | datetime = 0.0
 
     def run(
         self,
@@ -171,7 +201,7 @@ class Bulk:
         on_progress: Callable[[BulkReport], object] | None = None,
         on_scan: ProgressCallback | None = None,
     ) -> BulkReport:
-        """Act on each matching job, oldest first, and report progress after each. A given report is continued.
+        """Act on each matching job, oldest first, and report progress as it goes. A given report is continued.
 
         `on_scan` gets the progress of the search that comes first.
 
@@ -185,28 +215,61 @@ class Bulk:
         if step is None and self.action == "rerun":
             raise InvalidArgument("name the step to rerun the jobs from")
         report = report or BulkReport()
-        cancels_waiting = self.action == "cancel" and wanted.state is JobState.WAITING
         # All are found first, so that no new fork is among them.
-        job_ids = self._find(wanted, on_scan, with_prefetched=cancels_waiting) if wanted.ids is None else wanted.ids
+        job_ids = self._find(wanted, on_scan) if wanted.ids is None else wanted.ids
+        steps = (
+            self._reschedule(wanted, job_ids, report, dry_run=dry_run)
+            if self.action == "reschedule"
+            else self._act_on_each(wanted, job_ids, step, report, dry_run=dry_run)
+        )
+        for _ in steps:
+            if on_progress is not None:
+                on_progress(report)
+        return report
+
+    def _act_on_each(
+        self, wanted: JobFilter, job_ids: Sequence[str], step: str | None, report: BulkReport, *, dry_run: bool
+    ) -> Iterator[None]:
+        """Act on the jobs, and yield after each."""
         for job_id in job_ids:
             try:
                 job = job_of(self.store, job_id)
-                if cancels_waiting and self._is_prefetched(job):
+                if self._cancels_waiting(wanted) and self._is_prefetched(job):
                     job = job._replace(state=JobState.WAITING)
                 matches = (dry_run and wanted.ids is None) or any(matching(self.store, wanted, [job]))
-                if reason := self._act(job, step, report, dry_run=dry_run) if matches else "no longer matching":
+                if reason := self._act(job, step, report, dry_run=dry_run) if matches else _NOT_MATCHING:
                     report.skipped[job_id] = reason
             except Unavailable:
                 raise
             except QueueError as error:
                 report.refused[job_id] = error.message
-            if on_progress is not None:
-                on_progress(report)
-        return report
+            yield
 
-    def _find(self, wanted: JobFilter, on_scan: ProgressCallback | None, *, with_prefetched: bool) -> list[str]:
+    def _reschedule(
+        self, wanted: JobFilter, job_ids: Sequence[str], report: BulkReport, *, dry_run: bool
+    ) -> Iterator[None]:
+        """Give the jobs one new time, and yield after each transaction."""
+        command = reschedule_command("any", self.when)  # it validates the time
+        due_ms = command.eta_ms or self.store.store_now_ms() + round(command.delay_s * 1000)
+        by = printable(self.by or this_user())[:BY_MAX]
+        for part in in_parts(job_ids, reschedule.PAGE):
+            jobs = {job.id: job for job in self.store.records(part)}
+            stale = jobs.keys() - {job.id for job, _ in matching(self.store, wanted, jobs.values())}
+            report.skipped |= dict.fromkeys(stale, _NOT_MATCHING)
+            ids = [job_id for job_id in part if job_id not in stale]
+            outcomes = reschedule.reschedule(self.store, ids, 0, due_ms, dry_run=dry_run, sleep=time.sleep)
+            moved = [job_id for job_id in ids if _add_outcome(report, job_id, outcomes[job_id])]
+            if moved and not dry_run:
+                _LOG.info("%s rescheduled, by %s", count(len(moved), "job"), by)
+                _record(self.store, Changed("RescheduleJob", wanted.queue or "", by, number=len(moved)), "reschedule")
+            yield
+
+    def _cancels_waiting(self, wanted: JobFilter) -> bool:
+        return self.action == "cancel" and wanted.state is JobState.WAITING
+
+    def _find(self, wanted: JobFilter, on_scan: ProgressCallback | None) -> list[str]:
         job_ids = all_matches(self.store, wanted, _STATES[self.action], on_scan)[::-1]
-        return list(dict.fromkeys([*self._prefetched(wanted), *job_ids])) if with_prefetched else job_ids
+        return list(dict.fromkeys([*self._prefetched(wanted), *job_ids])) if self._cancels_waiting(wanted) else job_ids
 
     def _prefetched(self, wanted: JobFilter) -> Iterator[str]:
         """Yield the matching jobs that wait for their keys on a node. The store shows them as ready or running."""
@@ -222,7 +285,7 @@ class Bulk:
 
     def _act(self, job: JobRecord, step: str | None, report: BulkReport, *, dry_run: bool) -> str:
         """Act on a job, or return why it is skipped."""
-        if self.action == "cancel":
+        if self.action not in ("fork", "rerun"):
             return self._cancel(job, report, dry_run=dry_run)
         if (stored := StoredJob(self.store, job)).was_restarted(step, self.label):
             return _REPEATED

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import shlex
 import sys
-from collections import Counter
 from typing import TYPE_CHECKING, Any, Final
 
 import click
@@ -16,7 +15,7 @@ from callboard.core.errors import InvalidArgument
 from callboard.core.text.printable import count, first_names, printable
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Callable, Mapping
 
     from callboard.bulk import BulkAction, BulkReport
     from callboard.cli.options import F
@@ -96,30 +95,29 @@ def run_on_all(
     conditions: Mapping[str, Any],
     flags: Mapping[str, Any],
     *,
-    step: str | None = None,
-    label: str = "",
     dry_run: bool,
     yes: bool,
     as_json: bool,
+    **options: Any,
 ) -> int:
-    """Act on the matching jobs that a preview has found, and return the exit code."""
-    from callboard.bulk import PAST, Bulk  # noqa: PLC0415 - as above
+    """Act on the matching jobs that a preview has found, and return the exit code. `options` go to `Bulk`."""
+    from callboard.bulk import PAST, Bulk, describe_skipped  # noqa: PLC0415 - as above
     from callboard.core.monitoring.job_filter import filter_of  # noqa: PLC0415 - as in options.client_of
 
     client = client_of(Config(flags))
-    bulk = Bulk(client.store, action, client.cancel, step, label)
+    bulk = Bulk(client.store, action, client.cancel, **options)
     wanted = filter_of(conditions, client.store.store_now_ms)
     with search_progress() as on_scan:
         report = preview = bulk.run(wanted, dry_run=True, on_scan=on_scan)
     if confirm(action, preview, dry_run=dry_run, yes=yes, as_json=as_json):
         with progress(action, len(preview.done)) as advance:
-            report = bulk.run(wanted._replace(ids=tuple(preview.done)), on_progress=lambda _: advance(1))
+            report = bulk.run(wanted._replace(ids=tuple(preview.done)), on_progress=_advancing(advance))
         report.skipped, report.refused = preview.skipped | report.skipped, preview.refused | report.refused
     for message in list(report.refused.values())[:_SHOWN_MAX]:
         hint(printable(message))
     parts = [
         f"{count(len(report.done), 'job')} {'would be ' if dry_run else ''}{PAST[action]}",
-        *(f"{jobs:,} {reason}" for reason, jobs in Counter(report.skipped.values()).items()),
+        *describe_skipped(action, report),
     ]
     if report.refused:
         parts.append(f"{len(report.refused):,} refused (--json lists all)")
@@ -134,6 +132,19 @@ def run_on_all(
         as_json=as_json,
     )
     return int(bool(report.refused))
+
+
+def _advancing(advance: Callable[[int], None]) -> Callable[[BulkReport], None]:
+    """Return a callback that advances a progress bar by the jobs that a report has gained."""
+    shown = 0
+
+    def on_progress(report: BulkReport) -> None:
+        nonlocal shown
+        jobs = len(report.done) + len(report.skipped) + len(report.refused)
+        advance(jobs - shown)
+        shown = jobs
+
+    return on_progress
 
 
 def plan_dict(report: BulkReport, *, dry_run: bool) -> dict[str, Any]:
@@ -152,7 +163,7 @@ def confirm(action: BulkAction, preview: BulkReport, *, dry_run: bool, yes: bool
     from callboard.bulk import cautions  # noqa: PLC0415 - as in options.client_of
 
     jobs, asks = len(preview.done), not (yes or dry_run) and sys.stdin.isatty()
-    if jobs and action != "cancel" and (asks or not as_json):
+    if jobs and action in {"fork", "rerun"} and (asks or not as_json):
         for line in (
             f"kept:       {_names(preview.kept, jobs)}",
             f"runs again: {_names(preview.steps, jobs)}",

@@ -59,7 +59,7 @@ def newest_failed(
             found += [match.job for match in matching(store, wanted, jobs)]
             if len(found) >= limit or not cursor:
                 return found[:limit]
-            if has_conditions:  # few match, and in this order each page costs Redis a scan of all failed jobs
+            if has_conditions:  # few match, and in this order a page costs more, the further down it is
                 break
     last = None if before is None else store.job(before)
     if before is not None and last is None:

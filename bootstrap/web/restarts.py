@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import math
-from collections import Counter
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote, unquote
 
-from callboard.bulk import PAST, Bulk, BulkReport, cautions, new_fork_id, restart_job
+from callboard.bulk import PAST, Bulk, BulkReport, cautions, describe_skipped, new_fork_id, restart_job
+from callboard.core.commands.reschedule import can_run_now
 from callboard.core.durable.restarts import refusal
 from callboard.core.errors import InvalidArgument
 from callboard.core.lifecycle import LIVE
 from callboard.core.monitoring.job_filter import JobFilter
+from callboard.core.storage.job_states import in_parts
 from callboard.core.text.printable import count
 from callboard.web.access import RefusedError, Role
 from callboard.web.commands import TICKED_MAX, Ask, Command, bring, bulk_of, field, run_bulk
@@ -29,9 +30,11 @@ if TYPE_CHECKING:
 PAGE: Final = "restart"
 ROLE: Final = Role.OPERATE
 _ACTIONS: Final[tuple[Action, ...]] = ("fork", "rerun")
-_BULK_ACTIONS: Final[tuple[BulkAction, ...]] = ("rerun", "fork", "cancel")
+_BULK_ACTIONS: Final[tuple[BulkAction, ...]] = ("rerun", "fork", "cancel", "reschedule")
 _IDS_MAX_BYTES: Final = 48 << 10
 """The room for ids in a form, which names exactly the jobs of its preview."""
+_PREVIEWED_AT_ONCE: Final = 20
+"""The ids of this many jobs fit between that room and the limit of a form."""
 _FIELDS: Final = ("action", "job", "fork", "step", "id", "q")
 
 
@@ -45,16 +48,18 @@ def restart_links(context: PageContext, job: JobRecord, step: str) -> list[tuple
 
 
 def search_links(context: PageContext, query: Query, found: Found) -> list[tuple[str, str]]:
-    """Return the buttons for the results of a search by step. A list of one state has its own to cancel."""
-    if not (query.step and found.targets and context.may(ROLE)):
+    """Return the buttons that preview an action on a search's results. A list of one state has its own to cancel."""
+    if not (found.targets and context.may(ROLE)):
         return []
     where = {"q": query.text, "after": context.query.get("after", "")}
-    cancels = not query.state and (len(found.targets) > SHOWN_MAX or any(job.state in LIVE for job in found.shown))
-    return [
-        (f"{action.capitalize()} all…", context.to.page(PAGE, action=action, **where))
-        for action in _BULK_ACTIONS
-        if action != "cancel" or cancels
-    ]
+    actions = ["rerun", "fork"] if query.step else []
+    has_live = len(found.targets) > SHOWN_MAX or any(job.state in LIVE for job in found.shown)
+    if query.step and not query.state and has_live:
+        actions.append("cancel")
+    links = [(f"{action.capitalize()} all…", context.to.page(PAGE, action=action, **where)) for action in actions]
+    if any(can_run_now(job, context.now.now_ms) for job in found.shown):
+        links.append(("Run all now…", context.to.page(PAGE, action="reschedule", **where)))
+    return links
 
 
 def page(context: PageContext) -> dict[str, Any]:
@@ -64,7 +69,7 @@ def page(context: PageContext) -> dict[str, Any]:
     action, job_id, is_partial = _action(context.query), context.query.get("job"), False
     step = context.query.get("step", "") if job_id else Query.of(field(context.query, "q")).step
     fields = {"action": action, "step": quote(step)}  # a browser would change its line breaks
-    if job_id and action != "cancel":
+    if job_id and action in ("fork", "rerun"):
         report = restart_job(context.client.store, action, job_id, step or None, dry_run=True)
         fields |= {"job": job_id, "fork": new_fork_id(job_id) if action == "fork" else ""}
     else:
@@ -79,7 +84,7 @@ def page(context: PageContext) -> dict[str, Any]:
         "past": PAST[action],
         "cautions": cautions(action, report),
         "is_partial": is_partial,
-        "skipped": Counter(report.skipped.values()),
+        "skipped": describe_skipped(action, report),
         "back": _back(context.to, {**fields, "fork": ""}),
     }
 
@@ -88,11 +93,12 @@ def _preview(context: PageContext, bulk: Bulk) -> tuple[BulkReport, bool]:
     """Return the dry run for as many matches as a form has room for, and whether there may be more."""
     found = find(context, field(context.query, "q"), SCAN_MAX, context.query.get("after", ""), math.inf)
     report, room_bytes = BulkReport(), _IDS_MAX_BYTES
-    for target in reversed(found.checked_targets()):
+    job_ids = [target.id for target in reversed(found.checked_targets())]
+    for part in in_parts(job_ids, _PREVIEWED_AT_ONCE if bulk.action == "reschedule" else 1):
         if len(report.done) >= TICKED_MAX or room_bytes <= 0:
             return report, True
-        bulk.run(JobFilter(ids=(target.id,)), dry_run=True, report=report)
-        room_bytes -= len(quote(f"{target.id} ", safe="")) * (target.id in report.done)
+        bulk.run(JobFilter(ids=tuple(part)), dry_run=True, report=report)
+        room_bytes -= sum(len(quote(f"{job_id} ", safe="")) for job_id in part if job_id in report.done)
     return report, not (found.whole or found.tag_whole)
 
 
@@ -111,7 +117,9 @@ def _ask(fields: Mapping[str, str]) -> Ask:
     action, step = _action(fields), _step(fields)
     jobs = 0 if fields.get("job") else len(field(fields, "id").split())
     label = action.capitalize() + (f" {count(jobs, 'job')}" if jobs else "")
-    start = f" from “{step}”" if step and action != "cancel" else ""
+    if action == "reschedule":
+        label = f"Run {count(jobs, 'job')} now"
+    start = f" from “{step}”" if step and action in _ACTIONS else ""
     return Ask(
         PAGE,
         label,
@@ -124,7 +132,7 @@ def _ask(fields: Mapping[str, str]) -> Ask:
 
 def _execute(context: PageContext, fields: Mapping[str, str]) -> None:
     action = _action(fields)
-    if fields.get("job") and action != "cancel":
+    if fields.get("job") and action in ("fork", "rerun"):
         restart_job(
             context.client.store,
             action,

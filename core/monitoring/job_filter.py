@@ -122,7 +122,8 @@ def error_texts(error: ErrorRecord) -> tuple[str, ...]:
     A job that has passed on the error of a child or step is also found by that error's class.
     """
     texts = [error.kind, error.message, f"{error.kind}: {error.message}" if error.kind else ""]
-    texts += [name for name in _QUALIFIED_NAME.findall(error.traceback) if name.endswith(f".{error.kind}")]
+    if (suffix := f".{error.kind}") in error.traceback:
+        texts += [name for name in _QUALIFIED_NAME.findall(error.traceback) if name.endswith(suffix)]
     if error.kind in {"JobFailed", "StepFailed"}:
         texts += _PASSED_ON.findall(error.message)[:1]
     return tuple(texts)

@@ -147,7 +147,8 @@ class ReadPart(Part):
     ) -> list[bytes]:
         """Return the newest jobs that were pushed before `cursor`, each as the name of a range of one.
 
-        The sets are not ordered by ref, so all of them are scanned, and the best `limit` jobs so far are kept.
+        The sets are not ordered by ref, so they are scanned, and the best `limit` jobs so far are kept. The scan of a
+        final state stops at the jobs that had ended before the oldest of those was pushed.
 
         Args:
             scans: The states to scan. Those of one item are read together.
@@ -162,7 +163,7 @@ class ReadPart(Part):
             while has_more:
                 # Once the page is full, the script need not send what is older than its last job.
                 lowest_ref = ref_in(newest[-1]) if len(newest) == limit else 0
-                cursor_ref, range_names, scanned, has_more = self._call(
+                cursor_ref, range_names, scanned, has_more, ended_ms = self._call(
                     "index", list(map(int, states)), queue or "", cursor, scan_offset, _SCAN_MAX, lowest_ref
                 )
                 if cursor_ref < 0:  # no job has this id
@@ -171,7 +172,13 @@ class ReadPart(Part):
                 singles = chain.from_iterable([singles_of(name, cursor_ref) for name in newest_ranges])
                 newest = sorted({*newest, *islice(singles, limit)}, reverse=True)[:limit]
                 scan_offset += scanned
+                if has_more and ended_ms and len(newest) == limit and self._is_pushed_after(newest[-1], ended_ms):
+                    break
         return newest
+
+    def _is_pushed_after(self, range_name: bytes, at_ms: int) -> bool:
+        (records,) = self._call("page", range_name)
+        return any(job.pushed_ms > at_ms for job in readable(records, self._client.address.shown))
 
     def _job(self, script_name: str, job_id: str) -> JobRecord | None:
         (found,) = self._call(script_name, stored_id(job_id))

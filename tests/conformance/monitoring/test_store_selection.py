@@ -12,8 +12,10 @@ import callboard
 from callboard import current_job
 from callboard.actors.admin.commands import execute
 from callboard.bulk_failed import FailedBulk
+from callboard.core.commands.reschedule import Reason
 from callboard.core.commands.retry_all import CHILD_COMPENSATED, COMPENSATED, KEY_HELD, PARENT_COMPENSATED
 from callboard.core.messages import RetryAllFailed, RetryJobs
+from callboard.core.monitoring.changes import read_changes
 from callboard.core.monitoring.job_filter import JobFilter
 from callboard.core.records import JobState
 from callboard.reads import selection
@@ -250,3 +252,35 @@ def test_conditions_that_would_select_too_much_are_refused(failed):
         with pytest.raises(callboard.InvalidArgument):
             call()
     assert ids(failed.list()) == "abcd"
+
+
+@callboard.job(name="selection.nap")
+def nap():
+    current_job().sleep("nap", 7200)
+
+
+@pytest.mark.usefixtures("large")
+def test_reschedule_moves_the_selected_jobs_and_says_why_it_skips_others(days, monkeypatch):
+    monkeypatch.setattr("callboard.core.commands.reschedule.PAGE", 2)
+    queue, reports = days.queue, []
+    queue.push(nap.bind(), id="asleep", tags=["vip"])
+    for job_id, options in {"a": {}, "b": {"tenant": "acme"}, "c": {"serial": "k"}, "other": {"tags": []}}.items():
+        queue.later(7200, refund.bind(), id=job_id, **{"tags": ["vip"], **options})
+    days.work()
+    preview = queue.reschedule_all(60, tag="vip", dry_run=True)
+    assert (list(preview.done), days.work(61)) == (["a", "b", "c"], 0)
+    report = asyncio.run(queue.areschedule_all(60, tag="vip", on_progress=lambda one: reports.append(len(one.done))))
+    assert (report, report.skipped, reports) == (preview, {"asleep": Reason.ASLEEP.value}, [1, 3])
+    assert (days.work(59), days.work(2), ids(queue.jobs(state="completed"))) == (0, 3, "abc")
+    assert [(one.what, one.number) for one in read_changes(queue.store).changes] == [("RescheduleJob", 3)]
+    with pytest.raises(callboard.InvalidArgument):
+        queue.reschedule_all(0)
+
+
+def test_reschedule_by_error_ends_the_backoff_of_those_jobs_only(days):
+    for kind in ("key", "os"):
+        days.queue.push(mail.bind(kind), id=kind, max_attempts=2, retry_after=600)
+    days.work()
+    assert list(days.queue.reschedule_all(0, error=OSError).done) == ["os"]
+    days.work()
+    assert LOG == ["key", "os", "os"]

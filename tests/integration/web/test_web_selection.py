@@ -31,7 +31,7 @@ def fulfil(cents):
 
 @pytest.fixture
 def queue(monkeypatch):
-    for command in ("jobs", "failed"):
+    for command in ("jobs", "failed", "selection"):
         monkeypatch.setattr(f"callboard.cli.{command}.client_of", lambda _: callboard.Client())  # on the test queue
     monkeypatch.setattr("callboard.web.bulk.SOON_S", 60)
     with testing.as_default(queue := testing.memory_queue(cron=False)):
@@ -122,3 +122,25 @@ def test_cancel_counts_no_job_that_had_ended(queue):
     board = Board(DEFAULT_STORE)
     board.give("cancel", q="state:delayed", id="a g", sure="yes", typed="2")
     assert "Cancel: 1 of 2 done; 1 skipped: already ended." in board.page("jobs")
+
+
+def test_reschedule_previews_and_moves_many_jobs(queue, capsys):
+    for job_id in "ghi":
+        queue.later(3600, refund.bind(), id=job_id, tags=[f"order-{job_id}"])
+    for command, code, said in [
+        (
+            "--all --since 1h --in 0 --dry-run",
+            0,
+            "3 jobs would be rescheduled; 5 skipped: it has failed; 6 skipped: it has ended\n",
+        ),
+        ("--all --in 0", 2, ""),
+        ("--all --tag order-g", 2, ""),
+        ("--all --tag order-g --in 0", 0, "1 job rescheduled\n"),
+    ]:
+        assert (run(["reschedule", *command.split()]) or 0, capsys.readouterr().out) == (code, said), command
+    board = Board(DEFAULT_STORE)
+    assert ["Run all now…" in board.page("jobs", q=f"state:{state}") for state in ("delayed", "ready")] == [True, False]
+    assert "Run 2 jobs now?" in board.page("restart", action="reschedule", q="state:delayed")
+    assert len(queue.jobs(state="delayed")) == 2
+    board.give("restart", action="reschedule", id="h i", sure="yes", typed="2")
+    assert ("Reschedule: 2 of 2 done." in board.page("jobs"), len(queue.jobs(state="ready"))) == (True, 3)

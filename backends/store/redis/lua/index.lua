@@ -2,7 +2,8 @@
 -- Arg = {states (live ones, or one final state), queue (or ''), cursor (an id, a ref or ''), start, scan_limit,
 -- lowest_ref (or 0)}.
 -- Returns the cursor's ref (0 without one, -1 if unknown), the states' ranges from one slice of their sets, scanned
--- newest first, the number scanned, and whether there are more.
+-- newest first, the number scanned, whether there are more, and the latest time at which any of those has ended (or
+-- false for live states).
 local STATES, QUEUE, FLOOR = A[Arg.states], A[Arg.queue], A[Arg.lowest_ref]
 local ENDED = STATES[1] >= COMPLETED and STATES[1] <= CANCELLED
 local before = 0
@@ -51,7 +52,9 @@ for i, set in ipairs(sets) do
     scanned, left, from = scanned + n, left - n, 0
   end
 end
-if not ENDED or QUEUE == '' then return reply(before, ranges, scanned, left <= 0) end
+local following = ENDED and CALL('ZREVRANGE', sets[1], A[Arg.start] + scanned, A[Arg.start] + scanned, 'WITHSCORES')[2]
+local ended_ms = following and tonumber(following) or false
+if not ENDED or QUEUE == '' then return reply(before, ranges, scanned, left <= 0, ended_ms) end
 
 -- All queues share the sets of ended jobs, so filter by queue.
 local ids, found = {}, {}
@@ -60,4 +63,4 @@ for i, data in ipairs(fields(P .. 'packs', ids)) do
   local batch = read_batch(data)
   if batch and batch[Batch.queue] == QUEUE then found[#found + 1] = ranges[i] end
 end
-return reply(before, found, scanned, left <= 0)
+return reply(before, found, scanned, left <= 0, ended_ms)

@@ -9,6 +9,7 @@ from uuid import uuid4
 
 import pytest
 import redis
+from kit import eventually
 from servers import shared
 
 from callboard.backends.store.redis import open_redis, operator, reads
@@ -176,3 +177,26 @@ def test_a_push_that_no_server_takes_is_refused(store: RedisStore):
     body = bytes(100 << 20)
     with pytest.raises(InvalidArgument, match="MiB"):
         store.push([NewJob(f"big-{number}", "app.work", "q", body) for number in range(3)])
+
+
+def test_the_first_page_of_ended_jobs_reads_none_that_ended_before_its_pushes(store: RedisStore, monkeypatch):
+    def complete(numbers: range) -> None:
+        store.push([job(2 * number) for number in numbers])
+        store.assign(epoch, Plan((Assignment(session, "q", "q", len(numbers)),)))
+        for one in reversed(list(store.take(session, ["q"]))):
+            next_millisecond()
+            store.finish(session, [Outcome(Held(one.ref, one.id, one.token), OutcomeKind.COMPLETED)])
+        next_millisecond()
+
+    def next_millisecond() -> None:
+        now_ms = store.store_now_ms()
+        eventually(lambda: store.store_now_ms() > now_ms, 10.0, "the clock advances")
+
+    epoch = store.begin_term(TermClaim("c", "redis", 1, "boot"))
+    session = store.open_session(NodeInfo("n", "b"), 60.0, (PoolReport("q", (QueueShare("q"),), 500, 500),))
+    complete(range(30))
+    complete(range(30, 40))  # the newest end first, so the first slice lacks them
+    call, scripts = store._call, []
+    monkeypatch.setattr(store, "_call", lambda name, *arguments: scripts.append(name) or call(name, *arguments))
+    assert [one.id for one in store.jobs(JobState.COMPLETED, None, 3)] == ["j0078", "j0076", "j0074"]
+    assert scripts.count("index") == 2
