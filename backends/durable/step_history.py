@@ -23,6 +23,7 @@ from callboard.core.durable.history_format import (
     with_entries,
 )
 from callboard.core.durable.steps import describe_compensated, pack_steps, steps_of
+from callboard.core.error_record import read_error
 from callboard.core.errors import QueueError, StaleToken, StoreUnavailable, TimeLimitExceeded
 from callboard.core.execution.result import RESULT_MAX_BYTES
 from callboard.core.execution.run_entries import (
@@ -177,7 +178,7 @@ class StepHistory(History):
                 self.last_calls = last_calls(self._kept)
                 self._recover_commits(pages)
                 self.awaits_version = awaits[0].version if awaits else ABSENT
-                self.refusal = describe_compensated(job_id) if len(data) > len(self.stream_head) else ""
+                self.refusal = _describe_refusal(store, job_id) if len(data) > len(self.stream_head) else ""
                 if (link := parent_of(store, job_id)) is not None:
                     self.mailbox_ids[1:] = [*link.mailbox_ids, flow_of(job_id)]
                 if saga and saga[0].version == refused:
@@ -507,3 +508,17 @@ def commit_together(writes: Mapping[StepHistory, PageWrite]) -> None:
         _last_call[:] = [(store, written.now_ms, boot_ns())]
         for (history, write), part in zip(writes.items(), split_written(written, changes), strict=True):
             history.end_write(write, part)
+
+
+def _describe_refusal(store: JobStore, job_id: str) -> str:
+    """Return the error of a compensated job that runs again, as with its parent. It quotes the earlier error."""
+    refusal, job = describe_compensated(job_id), store.job(job_id)
+    errors = [read_error(run.error) for run in (job.history if job else ()) if run.error]
+    if not errors:
+        return refusal
+    last = errors[-1]
+    return (
+        last.message
+        if last.message.startswith(refusal)
+        else f"{refusal}. It had failed with {last.kind}: {last.message}"
+    )

@@ -199,6 +199,20 @@ def test_a_retry_leaves_compensated_jobs_and_their_families_as_they_are(days, wa
     assert (before.items() < errors(days).items(), LOG) == (True, [*log, "os", "os"])
 
 
+@pytest.mark.parametrize(
+    "job", [parent.bind("saga"), callboard.chain(saga.bind(), refund.bind())], ids=["job", "workflow"]
+)
+def test_a_retry_by_id_keeps_the_error_of_a_compensated_child(days, job):
+    job_id = days.queue.push(job)
+    settle(days)
+    for _ in range(2):
+        days.queue.failed.retry(job_id)
+        settle(days)
+        (child,) = days.queue.failed.list(name="selection.saga")
+        assert child.error.endswith("; push a new job. It had failed with PermanentError: out of stock")
+        assert child.error.count("can't be retried") == 1
+
+
 def test_the_error_of_a_child_selects_its_parent_too(days):
     job_id = days.queue.push(parent.bind("key"))
     days.queue.push(parent.bind("os"))

@@ -8,7 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 import pytest
-from batchkit import give, pack, push, pushed
+from batchkit import done, give, pack, push, pushed
 from luamutants import fresh_scripts, in_lua  # noqa: F401 - the former is a fixture
 from planting import CheckedPatch
 from storekit import job
@@ -50,7 +50,24 @@ def check_byte_budget_ends_within_a_range(rig: Rig) -> None:
         assert [len(give(rig, session, 100) if number == 1 else rig.take(session)) for _ in range(2)] == [4, 6]
 
 
+def check_the_newest_job_is_found_though_it_ended_first(rig: Rig) -> None:
+    session = rig.node(capacity=100)
+    rig.push("oldest", "old")
+    rig.clock.advance(1)
+    rig.push("new")
+    for one in reversed(list(give(rig, session, 3))):
+        rig.clock.advance(1)
+        rig.store.finish(session, [done(one)])
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("callboard.backends.store.redis.reads._SCAN_MAX", 1)
+        assert [one.id for one in rig.store.jobs(JobState.COMPLETED, None, 1)] == ["new"]
+
+
 MUTANTS = {
+    "a page of ended jobs stops at its first slice": (
+        in_lua("index", "following and tonumber(following) or false", "following and 1 or false"),
+        check_the_newest_job_is_found_though_it_ended_first,
+    ),
     "lines count runs": (
         in_lua("wait_lists", "ranges + more_in(key) or 0", "ranges or 0"),
         batches.test_a_survey_and_a_wait_list_count_jobs,
