@@ -37,6 +37,7 @@ TESTED_ELSEWHERE = {
     "durable/sagas.md",
     "reference/durable.md",
     "durable/messages.md:streams",
+    "durable/deploys.md:change",  # test_docs_repair.py, with the next
     "durable/deploys.md:repair",
     "integrations/models.md",
     "integrations/frameworks.md",  # test_web_frameworks.py

@@ -1,4 +1,4 @@
-"""docs/durable/deploys.md: its three commands repair 50 of 200 jobs on a real node, and touch no other."""
+"""docs/durable/deploys.md on a real node: its change of code, and its repair of 50 of 200 jobs."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import sys
 import pytest
 from clikit import Place
 from kit import eventually
-from manualkit import read, text_of
+from manualkit import BLOCK, read, text_of
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
@@ -62,3 +62,51 @@ def test_three_commands_repair_exactly_the_wrong_jobs(tmp_path):
     assert place.run("rerun", "--all", "--job", "order:198", "--from", "credit").code == 1
     assert place.run("cancel", "order:198", "--tenant", "acme").code == place.run("cancel", "--all").code == 2
     assert "151 jobs cancelled" in place.ok("cancel", "--all", "--step", "grace", "--step-state", "open")
+
+
+def test_waiting_orders_get_the_new_step_unless_it_has_a_version(tmp_path):
+    place, text = Place(tmp_path), text_of("durable/deploys.md:change")
+    before, after, versioned = (code for mark, _kind, code in BLOCK.findall(text) if mark == "file: shop.py")
+    strict, accepting = (shlex.split(command)[1:] for command in read("durable/deploys.md:change").commands)
+    queue = place.client.queue
+
+    def deploy(source):
+        (tmp_path / "shop.py").write_text(source)
+
+    def push(*numbers):
+        program = f"import shop\nfor n in {numbers}: shop.order.using(id=f'order:{{n}}').push(n)"
+        subprocess.run([sys.executable, "-c", program], cwd=tmp_path, env=place.env, check=True)
+
+    def approve(*numbers):
+        for number in numbers:
+            queue.send(f"order:{number}", "approved")
+        place.ok("node", "--app", "shop", "--burst")
+
+    deploy(before)
+    push(1, 2)
+    place.ok("node", "--app", "shop", "--burst")
+
+    deploy(after)
+    checked = place.run(*strict)
+    assert checked.code == 1
+    assert re.search(r"--app shop\n(.*?)\.\.\.\n", text, re.DOTALL)[1] in checked.out
+    place.ok(*accepting)
+    approve(1)
+
+    deploy(versioned)
+    place.ok(*strict)
+    cleaned = re.sub(r'@callboard.job\(name="order".*?\n\n\n', "", versioned, flags=re.DOTALL)
+    deploy(cleaned)
+    assert place.run(*strict).code == 1
+
+    deploy(versioned)
+    push(3)
+    approve(2, 3)
+    deploy(cleaned)
+    place.ok(*strict)
+    jobs = [queue.job(f"order:{number}") for number in (1, 2, 3)]
+    assert [(job.name, job.state, "reserve" in queue.steps(job.id)) for job in jobs] == [
+        ("order", "completed", True),
+        ("order", "completed", False),
+        ("order@2", "completed", True),
+    ]
