@@ -19,7 +19,7 @@ from callboard.core.durable.restarts import StoredJob, digest_of, job_of
 from callboard.core.durable.steps import step_name
 from callboard.core.errors import InvalidArgument, QueueError, Unavailable
 from callboard.core.kv.values import InList
-from callboard.core.lifecycle import LIVE
+from callboard.core.lifecycle import FINISHED, LIVE
 from callboard.core.limits.stored_admission import HOLDS
 from callboard.core.monitoring.changes import Changed, record
 from callboard.core.monitoring.job_filter import JobFilter
@@ -44,7 +44,13 @@ if TYPE_CHECKING:
 
 BulkAction = Literal["fork", "rerun", "cancel", "reschedule"]
 PAST: Final = {"fork": "forked", "rerun": "rerun", "cancel": "cancelled", "reschedule": "rescheduled"}
-_STATES: Final = {**restarts.STATES, "cancel": LIVE | {JobState.FAILED}, "reschedule": LIVE}
+_STATES: Final = {
+    "fork": LIVE | FINISHED,
+    "rerun": LIVE | FINISHED,
+    "cancel": LIVE | {JobState.FAILED},
+    "reschedule": LIVE,
+}
+"""The states that are read in a large store. A fork or rerun reads all, to report the jobs that need the other."""
 _CAUTIONS: Final = {
     "fork": "A fork has a new id: events must go to that id, and idempotency keys made of the job's id change.",
     "rerun": "The id stays: a service that has seen it as an idempotency key may return its first answer.",

@@ -239,6 +239,7 @@ def test_cancel_reads_no_completed_jobs_of_a_large_store(days, monkeypatch):
     monkeypatch.setattr(store, "in_order", watched)
     report = days.queue.cancel_all(name="selection.refund")
     assert (list(report.done), report.skipped, JobState.COMPLETED in read) == (["ready", "delayed"], {}, False)
+    assert "use fork" in days.queue.rerun_all(name="selection.refund", from_step="any", dry_run=True).skipped["e"]
 
 
 @pytest.mark.usefixtures("large")
