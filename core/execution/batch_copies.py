@@ -149,7 +149,10 @@ def _with_parts(value: Any, parts: Collection[Any], copies: list[Any]) -> Any:
     if kind in (list, tuple, set) or "n_sequence_fields" in vars(kind):  # a named tuple of C, as from `torch.max`
         return kind(copies)
     base = base_of(value)
-    duplicate = base.__new__(kind, copies) if issubclass(kind, tuple) else base.__new__(kind)
+    if hasattr(kind, "__struct_fields__"):  # only msgspec's own code can make a Struct
+        duplicate = next(one for one in reversed(kind.__mro__) if "__copy__" in vars(one)).__copy__(value)
+    else:
+        duplicate = base.__new__(kind, copies) if issubclass(kind, tuple) else base.__new__(kind)
     if base is list:
         base.extend(duplicate, base.__iter__(value))
     elif issubclass(kind, dict):

@@ -17,6 +17,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from types import SimpleNamespace
 
+import msgspec
 import pytest
 from PIL import Image
 from pydantic import BaseModel
@@ -554,6 +555,13 @@ class Scores(BaseModel):
     label: str = "none"
 
 
+class Embedding(msgspec.Struct, frozen=True):
+    numbers: list
+    label: str = "none"
+
+    __copy__ = ReadOnly.refuse
+
+
 class Lazy:
     def __getattribute__(self, name):
         raise NotImplementedError(name)
@@ -572,6 +580,7 @@ RESULTS = {
     "namespace": (lambda numbers: SimpleNamespace(numbers=numbers), vars),
     "private slot": (Hidden, lambda one: (one.numbers, one.label())),
     "pydantic": (lambda numbers: Scores(numbers=numbers), lambda one: one.model_dump(exclude_unset=True)),
+    "msgspec": (Embedding, msgspec.structs.astuple),
     "beside a proxy": (lambda numbers: [Lazy(), numbers], lambda one: one[1]),
 }
 
