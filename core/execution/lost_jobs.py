@@ -10,6 +10,7 @@ an extra process would not protect them from one that kills a node.
 
 from __future__ import annotations
 
+import math
 from enum import Enum, auto
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -22,6 +23,23 @@ EXTRA_PROCESSES: Final = 1
 """The default for the most extra processes of a pool."""
 TURNS_MAX_S: Final = 60.0
 """The time after a crash for which its jobs take turns. Without it, one long job would hold up the rest."""
+CULPRIT_TURN_MAX_S: Final = 600.0
+"""The same for a job that has crashed alone. It outlasts the default backoff and a neighbour's default timeout."""
+
+
+class Turn(NamedTuple):
+    """A lost job's wait for an empty extra process. The lowest rank goes first."""
+
+    until_s: float
+    rank: float
+
+
+def turn_after_crash(now_s: float, duration_s: float, *, was_alone: bool) -> Turn:
+    """Return the turn of a job whose process has died after it had run for `duration_s`.
+
+    The job that started last goes first. An older one is likelier to be long, or to wait for the younger.
+    """
+    return Turn(now_s + CULPRIT_TURN_MAX_S, math.inf) if was_alone else Turn(now_s + TURNS_MAX_S, duration_s)
 
 
 class Extra(NamedTuple):

@@ -115,6 +115,10 @@ class PendingJobs:
         for assigned in reversed(ranges):
             (self._suspects if assigned.job.suspect else self._plain).appendleft(assigned)
 
+    def sort_suspects(self, rank: Callable[[str], float]) -> None:
+        """Order the suspects by the ranks of their ids."""
+        self._suspects = deque(sorted(self._suspects, key=lambda assigned: rank(assigned.job.id)))
+
     def ready(self, *, suspect: bool) -> bool:
         """Return True if a job may be placed. While one suspect is being tried, no other may be."""
         return bool(self._plain or (self._suspects and not suspect))

@@ -15,7 +15,7 @@ from callboard.core.codec import FRAME_MAX_BYTES
 from callboard.core.error_record import RECORD_MAX_BYTES, error_record
 from callboard.core.errors import CodecError
 from callboard.core.execution.crash_report import crash_traceback
-from callboard.core.execution.lost_jobs import TURNS_MAX_S, NoExtra, extra_for
+from callboard.core.execution.lost_jobs import NoExtra, Turn, extra_for, turn_after_crash
 from callboard.core.execution.placement import UNKNOWN, leave_slots, place
 from callboard.core.execution.prefetch import Expectations
 from callboard.core.execution.process_death import death_outcomes, may_be_a_stop
@@ -68,7 +68,7 @@ class PoolJobs:
         self.unsettled: dict[Token, RunEnd] = {}
         self.expectations = Expectations()
         self._pending = PendingJobs()
-        self._turns_until_s: dict[str, float] = {}  # by the ids of the jobs that were lost with a process here
+        self._turns: dict[str, Turn] = {}  # by the ids of the jobs that were lost with a process here
         self._withheld: list[Token] = []
         self._withdrawn: frozenset[Token] = frozenset()
         self._key_holders: frozenset[Token] = frozenset()
@@ -93,6 +93,8 @@ class PoolJobs:
             else:
                 self.accept(list(map(AssignedRange.of, assigned.each())), now_s)
         self.expectations.weigh(jobs, all_bytes)
+        if self._turns and any(assigned.job.suspect for assigned in ranges):
+            self._pending.sort_suspects(lambda job_id: self._turns[job_id].rank if job_id in self._turns else 0.0)
 
     def give_single(self, assigned: AssignedRange, links: Sequence[ProcessLink]) -> tuple[ProcessLink, float] | None:
         """Send a single plain job straight to an empty process if none is pending, bypassing `accept` and `place`.
@@ -143,6 +145,8 @@ class PoolJobs:
         groups = self._pending.groups(expected, suspect=suspects_wait, has_extra=not isinstance(extra, NoExtra))
         if self.announced:
             groups = leave_slots(groups, loads, len(self.announced), exempt=self._pending.ahead_of(self.announced[0]))
+        if suspects_wait and self._is_between_turns(links):  # else long jobs could take all slots meanwhile
+            groups = leave_slots(groups, loads, 1, exempt=0)
         for position, jobs in place(groups, loads):
             ranges = self._pending.take(jobs, suspect=suspect or suspects_wait)
             job = ranges[0].job
@@ -178,10 +182,13 @@ class PoolJobs:
         if (job := self._pending.next_suspect) is None:
             return NoExtra.UNAVAILABLE
         extras = extras_among(links)
-        found = extra_for(
-            job.losses, list(extras.values()), self.extras_allowed, takes_turns=job.id in self._turns_until_s
-        )
+        found = extra_for(job.losses, list(extras.values()), self.extras_allowed, takes_turns=job.id in self._turns)
         return found if isinstance(found, NoExtra) else list(extras)[found]
+
+    def _is_between_turns(self, links: Sequence[ProcessLink]) -> bool:
+        """Return True if a job waits for its turn and none has one, as while a new extra process starts."""
+        job = self._pending.next_suspect
+        return job is not None and job.id in self._turns and not any(one.jobs for one in extras_among(links).values())
 
     def count_lost(self) -> int:
         """Count the pending lost jobs."""
@@ -189,10 +196,10 @@ class PoolJobs:
 
     def check_turns(self, now_s: float) -> int:
         """Let lost jobs share an extra process once their time for turns is over. Return how many still wait."""
-        if self._turns_until_s:
-            self._turns_until_s = {job_id: end_s for job_id, end_s in self._turns_until_s.items() if now_s < end_s}
+        if self._turns:
+            self._turns = {job_id: turn for job_id, turn in self._turns.items() if now_s < turn.until_s}
         job = self._pending.next_suspect
-        return self.count_lost() if self.extras_allowed and job and job.id in self._turns_until_s else 0
+        return self.count_lost() if self.extras_allowed and job and job.id in self._turns else 0
 
     def admit(
         self,
@@ -334,7 +341,9 @@ class PoolJobs:
             error = _death_error(kind, how, entries[index].piece.timeout_s, link.memory.steps_of(index), stack)
             end = RunEnd(entries[index].token, kind, error, duration_s=duration_s)
             if kind is EndKind.NEIGHBOUR_DIED or (kind is EndKind.CHILD_DIED and link.is_extra):
-                self._turns_until_s[entries[index].job.id] = now_s + TURNS_MAX_S
+                self._turns[entries[index].job.id] = turn_after_crash(
+                    now_s, duration_s, was_alone=kind is EndKind.CHILD_DIED
+                )
             if maybe_stop and kind is EndKind.CHILD_DIED:
                 self.unsettled[end.token] = end
             else:

@@ -102,12 +102,12 @@ def test_by_default_jobs_of_a_lost_node_share_one_process_and_a_job_with_two_los
         assert rig.kinds([*tokens, last]) == [EndKind.COMPLETED] * 3
 
 
-def test_jobs_of_a_crash_take_turns_for_a_limited_time(kind, tmp_path):
+def test_jobs_of_a_crash_take_turns_for_a_limited_time_and_the_youngest_first(kind, tmp_path):
     with running(kind, 4) as rig:
-        crashed, _ = start_blocked(rig, tmp_path, 0, 0)
+        crashed = [token for _ in range(2) for token in start_blocked(rig, tmp_path, 0)[0]]
         rig.run("kills_itself")
         assert rig.kinds(crashed) == [EndKind.NEIGHBOUR_DIED] * 2
-        first, second = rig.submit(
+        second, first = rig.submit(
             *(rig.job("gate", path=str(tmp_path / "go"), losses=1)._replace(id=id_of(one)) for one in crashed)
         )
         admit(rig, first)
@@ -121,6 +121,24 @@ def test_jobs_of_a_crash_take_turns_for_a_limited_time(kind, tmp_path):
         rig.recorder.wait(lambda recorder: recorder.lost_waiting == 0, "none waits")
         (tmp_path / "go").touch()
         assert rig.kinds([first, second]) == [EndKind.COMPLETED] * 2
+
+
+def test_a_job_that_has_crashed_alone_goes_last_and_waits_while_the_others_share(kind, tmp_path):
+    with running(kind, 4) as rig:
+        admit(rig, crashed := rig.start("kills_itself", losses=1))
+        assert rig.kinds([crashed]) == [EndKind.CHILD_DIED]
+        culprit, *others = rig.submit(
+            rig.job("nothing", losses=1)._replace(id=id_of(crashed)),
+            *(rig.job("gate", path=str(tmp_path / "go"), losses=1) for _ in range(2)),
+        )
+        with rig.pool.lock:
+            rig.pool.jobs.check_turns(rig.pool.host.clock.boot_s() + TURNS_MAX_S)
+        for token in others:
+            admit(rig, token)
+        rig.recorder.wait(lambda recorder: recorder.lost_waiting == 1, "the culprit waits")
+        (tmp_path / "go").touch()
+        admit(rig, culprit)
+        assert rig.kinds([culprit, *others]) == [EndKind.COMPLETED] * 3
 
 
 def test_without_extra_processes_lost_jobs_run_in_the_pools_own(kind, tmp_path):
@@ -145,6 +163,25 @@ def test_pool_goes_on_while_an_extra_process_starts(kind, tmp_path):
         (tmp_path / "model").touch()
         admit(rig, lost)
         assert rig.end(lost).kind is EndKind.COMPLETED
+
+
+def test_a_slot_is_kept_for_the_next_turn_while_an_extra_process_starts(kind, tmp_path):
+    (tmp_path / "app.py").write_text(SLOW_START)
+    (tmp_path / "model").touch()
+    with running(kind, 2, app=(str(tmp_path / "app.py"),)) as rig:
+        rig.run("nothing")
+        admit(rig, crashed := rig.start("kills_itself", losses=1))
+        assert rig.kinds([crashed]) == [EndKind.CHILD_DIED]
+        (tmp_path / "model").unlink()
+        lost, *long = rig.submit(
+            rig.job("nothing", losses=1)._replace(id=id_of(crashed)),
+            *(rig.job("gate", path=str(tmp_path / "go")) for _ in range(2)),
+        )
+        (tmp_path / "model").touch()
+        admit(rig, lost)
+        assert rig.kinds([lost]) == [EndKind.COMPLETED]
+        (tmp_path / "go").touch()
+        assert rig.kinds(long) == [EndKind.COMPLETED] * 2
 
 
 def test_lost_job_shares_the_pools_process_if_no_other_can_start(kind, tmp_path):
