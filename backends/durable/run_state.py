@@ -57,7 +57,10 @@ _PAUSE_S: Final = 0.5
 _STORE_THREADS: Final = 32
 _SLOW_S: Final = 1.0
 """Unwinding the job's function counts towards its sleep only if it takes longer than this: a clock may be frozen."""
-_FINAL_ENDS: Final = frozenset(event.value for event in (Event.FAIL, Event.FAIL_TO_HOOK, Event.QUARANTINE))
+_FINAL_ENDS: Final = frozenset(
+    event.value for event in (Event.FAIL, Event.FAIL_TO_HOOK, Event.QUARANTINE, Event.OPERATOR_RETRY)
+)
+"""The records that show a permanent failure. An expiry ends no run, so only its retry is recorded."""
 
 
 class Sleeping(NamedTuple):

@@ -19,6 +19,7 @@ from callboard.core.errors import InvalidArgument, ResultLost, RetryLater, TimeL
 from callboard.core.storage.ids import FLOW_NAME, MEMBER
 from callboard.core.workflows.plan import At
 from callboard.core.workflows.progress import plan_of
+from callboard.core.storage.end_errors import has_expired
 
 if TYPE_CHECKING:
     from callboard.core.records import JobRecord
@@ -87,7 +88,7 @@ def _returned(queue: Queue, record: JobRecord, view: JobView) -> Meta:
 def _unreturned(
     queue: Queue, record: JobRecord, view: JobView, stored: result_meta.StoredStatus, *, tracks_start: bool
 ) -> Meta:
-    if view.state == "cancelled":
+    if view.state == "cancelled" or has_expired(record):  # a task that version 1.4 has pushed fails at its expiry
         why = "expired" if view.error_kind == "Expired" else "revoked"
         return Meta(states.REVOKED, TaskRevokedError(why), None, view)
     if view.state in ("running", "assigned"):

@@ -186,6 +186,7 @@ class JobTemplate:
         *,
         has_failed_hook: bool,
         annotations: Annotations | None = None,
+        cancels_at_expiry: bool = False,
     ) -> None:
         """Take merged, validated options, the fallback `queue`, and the `annotations` of the job's code."""
         unique = options.unique
@@ -227,12 +228,13 @@ class JobTemplate:
             False,
             options.eta_ms,
             self.replaces,
+            cancels_at_expiry and options.expires_s is not None,
         )
 
     @property
     def limited(self) -> bool:
         """True if the jobs need admission, because they have a limit key or a tenant."""
-        return self._rest[-4] is not None
+        return self._rest[-5] is not None
 
     @cached_property
     def batchable(self) -> bool:

@@ -35,9 +35,11 @@ class KeyedTemplate(JobTemplate):
             queue,
             has_failed_hook=definition.has_failed_hook,
             annotations=definition.annotations,
+            cancels_at_expiry=definition.cancels_at_expiry,
         )
         self._only_tags = replace(patterns, tags=None) == JobOptions()
         self._has_failed_hook = definition.has_failed_hook
+        self._cancels_at_expiry = definition.cancels_at_expiry
         self._options = options
         self._patterns = patterns
         self._defaults = key_defaults(definition)
@@ -77,5 +79,10 @@ class KeyedTemplate(JobTemplate):
         if self._scope is not None:
             options = self._scope.confine(options, key_words(*source))
         return JobTemplate(
-            self._name, options, self._queue, has_failed_hook=self._has_failed_hook, annotations=self._annotations
+            self._name,
+            options,
+            self._queue,
+            has_failed_hook=self._has_failed_hook,
+            annotations=self._annotations,
+            cancels_at_expiry=self._cancels_at_expiry,
         )

@@ -419,7 +419,12 @@ def template_of(definition: JobDefinition, given: Mapping[str, Any], queue: str)
 
         return KeyedTemplate(definition, options, patterns, queue, scope)
     return JobTemplate(
-        definition.name, options, queue, has_failed_hook=definition.has_failed_hook, annotations=definition.annotations
+        definition.name,
+        options,
+        queue,
+        has_failed_hook=definition.has_failed_hook,
+        annotations=definition.annotations,
+        cancels_at_expiry=definition.cancels_at_expiry,
     )
 
 

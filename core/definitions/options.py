@@ -458,7 +458,7 @@ OPTIONS: Final = {
         Option(
             "expires",
             "seconds",
-            "cancel the job if it has not started by then, counted from the push",
+            "a deadline for every start, from the push: a job that has not run is cancelled, and any other fails",
             lambda v: seconds(v, "expires", above_zero=True),
             "expires_s",
             default="never",

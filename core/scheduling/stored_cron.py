@@ -65,6 +65,7 @@ _JOB: Final[Mapping[str, tuple[type, ...]]] = {
     "gate": (bytes, _NONE),
     "waits": (bool,),
     "replaces": (bool,),
+    "cancels_at_expiry": (bool,),
 }
 _JOB_FIELDS: Final = tuple(field.name for field in fields(NewJob) if field.name != "eta_ms")  # stored jobs have none
 _DEFAULTS: Final = {field.name: field.default for field in fields(NewJob)}

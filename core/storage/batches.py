@@ -37,6 +37,7 @@ class BatchOptions(NamedTuple):
     Attributes:
         sealed_name: The name that the encrypted arguments are bound to, if it is not the job's. Earlier store formats
             prefixed some names with `~`.
+        cancels_at_expiry: See `NewJob`. It is stored only if it is True.
     """
 
     max_attempts: int | None = None
@@ -47,6 +48,7 @@ class BatchOptions(NamedTuple):
     result_ttl_ms: int = round(RESULT_TTL_S * 1000)
     unique_until: UniqueUntil = UniqueUntil.DONE
     sealed_name: str = ""
+    cancels_at_expiry: bool = False
 
 
 def options_of(job: NewJob) -> BatchOptions:
@@ -59,13 +61,14 @@ def options_of(job: NewJob) -> BatchOptions:
         job.at_most_once,
         round(job.result_ttl_s * 1000),
         job.unique_until,
+        cancels_at_expiry=job.cancels_at_expiry,
     )
 
 
 @lru_cache(maxsize=1024)
 def pack_options(options: BatchOptions) -> bytes:
     """Encode options for storage."""
-    return msgpack.packb(options, use_bin_type=False)
+    return msgpack.packb(options if options.cancels_at_expiry else options[:-1], use_bin_type=False)
 
 
 @lru_cache(maxsize=1024)
@@ -87,7 +90,7 @@ def unpack_options(data: bytes) -> BatchOptions | None:
             int() as ttl_ms,
             0 | 1 | 2 as until,
             str() as name,
-            *_,
+            *more,
         ]:
             return BatchOptions(
                 attempts,
@@ -98,6 +101,7 @@ def unpack_options(data: bytes) -> BatchOptions | None:
                 ttl_ms,
                 UniqueUntil(until),
                 name,
+                cancels_at_expiry=bool(more) and more[0] is True,
             )
         case _:
             return None

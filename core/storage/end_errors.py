@@ -35,6 +35,13 @@ def expiry_error(history: bytes | None, *, flow: bool) -> bytes:
     return BEGUN_EXPIRED if may_have_run(runs_in(history)) else EXPIRED
 
 
+def expiry_event(error: bytes, *, has_hook: bool, cancels: bool) -> Event:
+    """Return the event for this `expiry_error`: a job that has started fails, unless its expiry always `cancels` it."""
+    if cancels or error != BEGUN_EXPIRED:
+        return Event.EXPIRE
+    return Event.EXPIRE_TO_HOOK if has_hook else Event.EXPIRE_STARTED
+
+
 def has_expired(job: JobRecord | None) -> bool:
     """Return True if a job has expired after it had started."""
     return job is not None and job.error == BEGUN_EXPIRED

@@ -37,6 +37,7 @@ _MEANINGS = {
     Event.RESUME: "a step of a finished workflow is rerun",
     Event.RESCHEDULE: "a job gets a new due time; one with keys or a tenant is requeued instead",
     Event.REWIND: "a durable job that is due already is rerun from a step",
+    Event.EXPIRE_STARTED: "a job that has run expires before its next start; a Celery task is cancelled instead",
     Event.TAKE: "a node accepts an assigned job",
     Event.RELEASE: "the job returns from its node, at no cost of an attempt",
     Event.SET_ASIDE: "its node can't run the job, so it waits for another",

@@ -116,7 +116,7 @@ def taken_job(
         first_run = True
 
     position = position or 0
-    attempts_max, timeout_s, backoff, has_hook, at_most_once, result_ttl_ms, _, sealed_name = options
+    attempts_max, timeout_s, backoff, has_hook, at_most_once, result_ttl_ms, _, sealed_name, _ = options
     return _make(
         TakenJob,
         (

@@ -29,7 +29,7 @@ def has_expired(tx: Tx) -> bool:
 
 
 def expire(tx: Tx, limit: int, *, only_ready: bool = False) -> int:
-    """Cancel up to `limit` expired waiting jobs and return their number."""
+    """End up to `limit` expired waiting jobs and return their number."""
     entries = tx.run("kv.in_wait_list", EXPIRES, "", -(1 << 63), tx.now_ms, limit).fetchall()
     refs = {
         entry_id: int(entry_id) for entry_id, *_ in entries if entry_id.isdecimal() and len(entry_id) <= _REF_DIGITS

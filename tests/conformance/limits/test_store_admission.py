@@ -324,7 +324,7 @@ def test_limited_job_expires_while_waiting_for_a_retry(rig: Rig, leader: Leader)
     assert [run.end for run in rig.record("a").history] == ["retry"], "an operator did nothing"
     rig.clock.advance(61)
     rig.store.promote_due(rig.epoch, 100)
-    assert rig.state("a") is S.CANCELLED
+    assert rig.state("a") is S.FAILED
 
 
 def test_a_paused_queue_holds_no_key_that_others_wait_for(rig: Rig, leader: Leader):

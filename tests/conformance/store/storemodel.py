@@ -64,6 +64,7 @@ class ModelJob:
     history: list[tuple[Token | None, int | None, int]] = field(default_factory=list)
     cancel_asked: bool = False
     pushed_ms: int = 0
+    may_have_run: bool = False
     slept: bool = False
     woken: bool = False
     done: OutcomeKind | None = None
@@ -190,9 +191,15 @@ class Model:
         self.ended[key] = self.ended.get(key, 0) + 1
 
     def expire(self, job: ModelJob) -> None:
-        """A job's time was up."""
+        """A job's time was up. One that may have run fails."""
         job.touched = True
-        self.finish_as(job, JobState.CANCELLED)
+        self.free(job.new, whole=True)
+        if job.may_have_run and job.new.has_failed_hook:
+            job.step = Step.FAILED_HOOK
+            self.due(job)
+            job.leave(JobState.DELAYED)
+        else:
+            self.finish_as(job, JobState.FAILED if job.may_have_run else JobState.CANCELLED)
 
     def due(self, job: ModelJob, delay_s: float = 0.0, *, woken: bool = False) -> None:
         """A job is due so much later, and is positioned by its due time."""
@@ -342,6 +349,7 @@ class Model:
     def end_run(self, job: ModelJob, kind: OutcomeKind, delay_s: float = 0.0, result: bytes | None = None) -> str:
         """A run has ended so."""
         ran, what = job.state is JobState.RUNNING, "applied"
+        job.may_have_run |= ran and kind is not OutcomeKind.NOT_KNOWN  # a job that is handed back has an error here
         if kind is OutcomeKind.PURGED:
             self.forget([job])
         elif kind is OutcomeKind.LOST and job.losses == 2:

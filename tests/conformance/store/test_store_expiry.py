@@ -18,10 +18,10 @@ from callboard.core.records import (
 from callboard.core.storage.retention import Retention
 
 
-def expired(rig: Rig, job_id: str = "a") -> bool:
-    """The job was cancelled because its time was up, now."""
+def expired(rig: Rig, job_id: str = "a", *, may_have_run: bool = False) -> bool:
+    """The job was cancelled because its time was up, now. One that may have run has failed instead."""
     seen = rig.record(job_id)
-    if seen.state is not JobState.CANCELLED:
+    if seen.state is not (JobState.FAILED if may_have_run else JobState.CANCELLED):
         return False
     assert rig.error_kind(job_id) == "Expired"
     assert seen.finished_ms == rig.store.store_now_ms()
@@ -92,12 +92,12 @@ def test_node_learns_the_expiry_and_a_job_that_it_releases_expires(rig: Rig, *, 
     session = rig.node()
     if is_retry:
         rig.succeed(session, rig.run_one(session), OutcomeKind.RETRY, error=BOOM)
-    taken = rig.run_one(session)
+    taken = rig.get_one(session)
     assert taken.expires_ms == rig.record("a").expires_ms
     rig.clock.advance(5.0)
     rig.succeed(session, taken, OutcomeKind.HANDED_BACK)
     assert rig.store.promote_due(rig.epoch, 10).expired == 1
-    assert expired(rig)
+    assert expired(rig, may_have_run=is_retry)
 
 
 def test_job_assigned_before_its_expiry_runs(rig: Rig):
@@ -122,7 +122,7 @@ def test_an_isolated_job_expires_too(rig: Rig):
     session = rig.node()
     plan = Plan(isolated=(IsolatedAssignment(session, "q", job),))
     assert rig.store.assign(rig.epoch, plan).assigned == {}
-    assert expired(rig)
+    assert expired(rig, may_have_run=True)
     assert rig.store.survey(rig.epoch, 10).isolated == ()
 
 
@@ -190,9 +190,9 @@ def test_job_waiting_to_run_again_expires(rig: Rig, kind: OutcomeKind, delay_s: 
     rig.succeed(session, taken, kind, delay_s=delay_s, error=BOOM)
     before = rig.record("a")
     assert rig.assign(session).assigned == {}
-    assert before.state is JobState.DELAYED or expired(rig)
+    assert before.state is JobState.DELAYED or expired(rig, may_have_run=True)
     done = rig.store.promote_due(rig.epoch, 10)
-    assert (done.moved, expired(rig)) == (0, True), "a delayed one now, or by the assign"
+    assert (done.moved, expired(rig, may_have_run=True)) == (0, True), "a delayed one now, or by the assign"
     after = rig.record("a")
     assert (after.attempts, after.losses, after.token) == (before.attempts, before.losses, before.token)
 
@@ -206,7 +206,7 @@ def test_jobs_of_a_lost_node_expire(rig: Rig, begun: bool):  # noqa: FBT001 - a 
     rig.end(session)
     assert rig.state("a") is JobState.READY
     assert rig.store.promote_due(rig.epoch, 10).expired == 1
-    assert expired(rig)
+    assert expired(rig, may_have_run=True)
 
 
 @pytest.mark.parametrize("snoozed_s", [0.0, 5.0])

@@ -50,6 +50,7 @@ from callboard.core.records import (
     Plan,
     Progress,
     RerouteAssignment,
+    Step,
     outcomes_in,
 )
 from callboard.core.storage.ids import split_id
@@ -163,11 +164,15 @@ class Operations(OperatorOperations, RuleBasedStateMachine):
 
     def expire(self, late: list[ModelJob]) -> int:
         """Find and count the jobs that expired in the last operation."""
-        gone = [one for one in late if self.rig.state(one.new.id) is JobState.CANCELLED]
+        gone = [one for one in late if self.has_expired(one)]
         for one in gone:
             assert self.rig.error_kind(one.new.id) == "Expired"
             self.model.expire(one)
         return len(gone)
+
+    def has_expired(self, job: ModelJob) -> bool:
+        record = self.rig.record(job.new.id)
+        return record.state in (JobState.CANCELLED, JobState.FAILED) or record.step is Step.FAILED_HOOK
 
     def prune(self, _draw: Draw) -> None:
         self.store.prune(self.epochs[-1], 100)

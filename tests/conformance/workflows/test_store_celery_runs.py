@@ -33,6 +33,11 @@ def says(self):
     raise Ignore
 
 
+@app.task(bind=True, name="stores.retries")
+def retries(self):
+    raise self.retry(countdown=60)
+
+
 @pytest.fixture
 def days(rig: Rig, monkeypatch):
     monkeypatch.setattr(apps, "current", app)
@@ -49,3 +54,10 @@ def test_exceptions_states_rates_and_expiry(days: Days):
     days.work(62)
     assert (repr(failing.result), app.AsyncResult("other").state) == ("KeyError('k', 0)", "SEEN")
     assert (second.state, late.state, days.queue.job(late.id).attempts) == ("HALF", "REVOKED", 0)
+
+
+def test_a_task_that_expires_before_its_retry_is_revoked_and_is_no_failed_job(days: Days):
+    result = retries.apply_async(expires=30)
+    days.work()
+    days.work(31)
+    assert (result.state, days.queue.job(result.id).state) == ("REVOKED", "cancelled")

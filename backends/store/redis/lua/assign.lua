@@ -72,7 +72,7 @@ local function assign(r, session, pool, takes)
   count_assigned(session, r.queue, r.jobs)
 end
 
--- Assign up to n jobs from the start of a range in this wait list, as one assignment. Expired jobs are cancelled.
+-- Assign up to n jobs from the start of a range in this wait list, as one assignment. Expired jobs leave it.
 -- Return how many were assigned, and whether the range has left the list.
 local function assign_range(r, n, wait_list, session, pool)
   if not r or r.wait_list ~= wait_list or left_in(r) == 0 then return 0, true end

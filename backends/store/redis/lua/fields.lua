@@ -1,7 +1,7 @@
 -- The fields of lists that several scripts read; docs/internals/stores.md describes the stored ones. Any
 -- comment may declare fields in this form. The loader replaces each use, such as `Batch.queue`, with its index.
 -- Batch = {number, at, jobs, queue, name, priority, due, pushed, expires, unique, key_spec, options, wait_list, bodies}
--- Options = {_, _, _, has_hook, once, result_ttl, unique_until}; see core/storage/batches.py
+-- Options = {_, _, _, has_hook, once, result_ttl, unique_until, _, cancels_at_expiry}; see core/storage/batches.py
 -- Held = {epoch, queue, pool, assigned, taken, started, range, result_ttl (or -1)}, an assignment's row
 -- End = {jobs, state, finished, flags, results_until, epoch, assignment, offset, done, node, assigned, taken, started}
 -- Life = {attempts, losses, doubts, step, flags, due, epoch, assignment, offset, done, node, assigned, taken, started}

@@ -163,7 +163,8 @@ do
       local list = read(batch[Batch.options], {Options.result_ttl, Options.unique_until}, {})
         or {[Options.result_ttl] = 0, [Options.unique_until] = UNTIL_DONE}
       options = {hook = list[Options.has_hook] == true, once = list[Options.once] == true,
-        ttl = math.max(0, list[Options.result_ttl]), holds = list[Options.unique_until]}
+        ttl = math.max(0, list[Options.result_ttl]), holds = list[Options.unique_until],
+        cancels = list[Options.cancels_at_expiry] == true}
       OPTIONS[batch[Batch.options]] = options
     end
     return options

@@ -187,7 +187,7 @@ def test_released_part_of_a_half_held_batch_expires(rig: Rig, back: str, *, rest
         kind = OutcomeKind.RETRY if back == "retried" else OutcomeKind.HANDED_BACK
         rig.store.finish(session, [Outcome(held(one), kind, 60.0 * (back == "retried"), BOOM) for one in taken])
     assert rig.store.promote_due(rig.epoch, 100).expired == (3 if rest_expires_first else 6)
-    check_counts(rig, job_ids, "XXXXXX")
+    check_counts(rig, job_ids, "XXXXXX" if back == "withdrawn" else "FFFXXX")
 
 
 def test_the_rest_of_a_batch_expires_when_a_part_has_gone_another_way(rig: Rig):
