@@ -16,10 +16,10 @@ from callboard.celery.exceptions import Ignore, TaskError, TaskRevokedError, Wor
 from callboard.celery.values import original
 from callboard.core.checks import name_of
 from callboard.core.errors import InvalidArgument, ResultLost, RetryLater, TimeLimitExceeded
+from callboard.core.storage.end_errors import has_expired
 from callboard.core.storage.ids import FLOW_NAME, MEMBER
 from callboard.core.workflows.plan import At
 from callboard.core.workflows.progress import plan_of
-from callboard.core.storage.end_errors import has_expired
 
 if TYPE_CHECKING:
     from callboard.core.records import JobRecord
