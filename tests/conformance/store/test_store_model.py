@@ -50,9 +50,9 @@ from callboard.core.records import (
     Plan,
     Progress,
     RerouteAssignment,
-    Step,
     outcomes_in,
 )
+from callboard.core.storage.end_errors import has_expired
 from callboard.core.storage.ids import split_id
 
 if TYPE_CHECKING:
@@ -172,7 +172,7 @@ class Operations(OperatorOperations, RuleBasedStateMachine):
 
     def has_expired(self, job: ModelJob) -> bool:
         record = self.rig.record(job.new.id)
-        return record.state in (JobState.CANCELLED, JobState.FAILED) or record.step is Step.FAILED_HOOK
+        return record.state is JobState.CANCELLED or has_expired(record)
 
     def prune(self, _draw: Draw) -> None:
         self.store.prune(self.epochs[-1], 100)
