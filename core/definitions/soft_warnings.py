@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import warnings
-from functools import lru_cache
+
+from callboard.core.logged_warnings import log_once
 
 
 def warn_or_log(message: str, *, stacklevel: int) -> None:
@@ -11,11 +12,4 @@ def warn_or_log(message: str, *, stacklevel: int) -> None:
     try:
         warnings.warn(message, stacklevel=stacklevel + 1)
     except UserWarning:
-        _log_once(message)
-
-
-@lru_cache(maxsize=1_000)
-def _log_once(message: str) -> None:
-    import logging  # noqa: PLC0415 - keeps a producer's import fast
-
-    logging.getLogger("callboard").warning("%s", message)
+        log_once(message)

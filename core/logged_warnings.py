@@ -1,0 +1,21 @@
+"""Warnings that are logged once in a process. Unlike Python's, they stop no test suite whose warnings are errors."""
+
+from __future__ import annotations
+
+from functools import lru_cache
+
+
+@lru_cache(maxsize=1_000)
+def log_once(message: str) -> None:
+    """Log a warning, unless this process has logged it before."""
+    import logging  # noqa: PLC0415 - keeps a producer's import fast
+
+    logging.getLogger("callboard").warning("%s", message)
+
+
+def log_once_per_line(message: str, *, stacklevel: int) -> None:
+    """Log a warning once for each line that causes it, and name that line. `stacklevel` is that of `logging`."""
+    import logging  # noqa: PLC0415 - as above
+
+    file, line, _, _ = logging.getLogger("callboard").findCaller(stacklevel=stacklevel + 1)
+    log_once(f"{file}:{line}: {message}")
