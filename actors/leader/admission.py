@@ -122,10 +122,11 @@ class AdmissionControl:
         next_s: Seconds until a round is due even without changes, or None.
     """
 
-    def __init__(self, store: JobStore, *, prefetches: bool = True) -> None:
-        """Start with no state. `prefetches` is passed to `Admission`."""
+    def __init__(self, store: JobStore, *, prefetches: bool = True, exact_rates: bool = False) -> None:
+        """Start with no state. The options are passed to `Admission`."""
         self._store = store
         self._prefetches = prefetches
+        self._exact_rates = exact_rates
         self.has_backlog = False
         self.is_leader_idle = False
         self.has_only_released = False
@@ -297,7 +298,7 @@ class AdmissionControl:
         if admission is None or reload:
             view = self._store.read_admission(epoch)
             before = admission
-            admission = Admission(view, prefetches=self._prefetches)
+            admission = Admission(view, prefetches=self._prefetches, exact_rates=self._exact_rates)
             if before is not None:
                 admission.keep_positions(before)
             self._keys.begin(admission, epoch, view.admitted, now_ms)

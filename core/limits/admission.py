@@ -98,14 +98,14 @@ _MOVED_TO_PARTS: Final = {
 class Admission:
     """One leader's admission state for its term. Not thread-safe."""
 
-    def __init__(self, view: AdmissionView, *, prefetches: bool = True) -> None:
-        """Load the stored state. `prefetches` enables prefetching, which needs nodes to wait on."""
+    def __init__(self, view: AdmissionView, *, prefetches: bool = True, exact_rates: bool = False) -> None:
+        """Load the stored state. `prefetches` needs nodes to wait on, and `exact_rates` is passed to `KeyCapacity`."""
         self.version = view.version
         self.is_leader_idle = False
         """True if the leader knows in this round that no job is ready."""
 
         self.reservations = reservations = Reservations()
-        self.capacity = capacity = KeyCapacity(view)
+        self.capacity = capacity = KeyCapacity(view, exact_rates=exact_rates)
         self.prefetch = prefetch = KeyPrefetch(capacity, reservations, enabled=prefetches)
         self.serial = serial = SerialKeys(view.tickets, is_partial=view.lacks_tickets)
         self.waiting = waiting = WaitingJobs(view, serial, prefetch)

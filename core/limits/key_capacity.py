@@ -104,6 +104,7 @@ class RateWindow:
         self._slices = slices or {}
         self._length_ms = length_ms
         self._period_slices = SLICES  # fewer if their length was rounded up
+        self._exact_ends_ms: dict[int, int] = {}  # by slice; not stored
 
     def room(self, limit: KeyLimit | None, now_ms: int, ahead_ms: int = 0) -> int | None:
         """Return the total cost that may start within `ahead_ms`: 0 while throttled, and None if unlimited."""
@@ -115,12 +116,17 @@ class RateWindow:
         first = (now_ms + ahead_ms) // self._length_ms - self._period_slices
         return max(0, limit.rate - sum(cost for number, cost in self._slices.items() if number >= first))
 
-    def spend(self, limit: KeyLimit | None, now_ms: int, cost: int = 1, ago_ms: int = 0) -> None:
-        """Count one start, which was at least `ago_ms` before now."""
+    def spend(
+        self, limit: KeyLimit | None, now_ms: int, cost: int = 1, ago_ms: int = 0, *, exact: bool = False
+    ) -> None:
+        """Count one start, which was at least `ago_ms` before now. With `exact`, for just one period from then."""
         if limit is not None and limit.rate is not None:
             self._clean(limit, now_ms)
             number = (now_ms - ago_ms) // self._length_ms
             self._slices[number] = self._slices.get(number, 0) + cost
+            if exact:
+                ends_ms = now_ms - ago_ms + _period_ms(limit)
+                self._exact_ends_ms[number] = max(ends_ms, self._exact_ends_ms.get(number, 0))
 
     def next_ms(self, now_ms: int, spent_max: int = COST_MAX) -> int:
         """Return the earliest time at which capacity returns, and at most `spent_max` still counts."""
@@ -129,7 +135,7 @@ class RateWindow:
         numbers = sorted(self._slices, reverse=True)
         totals = accumulate(self._slices[number] for number in numbers)
         last = next((number for number, total in zip(numbers, totals, strict=True) if total > spent_max), numbers[-1])
-        return (last + self._period_slices + 1) * self._length_ms
+        return self._exact_ends_ms.get(last, (last + self._period_slices + 1) * self._length_ms)
 
     def ends_ms(self, limit: KeyLimit = _ONE) -> int:
         """Return the time from which the window limits nothing. The period of `limit` may have changed since."""
@@ -142,9 +148,13 @@ class RateWindow:
             began = sum(self._slices.values())
             self._length_ms = length_ms
             self._slices = {now_ms // length_ms: began} if began else {}
+            self._exact_ends_ms = {}
         self._period_slices = ceil(_period_ms(limit) / length_ms)
         first = now_ms // length_ms - self._period_slices
         self._slices = {number: jobs for number, jobs in self._slices.items() if number >= first}
+        for number in [number for number, ends_ms in self._exact_ends_ms.items() if ends_ms <= now_ms]:
+            del self._exact_ends_ms[number]
+            self._slices.pop(number, None)
 
     def pack(self) -> bytes:
         """Encode the window."""
@@ -214,8 +224,12 @@ class _CostTotals:
 class KeyCapacity:
     """One leader's account of each key's free capacity, in units of cost. A job costs 1 unless it says otherwise."""
 
-    def __init__(self, view: AdmissionView) -> None:
-        """Load the stored limits, rate windows and stops. No key has holders yet."""
+    def __init__(self, view: AdmissionView, *, exact_rates: bool = False) -> None:
+        """Load the stored limits, rate windows and stops. No key has holders yet.
+
+        With `exact_rates` a start counts for exactly one period. That is for a test's clock, on which it takes no time.
+        """
+        self._exact_rates = exact_rates
         self.rows = {row.key: row for row in view.keys}
         self.lacks_limits = view.lacks_limits
         self.loaded = LoadedKeys(is_partial=view.lacks_windows)
@@ -382,7 +396,7 @@ class KeyCapacity:
         for key in spec_of(row.key_spec).keys if row.position & PENDING else ():
             limit = self.limit(key)
             if (cost := self._pending.pop(key, row.id)) and limit.rate is not None:
-                self._spent.setdefault(key, RateWindow()).spend(limit, now_ms, cost, ago_ms)
+                self._spent.setdefault(key, RateWindow()).spend(limit, now_ms, cost, ago_ms, exact=self._exact_rates)
                 self._changed.add(key)
 
     def spent(self) -> dict[str, bytes]:
