@@ -34,12 +34,12 @@ class CallboardConfig(AppConfig):
     def ready(self) -> None:
         """Register the checks, the default queue and the migration hook, without connecting."""
         import_module("callboard.django.checks")  # it registers them
-        from callboard.django.conf import in_tests  # noqa: PLC0415 - needs the settings
+        from callboard.django.conf import atomic_messages, in_tests  # noqa: PLC0415 - needs the settings
         from callboard.django.queue import default_address, default_queue, of_a_push  # noqa: PLC0415 - as above
         from callboard.testing.rollbacks import joined_by  # noqa: PLC0415 - the queue's module loads the others there
 
         default_from(default_queue, in_tests, default_address)
-        joined_by(of_a_push)
+        joined_by(of_a_push, takes_events=atomic_messages)
         post_migrate.connect(make_tables, sender=self)
         serve_celery_entries()
 

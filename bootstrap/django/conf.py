@@ -25,6 +25,7 @@ from callboard.config.sources import SETTINGS, parse_value
 from callboard.core.checks import did_you_mean
 from callboard.core.config import DEFAULT_SLOTS
 from callboard.core.errors import InvalidArgument, UnknownOption, UsageError
+from callboard.core.text.printable import quoted
 from callboard.core.text.typed import bare
 from callboard.django.databases import address_of, connections, has_own_login
 
@@ -41,6 +42,8 @@ _KNOWN: Final = {
     if name not in ("store_file", "cluster_file", "cluster_key_file")
 }
 """The known settings. The *_FILE ones are left out, since settings.py can read a file itself."""
+_ATOMIC_MESSAGES: Final = "ATOMIC_MESSAGES"
+"""A setting that only Django has, so it is no environment variable and no flag."""
 
 
 class Store(NamedTuple):
@@ -70,13 +73,24 @@ def given() -> dict[str, Any]:
         raise InvalidArgument(f'{_NAME} in settings.py must be a dict, such as {{"QUEUES": ["default:10"]}}')
     values: dict[str, Any] = {}
     for key, value in found.items():
-        if key not in _KNOWN:
+        if key in _KNOWN:
+            values[_KNOWN[key].name] = parse_value(_KNOWN[key], value, f"{_NAME} of settings.py")
+        elif key != _ATOMIC_MESSAGES:
+            names = [*_KNOWN, _ATOMIC_MESSAGES]
             raise UnknownOption(
-                f"{_NAME} in settings.py has an unknown setting {key!r}{did_you_mean(key, _KNOWN)}; "
-                f"there are {', '.join(_KNOWN)}"
+                f"{_NAME} in settings.py has an unknown setting {key!r}{did_you_mean(key, names)}; "
+                f"there are {', '.join(names)}"
             )
-        values[_KNOWN[key].name] = parse_value(_KNOWN[key], value, f"{_NAME} of settings.py")
+        elif value is not None and not isinstance(value, bool):
+            raise InvalidArgument(f'{_NAME}["{key}"] in settings.py must be True or False, not {quoted(value)}')
     return values
+
+
+def atomic_messages() -> bool | None:
+    """Return whether events and posts belong to the open transaction; None if it is not set. Raises as `given`."""
+    given()
+    found: bool | None = getattr(settings, _NAME, {}).get(_ATOMIC_MESSAGES)
+    return found
 
 
 def store() -> Store:

@@ -1,10 +1,12 @@
-"""The default queue of a Django project: a push belongs to the transaction that it happens in."""
+"""The default queue of a Django project: a push or a message belongs to the transaction that it happens in."""
 # Django has no types:
 # mypy: disable-error-code="import-untyped"
 # pyright: reportMissingTypeStubs=false
 
 from __future__ import annotations
 
+import logging
+from copy import deepcopy
 from functools import cache, lru_cache, partial
 from typing import TYPE_CHECKING, Any, Final
 
@@ -13,13 +15,18 @@ from django.db import transaction
 
 from callboard import testing
 from callboard.connections import connect, node_store
+from callboard.core.checks import lookup_id
 from callboard.core.definitions.hooks import hooks
+from callboard.core.durable.events import checked_reply, new_event
 from callboard.core.errors import InvalidArgument
+from callboard.core.logged_warnings import log_once
 from callboard.core.storage.batches import ids_in
 from callboard.django import conf
 from callboard.django.databases import connections
+from callboard.pushes.posts import check_post
 from callboard.queue import Queue
 from callboard.queue.redirects import at_own_address, redirect_like, target_of
+from callboard.reads.approvals import is_open
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
@@ -29,7 +36,9 @@ if TYPE_CHECKING:
     from callboard.core.job import Job
     from callboard.core.records import NewJob
     from callboard.pushes.job_template import JobsTogether
+    from callboard.reads.approvals import Approval
 
+_LOG: Final = logging.getLogger(__name__)
 _AFTER_COMMIT: Final = object()
 """A sentinel connection: defer the push, since the open transaction is not on the store's database."""
 
@@ -66,7 +75,8 @@ def _open() -> list[Any]:
 class DjangoQueue(Queue):
     """A queue whose pushes join the thread's open transaction on the store's database, or else wait for its commit.
 
-    A deferred push still validates its arguments and returns the job's id at once.
+    A deferred push still validates its arguments and returns the job's id at once. With ATOMIC_MESSAGES, events and
+    answers do the same, and posts always wait for the commit.
     """
 
     def __init__(self, plain: Queue, joins: dict[tuple[str, str], bool] | None = None, *, whole: bool = True) -> None:
@@ -142,6 +152,115 @@ class DjangoQueue(Queue):
         if connection is not None or not await _in_transaction():
             return await super().apush_many(jobs, ids=ids, connection=connection, **options)
         return await sync_to_async(self.push_many)(jobs, ids=ids, **options)
+
+    def _connection_of_message(self, given: object) -> object:
+        """Return `_within` for an event or a post. Without the setting, warn that it ignores the transaction."""
+        if given is not None or target_of(self) is not self or not _open():
+            return given
+        if (is_atomic := conf.atomic_messages()) is None:
+            log_once(
+                "send(), answer() or post() is called within transaction.atomic(), and takes effect even if the "
+                'transaction is rolled back: set CALLBOARD["ATOMIC_MESSAGES"] in settings.py to True to make them a '
+                "part of it, or to False if they are meant to take effect at once"
+            )
+        return self._within(None) if is_atomic else None
+
+    def send(
+        self,
+        job_id: str,
+        name: str,
+        value: object = True,  # noqa: FBT002 - a value
+        *,
+        connection: object = None,
+        exclusive: bool = False,
+        by: str = "",
+        reason: str = "",
+    ) -> bool:
+        """See Queue. An event that waits for the commit is validated at once, and counts as sent."""
+        send = partial(super().send, job_id, name, exclusive=exclusive, by=by, reason=reason)
+        if (connection := self._connection_of_message(connection)) is not _AFTER_COMMIT:
+            return send(value, connection=connection)
+        new_event(name, value, checked_reply(by, reason))
+        return _send_after_commit(partial(send, deepcopy(value)), lookup_id(job_id), name)
+
+    def answer(self, approval: Approval, value: object, *, by: str = "", reason: str = "") -> bool:
+        """See Queue. An answer that waits for the commit counts as accepted if the approval is open now."""
+        answer = partial(super().answer, approval, by=by, reason=reason)
+        if (connection := self._connection_of_message(None)) is not _AFTER_COMMIT:
+            with self._reading_within(connection):
+                return answer(value)
+        new_event(approval.name, value, checked_reply(by, reason))
+        return is_open(self.store, approval) and _send_after_commit(
+            partial(answer, deepcopy(value)), approval.job_id, approval.name
+        )
+
+    def post(
+        self,
+        to: str | Job | BoundJob,
+        value: object,
+        *,
+        id: str | None = None,  # noqa: A002 - as in a push
+        connection: None = None,
+    ) -> str:
+        """See Queue. A post that waits for the commit returns `to` if that is an id, and else an empty string."""
+        given: object = connection
+        if given is not None or self._connection_of_message(None) is None:
+            return super().post(to, value, id=id, connection=connection)
+        check_post(lookup_id(to) if isinstance(to, str) else self.prepare(to, {}), value, id)
+        after_commit(partial(super().post, to, deepcopy(value), id=id))
+        return to if isinstance(to, str) else ""
+
+    async def asend(
+        self,
+        job_id: str,
+        name: str,
+        value: object = True,  # noqa: FBT002 - as above
+        *,
+        connection: object = None,
+        exclusive: bool = False,
+        by: str = "",
+        reason: str = "",
+    ) -> bool:
+        """See Queue. To join a transaction, send on the thread that runs this task's Django calls."""
+        send = sync_to_async(self.send) if await self._joins_from_task(connection) else super().asend
+        return await send(job_id, name, value, connection=connection, exclusive=exclusive, by=by, reason=reason)
+
+    async def aanswer(self, approval: Approval, value: object, *, by: str = "", reason: str = "") -> bool:
+        """As asend."""
+        answer = sync_to_async(self.answer) if await self._joins_from_task(None) else super().aanswer
+        return await answer(approval, value, by=by, reason=reason)
+
+    async def apost(
+        self,
+        to: str | Job | BoundJob,
+        value: object,
+        *,
+        id: str | None = None,  # noqa: A002 - as above
+        connection: None = None,
+    ) -> str:
+        """As asend."""
+        post = sync_to_async(self.post) if await self._joins_from_task(connection) else super().apost
+        return await post(to, value, id=id, connection=connection)
+
+    async def _joins_from_task(self, given: object) -> bool:
+        if given is not None or conf.atomic_messages() is False:
+            return False
+        return await sync_to_async(self._connection_of_message)(None) is not None
+
+
+def _send_after_commit(send: Callable[[], bool], job_id: str, name: str) -> bool:
+    """Defer an event, and return True. If it comes too late then, only the log can say so."""
+
+    def committed() -> None:
+        if not send():
+            _LOG.warning(
+                "the event %r was not sent to job %s after the commit: it was sent before, or its wait is over",
+                name,
+                job_id,
+            )
+
+    after_commit(committed)
+    return True
 
 
 async def _in_transaction() -> bool:

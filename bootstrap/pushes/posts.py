@@ -53,14 +53,24 @@ _sender: Final = _Sender()
 
 def post(store: JobStore, to: str | NewJob, value: object, post_id: str | None) -> str:
     """See `Queue.post`."""
-    data = encode_result(value, "the message")
-    encode_result([value], "the message", LARGE_MAX_BYTES)  # `take_many` nests it once more
+    data = check_post(to, value, post_id)
     to = inboxes.addressee(store, to) if isinstance(to, str) else to
-    message = _Post(store, to, data, None if post_id is None else text(post_id, "a message's id"))
+    message = _Post(store, to, data, post_id)
     for _ in range(TRIES_MAX):
         if reader := message.attempt():
             return reader
     raise Conflict(f"other writes came first {TRIES_MAX} times, and the message was not posted: try again")
+
+
+def check_post(to: str | NewJob, value: object, post_id: str | None) -> bytes:
+    """Validate a post without reading the store, and return its encoded value. Raises InvalidArgument."""
+    data = encode_result(value, "the message")
+    encode_result([value], "the message", LARGE_MAX_BYTES)  # `take_many` nests it once more
+    if post_id is not None:
+        text(post_id, "a message's id")
+    if not isinstance(to, str):
+        _inbox_id_of_reader(to)
+    return data
 
 
 def _inbox_id_of_reader(job: NewJob) -> str:

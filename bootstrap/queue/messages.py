@@ -67,6 +67,8 @@ class QueueMessages(QueuePushes):
         from callboard.core.durable.events import Reach, checked_reply  # noqa: PLC0415 - as below
         from callboard.pushes.events import send  # noqa: PLC0415 - keeps a producer's import fast
 
+        if connection is None and getattr(self.store, "is_stand_in", False):
+            connection = getattr(self.store, "event_connection", None)
         if connection is not None and not isinstance(self.store, JoiningStore):
             raise InvalidArgument(
                 f"{mask_url(self.url)} can't take part in a transaction of yours: "

@@ -48,13 +48,25 @@ class _Journal:
 
 
 _journals: Final[WeakKeyDictionary[Any, _Journal]] = WeakKeyDictionary()
-_frameworks: Final[list[Callable[[], Sequence[Any]]]] = []
+_frameworks: Final[dict[Callable[[], Sequence[Any]], Callable[[], object]]] = {}
 
 
-def joined_by(open_connections: Callable[[], Sequence[Any]]) -> None:
-    """Register a framework's function that lists the transactions which a push without a connection joins."""
-    if open_connections not in _frameworks:
-        _frameworks.append(open_connections)
+def joined_by(open_connections: Callable[[], Sequence[Any]], *, takes_events: Callable[[], object]) -> None:
+    """Register a framework.
+
+    Args:
+        open_connections: Lists the transactions that a push without a connection joins.
+        takes_events: Returns a true value if an event joins them too.
+    """
+    _frameworks[open_connections] = takes_events
+
+
+def connection_of_events() -> object:
+    """Return the connection whose transaction an event without one joins now, or None."""
+    return next(
+        (one for open_connections, takes_events in _frameworks.items() if takes_events() for one in open_connections()),
+        None,
+    )
 
 
 def on_rollback(connection: object, undo: Undo) -> None:
