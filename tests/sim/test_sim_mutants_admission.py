@@ -83,7 +83,11 @@ def a_holder_costs_one(patch):
 
 def a_start_costs_one(patch):
     spend = RateWindow.spend
-    patch(RateWindow, "spend", lambda self, limit, now_ms, _cost, ago_ms: spend(self, limit, now_ms, 1, ago_ms))
+    patch(
+        RateWindow,
+        "spend",
+        lambda self, limit, now_ms, _cost, ago_ms, exact: spend(self, limit, now_ms, 1, ago_ms, exact=exact),
+    )
 
 
 MUTANTS = (
