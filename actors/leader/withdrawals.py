@@ -53,10 +53,9 @@ def stop_holders(
     store: JobStore, withdrawals: Withdrawals, job_ids: set[str], decided: Sequence[AdmissionStep], now_ms: int
 ) -> list[AdmissionStep]:
     """Stop the holders of blocked keys. Ready jobs stay ready meanwhile, because only this thread assigns."""
-    return [
-        withdrawals.stop(row, now_ms, ready=state is JobState.READY)
-        for row, state in holders_with_states(store, job_ids - {step.row.id for step in decided})
-    ]
+    holders = holders_with_states(store, job_ids - {step.row.id for step in decided})
+    steps = (withdrawals.stop(row, now_ms, ready=state is JobState.READY) for row, state in holders)
+    return [step for step in steps if step is not None]
 
 
 def requeue_inactive(

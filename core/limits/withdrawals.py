@@ -132,8 +132,10 @@ class Withdrawals:
         keys = [key for key in self._capacity.held if stops.of(key, now_ms)] if stops.all else []
         return {job_id for key in keys for job_id in self._capacity.held[key]}.union(self._prefetch.disallowed(now_ms))
 
-    def stop(self, row: LimitedRow, now_ms: int, *, ready: bool) -> AdmissionStep:
+    def stop(self, row: LimitedRow, now_ms: int, *, ready: bool) -> AdmissionStep | None:
         """Return a ready job of a blocked key to its wait list. If a node has the job, revoke its start permit."""
-        if not ready:
-            return AdmissionStep(row, ADMITTED, without_permit(row.position))
-        return self._lists.send_back(row, self._admitted.take_back(row, now_ms), now_ms)
+        if ready:
+            return self._lists.send_back(row, self._admitted.take_back(row, now_ms), now_ms)
+        if (revoked := without_permit(row.position)) == row.position:
+            return None  # writing it again could overwrite a node's ASKS, and so cost the job its place
+        return AdmissionStep(row, ADMITTED, revoked)
