@@ -30,8 +30,15 @@ def history(bench):
     return History(bench.store.minutes(minute - 5, minute + 1), minute - 5, minute + 1)
 
 
-def test_a_minute_that_is_over_can_be_read(bench):
-    go = threading.Event()
+def test_a_minute_that_is_over_can_be_read(bench, monkeypatch):
+    go, busy_seen, see = threading.Event(), threading.Event(), PoolMinutes.see
+
+    def seeing(minutes, busy, now_s):
+        see(minutes, busy, now_s)
+        if busy:
+            busy_seen.set()
+
+    monkeypatch.setattr(PoolMinutes, "see", seeing)
     bench.handler = lambda _job: go.wait(10)
     node = bench.node(slots=2, names=("work", "other"))
     bench.push(3)
@@ -40,6 +47,7 @@ def test_a_minute_that_is_over_can_be_read(bench):
     node.tell("dispatcher", MinuteDue())
     seen = eventually(lambda: history(bench).queues.get("unserved"), 10.0, "the leader's entry")
     assert 2 in seen.waiting
+    assert busy_seen.wait(10), "else the jobs could end before their pool has counted a busy slot"
     go.set()
     bench.wait_completed(3)
     node.events.wait("job.completed", 3)

@@ -47,6 +47,7 @@ class Node(NodeStopSignal):
     def __init__(self):
         self.meanwhile = lambda: pytest.fail("the job was not to wait in its slot")
         self.stopping, self.in_worker_process = False, True
+        self.has_sigterm = False
 
     def seen(self, _timeout_s):
         Context().run(self.meanwhile)
