@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from bisect import bisect_left, insort
+from operator import attrgetter
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.definitions.argument_keys import DIGEST_DIGITS, split_pattern
 from callboard.core.definitions.soft_warnings import warn_or_log
@@ -11,13 +13,15 @@ from callboard.core.records import KeyLimit
 from callboard.core.storage.key_spec import KEY_MAX
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Sequence
+    from collections.abc import Callable, Iterator, Sequence
 
     from callboard.core.definitions.definition import JobDefinition
     from callboard.core.definitions.limit import Limit
 
 _PREFIX_MAX: Final = KEY_MAX - DIGEST_DIGITS - 1
 """The characters that remain of a key that is too long."""
+_PREFIX: Final = attrgetter("prefix")
+_Declaration = tuple["JobDefinition", "Limit"]
 
 
 def stored_name(pattern: str) -> str:
@@ -31,41 +35,81 @@ def stored_limits(limits: Sequence[Limit]) -> dict[str, KeyLimit]:
     return {stored_name(limit.key): _numbers(limit) for limit in limits}
 
 
-def check_limits(job: JobDefinition, others: Sequence[JobDefinition]) -> None:
-    """Check a job's limit keys against each other and those of the app's other jobs.
+class _PlainKey(NamedTuple):
+    """A job's key that has no `Limit` of its own. `prefix` is its text before the first placeholder."""
 
-    Raises:
-        InvalidJob: A `Limit` has an unusable placeholder, or a key has two different limits.
-    """
-    declared = {stored_name(limit.key): (other.name, limit) for other in others for limit in other.limits}
-    for limit in job.limits:
-        _check_placeholders(job, limit)
-        name = stored_name(limit.key)
-        first_job, first = declared.setdefault(name, (job.name, limit))
-        if _numbers(first) != _numbers(limit):
-            remedy = "different keys" if first.key == limit.key else "different text before the first placeholder"
-            raise InvalidJob(
-                f"the key {name!r} has two limits: {first} in job {first_job!r}, and {limit} in job {job.name!r}; "
-                f"share one Limit, or give them {remedy}"
-            )
-    for name, (declaring_job, limit) in declared.items():
-        if name.endswith("*"):
-            for user in [job, *others] if declaring_job == job.name else [job]:
-                _warn_if_covered(user, limit, declared)
+    prefix: str
+    key: str
+    job: JobDefinition
 
 
-def _warn_if_covered(job: JobDefinition, limit: Limit, declared: Collection[str]) -> None:
-    """Warn of a job's plain keys that get a limit only because they begin like its pattern."""
-    pattern = split_pattern(limit.key)[0]
-    for key in sorted(set(job.options.limit or ()) - {own.key for own in job.limits}):
-        literals = split_pattern(key)[0]
-        has_own_limit = literals[0] != pattern[0] and stored_name(key) in declared
-        if literals != pattern and literals[0].startswith(pattern[0]) and not has_own_limit:
-            warn_or_log(
-                f"job {job.name!r}: its key {key!r} begins with {pattern[0]!r}, so {limit} applies to it too; "
-                "rename one of the keys",
-                stacklevel=2,
-            )
+class LimitIndex:
+    """The limit keys of an app's jobs. Checking one more job takes look-ups, and no pass over the others."""
+
+    def __init__(self) -> None:
+        self._declared: dict[str, list[_Declaration]] = {}  # by stored name, the oldest first
+        self._plain: list[_PlainKey] = []  # sorted by prefix
+
+    def add(self, job: JobDefinition, is_current: Callable[[JobDefinition], bool]) -> None:
+        """Check a job's limit keys against each other and those of the other jobs that are current, and add them.
+
+        Raises:
+            InvalidJob: A `Limit` has an unusable placeholder, or a key has two different limits.
+        """
+        own: dict[str, _Declaration] = {}
+
+        def declared(name: str) -> _Declaration | None:
+            return next((one for one in reversed(self._declared.get(name, ())) if is_current(one[0])), own.get(name))
+
+        for limit in job.limits:
+            _check_placeholders(job, limit)
+            name = stored_name(limit.key)
+            if (first := declared(name)) is not None:
+                _check_same(name, first, (job, limit))
+            own.setdefault(name, (job, limit))
+        for name, (_, limit) in own.items():
+            if name.endswith("*") and declared(name) is own[name]:  # else an earlier job has caused the warnings
+                for plain in self._plain_keys_under(split_pattern(limit.key)[0][0]):
+                    if is_current(plain.job):
+                        _warn_if_covered(plain, limit, has_limit=declared(stored_name(plain.key)) is not None)
+        for key in sorted(set(job.options.limit or ()) - {limit.key for limit in job.limits}):
+            self._add_plain(_PlainKey(split_pattern(key)[0][0], key, job), declared)
+        for name, declaration in own.items():
+            self._declared.setdefault(name, []).append(declaration)
+
+    def _add_plain(self, plain: _PlainKey, declared: Callable[[str], _Declaration | None]) -> None:
+        for end in range(len(plain.prefix) + 1):
+            if (covering := declared(f"{plain.prefix[:end]}*")) is not None:
+                _warn_if_covered(plain, covering[1], has_limit=declared(stored_name(plain.key)) is not None)
+        insort(self._plain, plain, key=_PREFIX)
+
+    def _plain_keys_under(self, prefix: str) -> Iterator[_PlainKey]:
+        for position in range(bisect_left(self._plain, prefix, key=_PREFIX), len(self._plain)):
+            if not self._plain[position].prefix.startswith(prefix):
+                return
+            yield self._plain[position]
+
+
+def _check_same(name: str, first: _Declaration, second: _Declaration) -> None:
+    (first_job, first_limit), (job, limit) = first, second
+    if _numbers(first_limit) != _numbers(limit):
+        remedy = "different keys" if first_limit.key == limit.key else "different text before the first placeholder"
+        raise InvalidJob(
+            f"the key {name!r} has two limits: {first_limit} in job {first_job.name!r}, and {limit} in job "
+            f"{job.name!r}; share one Limit, or give them {remedy}"
+        )
+
+
+def _warn_if_covered(plain: _PlainKey, limit: Limit, *, has_limit: bool) -> None:
+    """Warn of a plain key that gets a limit only because it begins like that limit's pattern."""
+    pattern, literals = split_pattern(limit.key)[0], split_pattern(plain.key)[0]
+    has_own_limit = has_limit and plain.prefix != pattern[0]
+    if literals != pattern and plain.prefix.startswith(pattern[0]) and not has_own_limit:
+        warn_or_log(
+            f"job {plain.job.name!r}: its key {plain.key!r} begins with {pattern[0]!r}, so {limit} applies to it too; "
+            "rename one of the keys",
+            stacklevel=2,
+        )
 
 
 def _check_placeholders(job: JobDefinition, limit: Limit) -> None:

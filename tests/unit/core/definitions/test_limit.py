@@ -9,6 +9,8 @@ import pytest
 
 import callboard
 from callboard import Limit, testing
+from callboard.core.definitions import limit_checks
+from callboard.core.definitions.argument_keys import split_pattern
 from callboard.core.errors import InvalidArgument, InvalidJob
 from callboard.core.records import KeyLimit
 from callboard.core.registry import registry
@@ -83,6 +85,16 @@ def test_a_key_that_only_begins_alike_warns(order):
     define("first", first)
     with pytest.warns(UserWarning, match="applies to it too"):
         define("second", second)
+
+
+@pytest.mark.parametrize("key", ["api{}:{{account}}", "api{}", "api:{{account}}"], ids=["patterns", "plain", "shared"])
+def test_defining_a_job_parses_no_keys_of_the_others(monkeypatch, key):
+    for number in range(50):
+        define(f"call{number}", Limit(key.format(number), running=3))
+    parsed = []
+    monkeypatch.setattr(limit_checks, "split_pattern", lambda key: parsed.append(key) or split_pattern(key))
+    define("last", Limit(key.format(50), running=3))
+    assert len(parsed) < 10
 
 
 def test_a_push_declares_nothing():
