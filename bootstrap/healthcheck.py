@@ -7,10 +7,12 @@ import threading
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final, Self, cast
 
+from callboard.control.stalls import read_stalls
 from callboard.core.checks import seconds
 from callboard.core.errors import InvalidArgument, QueueError
 from callboard.core.leader.unroutable import unknown
 from callboard.core.monitoring.health import DEFAULT_THRESHOLDS, Alert, Thresholds, alerts, stats_of, wait_alerts
+from callboard.core.monitoring.stalls import STALL_S
 from callboard.core.monitoring.store_health import read_health
 from callboard.core.monitoring.waits import longest_wait_s, without_sleepers
 from callboard.core.scheduling.opening_hours import excused_of, openings
@@ -26,10 +28,10 @@ _STOP_TIMEOUT_S: Final = 10.0
 
 
 class HealthChecker:
-    """A background thread that checks queues for failed jobs, backlog, jobs in processing and unroutable jobs.
+    """A background thread that checks queues for stalls, failed jobs, backlog, jobs in processing and unroutable jobs.
 
-    A queue that stays over a threshold alerts at every check. An unreachable store is logged (logger
-    `callboard.healthcheck`) and tried again at the next check. A `with` block starts and stops the checker.
+    A queue that stays over a threshold alerts at every check. So does a store that does not answer, which is also
+    logged (logger `callboard.healthcheck`). A `with` block starts and stops the checker.
 
     Args:
         queues: One `Queue`, several with distinct names, or a dict of names to queues.
@@ -91,6 +93,7 @@ class HealthChecker:
         stores: list[object] = []
         for name, queue in self._queues.items():
             try:
+                found += [(name, alert) for alert in _stalls(queue)]
                 found += [(name, alert) for alert in (*_alerts(queue, self._thresholds), *_unknown(queue))]
                 if self._thresholds.wait_s is not None:
                     waited_s = longest_wait_s(queue.store, queue.only)
@@ -103,6 +106,7 @@ class HealthChecker:
                     ]
             except QueueError as error:
                 _LOG.warning("queue %s can't be checked: %s", name, error)
+                found.append((name, Alert("unavailable", 0, 0, "critical", error.message)))
         for name, alert in found:
             try:
                 self._on_alert(name, alert)
@@ -139,6 +143,11 @@ def _alerts(queue: Queue, thresholds: Thresholds) -> tuple[Alert, ...]:
     if all(alert.kind != "backlog" for alert in found) or not any(one.delayed for one in counts):
         return found
     return alerts(stats_of(without_sleepers(store, counts, thresholds.pending or 0)), thresholds)
+
+
+def _stalls(queue: Queue) -> list[Alert]:
+    stalls = read_stalls(queue.store, queue.only)
+    return [Alert("stalled", one.seconds, round(STALL_S), "critical", str(one)) for one in stalls]
 
 
 def _unknown(queue: Queue) -> list[Alert]:

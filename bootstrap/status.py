@@ -13,13 +13,14 @@ from callboard.core.leader.unroutable import missing, serves, takes
 from callboard.core.monitoring.attention import Stuck, held_up, stuck
 from callboard.core.monitoring.health import judge, stats_of, unserved
 from callboard.core.monitoring.overview import BEHIND_MS, Situation, Total, is_failing, summary
+from callboard.core.monitoring.stall_reads import read_activity
+from callboard.core.monitoring.stalls import Stall, is_overdue
 from callboard.core.monitoring.store_health import StoreWarning, read_health
 from callboard.core.monitoring.waiting import Stopped, Waits, earliest
 from callboard.core.monitoring.waits import read_unstarted
 from callboard.core.ports.operators import WAITING_MAX
 from callboard.core.records import WaitingCount
 from callboard.core.scheduling.opening_hours import Opening, excused_of
-from callboard.core.text.printable import elapsed
 from callboard.reads.approvals import count_approvals
 from callboard.reads.backlogs import Backlog, read_backlogs, recent_history
 from callboard.reads.sleepers import count_sleepers
@@ -143,6 +144,8 @@ class QueueView:
         stopped: Keys that its jobs wait for and that admit no jobs.
         grows: The backlog's recent growth in jobs per minute. 0 if it did not grow, or if unknown.
         idle_slots: Those of `slots` that run no job, on nodes that are not draining.
+        stalled: Its due jobs do not start, though they may; see `Status.stalls`.
+        blocked: None of its jobs starts until an operator acts, as in a paused queue with jobs.
     """
 
     queue: str
@@ -165,6 +168,8 @@ class QueueView:
     stopped: tuple[Stopped, ...] = ()
     grows: int = 0
     idle_slots: int = 0
+    stalled: bool = False
+    blocked: bool = False
 
     @property
     def closed(self) -> bool:
@@ -233,9 +238,8 @@ class Status:
         store: The store's address, without its password.
         leader: The leader's name, or None between two terms.
         epoch: The store's number for the leader's term. It only grows.
-        health: "healthy", "warning" or "critical", by the number of failed jobs. Also "warning" if no live node can run
-            some jobs, jobs wait behind an isolated job, live nodes have no leader, opening hours can't be read, or
-            a node has held a job for a minute without starting it while slots are idle.
+        health: "healthy", "warning" or "critical", by the number of failed jobs. "critical" if a queue is stalled.
+            "warning" if no live node can run some jobs, live nodes have no leader, or opening hours can't be read.
         slots: The total slots of all live nodes.
         paused: The names of paused queues.
         jobs: Job counts of all queues together.
@@ -253,6 +257,8 @@ class Status:
             and `needs_attention`, which makes the health at least "warning".
         outliers: The pools that get only trial jobs, each with `node`, `pool`, `ejected` and `reason`. An ejected one
             makes the health at least "warning".
+        stalls: The queues whose due jobs have not started for 30 seconds, though they may and slots are idle. Each has
+            `queue`, `seconds` and `cause`.
     """
 
     store: str
@@ -274,6 +280,7 @@ class Status:
     approvals: Total = field(default_factory=Total)
     outliers: tuple[Outlier, ...] = ()
     unready: tuple[UnreadyPool, ...] = ()
+    stalls: tuple[Stall, ...] = ()
 
     def to_dict(self) -> dict[str, Any]:
         """Return the status as plain data, for JSON."""
@@ -292,6 +299,7 @@ def status_of(  # noqa: PLR0913 - one for each read
     *,
     hours: Mapping[str, Opening] | None = None,
     leaderless: bool = False,
+    stalls: Sequence[Stall] = (),
 ) -> Status:
     """Combine the store's data with the nodes' replies (`replies`, by boot id).
 
@@ -319,10 +327,10 @@ def status_of(  # noqa: PLR0913 - one for each read
             stats,
             stuck=bool(unserved_jobs)
             or any(not row.nodes for row in unknown)
-            or _held_up([one for one in counts if one.queue not in excused], nodes)
             or any(one.needs_attention for one in unready)
             or (bool(nodes) and (leader is None or leaderless))
             or any(one.unreadable for one in hours.values()),
+            stalled=bool(stalls),
         ),
         slots=sum(node.slots for node in nodes),
         paused=tuple(sorted(count.queue for count in counts if count.paused)),
@@ -341,6 +349,7 @@ def status_of(  # noqa: PLR0913 - one for each read
         unserved=unserved_jobs,
         unknown=unknown,
         unready=unready,
+        stalls=tuple(stalls),
     )
 
 
@@ -353,15 +362,6 @@ def _unready(replies: Mapping[str, NodeStatus], counts: Sequence[QueueCounts]) -
                 is_missed = not readiness.ready and any(share.queue in waiting for share in pool.queues)
                 found.append(UnreadyPool(status.node, pool.name, readiness, bool(readiness.error) or is_missed))
     return tuple(found)
-
-
-def _held_up(counts: Sequence[QueueCounts], nodes: Sequence[NodeView]) -> bool:
-    """Return True if ready jobs wait because every node that serves their queue is isolating a job."""
-    is_isolated: dict[str, bool] = {}
-    for node in nodes:
-        for queue in {queue for pool in node.pools for queue in pool.queues}:
-            is_isolated[queue] = is_isolated.get(queue, True) and node.isolating
-    return any(count.ready and not count.paused and is_isolated.get(count.queue, False) for count in counts)
 
 
 def _prefetched(rows: Sequence[JobRecord], replies: Mapping[str, NodeStatus]) -> dict[str, str]:
@@ -460,14 +460,16 @@ def with_backlogs(
 
     def with_backlog(queue: QueueView) -> QueueView:
         one = backlogs.get(queue.queue) or Backlog(Waits())
+        is_stalled = any(stall.queue == queue.queue for stall in status.stalls)
         return replace(
             queue,
             waits=one.waits,
             stopped=one.stopped,
             grows=one.grows,
-            empty_in_s=one.empty_in_s,
+            empty_in_s=None if is_stalled else one.empty_in_s,
             waiting=max(queue.waiting, one.waits.step.jobs),
             in_line=max(queue.in_line, one.waits.unadmitted),
+            stalled=is_stalled,
             ordered={order.node: order.slots for order in desired if order.queue == queue.queue},
         )
 
@@ -475,8 +477,9 @@ def with_backlogs(
     at_least = sum(one.timed for one in queues) >= WAITING_MAX
     sleeping = count_sleepers(store, at_least=at_least) if any(one.delayed for one in queues) else 0
     status = replace(status, queues=queues, approvals=count_approvals(store), sleeping=Total(sleeping, at_least))
-    if status.health == "healthy" and stuck_on_nodes(status, now_ms):
-        status = replace(status, health="warning")
+    status = _with_blocked(status, store, running, now_ms)
+    blocked = blocked_queues(status)
+    others = [one for one in stuck_of(status) if one.kind != "step" and one.queue not in blocked]
     return replace(
         status,
         summary=summary(
@@ -487,7 +490,7 @@ def with_backlogs(
                 sum(one.waits.jobs for one in status.queues),
                 status.jobs.failed_jobs,
                 history is not None and is_failing(history),
-                sorted(blocked_queues(status)),
+                sorted(blocked),
                 [one.queue for one in queues_behind(status, now_ms)],
                 status.approvals,
                 long_waits=long_step_since_ms(status, now_ms) is not None,
@@ -495,9 +498,24 @@ def with_backlogs(
                 unready=len({one.node for one in status.unready if one.needs_attention}),
                 ejected=len({one.node for one in status.outliers if one.ejected}),
                 refused=sum(one.value for one in status.warnings if one.kind == "refused"),
+                stalled=[one.queue for one in status.stalls],
+                stuck=Total(sum(one.jobs or 1 for one in others), at_least=not all(one.jobs for one in others)),
             )
         ),
     )
+
+
+def _with_blocked(status: Status, store: JobStore, running: Sequence[JobRecord], now_ms: int) -> Status:
+    """Mark the queues in which no job starts. A stopped key blocks a queue only while no other job goes through it."""
+    problems = [one for one in stuck_of(status) if one.kind != "step" and not one.name]
+    blocked = {one.queue for one in problems if not one.about}
+    quiet = {one.queue for one in status.queues if not (one.ready or one.assigned or one.running)}
+    if by_key := {one.queue for one in problems if one.about} & quiet:
+        active_ms = read_activity(store, running)
+        blocked |= {queue for queue in by_key if is_overdue(active_ms.get(queue, 0), now_ms)}
+    if not blocked:
+        return status
+    return replace(status, queues=tuple(replace(one, blocked=one.queue in blocked) for one in status.queues))
 
 
 def stuck_of(status: Status) -> list[Stuck]:
@@ -514,33 +532,22 @@ def stuck_of(status: Status) -> list[Stuck]:
 
 
 def blocked_queues(status: Status) -> dict[str, Stuck]:
-    """Return the reason each blocked queue needs an operator. A failed workflow step does not block its queue."""
-    return {one.queue: one for one in reversed(stuck_of(status)) if one.kind != "step"}
+    """Return the reason for which each blocked queue needs an operator."""
+    blocked = {one.queue for one in status.queues if one.blocked}
+    reasons = (one for one in reversed(stuck_of(status)) if one.kind != "step" and not one.name)
+    return {one.queue: one for one in reasons if one.queue in blocked}
 
 
 def queues_behind(status: Status, now_ms: int) -> list[QueueView]:
-    """Return the queues whose jobs wait too long, without those that are blocked or closed."""
-    blocked = blocked_queues(status)
+    """Return the queues whose jobs wait too long, unless they are stalled or closed, or wait for an operator."""
     return [
         one
         for one in status.queues
         if one.waits.due
-        and one.queue not in blocked
+        and not (one.blocked or one.stalled)
+        and all(key.until_ms is not None for key in one.stopped)
         and not (one.hours and one.hours.excused)
         and (one.stopped or now_ms - (one.waits.due_since_ms or now_ms) > BEHIND_MS)
-    ]
-
-
-def stuck_on_nodes(status: Status, now_ms: int) -> list[str]:
-    """Describe each queue with a job that a node has long held without starting it, though slots are idle."""
-    return [
-        f"a job of queue {one.queue} has waited on a node for {elapsed(now_ms - since_ms)} while slots are idle; "
-        "`callboard events` may say why, and stopping that node hands it back"
-        for one in status.queues
-        if one.idle_slots
-        and not (one.paused or one.closed)
-        and (since_ms := one.waits.assigned_ms) is not None
-        and now_ms - since_ms > BEHIND_MS
     ]
 
 

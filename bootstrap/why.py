@@ -22,9 +22,10 @@ from callboard.core.limits.stored_admission import job_with_turn
 from callboard.core.limits.wait_reason import WaitingJob, describe_turn
 from callboard.core.monitoring.competing_backlogs import competing_backlogs
 from callboard.core.monitoring.family import ChildView, describe_progress
+from callboard.core.monitoring.job_waits import waiting_since_ms
 from callboard.core.monitoring.runnable import read_sample
 from callboard.core.monitoring.waits import key_waits, read_keys
-from callboard.core.monitoring.why import WaitContext, why
+from callboard.core.monitoring.why import WaitContext, describe_stall, why
 from callboard.core.records import JobState, UnroutableJobs
 from callboard.core.scheduling.opening_hours import openings
 from callboard.core.storage.ids import CHILD, FLOW_NAME, flow_of
@@ -83,6 +84,7 @@ def reason_of(
         follows=_prefetched_key(store, row),
         remedy=remedy_of(store, failed_flow or row),
         hints=hints,
+        stall=None if waiting_since_ms(row, now_ms) is None else client._stall_of(row.queue),  # noqa: SLF001 - not public
     )
     reason = why(row, context)
     if names_backlogs:
@@ -96,7 +98,7 @@ def reason_of(
     if reason.code == "no_leader" and context.sessions:
         with suppress(QueueError):  # the cluster backend is unavailable: the nodes report that
             if trouble := client.trouble():
-                return reason._replace(sentence=trouble)
+                return reason._replace(sentence=trouble + describe_stall(context))
         return why(row, replace(context, stepped_down=_last_step_down(client)))
     return reason
 

@@ -62,10 +62,15 @@ def names_of(snapshot: Snapshot) -> list[str]:
     return [queue.queue for queue in snapshot.status.queues]
 
 
-def screen(snapshot: Snapshot, place: Place, message: str) -> Text:
-    """Render the whole screen. `message` is the last command's outcome, or a question."""
+def screen(snapshot: Snapshot, place: Place, message: str, outage: str = "") -> Text:
+    """Render the whole screen. `message` is the last command's outcome, or a question.
+
+    `outage` is the error of the last read, if that failed.
+    """
     first = printable(snapshot.status.summary)
     second = printable(under(snapshot.status) + details(snapshot, lambda minutes: _at(snapshot, minutes)))
+    if outage:
+        first, second = f"The store does not answer. These figures are from {_at(snapshot, 0)}.", printable(outage)
     head: Text = [
         ("class:head", f"{fitted(first, place.columns)}\n"),
         ("class:dim", f"{fitted(second, place.columns)}\n"),
@@ -83,7 +88,8 @@ def screen(snapshot: Snapshot, place: Place, message: str) -> Text:
 def _problems(snapshot: Snapshot, room: int) -> list[str]:
     """Return the problems that need attention. If not all fit, the last line counts the rest."""
     stuck = stuck_of(snapshot.status)
-    urgent = [f"{group.number} {group.cause.name} failed: {group.cause.kind}" for group in snapshot.failed.urgent]
+    urgent = [str(one) for one in snapshot.status.stalls]
+    urgent += [f"{group.number} {group.cause.name} failed: {group.cause.kind}" for group in snapshot.failed.urgent]
     total = len(urgent) + len(stuck)
     most = max(0, room - (total > room))
     problems = [*urgent, *(f"{one.what}: {one.text}" for one in most_telling(stuck, max(0, most - len(urgent))))][:most]
@@ -119,7 +125,9 @@ def _row(snapshot: Snapshot, queue: QueueView, held: Stuck | None, place: Place)
         printable(forecast),
         place.columns,
     )
-    return ("class:chosen" if queue.queue == place.chosen else "class:want" if held else ""), f"{text}\n"
+    return (
+        "class:chosen" if queue.queue == place.chosen else "class:want" if held or queue.stalled else ""
+    ), f"{text}\n"
 
 
 def _line(name: str, ready: str, wait: str, running: str, rate: str, chart: str, forecast: str, columns: int) -> str:
@@ -160,7 +168,7 @@ class Top:
         self._kept = Kept()
         self._snapshot: Snapshot  # `run` reads it before the screen starts
         self._chosen = ""
-        self._message = ""
+        self._message = self._outage = ""
         self._on_confirm: Callable[[], None] | None = None
         self._wake = threading.Event()
         self._is_closed = False
@@ -187,19 +195,20 @@ class Top:
             try:
                 self._poll()
             except QueueError as error:  # keep the last figures until the store is back
-                self._message = error.message
+                self._outage = error.message
             with suppress(RuntimeError):  # no event loop while the screen starts or exits
                 self._app.invalidate()
 
     def _poll(self) -> None:
         self._snapshot = read_snapshot(self._client, self._kept)
+        self._outage = ""
         names = names_of(self._snapshot)
         if self._chosen not in names:
             self._chosen = names[0] if names else ""
 
     def _draw(self) -> StyleAndTextTuples:
         size = self._app.output.get_size()
-        return [*screen(self._snapshot, Place(size.columns, size.rows, self._chosen), self._message)]
+        return [*screen(self._snapshot, Place(size.columns, size.rows, self._chosen), self._message, self._outage)]
 
     def _keys(self) -> KeyBindings:
         keys = KeyBindings()

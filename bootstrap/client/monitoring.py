@@ -14,6 +14,7 @@ from callboard.config.addresses import mask_url, place_option
 from callboard.control import event_stream, store_requests
 from callboard.control.broadcast_client import RemoteEvents
 from callboard.control.socket_client import SocketClient
+from callboard.control.stalls import read_stalls
 from callboard.core.checks import lookup_id
 from callboard.core.cluster import foreign_leader
 from callboard.core.cluster.node_status import StoredStatus, read_statuses
@@ -35,6 +36,7 @@ if TYPE_CHECKING:
 
     from callboard.control.discovery import Discovery
     from callboard.core.monitoring.minutes import History
+    from callboard.core.monitoring.stalls import Stall
     from callboard.core.records import SessionView
 
 
@@ -62,6 +64,7 @@ class ClientMonitoring(ClientNodes):
             if isinstance(answer, NodeStatus) and answer.boot_id == boot_id
         }
         leaderless = not (answers or stored) and self._is_leaderless()
+        registered = sessions  # nodes are also silent if the store takes no writes
         sessions = _unresponsive(sessions) if leaderless else sessions
         counts, unroutable = store.job_counts(), with_needs(store, store.unroutable_jobs(), sessions)
         fence = store.fence()
@@ -78,11 +81,16 @@ class ClientMonitoring(ClientNodes):
             count_waiting(store, counts),
             hours=opening_hours.openings(store),
             leaderless=leaderless,
+            stalls=read_stalls(store, keys=self._keys, sessions=registered, counts=counts, running=running),
         )
         if found.nodes and found.leader is None:
             with suppress(QueueError):  # the cluster backend is unavailable, which the nodes report
                 found = replace(found, trouble=self.trouble())
         return with_backlogs(with_warnings(found, store), store, counts, history, running)
+
+    def _stall_of(self, queue: str) -> Stall | None:
+        """Return a queue's stall, if it is stalled."""
+        return next(iter(read_stalls(self.store, [queue], keys=self._keys)), None)
 
     def living(self) -> tuple[SessionView, ...]:
         """Return the sessions of live nodes. If none answers and none leads, only those with a local process count."""

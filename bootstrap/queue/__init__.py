@@ -148,17 +148,25 @@ class Queue(QueueMessages, QueueControl, QueueResults, QueueViews):
     def health(self, thresholds: Thresholds | None = None) -> QueueHealth:
         """Return the health (`healthy`, `warning` or `critical`), with the statistics that it is based on.
 
+        It is `critical` if a queue is stalled. Making sure of that takes two seconds.
+
         Args:
             thresholds: The job counts and the wait to judge by. Defaults to `Thresholds()`.
+
+        Raises:
+            StoreUnavailable: The store does not answer.
         """
-        from callboard.core.monitoring.store_health import read_health  # noqa: PLC0415 - producers don't need it
+        from callboard.control.stalls import read_stalls  # noqa: PLC0415 - producers don't need it
+        from callboard.core.monitoring.store_health import read_health  # noqa: PLC0415 - likewise
         from callboard.core.monitoring.waits import longest_wait_s  # noqa: PLC0415 - likewise
 
         thresholds = thresholds or DEFAULT_THRESHOLDS
         stats, warnings = self.stats(), tuple(read_health(self.store).warnings())
         waited_s = longest_wait_s(self.store, self.only) if stats.pending_jobs or stats.processing_jobs else 0.0
-        status = judge(stats, thresholds, stuck=bool(warnings or wait_alerts(waited_s, thresholds)))
-        return QueueHealth(status, stats, warnings, waited_s)
+        stalls = read_stalls(self.store, self.only)
+        is_stuck = bool(warnings or wait_alerts(waited_s, thresholds))
+        status = judge(stats, thresholds, stuck=is_stuck, stalled=bool(stalls))
+        return QueueHealth(status, stats, warnings, waited_s, stalls)
 
     def close(self) -> None:
         """Close the store's connections, also for other queues on it; `connect` makes new ones."""

@@ -49,7 +49,7 @@ def read_backlogs(
     now_ms = store.store_now_ms()
     found = with_unstarted(read_waits(store, counts, now_ms, counted), counts, unstarted, now_ms)
     found = adjust_waits(store, found, counts, hours)
-    paces = _paces(store, [queue for queue, waits in found.items() if waits.due], now_ms, history)
+    paces = _paces(store, {queue: waits.in_store for queue, waits in found.items() if waits.due}, now_ms, history)
     stopped = _stopped(store, {key for waits in found.values() for key in waits.keys})
     backlogs: dict[str, Backlog] = {}
     for one in counts:
@@ -86,17 +86,20 @@ def backlogs_s(
     waiting = {one.queue: one.ready for one in counts if one.ready and not one.paused}
     return {
         queue: minutes * 60
-        for queue, rates in _paces(store, waiting, now_ms, history).items()
+        for queue, rates in _paces(store, dict.fromkeys(waiting), now_ms, history).items()
         if (minutes := minutes_left(waiting[queue], rates)) is not None
     }
 
 
-def _paces(store: JobStore, queues: Collection[str], now_ms: int, history: History | None) -> dict[str, Pace | None]:
+def _paces(
+    store: JobStore, queues: Mapping[str, int | None], now_ms: int, history: History | None
+) -> dict[str, Pace | None]:
+    """Return the rates of the queues, which are given with their present backlogs where those are known."""
     if not queues:
         return {}
     history = history or recent_history(store, now_ms)
     lines = {queue: history.queue(queue) for queue in queues}
-    return {queue: pace(line.ended, line.waiting) for queue, line in lines.items()}
+    return {queue: pace(line.ended, line.waiting, queues[queue]) for queue, line in lines.items()}
 
 
 def recent_history(store: JobStore, now_ms: int) -> History:

@@ -10,6 +10,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Histo
 from prometheus_client.exposition import choose_encoder
 from prometheus_client.registry import Collector
 
+from callboard.control.stalls import read_stalls
 from callboard.core.execution.meter import BUCKETS_S, OUTCOMES, SERIES_MAX, Histogram
 from callboard.core.leader.stored_outliers import read_outliers
 from callboard.core.monitoring.store_health import StoreHealth, WarningKind, read_health
@@ -24,9 +25,11 @@ if TYPE_CHECKING:
     from prometheus_client.metrics_core import Metric
 
     from callboard.actors.framework.base import Parts
+    from callboard.core.cluster.envelope import ClusterKeys
     from callboard.core.definitions.job_spec import JobSpec
+    from callboard.core.monitoring.stalls import Stall
     from callboard.core.ports import JobStore
-    from callboard.status import NodeView
+    from callboard.status import Status
 
 TIMED_AHEAD_MAX: Final = 100
 """The maximum job types whose duration series exist before their first run. Each has nineteen series."""
@@ -64,15 +67,15 @@ def of_node(parts: Parts, specs: Sequence[JobSpec], up_s: float) -> Iterator[Met
     yield _leads(bool(parts.epoch[0]))
 
 
-def in_leaders_place(store: JobStore, nodes: Sequence[NodeView]) -> Iterator[Metric]:
+def in_leaders_place(store: JobStore, status: Status) -> Iterator[Metric]:
     """Yield the cluster's metrics from outside a node.
 
     Nothing is yielded while the leader is scraped, since sums would count them twice.
     """
-    leader = next((node for node in nodes if node.leader), None)
+    leader = next((node for node in status.nodes if node.leader), None)
     if leader is None or not leader.scraped:
         yield _leads(leader is not None)
-        yield from of_cluster(store)
+        yield from of_cluster(store, stalls=status.stalls)
 
 
 def _leads(leads: bool) -> Metric:  # noqa: FBT001 - the metric's value
@@ -122,8 +125,23 @@ def _histogram(
     return family
 
 
-def of_cluster(store: JobStore) -> Iterator[Metric]:
-    """Yield queue and node metrics from the store. A served queue appears before its first job."""
+def of_stalls(stalls: Iterable[Stall], queues: Iterable[str] = ()) -> Metric:
+    """Return the metric of stalled queues, which is 0 for the other `queues`."""
+    stalled = GaugeMetricFamily(
+        "callboard_queue_stalled", "1 while due jobs do not start, though they may and slots are idle", labels=["queue"]
+    )
+    for queue, value in (dict.fromkeys(queues, 0) | {one.queue: 1 for one in stalls}).items():
+        stalled.add_metric([queue], value)
+    return stalled
+
+
+def of_cluster(
+    store: JobStore, keys: ClusterKeys | None = None, stalls: Sequence[Stall] | None = None
+) -> Iterator[Metric]:
+    """Yield queue and node metrics from the store. A served queue appears before its first job.
+
+    `stalls` are read, with the nodes' `keys`, unless the caller has them.
+    """
     counts, sessions, now_ms = store.job_counts(), store.sessions(), store.store_now_ms()
     hours = openings(store)
     by_queue: dict[str, int] = {}
@@ -148,7 +166,9 @@ def of_cluster(store: JobStore) -> Iterator[Metric]:
         paused.add_metric([queue], one.paused)
         closed.add_metric([queue], queue in hours and hours[queue].closed)
         slots.add_metric([queue], by_queue.get(queue, 0))
-    yield from (jobs, paused, closed, slots)
+    if stalls is None:
+        stalls = read_stalls(store, keys=keys, sessions=sessions, counts=counts)
+    yield from (jobs, paused, closed, slots, of_stalls(stalls, queues))
     yield from _of_waits({queue: found.get(queue, Waits()) for queue in queues}, now_ms)
     yield GaugeMetricFamily("callboard_nodes", "Live nodes", value=len(sessions))
     ejected = GaugeMetricFamily(

@@ -5,12 +5,15 @@ They expose job counts and names, never payloads.
 
 from __future__ import annotations
 
+from contextlib import suppress
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Final
 
 import pykka
 
 from callboard.actors.framework.base import SUPERVISOR
+from callboard.control.stalls import read_stalls
+from callboard.core.errors import QueueError
 from callboard.core.execution.readiness import Readiness
 from callboard.core.messages import Hello
 from callboard.runtime.listener import Answer, Listener, text_response
@@ -91,11 +94,20 @@ class Monitor(Listener):
         return ClusterMetrics(self._stored.get(), of_node(self._parts, self._specs(), now_s - self._begun_s))
 
     def _read_store(self) -> list[Metric]:
-        """Read the cluster's metrics on the leader only, so that sums over nodes count them once."""
-        from callboard.runtime.metrics import of_cluster  # noqa: PLC0415 - an extra
+        """Read the cluster's metrics on the leader only, so that sums over nodes count them once.
 
-        self._parts.store.store_now_ms()  # every node reports whether the store answers
-        return list(of_cluster(self._parts.store)) if self._parts.epoch[0] else []
+        Without a leader every node reports stalls, or none would when it matters most.
+        """
+        from callboard.runtime.metrics import of_cluster, of_stalls  # noqa: PLC0415 - an extra
+
+        parts = self._parts
+        if parts.epoch[0]:
+            return list(of_cluster(parts.store, parts.keys))
+        owner = parts.store.fence().owner  # every node reports whether the store answers
+        with suppress(QueueError):  # without its cluster backend, no node leads
+            if (term := parts.cluster.leader()) is not None and term.owner == owner != parts.info.boot_id:
+                return []
+        return [of_stalls(read_stalls(parts.store, keys=parts.keys))]
 
     def has_leader(self) -> bool:
         """Return whether this or another node leads."""

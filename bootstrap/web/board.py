@@ -9,7 +9,7 @@ from markupsafe import Markup
 from callboard.core.monitoring.attention import most_telling
 from callboard.core.monitoring.waiting import earliest
 from callboard.core.text.printable import count
-from callboard.status import blocked_queues, stuck_of, stuck_on_nodes
+from callboard.status import blocked_queues, stuck_of
 from callboard.web import charts
 from callboard.web.access import Role
 from callboard.web.activity import activity
@@ -81,7 +81,6 @@ def page(context: PageContext) -> dict[str, Any]:
     return {
         "under": under(snapshot.status) + details(snapshot, lambda minutes: empty_at(context, minutes)),
         "asleep": f"state:{'waiting' if 2 * keyed > snapshot.status.sleeping.number else 'delayed'}",
-        "on_nodes": stuck_on_nodes(snapshot.status, snapshot.now_ms)[:WANTS_MAX],
         "rows": rows,
         "wants": [*_urgent(context), *_stuck_items(context)],
         "more": len(snapshot.status.queues) - len(queues),
@@ -166,7 +165,7 @@ def _row(context: PageContext, queue: QueueView, reason: Stuck | None) -> QueueR
         charts.bars(line.completed, line.failed, f"{queue.queue}: completed by the minute, failed below"),
         text or _next_text(context, queue, due, fires),
         charts.track(SOON_MINUTES, minutes, [*due, *(at for at, _ in fires)]),
-        "held" if reason or queue.stopped else "grows" if queue.grows and not queue.closed else "",
+        "held" if reason or queue.stalled or queue.stopped else "grows" if queue.grows and not queue.closed else "",
         context.to.queue(queue.queue),
         idle=not queue.running,
     )

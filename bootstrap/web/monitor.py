@@ -43,7 +43,7 @@ class ClusterMonitor(Listener):
     def _read_store(self) -> list[Metric]:
         from callboard.runtime.metrics import in_leaders_place  # noqa: PLC0415 - an extra
 
-        return list(in_leaders_place(self._client.store, self._client.status().nodes))
+        return list(in_leaders_place(self._client.store, self._client.status()))
 
     def has_leader(self) -> bool:
         """Return whether the last leader is alive."""

@@ -63,7 +63,7 @@ def listed(context: PageContext) -> dict[str, Any]:
     """Return the list's template variables. `q` filters by name, and `stuck` by need for attention."""
     typed, only_stuck = context.query.get("q", "").strip()[:_TYPED_MAX], bool(context.query.get("stuck"))
     queues, reasons = context.now.status.queues, blocked_queues(context.now.status)
-    stuck = {one.queue for one in stuck_of(context.now.status)}
+    stuck = {one.queue for one in (*stuck_of(context.now.status), *context.now.status.stalls)}
     found = [one for one in queues if typed.lower() in one.queue.lower() and (one.queue in stuck or not only_stuck)]
     found.sort(key=lambda one: one.queue.lower() != typed.lower())
     which = (f" with “{typed}” in the name" if typed else "") + (" needing attention" if only_stuck else "")
@@ -86,7 +86,7 @@ def _row(context: PageContext, queue: QueueView, reason: Stuck | None) -> ListRo
         queue.busy if queue.slots else "",
         f"{queue.failed:,}" if queue.failed else "",
         text or ("paused" if queue.paused else "; ".join(queue.apart)),
-        held=reason is not None,
+        held=reason is not None or queue.stalled,
     )
 
 
@@ -199,6 +199,8 @@ def _actions(context: PageContext, queue: QueueView) -> list[Ask]:
 def _sentence(context: PageContext, queue: QueueView, reason: Stuck | None, minutes: float | None) -> str:
     if reason:
         return f"{reason.what}; {reason.text}."
+    if stall := next((one for one in context.now.status.stalls if one.queue == queue.queue), None):
+        return f"{str(stall).removeprefix('queue ')}."
     if queue.paused:
         return f"{queue.queue} is paused, and nothing waits in it."
     due = queue.waits.due

@@ -29,13 +29,13 @@ _RATE_MINUTES: Final = 5
 
 def pace_of(snapshot: Snapshot, queue: str) -> Pace | None:
     """Return a queue's arrival and completion rates."""
-    line = snapshot.history.queue(queue)
-    return pace(line.ended, line.waiting)
+    line, view = snapshot.history.queue(queue), snapshot.queue(queue)
+    return pace(line.ended, line.waiting, None if view is None else view.waits.in_store)
 
 
 def empties(snapshot: Snapshot, queue: QueueView, factor: float = 1.0) -> float | None:
     """Estimate the minutes until a queue is empty with `factor` times its slots. Return None if unknown."""
-    if queue.paused or queue.closed or queue.stopped:
+    if queue.paused or queue.closed or queue.stopped or queue.stalled:
         return None
     return minutes_left(queue.waits.due, pace_of(snapshot, queue.queue), factor)
 
@@ -75,7 +75,9 @@ def outlook(snapshot: Snapshot, queue: QueueView, reason: Stuck | None, at: Call
             "paused": "paused",
             "stopped": f"{reason.about} is stopped",
             "limit": f"{reason.about} lets none run",
-        }.get(reason.kind) or (f"no node knows {reason.name}" if reason.name else "no node serves it")
+        }.get(reason.kind, "no node serves it")
+    if queue.stalled:
+        return "stalled"
     minutes = empties(snapshot, queue)
     return describe_stop(snapshot, queue, at) or (
         f"grows by {queue.grows:,} a minute"

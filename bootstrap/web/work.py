@@ -333,7 +333,7 @@ def _next(context: PageContext, view: KeyView, keys: Keys) -> tuple[str, str]:
 
 
 def _forecast(context: PageContext, view: KeyView, now_ms: int) -> tuple[str, str]:
-    rates = key_pace(view.name, period_of(context, HOUR).steps)
+    rates = key_pace(view.name, period_of(context, HOUR).steps, view.waiting)
     if (left := minutes_left(view.waiting, rates)) is not None:
         return f"empty at {context.times.day(now_ms + round(left * 60_000), now_ms)}", "same"
     if more := growth(rates):

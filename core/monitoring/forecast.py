@@ -39,16 +39,17 @@ class _Minute(NamedTuple):
         return not self.ended and self.before > 0 and self.after > 0
 
 
-def pace(ended: Sequence[int], waiting: Sequence[int | None]) -> Pace | None:
+def pace(ended: Sequence[int], waiting: Sequence[int | None], now: int | None = None) -> Pace | None:
     """Estimate a queue's throughput and arrival rate. After a standstill, only the time since counts.
 
     Args:
         ended: The executions that ended in each minute, with any outcome, oldest first.
         waiting: The backlog at the end of each minute; None if it was not sampled.
+        now: The backlog at this moment, if it is known.
 
     Returns:
         The rates, or None if no minute has a backlog sample at both its start and its end, or if a
-        backlog has not yet risen often enough to tell growth from one burst.
+        backlog has not risen lately, or not yet often enough to tell growth from one burst.
     """
     last = range(max(1, len(ended) - RECENT_MINUTES), len(ended))
     known = [
@@ -64,9 +65,15 @@ def pace(ended: Sequence[int], waiting: Sequence[int | None]) -> Pace | None:
     rose, fell = all(one.after > one.before for one in late), all(one.after < one.before for one in late)
     turned = (rose and usual.came <= usual.ended) or (fell and usual.came >= usual.ended)
     rates = _pace(late) if turned else usual
-    if rates.came > rates.ended and rises < _TREND_MINUTES:
+    if rates.came > rates.ended and (rises < _TREND_MINUTES or not _has_grown(known[-1], now)):
         return _pace(known[-1:]) if known[-1].after < known[-1].before else None
     return rates
+
+
+def _has_grown(last: _Minute, now: int | None) -> bool:
+    """Return whether a backlog is above its size at the start of the last full minute, and has not fallen since."""
+    now = last.after if now is None else now
+    return now > last.before and now >= last.after
 
 
 def _since_standstill(minutes: list[_Minute]) -> list[_Minute]:
@@ -111,9 +118,10 @@ def ends_ms(started_ms: int, now_ms: int, fraction: float | None) -> int | None:
     return round(started_ms + (now_ms - started_ms) / fraction)
 
 
-def key_pace(name: str, minutes: Sequence[Rollup]) -> Pace | None:
-    """Return the rates of a key or prefix, or None if unknown."""
+def key_pace(name: str, minutes: Sequence[Rollup], now: int | None = None) -> Pace | None:
+    """Return the rates of a key or prefix, or None if unknown. `now` is its present backlog."""
     if not any(name in one.keys for one in minutes):
         return None
     uses = [one.keys.get(name, KeyUse()) if one.keys else None for one in minutes]
-    return pace([use.began if use else 0 for use in uses], [None if use is None else use.waiting for use in uses])
+    waiting = [None if use is None else use.waiting for use in uses]
+    return pace([use.began if use else 0 for use in uses], waiting, now)

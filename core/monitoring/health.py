@@ -10,6 +10,7 @@ from callboard.core.errors import InvalidArgument
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping
 
+    from callboard.core.monitoring.stalls import Stall
     from callboard.core.monitoring.store_health import StoreWarning
     from callboard.core.records import QueueCounts, WaitingCount
 
@@ -40,17 +41,20 @@ class QueueHealth:
     """A queue's health, and the counts on which it is based.
 
     Attributes:
-        status: "healthy", "warning" or "critical". It depends on the number of failed jobs, and on waits only if
-            `Thresholds.wait_s` is set.
+        status: "healthy", "warning" or "critical". It depends on stalls and on the number of failed jobs, and on
+            other waits only if `Thresholds.wait_s` is set.
         stats: The queue's job counts.
         warnings: Problems of the store, each with `kind` and `text`. They make the status at least "warning".
         longest_wait_s: How long the oldest due job has waited to start: for a slot, for a limit, or on a node.
+        stalls: The queues whose due jobs have not started for 30 seconds, though they may and slots are idle. Each has
+            `queue`, `seconds` and `cause`. They make the status "critical".
     """
 
     status: Status
     stats: QueueStats
     warnings: tuple[StoreWarning, ...] = ()
     longest_wait_s: float = field(default=0.0, compare=False)
+    stalls: tuple[Stall, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,12 +95,13 @@ class Alert:
     """A threshold that a queue exceeds.
 
     Attributes:
-        kind: "failed", "backlog", "processing", "waiting" for a long wait, or "unknown" for jobs that no live node
-            defines or can decrypt. For its store: "snapshot", "pruning", "connections", "memory" or "refused".
-        count: The number of jobs, the seconds of the longest wait, or the store's measured value.
+        kind: "stalled", "failed", "backlog", "processing", "waiting" for a long wait, or "unknown" for jobs that no
+            live node defines or can decrypt. For its store: "unavailable" if it does not answer, "snapshot",
+            "pruning", "connections", "memory" or "refused".
+        count: The number of jobs, the seconds of the stall or the longest wait, or the store's measured value.
         threshold: The exceeded threshold.
         status: "warning" or "critical".
-        text: The cause and remedy of a store's alert.
+        text: The cause and remedy of a stall, or of a store's alert.
     """
 
     kind: Literal[
@@ -110,6 +115,8 @@ class Alert:
         "memory",
         "refused",
         "waiting",
+        "stalled",
+        "unavailable",
     ]
     count: int
     threshold: int
@@ -159,11 +166,15 @@ def stats_of(counts: Iterable[QueueCounts]) -> QueueStats:
     return QueueStats(pending + processing + failed + completed, pending, processing, failed, completed)
 
 
-def judge(stats: QueueStats, thresholds: Thresholds = DEFAULT_THRESHOLDS, *, stuck: bool = False) -> Status:
-    """Return the status by the number of failed jobs. The backlog is ignored, as a large one may be normal.
+def judge(
+    stats: QueueStats, thresholds: Thresholds = DEFAULT_THRESHOLDS, *, stuck: bool = False, stalled: bool = False
+) -> Status:
+    """Return the status by stalls and the number of failed jobs. The backlog is ignored, as a large one may be normal.
 
     With `stuck` (jobs wait that no live node can run), the status is at least `warning`.
     """
+    if stalled:
+        return "critical"
     for alert in alerts(stats, thresholds):
         if alert.kind == "failed":
             return alert.status

@@ -37,7 +37,9 @@ class Situation(NamedTuple):
 
     Attributes:
         failing: Most recent runs have failed, though their jobs may have attempts left.
-        blocked: The queues in which jobs wait for an operator.
+        stalled: The queues whose due jobs do not start, though they may.
+        blocked: The queues in which no job starts until an operator acts.
+        stuck: The jobs that wait for an operator in other queues.
         long_waits: Jobs have waited long for other steps. That is no backlog, but "keep up" would seem to deny it.
     """
 
@@ -55,6 +57,8 @@ class Situation(NamedTuple):
     refused: int = 0
     ejected: int = 0
     unready: int = 0
+    stalled: Sequence[str] = ()
+    stuck: Total = Total()
 
 
 def summary(now: Situation) -> str:
@@ -64,6 +68,7 @@ def summary(now: Situation) -> str:
         text
         for applies, text in (
             (not is_led, "No node leads" if now.nodes else "No node runs"),
+            (now.stalled, f"{_queues_are(now.stalled)} stalled"),
             (now.refused, "A refused job needs a decision" if now.refused == 1 else "Refused jobs need a decision"),
             (now.failed, f"{now.failed:,} {'job has' if now.failed == 1 else 'jobs have'} failed"),
             (now.waiting and not is_led, jobs_wait(now.waiting)),
@@ -72,6 +77,7 @@ def summary(now: Situation) -> str:
             (now.ejected, f"{now.ejected:,} {'node is' if now.ejected == 1 else 'nodes are'} ejected"),
             (now.store_warnings, "The store needs attention"),
             (now.blocked and is_led, f"{_queues_are(now.blocked)} blocked"),
+            (now.stuck.number and is_led, f"{now.stuck} {'job' if now.stuck == Total(1) else 'jobs'} can't start"),
             (now.behind and is_led, f"{_queues_are(now.behind)} behind"),
             (approvals, f"{now.approvals} {'approval is' if approvals == 1 else 'approvals are'} open"),
         )

@@ -87,6 +87,14 @@ class Sample(NamedTuple):
                 since_ms = earliest((since_ms, group.since_ms))
         return Wait(total, since_ms, self.is_cut)
 
+    def without_costs(self) -> Sample:
+        """Leave out the jobs of keys that are partly in use and have costs. Their room may be kept for a costly job."""
+        specs = [group.spec for some in self.groups.values() for group in some]
+        costly = {key for spec in specs for key in spec.keys if spec.cost(key) > 1}
+        kept = {key for key in costly if any(room.free < room.limit for room in self.rooms[key])}
+        groups = {queue: [one for one in some if kept.isdisjoint(one.spec.keys)] for queue, some in self.groups.items()}
+        return self._replace(groups=groups)
+
     def by_queue(self) -> dict[str, Wait]:
         """Return the runnable jobs of each queue that has some. Queues that share a key each count its room."""
         return {queue: wait for queue in self.groups if (wait := self.runnable([queue])).jobs}

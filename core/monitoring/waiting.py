@@ -97,6 +97,11 @@ class Waits:
         return self.slot.jobs + self.limit.jobs + self.node.jobs
 
     @property
+    def in_store(self) -> int:
+        """The part of the backlog that no node holds yet, as the leader samples it for the history."""
+        return self.slot.jobs + self.limit.jobs
+
+    @property
     def due_since_ms(self) -> int | None:
         """The start of the longest wait in the backlog."""
         return earliest((self.slot.since_ms, self.limit.since_ms, self.node.since_ms))

@@ -303,6 +303,11 @@ def is_runnable_within(store: JobStore, queues: Collection[str], ahead_s: float)
     return bool(_sample(store, total, ahead_s).runnable(sorted(queues)).jobs)
 
 
+def sample_runnable(store: JobStore) -> Sample:
+    """Sample the jobs that await admission, with the room that their keys have now. Raises StoreUnavailable."""
+    return _sample(store, sum(one.lines for one in store.waiting()))
+
+
 def _read_runnable(store: JobStore) -> Sample | dict[str, Wait]:
     """Return a sample of the wait lists or, if too many jobs wait to count them, the leader's counts by queue."""
     total = sum(one.lines for one in store.waiting())

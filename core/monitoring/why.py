@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from callboard.core.leader.stored_outliers import Outlier
     from callboard.core.leader.unroutable import Missing
     from callboard.core.limits.wait_reason import WaitingJob
+    from callboard.core.monitoring.stalls import Stall
     from callboard.core.records import FenceView, JobRecord, QueueCounts, SessionView
     from callboard.core.scheduling.opening_hours import Opening
     from callboard.core.workflows.plan import FlowPlan
@@ -38,6 +39,8 @@ SOON_MS: Final = 2_000
 _NAMES_MAX: Final = 3
 _HELD_MAX: Final = 1 << 31
 _MESSAGE_MAX: Final = 200
+_STARTS_SOON: Final = frozenset({"due", "next", "queued", "no_room"})
+"""The reasons that promise a start, which a stall makes untrue."""
 _STOPS: Final = 2
 """One interruption by a shutdown is normal. This many suggest that the job outlasts the grace period."""
 
@@ -63,6 +66,7 @@ class WaitContext:
         follows: The key for which the job was prefetched and which it does not hold yet; otherwise empty.
         hints: False omits what the dashboard shows by other means: commands to type, the parent, "it does not wait".
         outliers: The pools that get only trial jobs.
+        stall: For a job that is due, its queue's stall, if any.
     """
 
     now_ms: int
@@ -82,6 +86,7 @@ class WaitContext:
     remedy: Remedy | None = None
     hints: bool = True
     outliers: tuple[Outlier, ...] = ()
+    stall: Stall | None = None
 
 
 class Reason(NamedTuple):
@@ -101,6 +106,10 @@ def why(job: JobRecord, context: WaitContext) -> Reason:
     reason = _BY_STATE[job.state](job, context) if context.asleep is None else _asleep(context.asleep, context)
     reason = _prefetched(job, context, reason)
     besides = describe_steps_asleep(context.steps_asleep, context.now_ms, hints=context.hints)
+    if context.stall is not None and reason.code in _STARTS_SOON:
+        reason = Reason("stalled", str(context.stall))
+    else:
+        besides += describe_stall(context)
     since_ms = waiting_since_ms(job, context.now_ms)
     if since_ms is not None and context.now_ms - since_ms >= SOON_MS and reason.code != "due":
         besides += f". It has waited for {elapsed(context.now_ms - since_ms)}"
@@ -119,6 +128,11 @@ def why(job: JobRecord, context: WaitContext) -> Reason:
         "--stop-grace, or let it keep what it has when `current_job().stopping`"
     )
     return reason._replace(sentence=f"{reason.sentence}. {text}")
+
+
+def describe_stall(context: WaitContext) -> str:
+    """Return the sentence to append if the job's queue is stalled, else an empty string."""
+    return "" if context.stall is None else f". Besides, {context.stall}"
 
 
 def _outliers(job: JobRecord, context: WaitContext) -> list[Outlier]:

@@ -228,8 +228,13 @@ def waiting_in(store: KvStore, queues: Sequence[str] | None) -> list[KvEntry]:
 
 def due_queues(store: KvStore, limit: int) -> list[str]:
     """Return the queue of each of the first jobs that are due."""
+    return [queue for queue, _ in due_times(store, limit)]
+
+
+def due_times(store: KvStore, limit: int) -> list[tuple[str, int]]:
+    """Return the queue and the due time of each of the first jobs that are due."""
     (due,) = store.read_entries([InList(DEBOUNCE, limit=limit, last=None)]).entries
-    return [head.queue for entry in due if (head := _head(entry)) is not None]
+    return [(head.queue, entry.position) for entry in due if (head := _head(entry)) is not None]
 
 
 def find_job(store: JobStore, job_id: str) -> JobRecord | None:

@@ -1,4 +1,5 @@
-# One cause rings one alert: a queue that is paused or has no node is not also late, and while nobody leads, no queue is.
+# One cause rings one alert: a queue that is paused, stalled or has no node is not also late, and while nobody leads, no
+# queue is. Only a stall rings whatever its cause.
 #
 # The leader alone tells of queues. `max by (queue)` forgets which node that is, and `last_over_time` bridges up to three
 # minutes between two leaders: so an alert's time does not begin anew with each deploy.
@@ -16,6 +17,9 @@ groups:
           or max by (queue) (last_over_time(callboard_jobs{state="ready"}[3m]))
       - record: callboard:paused
         expr: max by (queue) (last_over_time(callboard_queue_paused[3m])) == 1
+      # Under a stall the leader often changes, and a scrape may find none.
+      - record: callboard:stalled
+        expr: max by (queue) (last_over_time(callboard_queue_stalled[1m])) == 1
       - record: callboard:unserved
         expr: |
           callboard:jobs_due > 0
@@ -49,6 +53,13 @@ groups:
         annotations:
           summary: No node leads, so no job starts.
           remedy: "callboard status; callboard doctor"
+      - alert: CallboardQueueStalled
+        expr: callboard:stalled
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Due jobs of queue {{ $labels.queue }} do not start, though slots are idle."
+          remedy: "callboard status names the likely cause"
       # A step of a workflow may wait for days, and be on time: it is late only behind one that failed.
       - alert: CallboardJobsWait
         expr: |
@@ -59,7 +70,7 @@ groups:
               and on (queue) last_over_time(callboard_queue_behind_failure[3m]) == 1
             )
           )
-          unless on (queue) (callboard:paused or callboard:unserved)
+          unless on (queue) (callboard:paused or callboard:unserved or callboard:stalled)
           and on () callboard:led
         for: 5m
         labels: {severity: warning}

@@ -137,8 +137,8 @@ def test_a_callback_that_raises_and_a_store_that_is_gone_do_not_end_the_checks(c
 
     checker = HealthChecker([gone, ailing()], on_alert=on_alert, thresholds=Thresholds(failed_warning=0, pending=0))
     with caplog.at_level(logging.WARNING, "callboard.healthcheck"):
-        assert len(checker.check_now()) == 2
-    assert alerts == ["default", "default"]
+        assert [alert.kind for _, alert in checker.check_now()] == ["unavailable", "failed", "backlog"]
+    assert alerts == ["gone", "default", "default"]
     assert "queue gone can't be checked" in caplog.text
     assert "the pager is broken" in caplog.text
 

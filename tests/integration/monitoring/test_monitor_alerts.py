@@ -47,6 +47,7 @@ def queue(leader="n1", first=0, last=END, *, name="mail", **metrics):
         "step_s": 0,
         "paused": 0,
         "closed": 0,
+        "stalled": 0,
         "slots": 4,
         "behind_failure": 0,
     } | metrics
@@ -56,7 +57,7 @@ def queue(leader="n1", first=0, last=END, *, name="mail", **metrics):
         ("queue_wait_seconds", "wait_s", {}),
         ("slots", "slots", {}),
         ("longest_wait_seconds", "step_s", {"reason": "step"}),
-        *((f"queue_{flag}", flag, {}) for flag in ("paused", "closed", "behind_failure")),
+        *((f"queue_{flag}", flag, {}) for flag in ("paused", "closed", "stalled", "behind_failure")),
     ]
     return [series(metric, during(first, last, metrics[key]), leader, queue=name, **more) for metric, key, more in rows]
 
@@ -128,6 +129,9 @@ STORIES = {
     ),
     "the store is away": Story([*node(leads=0, store=0), *node("n2", leads=0, store=0)], AWAY, 1, 3),
     "for one node": Story([*node(), *queue(), *node("n2", leads=0, store=0)], AWAY, 1, 3),
+    "a queue is stalled": Story(
+        [*node(), *queue(slot=9, wait_s=900, stalled=1)], 'alertname="CallboardQueueStalled",queue="mail"', 1
+    ),
     "jobs wait for a slot": Story([*node(), *queue(slot=9, wait_s="480+60")], WAIT, 8),
     "for a limit, through deploys": Story(deploys(4, 12, limit=200, wait_s=900), WAIT, 5),
     "until the next leader finds them done": Story(

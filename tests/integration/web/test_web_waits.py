@@ -82,13 +82,13 @@ def test_job_that_a_node_holds_unstarted_waits(board, node, url, look_later, cap
     assert [(alert.kind, alert.threshold) for _, alert in checker.check_now()] == [("waiting", 200)]
 
 
-def test_job_that_stays_on_a_node_with_idle_slots_is_a_warning(board, node, look_later):
+def test_job_that_stays_on_a_node_with_idle_slots_is_a_stall(board, node, look_later):
     node.push("emails", 1)
     node.take("emails", 1)
     assert board.client.status().health == "healthy"
     look_later()
-    assert board.client.status().health == "warning"
-    assert "Warning: a job of queue emails has waited on a node for 5 min while slots are idle" in board.page()
+    assert board.client.status().health == "critical"
+    assert "emails is stalled: due jobs have not started for 5 min; node n1 holds one" in board.page()
 
 
 @pytest.mark.parametrize(
@@ -99,7 +99,10 @@ def test_job_that_stays_on_a_node_with_idle_slots_is_a_warning(board, node, look
         (KeySpec("emails", serial="order:1"), "a serial key"),
     ],
 )
-def test_overview_says_what_jobs_wait_for_and_whether_slots_would_help(board, node, look_later, spec, reason):
+def test_overview_says_what_jobs_wait_for_and_whether_slots_would_help(
+    board, node, look_later, monkeypatch, spec, reason
+):
+    monkeypatch.setattr("callboard.core.monitoring.stalls.STALL_S", 3_600)  # this leader admits no job
     node.store.push([NewJob("j", "send", "emails", b"\x81\xa1a\x80", gate=pack_key_spec(spec))])
     look_later()
     assert gauges(node.store)["queue_wait_seconds", "emails"] >= 300

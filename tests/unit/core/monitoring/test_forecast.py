@@ -73,3 +73,11 @@ def test_the_first_burst_of_a_young_cluster_is_no_growth():
     falling = pace([0, 50, 244], [0, 900, 656])
     assert (growth(falling), minutes_left(488, falling)) == (0, 2)
     assert growth(pace([50] * 4, [0, 56, 112, 168])) == 56
+
+
+def test_a_backlog_grows_only_if_it_has_lately_grown():
+    ended, rising = [50] * 16, [64 + 8 * minute for minute in range(16)]
+    assert growth(pace(ended, rising, now=190)) == 8
+    assert growth(pace(ended, rising, now=64)) == 0
+    assert growth(pace(ended, [*rising[:-1], 120])) == 0
+    assert growth(pace(ended, [*rising[:-2], 168, 168])) == 0
