@@ -126,17 +126,10 @@ groups:
         annotations:
           summary: "Ended jobs are not removed in time, so the store grows."
           remedy: "callboard doctor names the cause"
-      - alert: CallboardConnectionsRunOut
-        expr: max(last_over_time(callboard_store_warning{kind="connections"}[3m])) == 1
+      - alert: CallboardStoreNearLimit
+        expr: max by (kind) (last_over_time(callboard_store_warning{kind=~"connections|memory"}[3m])) == 1
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The store's connections are near their limit."
-          remedy: "callboard doctor names the cause"
-      - alert: CallboardMemoryRunsOut
-        expr: max(last_over_time(callboard_store_warning{kind="memory"}[3m])) == 1
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: "Redis is near its maxmemory."
+          summary: "The store is near its limit of {{ $labels.kind }}."
           remedy: "callboard doctor names the cause"

@@ -118,8 +118,8 @@ STORIES = {
             ("snapshot", "SnapshotHeld"),
             ("pruning", "PruningLags"),
             ("refused", "JobsRefused"),
-            ("connections", "ConnectionsRunOut"),
-            ("memory", "MemoryRunsOut"),
+            ("connections", "StoreNearLimit"),
+            ("memory", "StoreNearLimit"),
         )
     },
     "deploys": Story(deploys(4, 12, slot=50, wait_s=30)),
