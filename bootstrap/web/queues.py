@@ -63,7 +63,7 @@ def listed(context: PageContext) -> dict[str, Any]:
     """Return the list's template variables. `q` filters by name, and `stuck` by need for attention."""
     typed, only_stuck = context.query.get("q", "").strip()[:_TYPED_MAX], bool(context.query.get("stuck"))
     queues, reasons = context.now.status.queues, blocked_queues(context.now.status)
-    stuck = {one.queue for one in (*stuck_of(context.now.status), *context.now.status.stalls)}
+    stuck = {one.queue for one in stuck_of(context.now.status)} | {one.queue for one in queues if one.stalled}
     found = [one for one in queues if typed.lower() in one.queue.lower() and (one.queue in stuck or not only_stuck)]
     found.sort(key=lambda one: one.queue.lower() != typed.lower())
     which = (f" with “{typed}” in the name" if typed else "") + (" needing attention" if only_stuck else "")

@@ -65,6 +65,7 @@ def test_store_that_does_not_answer_replaces_the_headline_of_top(board):
     assert (lines[0].partition(".")[0], lines[1]) == ("The store does not answer", "connection refused")
 
 
+@pytest.mark.slow
 def test_stopped_key_blocks_a_queue_only_while_no_other_job_runs(board, node):
     node.store.set_key("stripe", KeyLimit(running=0))
     node.push("emails", 3, key="stripe")
