@@ -7,6 +7,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
+from callboard.control.stalls import read_stalls
 from callboard.core.celery_broker.retries import latest_job
 from callboard.core.durable.dependents import awaited_by_end
 from callboard.core.durable.sagas import undone_by
@@ -43,6 +44,7 @@ from callboard.reads.sleepers import sleeper_of, sleepers_in
 if TYPE_CHECKING:
     from callboard.client import Client
     from callboard.core.monitoring.minutes import History
+    from callboard.core.monitoring.stalls import Stall
     from callboard.core.monitoring.why import Reason
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord
@@ -84,7 +86,7 @@ def reason_of(
         follows=_prefetched_key(store, row),
         remedy=remedy_of(store, failed_flow or row),
         hints=hints,
-        stall=None if waiting_since_ms(row, now_ms) is None else client._stall_of(row.queue),  # noqa: SLF001 - not public
+        stall=None if waiting_since_ms(row, now_ms) is None else _stall_of(client, row.queue),
     )
     reason = why(row, context)
     if names_backlogs:
@@ -101,6 +103,11 @@ def reason_of(
                 return reason._replace(sentence=trouble + describe_stall(context))
         return why(row, replace(context, stepped_down=_last_step_down(client)))
     return reason
+
+
+def _stall_of(client: Client, queue: str) -> Stall | None:
+    keys = client._keys  # noqa: SLF001  # pyright: ignore[reportPrivateUsage] - secrets stay off the public class
+    return next(iter(read_stalls(client.store, [queue], keys=keys)), None)
 
 
 def _with_backlogs(store: JobStore, row: JobRecord, context: WaitContext, reason: Reason) -> Reason:

@@ -36,7 +36,6 @@ if TYPE_CHECKING:
 
     from callboard.control.discovery import Discovery
     from callboard.core.monitoring.minutes import History
-    from callboard.core.monitoring.stalls import Stall
     from callboard.core.records import SessionView
 
 
@@ -87,10 +86,6 @@ class ClientMonitoring(ClientNodes):
             with suppress(QueueError):  # the cluster backend is unavailable, which the nodes report
                 found = replace(found, trouble=self.trouble())
         return with_backlogs(with_warnings(found, store), store, counts, history, running)
-
-    def _stall_of(self, queue: str) -> Stall | None:
-        """Return a queue's stall, if it is stalled."""
-        return next(iter(read_stalls(self.store, [queue], keys=self._keys)), None)
 
     def living(self) -> tuple[SessionView, ...]:
         """Return the sessions of live nodes. If none answers and none leads, only those with a local process count."""
