@@ -63,12 +63,12 @@ def read_facts(
         running = store.jobs(JobState.RUNNING, None, PAGE_MAX) if any(one.running for one in counts) else ()
     assigned = store.jobs(JobState.ASSIGNED, None, _JOBS_MAX) if any(one.assigned for one in counts) else ()
     unstarted = [job for job in (*running, *assigned) if is_unstarted(job)]
+    now_ms = store.store_now_ms()
     candidates = [
-        *_in_lists(store, [one for one in counts if one.queue in served]),
+        *_in_lists(store, [one for one in counts if one.queue in served], now_ms),
         *(DueJob(job.queue, job.id, job.assigned_ms, "node", job.node or "") for job in unstarted if job.assigned_ms),
         *_not_pushed(store, bounded={one.queue for one in counts if one.max_depth is not None}),
     ]
-    now_ms = store.store_now_ms() if candidates else 0
     due = _allowed(store, [job for job in candidates if job.queue in served and is_overdue(job.since_ms, now_ms)])
     if not due:
         return Facts(now_ms)
@@ -98,15 +98,20 @@ def read_activity(store: JobStore, running: Iterable[JobRecord]) -> dict[str, in
     return {queue: at_ms for at_ms, queue in sorted((at_ms, queue) for at_ms, queue in times if at_ms)}
 
 
-def _in_lists(store: JobStore, counts: Sequence[QueueCounts]) -> Iterator[DueJob]:
+def _in_lists(store: JobStore, counts: Sequence[QueueCounts], now_ms: int) -> Iterator[DueJob]:
     """Yield the first ready and delayed jobs of these queues, and the first whose limits have room."""
     has_delayed = any(one.delayed for one in counts)
     ready = [ListHead(one.queue, _READY_HEAD) for one in counts if one.ready]
-    timed = [ListHead(LATER, PAGE_MAX), ListHead(ADMIT_LATER, PAGE_MAX)] if has_delayed else []
+    timed = [ListHead(LATER, 1), ListHead(ADMIT_LATER, 1)] if has_delayed else []
     heads = store.read_wait_lists([*ready, *timed]).heads if ready or timed else ()
     for head in heads[: len(ready)]:
         yield from (DueJob(job.queue, job.id, job.due_ms, "slot") for job in head if job.due_ms)
-    for head in heads[len(ready) :]:
+    late = [
+        ListHead(ask.list_name, PAGE_MAX)
+        for ask, head in zip(timed, heads[len(ready) :], strict=True)
+        if head and is_overdue(head[0].position, now_ms)
+    ]
+    for head in store.read_wait_lists(late).heads if late else ():
         # While a leader works through many due jobs, each look finds other ones first.
         first = {job.queue: job for job in reversed(head)}
         yield from (DueJob(queue, f"{head[0].id} {job.id}", job.position, "leader") for queue, job in first.items())
