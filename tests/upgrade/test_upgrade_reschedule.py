@@ -19,8 +19,7 @@ from callboard.core.storage.key_spec import KeySpec, Tenant, pack_key_spec
 
 @pytest.mark.parametrize("kind", ["postgresql", "redis"])
 @pytest.mark.usefixtures("empty_url")
-def test_old_nodes_follow_a_new_time(source_of, monkeypatch):
-    monkeypatch.setattr("callboard.control.commands.VERSION", "1.5.0")
+def test_old_nodes_follow_a_new_time(source_of):
     for program in PROGRAMS:
         shutil.copy(old_version.HERE / program, ".")
     with Cluster(source_of(old_version.V1_4)) as cluster, callboard.Client() as client:
