@@ -89,7 +89,7 @@ class QueuePushes(QueueBase):
             limit: A key, or up to 10, whose concurrency and rate limits (`Client.limit_key`) apply to it.
             tenant: A name or a `Tenant`. Tenants get fair shares of a queue.
             serial: A key of up to 100 characters whose jobs run one at a time, in the order of their pushes.
-            headers: Up to 32 strings by name, which the job finds in `context.headers`.
+            headers: Up to 32 strings by name, which the job finds in `current_job().headers`.
             id: The job's id. Pushing an existing id creates no second job, which makes the push idempotent.
 
         Raises:

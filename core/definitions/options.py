@@ -482,7 +482,7 @@ OPTIONS: Final = {
             "tags",
             "t",
             flag="--tag",
-            in_code=", in `context.tags`; see [find a job](../jobs/jobs.md#find-a-job-by-tag)",
+            in_code=", in `current_job().tags`; see [find a job](../jobs/jobs.md#find-a-job-by-tag)",
             workflow="either",
         ),
         Option(
@@ -493,6 +493,7 @@ OPTIONS: Final = {
             "limit",
             "l",
             flag="--limit",
+            takes="string; in a definition also `Limit`",
             in_code="; one, a list, or a dict with costs; see [limits](../jobs/limits.md)",
             workflow="either",
         ),
@@ -527,7 +528,7 @@ OPTIONS: Final = {
             "h",
             flag="--header",
             of_job=False,
-            in_code=", in `context.headers`",
+            in_code=", in `current_job().headers`",
             workflow="inherited",
         ),
         Option(

@@ -93,11 +93,12 @@ def _block(ctx: click.Context) -> str:
     command.format_usage(ctx, formatter)
     command.format_help_text(ctx, formatter)
     options = [option for option in command.params if isinstance(option, click.Option) and option.name not in COMMON]
-    if command.name == "node":  # each of them is a setting
-        formatter.write_paragraph()
-        formatter.write_text("Options: all settings that have a flag, and --reload.")
-    elif options:
-        with formatter.section("Options"):
+    title = "Options"
+    if command.name == "node":  # most of them are on the page of settings
+        options = [option for option in options if option.name not in SETTINGS]
+        title = "Options, besides the flags of all settings but web_* and api_*"
+    if options:
+        with formatter.section(title):
             formatter.write_dl([record for option in options if (record := option.get_help_record(ctx)) is not None])
     if isinstance(command, click.Group):
         command.format_commands(ctx, formatter)
