@@ -10,6 +10,8 @@ from typing import TYPE_CHECKING, Final
 from callboard.backends.executors.ports import providers
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from callboard.backends.executors.engine_port import Engine
     from callboard.backends.executors.ports import Additions, ChildWorkflows
     from callboard.core.context import JobContext
@@ -40,6 +42,7 @@ def wire_executors() -> None:
     """Give the executors their providers."""
     providers.engine = _engine
     providers.default_store = _default_store
+    providers.watch_app_store = _watch_app_store
     providers.preload = _preload
     providers.child_workflows = _child_workflows
     providers.running_workflow = _running_workflow
@@ -55,6 +58,14 @@ def _default_store() -> JobStore:
     from callboard.connections import default_queue
 
     return default_queue().store
+
+
+def _watch_app_store() -> Callable[[], list[str]]:
+    from callboard.app_store import AppStore
+    from callboard.backends.job_secrets import variable
+    from callboard.config.addresses import NODE_STORE
+
+    return AppStore(own, "node").warnings if (own := variable(NODE_STORE)) else list
 
 
 def _preload() -> None:

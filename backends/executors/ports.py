@@ -89,6 +89,8 @@ class Providers:
 
     engine: Callable[[], Engine]
     default_store: Callable[[], JobStore]
+    watch_app_store: Callable[[], Callable[[], list[str]]]
+    """Called before the app's import. Its result is called after that, and warns if the app names another store."""
     preload: Callable[[], None]
     child_workflows: Callable[[], ChildWorkflows]
     running_workflow: Callable[[JobStore, JobContext, Additions], FlowOfRun]

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from callboard.cli.options import EXIT_CODES, client_of, common_options
-from callboard.cli.output import echo, echo_done, echo_json, hint, instant
+from callboard.cli.output import echo_done, echo_json, echo_verbatim, hint, instant
 from callboard.cli.send import ANSWERED
 from callboard.config.sources import Config
 from callboard.control.commands import this_user
@@ -40,7 +40,7 @@ def approvals(job_id: str | None, *, tenant: str | None, limit: int, as_json: bo
     if as_json:
         echo_json([_as_dict(one) for one in found[:limit]])
     elif found:
-        echo("\n\n".join(map(_describe, found[:limit])))
+        echo_verbatim("\n\n".join(map(_describe, found[:limit])))
     else:
         hint("no approval is open")
     if len(found) > limit:

@@ -17,7 +17,7 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn
 
-from callboard.backends.executors.app import import_app
+from callboard.backends.executors.app import import_app, modules_of
 from callboard.config.addresses import canonical_url, mask_url
 from callboard.config.environment_keys import PASSWORD_FUNCTION
 from callboard.config.sources import SETTINGS, Config
@@ -114,6 +114,9 @@ def _files(name: str) -> Iterator[Path]:
     if name.endswith(".py"):
         yield Path(name)
         return
+    if "*" in name:
+        with suppress(ImportError):  # the import reports it
+            yield from (file for module in modules_of(name) for file in _files(module))
     parts = name.split(".")
     if parts[0] == "callboard":
         return

@@ -8,7 +8,7 @@ import click
 
 from callboard.cli.job import to_dict
 from callboard.cli.options import EXIT_CODES, client_of, common_options
-from callboard.cli.output import ago, echo, echo_json, hint
+from callboard.cli.output import ago, echo, echo_json, echo_verbatim, hint
 from callboard.cli.tables import table
 from callboard.config.sources import Config
 from callboard.core.text.printable import first_line, json_text, printable
@@ -43,7 +43,9 @@ def entity(key: str, *, as_json: bool, **flags: Any) -> None:
             }
         )
         return
-    echo(printable(f"state: {found.unreadable or first_line(json_text(shown_value(found.state)), _STATE_MAX)}"))
+    echo_verbatim(
+        printable(f"state: {found.unreadable or first_line(json_text(shown_value(found.state)), _STATE_MAX)}")
+    )
     now_ms = store.store_now_ms()
     rows = [
         (role, job.id, job.name, job.state.name.lower(), ago(now_ms, job.pushed_ms), ago(now_ms, job.finished_ms))

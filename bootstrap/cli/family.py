@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import asdict
 from typing import TYPE_CHECKING, Any
 
-from callboard.cli.output import echo, hint, instant
+from callboard.cli.output import echo, echo_verbatim, hint, instant
 from callboard.core.durable.restarts import lineage_of
 from callboard.core.durable.sleepers import send_command
 from callboard.core.durable.steps import WaitKind
@@ -39,7 +39,7 @@ def print_family(store: JobStore, job: JobRecord) -> None:
     if (inbox := read_inbox(store, job)).count:
         echo(printable(f"{'inbox':<10}{': '.join(filter(None, (inbox.summary, inbox.unreadable)))}"))
         for message in inbox.messages:
-            echo(printable(f"{'':10}{json_text(preview(message, 200))}"))
+            echo_verbatim(printable(f"{'':10}{json_text(preview(message, 200))}"))
     children, more = read_children(store, job.id, SHOWN_MAX)
     for child in children:
         how = ": ".join(filter(None, (child.state, describe_progress(child, with_message=True))))

@@ -51,7 +51,7 @@ def load(config: Config, app: tuple[str, ...]) -> None:
     secrets = job_secrets(os.environ, config.get("job_secrets") or ())
     hide(os.environ, secrets)
     keep(secrets)
-    import_jobs(app)
+    import_jobs(app, config.store)
 
 
 @contextmanager

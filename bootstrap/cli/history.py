@@ -5,7 +5,7 @@ from __future__ import annotations
 from textwrap import indent
 from typing import TYPE_CHECKING, Any, Final
 
-from callboard.cli.output import echo, instant, moment
+from callboard.cli.output import echo, echo_verbatim, instant, moment
 from callboard.core.monitoring.history import describe_entry
 from callboard.core.monitoring.step_views import describe_tokens
 from callboard.core.text.printable import first_line, json_text, printable, printable_lines, span, truncated
@@ -37,14 +37,14 @@ def echo_history(run: RunView, job: JobRecord, *, traceback: bool) -> None:
         more = entry.child or truncated(value, _VALUE_MAX)
         more = first_line(entry.error[1], _VALUE_MAX) if entry.error else more
         text = describe_entry(entry, job, instant(entry.until_ms)) + (f": {more}" if more else "")
-        echo(printable(f"{when:<24}  {entry.what:<5}  {entry.name}  {text}"))
+        echo_verbatim(printable(f"{when:<24}  {entry.what:<5}  {entry.name}  {text}"))
         question = summary_of(*entry.prompt) if entry.prompt and entry.state == "awaited" else ""
         for label, line in (("question", question), ("sent by", entry.reply.by), ("reason", entry.reply.reason)):
             if line:
-                echo(printable(f"{'':33}{label}: {line}"))
+                echo_verbatim(printable(f"{'':33}{label}: {line}"))
         if last.get(entry.name) is entry and entry.name in views:
             for line in _record_lines(views[entry.name], traceback=traceback):
-                echo(indent(line, " " * 33))
+                echo_verbatim(indent(line, " " * 33))
     if any(run.tokens):
         echo(f"in all: {describe_tokens(*run.tokens)}")
     for sentence in history.left_out:

@@ -10,7 +10,7 @@ if TYPE_CHECKING:
     import click
 
 SECTIONS: Final = {
-    "Everyday options": ("app", "store", "queues", "executor", "reload", "web", "burst", "log_level"),
+    "Everyday options": ("app", "store", "queues", "executor", "reload", "web", "burst", "log_level", "env_file"),
     "Defaults for jobs": ("timeout", "max_attempts", "retry_after"),
     "Production": ("node_id", "stop_grace", "monitor", "log_format", "log_file", "app_version", "connections_max"),
     "Clusters": ("cluster", "role", "lease_ttl", "session_ttl", "candidates_max", "outlier_detection"),
@@ -27,7 +27,7 @@ class NodeGroup(SubGroup):
         records = {option.name: record for option in self.get_params(ctx) if (record := option.get_help_record(ctx))}
         for title, names in SECTIONS.items():
             with formatter.section(title):
-                formatter.write_dl([records.pop(name) for name in names])
+                formatter.write_dl([records.pop(name) for name in names if name in records])
         with formatter.section("Other options"):
             formatter.write_dl(list(records.values()))
         self.format_commands(ctx, formatter)

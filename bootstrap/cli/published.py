@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
-from callboard.cli.output import echo
+from callboard.cli.output import echo, echo_verbatim
 from callboard.core.durable.published import NAMES_MAX, newest_values
 from callboard.core.monitoring.previews import preview
 from callboard.core.text.printable import json_text, printable
@@ -20,7 +20,7 @@ def echo_values(store: JobStore, job_id: str) -> None:
     """Print the start of each of a job's newest values."""
     values, left_out = newest_values(store, job_id)
     for name, value in values.items():
-        echo(printable(f"{'value':<10}{name} = {json_text(preview(value, _VALUE_MAX))}"))
+        echo_verbatim(printable(f"{'value':<10}{name} = {json_text(preview(value, _VALUE_MAX))}"))
     if left_out:
         echo(printable(f"note: {left_out}"))
 

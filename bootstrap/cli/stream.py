@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from callboard.cli.options import EXIT_CODES, client_of, common_options
-from callboard.cli.output import echo, hint
+from callboard.cli.output import echo, echo_verbatim, hint
 from callboard.config.sources import Config
 from callboard.core.errors import ResultTimeout
 from callboard.core.text.printable import json_text, printable, printable_lines, running_text
@@ -49,7 +49,7 @@ def stream(job_id: str, after: str | None, *, no_follow: bool, as_json: bool, **
 
 def _print_json(pieces: Iterable[Piece]) -> None:
     for piece in pieces:
-        echo(json_text(piece._replace(value=shown_value(piece.value))._asdict()))
+        echo_verbatim(json_text(piece._replace(value=shown_value(piece.value))._asdict()))
 
 
 def _print_text(pieces: Iterable[Piece]) -> None:
@@ -64,7 +64,7 @@ def _print_text(pieces: Iterable[Piece]) -> None:
             if piece.rollback:
                 hint(f"rolled back: the pieces {'outside steps' if step is None else f'of step {step!r}'} so far")
             elif text is None:
-                echo(json_text(shown_value(piece.value)))
+                echo_verbatim(json_text(shown_value(piece.value)))
             elif text:
                 click.echo(printable_lines(text), nl=False)
                 mid_line = not text.endswith("\n")

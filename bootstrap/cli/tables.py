@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import os
 import shutil
+import sys
 import unicodedata
 from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from callboard.cli.output import coloured, echo
+from callboard.cli.output import coloured, echo, echo_verbatim
+from callboard.cli.program import as_typed
 from callboard.core.text.printable import printable
 
 if TYPE_CHECKING:
@@ -143,7 +146,7 @@ def wrapped(text: str, columns: int, indent: int) -> str:
     A word is never broken, since it may be an address. A long one is indented less.
     """
     lines: list[str] = []
-    for word in text.split(" "):
+    for word in as_typed(text).split(" "):
         if lines and width_of(lines[-1]) + 1 + width_of(word) <= columns:
             lines[-1] += f" {word}"
         else:
@@ -158,12 +161,13 @@ def _text(value: Any) -> str:
 
 
 def table(head: Sequence[str], rows: Iterable[Sequence[object]], **layout: Any) -> None:
-    """Print a table that fits; the arguments are those of `fitted`."""
-    heading, lines = fitted(head, rows, room(), **layout)
+    """Print a table that fits the terminal, or COLUMNS. Without either, nothing is cut. Takes what `fitted` does."""
+    has_width = sys.stdout.isatty() or os.environ.get("COLUMNS", "").isdecimal()
+    heading, lines = fitted(head, rows, room() if has_width else sys.maxsize, **layout)
     for line in heading:
         echo(click.style(line, bold=True))
     for line in lines:
-        echo(_colour_words(line))
+        echo_verbatim(_colour_words(line))
 
 
 def _colour_words(text: str) -> str:

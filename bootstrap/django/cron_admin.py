@@ -29,7 +29,7 @@ from callboard.core.checks import name_of
 from callboard.core.errors import CodecError, InvalidArgument, InvalidSchedule, NotFound, QueueError, UsageError
 from callboard.core.messages import PauseSchedule, RemoveSchedule, RunSchedule
 from callboard.core.records import ScheduleRow
-from callboard.core.scheduling.cron import LINE_MAX, check_steps, next_after, parse, zone
+from callboard.core.scheduling.cron import LINE_MAX, check_steps, next_after, parse, step_warning, zone
 from callboard.core.scheduling.cron_description import in_words
 from callboard.core.scheduling.schedule import DEFAULT_WINDOW_S
 from callboard.django.admin_pages import StoreAdmin, masks, need
@@ -441,13 +441,14 @@ class CronEntryAdmin(StoreAdmin):
             )
         return self._form(request, gettext("Change %s") % self.opts.verbose_name, form, **context)
 
-    @staticmethod
-    def _saved(request: Any, form: EntryForm) -> bool:
+    def _saved(self, request: Any, form: EntryForm) -> bool:
         """Save a valid form, and return True on success. Store errors are shown on the form, so no input is lost."""
         if not form.is_valid():
             return False
         try:
             _write(form.row, request.user.get_username())
+            if warning := step_warning(parse(form.row.cron, form.row.timezone)):
+                self.message_user(request, warning, messages.WARNING)
         except QueueError as error:
             form.add_error(None, error.message)
         return not form.errors

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from django.utils.module_loading import autodiscover_modules
 
-from callboard.cli.app_import import import_jobs
+from callboard.cli.app_import import import_modules
 from callboard.config.sources import SETTINGS
 from callboard.core.body import read_body
 from callboard.core.errors import InvalidArgument
@@ -51,7 +51,7 @@ def callable_names() -> list[str]:
     autodiscover_modules("tasks")
     named = (*os.environ.get(SETTINGS["app"].variable, "").split(), *(conf.given().get("app") or ()))
     if missing := tuple(name for name in named if name != conf.NODE_APP and name not in sys.modules):
-        import_jobs(missing)
+        import_modules(missing)
     if (app := _celery_app()) is not None:
         app.load_modules()
         app.finalize()

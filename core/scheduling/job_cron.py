@@ -110,7 +110,7 @@ def entry_name(job: str, line: str) -> str:
 
 def program_of(app: Sequence[str]) -> str:
     """Return the program name of an app. It does not depend on the modules' order or on scripts' locations."""
-    modules = sorted(name.rpartition("/")[2].removesuffix(".py") for name in app)
+    modules = sorted(name.rpartition("/")[2].removesuffix(".py").replace("*", "any") for name in app)
     program = f"{APP_PREFIX}{'+'.join(modules)}"
     try:
         return name_of(program, "program")

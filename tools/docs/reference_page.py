@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 WIDTH: Final = 100
-COMMON: Final = {"store", "cluster", "as_json"}
+COMMON: Final = {"store", "cluster", "as_json", "env_file"}
 """Options that nearly every command has: the page explains them once."""
 
 
@@ -118,6 +118,7 @@ Commands find the store and the cluster by the [settings](settings.md). Almost a
 | option | |
 |---|---|
 | `--store URL`, `--cluster URL` | another store or cluster backend than the settings name |
+| `--env-file FILE` | read [variables from a file](settings.md) |
 | `--json` | print JSON, for scripts |
 | `-h`, `--help` | show the help |
 
@@ -175,6 +176,9 @@ of a process. Put the address into `CALLBOARD_STORE`, or into a file of mode 060
 belongs to root may have mode 0440, and [a platform's](../production/hosted.md#secret-files) may be readable by all.
 The same holds for `cluster` and `cluster_file`,
 and for `cluster_key`, which has no flag at all. A `callboard.toml` that contains a secret is such a file itself.
+
+**Env files.** `--env-file .env` reads variables by python-dotenv's rules, for your app too. The real environment wins,
+and then the last file. A malformed line is an error. `callboard service` takes none.
 
 **Typing errors.** An unknown key in a file is an error, with a suggestion. `callboard doctor` reports unknown variables
 that begin with `CALLBOARD_`.

@@ -208,3 +208,13 @@ def completed(queue: callboard.Queue) -> int:
         return 0
     assert counts.failed == 0
     return counts.completed
+
+
+def test_hints_and_env_files_work_with_manage_py(tmp_path: Path):
+    project = started(tmp_path, "5.2")
+    said = project.manage("callboard", "worker", "--settings", "shop.settings", code=2)
+    assert "`python manage.py callboard --settings=shop.settings node --app MODULE`" in said
+    (tmp_path / ".env").write_text("CALLBOARD_STORE=sqlite:///other.db\nSHOP_SECRET=1\n")
+    said = project.manage("callboard", "status", "--env-file", ".env", code=3)
+    assert "other.db" in said
+    assert "had read settings.py before --env-file set SHOP_SECRET:" in said

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import argparse
 import os
+import shlex
 import sys
 from functools import partial
 from importlib.util import find_spec
@@ -19,7 +20,10 @@ from django.conf import settings
 from django.core.management.base import BaseCommand, CommandError
 from django.utils.autoreload import get_child_arguments
 
-from callboard.cli.main import fail, main, run, summary
+from callboard.cli.env_file import load_env_files, without_env_files
+from callboard.cli.main import COMMANDS, fail, main, run, summary
+from callboard.cli.output import hint
+from callboard.cli.program import hints_with
 from callboard.core.errors import StoreUnavailable, UsageError
 from callboard.django import conf
 from callboard.django.apps import make_tables
@@ -41,8 +45,13 @@ class Command(BaseCommand):
 
     def run_from_argv(self, argv: list[str]) -> None:
         """Run from a shell, bypassing Django's option parser, which would reject callboard's options."""
-        args = _without_django(argv[2:])
+        args, of_django = _split_options(argv[2:])
+        with hints_with(" ".join([_program(argv[0]), "callboard", *map(shlex.quote, of_django)]), COMMANDS):
+            self._run(args)
+
+    def _run(self, args: list[str]) -> None:
         try:
+            args = _apply_env_files(args)
             if args[:1] == ["node"] and not {"-h", "--help", "drain"}.intersection(args):
                 args = self._ready_node(args)
             os.environ.update(conf.variables(os.environ))
@@ -97,12 +106,32 @@ def _with_node_app(args: Sequence[str]) -> list[str]:
     return [*args] if place is None else [*args[:place], f"--app={conf.NODE_APP}", *args[place:]]
 
 
-def _without_django(args: Sequence[str]) -> list[str]:
-    left: list[str] = []
+def _program(path: str) -> str:
+    """Return what the user has typed before `callboard`."""
+    if Path(path).name == "__main__.py":
+        return "python -m django"
+    return f"python {path}" if path.endswith(".py") else Path(path).name
+
+
+def _apply_env_files(args: list[str]) -> list[str]:
+    """Load the env files before settings.py's CALLBOARD fills the environment, and return the other arguments."""
+    args, files = without_env_files(args)
+    if late := [name for name in load_env_files(files) if not name.startswith("CALLBOARD_")]:
+        hint(
+            f"warning: Django had read settings.py before --env-file set {', '.join(late)}: "
+            "if the settings use these, call dotenv.load_dotenv() in settings.py"
+        )
+    return args
+
+
+def _split_options(args: Sequence[str]) -> tuple[list[str], list[str]]:
+    """Return callboard's arguments, and Django's."""
+    ours: list[str] = []
+    of_django: list[str] = []
     rest = iter(args)
     for arg in rest:
         if arg in _OF_DJANGO:
-            next(rest, None)
-        elif not arg.startswith(tuple(f"{name}=" for name in _OF_DJANGO)):
-            left.append(arg)
-    return left
+            of_django.append(f"{arg}={next(rest, '')}")
+        else:
+            (of_django if arg.partition("=")[0] in _OF_DJANGO else ours).append(arg)
+    return ours, of_django

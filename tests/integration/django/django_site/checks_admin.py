@@ -66,6 +66,13 @@ class Admin(TestCase):
         self.assertContains(self.client.get("/admin/"), "Background jobs")
         self.assertEqual(self.client.post("/admin/callboard/job/add/").status_code, 404)
 
+    def test_the_list_and_a_job_link_to_the_dashboard(self):
+        self.sign_in("view_job")
+        job_id = tasks.shelve.push(1)
+        self.assertContains(self.client.get("/admin/callboard/job/"), 'href="/admin/callboard/job/board/"', count=1)
+        page = self.client.get(f"/admin/callboard/job/{job_id}/change/")
+        self.assertContains(page, f'href="/admin/callboard/job/board/job?id={job_id}"', count=1)
+
     def test_job_admin_is_read_only(self):
         self.sign_in("change_job")
         self.assertContains(self.client.get("/admin/"), "viewlink")

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from callboard.cli.tables import fitted, joined, shortened, width_of, wrapped
+from callboard.cli.tables import fitted, joined, shortened, table, width_of, wrapped
 
 HEAD = ("ID", "NAME", "N", "LOST", "ERROR")
 HOW = {"right": ("N",), "cut": {"ERROR": 10, "NAME": 6}, "below": ("ERROR",), "spare": ("LOST",)}
@@ -66,3 +66,11 @@ def test_lines_are_broken_between_words_and_an_address_never():
     )
     assert wrapped("an address-that-is-long", 10, 2) == "an\naddress-that-is-long"
     assert joined(("sqlite:///jobs.db", "healthy", "leader n1"), 26) == "sqlite:///jobs.db  healthy\nleader n1"
+
+
+@pytest.mark.parametrize(("columns", "is_whole"), [("", True), ("60", False)])
+def test_a_piped_table_is_whole_unless_columns_is_set(columns, is_whole, capsys, monkeypatch):
+    monkeypatch.setenv("COLUMNS", columns)
+    table(HEAD, [("1", "n" * 90, 2, 0, "e" * 300)], **HOW)
+    rows = [line.split() for line in capsys.readouterr().out.splitlines()]
+    assert (rows == [list(HEAD), ["1", "n" * 90, "2", "0", "e" * 300]]) == is_whole

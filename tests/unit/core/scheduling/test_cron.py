@@ -11,6 +11,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from callboard.core.errors import InvalidSchedule
+from callboard.core.logged_warnings import log_once
 from callboard.core.scheduling.cron import (
     ALIASES,
     CronExpression,
@@ -305,3 +306,26 @@ def test_a_row_with_a_malformed_expression_is_an_invalid_schedule():
         next_after(CronExpression("nonsense * * * *", "UTC"), 0)
     with pytest.raises(InvalidSchedule):
         next_after(CronExpression("* * * * *", "Nowhere"), 0)
+
+
+@pytest.mark.parametrize(
+    ("line", "says"),
+    [
+        ("0/90 * * * *", "0/90 fires once each hour, since minutes restart with it; for every 90 minutes"),
+        ("5,0-59/120 * * * *", "'@every 120m'"),
+        ("0 0/36 * * *", "'@every 36h'"),
+        ("0 0 1/45 * *", "'@every 1080h'"),
+        ("0 0 1 1/18 *", "name the months"),
+    ],
+)
+def test_a_long_step_after_a_start_is_logged_once(line, says, caplog):
+    log_once.cache_clear()
+    for _ in range(2):
+        check_steps(parse(line, "UTC"))
+    assert [says in message for message in caplog.messages] == [True]
+
+
+@pytest.mark.parametrize("line", ["0/15 * * * *", "0/60 1-23/3 * * *", "@every 90m"])
+def test_a_step_within_its_field_is_not_logged(line, caplog):
+    check_steps(parse(line, "UTC"))
+    assert caplog.messages == []

@@ -1,0 +1,103 @@
+"""`--env-file`, which every command takes: variables from a file, for those that the environment does not set."""
+
+from __future__ import annotations
+
+import io
+import os
+import re
+from typing import TYPE_CHECKING, Final
+
+import click
+
+from callboard.core.errors import InvalidArgument
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+
+FLAG: Final = "--env-file"
+FILE_MAX_BYTES: Final = 1 << 20
+_NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]*")
+_OPTION: Final = click.Option(
+    [FLAG],
+    multiple=True,
+    metavar="FILE",
+    expose_value=False,
+    callback=lambda _ctx, _option, paths: load_env_files(paths),
+    help="Read variables from a file such as .env. The real environment wins.",
+)
+
+
+def add_env_file_option(command: click.Command) -> None:
+    """Give the option to a command and its subcommands."""
+    if _OPTION not in command.params:
+        command.params.append(_OPTION)
+        for subcommand in getattr(command, "commands", {}).values():
+            add_env_file_option(subcommand)
+
+
+def without_env_files(args: Sequence[str]) -> tuple[list[str], list[str]]:
+    """Split a command line into its other arguments and its env files."""
+    others: list[str] = []
+    paths: list[str] = []
+    rest = iter(args)
+    for arg in rest:
+        if arg.startswith(f"{FLAG}="):
+            paths.append(arg.partition("=")[2])
+        elif arg == FLAG and (path := next(rest, None)) is not None:
+            paths.append(path)
+        else:
+            others.append(arg)
+    return others, paths
+
+
+def load_env_files(paths: Sequence[str]) -> list[str]:
+    """Set the files' variables that are not set yet, and return their names. A later file overrides an earlier one.
+
+    Raises:
+        InvalidArgument: A file can't be read, or has a malformed line. The message shows no value.
+    """
+    if not paths:
+        return []
+    from dotenv.main import resolve_variables  # noqa: PLC0415 - most commands need none of it
+
+    values = resolve_variables([pair for path in paths for pair in _assignments(path)], override=False)
+    new = {name: value for name, value in values.items() if value is not None and not _is_set(name)}
+    os.environ.update(new)
+    return list(new)
+
+
+def _is_set(name: str) -> bool:
+    """Return whether the environment has a variable. Ours and their `_FILE` twins stand for each other."""
+    plain = name.removesuffix("_FILE")
+    is_twin_set = plain.startswith("CALLBOARD_") and (os.environ.get(plain) or os.environ.get(f"{plain}_FILE"))
+    return name in os.environ or bool(is_twin_set)
+
+
+def _assignments(path: str) -> Iterator[tuple[str, str]]:
+    """Yield a file's names and values. `load_dotenv` would skip a malformed line, and so lose a setting."""
+    from dotenv.parser import parse_stream  # noqa: PLC0415 - as above
+
+    for binding in parse_stream(io.StringIO(_text_of(path), newline=None)):
+        text = binding.original.string
+        if binding.error or "\0" in text or (binding.key is not None and not _NAME.fullmatch(binding.key)):
+            line = binding.original.line + text[: len(text) - len(text.lstrip())].count("\n")
+            raise InvalidArgument(
+                f"line {line} of the env file {path} can't be read: write NAME=value, and close each quote"
+            )
+        if binding.key is not None and binding.value is not None:
+            yield binding.key, binding.value
+
+
+def _text_of(path: str) -> str:
+    from callboard.core.text.typed import decoded  # noqa: PLC0415 - as above
+
+    try:
+        with open(os.path.expanduser(path), "rb") as file:  # noqa: PTH111, PTH123 - `--help` does without pathlib
+            data = file.read(FILE_MAX_BYTES + 1)
+        if len(data) > FILE_MAX_BYTES:
+            raise InvalidArgument(f"the env file {path} has more than {FILE_MAX_BYTES:,} bytes")
+        return decoded(data)
+    except OSError as error:
+        raise InvalidArgument(f"the env file {path} can't be read: {error.strerror}", cause=error) from error
+    except UnicodeDecodeError:
+        raise InvalidArgument(f"the env file {path} is not UTF-8: save it in that encoding") from None

@@ -1,0 +1,137 @@
+"""Mistakes in setting up an app get one warning, from its node and from commands that import it."""
+
+import pytest
+from clikit import Place
+
+pytestmark = pytest.mark.slow
+
+KEY = "k" * 32
+JOB = "import callboard\n@callboard.job\ndef {}(): pass\n"
+DOTENV = "import dotenv\ndotenv.load_dotenv('.env')\n"
+DECORATED = """
+import functools
+import callboard
+
+def wrapping(function):
+    return functools.wraps(function)(lambda: function())
+
+def bare(function):
+    return lambda: function()
+
+@wrapping
+@callboard.job(cron="@daily")
+def above(): pass
+
+@bare
+@functools.cache
+@callboard.job
+async def twice_above(): pass
+
+@callboard.job
+@wrapping
+def below(): pass
+
+@callboard.job(name="other_name")
+@callboard.job
+def stacked(): pass
+
+def plain(): pass
+registered = callboard.job(wrapping(plain))
+alias = wrapping(below)
+"""
+
+
+@pytest.fixture
+def place(tmp_path):
+    return Place(tmp_path)
+
+
+def write(place, files):
+    for name, text in files.items():
+        (place.folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (place.folder / name).write_text(text)
+
+
+def warnings_of_push(place, *args, **env):
+    done = place.run("push", "mail", *args, **env)
+    assert done.code == 0, done
+    return done.err.splitlines()
+
+
+@pytest.mark.parametrize(
+    ("code", "how"),
+    [
+        (DOTENV, "it sets CALLBOARD_STORE"),
+        ("callboard.configure('sqlite:///orders.db')", "callboard.configure"),
+        ("queue = callboard.connect('sqlite:///orders.db')", "callboard.connect"),
+    ],
+)
+def test_a_store_named_at_import_is_compared_with_the_commands(place, code, how):
+    write(place, {"app.py": JOB.format("mail") + code, ".env": "CALLBOARD_STORE=sqlite:///orders.db"})
+    (warning,) = warnings_of_push(place, "--app", "app")
+    assert how in warning
+    assert "orders.db" in warning
+    assert "callboard.db" in warning
+    assert warnings_of_push(place, "--app", "app", "--env-file", ".env") == []
+    assert warnings_of_push(place, "--app", "app", "--store", "sqlite:///./orders.db") == []
+
+
+def test_a_second_store_and_a_flag_over_the_environment_are_no_mistakes(place):
+    write(place, {"app.py": JOB.format("mail") + "billing = callboard.connect('sqlite:///billing.db')"})
+    assert warnings_of_push(place, "--app", "app", "--store", "sqlite:///a.db", CALLBOARD_STORE="sqlite:///b.db") == []
+
+
+def test_only_decorators_above_the_job_are_named(place):
+    write(place, {"app.py": DECORATED + JOB.format("mail")})
+    warnings = warnings_of_push(place, "--app", "app")
+    assert [warning.split(" wraps ")[1].partition(",")[0] for warning in warnings] == ["app.above", "app.twice_above"]
+
+
+@pytest.mark.parametrize("pattern", ["store.*.jobs", "*.*.jobs", "store.*.jo*"])
+def test_a_pattern_imports_only_what_matches(place, pattern):
+    write(
+        place,
+        {
+            "store/__init__.py": "",
+            "store/mails/__init__.py": "",
+            "store/mails/jobs.py": JOB.format("mail"),
+            "store/mails/views.py": "raise SystemExit",
+            "store/without_init/jobs/__init__.py": JOB.format("pack"),
+            "store/admin/__init__.py": "raise SystemExit",
+            "store/too/deep/jobs.py": "raise SystemExit",
+        },
+    )
+    assert "2 job(s): mail, pack" in place.run("doctor", "--app", pattern).out
+
+
+def test_a_recursive_pattern_is_refused(place):
+    assert "one * for each level" in place.run("push", "mail", "--app", "store.**.jobs").err
+
+
+@pytest.mark.parametrize("variable", ["CALLBOARD_PAYLOAD_KEY", "CALLBOARD_CLUSTER_KEY"])
+def test_a_key_in_quotes_is_named_but_not_shown(place, variable):
+    write(place, {"app.py": JOB.format("mail")})
+    (warning,) = warnings_of_push(place, "--app", "app", **{variable: f'"{KEY}"'})
+    assert f"{variable} is in quotes" in warning
+    assert KEY not in warning
+    assert warnings_of_push(place, "--app", "app", **{variable: f'{"n" * 32},"{KEY}"'}) == []
+
+
+@pytest.mark.parametrize("start_method", ["fork", "spawn"])
+def test_a_node_logs_each_warning_once(place, start_method):
+    hourly = "@callboard.job(cron='0/90 * * * *')\ndef rates(): pass\n"
+    write(
+        place,
+        {
+            "store/mails/jobs.py": DOTENV + DECORATED + JOB.format("mail") + hourly,
+            ".env": "CALLBOARD_STORE=sqlite:///orders.db",
+            "node.env": f"CALLBOARD_PAYLOAD_KEY='\"{KEY}\"'",
+        },
+    )
+    args = "--app", "store.*.tasks", "--start-method", start_method, "--env-file", "node.env"
+    with place.node(*args, app="store.*.jobs") as node:
+        place.ok("push", "mail", "--env-file", "node.env")
+        place.until("the job has run", lambda _: place.ok("jobs", "--state", "completed").count("mail"))
+    log = str(node.events + node.other)
+    texts = "orders.db", "jobs.above", "no module matches", "is in quotes", "@every 90m"
+    assert {text: log.count(text) for text in texts} == dict.fromkeys(texts, 1)
