@@ -19,7 +19,7 @@ from callboard.agent_runs import (
     record_usage,
 )
 from callboard.backends.extras import not_installed
-from callboard.core.errors import Asleep, PermanentError
+from callboard.core.errors import Asleep, PermanentError, usage_failure
 from callboard.core.job import job_here
 
 try:
@@ -59,7 +59,7 @@ _USAGE: Final = TypeAdapter(RunUsage)
 
 
 def _not_storable(error: Exception) -> PermanentError:
-    return PermanentError(
+    return usage_failure(
         f"what a tool or model returned can't be stored: {error}; return a value that pydantic can write as JSON"
     )
 
@@ -281,7 +281,7 @@ def _tool_call(ctx: RunContext[Any], call: ToolCallPart) -> ToolCall:
 
 def _checked(leaf: AbstractToolset[Any]) -> AbstractToolset[Any]:
     if next(kind for kind in type(leaf).__mro__ if kind.__module__.startswith("pydantic_ai.")) is AbstractToolset:
-        raise PermanentError(
+        raise usage_failure(
             f"the tools of {type(leaf).__name__} can't be steps: give the agent "
             "`DynamicToolset(lambda ctx: toolset, id=...)` in its place"
         )

@@ -11,6 +11,7 @@ CROWDED: Final = (
     "no more processes or threads are allowed here (see `ulimit -u`, and the limit of the container or service)"
 )
 """The explanation that replaces the system's terse error when it refuses a new process or thread."""
+_USAGE_FAILURE: Final = "_is_usage_failure"
 
 
 def is_crowded(error: BaseException) -> bool:
@@ -233,6 +234,18 @@ class ResultTimeout(QueueError, TimeoutError):
 
 class PermanentError(QueueError):
     """Raised by a job to fail permanently, without further attempts."""
+
+
+def usage_failure(message: str, cause: BaseException | None = None) -> PermanentError:
+    """Return the error by which callboard itself fails a job for a mistake. `compensate_on` never names it."""
+    error = PermanentError(message, cause=cause)
+    vars(error)[_USAGE_FAILURE] = True  # a subclass would change the error's recorded name
+    return error
+
+
+def is_usage_failure(error: BaseException) -> bool:
+    """Return True if `usage_failure` has made this error."""
+    return isinstance(error, PermanentError) and vars(error).get(_USAGE_FAILURE) is True
 
 
 class StepFailed(PermanentError):

@@ -15,7 +15,7 @@ from callboard.core.codec import decode_or_none, encode
 from callboard.core.durable.dependents import drop_mark, put_mark
 from callboard.core.durable.ending import Mark
 from callboard.core.error_record import read_error
-from callboard.core.errors import Asleep, JobFailed, Snooze, StepFailed, TimeLimitExceeded
+from callboard.core.errors import Asleep, JobFailed, Snooze, StepFailed, TimeLimitExceeded, is_usage_failure
 from callboard.core.execution.error_groups import PARTS_MAX, parts_of
 from callboard.core.kv.kinds import DATA
 from callboard.core.kv.store import entries_by_id
@@ -79,7 +79,7 @@ def store_classes(state: RunState, error: BaseException) -> None:
 def _classes_of(error: BaseException, depth: int = 0) -> list[Classes]:
     """Return the classes of each error behind this one. A wrapper adds its own name, but not those of its bases."""
     inner: list[Classes]
-    if isinstance(error, TimeLimitExceeded) or depth > _DEPTH_MAX:
+    if isinstance(error, TimeLimitExceeded) or is_usage_failure(error) or depth > _DEPTH_MAX:
         return [[]]
     if isinstance(error, BaseExceptionGroup):
         parts = parts_of(error)

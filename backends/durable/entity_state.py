@@ -12,7 +12,7 @@ from callboard.backends.durable.step_history import store_of_jobs
 from callboard.core.definitions.argument_keys import tenant_serial_words
 from callboard.core.durable import state
 from callboard.core.durable.state_owners import labels_of
-from callboard.core.errors import Conflict, InvalidArgument, PermanentError, Snooze
+from callboard.core.errors import Conflict, InvalidArgument, Snooze, usage_failure
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Generator, Iterable, Iterator
@@ -57,7 +57,7 @@ class EntityState:
         if words := tenant_serial_words(definition, body, tenant):
             origin = state.origin_of(tenant, words)
             if state.collides(self._loaded.position, origin):
-                raise PermanentError(
+                raise usage_failure(
                     f"the state of {self._loaded.key!r} belongs to another tenant, whose arguments "
                     f"made the same key: give serial={definition.options.serial!r} a separator that "
                     "no argument contains"
@@ -90,7 +90,7 @@ class EntityState:
         try:
             data = None if self._value is None else state.encode_state(self._loaded.key, self._value)
         except InvalidArgument as error:
-            raise PermanentError(f"{error.message}; the old state stays", cause=error) from error
+            raise usage_failure(f"{error.message}; the old state stays", cause=error) from error
         return None if data == self._loaded.data else data
 
     def keep(self, name: str, value: object) -> None:

@@ -33,7 +33,7 @@ from callboard.backends.durable.error_objects import (
 )
 from callboard.backends.durable.step_values import untag
 from callboard.core.codec import decode
-from callboard.core.errors import PermanentError
+from callboard.core.errors import usage_failure
 from callboard.core.execution.error_groups import parts_of
 
 if TYPE_CHECKING:
@@ -82,7 +82,7 @@ def decode_failure(step: str, data: bytes, run: Replay | None = None) -> Excepti
     try:
         rebuilt = decoder.error(decode(data))
     except Exception as error:
-        raise PermanentError(
+        raise usage_failure(
             f"step {step!r} failed in an earlier run, and its error can't be raised again ({error}): "
             "catch the error within the step, or use @callboard.step",
             cause=error,
@@ -122,7 +122,7 @@ class _Decoder:
     def refuse(self, what: str) -> NoReturn:
         if self.run is not None and not self.run.is_over:
             self.run.refuse(self._message(what))
-        raise PermanentError(self._message(what))
+        raise usage_failure(self._message(what))
 
     def warn(self, what: str) -> None:
         if self.run is not None and not self.run.is_over:

@@ -19,7 +19,13 @@ from callboard.backends.interpreter.statement_hooks import install, install_asyn
 from callboard.backends.interpreter.statements import cancel_statements, stacks_of, statements_in
 from callboard.backends.store.sql.dialect import ReadOnlyTransaction
 from callboard.core.durable.steps import pack_steps, steps_of
-from callboard.core.errors import Conflict, InvalidArgument, PermanentError, StaleToken, TimeLimitExceeded
+from callboard.core.errors import (
+    Conflict,
+    InvalidArgument,
+    StaleToken,
+    TimeLimitExceeded,
+    usage_failure,
+)
 from callboard.core.execution.result import RESULT_MAX_BYTES
 from callboard.core.execution.stopping import StepTimeout
 from callboard.core.kv.kinds import STEP
@@ -160,9 +166,9 @@ class Transaction:
         try:
             data = self._encode(value)
         except InvalidArgument as error:
-            raise PermanentError(f"{error.message}; its transaction is rolled back", cause=error) from error
+            raise usage_failure(f"{error.message}; its transaction is rolled back", cause=error) from error
         if len(data) > RESULT_MAX_BYTES:
-            raise PermanentError(
+            raise usage_failure(
                 f"step {name!r} returned {len(data):,} bytes, and with transaction= the limit is "
                 f"{RESULT_MAX_BYTES:,}: return an id; its transaction is rolled back"
             )
@@ -337,7 +343,7 @@ def _taken() -> Generator[Transaction | None]:
 
 def _checked(manager: Any, method: str) -> Any:
     if not hasattr(manager, method):
-        raise PermanentError(
+        raise usage_failure(
             f"transaction= returned a {type(manager).__name__}: a plain step needs a context manager "
             "(engine.begin), and an async step an async one (async_engine.begin)"
         )

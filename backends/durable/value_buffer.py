@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.core.durable.inbox import inbox_id_of
 from callboard.core.durable.published import NAMES_MAX, history_entry, put_publisher, put_value, value_name
-from callboard.core.errors import PermanentError
+from callboard.core.errors import usage_failure
 from callboard.core.execution.result import encode_result
 
 if TYPE_CHECKING:
@@ -42,7 +42,7 @@ class ValueBuffer:
         data = encode_result(value, f"the published value {value_name(name)!r}")
         with self._lock:
             if name not in self._names and len(self._names) >= NAMES_MAX:
-                raise PermanentError(
+                raise usage_failure(
                     f"{name!r} is one too many: a job publishes up to {NAMES_MAX:,} names; publish "
                     "under the same names again, or continue in a new job"
                 )

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING
 from callboard.core.definitions.argument_keys import fill
 from callboard.core.definitions.key_scopes import UNIQUE_KINDS, owns_key, patterns_of, refusal_reason, scoped_key
 from callboard.core.definitions.options import keys_in
-from callboard.core.errors import PermanentError
+from callboard.core.errors import usage_failure
 from callboard.core.grants import ApiToken
 from callboard.core.registry import registry
 
@@ -73,7 +73,7 @@ class TenantScope:
             if owns_key(token, pattern, fill(pattern.text, words), [pattern, *self._of_all_jobs]):
                 continue
             if options.unique is None or pattern.kind not in UNIQUE_KINDS:
-                raise PermanentError(
+                raise usage_failure(
                     f"job {pattern.job!r} can't be pushed on behalf of a tenant's token: its "
                     f"{refusal_reason(token, pattern)}, or give {pattern.kind}= with the push"
                 )

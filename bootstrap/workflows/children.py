@@ -14,7 +14,7 @@ from callboard.core.definitions.options import TAGS_MAX
 from callboard.core.durable.children import ONLY_STEP, check_keys_of_ancestors, parent_of
 from callboard.core.durable.sagas import undo_workflow_id
 from callboard.core.durable.step_arguments import child_arguments
-from callboard.core.errors import InvalidArgument, JobFailed, PermanentError
+from callboard.core.errors import InvalidArgument, JobFailed, usage_failure
 from callboard.core.job import Job
 from callboard.core.kv.groups import SHARES_MAX_BYTES
 from callboard.core.records import RESULT_TTL_S, JobState
@@ -136,7 +136,7 @@ def _checked(parent: JobContext, jobs: Sequence[NewJob]) -> list[NewJob]:
     """Return a child's root and other jobs, with their parent's tags. Raises PermanentError if they can never run."""
     if limited := [job for job in jobs if job.key_spec is not None]:
         if (key := parent.serial) is not None and any(serial_key(job.key_spec) == key for job in limited):
-            raise PermanentError(
+            raise usage_failure(
                 f"a job can't wait for a child with its own serial key {key!r}, which would "
                 "never get the turn: call its code directly, or push it without waiting"
             )

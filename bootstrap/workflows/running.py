@@ -15,9 +15,9 @@ from callboard.core.errors import (
     Conflict,
     InvalidArgument,
     NotFound,
-    PermanentError,
     StaleToken,
     StoreUnavailable,
+    usage_failure,
 )
 from callboard.core.records import RESULT_TTL_S
 from callboard.core.storage.ids import MEMBER, flow_of, step_of
@@ -126,7 +126,7 @@ class RunningWorkflow:
     def _add_single(self, name: str, steps: Sequence[StepPlan], jobs: Sequence[NewJob]) -> None:
         """Add one job or workflow. A retry recognises it by its name alone."""
         if name in self._singles:
-            raise PermanentError(
+            raise usage_failure(
                 f"step {name!r} is added twice in this run: give each a name of its own, or add() a list of jobs"
             )
         if self._additions.added(name) is None:
@@ -146,7 +146,7 @@ class RunningWorkflow:
         """Add those jobs of a list that no earlier attempt has added."""
         recorded = self._additions.added(name)
         if recorded == _SINGLE:
-            raise PermanentError(f"step {name!r} was added without a list, and gets none: give this one another name")
+            raise usage_failure(f"step {name!r} was added without a list, and gets none: give this one another name")
         new = not_yet_added(jobs, self._before.setdefault(name, digests_in(recorded or b"")))
         if recorded is None or new:
             plan = self._plan()

@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.codec import decode_or_none, encode
-from callboard.core.errors import PermanentError
+from callboard.core.errors import usage_failure
 from callboard.core.kv.kinds import DATA
 from callboard.core.kv.values import ByIds, InList, Put
 from callboard.core.lifecycle import LIVE
@@ -121,7 +121,7 @@ def check_keys_of_ancestors(store: JobStore, job_id: str, jobs: Sequence[NewJob]
         if ancestor is None or ancestor.state not in LIVE:  # nobody above it waits for these jobs
             return
         if (key := serial_key(ancestor.key_spec)) in keys:
-            raise PermanentError(
+            raise usage_failure(
                 f"a job with the serial key {key!r} would never get the turn, which its ancestor "
                 f"{ancestor.id} keeps while it waits: call its code there, or push it without waiting"
             )

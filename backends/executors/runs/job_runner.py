@@ -37,6 +37,7 @@ from callboard.core.errors import (
     Throttled,
     TimeLimitExceeded,
     Unserialisable,
+    usage_failure,
 )
 from callboard.core.execution.error_groups import decisive, only_sleeps, parts_of
 from callboard.core.execution.result import RESULT_MAX_BYTES, encode_returned, lost_result
@@ -546,7 +547,7 @@ class Run(Execution):
                 found = {name: as_taken(value, types.get(name)) for name, value in packed.items()}
             except CodecError as error:
                 self._refuse_replay()
-                raise PermanentError(error.message, cause=error) from error
+                raise usage_failure(error.message, cause=error) from error
             self.read = body._replace(arguments={**body.arguments, **found}, inputs={})
 
     def returned(self, value: object) -> None:
@@ -557,7 +558,7 @@ class Run(Execution):
     def keep_small(self, value: object) -> bytes | None:
         """Encode the result without using the store. Return the bytes if they must go to `keep_large`."""
         if isinstance(value, _LAZY):
-            raise PermanentError(
+            raise usage_failure(
                 f"it returned a {type(value).__name__}, which was never iterated: collect what it "
                 "yields, and return that"
             )
@@ -607,7 +608,7 @@ class Run(Execution):
                 f"{error.message}, or annotate the function with the type that it returns", cause=error
             )
         if is_member(self.job.id):
-            raise PermanentError(
+            raise usage_failure(
                 "its work was done, but its result can't be stored for its workflow, and a retry "
                 f"does the work again: {in_a_line(error)}",
                 cause=error,

@@ -119,6 +119,33 @@ def parent():
     current_job().run("order", order.bind(), parent_close_policy="cancel")
 
 
+@callboard.job(name="named.account", serial="account", **OPTIONS)
+def account(mistake):
+    job = current_job()
+    job.compensate("refund", note.bind("refund"))
+    if FAULTS:
+        MISTAKES[mistake](job)
+    job.step("ship", LOG.append, "ship")
+
+
+@callboard.job(name="named.notify", serial="notify")
+def notify():
+    if FAULTS:
+        current_job().state["customer"] = Warehouse()
+
+
+@callboard.step(transaction=int)
+def book(_connection):
+    pass
+
+
+MISTAKES = {
+    "a child with its key": lambda job: job.run("again", account.bind("")),
+    "a transaction that is none": lambda job: job.step("book", book),
+    "a child's state that can't be stored": lambda job: job.run("notify", notify.bind()),
+}
+
+
 @contextmanager
 def deployed(name, compensate_on):
     """Give a job another `compensate_on` for a while."""
@@ -203,6 +230,12 @@ def test_a_wrapper_that_is_named_covers_any_error_in_it(days, place, named):
         asleep(days)
         FAULTS[place] = NameError()
         assert log_after_work(days) == ["refund"]
+
+
+@pytest.mark.parametrize("mistake", MISTAKES)
+def test_a_permanent_error_that_callboard_raises_for_a_mistake_is_not_the_named_one(days, mistake):
+    FAULTS["mistake"] = mistake
+    assert_waits_and_then_ships(days, days.queue.push(account.bind(mistake)))
 
 
 def test_only_the_last_attempts_error_counts(days):
