@@ -16,7 +16,7 @@ from callboard.core.cluster.node_status import read_statuses
 from callboard.core.errors import QueueError
 from callboard.core.messages import AskStatus, NodeStatus
 from callboard.core.monitoring.stall_reads import read_facts
-from callboard.core.monitoring.stalls import NodeReport, by_queue, stalls
+from callboard.core.monitoring.stalls import NodeReport, by_queue, is_overdue, stalls
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Sequence
@@ -88,7 +88,8 @@ def _ask_nodes(store: JobStore, keys: ClusterKeys | None, views: Sequence[Sessio
     """Return each node's stored status or, if that is missing or old, its answer by socket. Nothing is written."""
     stored = read_statuses(store, views, ClusterKeys.of(secret_of_environment(CLUSTER_KEY)) if keys is None else keys)
     reports = {
-        boot_id: NodeReport(one.status if one.is_fresh else None, one.written_ms) for boot_id, one in stored.items()
+        boot_id: NodeReport(None if is_overdue(one.written_ms, one.now_ms) else one.status, one.written_ms)
+        for boot_id, one in stored.items()
     }
     near = [view for view in views if is_near(view) and not ((one := stored.get(view.info.boot_id)) and one.is_fresh)]
     with ThreadPoolExecutor(ASKED_AT_ONCE, "callboard-ask") as pool:

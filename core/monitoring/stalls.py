@@ -157,7 +157,8 @@ def idle_pool(view: SessionView, pool: PoolView, report: NodeReport | None, unst
     slots, busy = min(pool.report.slots, pool.report.capacity), pool.held - unstarted
     since_ms, trouble = view.info.started_ms, ""
     if report is not None and report.status is None:
-        busy, since_ms = 0, max(since_ms, report.heard_ms)
+        if busy >= slots:  # slots that the store shows as idle were so before the silence
+            busy, since_ms = 0, max(since_ms, report.heard_ms)
         trouble = f"node {node} does not report: it hangs or is gone, or the store is locked, read-only or full"
     elif report is not None and report.status is not None:
         if len(report.status.running) < _LISTED_MAX:

@@ -80,6 +80,7 @@ def test_store_says_which_slots_are_idle_unless_the_node_does():
 
 def test_slots_of_a_silent_node_count_as_idle_since_it_was_heard():
     assert idle(NodeReport(None, 700), held=2).since_ms == 700
+    assert idle(NodeReport(None, 700)).since_ms == 5, "a leader that waits for a lock misses some reports"
 
 
 def test_draining_and_starting_nodes_have_no_idle_slot():
