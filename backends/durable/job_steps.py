@@ -77,6 +77,7 @@ class JobSteps(RunState):
         self._is_refusal_stored = False
         self._lacks_mark = False
         self._unchecked: list[tuple[Primitive, DurableCall]] = []  # the calls that began before the history was read
+        self._pushes: list[tuple[str, str]] = []  # likewise those outside steps, each with the call that follows it
 
     @contextmanager
     def _calling(self, primitive: Primitive, name: str, threads: int = 0) -> Generator[DurableCall]:
@@ -86,6 +87,8 @@ class JobSteps(RunState):
             self.threads += threads
         try:
             stops.admit(call)
+            if call.outer is None:
+                self._take_pushes(f"before {name!r}")
             self._check_kinds((primitive, call))
             yield call
         except BaseException as error:
@@ -110,6 +113,19 @@ class JobSteps(RunState):
             self._unchecked += calls
             while self._unchecked and self.history.is_read:
                 self._waits.check_kind(*self._unchecked.pop(0))
+            while self._pushes and self.history.is_read:
+                self.report_push(*self._pushes.pop(0))
+
+    def _take_pushes(self, where: str) -> None:
+        """Note that the job goes on after its pushes outside steps, so that a replay would repeat them."""
+        if pushes := run_parts(self.context).pushes:
+            with self.changed:
+                while pushes:
+                    self._pushes.append((pushes.popitem()[0], where))
+
+    def report_push(self, name: str, where: str) -> None:
+        """Warn of a push outside a step. It fails no strict job, since programs may guard it themselves."""
+        self.add_warning("push_outside_step", name, describe_push(name, where))
 
     # Steps
 
@@ -603,6 +619,9 @@ class JobSteps(RunState):
         self.has_ended.set()
         self._unawaited.close()
         if only_sleeps(error):
+            if not self._has_returned:  # in a `finally` block, or in a task beside the wait
+                self._take_pushes("as the job falls asleep")
+                self._check_kinds()
             return
         self.end_attempt(error)
         if self.values is not None:  # after a return they report a success, which a hook has prevented
@@ -722,6 +741,21 @@ class JobSteps(RunState):
     def undone(self) -> str:
         """The reason why the job must not be retried, or an empty string."""
         return describe_unstored(found) if (found := self.history.undone) else ""
+
+
+def record_push(context: JobContext, name: str) -> None:
+    """Record a push without an id or a unique key, unless a step makes it. The next step or wait warns of it."""
+    steps = steps_begun(context)
+    if steps is None or steps.running_step() is None:
+        vars(run_parts(context)).setdefault("pushes", {})[name] = None
+
+
+def describe_push(name: str, where: str) -> str:
+    """Return the cause and the remedy of a push that each replay repeats."""
+    return (
+        f"{name!r} is pushed outside a step, {where}, so each replay pushes it again: push it within a step, as in "
+        "job.step(name, function.push, ...), or give it an id"
+    )
 
 
 def _load_states(runs: Sequence[JobSteps]) -> None:

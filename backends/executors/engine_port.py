@@ -187,11 +187,13 @@ class RunParts:
 
     Attributes:
         steps, timeouts: The engine's, created at their first use by an atomic `setdefault`.
+        pushes: The jobs pushed outside steps, without an id or a unique key, since the last step or wait; likewise.
         has_ended: True once the job's function has returned or raised.
     """
 
     steps: DurableRun | None = None
     timeouts: object = None
+    pushes: dict[str, None] | None = None
     has_ended = False
 
     def __init__(self, run: Execution, on_progress: Callable[[dict[str, Any]], None]) -> None:

@@ -22,6 +22,7 @@ from callboard.celery.remote import job_id_of
 from callboard.celery.routes import queue_of, routed
 from callboard.celery.settings import HIGHER_FIRST
 from callboard.connections import default_queue
+from callboard.pushes.replayed import record_repeatable
 from callboard.core.checks import DELAY_MAX_S, PRIORITY_MAX, seconds
 from callboard.core.errors import PushOutcomeUnknown, StoreUnavailable
 from callboard.core.storage.push_errors import after_push
@@ -103,6 +104,8 @@ def prepared(
             **{key: value for key, value in options.items() if value is not None},
         }
     task_id = str(options.get("task_id") or uuid())
+    if not options.get("task_id"):
+        record_repeatable(name)
     queue, times = queue_of(options, conf.task_default_queue, conf.task_queues), _times(options)
     headers = {
         "id": task_id,

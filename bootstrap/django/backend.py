@@ -20,6 +20,7 @@ from callboard.django.task_api import BaseTaskBackend, TaskResultDoesNotExist, b
 from callboard.django.task_jobs import OPTIONS, Task, as_json, job_of, known_job
 from callboard.django.task_results import BACKEND, ENQUEUED_AT, PRIORITY, RUN_AFTER, TaskResult, changed, result_from
 from callboard.pushes.job_template import new_job_id
+from callboard.pushes.replayed import record_repeatable
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -68,8 +69,10 @@ class TaskBackend(BaseTaskBackend):
         """
         self.validate_task(task)
         result = self._result(task, args, kwargs, timezone.now())
-        job = job_of(task)(args=result.args, kwargs=result.kwargs)
-        found = callboard.connect().push(job, id=result.id, **self.push_options(task, result.enqueued_at))
+        kind, options = job_of(task), self.push_options(task, result.enqueued_at)
+        found = callboard.connect().push(kind(args=result.args, kwargs=result.kwargs), id=result.id, **options)
+        if not _is_unique(kind, options):  # its id is a new one each time
+            record_repeatable(task.module_path)
         if found != result.id:  # another one holds the task's unique key
             return self.get_result(found)
         signals.task_enqueued.send(type(self), task_result=result)
@@ -89,7 +92,7 @@ class TaskBackend(BaseTaskBackend):
         now, kind = timezone.now(), job_of(task)
         results = [self._result(task, args, kwargs, now) for args, kwargs in calls]
         options = self.push_options(task, now)
-        keyed = "unique" in kind.options or options.get("unique") is not None  # then ids tell which of them are new
+        keyed = _is_unique(kind, options)  # then ids tell which of them are new
         ids = callboard.connect().push_many(
             [kind(args=one.args, kwargs=one.kwargs) for one in results],
             ids=[one.id for one in results] if keyed else None,
@@ -174,3 +177,7 @@ class TaskBackend(BaseTaskBackend):
         except UsageError as error:
             found.append(checks.Error(error.message, id="callboard.E003"))
         return found
+
+
+def _is_unique(kind: Any, options: Mapping[str, Any]) -> bool:
+    return "unique" in kind.options or options.get("unique") is not None

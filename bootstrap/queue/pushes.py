@@ -34,6 +34,7 @@ from callboard.pushes.job_template import (
     refuse_debounced,
     refuse_id,
 )
+from callboard.pushes.replayed import record_repeatable
 from callboard.pushes.shared_writes import have_tags, push_one, write_jobs, writes_of
 from callboard.pushes.taken_ids import check_id_holders, possible_repeats, report_duplicates
 from callboard.queue.base import JoiningStore, QueueBase
@@ -114,10 +115,16 @@ class QueuePushes(QueueBase):
                 lambda: [bound_job(job).definition],
                 self.name,
                 options,
-                lambda given: [self._write_one(self.prepare(job, given, connection), connection)],
+                lambda given: [self._write_one(self._prepare_push(job, given, connection), connection)],
             )[0]
-        new = self.prepare(job, options, connection)
+        new = self._prepare_push(job, options, connection)
         return self._write_one(new, connection) if type(new) is Debounced else self._write((new,), connection)[0]
+
+    def _prepare_push(self, job: Job | BoundJob, options: Mapping[str, Any], connection: object = None) -> NewJob:
+        new = self.prepare(job, options, connection)
+        if job_here() is not None and new.unique is None and _with_own(job, options).get("id") is None:
+            record_repeatable(new.name)
+        return new
 
     def _write_one(self, job: NewJob, connection: object) -> str:
         if not isinstance(job, Debounced):
@@ -128,6 +135,8 @@ class QueuePushes(QueueBase):
 
     def _push_flow(self, flow: JobsTogether, options: Mapping[str, Any], connection: object) -> str:
         flow_id, options = id_of(options.get("id")), due_in(options, self._clock(connection))
+        if job_here() is not None and options.get("id") is None and options.get("unique") is None:
+            record_repeatable(next((one.name for one in flow.definitions), "a workflow"))
         return within_hooks(
             lambda: flow.definitions,
             self.name,
@@ -219,13 +228,14 @@ class QueuePushes(QueueBase):
     ) -> list[str]:
         """Write the jobs and return their ids. Each batch's ids are added to `written` once it is stored."""
         given = due_in(options, self._clock(connection))
-        batches = Batches(
-            jobs,
-            ids,
-            bound_job,
-            lambda definition: template_of(definition, given, self.name),
-            None if given is options else self._clock(connection),
-        )
+
+        def template(definition: JobDefinition) -> JobTemplate:
+            found = template_of(definition, given, self.name)
+            if ids is None and not found.is_unique:
+                record_repeatable(definition.name)
+            return found
+
+        batches = Batches(jobs, ids, bound_job, template, None if given is options else self._clock(connection))
         store = self.store
         # A job's duplicates are checked on an idle store.
         checked = job_here() is not None and (ids is not None or batches.has_unique)
@@ -340,7 +350,9 @@ class QueuePushes(QueueBase):
             and getattr(self.push, "__func__", None) is _PUSH
             and not _has_eta(job, options)
         ):
-            return await writes_of(self.store).apush(self.store, partial(self.prepare, job, options), self._finish_push)
+            return await writes_of(self.store).apush(
+                self.store, partial(self._prepare_push, job, options), self._finish_push
+            )
         return await self._push_beside(connection, lambda given: self.push(job, connection=given, **options))
 
     async def alater(
@@ -395,9 +407,14 @@ _show_options(QueuePushes.apush)
 _PUSH = QueuePushes.push
 
 
-def _has_eta(job: Job | BoundJob, options: Mapping[str, Any]) -> bool:
+def _with_own(job: Job | BoundJob, options: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Return a push's options with the job's own id and eta."""
     overrides = job.definition.overrides if isinstance(job, BoundJob) else overrides_in(job)
-    given = options if overrides is None else overrides.with_single(options)
+    return options if overrides is None else overrides.with_single(options)
+
+
+def _has_eta(job: Job | BoundJob, options: Mapping[str, Any]) -> bool:
+    given = _with_own(job, options)
     return "eta" in given or "at" in given
 
 

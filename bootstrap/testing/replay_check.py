@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, NamedTuple, NoReturn
 
-from callboard.backends.durable.job_steps import JobSteps
+from callboard.backends.durable.job_steps import JobSteps, describe_push
 from callboard.backends.durable.run_state import Sleeping
 from callboard.backends.executors.engine_port import run_parts
 from callboard.backends.interpreter.async_timeouts import main_task
@@ -46,12 +46,14 @@ class Trace:
     Attributes:
         ordered: The calls of the job's own thread or task. Those of others may come in any order.
         ended: The calls that have returned or failed.
+        pushes: The pushes outside steps: each job's name, and where the run was.
         was_forced: True if the check has ended the last run.
     """
 
     calls: dict[str, TracedCall] = field(default_factory=dict[str, TracedCall])
     ordered: list[str] = field(default_factory=list[str])
     ended: set[str] = field(default_factory=set[str])
+    pushes: set[tuple[str, str]] = field(default_factory=set[tuple[str, str]])
     was_forced: bool = False
     has_returned: bool = False
     divergence: str = ""
@@ -66,6 +68,7 @@ class CheckedSteps(JobSteps):
         self._trace = trace
         self._missing = dict(trace.calls)
         self._ended_before = len(trace.ended)
+        self._pushed_before = frozenset(trace.pushes)
         self._thread = threading.get_ident()
         self._position = self._open = 0
         self._forced: Sleeping | None = None
@@ -133,6 +136,15 @@ class CheckedSteps(JobSteps):
         """See `RunState`. A test reports each changed argument."""
         del is_fatal
         self.warn("arguments_changed", name, message)
+
+    def report_push(self, name: str, where: str) -> None:
+        """See `JobSteps`. A test reports a push that a replay has really repeated."""
+        trace = self._trace
+        if (name, where) in self._pushed_before:
+            site = next((call.site for call in trace.calls.values() if where == f"before {call.name!r}"), "")
+            trace.divergence = trace.divergence or describe_push(name, where + site)
+        trace.pushes.add((name, where))
+        super().report_push(name, where)
 
     def check(self) -> None:
         """See `JobSteps`. The job's function has returned."""

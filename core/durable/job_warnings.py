@@ -79,6 +79,10 @@ WARNINGS: Final[dict[WarningCode, Rule]] = {
         warns="the job returned after it caught one failed push of concurrent children, and another one has failed",
         remedy="use `gather(..., return_exceptions=True)` to see each error",
     ),
+    "push_outside_step": Rule(
+        warns="the job pushes without an id or a unique key before a step or wait, so each replay pushes again",
+        remedy="push within a step, or give an id",
+    ),
     "step_skipped": Rule(
         warns="a stop, or a cancel during a sleep or backoff, has skipped a step in `except` or `finally`",
         remedy="use `job.compensate` for cleanup that must happen",

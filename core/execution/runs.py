@@ -111,6 +111,7 @@ WarningCode = Literal[
     "progress_not_fraction",
     "provider_refused",
     "push_dropped",
+    "push_outside_step",
     "result_lost",
     "state_changed_in_step",
     "step_abandoned",
