@@ -9,7 +9,9 @@ from typing import (
     NamedTuple,
     ParamSpec,
     TypeVar,
+    Unpack,
     cast,
+    overload,
 )
 
 from callboard.core.checks import from_now
@@ -23,6 +25,8 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine, Mapping
     from datetime import datetime, timedelta
 
+    from callboard.core.definitions.options import ChildOptions, CompensationOptions
+    from callboard.core.durable.child_types import AnyWorkflow, JobReturning
     from callboard.core.durable.events import Reply
     from callboard.core.durable.steps import FlowOfRun, Steps
     from callboard.core.execution.stop_signal import StopSignal
@@ -255,7 +259,16 @@ class JobContext(NamedTuple):
         """
         self._steps().continue_as_new()
 
-    def run(self, name: str, what: Any, /, **options: Any) -> Any:
+    @overload
+    def run(self, name: str, what: JobReturning[Awaitable[T]], /, **options: Unpack[ChildOptions]) -> T: ...
+
+    @overload
+    def run(self, name: str, what: JobReturning[T], /, **options: Unpack[ChildOptions]) -> T: ...
+
+    @overload
+    def run(self, name: str, what: JobReturning[Any] | AnyWorkflow, /, **options: Unpack[ChildOptions]) -> Any: ...
+
+    def run(self, name: str, what: JobReturning[Any] | AnyWorkflow, /, **options: Unpack[ChildOptions]) -> Any:
         """Start a child job or workflow, wait for it, and return its result.
 
         The child is pushed once, however often this job is retried. Until it ends, this job is suspended as in `sleep`,
@@ -306,7 +319,7 @@ class JobContext(NamedTuple):
         """
         return cast("tuple[str | None, Any]", self._steps().wait("wait_first", name, choices, timeout))
 
-    def compensate(self, name: str, what: Any, /, **options: Any) -> None:
+    def compensate(self, name: str, what: JobReturning[object], /, **options: Unpack[CompensationOptions]) -> None:
         """Register a saga compensation: a job to run if this one fails permanently, expires, or is cancelled or purged.
 
         A job can have up to 100, which run one at a time in reverse order. Call this before the step that it undoes.
@@ -385,7 +398,22 @@ class JobContext(NamedTuple):
         """
         return self._steps().wait_async("take_many", name, count, timeout)
 
-    def arun(self, name: str, what: Any, /, **options: Any) -> Coroutine[Any, Any, Any]:
+    @overload
+    def arun(
+        self, name: str, what: JobReturning[Awaitable[T]], /, **options: Unpack[ChildOptions]
+    ) -> Coroutine[Any, Any, T]: ...
+
+    @overload
+    def arun(self, name: str, what: JobReturning[T], /, **options: Unpack[ChildOptions]) -> Coroutine[Any, Any, T]: ...
+
+    @overload
+    def arun(
+        self, name: str, what: JobReturning[Any] | AnyWorkflow, /, **options: Unpack[ChildOptions]
+    ) -> Coroutine[Any, Any, Any]: ...
+
+    def arun(
+        self, name: str, what: JobReturning[Any] | AnyWorkflow, /, **options: Unpack[ChildOptions]
+    ) -> Coroutine[Any, Any, Any]:
         """Start a child job or workflow from an async job, and wait for it. See `run`.
 
         Args:
@@ -413,7 +441,9 @@ class JobContext(NamedTuple):
         """
         return self._steps().wait_async("wait_first", name, choices, timeout)
 
-    def acompensate(self, name: str, what: Any, /, **options: Any) -> Coroutine[Any, Any, None]:
+    def acompensate(
+        self, name: str, what: JobReturning[object], /, **options: Unpack[CompensationOptions]
+    ) -> Coroutine[Any, Any, None]:
         """Register a saga compensation in an async job. See `compensate`.
 
         Args:

@@ -22,11 +22,11 @@ from callboard.celery.remote import job_id_of
 from callboard.celery.routes import queue_of, routed
 from callboard.celery.settings import HIGHER_FIRST
 from callboard.connections import default_queue
-from callboard.pushes.replayed import record_repeatable
 from callboard.core.checks import DELAY_MAX_S, PRIORITY_MAX, seconds
 from callboard.core.errors import PushOutcomeUnknown, StoreUnavailable
 from callboard.core.storage.push_errors import after_push
 from callboard.core.storage.retention import as_default_ttl
+from callboard.pushes.replayed import record_repeatable
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping

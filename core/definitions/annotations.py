@@ -8,6 +8,8 @@ import operator
 import types
 import typing
 from collections import abc
+from dataclasses import is_dataclass
+from enum import Enum
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 
@@ -95,6 +97,11 @@ class Annotations:
             return {}
         return {name: allowed for name, kind in self.kinds.items() if (allowed := plain_types(kind))}
 
+    @cached_property
+    def parsed(self) -> dict[str, Any]:
+        """The annotations that contain, at any depth, a class that can be made from text or a dict."""
+        return {name: annotation for name, annotation in self.types.items() if _has_parsed(annotation)}
+
     def _names(self, parameter: str) -> dict[str, Any]:
         """Return the namespace in which to evaluate a parameter's annotation."""
         target: Any = self._callee.target
@@ -126,6 +133,23 @@ def _has_rows(kind: Any, model: type) -> bool:
     if parts := typing.get_args(kind):
         return any(_has_rows(part, model) for part in parts)
     return isinstance(kind, type) and issubclass(kind, model)
+
+
+def is_parsed(kind: object) -> bool:
+    """Return True for a class that can be made from text or a dict: `Decimal`, `UUID`, a time, enum, path or model."""
+    return isinstance(kind, type) and (
+        kind.__module__ in ("decimal", "uuid", "datetime")  # by name, since importing them slows a producer's start
+        or issubclass(kind, Enum)
+        or is_dataclass(kind)
+        or any(hasattr(kind, name) for name in ("__fspath__", "parse_obj"))
+    )
+
+
+def _has_parsed(annotation: Any) -> bool:
+    return any(
+        is_parsed(typing.get_origin(member) or member) or any(map(_has_parsed, typing.get_args(member)))
+        for member in members(annotation)
+    )
 
 
 def plain_types(kind: str) -> tuple[type, ...]:

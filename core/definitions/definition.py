@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import inspect
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, TypeVar
 
 from callboard.core.definitions.annotations import AS_ANNOTATED, Annotations
 from callboard.core.definitions.argument_fit import lacking, more_needs
@@ -19,11 +19,17 @@ from callboard.core.records.jobs import record
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
+    import typing_extensions
+
     from callboard.core.body import Body
     from callboard.core.definitions.argument_fit import InnerCall
     from callboard.core.definitions.calls import Callee
     from callboard.core.definitions.limit import Limit
     from callboard.core.definitions.overrides import Overrides
+
+    R_co = typing_extensions.TypeVar("R_co", covariant=True, default=Any)
+else:
+    R_co = TypeVar("R_co", covariant=True)  # a default needs Python 3.13
 
 _NO_OPTIONS: Final = JobOptions()
 _COPIES_MAX: Final = 1_024
@@ -51,6 +57,7 @@ class JobDefinition(NamedTuple):
         strict: A warning fails the job permanently.
         compensate_on: The errors that undo it. None means any failure.
         record_arguments: Its steps' records have a short form of their arguments.
+        convert_arguments: Plain data that was pushed for another annotated type is converted to it.
         limits: The limits that it declares for its keys.
         on_failure: A function's handler of a permanent failure.
         overrides: In the copy that `using` returns, the options of one job.
@@ -77,6 +84,7 @@ class JobDefinition(NamedTuple):
     strict: bool = False
     compensate_on: tuple[type[Exception], ...] | None = None
     record_arguments: bool = False
+    convert_arguments: bool = False
     limits: tuple[Limit, ...] = ()
     on_failure: Callable[..., Any] | None = None
     overrides: Overrides | None = None
@@ -258,8 +266,10 @@ class JobDefinition(NamedTuple):
 
 
 @record
-class BoundJob:
+class BoundJob(Generic[R_co]):
     """A job with its arguments, as `function.bind(...)` returns it. Pass it to `queue.push` or add it to a workflow.
+
+    For type checkers, `BoundJob[T]` is one whose function returns `T`.
 
     Attributes:
         definition: Internal: the registered job.

@@ -24,6 +24,7 @@ _NEED_PREFIX: Final[dict[str, type]] = {
     "strict": bool,
     "compensate_on": object,
     "record_arguments": bool,
+    "convert_arguments": bool,
 }
 """Names that have no effect without `job_`, and the type of a value that may be meant as the option."""
 _ASSIGNED: Final = frozenset({*JOB_OPTIONS, *_IN_CLASS.values(), "cron", "on_failure", "eta"})

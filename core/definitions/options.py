@@ -436,6 +436,15 @@ OPTIONS: Final = {
             in_code="; see [inspect a run](../durable/durable.md#inspect-a-run)",
         ),
         Option(
+            "convert_arguments",
+            "flag",
+            "convert text, numbers and dicts to the annotated types of their parameters",
+            lambda v: flag(v, "convert_arguments"),
+            default="False",
+            of_push=False,
+            in_code="; see [types of arguments](#types-of-arguments)",
+        ),
+        Option(
             "unique",
             "key",
             "a key that only one job can hold; a duplicate push returns that job's id",
@@ -592,6 +601,7 @@ class JobSettings(TypedDict, total=False):
     strict: bool
     compensate_on: type[Exception] | Sequence[type[Exception]] | None
     record_arguments: bool
+    convert_arguments: bool
     priority: int | None
     unique: str | Unique | None
     at_most_once: bool | None
@@ -603,18 +613,15 @@ class JobSettings(TypedDict, total=False):
     serial: str | None
 
 
-class PushOptions(TypedDict, total=False):
-    """The options of `Queue.push`, for type checkers and editors."""
+class CompensationOptions(TypedDict, total=False):
+    """The options of `job.compensate`, for type checkers and editors."""
 
     queue: str | None
     delay: float | timedelta | None
-    eta: datetime | None
-    at: datetime | None
     max_attempts: int | None
     timeout: float | timedelta | None
     retry_after: float | timedelta | Backoff | None
     priority: int | None
-    unique: str | Unique | None
     at_most_once: bool | None
     expires: float | timedelta | None
     result_ttl: float | timedelta | None
@@ -623,6 +630,23 @@ class PushOptions(TypedDict, total=False):
     tenant: str | Tenant | None
     serial: str | None
     headers: dict[str, str] | None
+
+
+class _TimedOptions(CompensationOptions, total=False):
+    eta: datetime | None
+    at: datetime | None
+
+
+class ChildOptions(_TimedOptions, total=False):
+    """The options of `job.run`, for type checkers and editors."""
+
+    parent_close_policy: Literal["abandon", "cancel", "cancel_always"] | None
+
+
+class PushOptions(_TimedOptions, total=False):
+    """The options of `Queue.push`, for type checkers and editors."""
+
+    unique: str | Unique | None
     id: str | None
 
 

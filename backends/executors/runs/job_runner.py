@@ -24,6 +24,7 @@ from callboard.core.context import JobContext
 from callboard.core.definitions.argument_fit import refused
 from callboard.core.definitions.instance_options import set_in_force
 from callboard.core.definitions.retry import DEFAULT_BACKOFF, DEFAULT_MAX_ATTEMPTS
+from callboard.core.definitions.plain_arguments import converted
 from callboard.core.definitions.signature_compat import fault, mark
 from callboard.core.durable.steps import describe_replayed
 from callboard.core.error_record import error_record, read_error
@@ -503,6 +504,8 @@ class Run(Execution):
     def _call_function(self) -> Any:
         self.read_inputs()
         definition, body = self.definition, self.body
+        if definition.annotations.parsed:
+            self.read = body = converted(definition, body)
         if body.types or body.first is not None:
             try:
                 self.read = body = definition.typed(body)
@@ -689,6 +692,7 @@ class Batch:
         callee = definition.callee
         self.function = callee.target
         simple = callee.outer is None and definition.calls is None and not definition.is_class
+        simple = simple and not definition.annotations.parsed
         if simple and definition.compensate_on is None and callee.parameters is not None and job.step == _HANDLE:
             self._names, self._required = _as_set(callee.parameters.names), callee.parameters.required
 

@@ -67,7 +67,7 @@ def main() -> None:
     assert_type(add(1, b=2), int)
     assert_type(add.push(1, b=2), str)
     assert_type(add.later(60, 1), str)
-    assert_type(add.bind(1), callboard.BoundJob)
+    assert_type(add.bind(1), callboard.BoundJob[int])
     assert_type(queue.push(add.bind(1), priority=5), str)
     assert_type(queue.push(Resize("cat.png", width=400)), str)
     assert_type(queue.push(callboard.chain(fetch.bind("https://example.org"), add.bind(1))), str)
@@ -142,3 +142,36 @@ def options_of_one_job() -> None:
     assert_type(refund.using(queue="urgent").push(1), str)
     refund.using(queue="urgent").push("1")  # type: ignore[arg-type]  # pyright: ignore[reportArgumentType]
     refund.using(priority="high")  # type: ignore[arg-type]  # pyright: ignore[reportArgumentType]
+
+
+class Count(callboard.Job):
+    def handle(self) -> int:
+        return 1
+
+
+class Download(callboard.Job):
+    async def handle(self) -> bytes:
+        return b""
+
+
+async def children(job: callboard.JobContext, any_job: callboard.BoundJob, any_instance: callboard.Job) -> None:
+    assert_type(job.run("add", add.bind(1), priority=1, parent_close_policy="cancel"), int)
+    assert_type(job.run("add", add.using(queue="urgent").bind(1)), int)
+    assert_type(job.run("fetch", fetch.bind("https://example.org")), bytes)
+    assert_type(job.run("count", Count()), int)
+    assert_type(job.run("download", Download()), bytes)
+    assert_type(job.run("chain", callboard.chain(add.bind(1), refund.bind(1))), Any)
+    assert_type(await job.arun("add", add.bind(1)), int)
+    assert_type(await job.arun("download", Download()), bytes)
+    job.run("any", any_job)
+    job.run("any", any_instance)
+    job.compensate("refund", refund.bind(1), max_attempts=10)
+    await job.acompensate("resize", Resize("a.png"))
+    job.run("add", add)  # type: ignore[call-overload]  # pyright: ignore[reportCallIssue, reportArgumentType]
+    job.run("add", add(1))  # type: ignore[call-overload]  # pyright: ignore[reportCallIssue, reportArgumentType]
+    job.run("count", Count)  # type: ignore[call-overload]  # pyright: ignore[reportCallIssue, reportArgumentType]
+    job.run("add", add.bind(1), priorty=1)  # type: ignore[call-overload]  # pyright: ignore[reportCallIssue]
+    job.run("add", add.bind(1), id="a")  # type: ignore[call-overload]  # pyright: ignore[reportCallIssue]
+    job.compensate("refund", refund)  # type: ignore[arg-type]  # pyright: ignore[reportArgumentType]
+    job.compensate("chain", callboard.chain(add.bind(1)))  # type: ignore[arg-type]  # pyright: ignore[reportArgumentType]
+    job.compensate("refund", refund.bind(1), timeout="1")  # type: ignore[arg-type]  # pyright: ignore[reportArgumentType]

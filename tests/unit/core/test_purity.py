@@ -48,6 +48,7 @@ PURE = {
     "traceback",  # to text, of a given exception
     "types",
     "typing",
+    "typing_extensions",  # only for type checkers, which bring it along
     "unicodedata",
     "warnings",  # of a job as it is defined
     "weakref",  # forgets the options of an instance that has run

@@ -1,0 +1,33 @@
+"""What `job.run` and `job.compensate` accept, for type checkers."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Protocol, TypeAlias, TypeVar
+
+from callboard.core.definitions.definition import BoundJob
+
+if TYPE_CHECKING:
+    from callboard.core.definitions.definition import JobDefinition
+
+T = TypeVar("T")
+T_co = TypeVar("T_co", covariant=True)
+
+
+class JobInstance(Protocol[T_co]):
+    """An instance of a `Job` class, by the result of its `handle`."""
+
+    def handle(self) -> T_co:
+        """Do the job's work."""
+        ...
+
+
+class AnyWorkflow(Protocol):
+    """A `Workflow`, whose result has no static type."""
+
+    @property
+    def definitions(self) -> list[JobDefinition]:
+        """The definition of each job."""
+        ...
+
+
+JobReturning: TypeAlias = BoundJob[T] | JobInstance[T]
