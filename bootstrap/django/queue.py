@@ -19,7 +19,7 @@ from callboard.core.checks import lookup_id
 from callboard.core.definitions.hooks import hooks
 from callboard.core.durable.events import checked_reply, new_event
 from callboard.core.errors import InvalidArgument
-from callboard.core.logged_warnings import log_once
+from callboard.core.soft_warnings import log_once
 from callboard.core.storage.batches import ids_in
 from callboard.django import conf
 from callboard.django.databases import connections

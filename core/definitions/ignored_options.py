@@ -6,8 +6,8 @@ import dataclasses
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.core.definitions.options import FOREIGN_NAMES, JOB_OPTIONS, NOT_RESERVED, OPTIONS, PUSH_OPTIONS
-from callboard.core.definitions.soft_warnings import warn_or_log
 from callboard.core.errors import InvalidArgument
+from callboard.core.soft_warnings import warn_or_log
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -7,9 +7,9 @@ from operator import attrgetter
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.definitions.argument_keys import DIGEST_DIGITS, split_pattern
-from callboard.core.definitions.soft_warnings import warn_or_log
 from callboard.core.errors import InvalidJob
 from callboard.core.records import KeyLimit
+from callboard.core.soft_warnings import warn_or_log
 from callboard.core.storage.key_spec import KEY_MAX
 
 if TYPE_CHECKING:

@@ -23,10 +23,10 @@ from callboard.core.checks import (
     whole,
 )
 from callboard.core.definitions.limit import Limit, with_plain_keys
-from callboard.core.definitions.soft_warnings import warn_or_log
 from callboard.core.errors import InvalidArgument, TimeLimitExceeded, UnknownOption
 from callboard.core.records import Backoff, UniqueUntil
 from callboard.core.records.jobs import UNSET_FACTOR, record
+from callboard.core.soft_warnings import warn_or_log
 from callboard.core.storage.key_spec import HOW_TO_LIMIT, KEY_MAX, Tenant, costs_of, keys_of, looks_like_rate, tenant_of
 from callboard.core.text.printable import quoted
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from callboard.core.definitions.annotations import AS_ANNOTATED, LISTS, MAPS, is_parsed, members
 from callboard.core.errors import TimeLimitExceeded
-from callboard.core.logged_warnings import log_once
+from callboard.core.soft_warnings import log_once
 
 if TYPE_CHECKING:
     from callboard.core.body import Body

@@ -23,8 +23,8 @@ from callboard.core.checks import from_now
 from callboard.core.context import JobContext
 from callboard.core.definitions.argument_fit import refused
 from callboard.core.definitions.instance_options import set_in_force
-from callboard.core.definitions.retry import DEFAULT_BACKOFF, DEFAULT_MAX_ATTEMPTS
 from callboard.core.definitions.plain_arguments import converted
+from callboard.core.definitions.retry import DEFAULT_BACKOFF, DEFAULT_MAX_ATTEMPTS
 from callboard.core.definitions.signature_compat import fault, mark
 from callboard.core.durable.steps import describe_replayed
 from callboard.core.error_record import error_record, read_error

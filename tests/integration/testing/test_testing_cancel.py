@@ -8,7 +8,7 @@ import pytest
 
 import callboard
 from callboard import CancelResult, connections, testing
-from callboard.core.logged_warnings import log_once
+from callboard.core.soft_warnings import log_once
 
 
 @callboard.job(name="cancel_test.document", limit="ocr:{tenant}", tenant="{tenant}")

@@ -10,7 +10,7 @@ from django.test import TestCase, TransactionTestCase, override_settings
 
 import callboard
 from callboard import testing
-from callboard.core.logged_warnings import log_once
+from callboard.core.soft_warnings import log_once
 from callboard.django import conf
 from callboard.django.databases import address_of
 from callboard.django.queue import DjangoQueue

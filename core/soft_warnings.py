@@ -1,7 +1,8 @@
-"""Warnings that are logged once in a process. Unlike Python's, they stop no test suite whose warnings are errors."""
+"""Warnings about programs that have worked without them. Such a warning must not stop a program after an upgrade."""
 
 from __future__ import annotations
 
+import warnings
 from functools import lru_cache
 
 
@@ -19,3 +20,11 @@ def log_once_per_line(message: str, *, stacklevel: int) -> None:
 
     file, line, _, _ = logging.getLogger("callboard").findCaller(stacklevel=stacklevel + 1)
     log_once(f"{file}:{line}: {message}")
+
+
+def warn_or_log(message: str, *, stacklevel: int) -> None:
+    """Issue a UserWarning or, where warnings are errors, log it. `stacklevel` is that of `warnings.warn`."""
+    try:
+        warnings.warn(message, stacklevel=stacklevel + 1)
+    except UserWarning:
+        log_once(message)
