@@ -127,7 +127,7 @@ def test_classes_async_jobs_children_and_failure_hooks_get_the_type(lab):
             await self.context.arun("child", child.bind("2"))
             raise ValueError
 
-        def failed(self, error):
+        def failed(self, _error):
             lab.did.append(self.price)
 
     def work(price: Decimal):
