@@ -5,8 +5,6 @@ from __future__ import annotations
 import pytest
 from clikit import Place
 
-import callboard
-
 pytestmark = pytest.mark.slow
 
 APP = """
@@ -30,10 +28,10 @@ def converting(prices: list[Decimal]) -> str:
 def test_a_node_converts_or_warns_and_a_jobs_page_shows_a_push_outside_a_step(tmp_path):
     place = Place(tmp_path)
     (tmp_path / "till.py").write_text(APP)
-    with place.node(app="till") as node, place.client() as client:
+    with place.node(app="till") as node:
         ids = [place.push(name, "--arg-json", 'prices=["19.99"]') for name in ("plain", "converting")]
-        queue: callboard.Queue = client.queue
+        queue = place.client.queue
         assert [queue.result(one, timeout=60) for one in ids] == ["19.9919.99", "39.98"]
-        assert "prices is annotated as list[decimal.Decimal]" in str(node.wait_event("job.log", level="warning"))
+        assert "prices is annotated as list[decimal.Decimal]" in str(node.wait_event("job.output", level="warning"))
         node.wait_event("job.warning", code="push_outside_step")
         assert "'plain' is pushed outside a step" in place.ok("job", ids[1])
