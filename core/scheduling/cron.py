@@ -33,7 +33,7 @@ from cronsim import CronSim, CronSimError
 from callboard.core.caches import WorkingSet
 from callboard.core.checks import did_you_mean
 from callboard.core.errors import InvalidSchedule
-from callboard.core.logged_warnings import log_once
+from callboard.core.soft_warnings import log_once
 
 LINE_MAX: Final = 200
 """The maximum length of a cron expression, in characters."""

@@ -11,7 +11,6 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from callboard.core.errors import InvalidSchedule
-from callboard.core.logged_warnings import log_once
 from callboard.core.scheduling.cron import (
     ALIASES,
     CronExpression,
@@ -21,6 +20,7 @@ from callboard.core.scheduling.cron import (
     parse,
     ticks_between,
 )
+from callboard.core.soft_warnings import log_once
 
 MINUTE_MS = 60_000
 CHANGES = (  # where and when clocks change, and places where they don't
