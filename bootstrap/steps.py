@@ -39,7 +39,7 @@ def step(function: Any = None, /, **options: Any) -> Any:
 
     Keyword Args:
         max_attempts: Attempts in all, 1 to 1,000. Default: 3.
-        retry_after: The pause before the next attempt, a Backoff, or a function of the attempt. Default: a second,
+        retry_after: The pause before a retry, a list, a Backoff, or a function of the attempt. Default: a second,
             doubling up to a minute. During a pause of a second or more, the job holds no slot.
         timeout: The time limit of each attempt. Default: only the job's own.
         permanent: Exception classes that are not retried.

@@ -13,6 +13,7 @@ Plain arguments are `{"a": {name: value}}`. Everything else has its own key, whi
 | `p` | a Celery or Django task's positional parameter names, by which the dashboard masks `args` |
 | `f` | the job is a fork (`core/durable/restarts.py`) |
 | `L` | the costs under its limit keys, where they are not 1 |
+| `P` | the pauses before its retries, in seconds, if `retry_after` is a list |
 | `T` | a workflow's encrypted tags (`backends/store/encrypted.py`) |
 
 The rest are options (`core/definitions/options.py`).
@@ -29,7 +30,7 @@ import msgpack
 from callboard.core.codec import FRAME_MAX_BYTES, SMALL, decode, encode, refuse_huge, unpackb
 from callboard.core.definitions.annotations import check_plain
 from callboard.core.definitions.inputs import Input, inputs_of
-from callboard.core.definitions.options import CARRIED, JobOptions
+from callboard.core.definitions.options import CARRIED, JobOptions, retry_delays_of
 from callboard.core.definitions.time_zones import ZonedPacker, with_zones
 from callboard.core.errors import CodecError, InvalidArgument, Unserialisable
 from callboard.core.storage.key_spec import Tenant, costs_of, keys_of, merge_costs
@@ -87,6 +88,8 @@ def body_packer() -> msgpack.Packer:
 def carried(options: JobOptions) -> dict[str, Any]:
     """Return the options that are stored in a job's body, under their body keys."""
     found = {option.body: _plain(value) for option in CARRIED if (value := getattr(options, option.field)) is not None}
+    if options.retry_delays_s:
+        found["P"] = list(options.retry_delays_s)
     return {**found, "L": dict(merge_costs(options.costs))} if options.costs else found
 
 
@@ -289,6 +292,16 @@ def is_fork(body: bytes) -> bool:
     return "f" in unpackb(body)
 
 
+def retry_delays_in(body: bytes) -> tuple[float, ...] | None:
+    """Return the list of pauses in a body. None if it has none, or is malformed."""
+    if b"\xa1P" not in body:  # its key; spares other jobs the decoding
+        return None
+    try:
+        return read_body(body).options.get("retry_delays_s")
+    except CodecError:
+        return None
+
+
 def plain_arguments(body: bytes) -> dict[str, Any] | None:
     """Decode a short body that has only arguments, three times as fast as `read_body`. Return None for others."""
     if len(body) > _SHORT_BYTES or body[:3] != _PLAIN:
@@ -326,6 +339,8 @@ def _read_more(found: dict[str, Any], arguments: dict[str, Any]) -> Body:
                 options[option.field] = option.check(given)
             elif key == "L" and keys_of(given):
                 options["costs"] = costs_of(given)
+            elif key == "P":
+                options["retry_delays_s"] = retry_delays_of(given)
         except InvalidArgument as error:
             raise CodecError(f"the job's body has a bad option: {error}", cause=error) from error
     if _DECODING_KEYS.isdisjoint(found):

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from datetime import UTC, datetime
 from typing import (
     TYPE_CHECKING,
     Any,
     Final,
     NamedTuple,
     ParamSpec,
+    Protocol,
     TypeVar,
     Unpack,
     cast,
@@ -23,7 +25,7 @@ from callboard.core.text.printable import storable
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine, Mapping
-    from datetime import datetime, timedelta
+    from datetime import timedelta
 
     from callboard.core.definitions.options import ChildOptions, CompensationOptions
     from callboard.core.durable.child_types import AnyWorkflow, JobReturning
@@ -39,6 +41,13 @@ _OVERSHOOT_MAX: Final = 2.0
 """A fraction up to this may come from a total that was estimated too low."""
 PROGRESS_MESSAGE_MAX: Final = 500
 """The maximum length of a progress message, in characters."""
+
+
+class _Run(Protocol):
+    """What an executor's `report` also knows."""
+
+    @property
+    def first_due_ms(self) -> int: ...
 
 
 class JobContext(NamedTuple):
@@ -83,6 +92,18 @@ class JobContext(NamedTuple):
     def id(self) -> str:
         """The job's id, the same as `job_id`."""
         return self.job_id
+
+    @property
+    def scheduled_at(self) -> datetime:
+        """The tick of a cron job, and otherwise the time at which the job was first due, in UTC.
+
+        It is the same in a late run and in a retry. A job that no tick has pushed reads it from the store once in each
+        later run, which may raise StoreUnavailable. Once its history of 20 runs is full, it gets the time of its push,
+        with a warning.
+        """
+        from callboard.core.scheduling.schedule import tick_of  # noqa: PLC0415 - loads cronsim
+
+        return tick_of(self.job_id) or datetime.fromtimestamp(cast("_Run", self.report).first_due_ms / 1000, UTC)
 
     def step(self, name: str, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
         """Run a function as a durable step: store its result, and reuse that on later attempts.

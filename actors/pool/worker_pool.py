@@ -108,7 +108,9 @@ class PoolCapacity(Component):
     def __init__(self, actor: Actor, pool: WorkerPool) -> None:
         super().__init__(actor)
         self._pool = pool
-        self.defaults = QueueDefaults(pool.config.max_attempts, pool.config.timeout_s, pool.config.backoff)
+        self.defaults = QueueDefaults(
+            pool.config.max_attempts, pool.config.timeout_s, pool.config.backoff, pool.config.retry_delays_s
+        )
         self.slots = pool.config.slots
         self._reported: PoolReport | None = None
         self._quiet_until_s = -math.inf

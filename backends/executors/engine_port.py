@@ -108,6 +108,11 @@ class Execution:
         return ""
 
     @property
+    def first_due_ms(self) -> int:
+        """The time at which the job was first due."""
+        return 0
+
+    @property
     def is_overdue(self) -> bool:
         """True if its time limit has passed."""
         return False
@@ -201,6 +206,11 @@ class RunParts:
 
     def __call__(self, progress: dict[str, Any]) -> None:
         self._on_progress(progress)
+
+    @property
+    def first_due_ms(self) -> int:
+        """The time at which the job was first due, for `JobContext.scheduled_at`."""
+        return self.run.first_due_ms
 
     def __deepcopy__(self, _memo: object) -> Self:
         return self  # a copy of a context belongs to the same run

@@ -202,4 +202,6 @@ def _queues_of_tasks() -> tuple[str, ...] | None:
 
 
 def _text(value: object) -> str:
-    return " ".join(map(str, value)) if isinstance(value, (list, tuple)) else str(value)
+    if not isinstance(value, (list, tuple)):
+        return str(value)
+    return (" " if all(isinstance(item, str) for item in value) else ",").join(map(str, value))

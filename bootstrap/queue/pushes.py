@@ -80,7 +80,8 @@ class QueuePushes(QueueBase):
             eta: An aware datetime at which it may start, instead of `delay`. `at` is an alias.
             max_attempts: Attempts in all, 1 to 1,000. Defaults to the node's setting, normally 3.
             timeout: The time limit of each attempt. Defaults to the node's setting, normally 300 seconds.
-            retry_after: The delay before a retry, or a `Backoff`. Defaults to the node's setting, normally 60 seconds.
+            retry_after: The delay before a retry, a list of them, or a `Backoff`. Defaults to the node's setting,
+                normally 60 seconds.
             priority: From -100 to 100, 0 by default. Higher runs first within its queue.
             unique: A key or a `Unique`, to deduplicate, debounce or replace. A duplicate gets the holder's id.
             at_most_once: Never start the job twice; fail it permanently instead.

@@ -9,7 +9,7 @@ import weakref
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Final, cast
 
-from callboard.core.definitions.options import JOB_OPTIONS, NOT_RESERVED, PUSH_OPTIONS, unknown_option
+from callboard.core.definitions.options import JOB_OPTIONS, NOT_RESERVED, PUSH_OPTIONS, backoff_of, unknown_option
 from callboard.core.definitions.overrides import Overrides, overrides_of
 from callboard.core.records import Backoff
 
@@ -97,14 +97,17 @@ def expose_options(cls: type[Any]) -> None:
 
 def _like(declared: object, value: Any) -> object:
     """Return a value in the type that the class declares, since its code is written for that."""
+    if type(value) is tuple and isinstance(declared, (int, float, timedelta, Backoff)):
+        value = backoff_of(value)  # the push has a list of pauses
     if isinstance(value, Backoff):
         if isinstance(declared, Backoff):
             return value
-        if declared is None and (value.factor != 1 or value.jitter):
+        is_list = isinstance(declared, (list, tuple))
+        if (declared is None or is_list) and (value.factor != 1 or value.jitter):
             return value
-        value = value.base_s
+        value = (value.base_s,) if is_list else value.base_s
     if isinstance(declared, timedelta):
-        return timedelta(seconds=value)
+        return timedelta(seconds=cast("float", value))
     if isinstance(declared, int) and isinstance(value, float) and value.is_integer():
         value = int(value)
     elif type(declared) is list:

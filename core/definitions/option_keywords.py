@@ -29,7 +29,7 @@ if TYPE_CHECKING:
         _option_at: datetime | None = _keyword(alias="at", default=None, kw_only=True)
         _option_max_attempts: int | None = _keyword(alias="max_attempts", default=None, kw_only=True)
         _option_timeout: float | timedelta | None = _keyword(alias="timeout", default=None, kw_only=True)
-        _option_retry_after: float | timedelta | Backoff | None = _keyword(
+        _option_retry_after: float | timedelta | Sequence[float | timedelta] | Backoff | None = _keyword(
             alias="retry_after", default=None, kw_only=True
         )
         _option_priority: int | None = _keyword(alias="priority", default=None, kw_only=True)

@@ -33,6 +33,7 @@ from callboard.core.text.printable import quoted
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
 
+RETRY_DELAYS_MAX: Final = 100
 ATTEMPTS_MAX: Final = 1_000
 FACTOR_MAX: Final = 100.0
 HEADERS_MAX: Final = 32
@@ -144,6 +145,7 @@ class JobOptions:
     serial: str | None = None
     eta_ms: int | None = None
     costs: tuple[tuple[str, int | str], ...] | None = None  # of `limit`, where not 1
+    retry_delays_s: tuple[float, ...] | None = None  # if `retry_after` is a list; `backoff` then has its last pause
 
     def over(self, below: JobOptions) -> JobOptions:
         """Return these options, with the unset ones taken from `below`.
@@ -156,6 +158,8 @@ class JobOptions:
         )
         if below.costs and self.limit:
             merged = replace(merged, costs=self.costs)
+        if below.retry_delays_s and self.backoff is not None:
+            merged = replace(merged, retry_delays_s=self.retry_delays_s)
         if merged.at_most_once:
             check_single_attempt(self.max_attempts)
             merged = replace(merged, max_attempts=1)
@@ -212,8 +216,23 @@ def check_single_attempt(max_attempts: int | None) -> None:
         )
 
 
+def retry_delays_of(value: object) -> tuple[float, ...] | None:
+    """Return the pauses in seconds if `retry_after` is a list of them, else None. Raises InvalidArgument."""
+    if isinstance(value, Backoff) or not isinstance(value, (list, tuple)):
+        return None
+    pauses = cast("Sequence[object]", value)
+    if not 0 < len(pauses) <= RETRY_DELAYS_MAX:
+        raise InvalidArgument(f"a list for retry_after has 1 to {RETRY_DELAYS_MAX} pauses, not {len(pauses):,}")
+    return tuple(seconds(pause, "each pause of retry_after") for pause in pauses)
+
+
 def backoff_of(value: object) -> Backoff:
-    """Return a validated Backoff from seconds, a timedelta or a Backoff. Raises InvalidArgument."""
+    """Return a validated Backoff from seconds, a timedelta or a Backoff. Raises InvalidArgument.
+
+    For a list of pauses it is the last one, which nodes up to 1.4.0 use in place of the list.
+    """
+    if delays_s := retry_delays_of(value):
+        return Backoff(delays_s[-1], factor=1.0, cap_s=max(delays_s[-1], Backoff(0).cap_s))
     if not isinstance(value, Backoff):
         return Backoff(seconds(value, "retry_after"), factor=1.0)
     for name, least, most in (("factor", 1.0, FACTOR_MAX), ("jitter", 0.0, 1.0)):
@@ -391,7 +410,7 @@ OPTIONS: Final = {
         Option(
             "retry_after",
             "seconds",
-            "pause before the next attempt",
+            "pause before the next attempt, or a list whose last pause repeats",
             backoff_of,
             "backoff",
             default="60",
@@ -620,7 +639,7 @@ class CompensationOptions(TypedDict, total=False):
     delay: float | timedelta | None
     max_attempts: int | None
     timeout: float | timedelta | None
-    retry_after: float | timedelta | Backoff | None
+    retry_after: float | timedelta | Sequence[float | timedelta] | Backoff | None
     priority: int | None
     at_most_once: bool | None
     expires: float | timedelta | None
@@ -672,6 +691,8 @@ def parse_options(
             found[option.field] = option.check(value)
     if found.get("limit"):
         found["costs"] = costs_of(given["limit"], has_patterns=is_definition)
+    if "backoff" in found:
+        found["retry_delays_s"] = retry_delays_of(given["retry_after"])
     if found.get("at_most_once"):
         check_single_attempt(found.get("max_attempts"))
     for key in filter(looks_like_rate, found.get("limit") or ()):

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import math
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from callboard.core.checks import DELAY_MAX_S
 from callboard.core.records import Backoff
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
 
 DEFAULT_MAX_ATTEMPTS: Final = 3
 DEFAULT_BACKOFF: Final = Backoff(60.0, factor=1.0)
@@ -36,6 +39,11 @@ def backoff(policy: Backoff, attempt: int, draw: float) -> float:
     capped = growth > _GROWTH_MAX or math.log(policy.base_s) + growth >= math.log(cap_s)
     delay_s = cap_s if capped else min(policy.base_s * factor**steps, cap_s)
     return delay_s * (1.0 - policy.jitter * draw)
+
+
+def listed_delay_s(delays_s: Sequence[float], attempt: int) -> float:
+    """Return the delay after a failed attempt, from 1, by a list whose last pause repeats."""
+    return delays_s[min(max(attempt, 1), len(delays_s)) - 1]
 
 
 def next_pause_s(last_s: float, min_s: float, max_s: float, draw: float = 1.0) -> float:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypedDict
 
 from callboard.core.checks import from_now
 from callboard.core.definitions.options import exception_classes, parse_options
-from callboard.core.definitions.retry import backoff
+from callboard.core.definitions.retry import backoff, listed_delay_s
 from callboard.core.errors import InvalidArgument, PermanentError, RetryLater
 from callboard.core.execution.error_groups import decisive, parts_of
 from callboard.core.job import job_here
@@ -26,7 +26,7 @@ class StepOptions(TypedDict, total=False):
     """The options of `step`."""
 
     max_attempts: int
-    retry_after: float | timedelta | Backoff | Callable[[int], float | timedelta]
+    retry_after: float | timedelta | Sequence[float | timedelta] | Backoff | Callable[[int], float | timedelta]
     timeout: float | timedelta | None
     permanent: type[BaseException] | Sequence[type[BaseException]]
 
@@ -67,6 +67,8 @@ def policy_from(options: dict[str, Any]) -> StepPolicy:
         )
     method = options.pop("retry_after") if callable(options.get("retry_after")) else None
     parsed = parse_options(options, allowed=(*StepOptions.__annotations__, "transaction"), what="@callboard.step")
+    if parsed.retry_delays_s:
+        method = functools.partial(listed_delay_s, parsed.retry_delays_s)
     return StepPolicy(
         parsed.max_attempts or 3,
         method or parsed.backoff or _BACKOFF,

@@ -13,8 +13,9 @@ from __future__ import annotations
 import math
 from typing import Final, NamedTuple
 
+from callboard.core.body import retry_delays_in
 from callboard.core.checks import DELAY_MAX_S
-from callboard.core.definitions.retry import DEFAULT_BACKOFF, DEFAULT_MAX_ATTEMPTS, backoff
+from callboard.core.definitions.retry import DEFAULT_BACKOFF, DEFAULT_MAX_ATTEMPTS, backoff, listed_delay_s
 from callboard.core.error_record import UNREADABLE, encode_error, read_error
 from callboard.core.errors import Snooze
 from callboard.core.execution.runs import EndKind, RunEnd
@@ -37,6 +38,7 @@ class QueueDefaults(NamedTuple):
     max_attempts: int = DEFAULT_MAX_ATTEMPTS
     timeout_s: float = 300.0
     backoff: Backoff = DEFAULT_BACKOFF
+    retry_delays_s: tuple[float, ...] | None = None
 
 
 _UNCHARGED: Final = {
@@ -156,6 +158,8 @@ def _attempt(end: RunEnd, held: Held, job: TakenJob, defaults: QueueDefaults, dr
         return Outcome(held, OutcomeKind.FAILED, error=error)
     if end.retry_after_s is not None:
         delay_s = _bounded_s(end.retry_after_s)
+    elif delays_s := defaults.retry_delays_s if job.backoff is None else retry_delays_in(job.body):
+        delay_s = listed_delay_s(delays_s, job.attempt)
     else:
         delay_s = backoff(defaults.backoff if job.backoff is None else job.backoff, job.attempt, draw)
     return Outcome(held, OutcomeKind.RETRY, delay_s, error)

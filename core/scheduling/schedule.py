@@ -13,6 +13,7 @@ entry is paused never fire either, whatever its policy.
 from __future__ import annotations
 
 import hashlib
+import re
 from dataclasses import replace
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -34,6 +35,7 @@ STEPS_MAX: Final = 100
 """The maximum ticks fired per decision (one for a workflow). The next decision follows at once with the rest."""
 MISSED_MAX: Final = 1_000
 """The cap on the count of missed ticks in the event."""
+_TICK_ID: Final = re.compile(r"cron(?:-digest)?:.+?:([0-9]{8}T[0-9]{6}Z)(?:~.*)?")
 NAME_PLAIN_MAX: Final = 150
 """Schedule names up to this length appear verbatim in their jobs' ids."""
 
@@ -183,3 +185,12 @@ def tick_job_id(name: str, tick_ms: int) -> str:
     if len(name) > NAME_PLAIN_MAX:
         return f"cron-digest:{hashlib.sha256(name.encode()).hexdigest()}:{stamp}"
     return f"cron:{name}:{stamp}"
+
+
+def tick_of(job_id: str) -> datetime | None:
+    """Return the tick that pushed a job or its workflow, by `tick_job_id`. None for other jobs."""
+    found = _TICK_ID.fullmatch(job_id)
+    try:
+        return None if found is None else datetime.strptime(found[1], "%Y%m%dT%H%M%S%z")
+    except ValueError:  # a program has chosen this id
+        return None

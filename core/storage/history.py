@@ -15,6 +15,8 @@ from callboard.core.records import RunRecord, Token
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+    from callboard.core.records import JobRecord
+
 HISTORY_MAX: Final = 20
 """The number of executions retained for a job. The oldest are dropped first."""
 HISTORY_MAX_BYTES: Final = 64 << 10
@@ -115,6 +117,13 @@ def runs_in(history: bytes | None) -> tuple[RunRecord, ...]:
         return decode_history(history)
     except CodecError:
         return ()
+
+
+def first_due_ms(job: JobRecord) -> int | None:
+    """Return the time at which a job's first run was due. None if its history may have dropped that run."""
+    if len(job.history) >= HISTORY_MAX or len(job.history) < job.attempts:
+        return None
+    return (job.history[0].due_ms if job.history else job.due_ms) or job.pushed_ms
 
 
 def is_woken(history: bytes | None) -> bool:

@@ -47,6 +47,8 @@ from callboard.core.execution.stopping import Interrupted, stop_in, unwrapped
 from callboard.core.job import FailedJobError
 from callboard.core.records import Backoff, ErrorRecord, Step, TakenJob, Token
 from callboard.core.registry import registry
+from callboard.core.soft_warnings import log_once
+from callboard.core.storage.history import first_due_ms
 from callboard.core.storage.ids import CHILD, id_after, is_fresh, is_member
 from callboard.core.text.terminal import last_drawn, plain_line
 
@@ -132,6 +134,7 @@ class Run(Execution):
     has_logged = False
     unreadable: InvalidArgument | None = None
     within_hooks = False
+    _first_due_ms = 0
     _is_cancelled = False
     _why_lost = ""
     _slot: int | None = None
@@ -214,6 +217,23 @@ class Run(Execution):
     @property
     def job_key(self) -> str:
         return f"{self.context.job_id} {self.job.pushed_ms}"
+
+    @property
+    def first_due_ms(self) -> int:
+        if not self._first_due_ms:
+            self._first_due_ms = self._read_first_due_ms()
+        return self._first_due_ms
+
+    def _read_first_due_ms(self) -> int:
+        job = self.job
+        if job.first_run or (record := engine.store_of_jobs().job(self.context.job_id)) is None:
+            return job.due_ms or job.pushed_ms
+        if (found := first_due_ms(record)) is None:
+            log_once(
+                f"a job {job.name!r} has had more runs than its history keeps, so its scheduled_at is the time of its "
+                "push: if it is pushed with a delay, read scheduled_at in a step"
+            )
+        return found or job.pushed_ms
 
     @property
     def spare_slots(self) -> int:
@@ -527,7 +547,8 @@ class Run(Execution):
             "queue": job.queue,
             "max_attempts": self.attempts_max,
             "timeout": self.batch.timeout_s,
-            "retry_after": Backoff(*(job.backoff or backoff)),  # a worker process receives a list
+            # a worker process receives a Backoff as a list
+            "retry_after": body.options.get("retry_delays_s") or Backoff(*(job.backoff or backoff)),
             "priority": job.priority,
             "at_most_once": job.at_most_once,
             "tags": tuple(body.options.get("tags", ())),
