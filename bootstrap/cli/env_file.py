@@ -60,7 +60,12 @@ def load_env_files(paths: Sequence[str]) -> list[str]:
         return []
     from dotenv.main import resolve_variables  # noqa: PLC0415 - most commands need none of it
 
-    values = resolve_variables([pair for path in paths for pair in _assignments(path)], override=False)
+    assignments: list[tuple[str, str]] = []
+    for path in paths:
+        if not (found := list(_assignments(path))):
+            click.echo(f"warning: the env file {path} has no variables", err=True)
+        assignments += found
+    values = resolve_variables(assignments, override=False)
     new = {name: value for name, value in values.items() if value is not None and not _is_set(name)}
     os.environ.update(new)
     return list(new)
@@ -85,7 +90,7 @@ def _assignments(path: str) -> Iterator[tuple[str, str]]:
                 f"line {line} of the env file {path} can't be read: write NAME=value, and close each quote"
             )
         if binding.key is not None and binding.value is not None:
-            yield binding.key, binding.value
+            yield binding.key, os.fsdecode(binding.value.encode())  # the bytes that a shell would set, in any locale
 
 
 def _text_of(path: str) -> str:

@@ -73,3 +73,8 @@ def test_every_command_takes_it():
     for command in commands:
         commands.extend(getattr(command, "commands", {}).values())
         assert sum("--env-file" in option.opts for option in command.params) == 1, command.name
+
+
+def test_an_empty_file_is_named(load, capsys):
+    assert load("# nothing\n") == {}
+    assert "has no variables" in capsys.readouterr().err
