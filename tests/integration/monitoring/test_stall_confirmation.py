@@ -7,6 +7,7 @@ from numberskit import MadeUp, read
 from webkit import Board, without_nodes
 
 import callboard
+from callboard import testing
 from callboard.cli.top_live import Place, screen
 from callboard.control import stalls
 from callboard.core.records import KeyLimit
@@ -57,6 +58,17 @@ def test_cron_tick_that_is_not_pushed_is_a_stall(board, node):
     assert stalls.read_stalls(node.store) == ()
     node.look_later()
     assert [one.queue for one in stalls.read_stalls(node.store)] == ["emails"]
+
+
+def test_jobs_that_a_test_has_yet_to_drain_are_no_stall():
+    clock = testing.FakeClock()
+    queue = testing.memory_queue(clock, cron=False)
+    queue.push(report.bind())
+    testing.drain(queue)
+    queue.push(report.bind())
+    clock.advance(300)
+    assert (queue.health().status, queue.health().stalls) == ("healthy", ())
+    assert not callboard.HealthChecker(queue, on_alert=print).check_now()
 
 
 def test_store_that_does_not_answer_replaces_the_headline_of_top(board):
