@@ -8,12 +8,15 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 from weakref import WeakKeyDictionary
 
+from callboard.backends.clock import SystemClock
 from callboard.config.environment_keys import CLUSTER_KEY, secret_of_environment
 from callboard.control.discovery import ASKED_AT_ONCE, is_near, living
 from callboard.control.socket_client import ask
 from callboard.core.cluster.envelope import ClusterKeys
+from callboard.core.cluster.leases import MEMBER, lease_of
 from callboard.core.cluster.node_status import read_statuses
 from callboard.core.errors import QueueError
+from callboard.core.kv.values import ByIds
 from callboard.core.messages import AskStatus, NodeStatus
 from callboard.core.monitoring.stall_reads import read_facts
 from callboard.core.monitoring.stalls import NodeReport, by_queue, is_overdue, stalls
@@ -94,9 +97,21 @@ def _ask_nodes(store: JobStore, keys: ClusterKeys | None, views: Sequence[Sessio
     near = [view for view in views if is_near(view) and not ((one := stored.get(view.info.boot_id)) and one.is_fresh)]
     with ThreadPoolExecutor(ASKED_AT_ONCE, "callboard-ask") as pool:
         for view, answer in zip(near, pool.map(_status_of, near), strict=True):
-            if answer is not None or view.info.boot_id not in reports:
+            if answer is not None:
                 reports[view.info.boot_id] = NodeReport(answer)
+            elif view.info.boot_id not in reports:
+                reports[view.info.boot_id] = NodeReport(None, _renewed_ms(store, view.info.boot_id))
     return reports
+
+
+def _renewed_ms(store: JobStore, boot_id: str) -> int:
+    """Return when a node of this machine last renewed its membership, or 0. On SQLite, nodes store no status."""
+    found = store.read_entries([ByIds(MEMBER, [boot_id])])
+    for entry in found.entries[0]:
+        if (lease := lease_of(entry)) is not None:
+            now_ms = SystemClock().boot_s() * 1000 if lease.machine else found.now_ms  # on the lease's clock
+            return found.now_ms - round(now_ms - entry.position + lease.ttl_s * 1000)
+    return 0
 
 
 def _status_of(view: SessionView) -> NodeStatus | None:

@@ -279,6 +279,21 @@ def test_wait_with_a_reason_is_no_stall(scene, store, case):
     assert scene.verdicts(job_id) == dict.fromkeys(TOOLS, False)
 
 
+def test_busy_node_that_is_slow_to_answer_is_stalled_only_after_a_long_silence(scene, monkeypatch):
+    stall_s = 10.0  # four renewals of the membership, which is all that a node on SQLite stores
+    monkeypatch.setattr("callboard.core.monitoring.stalls.STALL_S", stall_s)
+    monkeypatch.setattr("callboard.control.stalls._status_of", lambda _: None)
+    node = scene.start()
+    scene.fill_slots(2)
+    store, queue = scene.client.store, scene.client.queue
+    until_ms = store.job(scene.push()).pushed_ms + stall_s * 1000
+    eventually(lambda: store.store_now_ms() > until_ms, WAIT_S, "the job has waited long enough for a stall")
+    assert queue.health().stalls == ()
+    node.signal(signal.SIGSTOP)
+    (stall,) = eventually(lambda: queue.health().stalls, WAIT_S, "the silence has lasted")
+    assert "does not report" in stall.cause
+
+
 def test_node_reports_a_stall_without_a_leader_and_stays_live_and_ready(scene):
     backend = scene.use_backend(servers.redis(durable=True))
     node = scene.start("--monitor", "127.0.0.1:0")
