@@ -34,7 +34,6 @@ from callboard.core.messages import (
     StopKey,
     encode_message,
 )
-from callboard.version import VERSION
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -97,7 +96,7 @@ class AdminCommands:
 
 def _knows(version: str, command: Message) -> bool:
     """Return whether a node of this version can log the command. Any other would warn of a bad request."""
-    return not isinstance(command, RescheduleJob) or version == VERSION or supports(version, Feature.RESCHEDULE)
+    return not isinstance(command, RescheduleJob) or supports(version, Feature.RESCHEDULE)
 
 
 def carry_out(
