@@ -6,6 +6,7 @@ They arrive unchanged, since jobs may parse them or pass them on. A job with `co
 from __future__ import annotations
 
 import typing
+from itertools import chain
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.core.definitions.annotations import AS_ANNOTATED, LISTS, MAPS, is_parsed, members
@@ -25,7 +26,7 @@ def converted(definition: JobDefinition, body: Body) -> Body:
     found: dict[str, Any] = {}
     for name, annotation in definition.annotations.parsed.items():
         value = body.arguments.get(name)
-        if name in body.types or not _is_unconverted(value, annotation):
+        if name in body.types or not _any_unconverted([value], annotation):
             continue
         if not definition.convert_arguments:
             option = "job_convert_arguments = True" if definition.is_class else "convert_arguments=True"
@@ -51,24 +52,31 @@ def _warn(definition: JobDefinition, name: str, value: object, remedy: str) -> N
     )
 
 
-def _is_unconverted(value: Any, annotation: Any) -> bool:
-    """Return True if a value is or contains plain data that fits the annotation only once it is converted."""
-    found = False
-    for member in members(annotation):
-        origin, args = typing.get_origin(member) or member, typing.get_args(member)
-        if is_parsed(origin):
-            found = found or type(value) in _PARSEABLE
-        elif origin not in _PLAIN:  # such as Any or a TypedDict, which plain data may fit
-            return False
-        elif isinstance(value, (int, float) if origin is float else origin):
-            if not _has_unconverted(value, args):
-                return False
-            found = True
-    return found
+def _any_unconverted(values: list[Any], annotation: Any) -> bool:
+    """Return True if a value is or contains plain data that fits the annotation only once it is converted.
+
+    Values of one type are judged together, so that a long list costs no look at the annotation for each item.
+    """
+    allowed = [(typing.get_origin(member) or member, typing.get_args(member)) for member in members(annotation)]
+    plain = [(origin, args) for origin, args in allowed if not is_parsed(origin)]
+    if any(origin not in _PLAIN for origin, _ in plain):  # such as Any or a TypedDict, which plain data may fit
+        return False
+    for kind in set(map(type, values)):
+        fitting = [args for origin, args in plain if issubclass(kind, (int, float) if origin is float else origin)]
+        if not fitting:
+            if kind in _PARSEABLE and len(plain) < len(allowed):
+                return True
+        elif all(_any_part_unconverted(values, kind, args) for args in fitting):
+            return True
+    return False
 
 
-def _has_unconverted(container: Any, args: tuple[Any, ...]) -> bool:
-    columns: Any = (container, container.values()) if isinstance(container, dict) else (container,)  # pyright: ignore[reportUnknownVariableType]
-    return not isinstance(container, (str, bytes)) and any(
-        _is_unconverted(part, kind) for kind, column in zip(args, columns, strict=False) for part in column
+def _any_part_unconverted(values: list[Any], kind: type, args: tuple[Any, ...]) -> bool:
+    """Apply `_any_unconverted` to the items, or the keys and values, of the containers of one type."""
+    if not args or issubclass(kind, (str, bytes)):
+        return False
+    containers: list[Any] = [value for value in values if type(value) is kind]
+    columns = (containers, [one.values() for one in containers]) if issubclass(kind, dict) else (containers,)
+    return any(
+        _any_unconverted(list(chain.from_iterable(column)), part) for part, column in zip(args, columns, strict=False)
     )

@@ -7,6 +7,7 @@ from decimal import Decimal
 from enum import Enum, IntEnum
 from pathlib import Path
 from typing import Annotated, Any, TypedDict
+from unittest.mock import Mock
 from uuid import UUID
 
 import pydantic
@@ -15,6 +16,7 @@ from durablekit import as_job, open_lab
 
 import callboard
 from callboard import testing
+from callboard.core.definitions import plain_arguments
 
 pytestmark = pytest.mark.filterwarnings("error")
 
@@ -137,3 +139,12 @@ def test_classes_async_jobs_children_and_failure_hooks_get_the_type(lab):
     lab.queue.push(Bill("19.99"))
     testing.drain(lab.queue)
     assert set(lab.did) == {Decimal("39.98"), Decimal(2), Decimal("19.99")}
+
+
+@pytest.mark.parametrize(("last", "warnings"), [(1, 0), (1.5, 1)])
+def test_a_long_list_is_checked_without_reading_the_annotation_for_each_item(lab, caplog, monkeypatch, last, warnings):
+    reads = Mock(wraps=plain_arguments.members)
+    monkeypatch.setattr(plain_arguments, "members", reads)
+    arrived(lab, list[dict[str, int | Decimal]], [{"price": 1}] * 1_000 + [{"price": last}])
+    assert len(caplog.messages) == warnings
+    assert 0 < reads.call_count < 20
