@@ -47,6 +47,7 @@ class Trace:
         ordered: The calls of the job's own thread or task. Those of others may come in any order.
         ended: The calls that have returned or failed.
         pushes: The pushes outside steps: each job's name, and where the run was.
+        repeated_pushes: A message for each of those that a replay has repeated, until the drain reports it.
         was_forced: True if the check has ended the last run.
     """
 
@@ -54,6 +55,7 @@ class Trace:
     ordered: list[str] = field(default_factory=list[str])
     ended: set[str] = field(default_factory=set[str])
     pushes: set[tuple[str, str]] = field(default_factory=set[tuple[str, str]])
+    repeated_pushes: set[str] = field(default_factory=set[str])
     was_forced: bool = False
     has_returned: bool = False
     divergence: str = ""
@@ -142,7 +144,7 @@ class CheckedSteps(JobSteps):
         trace = self._trace
         if (name, where) in self._pushed_before:
             site = next((call.site for call in trace.calls.values() if where == f"before {call.name!r}"), "")
-            trace.divergence = trace.divergence or describe_push(name, where + site)
+            trace.repeated_pushes.add(describe_push(name, where + site))
         trace.pushes.add((name, where))
         super().report_push(name, where)
 

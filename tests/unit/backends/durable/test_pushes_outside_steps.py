@@ -127,8 +127,16 @@ def test_a_push_before_the_first_step_or_on_the_way_to_sleep_warns(lab, work):
 @pytest.mark.parametrize("work", [between_steps(mail.push), before_the_first_step, awaited])
 def test_check_replay_reports_a_repeated_push(lab, work):
     as_job(work).push()
-    with pytest.raises(AssertionError, match=r"'outside.mail' is pushed outside a step, before '\w+' \(.*\.py:\d+\)"):
+    with pytest.warns(UserWarning, match=r"'outside.mail' is pushed outside a step, before '\w+' \(.*\.py:\d+\)"):
         testing.drain(lab.queue, delayed=True, check_replay=True)
+
+
+@pytest.mark.filterwarnings("error")
+def test_a_repeated_push_fails_no_suite_whose_warnings_are_errors(lab, caplog):
+    lab.id = as_job(between_steps(mail.push)).push()
+    testing.drain(lab.queue, delayed=True, check_replay=True).assert_no_failures()
+    assert lab.queue.job(lab.id).state == "completed"
+    assert "'outside.mail' is pushed outside a step" in caplog.text
 
 
 def test_check_replay_accepts_a_push_that_the_program_guards(lab):
