@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from contextlib import ExitStack
+
+import psycopg
 import pytest
 import servers
 from clikit import Place
@@ -71,3 +74,11 @@ def test_redis_names_the_option_for_a_self_signed_certificate(doctor):
         url = server.url.partition("?")[0]
         assert "?ssl_cert_reqs=none" in doctor(url, "store")
         assert doctor(f"{url}?ssl_cert_reqs=none", "store").startswith("ok")
+
+
+def test_a_budget_that_fits_is_no_ok_while_nearly_all_connections_are_in_use(doctor):
+    with hosted("postgresql", 20) as server, ExitStack() as others:
+        callboard.connect(server.url).close()
+        for _ in range(17):
+            others.enter_context(psycopg.connect(server.url))
+        assert doctor(server.url, "budget").startswith("warn: 1 node(s), their replacements")
