@@ -4,6 +4,8 @@ import pytest
 from clikit import Place
 from kit import eventually
 
+from callboard.core.registry import registry
+
 pytestmark = pytest.mark.slow
 WAIT_S = 45  # less than the time after which lost jobs stop taking turns
 APP = """
@@ -38,6 +40,12 @@ def mail():
     start("mail")
     wait_for("go")
 """
+
+
+@pytest.fixture(autouse=True)
+def _no_other_jobs(monkeypatch):
+    """`push_named` prefers this process's jobs, and other tests define some with the same names."""
+    monkeypatch.setattr(registry, "_jobs", {})
 
 
 @pytest.mark.parametrize("executor", ["thread", "asyncio"])

@@ -8,6 +8,8 @@ import pytest
 from clikit import Place
 from kit import eventually, family
 
+from callboard.core.registry import registry
+
 pytestmark = pytest.mark.slow
 WAIT_S = 60
 APP = """
@@ -182,6 +184,12 @@ def terminate(pids):
     for pid in pids:
         with suppress(ProcessLookupError):
             os.kill(int(pid), signal.SIGTERM)
+
+
+@pytest.fixture(autouse=True)
+def _no_other_jobs(monkeypatch):
+    """`push_named` prefers this process's jobs, and other tests define some with the same names."""
+    monkeypatch.setattr(registry, "_jobs", {})
 
 
 @pytest.fixture
