@@ -65,4 +65,6 @@ class Cluster:
 
     def why(self, job_id: str):
         store = self.rig.store
-        return reason_of(SimpleNamespace(store=store, living=store.sessions, trouble=str), self.rig.record(job_id))
+        return reason_of(
+            SimpleNamespace(store=store, living=store.sessions, _keys=None, trouble=str), self.rig.record(job_id)
+        )

@@ -213,7 +213,7 @@ def test_job_of_another_kind_is_not_starved(rig: Rig, other: NewJob, version: st
 
 def test_why_names_the_key_that_a_prefetched_job_waits_for(rig: Rig):
     Busy(rig)
-    client = SimpleNamespace(store=rig.store, living=rig.store.sessions)
+    client = SimpleNamespace(store=rig.store, living=rig.store.sessions, _keys=None)
     holder, waiter = (reason_of(client, rig.store.job(job_id)) for job_id in "ce")
     assert "prefetched for key k, and starts when a job that holds that key ends" in waiter.sentence
     assert "key k" not in holder.sentence

@@ -163,7 +163,7 @@ def test_a_serial_key_goes_on_in_another_queue_when_its_next_job_is_cancelled(ri
 def test_why_names_the_backlog(rig, kind, named, monkeypatch):
     monkeypatch.setattr("callboard.core.monitoring.why._no_leader", lambda *_: None)
     with_backlogs(rig, kind, "ab", slots=1).push("plain")
-    client = SimpleNamespace(store=rig.store, living=rig.store.sessions)
+    client = SimpleNamespace(store=rig.store, living=rig.store.sessions, _keys=None)
     assert named in reason_of(client, rig.record("plain0")).sentence
     assert named not in reason_of(client, rig.record("plain0"), names_backlogs=False).sentence
 
@@ -171,7 +171,7 @@ def test_why_names_the_backlog(rig, kind, named, monkeypatch):
 def test_why_does_not_blame_a_key_that_has_room(rig, monkeypatch):
     monkeypatch.setattr("callboard.core.monitoring.why._no_leader", lambda *_: None)
     (running,) = with_backlogs(rig, "key", "ab", slots=1).running
-    client = SimpleNamespace(store=rig.store, living=rig.store.sessions)
+    client = SimpleNamespace(store=rig.store, living=rig.store.sessions, _keys=None)
     for key in "ab":
         reason = "is at that limit" if running.startswith(key) else "it needs a free slot in queue q"
         assert reason in reason_of(client, rig.record(f"{key}9")).sentence

@@ -204,7 +204,7 @@ def test_send_and_why_explain_a_debounced_jobs_wait(days: Days):
     rig, job_id = days.rig, days.queue.push(index.bind("a", ""), queue="full")
     with pytest.raises(callboard.NotFound, match=r"still being debounced.* due in \d+"):
         days.queue.send(job_id, "go")
-    client = SimpleNamespace(store=rig.store, living=rig.store.sessions)
+    client = SimpleNamespace(store=rig.store, living=rig.store.sessions, _keys=None)
     assert "is full" not in reason_of(client, debounce.find_job(rig.store, job_id)).sentence
     rig.store.set_limits("full", QueueLimits(1, None))
     rig.push("there", queue="full")

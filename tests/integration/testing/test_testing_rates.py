@@ -9,6 +9,13 @@ from durablekit import as_job
 
 import callboard
 from callboard import testing
+from callboard.core.registry import registry
+
+
+@pytest.fixture(autouse=True)
+def _own_app(monkeypatch):
+    """Every later test's queue would get the limits that these jobs declare."""
+    monkeypatch.setattr(registry, "_jobs", {})
 
 
 def backlog(clock: testing.FakeClock, per: float) -> callboard.Queue:

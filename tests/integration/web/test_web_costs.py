@@ -126,7 +126,7 @@ def test_rate_counts_costs_and_why_says_when_the_next_fits():
     store.set_key("tokens:*", KeyLimit(None, 100, 60.0))
     ids = [queue.push(ask.bind(tokens)) for tokens in (60, 60, 1)]
     testing.drain(queue)
-    reason = reason_of(SimpleNamespace(store=store, living=store.sessions, trouble=str), store.job(ids[2]))
+    reason = reason_of(SimpleNamespace(store=store, living=store.sessions, _keys=None, trouble=str), store.job(ids[2]))
     assert "100 in 60 s; this job costs 1, and the first in line 60; the rate allows that in" in str(reason)
     clock.advance(61)
     testing.drain(queue)
@@ -140,7 +140,7 @@ def test_cheap_job_waits_for_another_tenants_costly_one_until_its_cancel():
     for tokens, tenant in ((50, "a"), (77, "a"), (1, "b")):
         ids.append(queue.push(ask.bind(tokens), tenant=tenant))
         testing.drain(queue)
-    reason = reason_of(SimpleNamespace(store=store, living=store.sessions, trouble=str), store.job(ids[2]))
+    reason = reason_of(SimpleNamespace(store=store, living=store.sessions, _keys=None, trouble=str), store.job(ids[2]))
     assert "a costlier job keeps its turn" in reason.sentence
     assert "77" not in reason.sentence
     queue.cancel(ids[1])
