@@ -62,13 +62,13 @@ def test_each_key_and_prefix_has_a_row(board):
     write(
         board.client.store,
         [
-            keys_minute(now - ago, {"stripe": KeyUse(30, 900 - 88 * ago), "account:*": KeyUse(12, 16 + 4 * ago)})
+            keys_minute(now - ago, {"stripe": KeyUse(30, 40 - 4 * ago), "account:*": KeyUse(12, 16 + 4 * ago)})
             for ago in range(1, 9)
         ],
     )
     shown = text(board.page("work"))
     assert "40 jobs wait for stripe." in shown
-    assert re.search(r"stripe called by charge and refund 40 for \S+ m?s 0 of 3 grows by 88 a minute Stop…", shown)
+    assert re.search(r"stripe called by charge and refund 40 for \S+ m?s 0 of 3 grows by 4 a minute Stop…", shown)
     assert re.search(r"one at a time for each of 12 keys; account:7 holds 5 up 16 for \S+ m?s 0 empty at", shown)
     assert re.search(r"charge pay 30 \S+ 0 refund back 10", text(board.page("work", key="stripe")))
     assert re.search(r"5 jobs wait for account:7\..* too early to say", text(board.page("work", key="account:7")))
