@@ -208,14 +208,18 @@ def _subheading(found: Found, query: Query, number: int, skip: int) -> str:
 
 
 def _checked_for_retry(context: PageContext, query: Query, number: int, found: Found) -> Found:
-    """Return the search that tells which jobs a retry would skip. The plain failed list has read only one page."""
+    """Return the search that tells which jobs a retry would skip.
+
+    The plain failed list has read only one page. It reads more only if that page has such a job, since it refreshes
+    every few seconds.
+    """
     is_partial = query.state == "failed" and not query.searches and number > len(found.targets)
-    return find(context, query.text, CHECKED_MAX) if is_partial else found
+    return find(context, query.text, CHECKED_MAX) if is_partial and found.not_retryable else found
 
 
 def _retry_hint(checked: Found, number: int) -> str:
     """Return a sentence for each reason why a retry would skip jobs."""
-    among = f" of the latest {len(checked.targets):,}" * (len(checked.targets) < number)
+    among = f" of the latest {len(checked.targets):,}" if len(checked.targets) < number else ""
     reasons = Counter(checked.not_retryable.values()).most_common()
     return "".join(f" {jobs:,}{among} can't be retried: {reason}." for reason, jobs in reasons)
 
