@@ -19,6 +19,7 @@ from callboard.core.messages import Done, Message, RetryAllFailed, Scale, SetPau
 from callboard.core.monitoring.attention import most_telling
 from callboard.core.monitoring.forecast import RECENT_MINUTES
 from callboard.core.monitoring.minutes import MINUTE_MS
+from callboard.core.monitoring.state_names import BACKLOG, jobs_in_state
 from callboard.core.text.printable import fitted, printable
 from callboard.status import blocked_queues, stuck_of
 from callboard.web.snapshot import Kept, read_snapshot
@@ -40,7 +41,7 @@ Text = list[tuple[str, str]]
 KEYS: Final = "p pause or resume   + - slots   r retry failed ones   q quit"
 _BLOCKS: Final = " ▁▂▃▄▅▆▇█"
 _NAME_WIDTH: Final = 14
-_NUMBER_WIDTHS: Final = (9, 7, 9, 5)
+_NUMBER_WIDTHS: Final = (9, 7, 9, 8)
 _NEXT_WIDTH: Final = 16
 _CHART_MIN: Final = 5
 """The minutes in the smallest chart. If they don't fit, no chart is drawn."""
@@ -80,7 +81,7 @@ def screen(snapshot: Snapshot, place: Place, message: str, outage: str = "") -> 
     room = max(1, place.rows - len(head) - 4)
     held = blocked_queues(snapshot.status)
     lines = [_row(snapshot, queue, held.get(queue.queue), place) for queue in _window(snapshot, place.chosen, room)]
-    title = _line("QUEUE", "WAITING", "LONGEST", "RUNNING", "A MIN", "MINUTES", "NEXT", place.columns)
+    title = _line("QUEUE", BACKLOG.upper(), "LONGEST", "RUNNING", "DONE/MIN", "TREND", "NEXT", place.columns)
     footer = "class:said" if message else "class:dim", fitted(printable(message) or KEYS, place.columns)
     return [*head, ("", "\n"), ("class:dim", f"{title}\n"), *lines, ("", "\n" * max(1, room - len(lines) + 1)), footer]
 
@@ -108,10 +109,12 @@ def _window(snapshot: Snapshot, chosen: str, room: int) -> Sequence[QueueView]:
 
 def _row(snapshot: Snapshot, queue: QueueView, held: Stuck | None, place: Place) -> tuple[str, str]:
     line = snapshot.history.queue(queue.queue)
+    # A job with keys or a tenant is in the state waiting, even before it is due.
+    later = "delayed" if queue.timed == jobs_in_state(queue, "delayed") else "not due yet"
     forecast = (
         outlook(snapshot, queue, held, lambda minutes: _at(snapshot, minutes))
         or "; ".join(queue.apart)
-        or (f"{queue.timed:,} delayed" if queue.timed else "")
+        or (f"{queue.timed:,} {later}" if queue.timed else "")
     )
     if queue.failed:
         forecast = f"{forecast}, {queue.failed:,} failed".removeprefix(", ")

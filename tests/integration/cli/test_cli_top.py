@@ -94,3 +94,18 @@ def test_without_a_terminal_it_says_what_to_use(place):
     done = place.run("top")
     assert done.code == 2
     assert "callboard status --json" in done.err
+
+
+@pytest.mark.slow
+def test_status_counts_under_a_state_the_jobs_that_its_filter_lists(place):
+    for options in ((), ("--in", "600"), ("--in", "600"), *[("--tenant", "acme")] * 3):
+        place.push("send_email", "--arg", "to=x", *options)
+    lines = place.ok("status").splitlines()
+    at = next(number for number, line in enumerate(lines) if line.startswith("QUEUE"))
+    counts = dict(zip(lines[at].lower().split(), lines[at + 1].split(), strict=False))
+    for state, jobs in {"ready": 1, "delayed": 2, "waiting": 3}.items():
+        assert int(counts[state]) == place.ok("jobs", "--state", state).count("send_email") == jobs
+    head, row = [line for line in drawn(place.client, 160) if "  " in line][:2]
+    assert head.split() == ["QUEUE", "BACKLOG", "LONGEST", "RUNNING", "DONE/MIN", "TREND", "NEXT"]
+    assert row.split()[:2] == ["emails", "4"]
+    assert place.run("status", "--json").json["queues"][0]["delayed"] == 5, "JSON keeps its sum"
