@@ -7,6 +7,8 @@ from contextlib import suppress
 from types import FunctionType
 from typing import TYPE_CHECKING, Any, Final
 
+from callboard.core.registry import closure_values
+
 if TYPE_CHECKING:
     from callboard.core.definitions.definition import JobDefinition
     from callboard.core.registry import Registry
@@ -47,5 +49,4 @@ def _definition_of(candidate: Any) -> JobDefinition | None:
 def _wrapped_by(wrapper: Any) -> list[Any]:
     if hasattr(wrapper, "__wrapped__"):
         return [wrapper.__wrapped__]
-    cells = wrapper.__closure__ or () if isinstance(wrapper, FunctionType) else ()
-    return [cell.cell_contents for cell in cells if callable(cell.cell_contents)]
+    return list(filter(callable, closure_values(wrapper))) if isinstance(wrapper, FunctionType) else []

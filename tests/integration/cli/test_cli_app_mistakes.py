@@ -16,7 +16,9 @@ def wrapping(function):
     return functools.wraps(function)(lambda: function())
 
 def bare(function):
-    return lambda: function()
+    if function is None:
+        unset = 1  # so the closure has an empty cell
+    return lambda: function() or unset
 
 @wrapping
 @callboard.job(cron="@daily")
