@@ -55,10 +55,14 @@ def load_env_files(paths: Sequence[str]) -> list[str]:
 
     Raises:
         InvalidArgument: A file can't be read, or has a malformed line. The message shows no value.
+        UsageError: python-dotenv is not installed.
     """
     if not paths:
         return []
-    from dotenv.main import resolve_variables  # noqa: PLC0415 - most commands need none of it
+    from callboard.backends.extras import importing_extra  # noqa: PLC0415 - most commands need none of it
+
+    with importing_extra(f"{FLAG} needs", "dotenv"):
+        from dotenv.main import resolve_variables  # noqa: PLC0415 - as above
 
     assignments: list[tuple[str, str]] = []
     for path in paths:

@@ -178,7 +178,7 @@ The same holds for `cluster` and `cluster_file`,
 and for `cluster_key`, which has no flag at all. A `callboard.toml` that contains a secret is such a file itself.
 
 **Env files.** `--env-file .env` reads variables by python-dotenv's rules, for your app too. The real environment wins,
-and then the last file. A malformed line is an error. `callboard service` takes none.
+and then the last file. A malformed line is an error. It needs the extra `dotenv`. `callboard service` takes none.
 
 **Typing errors.** An unknown key in a file is an error, with a suggestion. `callboard doctor` reports unknown variables
 that begin with `CALLBOARD_`.

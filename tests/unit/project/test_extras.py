@@ -87,6 +87,13 @@ def test_a_command_without_its_extra_says_in_one_line_what_to_install(args, monk
     assert "needs uvicorn, which is not installed: pip install" in line
 
 
+def test_an_env_file_without_its_extra_says_what_to_install(monkeypatch, capsys):
+    for name in ("dotenv", "dotenv.main"):
+        monkeypatch.setitem(sys.modules, name, None)
+    assert run(["status", "--env-file", ".env"]) == 2
+    assert "--env-file needs dotenv, which is not installed: pip install 'python-dotenv>=" in capsys.readouterr().err
+
+
 def test_tracing_without_its_extra_is_an_import_error_with_the_remedy(monkeypatch):
     monkeypatch.setitem(sys.modules, "opentelemetry", None)
     monkeypatch.delitem(sys.modules, "callboard.tracing", raising=False)
