@@ -2,7 +2,7 @@
 
 Two places on one server: one with N ready and N/10 failed jobs, and one with a hundredth of that. In both, 200 jobs
 wait for a key that lets none run (`--keyed`: a share of N besides). The causes of failures are counted as a leader
-does it. Then each page of the rail is opened by a board that has just started, so nothing is kept from another load.
+does it. Then each page under the tabs is opened by a board that has just started, so nothing is kept from another load.
 
 Of each page it prints the rows that the store gave it; what the server says that it did for them (PostgreSQL: entries
 of tables and indexes that it read; Redis: commands, also those within scripts); and whether the page has the numbers
@@ -19,7 +19,6 @@ import sys
 import time
 from collections import Counter
 from contextlib import ExitStack, closing
-from html import unescape
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
@@ -43,7 +42,7 @@ if TYPE_CHECKING:
 
 KEYED: Final = 200
 WAITING_LEAST: Final = 100_000
-BESIDE_THE_RAIL: Final = ("/queue?q=", "/queue?name=charges", "/jobs?q=state:failed")
+BESIDE_THE_RAIL: Final = ("/queue?name=charges", "/jobs?q=state:failed")
 SLACK_ROWS: Final = 20
 """So many more are no growth: a minute may have ended between two looks."""
 _ENDS_S: Final = 30.0
@@ -99,8 +98,7 @@ def _expected(store: JobStore, keyed: int) -> dict[str, list[int]]:
     waits, failed = [one.ready + one.delayed for one in counts], sum(one.failed for one in counts)
     return {
         "/": [sum(waits), *waits, *causes.values()],
-        "/queue": [max(waits)],
-        "/queue?q=": [*waits, failed],
+        "/queue": [*waits, failed],
         "/queue?name=charges": [keyed],
         "/work": [keyed],
         "/failures": [failed, *causes.values()],
@@ -185,9 +183,10 @@ def _open(url: str, address: str) -> tuple[str, int, float]:
 
 def load_pages(url: str, expected: Mapping[str, Sequence[int]]) -> dict[str, Seen]:
     """At each page."""
-    rail = re.split(r"</?nav\b", _open(url, "/")[0])[1]
+    from callboard.web.application import TABS  # noqa: PLC0415 - an extra
+
     found: dict[str, Seen] = {}
-    for address in (*map(unescape, re.findall(r'href="([^"]*)"', rail)), *BESIDE_THE_RAIL):
+    for address in (*(f"/{path}" for paths in TABS for path in paths), *BESIDE_THE_RAIL):
         before = _work(url)
         page, rows, took_ms = _open(url, address)
         after = _work(url)

@@ -43,16 +43,17 @@ CAUSES: Final = (
 )
 """Of ten failures."""
 PAGES: Final = {
-    "Board": "/",
+    "Overview": "/",
     "Queues": "/queue?name=emails",
     "Jobs, failed": "/jobs?q=state:failed",
     "Jobs, ready": "/jobs?q=state:ready",
     "Jobs, by an argument": "/jobs?q=state:ready to:user5*",
-    "Work": "/work",
+    "Job types": "/job-types",
+    "Limits": "/work",
     "Failures": "/failures",
     "Changes": "/changes",
     "Nodes": "/nodes",
-    "Schedule": "/schedule",
+    "Cron": "/schedule",
     "Workflows": "/workflows",
     "Workflow": "/workflow?id={flow}",
     "Job": "/job?id={job}",

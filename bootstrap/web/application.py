@@ -32,6 +32,7 @@ from callboard.web import (
     entity,
     failures,
     job_detail,
+    job_stats,
     jobs,
     node,
     nodes,
@@ -82,18 +83,19 @@ NAME_MAX: Final = 40
 COLOURS: Final = ("green", "red", "amber", "blue", "violet", "grey")
 """Each colour has shades in the style sheet that keep the header's text legible, and an icon in `static/`."""
 _MEDIA_TYPES: Final = {".css": "text/css", ".js": "text/javascript", ".svg": "image/svg+xml"}
-_SHARED_FILES: Final = ("board", "axis", "jobtypes")
+_SHARED_FILES: Final = ("board", "axis")
 """Base names of the styles and scripts that every page loads."""
 PAGES: Final[dict[str, tuple[str, str, Callable[[PageContext], dict[str, Any]]]]] = {
-    "": ("Board", "board.html", board.page),
+    "": ("Overview", "board.html", board.page),
     "queue": ("Queues", "queue.html", queues.page),
     "jobs": ("Jobs", "jobs.html", jobs.page),
-    "work": ("Work", "work.html", work.page),
+    "job-types": ("Job types", "jobtypes.html", job_stats.page),
+    "work": ("Limits", "work.html", work.page),
     "failures": ("Failures", "failures.html", failures.page),
     "approvals": ("Approvals", "approvals.html", approvals.page),
     "changes": ("Changes", "changes.html", changes.page),
     "nodes": ("Nodes", "nodes.html", nodes.page),
-    "schedule": ("Schedule", "schedule.html", schedule.page),
+    "schedule": ("Cron", "schedule.html", schedule.page),
     "workflows": ("Workflows", "workflows.html", workflows.page),
     "job": ("", "job.html", job_detail.page),
     "node": ("", "node.html", node.page),
@@ -101,6 +103,16 @@ PAGES: Final[dict[str, tuple[str, str, Callable[[PageContext], dict[str, Any]]]]
     "workflow": ("", "workflow.html", workflow.page),
 }
 """Pages by path: the navigation label, the template, and the function that builds its variables."""
+TABS: Final = (
+    ("", "changes"),
+    ("jobs", "job-types"),
+    ("failures",),
+    ("queue", "work"),
+    ("workflows", "approvals"),
+    ("schedule",),
+    ("nodes",),
+)
+"""The paths under each tab. The tab has the label of the first, and opens it."""
 FORM_MAX_BYTES: Final = 64 << 10
 _CACHED_S: Final = 3_600
 _NO_HOST: Final = (
@@ -372,10 +384,10 @@ class Site:
     def _draw(self, path: str, context: PageContext) -> bytes:
         title, template, page = PAGES[path]
         tab = {"job": "jobs", "entity": "jobs", "node": "nodes", "workflow": "workflows"}.get(path, path)
-        return self._render(template, context, **{"title": title, "tab": tab, "snapshot": context.now, **page(context)})
+        frame = {"title": title, "tab": tab, "has_subtabs": bool(title), "snapshot": context.now}
+        return self._render(template, context, **{**frame, **page(context)})
 
     def _render(self, template: str, context: PageContext, **more: Any) -> bytes:
-        tabs = [(path, title) for path, (title, _, _) in PAGES.items() if title]
         base = {
             "signs": self._passwords is not None,
             "context": context,
@@ -387,7 +399,8 @@ class Site:
             "every": FRESH_S,
             "snapshot": None,
             "Role": Role,
-            "tabs": tabs,
+            "tabs": TABS,
+            "labels": {path: page[0] for path, page in PAGES.items()},
             "styles": self._files.of(template, ".css"),
             "scripts": self._files.of(template, ".js"),
             "may_give": partial(_may_run, context),

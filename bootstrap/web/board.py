@@ -118,7 +118,7 @@ def _stuck_items(context: PageContext) -> list[Want]:
     waits = stuck_of(context.now.status)
     found = [_stuck_item(context, one) for one in most_telling(waits, WANTS_MAX)]
     more = len(waits) - len(found)
-    rest = Want(f"{more:,} more", "of these", "See all", context.to.page("queue", q="", stuck="yes"))
+    rest = Want(f"{more:,} more", "of these", "See all", context.to.page("queue", stuck="yes"))
     return [*found, rest] if more else found
 
 

@@ -133,9 +133,8 @@ def page(context: PageContext) -> dict[str, Any]:
             "sentence": "There are no queues yet.",
             "under": "A queue is there as soon as a job is pushed to it, or a node serves it.",
         }
-    if "q" in context.query and not context.query.get("name"):
+    if not (name := context.query.get("name")):
         return listed(context)
-    name = context.query.get("name") or max(queues, key=lambda one: (one.waits.jobs, one.running)).queue
     queue = snapshot.queue(name)
     if queue is None:
         raise NotFound(f"there is no queue {name[:200]!r}")

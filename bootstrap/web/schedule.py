@@ -1,4 +1,4 @@
-"""The Schedule page: each cron entry's next run and last outcome."""
+"""The Cron page: each cron entry's next run and last outcome."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The Work page: limit keys and the cost of job types. With `key` in the URL, it shows that key."""
+"""The Limits page: concurrency and rate limits by key. With `key` in the URL, it shows that key."""
 
 from __future__ import annotations
 
@@ -10,32 +10,18 @@ from callboard.core.limits.wait_reason import HoldReason, describe_limit, short_
 from callboard.core.monitoring.attention import jobs_wait
 from callboard.core.monitoring.changes import some
 from callboard.core.monitoring.forecast import growth, key_pace, minutes_left
-from callboard.core.monitoring.job_types import (
-    WHAT_OTHERS_ARE,
-    figure,
-    headline_of,
-    job_types_of,
-    percent,
-    quicker_than,
-)
-from callboard.core.monitoring.minutes import OTHERS
 from callboard.core.monitoring.rollups import HOUR, KeyUse
-from callboard.core.monitoring.runs import Runs
 from callboard.core.records import KeyLimit
-from callboard.core.text.printable import elapsed, first_names, printable
+from callboard.core.text.printable import elapsed, printable
 from callboard.reads.key_usage import key_uses, one_key
 from callboard.reads.limit_sources import describe_sources, limit_text
 from callboard.web import charts, key_commands
 from callboard.web.page_context import period_of
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
-
     from markupsafe import Markup
 
     from callboard.core.limits.wait_reason import Keys
-    from callboard.core.monitoring.job_types import JobType
-    from callboard.core.monitoring.rollups import Period, Rollup
     from callboard.core.records import KeyStop
     from callboard.reads.key_usage import KeyUses, KeyView
     from callboard.web.commands import Ask
@@ -43,27 +29,20 @@ if TYPE_CHECKING:
 
 _CHOICES: Final = (("15", "15 min"), ("30", "30 min"), ("60", "1 h"), ("240", "4 h"))
 """The stop durations offered: minutes and label."""
-SHOWN: Final = 20
-"""The number of job types shown by default. Those that got worse are always shown."""
-SHOWN_MAX: Final = 300
-_QUEUES_SHOWN: Final = 2
-_MINUTE_S: Final = 60
 
 
 def page(context: PageContext) -> dict[str, Any]:
     """Return the template's variables."""
     if "key" in context.query:
         return _key_page(context, context.query["key"])
-    period, types = period_of(context), job_types(context)
+    period = period_of(context)
     uses = context.reads.get(
         ("keys", period.scale.name), lambda: key_uses(context.client.store, also=period.total.keys)
     )
-    clauses = [clause for clause in (types.headline, _clause(uses)) if clause]
     return {
         "one": None,
-        "sentence": f"{', and '.join(clauses) or 'No job has run lately, and none waits for a key'}.",
+        "sentence": f"{_clause(uses) or 'No job waits for a limit'}.",
         "period": period,
-        "types": types,
         "lines": [line_of(context, view, uses.keys) for view in uses.views],
         "tenants": uses.waits.tenants,
         "left_out": uses.left_out,
@@ -149,84 +128,6 @@ def _key_page(context: PageContext, name: str) -> dict[str, Any]:
 def _worst(view: KeyView, apart: tuple[KeyView, ...]) -> list[tuple[str, int]]:
     """Return a prefix's notable keys, those with the most waiting jobs first."""
     return sorted([*view.worst, *((one.name, one.waiting) for one in apart)], key=lambda one: -one[1])
-
-
-class Line(NamedTuple):
-    """A job type's row."""
-
-    type: JobType
-    queues: str
-    share: str
-    a_minute: str
-    p95: str
-    failed: str
-    past: Markup
-
-
-class JobTypes(NamedTuple):
-    """The data for `jobtypes.html`.
-
-    Attributes:
-        headline: A clause of the page's headline. Empty if no run time is known.
-        more: The number of job types not shown.
-        remarks: Remarks on what the figures omit.
-    """
-
-    period: Period
-    headline: str
-    lines: list[Line]
-    more: int
-    remarks: list[str]
-
-
-def job_types(context: PageContext) -> JobTypes:
-    """Return the job types for the period in the URL. `types=all` expands the list. Raises StoreUnavailable."""
-    period, most = period_of(context), SHOWN_MAX if context.query.get("types") == "all" else SHOWN
-    return context.reads.get(("job types", period.scale.name, most), lambda: _build_job_types(period, most))
-
-
-def _build_job_types(period: Period, most: int) -> JobTypes:
-    types = job_types_of(period)
-    shown = [one for at, one in enumerate(types) if at < most or one.verdict.worse or one.name == OTHERS]
-    now, before = ([(step, step.by_name()) for step in steps] for steps in (period.steps, period.before))
-    lines = [
-        Line(
-            one,
-            first_names(one.queues, _QUEUES_SHOWN),
-            percent(one.share) if one.share else "",
-            figure(one.a_minute),
-            quicker_than(one.runs),
-            _failed(one.runs),
-            _usage_chart(one.name, now, before, period.scale.before),
-        )
-        for one in shown
-    ]
-    remarks = [*period.left_out, *(WHAT_OTHERS_ARE for one in shown if one.name == OTHERS)]
-    if types and not period.total_before.minutes:
-        remarks.append(f"Nothing is known of {period.scale.before}, so nothing is compared.")
-    return JobTypes(period, headline_of(types), lines, len(types) - len(shown), remarks)
-
-
-def _failed(runs: Runs) -> str:
-    return percent(runs.failed_share) if runs.raised else ""
-
-
-def _usage_chart(
-    name: str,
-    now: Sequence[tuple[Rollup, dict[str, Runs]]],
-    before: Sequence[tuple[Rollup, dict[str, Runs]]],
-    word: str,
-) -> Markup:
-    """Chart a job type's slot usage. The ruler shows failure rates, as its value appears in the Failed column."""
-    none = Runs()
-    slots, usual = (
-        [step.a_minute(named.get(name, none).took_s) / _MINUTE_S if step.minutes else None for step, named in steps]
-        for steps in (now, before)
-    )
-    held = [one or 0.0 for one in slots]
-    top = max(*held, *(one or 0.0 for one in usual)) or 1.0
-    label = f"Slots that {name or 'the others'} held, {figure(max(held))} at most; dotted: {word}"
-    return charts.area(held, top, label, usual, [_failed(named.get(name, none)) for _, named in now])
 
 
 class KeyLine(NamedTuple):

@@ -173,9 +173,10 @@ document.addEventListener("keydown", (event) => event.key === "Escape" && all(".
 
 // Keyboard shortcuts
 
-const GOES = { b: "Board", q: "Queues", j: "Jobs", o: "Work", f: "Failures", a: "Approvals", c: "Changes", n: "Nodes", s: "Schedule", w: "Workflows" };
+const GOES = { b: ["Overview", "."], j: ["Jobs", "jobs"], t: ["Job types", "job-types"], f: ["Failures", "failures"], q: ["Queues", "queue"], o: ["Limits", "work"],
+  w: ["Workflows", "workflows"], a: ["Approvals", "approvals"], s: ["Cron", "schedule"], n: ["Nodes", "nodes"], c: ["Changes", "changes"] };
 const KEYS = { "/": "find a job", "j k": "next row, previous row", "Enter": "open the row",
-  ...Object.fromEntries(Object.entries(GOES).map(([key, page]) => [`g ${key}`, page])), ".": "hold or resume updates" };
+  ...Object.fromEntries(Object.entries(GOES).map(([key, [page]]) => [`g ${key}`, page])), ".": "hold or resume updates" };
 const hasKeys = () => !document.cookie.split("; ").includes("callboard_keys=off");
 let last = "";
 
@@ -205,9 +206,9 @@ function step(by) {
 
 document.addEventListener("keydown", (event) => {
   if (event.ctrlKey || event.metaKey || event.altKey || event.target.matches("input, textarea, select") || $("dialog[open]") || !hasKeys()) return;
-  const key = event.key, went = last === "g" && all("nav a").find((link) => link.textContent === GOES[key]);
+  const key = event.key, went = last === "g" && GOES[key];
   last = key;
-  if (went) return went.click();
+  if (went) return location.assign(new URL(went[1], $(".brand").href));
   if (key === "/") event.preventDefault(), $(".find input").focus();
   if (key === "?") help();
   if (key === "j" || key === "k") step(key === "j" ? 1 : -1);

@@ -180,7 +180,7 @@ def goes_on_with_a_workflow(window, place):
 
 
 def runs_a_cron_entry(window, place):
-    window.click("nav a", "Schedule")
+    window.click("nav a", "Cron")
     window.click("tbody button", "Run now")
     window.click("dialog button", "Run now")
     eventually(
@@ -233,7 +233,7 @@ def test_viewer_sees_each_page_and_cannot_issue_commands(place, browser):
         {"order": "cancel", "q": "state:delayed", "jobs": "4", "sure": "yes", "typed": "4"},
     )
     with board(place) as url:
-        for name in ("Board", "Queues", "Jobs", "Failures", "Nodes", "Schedule", "Workflows"):
+        for name in ("Overview", "Queues", "Jobs", "Failures", "Nodes", "Cron", "Workflows"):
             window.open(url)
             window.click("nav a", name)
             window.one("nav [aria-current]", name)

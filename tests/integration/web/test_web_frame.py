@@ -72,6 +72,17 @@ def test_compressing_proxy_causes_no_page_to_be_resent(board, monkeypatch, form)
         assert board.http.get(path, headers={"If-None-Match": form.format("0" * 32)}).status_code == 200
 
 
+def test_each_page_is_under_one_of_seven_tabs(board):
+    def links(page, index):
+        return re.findall(r'<a href="/([^"]*)"( aria-current)?[^>]*>([^<]*)', re.split(r"</?nav\b", page)[index])
+
+    tabs = {path: label for path, _, label in links(board.page(), 1)}
+    assert list(tabs.values()) == ["Overview", "Jobs", "Failures", "Queues", "Workflows", "Cron", "Nodes"]
+    for path in RAIL:
+        (tab,) = (href for href, is_current, _ in links(board.page(path), 1) if is_current)
+        assert path == tab or path in [href for href, _, _ in links(board.page(tab), 3)]
+
+
 def test_each_page_has_its_files(board):
     for path in RAIL:
         names = re.findall(r'(?:href|src)="(/static/[^"]*)"', board.page(path))

@@ -194,7 +194,7 @@ def test_among_many_queues_the_paused_one_is_named_and_the_quiet_one_is_found(bo
     page = board.page()
     wants = read(page, 'tbody class="wants"')
     assert wants.endswith("zebra is paused 1 job waits Resume 209 more of these See all")
-    assert 'href="/queue?q="' in page
+    assert 'href="/queue">find a queue' in page
     assert board.page("queue", q="").count('href="/queue?name=') == 231
     assert read(board.page("queue", q="", stuck="yes"), "h1") == "229 of 231 queues needing attention."
     assert re.findall(r'href="/queue\?name=([^"]*)', board.page("queue", q="EBR")) == ["zebra"]

@@ -253,6 +253,24 @@ def test_ruler_stays_at_the_pointer_during_a_refresh(window, client):
         assert window.all(".ruler")
 
 
+def test_the_tabs_fit_one_row_on_a_phone_and_keys_reach_the_pages_under_them(window, client):
+    with served(board_of(client, "read")) as url:
+        window.devtools("Emulation.setDeviceMetricsOverride", width=390, height=844, deviceScaleFactor=1, mobile=False)
+        window.open(url)
+        assert window.run("return document.querySelector('header').offsetHeight") <= 80
+        assert window.run("const tabs = document.querySelector('nav'); return tabs.scrollWidth <= tabs.clientWidth")
+        for key, label in (
+            ("o", "Limits"),
+            ("a", "Approvals"),
+            ("c", "Changes"),
+            ("t", "Job types"),
+            ("b", "Overview"),
+        ):
+            window.press("g", key)
+            window.until(".subtabs [aria-current]", label)
+        window.devtools("Emulation.clearDeviceMetricsOverride")
+
+
 def test_focus_stays_on_its_button_when_rows_move(window, client):
     enter(client, "yearly", "0 3 29 2 *")
     with served(board_of(client, "operate")) as url:

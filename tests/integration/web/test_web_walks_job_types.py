@@ -10,7 +10,7 @@ from browser import WIDE, board, browsers
 from clikit import Place
 from kit import ROOT
 
-from callboard.web.work import SHOWN
+from callboard.web.job_stats import SHOWN
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]  # a browser on a busy machine
 EVIL = "<img src=x onerror=alert(1)>"
@@ -46,7 +46,7 @@ def keep(window, name, width):
     window.size(*WIDE)
 
 
-def test_one_click_shows_the_costliest_job_type(tmp_path):
+def test_two_clicks_show_the_costliest_job_type(tmp_path):
     place = Place(tmp_path)
     place.push("boom")  # which makes the store
     with place.client as client:
@@ -54,7 +54,8 @@ def test_one_click_shows_the_costliest_job_type(tmp_path):
     with board(place) as url, browsers(tmp_path) as browser:
         window = browser()
         window.open(url)
-        window.click("nav a", "Work")
+        window.click("nav a", "Jobs")
+        window.click("nav a", "Job types")
         window.until("h1", "charge takes 55 % of all job time")
         first = " ".join(window.one("#types tbody tr").text.split())
         assert first == "charge live-charges 55 % 152 9.4 s 8 % 23 times as long as yesterday fails with TimeoutError"

@@ -1,4 +1,4 @@
-"""In a real browser, in three clicks from the first page: stop all that calls an API."""
+"""In a real browser, in four clicks from the first page: stop all that calls an API."""
 
 from __future__ import annotations
 
@@ -52,7 +52,8 @@ def test_stop_all_that_calls_an_api(tmp_path):
         window = browser()
         window.size(*WIDE)
         window.open(url)
-        window.click("nav a", "Work")
+        window.click("nav a", "Queues")
+        window.click("nav a", "Limits")
         window.click('a[aria-label="Stop: stripe"]')
         window.one("input[name=reason]").type("503 from their side")
         pictures(window, "key")
