@@ -170,3 +170,28 @@ print(code, gc.get_freeze_count() > 10_000, gc.get_threshold()[0] > 10_000)
     (tmp_path / "jobs.py").write_text("import callboard\n@callboard.job\ndef nothing(): pass\n")
     done = subprocess.run([sys.executable, "-c", script], cwd=tmp_path, capture_output=True, text=True, check=False)
     assert (done.stdout, done.stderr) == ("0 True True\n", "")
+
+
+@pytest.mark.slow
+def test_a_start_puts_off_collections_and_restores_the_collector_if_it_fails(tmp_path):
+    script = """
+import gc
+from callboard.runtime.node import Node
+from callboard.runtime.serve import serve
+from callboard.config.settings import NodeSettings
+
+class Failing(Node):
+    def start(self):
+        before = gc.get_stats()
+        kept = [[] for _ in range(50_000)]
+        print(gc.get_stats() == before)
+        raise OSError
+
+gc.set_threshold(500, 7, 9)
+try:
+    serve(NodeSettings(app=(), store="memory://", log_style="off"), make_node=Failing)
+except OSError:
+    print(gc.get_threshold()[:2], gc.isenabled(), gc.get_freeze_count() < 10_000)
+"""
+    done = subprocess.run([sys.executable, "-c", script], cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert (done.stdout, done.stderr) == ("True\n(500, 7) True True\n", "")
