@@ -8,7 +8,7 @@ from contenders import APP, BY_NAME, CONTENDERS, ORDINARY_DAY, SHORT
 
 LIMIT_S = 1_320.0
 """No trial begins that is likely to end later."""
-SCRIPTS = ("leader", "failover", "idle")
+SCRIPTS = ("leader", "failover", "idle", "startup")
 ENGINES = ("calls-postgresql", "calls-restate", "calls-dbos")
 QUEUES = {
     "redis": (

@@ -95,6 +95,8 @@ With *+2 ms*, a proxy delays each round trip.
 
 {idle}
 
+{start}
+
 {one_leader}
 
 ## Method
@@ -150,6 +152,7 @@ def page(results: Results) -> str:
         ordinary_day=steadyreport.section(results, losses),
         failover=report.failover(results),
         idle=report.idle(results),
+        start=report.start(results),
         one_leader=report.one_leader(results),
         calls_text=report.CALLS_TEXT,
         calls=_calls(results, losses),

@@ -233,6 +233,10 @@ _IDLE_TEXT = """\
 One node with the default settings and a cron entry that is not due, counted by the server for a minute after a quiet
 one. Redis's figure includes the commands within scripts, which some providers bill. PostgreSQL does not count a
 prepared `BEGIN` or `COMMIT`, nor MariaDB the checks within its wait for notifications."""
+_START_TEXT = """\
+On PostgreSQL, with compiled files. A new program defines a job, connects and pushes; its interpreter's own start is
+left out. Then a default node starts, and the CPU of all its processes counts until that job's first line. Its figures
+include the launcher that ends it with the benchmark."""
 _FAILOVER_TEXT = """\
 The time until the store has accepted another leader, among three idle nodes with a lease of 2 s. The default lease is
 5 s. A lost leader is frozen, so the others wait for its lease to end. One that stops gets SIGTERM, which is measured
@@ -508,7 +512,8 @@ def _own(results: Results) -> list[str]:
             "",
             measure.table(["", "median (minimum-maximum)"], rows),
             "",
-            "The import comes on top of an empty interpreter. A node has 10 slots and has run nothing yet.",
+            _START_TEXT,
+            "The import comes on top of an empty interpreter. The other nodes have 10 slots and have run nothing yet.",
             "",
         ]
     full, tenfold = ([row for row in results.growth if len(row) == len(head)] for head in (_GROWTH_HEAD, TENFOLD_HEAD))
@@ -543,6 +548,13 @@ def idle(results: Results) -> str:
     """Return the section on an idle node."""
     table = measure.table(["store", "statements/s", "commits/s"], results.idle) if results.idle else NOT_MEASURED
     return f"## An idle node\n\n{_IDLE_TEXT}\n\n{table}"
+
+
+def start(results: Results) -> str:
+    """Return the section on the start of a program and of a node."""
+    rows = [[name, measure.spread(values)] for name, values in results.startup.items()]
+    table = measure.table(["start", "median (range)"], rows) if rows else NOT_MEASURED
+    return f"## Start\n\n{_START_TEXT}\n\n{table}"
 
 
 def failover(results: Results) -> str:

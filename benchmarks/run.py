@@ -316,7 +316,7 @@ def _install(one: contenders.Contender, results: Results) -> bool:
 def _start(options: argparse.Namespace, places: Places, results: Results) -> None:
     """Measure the start and size of callboard itself."""
     try:
-        results.startup = startup.measured(places, options.repetitions)
+        results.startup = startup.measured(places, options.repetitions, with_sizes=options.matrix)
     except (Failed, QueueError) as error:
         results.failures["startup.py"] = venvs.redacted_reason(str(error))
 

@@ -39,6 +39,7 @@ import plot
 import processes
 import realwork
 import report
+import startup
 import steady
 import steadytrial
 import summary
@@ -176,6 +177,7 @@ def bench(monkeypatch):
 
     for name, value in {"Trial": Instant, "_TRIALS": {}, "_install": lambda *_: True, "_rows": lambda *_: []}.items():
         monkeypatch.setitem(main.__globals__, name, value)
+    monkeypatch.setattr(startup, "measured", lambda *_, **__: {"first job, ms": [700.0, 900.0]})
     return state
 
 
@@ -186,6 +188,7 @@ def test_run_keeps_its_results_after_a_failure_and_resumes_the_missing_turns(ben
         bench.main("--output", tmp_path, "--repetitions", 2)
     assert Counter(bench.ran) == {one.name: 1 if one.name in headline.ONCE else 2 for one in headline.PLAN}
     assert "| Restate | its worker ended |" in (tmp_path / "RESULTS.md").read_text()
+    assert "| first job, ms | 800 (700-900) |" in (tmp_path / "RESULTS.md").read_text()
     bench.ran, bench.broken = [], set()
     bench.main("--output", tmp_path, "--repetitions", 2, "--resume")
     assert bench.ran == ["calls-restate"] * 2
@@ -432,6 +435,17 @@ def test_the_places_and_the_scripts_are_all_of_a_run():
     ]
     assert sorted(name for part in parts for name in contenders.chosen(part)) == sorted(contenders.chosen(""))
     assert contenders.chosen("rq,redis-thread") == [goals.THREAD, "rq"]
+
+
+@pytest.mark.slow
+@pytest.mark.linux
+def test_the_start_counts_until_the_first_job(tmp_path, monkeypatch):
+    monkeypatch.setenv("PYTHONPYCACHEPREFIX", str(tmp_path / "compiled"))
+    begun_s = time.monotonic()
+    push_cpu_ms, start_cpu_ms, start_ms = startup._first_job(f"sqlite:///{tmp_path}/jobs.db", tmp_path).values()
+    assert push_cpu_ms > 0
+    assert start_cpu_ms > 0
+    assert 0 < start_ms / 1000 < float((tmp_path / "started").read_text()) - begun_s
 
 
 def test_a_drain_is_over_when_each_job_has_run():
