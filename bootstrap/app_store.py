@@ -6,10 +6,10 @@ import sys
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from callboard.backends.interpreter.imported import imported
 from callboard.backends.job_secrets import variable
-from callboard.config.addresses import canonical_url, location_of, mask_url
+from callboard.config.addresses import DEFAULT_STORE, canonical_url, location_of, mask_url
 from callboard.config.environment_keys import CELERY_NODE, STORE_ADDRESS, address_of_environment
-from callboard.config.settings import DEFAULT_STORE
 from callboard.core.errors import QueueError
 
 if TYPE_CHECKING:
@@ -41,13 +41,14 @@ class AppStore:
 
     def _named(self) -> Iterator[tuple[str, str, str]]:
         """Yield the app's address, the way it was named, and the remedy. The first one counts."""
-        from callboard import connections  # noqa: PLC0415 - after the app, which may patch `threading` first
-
+        connections = imported("callboard.connections")  # an app that has not loaded it has named nothing through it
         remedy = f"give the {self._user} that address in {STORE_ADDRESS}"
-        if address := connections.configured_address():
+        if connections and (address := connections.configured_address()):
             yield address, "by callboard.configure", remedy
         if _store_variables() != self._variables and (address := address_of_environment(STORE_ADDRESS)):
             yield address, f"it sets {STORE_ADDRESS} when it is imported", f"{remedy}, or by --env-file .env"
+        if connections is None:
+            return
         is_celery = "callboard.celery" in sys.modules or variable(CELERY_NODE)  # see `cli/celery_apps.py`
         if not is_celery and (address := connections.framework_address()):
             yield address, "in Django's settings", "start it by `python manage.py callboard`, without --store"

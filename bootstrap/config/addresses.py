@@ -19,6 +19,14 @@ if TYPE_CHECKING:
 
 Service = Literal["memory", "sqlite", "redis", "postgresql", "mariadb", "etcd", "consul", "zookeeper"]
 
+
+class Unnamed(str):
+    """A marker type for a default address that the caller did not give."""
+
+    __slots__ = ()
+
+
+DEFAULT_STORE: Final = Unnamed("sqlite:///callboard.db")
 SERVICES: Final[dict[str, Service]] = {
     "memory": "memory",
     "sqlite": "sqlite",

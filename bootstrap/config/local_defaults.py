@@ -7,9 +7,8 @@ from functools import cache
 from pathlib import Path
 from typing import Final
 
-from callboard.config.addresses import canonical_url, check_memory, meant_address, service_of
+from callboard.config.addresses import DEFAULT_STORE, canonical_url, check_memory, meant_address, service_of
 from callboard.config.environment_keys import CLUSTER_ADDRESS, STORE_ADDRESS, address_of_environment
-from callboard.config.settings import DEFAULT_STORE
 
 _LOG: Final = logging.getLogger(__name__)
 _ADDRESSES: Final = frozenset({"store", "store_file", "cluster", "cluster_file"})

@@ -6,8 +6,8 @@ from dataclasses import field
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.definitions.options import JobOptions
-from callboard.core.records import KeyLimit, UniqueUntil
-from callboard.core.records.jobs import record
+from callboard.core.records.admission import KeyLimit
+from callboard.core.records.jobs import UniqueUntil, record
 
 
 class CronEntry(NamedTuple):

@@ -10,7 +10,8 @@ from callboard.core.former_names import moved_names
 from callboard.core.kv.kinds import DATA, PROGRESS, SAGA, STEP
 from callboard.core.kv.store import KvStore
 from callboard.core.kv.values import ByIds, Change, Put
-from callboard.core.records import ProgressView, Token
+from callboard.core.records.jobs import Token
+from callboard.core.records.operators import ProgressView
 from callboard.core.storage.history import has_slept
 
 if TYPE_CHECKING:

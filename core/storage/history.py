@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING, Final
 from callboard.core.codec import decode, encode
 from callboard.core.errors import CodecError
 from callboard.core.lifecycle import Event
-from callboard.core.records import RunRecord, Token
+from callboard.core.records.jobs import Token
+from callboard.core.records.operators import RunRecord
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
