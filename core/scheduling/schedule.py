@@ -194,3 +194,10 @@ def tick_of(job_id: str) -> datetime | None:
         return None if found is None else datetime.strptime(found[1], "%Y%m%dT%H%M%S%z")
     except ValueError:  # a program has chosen this id
         return None
+
+
+def next_tick(entry: ScheduleRow, now_ms: int) -> int | None:
+    """Return the time at which an entry fires next, or None if it won't. Raises InvalidSchedule."""
+    if entry.paused or entry.unreadable:
+        return None
+    return next_after(parse(entry.cron, entry.timezone), max(entry.last_tick_ms, now_ms))

@@ -150,7 +150,7 @@ def test_the_first_example_word_for_word_in_consoles(windows, tmp_path):
 
         assert typed(install, windows.clone()).wait(INSTALL_S) == 0
         node = typed(start)
-        node.shows("dispatcher.term_begun")
+        node.shows("elector.elected")
         assert typed(push).wait() == 0
         node.shows("hello, Ada")
         assert typed("callboard push greet --arg name=Zoë").wait() == 0

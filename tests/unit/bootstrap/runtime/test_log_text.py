@@ -52,7 +52,7 @@ def test_the_end_of_each_job_is_a_line_that_begins_with_its_name(clock: Clock):
         "attempt=1",
     ]
     assert "[info" in completed
-    assert output.index("name=") < output.index("line=")
+    assert output.index("line=") < output.index("name=")
     assert log.since(-1)[1][-1]["event"] == "worker.finished", "callboard events has what it had"
     assert [line["event"] for line in log.since(-1)[1]] == ["job.output", "worker.finished"]
 
