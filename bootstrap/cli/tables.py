@@ -36,6 +36,7 @@ def fitted(
     cut: Mapping[str, int] | None = None,
     below: Sequence[str] = (),
     spare: Sequence[str] = (),
+    wrap: bool = False,
 ) -> tuple[list[str], list[str]]:
     """Lay out a table within a width, and return the lines of its heading and of its rows.
 
@@ -47,6 +48,7 @@ def fitted(
         cut: Columns that may be truncated, with their minimum widths.
         below: Columns that may move to a line under their row.
         spare: Columns that may be dropped: empty ones first, then from the last.
+        wrap: Wrap the text under a row. Otherwise it is truncated to one line.
     """
     layout = _Layout(head, [[_text(value) for value in row] for row in rows], columns)
     min_widths = cut or {}
@@ -56,7 +58,7 @@ def fitted(
         layout.move(below)
     layout.shrink({name: width for name, width in min_widths.items() if name not in below})
     layout.leave_out(reversed(spare))
-    return layout.lines(right)
+    return layout.lines(right, wrap=wrap)
 
 
 class _Layout:
@@ -97,12 +99,13 @@ class _Layout:
         """Move these columns out of the table, to be printed below each row."""
         self._under = {name: self._widths.pop(name) for name in names if name in self._widths}
 
-    def lines(self, right: Sequence[str]) -> tuple[list[str], list[str]]:
+    def lines(self, right: Sequence[str], *, wrap: bool) -> tuple[list[str], list[str]]:
         """Return the lines of the heading and of the rows."""
         each: list[list[str]] = []
         for at in range(len(next(iter(self._cells.values())))):
-            below = shortened(GAP + self._line(self._under, at, right), self._columns)
-            each.append([self._line(self._widths, at, right), *([below] if below.strip() else [])])
+            text, width = self._line(self._under, at, right), self._columns - len(GAP)
+            below = wrapped(text, width, 0) if wrap else shortened(text, width)
+            each.append([self._line(self._widths, at, right), *(GAP + line for line in below.split("\n") if line)])
         return each[0], [line for row in each[1:] for line in row]
 
     def _line(self, widths: Mapping[str, int], at: int, right: Sequence[str]) -> str:

@@ -155,10 +155,12 @@ def _chart(values: Sequence[int], columns: int) -> str:
 
 
 def _at(snapshot: Snapshot, minutes: float | None) -> str:
-    """Format the local time that is `minutes` from now."""
+    """Format the local time that is `minutes` from now, with its date if that is not today."""
     if minutes is None:
         return ""
-    return datetime.fromtimestamp((snapshot.now_ms + minutes * MINUTE_MS) / 1000).astimezone().strftime("%H:%M")
+    at = datetime.fromtimestamp((snapshot.now_ms + minutes * MINUTE_MS) / 1000).astimezone()
+    today = datetime.fromtimestamp(snapshot.now_ms / 1000).astimezone().date()
+    return f"{at:%H:%M}" if at.date() == today else f"{at.day} {at:%b, %H:%M}"
 
 
 class Top:

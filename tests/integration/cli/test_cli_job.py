@@ -48,7 +48,7 @@ def test_job_shows_what_blocks_it_on_a_running_node(place):
         code = eventually(lambda: why(place, second)[0] in {"no_room", "taken", "assigned"}, 10.0, "the slot is taken")
         assert code
         later = place.push("wait_for", "--arg", "path=go", "--in", "3600")
-        assert why(place, later) == ("delayed", "it was pushed with a delay, and is due in 60 min")
+        assert why(place, later) == ("delayed", "it is scheduled, and is due in 60 min")
         (place.folder / "go").touch()
         place.until("both are done", lambda s: sum(q["completed"] for q in s["queues"]) == 2)
         assert why(place, first)[0] == "completed"
@@ -78,11 +78,14 @@ def test_job_shows_its_history_error_and_arguments(place):
         assert "ValueError: so what" in text
         assert "pushed" in text.splitlines()[text.splitlines().index("") + 1]
         assert "Traceback" not in text
+        assert "token" not in text
+        assert "on n1  token 1." in place.ok("job", job_id, "--tokens")
         assert "raise ValueError(text)" in place.ok("job", job_id, "--traceback")
         shown = place.run("job", job_id, "--json").json
         assert shown["timeline"][0]["what"] == "pushed"
         assert [moment["what"] for moment in shown["timeline"]][-2:] == ["fail", "failed"]
         assert [moment["error"]["kind"] for moment in shown["timeline"] if moment["error"]] == ["ValueError"]
+        assert shown["timeline"][-1]["token"] == shown["token"] is not None
         assert shown["why"]["code"] == "failed"
         assert "\nwaited    " in text
         assert (
@@ -90,6 +93,13 @@ def test_job_shows_its_history_error_and_arguments(place):
             == [one["started_ms"] - shown["pushed_ms"] for one in shown["waits"][:1]]
             != []
         )
+
+
+def test_a_rescheduled_job_is_not_said_to_be_pushed_with_a_delay(place):
+    job_id = place.push("wait_for", "--arg", "path=go")
+    place.ok("reschedule", job_id, "--in", "7h")
+    assert why(place, job_id) == ("delayed", "it is scheduled, and is due in 7 h")
+    assert "attempts  0 (limit: the node's --max-attempts)" in place.ok("job", job_id)
 
 
 def test_an_unknown_id_is_one_line(place):

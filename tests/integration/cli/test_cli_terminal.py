@@ -1,9 +1,10 @@
-"""On a terminal: colours, a question before much is forgotten, a status that is shown again and again."""
+"""On a terminal: a node's banner, colours, a question before much is forgotten, `status --watch`."""
 
 from __future__ import annotations
 
 import os
 import pty
+import re
 import signal
 import subprocess
 import sys
@@ -164,6 +165,58 @@ def test_tables_fit_the_terminal_and_use_its_width(place, columns):
     assert max(widest.values()) <= columns, shown
     assert (f"ValueError: {text}" in shown["failed", "list"]) == (columns == 200)
     assert widest["doctor",] > min(columns, 150) - 15
+
+
+def test_status_cuts_no_advice_on_a_narrow_terminal(place):
+    place.push("send_email", "--arg", "to=x")
+    place.ok("limit", "emails", "--max-depth", "1000", "--open", "01:00-23:00", "--zone", "America/Argentina/Salta")
+    place.ok("pause", "emails")
+    text = place.ok("status", COLUMNS="50")
+    assert max(map(len, text.splitlines())) <= 50
+    assert re.search(r"at most 1,000 wait, \w+ until \S+ America/Argentina/Salta, paused$", " ".join(text.split()))
+
+
+def start_of_node(place, *args, until="elector.elected", **env):
+    """Return the events that a node shows on a terminal before Ctrl-C, and all that it shows."""
+    with on_a_terminal(place, "node", "--app", "shop", "--node-id", "n1", *args, NO_COLOR="1", **env) as terminal:
+        terminal.wait_for("node.ready")
+        terminal.wait_for(until)
+        terminal.process.send_signal(signal.SIGTERM)
+        assert terminal.end() == 0
+    text = terminal.text.replace("\r\n", "\n")
+    events = re.findall(r"^\S+ \[[a-z ]+\] (\S+)", text.partition("node.signal")[0], re.MULTILINE)
+    return events, text
+
+
+@pytest.mark.slow
+def test_a_node_starts_with_a_banner_and_its_warnings(place):
+    (place.folder / "many.py").write_text(
+        "import callboard\n"
+        "for number in range(500):\n"
+        "    callboard.job(name=f'a{number:03}', cron=None if number else '0 3 * * *')(lambda: None)\n"
+    )
+    place.push("wait_for", "--arg", "path=go")
+    place.ok("pause", "default")
+    place.ok("scale", "default", "1")
+    events, text = start_of_node(place, "--app", "many", "--web", COLUMNS="50", CALLBOARD_WEB_ADDRESS="127.0.0.1:0")
+    assert [events.count(event) for event in ("node.starting", "node.app_unserved", "node.ready")] == [1, 1, 1]
+    assert not {"node.schedules", "node.web", "supervisor.started", "cluster.connected"} & set(events)
+    banner = [line for line in text.splitlines() if line.startswith("  ")]
+    assert max(map(len, banner)) <= 50
+    assert re.fullmatch(
+        r"callboard \S+ store sqlite:///callboard.db queues default \(paused\): 1 slot, process executor "
+        r"jobs 5\d\d: a000, a001, a002, a003, a004 and \d+ more cron 1 entry; next: a000 in .+, at \S+ 03:00 UTC "
+        r"dashboard http://127.0.0.1:\d+/",
+        " ".join(" ".join(banner).split()),
+    )
+    assert "\x1b" not in text
+
+
+@pytest.mark.slow
+def test_at_the_level_debug_a_terminal_has_all_events_and_no_banner(place):
+    events, text = start_of_node(place, "--log-level", "debug", until="dispatcher.term_begun")
+    assert {"supervisor.started", "node.ready", "dispatcher.term_begun"} <= set(events)
+    assert "not served" not in text
 
 
 @pytest.mark.slow

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import threading
+from datetime import datetime, timedelta
+from types import SimpleNamespace
 
 import pytest
 from clikit import Place
@@ -10,8 +12,9 @@ from kit import eventually
 from prompt_toolkit.input import create_pipe_input
 from prompt_toolkit.output import DummyOutput
 
+from callboard.cli.events import _text as event_text
 from callboard.cli.top_live import Place as Screen
-from callboard.cli.top_live import Top, screen
+from callboard.cli.top_live import Top, _at, screen
 from callboard.core.monitoring.minutes import Tally, leaders_report
 from callboard.core.records import OutcomeKind
 from callboard.web.snapshot import Kept, read_snapshot
@@ -109,3 +112,11 @@ def test_status_counts_under_a_state_the_jobs_that_its_filter_lists(place):
     assert head.split() == ["QUEUE", "BACKLOG", "LONGEST", "RUNNING", "DONE/MIN", "TREND", "NEXT"]
     assert row.split()[:2] == ["emails", "4"]
     assert place.run("status", "--json").json["queues"][0]["delayed"] == 5, "JSON keeps its sum"
+
+
+def test_a_time_on_another_day_has_its_date():
+    now = datetime.now().astimezone()
+    snapshot, later = SimpleNamespace(now_ms=now.timestamp() * 1000), (now + timedelta(days=2)).astimezone()
+    assert _at(snapshot, 0) == f"{now:%H:%M}"
+    assert _at(snapshot, 2 * 24 * 60) == f"{later.day} {later:%b, %H:%M}"
+    assert event_text({"time": "2020-01-02T03:04:05.678+00:00"}) == "2020-01-02 03:04:05.678"

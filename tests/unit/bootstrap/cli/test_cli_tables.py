@@ -35,6 +35,16 @@ def test_overflowing_cell_is_cut_or_moved_below(columns: int, expected: list[str
     assert lines == expected
 
 
+def test_text_under_a_row_can_be_wrapped_in_place_of_cut():
+    row = ("1", "report", 1, 0, "6 slots are idle, so more won't help")
+    assert fitted(HEAD, [row], 20, **HOW)[1] == ["1   report  1", "  6 slots are idle,…"]
+    assert fitted(HEAD, [row], 20, **HOW, wrap=True)[1] == [
+        "1   report  1",
+        "  6 slots are idle,",
+        "  so more won't help",
+    ]
+
+
 def test_names_are_cut_before_a_column_that_says_something_goes():
     row = ("0123456789", "nightly_report", 1, 7, "ValueError: x")
     assert fitted(HEAD, [row], 29, **HOW) == (
