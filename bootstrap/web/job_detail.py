@@ -1,4 +1,4 @@
-"""A job's page: a timeline of its runs, the reason for its state, its steps and its output."""
+"""A job's page: a summary, its error or the reason for its state, and its steps, runs and output."""
 
 from __future__ import annotations
 
@@ -8,23 +8,23 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from callboard.core.commands.reschedule import can_run_now
 from callboard.core.commands.retry_now import waits_to_retry
 from callboard.core.durable.published import newest_values
-from callboard.core.durable.sleepers import is_asleep, wakes_ms
+from callboard.core.durable.sleepers import due_ms_of, is_asleep
 from callboard.core.error_record import read_error
 from callboard.core.errors import InvalidArgument, NotFound
 from callboard.core.execution import output
-from callboard.core.leader.unroutable import is_unroutable
 from callboard.core.lifecycle import FINISHED, Event
 from callboard.core.messages import RescheduleJob, RetryFailed
 from callboard.core.monitoring.causes import fold_frames
+from callboard.core.monitoring.changes import DEPLOY, words_of
 from callboard.core.monitoring.forecast import ends_ms
 from callboard.core.monitoring.job_waits import (
     attempts_begun,
     describe_duration,
-    describe_waits,
     is_unstarted,
     run_waits,
     waiting_since_ms,
 )
+from callboard.core.monitoring.minutes import MINUTE_MS
 from callboard.core.monitoring.previews import MASK, is_secret, preview
 from callboard.core.monitoring.search import typed
 from callboard.core.records import JobState, Token
@@ -39,11 +39,11 @@ from callboard.reads.jobs import option_texts, progress_text, shown_body, shown_
 from callboard.reads.sleepers import sleeper_of
 from callboard.reads.steps import read_run
 from callboard.reads.workflows import is_flow
-from callboard.web import approvals, charts, edit_job, family, waits
+from callboard.web import approvals, edit_job, family, waits
 from callboard.web.access import Role
-from callboard.web.axis import marks
+from callboard.web.axis import changes_since, link_to
 from callboard.web.commands import Ask, Command, bring, buttons, field, gives, number_in
-from callboard.web.job_texts import CALL_MAX, value_text
+from callboard.web.job_texts import CALL_MAX, attempts_text, value_text
 from callboard.web.page_context import PageContext, node_events
 from callboard.web.redaction import HIDDEN
 from callboard.web.waterfall import ErrorRow, waterfall
@@ -52,40 +52,33 @@ from callboard.why import reason_of
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from markupsafe import Markup
-
     from callboard.core.records import JobRecord, RunRecord
 
 EVENTS_MAX: Final = 200
 ARGUMENTS_MAX: Final = 20_000
 """The maximum characters shown of all arguments, and likewise of the result."""
 TITLE_MAX: Final = 160
-"""The maximum characters of arguments above the headline, which must stay in view."""
+"""The maximum characters of arguments below the name, so that the reason stays in view."""
 ENTRIES_MAX: Final = 200
 """The maximum number of arguments shown, and likewise of questions."""
 EDITING_S: Final = 3_600.0
 """The refresh interval of a page with a form, long enough not to disturb editing."""
-_HOURS: Final = "%H:%M:%S", 4
-_DAYS: Final = "%d %b, %H:%M", 2
-"""The format of the axis labels, and the number that fit."""
-_DAY_MS: Final = 86_400_000
-AHEAD: Final = 70.0
-"""The position of the next expected event, in percent of the forecast's width."""
+_DEPLOYS_MAX: Final = 3
 _ENDS: Final = {
-    Event.RETRY: ("failed, tried again", "bad"),
-    Event.FAIL: ("failed permanently", "bad"),
-    Event.FAIL_TO_HOOK: ("failed permanently", "bad"),
-    Event.SNOOZE: ("asked to run later", "ran"),
-    Event.LOSE: ("its node was lost", "lost"),
-    Event.DOUBT: ("its node was lost, perhaps before it began", "lost"),
-    Event.LOSE_ONCE: ("its node was lost, and it runs once at most", "lost"),
-    Event.QUARANTINE: ("its node was lost for the last time", "lost"),
-    Event.CANCEL: ("cancelled", "ran"),
-    Event.RELEASE: ("released before it began", "ran"),
-    Event.WITHDRAW: ("withdrawn before it began", "ran"),
-    Event.SET_ASIDE: ("not defined there", "ran"),
-    Event.OPERATOR_RETRY: ("retried by an operator", "ran"),
-    Event.SLEEP: ("ran until it had to sleep or wait", "ran"),
+    Event.RETRY: ("failed, tried again", "failed"),
+    Event.FAIL: ("failed permanently", "failed"),
+    Event.FAIL_TO_HOOK: ("failed permanently", "failed"),
+    Event.SNOOZE: ("asked to run later", "delayed"),
+    Event.LOSE: ("its node was lost", "failed"),
+    Event.DOUBT: ("its node was lost, perhaps before it began", "failed"),
+    Event.LOSE_ONCE: ("its node was lost, and it runs once at most", "failed"),
+    Event.QUARANTINE: ("its node was lost for the last time", "failed"),
+    Event.CANCEL: ("cancelled", "cancelled"),
+    Event.RELEASE: ("released before it began", "delayed"),
+    Event.WITHDRAW: ("withdrawn before it began", "delayed"),
+    Event.SET_ASIDE: ("not defined there", "delayed"),
+    Event.OPERATOR_RETRY: ("retried by an operator", "delayed"),
+    Event.SLEEP: ("ran until it had to sleep or wait; no attempt was used", "delayed"),
 }
 
 
@@ -105,7 +98,7 @@ def output_of(context: PageContext, job_id: str) -> dict[str, Any]:
     """Return the template's variables for the job's output and admin commands."""
     events = context.reads.get(("events", job_id), lambda: node_events(context, job=job_id, last=EVENTS_MAX))
     commands = [
-        JobOutput(context.times.at(at_ms, "%H:%M:%S"), f"{event.get('by', '')}: {event.get('command', '')}", "order")
+        JobOutput(context.exactly(at_ms), f"{event.get('by', '')}: {event.get('command', '')}", "order")
         for at_ms, event in events
         if event["event"] == "order.given"
     ]
@@ -130,31 +123,20 @@ def _lines(context: PageContext, lines: Sequence[output.Line]) -> list[JobOutput
         if line.attempt != attempt:
             attempt = line.attempt
             found.append(JobOutput("", f"Attempt {attempt:,}", "attempt"))
-        found.append(JobOutput(context.times.at(line.at_ms, "%H:%M:%S"), line.text, line.stream))
+        found.append(JobOutput(context.exactly(line.at_ms), line.text, line.stream))
     return found
 
 
 class Run(NamedTuple):
-    """A past, current or upcoming run of the job."""
+    """A past, current or upcoming run of the job, or an event between two runs. `mark` is a state's CSS class."""
 
-    name: str
-    remark: str
-    took: str
-    past: Markup
-    next: str = ""
-    guess: Markup = charts.lane([])
+    at_ms: int | None
+    outcome: str
+    mark: str = ""
+    name: str = ""
     waited: str = ""
-
-
-class Scale(NamedTuple):
-    """A job's time axis, from its push until now or until it finished."""
-
-    start_ms: int
-    end_ms: int
-
-    def at(self, ms: int) -> float:
-        """Return the position of a time, in percent."""
-        return max(0.0, min(100.0, (ms - self.start_ms) / max(1, self.end_ms - self.start_ms) * 100))
+    took: str = ""
+    href: str = ""
 
 
 def page(context: PageContext) -> dict[str, Any]:
@@ -165,11 +147,7 @@ def page(context: PageContext) -> dict[str, Any]:
         raise NotFound(f"no job has the id {job_id[:200]!r}; it may have been purged, forgotten or pruned")
     unique = context.reads.get(("unique", job_id), lambda: with_key(context.client.store, found).unique)
     record = context.shown(found._replace(unique=unique))
-    over = record.finished_ms is not None
-    scale = Scale(record.pushed_ms, record.finished_ms if record.finished_ms is not None else context.now.now_ms)
     error = read_error(record.error)
-    form, ticks = _DAYS if scale.end_ms - scale.start_ms > _DAY_MS else _HOURS
-    step_ms = (scale.end_ms - scale.start_ms) / ticks
     run = context.reads.get(("run", job_id), lambda: read_run(context.client.store, found))
     history = run.history
     inbox = context.reads.get(("inbox", job_id), lambda: read_inbox(context.client.store, found))
@@ -179,18 +157,16 @@ def page(context: PageContext) -> dict[str, Any]:
         "queue": record.queue,
         "flow": flow_of(job_id) if is_member(job_id) or is_flow(record) else "",
         "sentence": describe_state(context, record),
-        "over": over,
+        "attempt": attempts_text(record) if attempts_begun(record) else "none yet",
+        "dates": _dates(context, record),
         **_buttons(context, found),
         "relatives": family.relatives(context, found),
         "children": family.child_rows(context, job_id),
-        "ticks": [context.times.at(scale.start_ms + step_ms * at, form) for at in range(ticks)],
-        "marks": marks(context, scale.start_ms, scale.end_ms),
-        "pinned": context.times.at(scale.end_ms, form),
-        "runs": _runs(context, record, scale),
+        "runs": _with_deploys(context, record, _runs(context, record)),
         "error": error,
         "frames": fold_frames(error.traceback),
         "earlier_errors": _earlier_errors(context, found),
-        "facts": [*_facts(context, record), *_usage(context, record)],
+        "facts": [*_facts(record), *_usage(context, record)],
         "waterfall": waterfall(context, record, run),
         "left_out": history.left_out,
         "job_warnings": [one.message if context.person.sees else f"{one.code}: {HIDDEN}" for one in history.warnings],
@@ -225,7 +201,7 @@ def _earlier_errors(context: PageContext, record: JobRecord) -> list[tuple[int, 
     for number, run in reversed(failed):
         error = read_error(run.error)
         message, traceback = (error.message, error.traceback) if context.person.sees else (HIDDEN, "")
-        remark = f"{context.times.at(run.ended_ms, '%d %b, %H:%M:%S')} on {run.node}"
+        remark = f"{context.exactly(run.ended_ms)} on {run.node}"
         rows.append((run.ended_ms, ErrorRow(f"Run {number}: {error.kind}", remark, message, fold_frames(traceback))))
     return rows
 
@@ -344,76 +320,87 @@ bring(
 )
 
 
-def _runs(context: PageContext, record: JobRecord, scale: Scale) -> list[Run]:
+def _dates(context: PageContext, record: JobRecord) -> list[tuple[str, str, str]]:
+    """Return the label, time and distance from now of each date in the summary."""
+    now_ms, due_ms = context.now.now_ms, _due_ms(context, record)
+    dates = [
+        ("Pushed", record.pushed_ms),
+        ("Wakes by" if is_asleep(record) else "Due", due_ms),
+        ("Started", record.started_ms if record.state is JobState.RUNNING else None),
+        (record.state.name.capitalize(), record.finished_ms),
+        ("Expires", None if record.state in FINISHED else record.expires_ms),
+    ]
+    return [
+        (label, context.exactly(ms), f"in {span(ms - now_ms)}" if ms > now_ms else f"{context.now.age(ms)} ago")
+        for label, ms in dates
+        if ms is not None
+    ]
+
+
+def _due_ms(context: PageContext, record: JobRecord) -> int | None:
+    """Return the time that a job waits for, or None."""
+    if can_run_now(record, context.now.now_ms):
+        return record.position
+    return due_ms_of(record) if is_asleep(record) else None
+
+
+def _runs(context: PageContext, record: JobRecord) -> list[Run]:
     """Return the past runs, followed by the current or next one."""
     found: list[Run] = []
-    before_ms, number = record.pushed_ms, 0
+    number = 0
     waited = {one.token: "unknown" if one.waited_ms is None else span(one.waited_ms) for one in run_waits(record)}
     so_far = context.now.age(waiting_since_ms(record, context.now.now_ms))
     for run in record.history:
         number += bool(run.assigned_ms)
         own_wait = waited.get(run.token, "") if run.assigned_ms else ""  # an operator's retry repeats the token
-        found.append(_past_run(run, number, before_ms, scale)._replace(waited=own_wait))
-        before_ms = run.ended_ms
+        found.append(_past_run(run, number)._replace(waited=own_wait))
+    name = f"{number + 1} on {record.node}"
     if is_unstarted(record):
-        lane = charts.lane([charts.Stretch(scale.at(before_ms), 100, "waits")])
-        found.append(Run(f"{number + 1} on {record.node}", "waits on the node", "", lane, waited=so_far))
+        found.append(Run(None, "waits on the node", "assigned", name, so_far))
     elif record.token is not None and all(run.token != record.token for run in record.history):
-        last = _last_run(context, record, number + 1, before_ms, scale)
-        found.append(last._replace(waited=waited.get(record.token, so_far)))
+        found.append(_last_run(context, record)._replace(name=name, waited=waited.get(record.token, so_far)))
     elif record.finished_ms is None:
-        found.append(_next_run(context, record, number + 1, before_ms, scale)._replace(waited=so_far))
-    return found or [Run("None", "it waited until its end", "", charts.lane([charts.Stretch(0, 100, "waits")]))]
+        due_ms = _due_ms(context, record)
+        text = "when it is woken" if is_asleep(record) else "waits" if due_ms is None else f"due {context.when(due_ms)}"
+        found.append(Run(None, text, "waiting", str(number + 1), so_far))
+    return found or [Run(None, "it waited until its end", "cancelled", "None")]
 
 
-def _past_run(run: RunRecord, number: int, before_ms: int, scale: Scale) -> Run:
-    words, kind = next((wording for event, wording in _ENDS.items() if event.value == run.end), (run.end, "ran"))
+def _past_run(run: RunRecord, number: int) -> Run:
+    words, mark = next((wording for event, wording in _ENDS.items() if event.value == run.end), (run.end, "delayed"))
     if run.error is not None and run.end == Event.RELEASE.value:
-        words, kind = "its node stopped; no attempt was used", "lost"
+        words = "its node stopped; no attempt was used"
     elif run.error is not None:
         words = f"{words}: {read_error(run.error).kind}"
-    begun_ms = run.started_ms or run.ended_ms
-    ran = [charts.Stretch(scale.at(begun_ms), scale.at(run.ended_ms), kind)] if run.assigned_ms else []
-    lane = charts.lane([charts.Stretch(scale.at(before_ms), scale.at(begun_ms), "waits"), *ran])
-    name = f"{number} on {run.node}" if run.assigned_ms else "Again"
     has_run = run.assigned_ms and may_have_run([run])
     took = describe_duration(run.taken_ms, run.started_ms, run.ended_ms) if has_run else ""
-    return Run(name, words, took, lane)
+    name = f"{number} on {run.node}" if run.assigned_ms else ""
+    return Run(run.started_ms or run.ended_ms, words, mark, name, took=took)
 
 
-def _last_run(context: PageContext, record: JobRecord, number: int, before_ms: int, scale: Scale) -> Run:
+def _last_run(context: PageContext, record: JobRecord) -> Run:
     """Return the run that is in progress, or that completed the job."""
-    begun_ms = record.started_ms or scale.end_ms
-    runs = record.state is JobState.RUNNING
+    state, until_ms = record.state.name.lower(), record.finished_ms or context.now.now_ms
+    begun_ms = record.started_ms or until_ms
     # After a sleep the fraction is the work of several runs, and says nothing about this one's pace.
     fraction = record.progress.fraction if record.progress and not has_slept(record.history) else None
-    done_ms = ends_ms(begun_ms, scale.end_ms, fraction) if runs else None
-    remark = record.progress.message if record.progress and record.progress.message else record.state.name.lower()
-    stretches = [
-        charts.Stretch(scale.at(before_ms), scale.at(begun_ms), "waits"),
-        charts.Stretch(scale.at(begun_ms), 100, "runs" if runs else "ran"),
-    ]
+    text = record.progress.message if record.progress and record.progress.message else state
+    if record.state is JobState.RUNNING and (done_ms := ends_ms(begun_ms, until_ms, fraction)) is not None:
+        text += f"; done about {context.when(done_ms)}"
     has_run = record.started_ms is not None or record.state is JobState.COMPLETED
-    return Run(
-        f"{number} on {record.node}",
-        remark,
-        describe_duration(record.taken_ms, record.started_ms, scale.end_ms) if has_run else "",
-        charts.lane(stretches),
-        "" if done_ms is None else f"done about {context.times.day(done_ms, scale.end_ms)}",
-        charts.lane([charts.Stretch(0, AHEAD, "hope")] if done_ms is not None else []),
+    took = describe_duration(record.taken_ms, record.started_ms, until_ms) if has_run else ""
+    return Run(begun_ms, text, state, took=took)
+
+
+def _with_deploys(context: PageContext, record: JobRecord, runs: Sequence[Run]) -> list[Run]:
+    """Put the latest deploys of the job's lifetime between its runs, since those may have run other code."""
+    until_ms = record.finished_ms or context.now.now_ms
+    deploys = sorted(
+        Run(one.at_ms, words_of(one).text, href=link_to(context, one.at_ms // MINUTE_MS))
+        for one in changes_since(context, record.pushed_ms).changes
+        if one.what == DEPLOY and record.pushed_ms <= one.at_ms <= until_ms
     )
-
-
-def _next_run(context: PageContext, record: JobRecord, number: int, before_ms: int, scale: Scale) -> Run:
-    past = charts.lane([charts.Stretch(scale.at(before_ms), 100, "waits")])
-    guess = charts.lane([charts.Stretch(0, AHEAD, "waits"), charts.Stretch(AHEAD, AHEAD, "due")])
-    if is_asleep(record):
-        if wakes_ms(record) is None:
-            return Run(f"{number}", "when it is woken", "", past, "", charts.lane([charts.Stretch(0, 100, "waits")]))
-        return Run(f"{number}", f"by {waits.until(context, record)}", "", past, "", guess)
-    if record.state is not JobState.DELAYED or is_unroutable(record.list_name) or record.due_ms <= scale.end_ms:
-        return Run(f"{number}", "waits", "", past)
-    return Run(f"{number}", f"due at {context.times.at(record.due_ms, '%H:%M:%S')}", "", past, "", guess)
+    return sorted([*runs, *deploys[-_DEPLOYS_MAX:]], key=lambda run: (run.at_ms is None, run.at_ms or 0))
 
 
 def _usage(context: PageContext, record: JobRecord) -> list[tuple[str, str]]:
@@ -427,28 +414,17 @@ def _usage(context: PageContext, record: JobRecord) -> list[tuple[str, str]]:
     ]
 
 
-def _facts(context: PageContext, record: JobRecord) -> list[tuple[str, str]]:
+def _facts(record: JobRecord) -> list[tuple[str, str]]:
     view = view_of(record)
-    most = "" if view.max_attempts is None else f" of {view.max_attempts:,}"
-    facts = [
-        ("Pushed", f"{context.times.at(record.pushed_ms, '%a %d %b, %H:%M:%S')}"),
-        ("Attempts", f"{attempts_begun(record):,}{most}"),
-        ("Lost runs", f"{view.losses:,}"),
-        ("Priority", f"{view.priority}"),
-    ]
-    if waited := describe_waits(record):
-        facts.insert(1, ("Waited", waited))
-    facts[:0] = [
-        (name.capitalize(), text)
-        for name, text in option_texts(record).items()
-        if name not in {"tags", "keys", "serial"}
-    ]  # these are links
+    links = {"tags", "keys", "serial"}
+    facts = [(name.capitalize(), text) for name, text in option_texts(record).items() if name not in links]
+    facts.append(("Priority", f"{view.priority}"))
+    if view.losses:
+        facts.append(("Lost runs", f"{view.losses:,}"))
     if view.progress is not None:
         facts.append(("Progress", progress_text(view)))
     if record.unique is not None:
         facts.append(("Unique key", record.unique))
-    if record.expires_ms is not None:
-        facts.append(("Expires", context.when(record.expires_ms)))
     if (result := shown_result(view)) is not None:
         facts.append(("Returned", value_text(result, ARGUMENTS_MAX)))
     return [*facts, *((f"Header {name}", value) for name, value in view.headers.items())]

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from callboard.core.body import read_body
 from callboard.core.codec import is_deep
 from callboard.core.errors import CodecError, Unsealed
+from callboard.core.monitoring.job_waits import attempts_begun
 from callboard.core.text.printable import json_text, truncated
 
 if TYPE_CHECKING:
@@ -50,6 +51,11 @@ def arguments_text(arguments: Mapping[str, Any], limit: int = CALL_MAX) -> str:
         if room <= 0:
             break
     return truncated(", ".join(parts), limit)
+
+
+def attempts_text(record: JobRecord) -> str:
+    """Format a job's attempts, such as `2 of 6`. The store doesn't know a limit that is left to the node."""
+    return f"{attempts_begun(record):,}" + ("" if record.max_attempts is None else f" of {record.max_attempts:,}")
 
 
 def line_of(record: JobRecord, remark: str = "", limit: int = CALL_MAX) -> Line:

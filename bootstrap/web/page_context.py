@@ -37,6 +37,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 Arguments = TypeVarTuple("Arguments")
 _ZONE_MAX: Final = 64
+_HALF_YEAR_MS: Final = 183 * 86_400_000
 
 
 class Links:
@@ -99,7 +100,8 @@ class Times:
         date = self.at(ms, "%F")
         if date in ("?", self.at(now_ms, "%F")):
             return self.at(ms)
-        return f"{self.at(ms, '%a')} {int(self.at(ms, '%d'))} {self.at(ms, '%b, %H:%M')}"
+        rest = "%b %Y, %H:%M" if abs(ms - now_ms) > _HALF_YEAR_MS else "%b, %H:%M"
+        return f"{self.at(ms, '%a')} {int(self.at(ms, '%d'))} {self.at(ms, rest)}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,6 +129,10 @@ class PageContext:
     def when(self, ms: int) -> str:
         """Format a time in the user's zone, with its date unless that is today."""
         return self.times.day(ms, self.now.now_ms)
+
+    def exactly(self, ms: int) -> str:
+        """Format a time as `when` does, with its seconds."""
+        return self.when(ms) + self.times.at(ms, ":%S")
 
     def order(self, message: Message) -> Done:
         """Run an admin command on behalf of the user. Raises QueueError."""

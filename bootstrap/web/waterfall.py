@@ -268,7 +268,7 @@ def _text(value: object) -> str:
 
 
 def _time(context: PageContext, at_ms: int | None) -> str:
-    return "" if at_ms is None else context.times.at(at_ms, "%d %b, %H:%M:%S")
+    return "" if at_ms is None else context.exactly(at_ms)
 
 
 def _took(start_ms: int | None, end_ms: int | None) -> str:

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.durable.sleepers import due_ms_of
 from callboard.core.leader.unroutable import is_unroutable
-from callboard.core.lifecycle import Event
+from callboard.core.lifecycle import LIVE, Event
 from callboard.core.records import JobState
 from callboard.core.storage.history import INTERRUPTIONS, may_have_run
 from callboard.core.storage.key_lists import asked_ms_of
@@ -45,10 +45,11 @@ def is_unstarted(job: JobRecord) -> bool:
 
 
 def attempts_begun(job: JobRecord) -> int:
-    """Return a job's attempts, with the one that is running. The store counts each at its end."""
+    """Return a job's attempts, with the one that runs or sleeps. The store counts each at its end."""
     ends = [run.end for run in job.history if run.end not in INTERRUPTIONS]
     runs_hook = ends[-1:] == [Event.FAIL_TO_HOOK.value]
-    return job.attempts + (job.state is JobState.RUNNING and job.started_ms is not None and not runs_hook)
+    is_running = job.state is JobState.RUNNING and job.started_ms is not None and not runs_hook
+    return job.attempts + (is_running or (job.state in LIVE and ends[-1:] == [Event.SLEEP.value]))
 
 
 def describe_duration(taken_ms: int | None, started_ms: int | None, until_ms: int) -> str:

@@ -120,7 +120,8 @@ def test_refused_job_shows_with_what_waits_behind_it(days: Shown):
 
 
 def heading(page: str) -> str:
-    return html.unescape(re.search("<h1>(.*?)</h1>", page)[1])
+    """The page's main sentence. That of a job stands below its name."""
+    return html.unescape((re.search('id="why">(.*?)</p>', page) or re.search("<h1>(.*?)</h1>", page))[1])
 
 
 def buttons(page: str) -> list[str]:

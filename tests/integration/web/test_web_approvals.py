@@ -113,7 +113,7 @@ def answer_in_the_dashboard(browser, url):
     browser.until(".approval", "Refund this order?")
     fits_both_widths(browser, "approvals")
     browser.click(".approval a", "refund:60")
-    browser.until("h1", "It has waited")
+    browser.until("#why", "It has waited")
     fits_both_widths(browser, "approval-job")
     browser.click(".facts a", "customer:7")
     browser.until("h1", "refund has the turn, and 1 job waits.")
@@ -121,7 +121,7 @@ def answer_in_the_dashboard(browser, url):
     browser.one("textarea").type("paid before")
     browser.click("button", "Deny")
     browser.click("dialog button", "Deny")
-    browser.until("h1", "It completed")
+    browser.until("#why", "It completed")
 
 
 @pytest.mark.slow

@@ -50,7 +50,7 @@ def test_the_page_has_the_errors_of_earlier_attempts(place, window, failures, en
     job_id = place.client.push_named("send", {"failures": failures})
     with board(place) as url:
         window.open(f"{url.rstrip('/')}/job?id={job_id}")
-        window.until("h1", end)
+        window.until("#why", end)
         messages = window.run("return [...document.querySelectorAll('.said')].map(one => one.innerText.slice(0, 16))")
         assert messages == [f"<b>refused</b> {number}" for number in range(failures, 0, -1)]
         window.click("#earlier-errors .error:last-child summary")
@@ -62,7 +62,7 @@ def test_earlier_errors_are_hidden_with_the_jobs_data(place, window):
     job_id = place.client.push_named("send", {"failures": 1})
     with board(place, "--role", "read", "--arguments", "operate") as url:
         window.open(f"{url.rstrip('/')}/job?id={job_id}")
-        window.until("h1", "It completed")
+        window.until("#why", "It completed")
         window.until("#earlier-errors", "Run 1: ConnectionError")
         assert "refused" not in window.run("return document.body.innerHTML")
 
@@ -72,8 +72,8 @@ def test_a_running_attempt_counts_and_a_ready_job_waits_for_a_slot(place, window
     place.client.push_named("send", {"failures": 0}, queue="unserved")
     with board(place) as url:
         window.open(f"{url.rstrip('/')}/job?id={job_id}")
-        window.until("h1", "(attempt 1)")
-        window.until(".facts", "1 of 3")
+        window.until("#why", "(attempt 1)")
+        window.until(".summary", "1 of 3")
         assert "attempts  1 of 3" in place.ok("job", job_id)
         window.open(f"{url.rstrip('/')}/jobs?q=state:running")
         window.until("tbody", "1 of 3")

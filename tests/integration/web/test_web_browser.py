@@ -139,7 +139,7 @@ def follows_a_long_job(window):
     window.click("nav a", "Nodes")
     window.until("tbody", "import_catalogue")
     window.click(".run a", "import_catalogue")
-    window.until("h1", "It has run on node app-1")
+    window.until("#why", "It has run on node app-1")
     window.until(".printed", "10 rows read")
 
 

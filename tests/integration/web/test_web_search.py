@@ -132,7 +132,7 @@ def test_the_search_box_finds_queues_and_keys(board):
 
 def test_long_argument_is_shown_below_the_headline(board):
     job_id = board.client.queue.push(charge.bind(1, note="Lorem ipsum " * 1_000))
-    above, below = board.page("job", id=job_id).split("<h1>")
+    above, below = board.page("job", id=job_id).split('id="why"')
     assert above.count("Lorem") < 20
     assert below.count("Lorem") == 1_000
 
@@ -257,7 +257,7 @@ def test_job_page_omits_command_hints_but_keeps_user_text_that_resembles_one(boa
     node_of(store, "n1", queue="pay")
     store.begin_term(claim(owner=store.sessions()[0].info.boot_id))
     board.client.stop_key("account:1", reason="deploy; `callboard status` first")
-    sentence = re.search(r"<h1>(.*?)</h1>", board.page("job", id=job_id), re.DOTALL)[1]
+    sentence = re.search(r'id="why">(.*?)</p>', board.page("job", id=job_id), re.DOTALL)[1]
     assert "callboard status" in sentence
     assert "key start" not in sentence
 

@@ -116,7 +116,6 @@ def test_page_of_a_job_has_the_wait_of_each_run(board, node):
     node.end("emails", 1)
     page = read(board.page("job", id="j000000"))
     assert re.search(r"1 on n1 failed permanently: Boom [\d.]+ m?s brief .*2 on n1 completed [\d.]+ m?s brief", page)
-    assert re.search(r"Waited [\d.]+ m?s, then [\d.]+ m?s", page)
 
 
 def test_slots_between_two_jobs_of_a_backlog_are_no_advice_against_more():

@@ -79,7 +79,7 @@ def test_the_job_of_a_customer(place, walk):
     window.until("h1", "1 job matches")
     fits(window, "found")
     window.click("tbody a", "charge")
-    window.until(".crumb", wanted)
+    window.until(".summary", wanted)
     assert "s3cret" not in window.text
     fits(window, "job")
     place.ok("cancel", wanted)

@@ -118,7 +118,7 @@ def test_the_page_of_a_job_says_its_key_and_when_that_has_room(place, jobs, tmp_
         def says(job_id: str, text: str) -> None:
             eventually(lambda: text in ask(f"{url}job?id={job_id}")[2], 20, f"{text!r} on the page of the job")
 
-        says(second, "<h1>Key one lets 1 run at once, and is at that limit; 0 wait before it.</h1>")
+        says(second, ">Key one lets 1 run at once, and is at that limit; 0 wait before it.</p>")
         assert pipe.read_text() == "+\n-\n"
         says(last, "Key hourly lets 1 begin in 3600 s; the next one begins in")
         assert "key hourly lets 1 begin" in place.ok("why", last)
