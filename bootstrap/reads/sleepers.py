@@ -39,11 +39,20 @@ SCAN_MAX: Final = 200
 """The maximum active jobs read per workflow, and likewise jobs that wait for its events."""
 _PER_STEP_MAX: Final = 20
 _WAITS_MAX: Final = 50  # per job of a workflow
+_LISTED_WAITS_MAX: Final = 10  # per job of a list
 
 
 def sleeper_of(store: JobStore, job: JobRecord) -> Sleeper | None:
     """Return a job's waits, or None if it is not asleep."""
     return _sleepers(store, [job], all_awaited_by(store, [job.id], AWAITED_MAX))[0] if is_asleep(job) else None
+
+
+def sleepers_among(store: JobStore, jobs: Sequence[JobRecord]) -> dict[str, Sleeper]:
+    """Return the first waits of those jobs that are asleep, by id, in at most four reads."""
+    if not (asleep := [job for job in jobs if is_asleep(job)]):
+        return {}
+    awaited = all_awaited_by(store, [job.id for job in asleep], _LISTED_WAITS_MAX)
+    return {one.job.id: one for one in _sleepers(store, asleep, awaited)}
 
 
 def sleepers_in(store: JobStore, flow: str, steps: Iterable[StepPlan]) -> list[Sleeper]:

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from functools import partial
 from hashlib import sha256
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.checks import lookup_id
-from callboard.core.errors import QueueError
+from callboard.core.errors import InvalidArgument, QueueError
 from callboard.core.kv.values import NUMBER_MAX
+from callboard.core.text.printable import count
 from callboard.reads.approvals import approvals_of, approvals_under, detail_texts, key_of, read_page, summary_of
 from callboard.web.access import Role
+from callboard.web.bulk import Task
 from callboard.web.commands import Ask, Command, bring, field, number_in
 from callboard.web.redaction import HIDDEN
 
@@ -21,11 +24,12 @@ if TYPE_CHECKING:
     from callboard.web.page_context import Links, PageContext
 
 _VALUES: Final = {"approve": True, "deny": False}
-_FIELDS: Final = ("job", "approval", "about", "reason", "page", "of")
+_FIELDS: Final = ("job", "approval", "about", "reason", "page", "of", "q", "id")
+_ANCHOR: Final = "approval-"
 
 
 class ApprovalForm(NamedTuple):
-    """An approval, redacted for the user."""
+    """An approval, redacted for the user. `anchor` also names it in a selection."""
 
     anchor: str
     job_id: str
@@ -33,6 +37,7 @@ class ApprovalForm(NamedTuple):
     job_name: str
     tenant: str | None
     question: str
+    summary: str
     details: list[tuple[str, str]]
     times: str
     actions: list[Ask]
@@ -49,7 +54,7 @@ def page(context: PageContext) -> dict[str, Any]:
     return {
         "sentence": sentence,
         "tenant": tenant,
-        "forms": [_form(context, one, "", tenant or "") for one in found],
+        "forms": [form_of(context, one, "", tenant or "") for one in found],
         "later": after and context.to.page("approvals", **{"tenant": tenant or "", "from": after}),
     }
 
@@ -57,11 +62,12 @@ def page(context: PageContext) -> dict[str, Any]:
 def forms_under(context: PageContext, job_id: str, page_name: str) -> list[ApprovalForm]:
     """Return the forms for the page of a live job or workflow."""
     found = context.read(approvals_under, job_id)
-    return [_form(context, one, page_name, job_id) for one in found]
+    return [form_of(context, one, page_name, job_id) for one in found]
 
 
-def _form(context: PageContext, approval: Approval, page_name: str, subject: str) -> ApprovalForm:
-    sees, masks, key = context.person.sees, context.person.masks, key_of(approval)
+def form_of(context: PageContext, approval: Approval, page_name: str = "", subject: str = "") -> ApprovalForm:
+    """Return an approval's form. `page_name` and `subject` say which page to return to."""
+    sees, masks = context.person.sees, context.person.masks
     question = (approval.question or approval.summary) if sees else f"{approval.name} (its question is {HIDDEN})"
     details = approval.details if sees else {}
     until = (
@@ -71,41 +77,64 @@ def _form(context: PageContext, approval: Approval, page_name: str, subject: str
     )
     fields = {
         "job": approval.job_id,
-        "approval": key,
+        "approval": key_of(approval),
         "about": summary_of(question, details, masks),
         "page": page_name,
         "of": subject,
     }
     return ApprovalForm(
-        f"approval-{sha256(key.encode()).hexdigest()[:12]}",
+        _anchor(approval),
         approval.job_id,
         approval.name,
         approval.job_name,
         approval.tenant,
         question,
+        fields["about"],
         detail_texts(details, masks),
         f"asked {context.now.age(round(approval.asked_at.timestamp() * 1000))} ago, {until}",
         [_ask(verb, fields) for verb in _VALUES if context.may(Role.OPERATE) and not approval.unreadable],
     )
 
 
+def _anchor(approval: Approval) -> str:
+    return _ANCHOR + sha256(key_of(approval).encode()).hexdigest()[:12]
+
+
+def _selected(fields: Mapping[str, str]) -> dict[str, str]:
+    """Return the job ids of the selected approvals, by anchor. A list of jobs submits all, and the selected ids."""
+    shown = {name: job_id for name, job_id in fields.items() if name.startswith(_ANCHOR)}
+    ids = fields.get("id", "").split() if "q" in fields else shown.values()
+    if not (selected := {name: lookup_id(job_id) for name, job_id in shown.items() if job_id in ids}):
+        raise InvalidArgument("no approval is selected")
+    return selected
+
+
 def _ask(verb: str, fields: Mapping[str, str]) -> Ask:
-    return Ask(
-        verb,
-        verb.capitalize(),
-        f"{verb.capitalize()} this? {field(fields, 'about')}",
-        {name: fields[name] for name in _FIELDS if name in fields},
-        tone="main" if _VALUES[verb] else "fail",
-    )
+    label, sent = verb.capitalize(), {name: fields[name] for name in _FIELDS if name in fields}
+    tone = "main" if _VALUES[verb] else "fail"
+    if "job" in fields:
+        return Ask(verb, label, f"{label} this? {field(fields, 'about')}", sent, tone=tone)
+    selected = _selected(fields)
+    question = f"{label} {count(len(selected), 'request')}? The first answer holds."
+    return Ask(verb, f"{label} {len(selected):,}", question, sent | selected, tone=tone)
 
 
 def _answer(verb: str, context: PageContext, fields: Mapping[str, str]) -> None:
-    job_id, queue = lookup_id(field(fields, "job")), context.client.queue
-    if not any(
-        queue.answer(one, _VALUES[verb], by=context.person.name, reason=fields.get("reason", "").strip())
-        for one in approvals_of(queue.store, job_id)
-        if key_of(one) == field(fields, "approval")
-    ):
+    queue = context.client.queue
+    answer = partial(queue.answer, by=context.person.name, reason=fields.get("reason", "").strip())
+    if "job" not in fields:
+        selected = _selected(fields)
+        task = Task(verb.capitalize(), context.person.name, len(selected))
+
+        def work() -> None:
+            for one in approvals_of(queue.store, *set(selected.values())):
+                task.given += _anchor(one) in selected and answer(one, _VALUES[verb])
+            task.refused += Counter({"no longer open": task.total - task.given})
+
+        context.tasks.run(task, work)
+        return
+    job_id, key = lookup_id(field(fields, "job")), field(fields, "approval")
+    if not any(answer(one, _VALUES[verb]) for one in approvals_of(queue.store, job_id) if key_of(one) == key):
         raise QueueError(
             f"nothing was sent: this approval of job {job_id} is no longer open. It was answered, "
             "its time is over, or the job has ended; the job's page says which"
@@ -115,6 +144,8 @@ def _answer(verb: str, context: PageContext, fields: Mapping[str, str]) -> None:
 def _back(to: Links, fields: Mapping[str, str]) -> str:
     if (page_name := fields.get("page")) in ("job", "workflow"):
         return to.page(page_name, id=fields.get("of", ""))
+    if "q" in fields:
+        return to.page("jobs", q=fields["q"])
     return to.page("approvals", tenant=fields["of"]) if fields.get("of") else to.page("approvals")
 
 

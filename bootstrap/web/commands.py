@@ -25,6 +25,7 @@ from callboard.core.messages import (
     PauseSchedule,
     PurgeQueue,
     RemoveSchedule,
+    RescheduleJob,
     RetryFailed,
     RetryJobs,
     RunSchedule,
@@ -147,8 +148,10 @@ def retry_steps(context: PageContext, fields: Fields) -> None:
 def cancel(context: PageContext, fields: Fields) -> None:
     """Cancel waiting jobs and stop running ones. A search spares compensations, as `callboard cancel --all` does."""
     ids = tuple(one.id for one in _targets(context, fields))
-    if fields.get("id"):
-        context.many("Cancel", [(CancelJob(job_id), 1) for job_id in ids])
+    if fields.get("id") and len(ids) == 1:
+        context.order(CancelJob(ids[0]))
+    elif fields.get("id"):
+        context.tasks.begin(Task("Cancel", context.person.name, len(ids)), [(CancelJob(one), 1) for one in ids])
     elif ids:
         run_bulk(context, bulk_of(context, "cancel"), ids)
 
@@ -450,6 +453,22 @@ def _retry(fields: Fields) -> Ask:
     )
 
 
+def _run_jobs_button(fields: Fields) -> Ask:
+    if fields.get("job"):
+        return Ask("run-now", "Run now", "", {"job": fields["job"]}, tone="main")
+    label, sent = f"Run {count(len(field(fields, 'id').split()), 'job')} now", {"id": fields["id"]}
+    question = f"{label}? Limits still apply, and the old due times are not kept."
+    return Ask("run-now", label, question, {**sent, "q": fields.get("q", "")}, tone="main")
+
+
+def _run_jobs(context: PageContext, fields: Fields) -> None:
+    """End the delay of one job, or of the selected ones."""
+    if fields.get("job"):
+        context.order(RescheduleJob(fields["job"]))
+    else:
+        run_bulk(context, bulk_of(context, "reschedule"), tuple(one.id for one in _targets(context, fields)))
+
+
 def _to_jobs(to: Links, fields: Fields) -> str:
     return to.job(fields["job"]) if fields.get("job") else to.page("jobs", q=fields.get("q", ""))
 
@@ -539,6 +558,7 @@ COMMANDS: Final[dict[str, Command]] = {
     ),
     "send": Command(Role.OPERATE, _answer, _send, _to_receiver),
     "retry": Command(Role.OPERATE, _retry, retry, _to_jobs),
+    "run-now": Command(Role.OPERATE, _run_jobs_button, _run_jobs, _to_jobs),
     "cancel": Command(
         Role.OPERATE,
         _of_jobs(

@@ -8,9 +8,11 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from callboard.core.errors import CodecError, InvalidArgument
 from callboard.core.monitoring.job_filter import STEP_STATES, filter_of
 from callboard.core.monitoring.search import SEARCH_MAX, pairs_of, typed, words_of
+from callboard.core.monitoring.state_names import STATE_NAMES
 from callboard.core.storage.key_lists import tenant_and_keys
 from callboard.core.workflows.rerun import remembering
 from callboard.reads.steps import read_run
+from callboard.reads.workflows import is_flow
 from callboard.web.activity import ended_jobs
 from callboard.web.redaction import MASK
 
@@ -37,13 +39,13 @@ class Menu(NamedTuple):
     more: int
 
 
-def menus(context: PageContext, query: Query, found: Found, states: Sequence[str]) -> list[Menu]:
+def menus(context: PageContext, query: Query, found: Found) -> list[Menu]:
     """Return the filters. Names, tenants, steps and results are those of the listed and the latest jobs."""
     jobs = [*found.shown, *context.read(ended_jobs)]
-    values = [
-        ("State", "state", states),
+    values: list[tuple[str, str, Iterable[str]]] = [
+        ("State", "state", STATE_NAMES),
         ("Queue", "queue", [one.queue for one in context.now.status.queues]),
-        ("Job", "name", sorted(job.name for job in jobs)),
+        ("Job", "name", sorted(job.name for job in jobs if not is_flow(job))),
         ("Tenant", "tenant", sorted(tenant_and_keys(job.key_spec)[0] or "" for job in jobs)),
         ("Pushed within", "since", ("15m", "1h", "1d", "7d")),
         ("Step", "step", _step_names(context, found.shown or jobs)),

@@ -13,7 +13,7 @@ from callboard.core.error_record import read_error
 from callboard.core.errors import InvalidArgument, NotFound
 from callboard.core.execution import output
 from callboard.core.lifecycle import FINISHED, Event
-from callboard.core.messages import RescheduleJob, RetryFailed
+from callboard.core.messages import RetryFailed
 from callboard.core.monitoring.causes import fold_frames
 from callboard.core.monitoring.changes import DEPLOY, words_of
 from callboard.core.monitoring.forecast import ends_ms
@@ -301,23 +301,7 @@ def _retry_now(fields: Mapping[str, str]) -> RetryFailed:
     return RetryFailed(field(fields, "job"), Token(number_in(fields, "epoch"), number_in(fields, "seq")))
 
 
-def _run_now_button(fields: Mapping[str, str]) -> Ask:
-    return Ask("run-now", "Run now", "", {"job": field(fields, "job")}, tone="main")
-
-
-bring(
-    {
-        "run-now": Command(
-            Role.OPERATE,
-            _run_now_button,
-            gives(lambda fields: RescheduleJob(field(fields, "job"))),
-            lambda to, fields: to.job(field(fields, "job")),
-        ),
-        "retry-now": Command(
-            Role.OPERATE, _retry_now_button, gives(_retry_now), lambda to, fields: to.job(field(fields, "job"))
-        ),
-    }
-)
+bring({"retry-now": Command(Role.OPERATE, _retry_now_button, gives(_retry_now), lambda to, f: to.job(field(f, "job")))})
 
 
 def _dates(context: PageContext, record: JobRecord) -> list[tuple[str, str, str]]:

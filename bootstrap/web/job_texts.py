@@ -8,6 +8,7 @@ from callboard.core.body import read_body
 from callboard.core.codec import is_deep
 from callboard.core.errors import CodecError, Unsealed
 from callboard.core.monitoring.job_waits import attempts_begun
+from callboard.core.storage.ids import FLOW_NAME
 from callboard.core.text.printable import json_text, truncated
 
 if TYPE_CHECKING:
@@ -66,4 +67,5 @@ def line_of(record: JobRecord, remark: str = "", limit: int = CALL_MAX) -> Line:
         arguments = "encrypted"
     except CodecError:
         arguments = "unreadable"
-    return Line(record.id, record.name, arguments, record.state.name.lower(), remark)
+    name = "workflow" if record.name == FLOW_NAME else record.name
+    return Line(record.id, name, arguments, record.state.name.lower(), remark)

@@ -8,37 +8,28 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from callboard.core import tags
 from callboard.core.checks import NAME_MAX
 from callboard.core.durable.restarts import repairs_of
-from callboard.core.durable.sleepers import is_asleep
-from callboard.core.error_record import read_error
 from callboard.core.errors import InvalidArgument, NotFound
-from callboard.core.leader.unroutable import is_unroutable
-from callboard.core.monitoring.job_waits import attempts_begun, is_unstarted
 from callboard.core.monitoring.search import Term, fits, terms_of, typed, words_of
+from callboard.core.monitoring.state_names import STATE_NAMES, jobs_in_state
 from callboard.core.monitoring.waits import key_waits
-from callboard.core.records import JobState
 from callboard.core.scheduling.debounce import find_job
 from callboard.core.storage.key_lists import key_of_list
-from callboard.core.storage.wait_lists import FOR_ADMISSION
 from callboard.core.text.printable import count
 from callboard.reads.jobs import STATES, view_of
 from callboard.reads.workflows import is_flow
 from callboard.web.commands import Ask, buttons
 from callboard.web.export import KINDS
 from callboard.web.filters import ALL_JOBS, menus
-from callboard.web.job_texts import value_text
-from callboard.web.redaction import HIDDEN, MASK
+from callboard.web.job_rows import job_rows
+from callboard.web.redaction import MASK
 from callboard.web.restarts import search_links
 from callboard.web.search import CONDITIONS, SCAN_MAX, SHOWN_MAX, Query, find
-from callboard.web.waits import until
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from callboard.core.monitoring.step_views import StepView
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord
-    from callboard.status import QueueView
-    from callboard.web.job_texts import Line
     from callboard.web.page_context import PageContext
     from callboard.web.search import Found
 
@@ -46,52 +37,26 @@ SEARCH_EVERY_S: Final = 10.0
 """The refresh interval of pages that scan thousands of jobs."""
 _COMMANDS: Final[dict[str, tuple[str, ...]]] = {
     "failed": ("retry", "forget"),
-    "waiting": ("cancel",),
-    "delayed": ("cancel",),
-    "ready": ("cancel",),
-    "running": ("cancel",),
+    **dict.fromkeys(("delayed", "waiting", "ready", "assigned", "running"), ("cancel",)),
 }
 _TITLES: Final = {
-    "waiting": ("Waits for", "Since"),
-    "failed": ("Last error", "Failed"),
-    "delayed": ("Why", "Due"),
-    "ready": ("", "Waits"),
+    "": ("State", "When"),
     "running": ("Node", "Runs"),
+    "failed": ("Error", "Failed"),
     "completed": ("Node", "Completed"),
-    "cancelled": ("", "Cancelled"),
+    "cancelled": ("Node", "Cancelled"),
 }
-_STATES: Final = ("waiting", "delayed", "ready", "running", "failed", "completed", "cancelled")
-_LABELS: Final = {"waiting": "waiting for a limit, step or event", "ready": "ready, waiting for a slot"}
-"""Other pages count the jobs of both states as waiting."""
+_MEANINGS: Final = {
+    "delayed": "They wait for a time, an event or a child. With a limit or a tenant, such jobs are under waiting.",
+    "waiting": "They wait for a limit, their turn or other steps. Most that await an event are under delayed.",
+}
 CHECKED_MAX: Final = 1_000
 """The jobs of the plain failed list that are checked before a retry is offered."""
-_OUTCOME_MAX: Final = 120
 HINTS_MAX: Final = 6
 HINT_MAX: Final = 40
 """The maximum number of suggested terms, and the maximum length of their values."""
 NAMED_MAX: Final = 12
 """The maximum queues shown, and likewise keys."""
-
-
-class State(NamedTuple):
-    """A state and its job count."""
-
-    name: str
-    label: str
-    jobs: str
-    href: str
-
-
-class JobListRow(NamedTuple):
-    """A job on the page."""
-
-    line: Line
-    href: str
-    queue: str
-    remark: str
-    attempts: str
-    when: str
-    outcome: str
 
 
 class ElsewhereError(Exception):
@@ -113,17 +78,18 @@ def page(context: PageContext) -> dict[str, Any]:
     number = len(found.targets) if query.searches else _count(context, query.state, query.queue)
     named = [] if after or skip else matching_names(context, query)
     checked = _checked_for_retry(context, query, number, found)
+    retry_hint = _retry_hint(checked, number) if query.state else ""
     return {
         "query": text,
         "state": query.state,
-        "states": _states(context),
+        "states": {name: f"{_count(context, name):,}" for name in STATE_NAMES},
         "named": named,
         "sentence": _sentence(found, query, number, later=bool(after) and query.searches),
-        "under": _subheading(found, query, number, skip) + _tag_hint(context, query) + _retry_hint(checked, number),
+        "under": _subheading(found, query, number, skip) + _tag_hint(context, query) + retry_hint,
         "actions": [] if after or skip else _actions(context, query, number, found, checked),
-        "titles": _TITLES.get(query.state, ("State", "When")),
-        "rows": [_row(context, job, query.state, found) for job in found.shown],
-        "menus": menus(context, query, found, _STATES),
+        "titles": _TITLES.get(query.state, ("Waits for", "How long")),
+        "rows": job_rows(context, found),
+        "menus": menus(context, query, found),
         "step": query.step,
         "links": search_links(context, query, found),
         "onward": _next_link(context, query, found, skip),
@@ -149,23 +115,7 @@ def _next_link(context: PageContext, query: Query, found: Found, skip: int) -> S
 
 
 def _count(context: PageContext, state: str, queue: str | None = None) -> int:
-    return sum(_in_state(one, state) for one in context.now.status.queues if queue in (None, one.queue))
-
-
-def _in_state(queue: QueueView, state: str) -> int:
-    """Count a queue's jobs in a state. The store counts jobs that wait for steps or limits as delayed."""
-    waiting = queue.waiting + queue.in_line
-    if state == "waiting":
-        return waiting
-    number: int = max(0, queue.delayed - waiting) if state == "delayed" else getattr(queue, state)
-    return number
-
-
-def _states(context: PageContext) -> list[State]:
-    return [
-        State(name, _LABELS.get(name, name), f"{_count(context, name):,}", context.to.page("jobs", q=f"state:{name}"))
-        for name in _STATES
-    ]
+    return sum(jobs_in_state(one, state) for one in context.now.status.queues if queue in (None, one.queue))
 
 
 def _sentence(found: Found, query: Query, number: int, *, later: bool) -> str:
@@ -190,7 +140,8 @@ def _tag_hint(context: PageContext, query: Query) -> str:
 
 def _subheading(found: Found, query: Query, number: int, skip: int) -> str:
     if not query.searches:
-        return f"{len(found.shown):,} are shown." if number > len(found.shown) else ""
+        shown = f" {len(found.shown):,} are shown." if number > len(found.shown) else ""
+        return _MEANINGS.get(query.state, "") + shown
     scanned = f"{found.scanned:,} {query.state + ' ' if query.state and not found.tag else ''}job"
     scanned += " was" if found.scanned == 1 else "s were"
     shown = (
@@ -243,62 +194,6 @@ def _actions(context: PageContext, query: Query, number: int, found: Found, chec
     return buttons(context, names, fields) if number > 0 else []
 
 
-def _row(context: PageContext, job: JobRecord, state: str, found: Found) -> JobListRow:
-    remark, when = _summary(context, job)
-    step = found.steps.get(job.id)
-    if job.id in found.not_retryable:
-        remark += " (can't be retried)"
-    if not state:
-        remark = ": ".join(filter(None, (job.state.name.lower(), remark)))
-    most = "" if job.max_attempts is None else f" of {job.max_attempts:,}"
-    href = context.to.flow(job.id) if is_flow(job) else context.to.job(job.id)
-    return JobListRow(
-        context.line(job),
-        href,
-        job.queue,
-        remark,
-        f"{attempts_begun(job):,}{most}",
-        when,
-        "" if step is None else _outcome(context, step),
-    )
-
-
-def _outcome(context: PageContext, step: StepView) -> str:
-    """Return a step's result, or else its state and the kind of its last error."""
-    if not step.done:
-        return ": ".join([step.state, *(error.kind for error in step.errors[-1:])])
-    masks = context.person.masks
-    return value_text(step.preview(_OUTCOME_MAX, masks), 2 * _OUTCOME_MAX) if context.person.sees else HIDDEN
-
-
-def _summary(context: PageContext, job: JobRecord) -> tuple[str, str]:
-    """Return the remark and the time for a job's row."""
-    error = read_error(job.error).kind
-    if is_asleep(job):
-        slept = context.now.age(job.history[-1].ended_ms)
-        return "sleeps, or awaits an event or a job", slept if job.state is JobState.WAITING else until(context, job)
-    if job.state is JobState.WAITING:
-        limited = job.list_name.startswith(FOR_ADMISSION)
-        what = "its steps" if is_flow(job) else "a limit, or its turn" if limited else "other steps"
-        return what, context.now.age(job.pushed_ms)
-    if job.state is JobState.DELAYED:
-        if is_unroutable(job.list_name):
-            return f"no node knows {job.name}", ""
-        why = f"attempt {job.attempts:,} failed: {error}" if job.attempts else "pushed with a delay"
-        return why, context.when(job.due_ms)
-    if job.finished_ms is not None:
-        return error if job.state is JobState.FAILED else job.node or "", context.when(job.finished_ms)
-    return _progress(context, job)
-
-
-def _progress(context: PageContext, job: JobRecord) -> tuple[str, str]:
-    """Return where a ready or running job is, and for how long."""
-    if job.state is JobState.RUNNING and job.started_ms is not None:
-        return job.node or "", context.now.age(job.started_ms)
-    where = f"waits on {job.node}" if is_unstarted(job) else ""
-    return where, context.now.age(job.due_ms)
-
-
 class SearchLink(NamedTuple):
     """A link."""
 
@@ -321,7 +216,7 @@ class Named(NamedTuple):
 def matching_names(context: PageContext, query: Query) -> list[Named]:
     """Return the queues and keys that match a one-word query. `queue:` or `key:` restricts it to one kind."""
     words = words_of(query.text)
-    if len(words) != 1 or query.state:
+    if len(words) != 1 or query.state or query.text == ALL_JOBS:
         return []
     key, _, rest = words[0].partition(":")
     part = (rest if key in {"queue", "key"} else words[0]).strip('"').lower()
@@ -355,7 +250,7 @@ def narrower(context: PageContext, query: Query, jobs: Sequence[JobRecord]) -> l
         view = view_of(job)
         more = {name: str(value) for name, value in view.arguments.items() if isinstance(value, (str, int))}
         tag = next((one for one in view.tags if one.lower() not in query.tags), "")
-        ours = {"queue": job.queue, "name": job.name, "error": view.error_kind, "tag": tag}
+        ours = {"queue": job.queue, "name": "" if is_flow(job) else job.name, "error": view.error_kind, "tag": tag}
         for key, value in (*ours.items(), *more.items()):
             if key not in used and key not in found and 0 < len(value) <= HINT_MAX and value != MASK:
                 hint = typed(key, value)

@@ -11,14 +11,13 @@ from zoneinfo import ZoneInfo
 
 from callboard.core.errors import QueueError
 from callboard.core.monitoring.rollups import HOUR, SCALES
-from callboard.web.bulk import Task, Tasks
 from callboard.web.job_texts import CALL_MAX, line_of
 from callboard.web.redaction import HIDDEN, Masks, redacted
 from callboard.web.request_origin import RequestOrigin
 from callboard.web.snapshot import Snapshot, read_snapshot
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
+    from collections.abc import Callable, Mapping
     from datetime import tzinfo
 
     from starlette.requests import Request
@@ -29,6 +28,7 @@ if TYPE_CHECKING:
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord
     from callboard.web.access import Person, Role
+    from callboard.web.bulk import Tasks
     from callboard.web.failed import Group
     from callboard.web.job_texts import Line
     from callboard.web.reads import Round
@@ -137,16 +137,6 @@ class PageContext:
     def order(self, message: Message) -> Done:
         """Run an admin command on behalf of the user. Raises QueueError."""
         return self.client.order(message, by=self.person.name)
-
-    def many(self, title: str, commands: Sequence[tuple[Message, int]]) -> None:
-        """Run commands, each paired with its job count, as a bulk task.
-
-        One for a single job runs inline and may raise.
-        """
-        if len(commands) == 1 and commands[0][1] == 1:
-            self.order(commands[0][0])
-        elif commands:
-            self.tasks.begin(Task(title, self.person.name, sum(jobs for _, jobs in commands)), commands)
 
     @property
     def masks(self) -> Masks:

@@ -204,7 +204,7 @@ class Found(NamedTuple):
         tag_whole: True if all index entries for that tag were read.
         steps: The step that the query names, by the id of each displayed job.
         other_case: A tag or tenant that matched only because a search ignores case, or "".
-        not_retryable: In a search for failed jobs, why a retry would skip a match, by its id.
+        not_retryable: Why a retry would skip a match, by its id. In a search of all states, only for those displayed.
     """
 
     shown: tuple[JobRecord, ...]
@@ -285,6 +285,8 @@ class _Search:
             self.left = 0 if _INDEX in marks else min(self.left, BESIDE_INDEX)
         for _ in range(2):  # the second pass gives unused budget to earlier states too
             self._share(marks)
+        if not self.query.state and (failed := [job for job in self.shown if job.state is JobState.FAILED]):
+            self.not_retryable = skip_reasons(store, failed)
         only_mark = marks.get(self.query.state) if len(marks) == 1 else None
         return Found(
             tuple(map(self.context.shown, self.shown)),

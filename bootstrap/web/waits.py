@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, NamedTuple
 
 from callboard.core.durable.primitives import WORDING
-from callboard.core.durable.sleepers import describe_asleep, wakes_ms
+from callboard.core.durable.sleepers import describe_asleep
 from callboard.core.durable.steps import WaitKind
 from callboard.web.commands import ANSWERS, buttons
 
@@ -13,7 +13,6 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from callboard.core.durable.sleepers import Sleeper
-    from callboard.core.records import JobRecord
     from callboard.web.commands import Ask
     from callboard.web.page_context import PageContext
 
@@ -36,12 +35,6 @@ def question(context: PageContext, one: Sleeper, name: str, who: str, flow: str 
     fields = {"job": one.job.id, "event": name, "flow": flow}
     answers = [button for word in ANSWERS for button in buttons(context, ["send"], {**fields, "answer": word})]
     return Question(f"{sentence}.", answers)
-
-
-def until(context: PageContext, job: JobRecord) -> str:
-    """Format a sleeping job's latest wake-up time, or return "" if it has none."""
-    at_ms = wakes_ms(job)
-    return "" if at_ms is None else context.when(at_ms)
 
 
 def brief(context: PageContext, one: Sleeper) -> str:

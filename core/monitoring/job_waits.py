@@ -9,8 +9,9 @@ from callboard.core.leader.unroutable import is_unroutable
 from callboard.core.lifecycle import LIVE, Event
 from callboard.core.records import JobState
 from callboard.core.storage.history import INTERRUPTIONS, may_have_run
-from callboard.core.storage.key_lists import asked_ms_of
-from callboard.core.storage.wait_lists import ADMIT_LATER, FOR_ADMISSION
+from callboard.core.storage.ids import FLOW_NAME
+from callboard.core.storage.key_lists import asked_ms_of, key_of_list, serial_of_list, tenant_of_list
+from callboard.core.storage.wait_lists import ADMIT_LATER, FOR_ADMISSION, FOR_JOBS
 from callboard.core.text.printable import span
 
 if TYPE_CHECKING:
@@ -99,6 +100,20 @@ def waiting_since_ms(job: JobRecord, now_ms: int) -> int | None:
     else:
         return None
     return None if due_ms is None or due_ms > now_ms else _after_runs(job.history, max(due_ms, job.pushed_ms))
+
+
+def describe_wait_list(job: JobRecord, now_ms: int) -> str:
+    """Return what a delayed or waiting job that is not asleep waits for, as far as its own record tells."""
+    wait_list = job.list_name
+    causes = (
+        (is_unroutable(wait_list), f"a node that knows {job.name}"),
+        (wait_list.startswith(FOR_JOBS), "its steps" if job.name == FLOW_NAME else "other steps"),
+        (key := key_of_list(wait_list), f"the limit of {key}"),
+        (serial := serial_of_list(wait_list), f"earlier jobs of {serial}"),
+        (tenant := tenant_of_list(wait_list), f"the turn of tenant {tenant}"),
+        (job.state is JobState.DELAYED or (wait_list == ADMIT_LATER and job.position > now_ms), "its due time"),
+    )
+    return next((text for applies, text in causes if applies), "a limit, or its turn")
 
 
 def _after_runs(earlier: Sequence[RunRecord], due_ms: int) -> int:

@@ -55,7 +55,7 @@ function show(page) {
 const title = document.title;
 let mark = "", held = false, asked = 0, fresh = Date.now(), trouble = "";
 
-const isBusy = () => held || $("dialog[open], .menus [open], main :active, main tbody [type=checkbox]:checked") || !getSelection().isCollapsed;
+const isBusy = () => held || $("dialog[open], .menus [open], main :active, [data-can]:checked") || !getSelection().isCollapsed;
 const write = (node, text) => node.textContent === text || (node.textContent = text);
 
 // Show whether the page is live, or since when it has been stale.
@@ -106,7 +106,7 @@ if (live) {
 const flow = $(".flow"), here = flow && $(".now", flow);
 if (here) flow.scrollLeft = here.getBoundingClientRect().left - flow.getBoundingClientRect().left - flow.clientWidth / 2;
 
-// Confirmations: a command is sent once confirmed. Without this script, or with ticked boxes, the server asks on a
+// Confirmations: a command is sent once confirmed. Without this script, or for ticked boxes, the server asks on a
 // page of its own.
 
 function ask(button) {
@@ -140,10 +140,29 @@ function ask(button) {
 
 document.addEventListener("click", (event) => {
   const button = event.target.closest("button[data-ask]");
-  if (button && !$("tbody :checked", button.form)) event.preventDefault(), ask(button);
-  const whole = event.target.closest("thead [type=checkbox]");
-  if (whole) all("tbody [type=checkbox]", whole.closest("table")).forEach((one) => (one.checked = whole.checked));
+  if (button) event.preventDefault(), ask(button);
 });
+
+// A selection offers only the commands that apply to some of its jobs, and sends only those jobs.
+
+const can = (box, button) => box.dataset.can.split(" ").includes(button.value);
+
+function countSelected() {
+  const ticked = all("[data-can]:checked");
+  all("#selection b").forEach((label) => write(label, `${ticked.length} selected`));
+  for (const button of all("#selection button")) {
+    const jobs = ticked.filter((box) => can(box, button)).length;
+    button.hidden = !jobs;
+    write(button, button.textContent.replace(/( \(\d+\))?$/, jobs < ticked.length ? ` (${jobs})` : ""));
+  }
+}
+
+document.addEventListener("change", ({ target }) => {
+  all(target.matches("[data-all]") ? "[data-can]" : "[data-all]").forEach((box) => (box.checked = target.checked && (target.matches("[data-all]") || !$("[data-can]:not(:checked)"))));
+  countSelected();
+});
+document.addEventListener("submit", ({ target, submitter }) => target.matches("#selection") && all("[data-can]:checked").forEach((box) => (box.checked = can(box, submitter))));
+addEventListener("pageshow", countSelected);
 
 // Copy link. Scripts have no clipboard access over plain HTTP, so the URL is then shown for manual copying.
 

@@ -7,11 +7,14 @@ import html
 import re
 import shlex
 import uuid
+from functools import partial
 from typing import TYPE_CHECKING
+from unittest.mock import Mock
 
 import pytest
 from durable_rig import DAY_S, Days
 from kit import eventually
+from numberskit import read
 from webkit import EVIL, Board
 
 import callboard
@@ -29,6 +32,7 @@ from callboard.reads.histories import read_history
 from callboard.reads.sleepers import count_sleepers
 from callboard.runtime.metrics import of_cluster
 from callboard.web.access import Role
+from callboard.web.job_rows import job_rows
 from callboard.why import reason_of
 
 if TYPE_CHECKING:
@@ -50,6 +54,17 @@ def fulfil():
     job.receive("paid", timeout=DAY_S)
     job.sleep("until the review", 30 * DAY_S)
     return job.run("review", ask.bind("stars"))
+
+
+@callboard.job(name="shown.wait_for")
+def wait_for(what: str):
+    job = callboard.current_job()
+    if what == "timer":
+        job.sleep("embargo", 3 * DAY_S)
+    elif what == "child":
+        job.run("review", ask.bind(EVIL))
+    else:
+        job.receive("ok", question="Refund to Quito?", details={"password": "s3cret"})
 
 
 @callboard.job(name="shown.text", max_attempts=1)
@@ -149,6 +164,32 @@ def test_why_says_what_is_awaited_since_when_and_until_when(days: Shown, options
     assert days.why("order:17").code == "completed"
 
 
+def test_a_list_says_what_each_job_waits_for_in_a_fixed_number_of_reads(days: Shown, monkeypatch):
+    def push_and_list(**settings) -> tuple[str, int]:
+        for what in ("timer", "child", "approval"):
+            days.queue.push(wait_for.bind(what))
+        days.work()
+        board, store = days.board_for("read", **settings), days.queue.store
+        with monkeypatch.context() as patch:
+            patch.setattr(store, "read_entries", reads := Mock(wraps=store.read_entries))
+            patch.setattr("callboard.web.jobs.job_rows", partial(counted, reads))
+            return read(board.page("jobs", q="state:delayed")), counts.pop()
+
+    def counted(reads, *arguments):
+        reads.reset_mock()
+        rows = job_rows(*arguments)
+        counts.append(reads.call_count)
+        return rows
+
+    counts: list[int] = []
+    (text, few), (hidden, many) = push_and_list(), push_and_list(seeing=Role.OPERATE)
+    assert re.search(r"waits for the end of its sleep 'embargo' 1 until \w+ \d+ \w+, \d\d:\d\d", text)
+    for awaited in ("its run 'review'", f"the event {EVIL}", "approval: Refund to Quito? (password: "):
+        assert f"waits for {awaited}" in text
+    assert ("s3cret" in text, "Quito" in hidden, hidden.count("waits for approval: ok")) == (False, False, 2)
+    assert 0 < few == many
+
+
 @pytest.mark.parametrize("options", [{}, {"limit": "shop"}], ids=["plain", "key"])
 def test_a_wait_without_a_deadline_is_due_at_no_time(days: Shown, options):
     job_id = days.queue.push(ask.bind(), **options)
@@ -158,7 +199,7 @@ def test_a_wait_without_a_deadline_is_due_at_no_time(days: Shown, options):
     assert (due_ms_of(record), timeline(record)[-1].what) == (None, "sleep")
     assert days.queue.job(job_id).due_at is None
     assert "when it is woken" in days.page("job", id=job_id)
-    assert "sleeps, or awaits" in days.page("jobs", q=f"state:{record.state.name.lower()}")
+    assert ">the event approved</td>" in days.page("jobs", q=f"state:{record.state.name.lower()}")
     days.rig.store.cancel(job_id)
     assert (days.why(job_id).code, due_ms_of(days.rig.record(job_id))) == ("cancelled", None)
     assert buttons(days.page("job", id=job_id)) == []

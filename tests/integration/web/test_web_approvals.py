@@ -97,6 +97,39 @@ def test_answer_needs_role_origin_and_confirmation_and_is_recorded(lab):
     assert "far too much" not in reader.page("job", id="large")
 
 
+@callboard.job(name="paged.ask_twice")
+def ask_twice():
+    job = callboard.current_job()
+    job.receive("first", question="Ship it?")
+    job.receive("second", question="Ship it abroad?")
+
+
+@pytest.mark.parametrize("page", ["approvals", "jobs"])
+def test_selected_approvals_are_answered_together_but_never_a_later_question(lab, monkeypatch, page):
+    monkeypatch.setattr("callboard.web.bulk.SOON_S", 60)
+    for job_id in "abc":
+        lab.queue.push(ask_twice.bind(), id=job_id)
+    lab.work()
+    site, query = site_of(lab, name="ada"), {"q": "state:delayed"} if page == "jobs" else {}
+    shown = dict(re.findall(r'name="(approval-\w+)" value="([abc])"', site.page(page, **query)))
+    ticked = {name: job_id for name, job_id in shown.items() if job_id != "c"}
+    fields = {**shown, **query, "id": "a b"} if query else ticked
+    lab.queue.send("b", "first", "yes")
+    lab.work()
+
+    assert site.give("approve", **(shown | query if query else {}), sure="yes").status_code == 400
+    assert site_of(lab, "read").give("approve", **fields, sure="yes").status_code == 403
+    confirmation = site.give("approve", **fields).text
+    assert "Approve 2 requests?" in confirmation
+    answer = site.give(**dict(re.findall(r'type="hidden" name="([\w-]+)" value="(.*?)"', confirmation)))
+    assert answer.headers["location"].startswith(f"/{page}")
+    assert "Approve: 1 of 2 done; 1 skipped: no longer open." in site.page(page, **query)
+    lab.work()
+    still_open = {one.job_id: one.name for one in lab.queue.approvals()}
+    assert still_open == {"a": "second", "b": "second", "c": "first", "large": "ok"}
+    assert "true, from ada" in site.page("job", id="a")
+
+
 def fits_both_widths(browser, name):
     for width in (390, 1440):
         browser.size(width, 900)

@@ -77,6 +77,6 @@ def test_a_running_attempt_counts_and_a_ready_job_waits_for_a_slot(place, window
         assert "attempts  1 of 3" in place.ok("job", job_id)
         window.open(f"{url.rstrip('/')}/jobs?q=state:running")
         window.until("tbody", "1 of 3")
-        window.until(".states", "waiting for a slot 1")
+        window.until(".states", "ready 1")
         fits(window, "states")
     (place.folder / "go").touch()

@@ -304,8 +304,9 @@ def test_search_shows_what_it_scanned_and_continues(board, monkeypatch):
     assert "120 jobs match." in first
     assert ids_on(first) == [f"j{number:03}" for number in range(50)], "the next one first"
     older = re.search(r'class="more"><a href="([^"]*)"', first)[1].replace("&amp;", "&")
-    assert ids_on(board.http.get(older).text) == [], "orders are about what matches, not about a later page"
-    assert "u50@x" in board.http.get(older).text
+    second = board.http.get(older).text
+    assert "Cancel all" not in second, "orders are about what matches, not about a later page"
+    assert ids_on(second) == [f"j{number:03}" for number in range(50, 100)]
     some = board.page("jobs", q="state:delayed to:u11*@x")
     assert "11 jobs match." in some
     assert "All 120 delayed jobs were searched." in some

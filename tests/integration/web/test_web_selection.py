@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import html
 import json
+import re
 
 import pytest
-from webkit import Board
+from browser import PHONE, browsers
+from webkit import Board, served
 
 import callboard
 from callboard import testing
@@ -107,7 +109,7 @@ def test_retry_is_offered_only_for_the_jobs_that_can_be_retried(queue, monkeypat
     board.give("retry", q=search, jobs="5", skipped="3", sure="yes")
     page = text_of(board, "jobs", q=search)
     assert "Retry: 2 of 5 done; 3 skipped: their compensations have begun." in page
-    assert ('value="retry"' in page, "PermanentError (can't be retried)" in page) == (False, True)
+    assert ('value="retry"' in page, "can't be retried</em> PermanentError" in page) == (False, True)
     assert failed_ids(queue, error="out of stock") == "cde"
 
 
@@ -122,6 +124,51 @@ def test_cancel_counts_no_job_that_had_ended(queue):
     board = Board(DEFAULT_STORE)
     board.give("cancel", q="state:delayed", id="a g", sure="yes", typed="2")
     assert "Cancel: 1 of 2 done; 1 skipped: already ended." in board.page("jobs")
+
+
+def test_each_row_names_only_the_commands_that_can_work(queue):
+    queue.push(refund.bind(), id="later", delay=60)
+    queue.push(refund.bind(), id="ready")
+    offered = dict(re.findall(r'value="(\w+)" data-can="(.*?)"', Board(DEFAULT_STORE).page("jobs", q="queue:*")))
+    assert offered == {
+        **dict.fromkeys("ab", "retry forget"),
+        **dict.fromkeys("cde", "forget"),
+        "later": "run-now cancel",
+        "ready": "cancel",
+    }
+    assert 'value="forget"' not in Board(DEFAULT_STORE, "operate").page("jobs", q="queue:*")
+    assert "checkbox" not in Board(DEFAULT_STORE, "read").page("jobs", q="queue:*")
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(300)  # a browser on a busy machine
+def test_a_person_sees_the_first_error_on_a_phone_and_acts_on_ticked_jobs(queue, tmp_path):
+    for job_id in "ghi":
+        queue.later(3600, refund.bind(), id=job_id)
+    with served(Board(DEFAULT_STORE, name="ada").site.application(())) as url, browsers(tmp_path) as make:
+        window = make()
+        window.devtools(
+            "Emulation.setDeviceMetricsOverride", width=PHONE[0], height=660, deviceScaleFactor=1, mobile=False
+        )
+        window.open(f"{url}jobs?q=state:failed")
+        window.until("tbody tr:first-child", "Error: ")
+        assert window.run("return document.querySelector('tbody tr').getBoundingClientRect().bottom < innerHeight")
+
+        window.open(f"{url}jobs?q=queue:*")
+        for job_id in "cgh":
+            window.click(f"[name=id][value={job_id}]")
+        assert " ".join(window.one("#selection").text.split()) == "3 selected Run now (2) Cancel (2) Forget (1)"
+        window.click("#selection button", "Run now")
+        window.click(".question button", "Run 2 jobs now")
+        window.until(".task", "2 of 2 done.")
+        assert sorted(job.id for job in queue.jobs(state="ready")) == ["g", "h"]
+
+        window.click("[data-all]")
+        window.click("#selection button", "Retry (2)")
+        window.click(".question button", "Retry 2")
+        window.until(".task", "Retry: 2 of 2 done.")
+        assert failed_ids(queue) == "cde"
+        assert window.complaints() == []
 
 
 def test_reschedule_previews_and_moves_many_jobs(queue, capsys):

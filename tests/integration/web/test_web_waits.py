@@ -72,7 +72,7 @@ def test_job_that_a_node_holds_unstarted_waits(board, node, url, look_later, cap
     assert re.search(r"emails is 1 job behind; no slot is idle\. .* emails 1 5 min 2 of 2", read(board.page()))
     assert "1 waits for a worker process, on a node" in read(board.page("queue", name="emails"))
     assert "1 on n1 waits on the node 5 min" in read(board.page("job", id="j000002"))
-    assert "waits on n1" in board.page("jobs", q="queue:emails")
+    assert "its start on n1" in board.page("jobs", q="queue:emails")
 
     queue, strict = callboard.connect(url), callboard.Thresholds(wait_s=200)
     assert (queue.health().status, queue.health(strict).status) == ("healthy", "warning")

@@ -153,9 +153,10 @@ def test_waiting_jobs_are_apart_from_delayed_ones(board, jobs):
     queue.push(jobs.fetch.bind(1), delay=60)
     queue.push(jobs.by_turns.bind("x"))
     page = board.page("jobs", q="state:waiting")
-    assert re.findall(r"</i>(waiting|delayed)[^<]* <b>(\d+)</b>", page) == [("waiting", "4"), ("delayed", "1")]
+    assert re.findall(r"</i>(waiting|delayed)[^<]* <b>(\d+)</b>", page) == [("delayed", "1"), ("waiting", "4")]
     assert "4 jobs match." in page
-    assert [page.count(f"<td>{why}</td>") for why in ("its steps", "other steps", "a limit, or its turn")] == [1, 2, 1]
+    assert "~workflow" not in page
+    assert [page.count(f">{why}</td>") for why in ("its steps", "other steps", "the limit of one")] == [1, 2, 1]
     assert "1 job matches." in board.page("jobs", q="state:delayed")
     assert "<small>3 wait for other steps; 1 waits for one</small>" in board.page("queue", name="default")
     (status,) = board.client.status().queues
