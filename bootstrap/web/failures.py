@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final
 
+from callboard.core.monitoring.search import typed
 from callboard.core.text.printable import count
 from callboard.web import charts
 from callboard.web.commands import Ask, buttons
@@ -11,29 +12,15 @@ from callboard.web.commands import Ask, buttons
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from markupsafe import Markup
-
     from callboard.web.failed import Group
     from callboard.web.page_context import PageContext
 
 ROWS_MAX: Final = 100
-
-
-class CauseRow(NamedTuple):
-    """A cause on the page."""
-
-    kind: str
-    text: str
-    name: str
-    place: str
-    when: str
-    jobs: str
-    past: Markup
-    summary: str
-    tone: str
-    actions: tuple[Ask, ...]
-    href: str
-    undo_href: str
+_TRIALS: Final = {
+    "works": "One was tried: it works.",
+    "failed": "One was tried: it failed again.",
+    "waits": "One is being tried.",
+}
 
 
 def page(context: PageContext) -> dict[str, Any]:
@@ -73,27 +60,17 @@ def _when(context: PageContext, group: Group) -> str:
     return f"at {end}" if start == end else f"between {start} and {end}"
 
 
-def _row(context: PageContext, group: Group) -> CauseRow:
-    text, tone = {
-        "works": ("One was tried: it works.", "good"),
-        "failed": ("One was tried: it failed again.", ""),
-        "waits": ("One is being tried.", ""),
-    }.get(group.tried, ("", ""))
-    place = group.cause.place if group.cause.in_code else ""
-    return CauseRow(
-        group.cause.kind,
-        context.message(group),
-        group.cause.name,
-        place,
-        _when(context, group),
-        group.number,
-        charts.marks(group.known.minutes, f"{group.number} failed"),
-        text,
-        tone,
-        tuple(buttons_of(context, group)),
-        context.to.job(group.known.newest.id),
-        context.to.flow(group.remedy.undo) if group.remedy.undo else "",
-    )
+def _row(context: PageContext, group: Group) -> dict[str, Any]:
+    search = f"state:failed {typed('name', group.cause.name)} {typed('error', group.cause.kind)}"
+    return {
+        "group": group,
+        "place": group.cause.place if group.cause.in_code else "",
+        "when": _when(context, group),
+        "past": charts.marks(group.known.minutes, f"{group.number} failed"),
+        "trial": _TRIALS.get(group.tried, ""),
+        "actions": buttons_of(context, group),
+        "list": context.to.page("jobs", q=search),
+    }
 
 
 def buttons_of(context: PageContext, group: Group) -> list[Ask]:

@@ -119,6 +119,17 @@ def test_the_failures_page_offers_no_retry_of_a_forked_job(queue):
     assert "Retry one first" not in text_of(Board(DEFAULT_STORE), "failures")
 
 
+@pytest.mark.usefixtures("queue")
+def test_each_cause_of_failures_links_to_its_jobs():
+    board = Board(DEFAULT_STORE)
+    links = dict(re.findall(r'href="([^"]*)" aria-label="Jobs: [^,]*, (\w+)', text_of(board, "failures")))
+    listed = {
+        kind: "".join(sorted(re.findall(r'name="id" value="(\w)"', board.http.get(href).text)))
+        for href, kind in links.items()
+    }
+    assert listed == {"KeyError": "ab", "PermanentError": "cde"}
+
+
 def test_cancel_counts_no_job_that_had_ended(queue):
     queue.push(refund.bind(), id="g", delay=60)
     board = Board(DEFAULT_STORE)
