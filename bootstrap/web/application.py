@@ -394,6 +394,7 @@ class Site:
             "to": context.to,
             "at": context.times.at,
             "tab": "-",
+            "has_subtabs": False,
             "marks_of_minutes": partial(marks_of_minutes, context),
             "version": self._files.version,
             "every": FRESH_S,
