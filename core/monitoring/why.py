@@ -197,7 +197,7 @@ def _delayed(job: JobRecord, context: WaitContext) -> Reason:
             return Reason("retry", f"attempt {job.attempts} failed{_because(job)}; the next one is in {span(left_ms)}")
         return Reason(
             "delayed",
-            f"{_why_delayed(job)}, and is due in {span(left_ms)}{_unless_full(job, context.counts)}",
+            f"it was pushed {_how_delayed(job)}, and is due in {span(left_ms)}{_unless_full(job, context.counts)}",
         )
     if left_ms > -SOON_MS:
         return Reason("due", "it is due just now; the leader moves it to the ready ones within a second")
@@ -208,10 +208,10 @@ def _delayed(job: JobRecord, context: WaitContext) -> Reason:
     )
 
 
-def _why_delayed(job: JobRecord) -> str:
+def _how_delayed(job: JobRecord) -> str:
     if job.list_name != debounce.WAIT_LIST:
-        return "it is scheduled"  # by its push or by `reschedule`: the store does not record which
-    return f"it was pushed to be debounced (a further push of this job with the key {job.unique} takes its place)"
+        return "with a delay"
+    return f"to be debounced (a further push of this job with the key {job.unique} takes its place)"
 
 
 def _unless_full(job: JobRecord, counts: QueueCounts) -> str:
