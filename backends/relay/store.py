@@ -131,8 +131,10 @@ class RelayStore(Composed):
         self._direct = DirectStore(open_direct)
         self._notifier = RelayNotifier(self._connect)
         self.listen, self.notify = self._notifier.listen, self._notifier.notify
-        self._sockets = Pool("of this job's node", self._connect, _WAIT_S, SOCKETS_MAX)
-        self._commit_sockets = Pool("of this job's node", self._connect_for_commits, _WAIT_S, SOCKETS_MAX)
+        self._sockets = Pool("of this job's node", self._connect, _WAIT_S, SOCKETS_MAX, is_local=True)
+        self._commit_sockets = Pool(
+            "of this job's node", self._connect_for_commits, _WAIT_S, SOCKETS_MAX, is_local=True
+        )
         loan: Loan[Connection] = Loan()
         self._sockets.borrow(loan)
         self._sockets.give_back(loan, sound=True)

@@ -50,7 +50,7 @@ def test_refused_callers_wait_for_the_connection_in_use(server):
         borrow(loan)
         fill()
         pushes = [threads.submit(store.push, [job(name)]) for name in "abc"]
-        eventually(lambda: pool._waiters, WAIT_S, "a caller waits")
+        eventually(lambda: pool._scarce_until_s > 0, WAIT_S, "a connect is refused")
         give_back(loan, sound=True)
         assert [one.result().new for one in pushes] == [1, 1, 1]
 

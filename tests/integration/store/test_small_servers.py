@@ -72,7 +72,7 @@ def test_callers_share_the_open_connection_after_a_changed_password(kind):
             server.password = canaries.made()
             server.set_password()
             pushes = [threads.submit(store.push, [job(name)]) for name in "abc"]
-            eventually(lambda: store.pool._waiters, WAIT_S, "a caller waits")
+            eventually(lambda: store.pool._scarce_until_s > 0, WAIT_S, "a connect is refused")
         assert [one.result().new for one in pushes] == [1, 1, 1]
 
 

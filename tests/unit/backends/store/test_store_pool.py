@@ -132,6 +132,8 @@ def test_one_that_can_t_be_opened_leaves_its_room():
 
 def test_idle_connections_are_closed_except_one(pool, made, monkeypatch):
     now_s = [pool._checked_s]
+    pool.patience_s = 0.0
+    monkeypatch.setattr(pools, "GROW_AFTER_S", 0.0)
     monkeypatch.setattr(pool, "_start_timer", lambda: None)
     monkeypatch.setattr(pools, "time", SimpleNamespace(monotonic=lambda: now_s[0]))
 
