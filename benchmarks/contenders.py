@@ -80,7 +80,8 @@ class Contender:
     @property
     def repeated(self) -> frozenset[str]:
         """The measures that every repetition takes."""
-        return self.measures - ONCE - {steady.SNAPSHOT.name} - (set() if self.environment == "callboard" else {"bytes"})
+        once = ONCE | {steady.BURST.name, steady.SNAPSHOT.name}
+        return self.measures - once - (set() if self.environment == "callboard" else {"bytes"})
 
 
 def _peer(name: str, title: str, package: str, place: str, pool: str = "", kind: str = "") -> Contender:
@@ -324,15 +325,15 @@ def _steady(name: str, title: str, package: str, pool: str = "", **fields: objec
     return replace(contender, **fields)
 
 
-_WITH_TENANTS = frozenset({steady.LIGHT.name, steady.TENANTS.name})
+_WITH_BURST = frozenset({steady.LIGHT.name, steady.BURST.name})
 _CELERY_APP = {
     "module": "celery_steady",
     "place": "redis",
     "measures": frozenset({steady.LIGHT.name, steady.BUSY.name}),
 }
 _COROUTINES = (
-    _steady("asyncio", "callboard, asyncio", "callboard", "asyncio", measures=_WITH_TENANTS),
-    _steady("oban", "oban-py", "oban"),
+    _steady("asyncio", "callboard, asyncio", "callboard", "asyncio", measures=_WITH_BURST | {steady.TENANTS.name}),
+    _steady("oban", "oban-py", "oban", measures=_WITH_BURST),
     _steady("pgqueuer", "PgQueuer", "pgqueuer"),
     _steady("awa", "awa", "awa"),
 )

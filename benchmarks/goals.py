@@ -168,6 +168,7 @@ GOALS = (
             ("the server's CPU", 0.8, _DAY, "steady-oban", "light server cpu"),
             ("wait p50", 0.7, _DAY, "steady-oban", "light p50"),
             ("wait p99", 1, _DAY, "steady-oban", "light p99"),
+            ("wait p99 after a quiet minute", 1, _DAY, "steady-oban", "burst p99"),
             ("wait p50, 2 ms away", 0.7, "steady-far-asyncio", "steady-far-oban", "light p50"),
             ("wait p50 of Celery tasks on a node, 100/s", 1, _NODE, _CELERY, "light p50"),
             ("wait p50 of Celery tasks on a node, 400/s", 1, _NODE, _CELERY, "busy p50"),

@@ -21,6 +21,7 @@ class Load:
         duration_s: its length at a `--drain-s` of 1.
         tenants: the number of tenants that take turns, if its jobs have any.
         job_s: how long each job sleeps.
+        quiet_s: the time without jobs before it, at a `--drain-s` of 1.
     """
 
     name: str
@@ -28,6 +29,7 @@ class Load:
     duration_s: float = 5.0
     tenants: int = 0
     job_s: float = 0.02
+    quiet_s: float = 0.0
 
     def arrivals_s(self) -> list[float]:
         """Return the times of the pushes, which are the same for every contender."""
@@ -37,9 +39,10 @@ class Load:
 
 
 LIGHT = Load("light", 100)
+BURST = Load("burst", 100, quiet_s=60.0)
 TENANTS = Load("tenants", 100, tenants=50)
 BUSY = Load("busy", 400, duration_s=4.0)
-LOADS = (LIGHT, TENANTS, BUSY)
+LOADS = (LIGHT, BURST, TENANTS, BUSY)
 BEFORE_SNAPSHOT = Load("before snapshot", 50, duration_s=20.0)
 SNAPSHOT = Load("snapshot", 50, duration_s=30.0)
 """The measured end of the time for which a snapshot stays open."""

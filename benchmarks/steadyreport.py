@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import measure
 from contenders import BY_NAME
-from steady import BEFORE_SNAPSHOT, BUSY, COLUMNS, LIGHT, SNAPSHOT, TENANTS, Load
+from steady import BEFORE_SNAPSHOT, BURST, BUSY, COLUMNS, LIGHT, SNAPSHOT, TENANTS, Load
 
 if TYPE_CHECKING:
     from results import Cells, Results
@@ -34,6 +34,7 @@ CELERY = Table("a Celery app on Redis, 100 tasks/s", LIGHT, *_CELERY)
 BUSY_CELERY = Table("a Celery app on Redis, 400 tasks/s", BUSY, *_CELERY)
 TABLES = (
     POSTGRESQL,
+    Table("PostgreSQL, 100 jobs/s after a quiet minute", BURST, ("steady-asyncio",), ("steady-oban",)),
     FAR,
     Table("PostgreSQL, 100 jobs/s of 50 tenants", TENANTS, ("steady-asyncio",)),
     Table("Redis, 100 jobs/s", LIGHT, ("steady-redis",)),

@@ -43,6 +43,7 @@ class SteadyTrial(Trial):
             for load in steady.LOADS:
                 if load.name in self._contender.measures:
                     self._warm_up(load)
+                    self._pause.wait(load.quiet_s * self._size.drain_s)
                     self._record(load)
             if steady.SNAPSHOT.name in self._contender.measures:
                 self._beside_snapshot()
