@@ -10,9 +10,10 @@ from callboard.core.monitoring.runs import SHORTEST_S
 from callboard.core.monitoring.search import typed
 from callboard.core.monitoring.throughput import scale_top, series_of
 from callboard.core.records import JobState
-from callboard.core.storage.wrappers import is_wrapper
+from callboard.core.storage.ids import CHILD, COMPENSATIONS
 from callboard.core.text.printable import first_names, span
 from callboard.reads.workflows import is_flow
+from callboard.web.axis import marks_of_minutes
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -21,6 +22,7 @@ if TYPE_CHECKING:
     from callboard.core.monitoring.throughput import Series
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord
+    from callboard.web.job_texts import Line
     from callboard.web.page_context import PageContext
 
 CHOICES_MAX: Final = 50
@@ -75,11 +77,16 @@ def ended_jobs(store: JobStore, limit: int = LATEST_MAX) -> list[JobRecord]:
 
 def _latest(store: JobStore, state: JobState, limit: int) -> list[JobRecord]:
     page = store.in_order(state, None, limit)
-    jobs = [job for job in page.jobs if not is_wrapper(job.id, job.name)]
+    jobs = [job for job in page.jobs if not _is_internal(job)]
     if len(jobs) < limit and page.next is not None:  # the leader ends wrappers in bunches
         further = store.in_order(state, None, _FURTHER_MAX, page.next)
-        jobs += [job for job in further.jobs if not is_wrapper(job.id, job.name)]
+        jobs += [job for job in further.jobs if not _is_internal(job)]
     return jobs[:limit]
+
+
+def _is_internal(job: JobRecord) -> bool:
+    """Return True for the own job of a workflow that nobody pushed: a child's, or that of compensations."""
+    return is_flow(job) and job.id.startswith((CHILD, COMPENSATIONS))
 
 
 def activity(context: PageContext) -> dict[str, Any]:
@@ -87,20 +94,15 @@ def activity(context: PageContext) -> dict[str, Any]:
     queues, latest = context.now.status.queues, context.read(ended_jobs)[:LATEST_MAX]
     chosen = {key: value for key in ("queue", "name") if (value := context.query.get(key, "")[:_NAME_MAX])}
     series = context.reads.get(
-        ("series", *chosen.items()), lambda: series_of(context.now.runs, context.now.now_ms // MINUTE_MS, **chosen)
+        ("series", *chosen.items()),
+        lambda: series_of(context.now.runs, context.now.now_ms // MINUTE_MS, context.now.minutes, **chosen),
     )
     return {
         "is_new": not any(
             one.completed or one.failed or one.cancelled or one.ready or one.running or one.delayed or one.assigned
             for one in queues
         ),
-        "latest": [
-            (
-                context.line(job, _remark(context, job)),
-                context.to.flow(job.id) if is_flow(job) else context.to.job(job.id),
-            )
-            for job in latest
-        ],
+        "latest": [_latest_row(context, job) for job in latest],
         "activity": series and _charts(context, series, chosen),
     }
 
@@ -114,6 +116,7 @@ def _charts(context: PageContext, series: Series, chosen: Mapping[str, str]) -> 
         "completed": total.completed,
         "failed": total.failed,
         "search": search,
+        "marks": marks_of_minutes(context, context.now.now_ms + MINUTE_MS, len(bars)),
         "jobs": _jobs_chart(context, series),
         "waits": _times_chart(context, series, [bar.wait_s for bar in bars], longest),
         "durations": _times_chart(context, series, [bar.duration_s for bar in bars], [""] * len(bars)),
@@ -166,9 +169,10 @@ def _span(time_s: float | None) -> str:
     return f"≤ {span(SHORTEST_S * 1000)}" if time_s <= SHORTEST_S else span(time_s * 1000)
 
 
-def _remark(context: PageContext, job: JobRecord) -> str:
+def _latest_row(context: PageContext, job: JobRecord) -> tuple[Line, str]:
     outcome = f"failed: {read_error(job.error).kind}" if job.state is JobState.FAILED else "completed"
-    return f"{outcome}, {context.when(job.finished_ms or 0)}"
+    href = context.to.flow(job.id) if is_flow(job) else context.to.job(job.id)
+    return context.line(job, f"{outcome}, {context.when(job.finished_ms or 0)}"), href
 
 
 def _time(context: PageContext, series: Series, bar: int) -> str:

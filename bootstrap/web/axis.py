@@ -12,22 +12,23 @@ from markupsafe import Markup
 from callboard.core.errors import InvalidArgument
 from callboard.core.monitoring.changes import DEPLOY, LEADER, read_changes, words_of
 from callboard.core.monitoring.minutes import MINUTE_MS
-from callboard.core.text.printable import quoted
+from callboard.core.text.printable import printable, quoted, truncated
 from callboard.web.charts import number
 
 if TYPE_CHECKING:
     from callboard.core.monitoring.changes import Changed, Changes
     from callboard.web.page_context import PageContext
 
-GAP: Final = 7.5
-"""The minimum distance between markers in percent: their width on the narrowest axis. Closer changes share one."""
+LABEL_MAX: Final = 20
+_CHARACTER_PERCENT: Final = 2.5
+"""The width of a label's character on the narrowest axis."""
 COMMANDS_SHOWN: Final = 5
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _FORMAT: Final = "%Y-%m-%dT%H:%MZ"
 _MS: Final = re.compile(r"[0-9]{1,15}")
 _MARK: Final = Markup(
-    '<a href="{}" class="mark {}"><title>{}</title><circle cx="{}%" cy="50%" r="9"/>'
-    '<text x="{}%" y="50%" dy="4">{}</text></a>'
+    '<a href="{0}" class="mark {1}"><title>{2}</title><text x="{3}%" y="13" text-anchor="{4}">{5}</text>'
+    '<line x1="{3}%" x2="{3}%" y1="17" y2="100%"/></a>'
 )
 _MARKS: Final = Markup('<svg class="marks" data-first="{}" data-last="{}" data-to="{}"{}>{}</svg>')
 
@@ -54,18 +55,31 @@ def minute_in(text: str) -> int:
     raise InvalidArgument(f"{quoted(text)} is not a valid time: include the zone, as in 2026-03-01T14:05Z")
 
 
-def sign_of(one: Changed) -> tuple[str, str]:
-    """Return a change's letter and CSS class."""
-    if one.what == LEADER:
-        return "L", "leader"
-    text, kind = one.by, "order"
+def kind_of(one: Changed) -> str:
+    """Return the kind of a change, which is also its CSS class."""
+    return {DEPLOY: "deploy", LEADER: "leader"}.get(one.what, "command")
+
+
+def _label(one: Changed) -> str:
     if one.what == DEPLOY:
-        text, kind = re.sub(r"^[vV](?=\d)", "", str(one.fields.get("version"))), "deploy"
-    return next(filter(str.isalnum, text), "?"), kind
+        return truncated(printable(f"deploy {one.fields.get('version')}"), LABEL_MAX)
+    _, did, about, _ = words_of(one).parts
+    return "new leader" if one.what == LEADER else truncated(f"{did.partition(' ')[0]} {about}".strip(), LABEL_MAX)
+
+
+def _place(taken: list[tuple[float, float]], at: float, width: float) -> str:
+    """Add a label's interval to those taken, and return its text anchor. Return "" if it has no room."""
+    for anchor, start in (("middle", at - width / 2), ("end", at - width), ("start", at)):
+        if 0 <= start <= 100 - width and all(start + width <= left or right <= start for left, right in taken):
+            taken.append((start, start + width))
+            return anchor
+    return ""
 
 
 def marks(context: PageContext, first_ms: int, last_ms: int, cause: Changed | None = None) -> Markup:
-    """Draw the changes on an axis as links. The script also links the table's `.past` cells to their minutes.
+    """Draw changes as labelled links, the most significant first, as far as there is room.
+
+    The script also links the `.past` charts beside them to their minutes.
 
     Args:
         context: The page's context.
@@ -75,23 +89,16 @@ def marks(context: PageContext, first_ms: int, last_ms: int, cause: Changed | No
     """
     width_ms = max(1, last_ms - first_ms)
     shown = [one for one in changes_since(context, first_ms).changes if first_ms <= one.at_ms < last_ms + MINUTE_MS]
-    positions: dict[float, list[Changed]] = {}
-    for one in sorted(shown, key=lambda one: (one != cause, one.what != DEPLOY, one.what == LEADER, -one.at_ms)):
-        at = min(100.0, (one.at_ms - first_ms) / width_ms * 100)
-        distance, nearest = min(((abs(position - at), position) for position in positions), default=(GAP, at))
-        positions.setdefault(nearest if distance < GAP else at, []).append(one)  # the most significant comes first
+    taken: list[tuple[float, float]] = []
     drawn: list[Markup] = []
-    for at, some in sorted(positions.items()):
-        one = some[0]
-        letter, kind = sign_of(one)
-        more = f", and {len(some) - 1:,} more" if len(some) > 1 else ""
-        text = f"{context.when(one.at_ms)}: {words_of(one).text}{more}"
-        x = number(at)
-        drawn.append(
-            _MARK.format(
-                link_to(context, one.at_ms // MINUTE_MS), "cause" if one == cause else kind, text, x, x, letter
-            )
-        )
+    for one in sorted(shown, key=lambda one: (one != cause, one.what != DEPLOY, one.what == LEADER, -one.at_ms)):
+        at, label = min(99.5, (one.at_ms - first_ms) / width_ms * 100), _label(one)
+        for words in (label,) if one.what == LEADER else (label, label.partition(" ")[0]):
+            if anchor := _place(taken, at, (len(words) + 1) * _CHARACTER_PERCENT):
+                href, kind = link_to(context, one.at_ms // MINUTE_MS), "cause" if one == cause else kind_of(one)
+                title = f"{context.when(one.at_ms)}: {words_of(one).text}"
+                drawn.append(_MARK.format(href, kind, title, number(at), anchor, words))
+                break
     hidden = Markup() if drawn else Markup(' aria-hidden="true"')
     return _MARKS.format(first_ms, last_ms, context.to.page("changes"), hidden, Markup().join(drawn))
 

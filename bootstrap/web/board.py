@@ -1,182 +1,68 @@
-"""The overview page: history, current state and forecast, with one row per queue."""
+"""The overview: a headline, key figures, what needs attention, the charts and the queues."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from markupsafe import Markup
-
-from callboard.core.monitoring.attention import most_telling
 from callboard.core.monitoring.waiting import earliest
 from callboard.core.text.printable import count
-from callboard.status import blocked_queues, stuck_of
-from callboard.web import charts
-from callboard.web.access import Role
 from callboard.web.activity import activity
-from callboard.web.failures import buttons_of
-from callboard.web.upcoming import (
-    SOON_MINUTES,
-    details,
-    due_minutes,
-    empties,
-    empty_at,
-    outlook,
-    rate_text,
-    ticks,
-    under,
-    waiting_text,
-)
+from callboard.web.attention import problems
+from callboard.web.queues import queue_table
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from callboard.core.monitoring.attention import Stuck
-    from callboard.status import QueueView
-    from callboard.web.commands import Ask
     from callboard.web.page_context import PageContext
-    from callboard.web.snapshot import Snapshot
 
 ROWS_MAX: Final = 200
 """The maximum queues shown. The busiest are chosen."""
-WANTS_MAX: Final = 20
-_NOTHING: Final = Markup()
 
 
-class QueueRow(NamedTuple):
-    """A row of the overview."""
+class Figure(NamedTuple):
+    """A key figure. `tone` is its CSS class."""
 
-    name: str
-    waiting: str = ""
-    oldest: str = ""
-    running: str = ""
-    rate: str = ""
-    past: Markup = _NOTHING
-    next: str = ""
-    track: Markup = _NOTHING
-    kind: str = ""
-    href: str = ""
-    idle: bool = False
-
-
-class Want(NamedTuple):
-    """An item that needs attention. Buttons in `commands` replace the link `label`."""
-
-    what: str
-    text: str
     label: str
+    value: str
+    remark: str
     href: str
     tone: str = ""
-    past: Markup = _NOTHING
-    commands: tuple[Ask, ...] = ()
 
 
 def page(context: PageContext) -> dict[str, Any]:
     """Return the template's variables."""
-    snapshot = context.now
-    reasons = blocked_queues(snapshot.status)
-    queues = _shown(snapshot.status.queues)
-    rows = [_totals_row(snapshot), *(_row(context, queue, reasons.get(queue.queue)) for queue in queues)]
-    # A sleeper with keys or a tenant is listed as waiting, any other as delayed.
-    keyed = sum(one.in_line - one.waits.unadmitted for one in snapshot.status.queues)
+    status, found = context.now.status, problems(context)
+    first = next((one for one in found if one.tone), None)
+    busiest = sorted(status.queues, key=lambda one: -(one.ready + one.running + one.delayed))[:ROWS_MAX]
+    is_calm = status.health == "healthy" and not status.jobs.failed_jobs
     return {
-        "under": under(snapshot.status) + details(snapshot, lambda minutes: empty_at(context, minutes)),
-        "asleep": f"state:{'waiting' if 2 * keyed > snapshot.status.sleeping.number else 'delayed'}",
-        "rows": rows,
-        "wants": [*_urgent(context), *_stuck_items(context)],
-        "more": len(snapshot.status.queues) - len(queues),
+        "headline": (first and first.headline)
+        or status.summary.partition(", ")[0].removesuffix("."),  # its worst clause
+        "tone": first.tone if first else "healthy" * bool(status.leader) if is_calm else "warning",
+        "figures": _figures(context),
+        "problems": found,
+        "more": len(status.queues) - len(busiest),
+        **queue_table(context, sorted(busiest, key=lambda one: one.queue), with_totals=True),
         **activity(context),
     }
 
 
-def _shown(queues: Sequence[QueueView]) -> list[QueueView]:
-    busiest = sorted(queues, key=lambda one: -(one.ready + one.running + one.delayed))[:ROWS_MAX]
-    return sorted(busiest, key=lambda one: one.queue)
-
-
-def _urgent(context: PageContext) -> list[Want]:
-    """Return the urgent failure causes."""
-    groups, href = context.now.failed.urgent, context.to.page("failures")
-    found = [
-        Want(
-            f"{group.number} {group.cause.name} failed",
-            f"{group.cause.kind}: {context.message(group)}",
-            "View",
-            href,
-            "fail",
-            charts.marks(group.known.minutes, f"Failures of {group.cause.name} by the minute"),
-            tuple(buttons_of(context, group)),
-        )
-        for group in groups[:WANTS_MAX]
+def _figures(context: PageContext) -> list[Figure]:
+    now, to = context.now, context.to
+    status, queues = now.status, now.status.queues
+    failed, lately = status.jobs.failed_jobs, sum(sum(one.known.minutes) for one in now.failed.groups)
+    longest = now.age(earliest(one.waits.since_ms for one in queues))
+    backlog = f"{sum(one.waits.jobs for one in queues):,}{'+' * any(one.waits.at_least for one in queues)}"
+    running = min(status.slots, sum(one.running for one in queues))
+    # A sleeper with keys or a tenant is listed as waiting, any other as delayed.
+    keyed = sum(one.in_line - one.waits.unadmitted for one in queues)
+    asleep = to.page("jobs", q=f"state:{'waiting' if 2 * keyed > status.sleeping.number else 'delayed'}")
+    leader = f"leader: {status.leader}" if status.leader else "no leader"
+    return [
+        Figure("Failed", f"{failed:,}", f"{lately:,} in the last hour", to.page("failures"), "critical" * bool(failed)),
+        Figure("Backlog", backlog, f"longest {longest}" if longest else "no job waits", to.page("queue")),
+        Figure("Running", f"{running:,}", f"of {count(status.slots, 'slot')}", to.page("jobs", q="state:running")),
+        Figure("Asleep", str(status.sleeping), "in a sleep or wait", asleep),
+        Figure(
+            "Approvals", str(status.approvals), "open", to.page("approvals"), "warning" * bool(status.approvals.number)
+        ),
+        Figure("Nodes", f"{len(status.nodes):,}", leader, to.page("nodes")),
     ]
-    more = len(groups) - len(found)
-    if more:
-        found.append(Want(f"{more:,} more", "reason" if more == 1 else "reasons", "See all", href, "fail"))
-    return found
-
-
-def _stuck_items(context: PageContext) -> list[Want]:
-    waits = stuck_of(context.now.status)
-    found = [_stuck_item(context, one) for one in most_telling(waits, WANTS_MAX)]
-    more = len(waits) - len(found)
-    rest = Want(f"{more:,} more", "of these", "See all", context.to.page("queue", stuck="yes"))
-    return [*found, rest] if more else found
-
-
-def _stuck_item(context: PageContext, one: Stuck) -> Want:
-    label = {"paused": "Resume", "stopped": "Start it", "limit": "Allow more"}.get(one.kind, "View")
-    href = (
-        context.to.flow(one.about)
-        if one.kind == "step"
-        else (context.to.page("work", key=one.about) if one.about else context.to.queue(one.queue))
-    )
-    return Want(one.what, one.text, label if context.may(Role.OPERATE) else "View", href)
-
-
-def _totals_row(snapshot: Snapshot) -> QueueRow:
-    """Return the row of totals."""
-    lines, status = list(snapshot.history.queues.values()), snapshot.status
-    completed = [sum(column) for column in zip(*(line.completed for line in lines), strict=True)]
-    failed = [sum(column) for column in zip(*(line.failed for line in lines), strict=True)]
-    running = min(status.slots, sum(queue.running for queue in status.queues))
-    return QueueRow(
-        "All queues",
-        waiting_text(*status.queues),
-        snapshot.age(earliest(queue.waits.since_ms for queue in status.queues)),
-        running=f"{running:,} of {status.slots:,}",
-        rate=rate_text(snapshot, completed),
-        idle=not running,
-        kind="all",
-        past=charts.bars(completed, failed, "Jobs that completed, by the minute; below them those that failed"),
-    )
-
-
-def _row(context: PageContext, queue: QueueView, reason: Stuck | None) -> QueueRow:
-    snapshot = context.now
-    line = snapshot.history.queue(queue.queue)
-    minutes = None if reason else empties(snapshot, queue)
-    due, fires = due_minutes(snapshot, queue.queue), ticks(snapshot, queue.queue)
-    text = outlook(snapshot, queue, reason, lambda minutes: empty_at(context, minutes))
-    return QueueRow(
-        queue.queue,
-        waiting_text(queue),
-        snapshot.age(queue.waits.since_ms),
-        queue.busy if queue.slots else "",
-        rate_text(snapshot, line.completed),
-        charts.bars(line.completed, line.failed, f"{queue.queue}: completed by the minute, failed below"),
-        text or _next_text(context, queue, due, fires),
-        charts.track(SOON_MINUTES, minutes, [*due, *(at for at, _ in fires)]),
-        "held" if reason or queue.stalled or queue.stopped else "grows" if queue.grows and not queue.closed else "",
-        context.to.queue(queue.queue),
-        idle=not queue.running,
-    )
-
-
-def _next_text(context: PageContext, queue: QueueView, due: Sequence[float], fires: Sequence[tuple[float, str]]) -> str:
-    """Summarise what happens next in a queue."""
-    if queue.waits.keys:
-        return queue.apart[-1]
-    if fires and (not due or fires[0][0] <= due[0]):
-        return f"{fires[0][1]} at {empty_at(context, fires[0][0])}"
-    if due:
-        return f"{count(len(due), 'delayed job')} {'from' if len(due) > 1 else 'at'} {empty_at(context, due[0])}"
-    return "; ".join(queue.apart) or (queue.hours.brief if queue.hours else "")

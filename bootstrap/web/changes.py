@@ -21,9 +21,9 @@ from callboard.core.monitoring.rollups import HOUR, SCALES, finest_at, joined
 from callboard.core.monitoring.runs import all_runs
 from callboard.core.text.printable import count, span
 from callboard.web import charts
-from callboard.web.axis import changes_since, link_to, marks, minute_in, sign_of
+from callboard.web.axis import changes_since, kind_of, link_to, marks, minute_in
 from callboard.web.charts import number
-from callboard.web.page_context import period_of, scale_of
+from callboard.web.page_context import period_of, scale_of, since_first_step
 from callboard.web.undo import undo_button
 
 if TYPE_CHECKING:
@@ -41,8 +41,6 @@ if TYPE_CHECKING:
 SUSPECTS_MAX: Final = 6
 LISTED_MAX: Final = 50
 TICKS: Final = 4
-_FLAG_PERCENT: Final = 5
-_TICK_PERCENT: Final = 10
 _MINUTES_SHOWN_MAX: Final = 120
 _BEGAN: Final = {
     Sort.FAILS: "{} began to fail",
@@ -59,7 +57,6 @@ _UNKNOWN: Final = "?"
 class Line(NamedTuple):
     """A listed change. `words` is its `ChangeText.parts`."""
 
-    letter: str
     kind: str
     when: str
     href: str
@@ -105,6 +102,7 @@ def page(context: PageContext) -> dict[str, Any]:
     kept = _retained_scales(now_ms // MINUTE_MS, asked)
     shown = _around(context, scale_of(context) if scale_of(context) in kept else kept[0], asked)
     then = context.reads.get(("then", shown.scale.name, asked), lambda: _moment(context, shown, asked))
+    drawn = since_first_step(shown) if asked is None or asked >= since_first_step(shown).first else shown
     first_ms, last_ms = shown.first * MINUTE_MS, shown.minute_of(shown.scale.steps) * MINUTE_MS
     live = shown.last >= now_ms // MINUTE_MS - 1
     read = changes_since(context, first_ms - BACK_MS)
@@ -123,8 +121,7 @@ def page(context: PageContext) -> dict[str, Any]:
         "sentence": _sentence(then, when, cause, shown.scale, len(rest), now_ms // MINUTE_MS),
         "under": _subheading(then),
         "when": when,
-        "live": live,
-        "scale": shown.scale,
+        "scale": drawn.scale,
         "broke": then.anomaly is not None,
         "ranges": [
             (
@@ -135,11 +132,10 @@ def page(context: PageContext) -> dict[str, Any]:
             for one in kept
         ],
         "link": None if at is None else link_to(context, at, span=shown.scale.name),
-        **_axis(context, shown, at),
+        **_axis(context, drawn, at),
         "lately": span(last_steps(shown.scale) * shown.scale.step_minutes * MINUTE_MS),
-        "end": context.times.day(min(last_ms, now_ms), now_ms),
-        "rows": Focus(shown, then.anomaly).rows(),
-        "marks": marks(context, first_ms, last_ms, cause),
+        "rows": Focus(drawn, then.anomaly).rows(),
+        "marks": marks(context, drawn.first * MINUTE_MS, last_ms, cause),
         "last_ms": last_ms,
         "before": list(map(lines.suspect, before)),
         "back": span(BACK_MS),
@@ -153,15 +149,13 @@ def page(context: PageContext) -> dict[str, Any]:
 
 
 def _axis(context: PageContext, shown: Period, minute: int | None) -> dict[str, Any]:
-    """Return a minute's position in percent and the axis labels, omitting any that its flag would cover."""
-    minutes, form = shown.scale.steps * shown.scale.step_minutes, "%H:%M" if shown.scale is HOUR else "%a %H:%M"
+    """Return a minute's position in percent, and the axis labels."""
+    minutes, form = (
+        shown.scale.steps * shown.scale.step_minutes,
+        "%H:%M" if shown.scale.step_minutes == 1 else "%a %H:%M",
+    )
     x = None if minute is None else max(0.0, min(100.0, (minute - shown.first) / minutes * 100))
-    ticks = [
-        ""
-        if x is not None and -_FLAG_PERCENT < x - 100 * tick / TICKS < _FLAG_PERCENT + _TICK_PERCENT
-        else context.times.at((shown.first + minutes * tick // TICKS) * MINUTE_MS, form)
-        for tick in range(TICKS)
-    ]
+    ticks = [context.times.at((shown.first + minutes * tick // TICKS) * MINUTE_MS, form) for tick in range(TICKS + 1)]
     return {"x": None if x is None else number(x), "ticks": ticks}
 
 
@@ -301,7 +295,7 @@ class _Lines:
             return line
         apart = _time_between(found.change, self._anomaly.first)
         remark = "; ".join(filter(None, (line.remark, f"{apart} before it began" if apart else "just when it began")))
-        return line._replace(kind="cause", remark=f"{remark}. {found.sign}".strip())
+        return line._replace(kind=f"{line.kind} cause", remark=f"{remark}. {found.sign}".strip())
 
     def line(self, found: RankedChange) -> Line:
         context, one = self._context, found.change
@@ -309,7 +303,7 @@ class _Lines:
         was = was_of(one, context.when)
         remark = was if one is self._cause else ". ".join(filter(None, (was, found.sign)))
         return Line(
-            *sign_of(one),
+            kind_of(one),
             when,
             link_to(context, one.at_ms // MINUTE_MS),
             words_of(one).parts,
@@ -435,7 +429,7 @@ class Focus:
         where = self._anomaly.queues if self._anomaly else ()
         last = next((one for one in reversed(now[-self._last :]) if one is not None), None)
         row = ChartRow(
-            "Waiting",
+            "Backlog",
             f"in {some(where, len(where))}" if where else "",
             _count(last),
             _area(now, before, "Jobs that waited", _count),

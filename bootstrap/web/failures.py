@@ -66,7 +66,7 @@ def _row(context: PageContext, group: Group) -> dict[str, Any]:
         "group": group,
         "place": group.cause.place if group.cause.in_code else "",
         "when": _when(context, group),
-        "past": charts.marks(group.known.minutes, f"{group.number} failed"),
+        "past": charts.marks(group.known.minutes[-context.now.minutes :], f"{group.number} failed"),
         "trial": _TRIALS.get(group.tried, ""),
         "actions": buttons_of(context, group),
         "list": context.to.page("jobs", q=search),

@@ -10,7 +10,7 @@ from callboard.core.monitoring.minutes import OTHERS
 from callboard.core.monitoring.runs import Runs
 from callboard.core.text.printable import first_names
 from callboard.web import charts
-from callboard.web.page_context import PageContext, period_of
+from callboard.web.page_context import PageContext, period_of, since_first_step
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -47,6 +47,7 @@ def page(context: PageContext) -> dict[str, Any]:
 def _variables(period: Period, most: int) -> dict[str, Any]:
     types = job_types.job_types_of(period)
     shown = [one for at, one in enumerate(types) if at < most or one.verdict.worse or one.name == OTHERS]
+    period = since_first_step(period)
     now, before = ([(step, step.by_name()) for step in steps] for steps in (period.steps, period.before))
     lines = [
         Line(

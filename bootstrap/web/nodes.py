@@ -14,7 +14,6 @@ from callboard.web import charts
 from callboard.web.commands import Ask, buttons
 from callboard.web.failed import PAST_MINUTES
 from callboard.web.page_context import PageContext, node_events
-from callboard.web.upcoming import SOON_MINUTES
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -38,9 +37,7 @@ class Run(NamedTuple):
     line: Line
     href: str
     since: str
-    past: Markup
     next: str
-    guess: Markup
 
 
 class NodeListRow(NamedTuple):
@@ -162,7 +159,7 @@ def _row(
 
 
 def _area(context: PageContext, node: str, slots: int) -> Markup:
-    busy = context.now.history.nodes.get(node) or [0.0] * PAST_MINUTES
+    busy = (context.now.history.nodes.get(node) or [0.0] * PAST_MINUTES)[-context.now.minutes :]
     return charts.area(busy, max(slots, *busy, 1), "Busy slots, by the minute")
 
 
@@ -173,14 +170,6 @@ def _gone(context: PageContext, name: str, lost: Mapping[str, str]) -> NodeListR
 def _run(context: PageContext, job: RunningView, record: JobRecord) -> Run:
     now_ms, seconds = context.now.now_ms, job.seconds or 0.0
     ends = ends_ms(round(now_ms - seconds * 1_000), now_ms, job.fraction)
-    start = max(0.0, 100 - seconds / 60 / PAST_MINUTES * 100)
     text = job.message if context.person.sees else ""
-    ahead = 0.0 if ends is None else min(100.0, (ends - now_ms) / MINUTE_MS / SOON_MINUTES * 100)
-    return Run(
-        context.line(record),
-        context.to.job(job.id),
-        span(seconds * 1_000),
-        charts.lane([charts.Stretch(start, 100, "runs")]),
-        text if ends is None else context.times.day(ends, now_ms),
-        charts.lane([charts.Stretch(0, ahead, "hope")] if ends is not None else []),
-    )
+    forecast = text if ends is None else f"ends at about {context.when(ends)}"
+    return Run(context.line(record), context.to.job(job.id), span(seconds * 1_000), forecast)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Self, TypeVar, TypeVarTuple
@@ -11,6 +11,7 @@ from zoneinfo import ZoneInfo
 
 from callboard.core.errors import QueueError
 from callboard.core.monitoring.rollups import HOUR, SCALES
+from callboard.core.monitoring.throughput import BARS_MIN
 from callboard.web.job_texts import CALL_MAX, line_of
 from callboard.web.redaction import HIDDEN, Masks, redacted
 from callboard.web.request_origin import RequestOrigin
@@ -169,6 +170,22 @@ def scale_of(context: PageContext) -> Scale:
 def period_of(context: PageContext, scale: Scale | None = None, last: int | None = None) -> Period:
     """Read a period, by default at the URL's scale and up to the last complete minute. Raises StoreUnavailable."""
     return context.read(context.kept.periods.read, scale or scale_of(context), last)
+
+
+def since_first_step(period: Period) -> Period:
+    """Return a period without the steps before its first statistics, so that a young cluster fills its charts."""
+    first = next(
+        (
+            at
+            for at, pair in enumerate(zip(period.steps, period.before, strict=True))
+            if any(one.minutes for one in pair)
+        ),
+        0,
+    )
+    steps = max(BARS_MIN, period.scale.steps - first)
+    return replace(
+        period, scale=period.scale._replace(steps=steps), steps=period.steps[-steps:], before=period.before[-steps:]
+    )
 
 
 def node_events(context: PageContext, *, job: str = "", event: str = "", last: int) -> list[tuple[int, dict[str, Any]]]:

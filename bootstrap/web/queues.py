@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
-
-from markupsafe import Markup
 
 from callboard.core.errors import NotFound
 from callboard.core.limits.waiter_counts import Names, narrowed
 from callboard.core.monitoring.attention import Stuck, jobs_wait
 from callboard.core.monitoring.minutes import MINUTE_MS
+from callboard.core.monitoring.waiting import earliest
 from callboard.core.monitoring.waits import key_waits
 from callboard.core.records import JobState
 from callboard.core.text.printable import count, span
@@ -19,17 +19,20 @@ from callboard.web.access import Role
 from callboard.web.axis import recent_commands
 from callboard.web.commands import COMMANDS, Ask, buttons
 from callboard.web.upcoming import (
-    SOON_MINUTES,
     describe_stop,
+    due_minutes,
     empties,
     empty_at,
     outlook,
     pace_of,
+    rate_text,
     waiting_text,
 )
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
+
+    from markupsafe import Markup
 
     from callboard.core.limits.waiter_counts import TenantWait
     from callboard.core.monitoring.forecast import Pace
@@ -43,26 +46,27 @@ ROWS_MAX: Final = 1_000
 _TYPED_MAX: Final = 200
 SHOWN: Final = 5
 """The number of running jobs shown, and likewise of upcoming ones."""
-NAMES_MAX: Final = 12
-_NOTHING: Final = Markup()
 
 
 class ListRow(NamedTuple):
-    """A queue on the list."""
+    """A queue in a table, or without `href` the totals. `tone` is the CSS class of `outlook`."""
 
     name: str
-    waiting: str
+    href: str
+    backlog: str
     oldest: str
     running: str
     failed: str
-    summary: str
-    held: bool
+    rate: str
+    past: Markup
+    outlook: str = ""
+    tone: str = ""
 
 
 def listed(context: PageContext) -> dict[str, Any]:
     """Return the list's template variables. `q` filters by name, and `stuck` by need for attention."""
     typed, only_stuck = context.query.get("q", "").strip()[:_TYPED_MAX], bool(context.query.get("stuck"))
-    queues, reasons = context.now.status.queues, blocked_queues(context.now.status)
+    queues = context.now.status.queues
     stuck = {one.queue for one in stuck_of(context.now.status)} | {one.queue for one in queues if one.stalled}
     found = [one for one in queues if typed.lower() in one.queue.lower() and (one.queue in stuck or not only_stuck)]
     found.sort(key=lambda one: one.queue.lower() != typed.lower())
@@ -73,34 +77,70 @@ def listed(context: PageContext) -> dict[str, Any]:
         "only_stuck": only_stuck,
         "more": len(found) - ROWS_MAX,
         "sentence": f"{number} queue{'' if len(queues) == 1 else 's'}{which}.",
-        "listed": [_row(context, one, reasons.get(one.queue)) for one in found[:ROWS_MAX]],
+        **queue_table(context, found[:ROWS_MAX]),
     }
 
 
-def _row(context: PageContext, queue: QueueView, reason: Stuck | None) -> ListRow:
+def queue_table(context: PageContext, queues: Sequence[QueueView], *, with_totals: bool = False) -> dict[str, Any]:
+    """Return the variables of `queuelist.html`. Its charts end with the current minute, like the overview's."""
+    now, reasons = context.now, blocked_queues(context.now.status)
+    minutes, every = now.minutes, now.status.queues
+    completed, failed = (defaultdict[str | None, list[int]](lambda: [0] * minutes) for _ in range(2))
+    for at, minute in enumerate(range(now.now_ms // MINUTE_MS - minutes + 1, now.now_ms // MINUTE_MS + 1)):
+        for (name, _), runs in now.runs[minute].jobs.items() if minute in now.runs else ():
+            for key in (name, None):
+                completed[key][at] += runs.completed
+                failed[key][at] += runs.failed
+
+    def row(name: str | None, some: Sequence[QueueView], running: str) -> ListRow:
+        lines = [now.history.queue(name)] if name else now.history.queues.values()
+        return ListRow(
+            name or "All queues",
+            context.to.queue(name) if name else "",
+            waiting_text(*some),
+            now.age(earliest(one.waits.since_ms for one in some)),
+            running,
+            f"{jobs:,}" if (jobs := sum(one.failed for one in some)) else "",
+            rate_text(now, [sum(column) for column in zip(*(line.completed for line in lines), strict=True)]),
+            charts.bars(completed[name], failed[name], f"{name or 'All'}: completed by the minute, failed below"),
+        )
+
+    rows = [
+        _with_outlook(context, row(one.queue, [one], one.busy if one.slots else ""), one, reasons.get(one.queue))
+        for one in queues
+    ]
+    if with_totals and every[1:]:
+        slots = now.status.slots
+        rows.insert(0, row(None, every, f"{min(slots, sum(one.running for one in every)):,} of {slots:,}"))
+    return {"listed": rows, "span": (now.now_ms + MINUTE_MS, minutes)}
+
+
+def _with_outlook(context: PageContext, row: ListRow, queue: QueueView, reason: Stuck | None) -> ListRow:
     text = outlook(context.now, queue, reason, lambda minutes: empty_at(context, minutes))
-    return ListRow(
-        queue.queue,
-        waiting_text(queue),
-        context.now.age(queue.waits.since_ms),
-        queue.busy if queue.slots else "",
-        f"{queue.failed:,}" if queue.failed else "",
-        text or ("paused" if queue.paused else "; ".join(queue.apart)),
-        held=reason is not None or queue.stalled,
+    tone = (
+        "held" if reason or queue.stalled or queue.stopped else "worse" if queue.grows and not queue.closed else "same"
     )
+    return row._replace(outlook=text or _next_text(context, queue), tone=tone)
+
+
+def _next_text(context: PageContext, queue: QueueView) -> str:
+    """Summarise what a queue's jobs wait for, or else what happens next in it."""
+    if queue.paused or queue.apart:
+        return "paused" if queue.paused else "; ".join(queue.apart)
+    if due := due_minutes(context.now, queue.queue):
+        return f"{count(len(due), 'delayed job')} {'from' if len(due) > 1 else 'at'} {empty_at(context, due[0])}"
+    return queue.hours.brief if queue.hours else ""
 
 
 class ForecastRow(NamedTuple):
-    """A chart row with the queue's last hour and its forecast."""
+    """A chart of the queue's last minutes. `next` is a note or a forecast, and `tone` its CSS class."""
 
     name: str
     remark: str
     value: str
     past: Markup
     next: str = ""
-    guess: Markup = _NOTHING
-    faint: bool = False
-    worse: bool = False
+    tone: str = "same"
 
 
 class Held(NamedTuple):
@@ -146,7 +186,6 @@ def page(context: PageContext) -> dict[str, Any]:
     return {
         "title": name,
         "queue": name,
-        "names": _names(queues, name),
         "held": _held(context, queue),
         "sentence": _sentence(context, queue, reason, minutes),
         "tenants": _tenants(context, queue),
@@ -182,11 +221,6 @@ def _tenants(context: PageContext, queue: QueueView) -> tuple[TenantWait, ...]:
     waits = context.read(key_waits)
     keys = set(map(Names(waits.keys.rows.values()).of, queue.waits.keys))
     return narrowed(waits.tenants or (), lambda part: part.queue == queue.queue or part.key in keys)
-
-
-def _names(queues: Sequence[QueueView], name: str) -> list[str]:
-    busiest = sorted(queues, key=lambda one: (one.queue != name, -(one.waits.jobs + one.running)))[:NAMES_MAX]
-    return sorted(one.queue for one in busiest)
 
 
 def _actions(context: PageContext, queue: QueueView) -> list[Ask]:
@@ -291,53 +325,51 @@ def _rows(
     minutes: float | None,
     pools: Sequence[tuple[str, PoolStatus]],
 ) -> list[ForecastRow]:
-    snapshot = context.now
-    waiting = [one or 0 for one in line.waiting]
-    due = queue.waits.due
-    top = max([*waiting, due, 1])
+    snapshot, shown = context.now, slice(-context.now.minutes, None)
+    waiting = [one or 0 for one in line.waiting[shown]]
     slots = sum(pool.slots for _, pool in pools)
-    busy = _busy(context, pools) or [0.0] * len(waiting)
+    busy = _busy(context, pools)[shown] or [0.0] * len(waiting)
+    waits_s = _longest_waits(context, queue.queue, line)[shown]
+    waits = [span(one * 1_000) for one in waits_s]
     new = round(rates.came) if rates else 0
     return [
         ForecastRow(
-            "Waiting",
+            "Backlog",
             "; ".join(queue.apart),
             waiting_text(queue) or "0",
-            charts.area(waiting, top, "Jobs that waited, by the minute"),
+            charts.area(waiting, max(*waiting, 1), "Jobs that waited, by the minute"),
             f"grows by {queue.grows:,} a minute"
             if queue.grows
             else f"empty at {empty_at(context, minutes)}"
             if minutes is not None
             else "",
-            charts.ramp(due, top, SOON_MINUTES, minutes) if due else _NOTHING,
-            worse=queue.grows > 0,
+            "worse" if queue.grows else "same",
         ),
         ForecastRow(
             "Finished",
             "in the last full minute",
             f"{line.completed[-1] + line.failed[-1]:,}",
-            charts.bars(line.completed, line.failed, "Finished by the minute"),
+            charts.bars(line.completed[shown], line.failed[shown], "Finished by the minute"),
             f"{count(new, 'new one')} a minute" if new else "",
         ),
         ForecastRow(
             "Wait before start",
             "longest of each minute",
             snapshot.age(queue.waits.due_since_ms),
-            charts.waits(_longest_waits(context, queue.queue, line), "The longest wait of each minute"),
-            "dotted: 1 min",
-            faint=True,
+            charts.area(waits_s, max(*waits_s, 1), "The longest wait of each minute", labels=waits),
+            f"up to {span(max(waits_s) * 1_000)}" if any(waits_s) else "",
         ),
         ForecastRow("Slots busy", "", queue.busy, charts.area(busy, max(slots, *busy, 1), "Busy slots, by the minute")),
     ]
 
 
-def _longest_waits(context: PageContext, queue: str, line: QueueLine) -> list[float | None]:
+def _longest_waits(context: PageContext, queue: str, line: QueueLine) -> list[float]:
     """Return each minute's longest wait, among the jobs that started in it and those that still waited at its end."""
-    found: list[float | None] = []
+    found: list[float] = []
     for minute, unfinished_s in enumerate(line.wait_s, context.now.history.first):
         jobs = context.now.runs[minute].jobs if minute in context.now.runs else {}
         waits_s = [runs.longest_wait_s for key, runs in jobs.items() if key[0] == queue and runs.waits]
-        found.append(max(waits_s if unfinished_s is None else [unfinished_s, *waits_s], default=None))
+        found.append(max([unfinished_s or 0.0, *waits_s]))
     return found
 
 

@@ -9,7 +9,7 @@ from itertools import chain
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.monitoring.minutes import MINUTE_MS, History
-from callboard.core.monitoring.throughput import minute_runs
+from callboard.core.monitoring.throughput import BARS_MIN, minute_runs
 from callboard.core.text.printable import elapsed
 from callboard.reads.periods import Periods
 from callboard.web.failed import PAST_MINUTES, Failures
@@ -51,6 +51,12 @@ class Snapshot:
     due: tuple[DueTime, ...]
     failed: Failed
     runs: Mapping[int, MinuteRuns]
+
+    @property
+    def minutes(self) -> int:
+        """The minutes that a page's charts show. A young cluster has fewer than an hour's, so that they fill them."""
+        first = min([*self.runs, *(one.known.oldest_ms // MINUTE_MS for one in self.failed.groups)], default=0)
+        return max(BARS_MIN, min(PAST_MINUTES, self.now_ms // MINUTE_MS - first + 1))
 
     def age(self, since_ms: int | None) -> str:
         """Format the time elapsed since `since_ms`, or return "" for None."""

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from callboard.web.snapshot import Snapshot
 
 SOON_MINUTES: Final = 30
-"""The length of a chart's forecast."""
+"""Delayed jobs that are due within this time are named in their queue's outlook."""
 _RATE_MINUTES: Final = 5
 
 
@@ -106,20 +106,6 @@ def title_of(row: ScheduleRow) -> str:
     """Return a cron entry's name, without the cron expression that callboard appends to a job's name."""
     name = job_name(row.job)
     return name if row.name.startswith(f"{name}@") else row.name
-
-
-def ticks(snapshot: Snapshot, queue: str) -> list[tuple[float, str]]:
-    """Return the minutes until the next run, and the name, of each cron entry that soon pushes to a queue."""
-    found = [
-        (tick_ms, title_of(row))
-        for row in snapshot.schedules
-        if row.job.queue == queue and (tick_ms := next_tick_ms(row, snapshot.now_ms)) is not None
-    ]
-    return sorted(
-        ((tick_ms - snapshot.now_ms) / MINUTE_MS, name)
-        for tick_ms, name in found
-        if tick_ms - snapshot.now_ms <= SOON_MINUTES * MINUTE_MS
-    )
 
 
 def details(snapshot: Snapshot, at: Callable[[float | None], str]) -> str:

@@ -16,7 +16,7 @@ from callboard.core.text.printable import elapsed, printable
 from callboard.reads.key_usage import key_uses, one_key
 from callboard.reads.limit_sources import describe_sources, limit_text
 from callboard.web import charts, key_commands
-from callboard.web.page_context import period_of
+from callboard.web.page_context import period_of, since_first_step
 
 if TYPE_CHECKING:
     from markupsafe import Markup
@@ -35,7 +35,7 @@ def page(context: PageContext) -> dict[str, Any]:
     """Return the template's variables."""
     if "key" in context.query:
         return _key_page(context, context.query["key"])
-    period = period_of(context)
+    period = since_first_step(period_of(context))
     uses = context.reads.get(
         ("keys", period.scale.name), lambda: key_uses(context.client.store, also=period.total.keys)
     )
@@ -103,7 +103,7 @@ def _key_page(context: PageContext, name: str) -> dict[str, Any]:
     return {
         "one": one,
         "title": name,
-        "period": period_of(context),
+        "period": since_first_step(period_of(context)),
         "lines": [line_of(context, view, keys)],
         "sentence": f"{_wait(view.waiting, at_least=one.at_least)} for {name}{stopped}.",
         "tenants": one.tenants,
@@ -156,7 +156,7 @@ class KeyLine(NamedTuple):
 def line_of(context: PageContext, view: KeyView, keys: Keys) -> KeyLine:
     """Build a key's row. `keys` is the data that the view was built from."""
     now_ms, own = keys.now_ms, own_stop(view.name, keys)
-    period = period_of(context)
+    period = since_first_step(period_of(context))
     began = [step.keys.get(view.name, KeyUse()).began for step in period.steps]
     before = [step.keys.get(view.name, KeyUse()).began if step.keys else None for step in period.before]
     most = None if view.family or view.cost is not None else view.limit.running if view.limit else 1

@@ -1,129 +1,92 @@
-"""The Workflows page: running, failed and recently finished workflows."""
+"""The Workflows page: durable functions and workflows, each with the step at which it stands."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from callboard.core.durable.children import ONLY_STEP
 from callboard.core.error_record import read_error
 from callboard.core.errors import NotFound
-from callboard.core.records import JobState, PageMark
-from callboard.core.storage.wrappers import is_wrapper
+from callboard.core.monitoring.search import typed
+from callboard.core.records import JobState
+from callboard.core.storage.ids import is_compensation
 from callboard.core.text.printable import span
-from callboard.core.workflows.progress import Stage, plan_of, stages
+from callboard.reads.progress import IN_PROGRESS, STATES, find_durable, read_progress, read_workflows, state_of
+from callboard.reads.workflows import is_flow
 from callboard.web.jobs import SEARCH_EVERY_S
 from callboard.web.search import mark_of, mark_text
 from callboard.web.workflow import TEXT_MAX, name_of
 
 if TYPE_CHECKING:
-    from callboard.core.ports import JobStore
-    from callboard.core.records import JobRecord, JobsInOrder
-    from callboard.core.workflows.plan import FlowPlan
+    from callboard.reads.progress import Progress
     from callboard.web.page_context import PageContext
 
 SHOWN_MAX: Final = 50
-"""The page size when one state is selected."""
+"""The most workflows, and likewise durable functions, if one state or kind is selected."""
 FIRST_MAX: Final = 15
-"""The workflows per state when all states are shown."""
-STATES: Final = {
-    "under way": JobState.WAITING,
-    "failed": JobState.FAILED,
-    "done": JobState.COMPLETED,
-    "cancelled": JobState.CANCELLED,
-}
+"""The same for each state if all are shown."""
+_FORMER_STATES: Final = {"under way": IN_PROGRESS, "done": "completed"}
+_NAMES_MAX: Final = 12
 
 
 class WorkflowRow(NamedTuple):
-    """A workflow."""
+    """A durable function or a workflow."""
 
+    progress: Progress
     name: str
     href: str
     state: str
-    queue: str
-    steps: str
-    summary: str
-    when: str
-
-
-class Part(NamedTuple):
-    """The workflows read for one state.
-
-    Attributes:
-        steps: The completed and total steps of each workflow.
-    """
-
-    page: JobsInOrder
-    steps: dict[str, tuple[int, int]]
+    error: str
+    started: str
+    took: str
 
 
 def page(context: PageContext) -> dict[str, Any]:
-    """Return the template's variables. Raises NotFound."""
-    chosen = context.query.get("state", "")
+    """Return the template's variables. `kind=compensations` lists only those. Raises NotFound."""
+    chosen = _FORMER_STATES.get(asked := context.query.get("state", ""), asked)
     if chosen and chosen not in STATES:
         raise NotFound(f"no workflow is {chosen[:60]!r}; some are {', '.join(STATES)}")
+    kind = {"kind": "compensations"} if context.query.get("kind") == "compensations" else {}
     after = mark_of(context.query.get("after", "")) if chosen else None
-    most = SHOWN_MAX if chosen else FIRST_MAX
-    parts = {name: context.read(_read, STATES[name], most, after) for name in ([chosen] if chosen else STATES)}
-    rows = [_row(context, name, record, part) for name, part in parts.items() for record in part.page.jobs]
-    following = parts[chosen].page.next if chosen else None
+    limit = SHOWN_MAX if chosen or kind else FIRST_MAX
+    durable, is_whole = ([], True) if after or kind else context.read(find_durable)
+    rows: list[WorkflowRow] = []
+    counts: dict[str, str] = {}
+    following, is_cut = None, not is_whole
+    for state in [chosen] if chosen else STATES:
+        flows, following = context.read(read_workflows, state, limit, after)
+        jobs = [job for job in durable if state_of(job) == state]
+        found = [one for one in flows if not kind or is_compensation(one.job.id, one.job.name)]
+        if number := len(found) + len(jobs):
+            counts[state] = f"{number:,}{'+' if following or not is_whole else ''}"
+        found += context.read(read_progress, tuple(jobs[:limit]))
+        found.sort(key=lambda one: -(one.job.finished_ms or one.job.pushed_ms))
+        rows += [_row(context, one) for one in found]
+        is_cut |= len(jobs) > limit
+    here = context.to.page
+    names = sorted({job.name for job in durable})[:_NAMES_MAX] if is_cut else []
     return {
-        "chosen": chosen,
+        "heading": "Compensations" if kind else "Workflows and durable functions",
         "rows": rows,
         "states": [
-            ("all", context.to.page("workflows"), not chosen),
-            *((name, context.to.page("workflows", state=name), name == chosen) for name in STATES),
+            ("all", "", here("workflows", **kind), not chosen),
+            *((one, counts.get(one, ""), here("workflows", state=one, **kind), one == chosen) for one in STATES),
         ],
-        "sentence": _sentence(parts),
-        "under": "" if rows else "Programs push them: chains, groups, and steps by name.",
+        "is_partial": following is not None or not is_whole,
+        "searches": [(name, here("jobs", q=typed("name", name))) for name in names],
         "every": SEARCH_EVERY_S,
-        "older": "" if following is None else context.to.page("workflows", state=chosen, after=mark_text(following)),
+        "older": chosen and following and here("workflows", state=chosen, after=mark_text(following), **kind),
     }
 
 
-def _read(store: JobStore, state: JobState, most: int, after: PageMark | None) -> Part:
-    found = store.workflows(state, most, after)
-    plans = {row.flow: plan_of(row) for row in store.flows([record.id for record in found.jobs])} if found.jobs else {}
-    found = found._replace(jobs=tuple(job for job in found.jobs if not _wraps_one_job(job, plans.get(job.id))))
-    return Part(
-        found, {flow: (list(stages(plan).values()).count(Stage.DONE), len(plan.steps)) for flow, plan in plans.items()}
-    )
-
-
-def _wraps_one_job(job: JobRecord, plan: FlowPlan | None) -> bool:
-    """Return True for a child that its parent started as a single job, not as a workflow."""
-    return is_wrapper(job.id, job.name) and plan is not None and [step.name for step in plan.steps] == [ONLY_STEP]
-
-
-def _sentence(parts: dict[str, Part]) -> str:
-    phrases: list[str] = []
-    for name, part in parts.items():
-        number, more = len(part.page.jobs), part.page.next is not None
-        if number and name in {"under way", "failed"}:
-            phrases.append(
-                f"{number:,}{' or more' if more else ''} {'is' if number == 1 and not more else 'are'} {name}"
-                if name == "under way"
-                else f"{number:,}{' or more' if more else ''} failed"
-            )
-    if phrases:
-        return f"Of the workflows, {' and '.join(phrases)}."
-    if any(part.page.jobs for part in parts.values()):
-        return "No workflow is under way." if len(parts) > 1 else "These ended last."
-    more = any(part.page.next is not None for part in parts.values())
-    return "There is no workflow among the newest jobs." if more else "There are no workflows."
-
-
-def _row(context: PageContext, name: str, record: JobRecord, part: Part) -> WorkflowRow:
-    done, steps = part.steps.get(record.id, (0, 0))
-    now_ms = context.now.now_ms
-    end_ms = record.finished_ms if record.finished_ms is not None else now_ms
-    error = read_error(context.shown(record).error).message if record.state is JobState.FAILED else ""
-    took = span(max(0, end_ms - record.pushed_ms))
+def _row(context: PageContext, progress: Progress) -> WorkflowRow:
+    job = progress.job
+    error = read_error(context.shown(job).error)
     return WorkflowRow(
-        name_of(context, record),
-        context.to.flow(record.id),
-        "running" if name == "under way" else record.state.name.lower(),
-        record.queue,
-        f"{done:,} of {steps:,}",
-        error[:TEXT_MAX] or name,
-        f"{context.times.day(end_ms, now_ms)}, took {took}" if record.finished_ms is not None else f"since {took}",
+        progress,
+        name_of(context, job) if is_flow(job) else job.name,
+        context.to.flow(job.id) if is_flow(job) else context.to.job(job.id),
+        state_of(job),
+        (error.message if is_flow(job) else error.kind)[:TEXT_MAX] if job.state is JobState.FAILED else "",
+        context.when(job.pushed_ms),
+        span(max(0, (job.finished_ms or context.now.now_ms) - job.pushed_ms)),
     )

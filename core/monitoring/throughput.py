@@ -7,6 +7,9 @@ from itertools import count
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.errors import CodecError
+from callboard.core.monitoring.anomalies import FAILED_MIN, SHARE_MIN
+from callboard.core.monitoring.attention import BURST_MINUTES
+from callboard.core.monitoring.minutes import OTHERS
 from callboard.core.monitoring.rollups import KEYS_PART, by_minute, node_without_waits
 from callboard.core.monitoring.runs import all_runs, grouped, weightiest
 
@@ -16,7 +19,7 @@ if TYPE_CHECKING:
     from callboard.core.monitoring.runs import JobKey, Runs
     from callboard.core.records import MinuteEntry
 
-BARS_MIN: Final = 12
+BARS_MIN: Final = 6
 JOB_TYPES_MAX: Final = 200
 """The most pairs of a queue and a job name that are kept of one minute. The rest count as OTHERS."""
 
@@ -60,15 +63,13 @@ def minute_runs(entries: Sequence[MinuteEntry]) -> MinuteRuns:
     return MinuteRuns(weightiest(jobs, JOB_TYPES_MAX), frozenset(older))
 
 
-def series_of(minutes: Mapping[int, MinuteRuns], last: int, queue: str = "", name: str = "") -> Series | None:
-    """Return the series up to minute `last`, or None if no job started or ended. Empty arguments select all.
-
-    It begins with the first minute in which any job did, so that all choices share one axis.
-    """
-    active = [minute for minute, one in minutes.items() if any(runs.ended or runs.waits for runs in one.jobs.values())]
-    if not active:
+def series_of(
+    minutes: Mapping[int, MinuteRuns], last: int, length: int, queue: str = "", name: str = ""
+) -> Series | None:
+    """Return `length` minutes up to `last`, or None if no job started or ended. Empty arguments select all."""
+    if not any(runs.ended or runs.waits for one in minutes.values() for runs in one.jobs.values()):
         return None
-    first = min(*active, last - BARS_MIN + 1)
+    first = last - length + 1
     shown = [minutes.get(minute) or MinuteRuns({}, frozenset()) for minute in range(first, last + 1)]
     bars = [
         all_runs(runs for key, runs in one.jobs.items() if queue in {"", key[0]} and name in {"", key[1]})
@@ -83,6 +84,30 @@ def series_of(minutes: Mapping[int, MinuteRuns], last: int, queue: str = "", nam
         grouped((key[1], runs) for key, runs in totals.items() if queue in {"", key[0]}),
         sorted({node for one in shown for node in one.older_nodes}),
     )
+
+
+def failing_names(minutes: Mapping[int, MinuteRuns], last: int) -> dict[str, Runs]:
+    """Return the job names of which most runs failed in the minutes up to `last`, those with most failures first."""
+    recent = (minutes[minute] for minute in range(last - BURST_MINUTES + 1, last + 1) if minute in minutes)
+    by_name = grouped((name, runs) for one in recent for (_, name), runs in one.jobs.items() if name != OTHERS)
+    failing = [(name, runs) for name, runs in by_name.items() if runs.raised >= max(FAILED_MIN, runs.completed + 1)]
+    return dict(sorted(failing, key=lambda one: -one[1].raised))
+
+
+def failing_since(minutes: Mapping[int, MinuteRuns], name: str, last: int) -> int | None:
+    """Return the first minute of a job name's series of failures that lasted until about minute `last`.
+
+    A minute in which nearly all its runs completed ends a series. Return None if there is none, or if it has gone on
+    from the first of the minutes, and so may be older.
+    """
+    first = None
+    for minute in sorted((one for one in minutes if one <= last), reverse=True):
+        runs = all_runs(runs for key, runs in minutes[minute].jobs.items() if key[1] == name)
+        if runs.failed_share >= SHARE_MIN:
+            first = minute
+        elif runs.ended and (first is not None or minute <= last - BURST_MINUTES):
+            return first
+    return None if first is None or first == min(minutes) else first
 
 
 def scale_top(highest: float) -> int:

@@ -237,7 +237,7 @@ document.addEventListener("keydown", (event) => {
 // A click on a minute of any axis opens the Changes page at that time.
 
 document.addEventListener("click", (event) => {
-  const cell = !event.target.closest("a, button") && event.target.closest("tbody .past"), axis = cell && $("[data-first]", cell.closest("table"));
+  const cell = !event.target.closest("a, button") && event.target.closest(".past:not(th)"), axis = cell && $("[data-first]", cell.closest(".sheet"));
   if (!axis) return;
   const box = cell.getBoundingClientRect(), { first, last, to } = axis.dataset;
   const then = new Date(Number(first) + ((event.clientX - box.left) / box.width) * (last - first));

@@ -28,6 +28,7 @@ from callboard.core.monitoring.health import QueueStats
 from callboard.core.monitoring.history import timeline
 from callboard.core.records import JobState
 from callboard.healthcheck import HealthChecker
+from callboard.reads import progress
 from callboard.reads.histories import read_history
 from callboard.reads.sleepers import count_sleepers
 from callboard.runtime.metrics import of_cluster
@@ -132,6 +133,54 @@ def test_refused_job_shows_with_what_waits_behind_it(days: Shown):
         "callboard_jobs_refused": 1,
         "callboard_jobs_behind_refused": 3,
     }
+
+
+@callboard.job(name="shown.refund")
+def refund(): ...
+
+
+@callboard.job(name="shown.saga", max_attempts=1)
+def saga(then: str):
+    job = callboard.current_job()
+    job.compensate("refund", refund.bind())
+    job.step("charge", int)
+    if then == "sleep":
+        job.sleep("cool down", DAY_S)
+    elif then == "receive":
+        job.receive("paid")
+    job.step("ship", lambda: 1 / (then != "fail"))
+
+
+@pytest.mark.parametrize("scan_max", [progress.SCAN_MAX, 4])
+def test_workflows_lists_durable_functions_with_their_steps(days: Shown, monkeypatch, scan_max):
+    monkeypatch.setattr(progress, "SCAN_MAX", scan_max)
+    days.queue.push(text.bind(1), id="plain")
+    for then in ("sleep", "receive", "fail", "end", "finish"):
+        days.queue.push(saga.bind(then), id=then)
+    days.work()
+    page = read(days.page("workflows"))
+    for row in (
+        "shown.saga sleep in progress cool down sleeps 1 ",
+        "shown.saga receive in progress paid waits for the event 1 ",
+        "shown.saga fail failed ship failed: ZeroDivisionError 1 ",
+        "shown.saga end completed ship done 2 ",
+        "compensations undo.fail completed",
+    ):
+        assert row in page
+    assert "plain" not in page
+    assert "cool down" not in days.page("workflows", state="done")
+    monkeypatch.setattr(progress, "PAGES_MAX", 0)
+    assert "sleep in progress too many steps" in read(days.page("workflows"))
+
+
+def test_overview_sums_up_compensations_without_internal_names(days: Shown):
+    days.queue.push_many([saga.bind("fail")] * 3)
+    days.queue.push(callboard.chain(text.bind(1)))
+    days.work()
+    page = days.page("")
+    assert "3 sagas were compensated in the last hour: 3 completed" in read(page)
+    assert "~workflow" not in page
+    assert days.page("workflows", kind="compensations").count("/workflow?id=") == 3
 
 
 def heading(page: str) -> str:
@@ -507,7 +556,7 @@ def test_a_child_counts_once_in_each_state(days: Shown):
     good, bad, dropped = tickets(days, 3)
     assert (days.queue.stats().pending_jobs, counted_everywhere(days, "delayed")) == (6, {6})
     assert [one.waits.jobs for one in days.board.client.status().queues if one.delayed] == [0]
-    assert "There are no workflows." in days.page("workflows")
+    assert "/workflow?id=" not in days.page("workflows")
     answer(days, [good], value=True)
     answer(days, [bad], value=False)
     days.queue.cancel(dropped)

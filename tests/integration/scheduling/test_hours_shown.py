@@ -111,7 +111,7 @@ def test_the_board_says_that_a_queue_is_closed_and_calls_nobody(board):
     hours = hours_from(2, 3)
     board.client.limit_hours("night", hours)
     assert "<h1>All queues keep up.</h1>" in board.page()
-    assert f"night is closed until {hours[:5]} UTC." in board.page()
+    assert f">closed until {hours[:5]} UTC<" in board.page()
     page = board.page("queue", name="night")
     assert f"night is closed until {hours[:5]} UTC; 2 jobs wait." in page
     assert f"Open {hours} UTC: it opens in" in page

@@ -54,13 +54,27 @@ def chart(page, name):
     return read(page, f'section class="sheet pad" id="{name}"')
 
 
-def test_axis_begins_with_the_first_job_and_sums_the_queues():
+def test_series_sums_the_queues():
     jobs = [("a", "x", 3, 1.0), ("b", "x", 3, 1.0)]
     minutes = {140: minute_runs([pasts.pools_minute(140, jobs), pasts.leaders_minute(140)])}
-    assert series_of({}, 159) is None
-    series = series_of(minutes, 159)
+    assert series_of({}, 159, 20) is None
+    series = series_of(minutes, 159, 20)
     assert (series.first, len(series.bars), series.bars[0].completed) == (140, 20, 6)
-    assert len(series_of(minutes, 140).bars) == BARS_MIN
+
+
+@pytest.mark.parametrize(("ago", "minutes"), [(0, BARS_MIN), (29, 30), (60, 60)])
+def test_all_charts_of_a_page_begin_with_the_first_statistics(queue, ago, minutes):
+    queue.push(ingest.bind(1))
+    report(queue, [("default", "send", 1, 0.1)], ago=ago)
+    board = Board(DEFAULT_STORE)
+    for path in ("", "queue", "nodes"):
+        page = board.page(path)
+        spans = {int(last) - int(first) for first, last in re.findall(r'data-first="(\d+)" data-last="(\d+)"', page)}
+        assert (spans, set(re.findall(r'viewBox="0 0 (\d+) 100"', page)) - {str(minutes)}) == (
+            {minutes * 60_000},
+            set(),
+        )
+    assert f'data-past="{min(60, max(BARS_MIN, ago))}"' in board.page("job-types") or not ago
 
 
 def test_charts_show_measured_times_of_the_current_minute_by_queue_and_name(queue):

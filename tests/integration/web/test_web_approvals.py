@@ -75,7 +75,8 @@ def test_overview_counts_failed_jobs_sleepers_and_approvals(lab):
     lab.start(lambda: callboard.current_job().sleep("rest", 60))
     text = " ".join(re.sub("<[^>]*>", " ", site_of(lab).page()).split())
     assert "1 job has failed" in text
-    assert "1 failed 1 open approval 2 asleep" in text
+    assert "Failed 1 1 in the last hour" in text
+    assert "Asleep 2 in a sleep or wait Approvals 1 open" in text
 
 
 def test_pages_escape_mask_and_hide_questions_and_state(lab):
@@ -140,9 +141,9 @@ def fits_both_widths(browser, name):
 
 def answer_in_the_dashboard(browser, url):
     browser.open(url)
-    browser.until("h1", "and 3 approvals are open.")
+    browser.until(".totals a", "Approvals\n3\nopen")
     fits_both_widths(browser, "overview")
-    browser.click(".totals a", "open approvals")
+    browser.click(".totals a", "Approvals")
     browser.until(".approval", "Refund this order?")
     fits_both_widths(browser, "approvals")
     browser.click(".approval a", "refund:60")

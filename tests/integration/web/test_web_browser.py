@@ -99,7 +99,7 @@ def keep(window, name, height):
 def resumes_and_pauses(window, url):
     """From the board alone one finds out why `exports` does not move, and mends it."""
     window.open(url)
-    window.one("h1", "exports is blocked, and 2 jobs can't start")
+    window.one("h1", "mail_receipt began to fail at ")
     assert "exports is paused" in window.text
     assert "2 reindex@2 wait" in window.text
     assert "12 mail_receipt failed" in window.text

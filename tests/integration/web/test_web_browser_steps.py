@@ -58,7 +58,7 @@ def test_three_clicks_lead_to_a_tools_error_and_a_fork_repairs_the_job(tmp_path,
         browser.devtools("Network.enable")
         browser.devtools("Network.setExtraHTTPHeaders", headers={"X-User": "oncall"})
         browser.open(url)
-        browser.click(".totals a", "failed")
+        browser.click(".totals a", "Failed")
         browser.click(".causes tbody a", "ConnectionError")
         browser.click(".waterfall .failed > summary", "refund(order=60, cents=500)")
         browser.until(".waterfall .error", ERROR)

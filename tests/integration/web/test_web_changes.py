@@ -183,6 +183,7 @@ def test_each_axis_has_the_marks_and_names_stay_text(board, now):
     store.apply_changes([Change([Put(CHANGE, "damaged", b"\xc1", "orders", from_now=True)])])
     for path in ("", "queue", "nodes", "changes"):
         page = board.page(path)
-        assert len(re.findall(r'<a href="[^"]*changes\?at=[^"]*" class="mark', page)) == 3, path  # two share one
+        assert re.search(r'changes\?at=[^"]*" class="mark (deploy|cause)">.*?>deploy 2.14.0<', page), path
+        assert ">limited<" in page, path
         assert "<script>alert" not in page
     assert "Changes that can&#39;t be read are left out: 1." in page

@@ -65,7 +65,7 @@ def test_jobs_behind_a_limit_of_0_wait_for_a_person(board, node, capsys):
     node.push("charges", 200, "stripe")
     page = board.page()
     assert read(page, "h1") == "charges is blocked."
-    assert "200 jobs wait for stripe." in page
+    assert "Backlog 200 longest " in read(page)
     message = "200 jobs in charges wait for stripe"
     assert read(page, 'tbody class="wants"') == f"{message} its limit is 0, so none of them starts Allow more"
     assert 'href="/work?key=stripe"' in page
@@ -83,8 +83,10 @@ def test_timed_stop_needs_no_operator_but_counts_as_behind(board, node):
     order_stop(node.store, StopKey("stripe", until_ms=node.store.store_now_ms() + 600_000))
     page = board.page()
     assert read(page, "h1") == "charges is behind."
-    assert re.search(r"won&#39;t help. 3 jobs wait for stripe; stripe is stopped until [^.]*\d\d:\d\d.", page)
-    assert "wants" not in page
+    assert read(page, 'tbody class="wants"').startswith(
+        "charges is behind by 3 jobs; 2 slots are idle, so more won't help"
+    )
+    assert re.search(r"stripe is stopped until [^.]*\d\d:\d\d", page)
     order_stop(node.store, StopKey("stripe"))
     assert "it is stopped until somebody starts it" in fresh(board)
 
@@ -97,12 +99,11 @@ def test_steps_count_as_waiting_and_need_attention_after_a_failure(board, node):
         ]
     )
     assert read(board.page(), "h1") == "All queues keep up."
-    assert "2 jobs wait for other steps." in board.page()
+    assert "2 wait for other steps" in board.page()
     assert re.search(r"All queues 2 ([\d.]+ m?s) .* emails 2 \1", read(board.page())), "the same longest wait"
     node.store.apply_changes([Change(moves=[Move("f", Event.GIVE_UP, error=b"\x90")])])
     page = fresh(board)
     assert read(page, "h1") == "1 job has failed."
-    assert "1 job waits for other steps, some for one that failed." in page
     assert '<a href="/workflow?id=f"><b>steps wait in emails</b>' in page
 
 
@@ -111,6 +112,7 @@ def test_a_queue_says_by_how_much_it_grows_or_when_it_is_empty(board, node, caps
     node.push("emails", 300)
     node.past(charges=(500, 33), emails=(300, -20))
     assert re.search(r"charges 500 .* grows by 33 a minute emails 300 .* empty at ", read(board.page()))
+    assert 'class="worse">grows by 33 a minute' in board.page()
     assert read(board.page("queue", name="charges"), "h1") == (
         "500 jobs wait in charges for stripe; it grows by 33 a minute."
     )

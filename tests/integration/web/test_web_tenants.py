@@ -95,10 +95,10 @@ def test_dashboard_does_not_claim_that_all_keep_up_during_a_long_wait(board, mon
     monkeypatch.setattr("callboard.status.BEHIND_MS", -1_000)
     MadeUp(board.client.store, "docs").store.push([NewJob("f", FLOW_NAME, "docs", pack_body([]), waits=True)])
     assert read(board.page(), "h1") == "No queue is behind."
-    assert "1 job waits for other steps; the longest has waited " in board.page()
+    assert re.search(r"docs 1 [\d.]+ m?s .* 1 waits for other steps", read(board.page()))
 
 
-def test_marks_keep_their_distance_and_have_a_legend(board, monkeypatch):
+def test_marks_name_their_changes_and_keep_their_distance(board, monkeypatch):
     now_ms = board.client.store.store_now_ms()
     changes = [
         Changed(
@@ -107,9 +107,6 @@ def test_marks_keep_their_distance_and_have_a_legend(board, monkeypatch):
         for ago in range(20, 2, -1)
     ]
     monkeypatch.setattr(axis, "read_changes", lambda *_: Changes(now_ms, tuple(changes)))
-    page = board.page()
-    places = [float(x) for x in re.findall(r'<circle cx="([\d.]+)%" cy="50%" r="9"', page)]
-    assert len(places) > 2
-    assert all(right - left > 7 for left, right in pairwise(places))
-    assert 'class="mark deploy"' in page
-    assert "a new leader" in read(page, "footer")
+    marks = re.findall(r'class="mark (\w+)"><title>[^<]*</title><text x="([\d.]+)%"[^>]*>([^<]*)', board.page("nodes"))
+    assert {label for _, _, label in marks} - {"forgot"} == {"deploy 7", "forgot q"}
+    assert all(right - left > 7 for left, right in pairwise(sorted(float(x) for _, x, _ in marks)))

@@ -69,7 +69,7 @@ def test_job_that_a_node_holds_unstarted_waits(board, node, url, look_later, cap
     assert "longest wait 5 min, no slot is idle" in " ".join(capsys.readouterr().out.split())
     assert reason_of(board.client, node.store.job("j000002")).sentence.endswith("It has waited for 5 min")
 
-    assert re.search(r"emails is 1 job behind; no slot is idle\. .* emails 1 5 min 2 of 2", read(board.page()))
+    assert re.search(r"emails is behind by 1 job; no slot is idle .* emails 1 5 min 2 of 2", read(board.page()))
     assert "1 waits for a worker process, on a node" in read(board.page("queue", name="emails"))
     assert "1 on n1 waits on the node 5 min" in read(board.page("job", id="j000002"))
     assert "its start on n1" in board.page("jobs", q="queue:emails")
@@ -88,7 +88,7 @@ def test_job_that_stays_on_a_node_with_idle_slots_is_a_stall(board, node, look_l
     assert board.client.status().health == "healthy"
     look_later()
     assert board.client.status().health == "critical"
-    assert "emails is stalled: due jobs have not started for 5 min; node n1 holds one" in board.page()
+    assert "emails is stalled due jobs have not started for 5 min; node n1 holds one" in read(board.page())
 
 
 @pytest.mark.parametrize(
@@ -106,7 +106,7 @@ def test_overview_says_what_jobs_wait_for_and_whether_slots_would_help(
     node.store.push([NewJob("j", "send", "emails", b"\x81\xa1a\x80", gate=pack_key_spec(spec))])
     look_later()
     assert gauges(node.store)["queue_wait_seconds", "emails"] >= 300
-    assert f"behind; 2 slots are idle, so more won't help. 1 job waits for {reason}." in read(board.page())
+    assert re.search(f"by 1 job; 2 slots are idle, so more won't help .* 1 waits for {reason}", read(board.page()))
     assert reason_of(board.client, node.store.job("j")).sentence.endswith("It has waited for 5 min")
 
 

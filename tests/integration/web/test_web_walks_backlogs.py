@@ -34,7 +34,7 @@ def walk(tmp_path_factory):
 def test_why_does_a_queue_not_move(walk):
     window, url, _ = walk
     window.open(url)
-    window.one("h1", "charges is blocked")
+    window.one(".wants", "200 jobs in charges wait for stripe")
     window.click("#queues tbody a", "charges")
     window.until("h1", "200 jobs in charges wait for stripe; its limit is 0")
     window.click(".awaited a", "stripe")
@@ -45,7 +45,7 @@ def test_is_it_growing_and_when_is_it_empty(walk):
     window, url, _ = walk
     window.open(url)
     window.one(".worse", "grows by 33 a minute")
-    window.click("#lines a", "imports")
+    window.click("#queues a", "imports")
     window.until("h1", "1,000 jobs wait in imports; at this pace it is empty at")
 
 

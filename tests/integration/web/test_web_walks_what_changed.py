@@ -49,7 +49,8 @@ def window(browser, url):
 def point(window, minutes_ago, *then):
     """Move the pointer to a minute of the first line."""
     cell, width = window.run(
-        "const one = document.querySelector('tbody .past:has(svg[data-v])');return [one, one.clientWidth]"
+        "const one = document.querySelector('tbody .past:has(svg[data-v])');"
+        "one.scrollIntoView({block: 'center'}); return [one, one.clientWidth]"
     )
     move = {
         "type": "pointerMove",

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 
 import pytest
+from numberskit import read
 from storesteps import claim, node_of, plan
 from webkit import EVIL, Board, without_nodes
 
@@ -131,10 +132,10 @@ def test_the_list_has_those_under_way_failed_and_done(board, jobs):
     going = queue.push(shop(jobs))
     board.site._reads.renew()
     page = board.page("workflows")
-    assert heading(page) == "Of the workflows, 1 is under way and 15 or more failed."
-    assert f'<a href="/workflow?id={going}"><i class="s running"></i>shop</a>' in page
+    assert "In progress 1 Failed 15+" in read(page)
+    assert f'<a href="/workflow?id={going}">shop<small>{going}</small></a>' in page
+    assert " failed a failed: step a failed" in read(page)
     assert "0 of 4" in page
-    assert "step a failed" in page
     seen = []
     link = "/workflows?state=failed"
     while link:
