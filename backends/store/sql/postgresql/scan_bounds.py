@@ -43,14 +43,18 @@ if TYPE_CHECKING:
     from callboard.core.kv.values import Ask, Found, KvEntry
     from callboard.core.records import JobChange, SessionView
 
-CHECK_S: Final = 5.0
-"""Minimum interval between looks at the oldest snapshot."""
+CHECK_S: Final = 0.5
+"""Minimum interval between looks at the oldest snapshot. Each of the usual polls may take one."""
 CHECK_SCANS: Final = 200
 """A look also takes so many scans or moved jobs. With fewer, their dead rows don't matter."""
 _LOOKS_AHEAD: Final = 2
 """The further looks that a burst of jobs earns, since it takes two to tell that a snapshot stays open."""
+OLD_S: Final = 5.0
 XID_MARGIN: Final = 200
-"""A snapshot is old if it was open at the previous look, and is more than so many transactions behind."""
+"""A snapshot is old if it has been open for `OLD_S`, and is more than so many transactions behind."""
+DEAD_ROWS_MAX: Final = 5_000
+"""It is old sooner if it keeps so many rows that jobs have left. A burst takes a second and few transactions."""
+_LOOKS_MAX: Final = 60
 LIFETIME_S: Final = 2.0
 """Bounds end if no poll has renewed them for this long."""
 _MARGIN_MS: Final = 250
@@ -67,6 +71,38 @@ class _Marks(NamedTuple):
     first_feed_item: int | None
     firsts_ms: list[int]
     feed_writers: list[str]
+
+
+class _Look(NamedTuple):
+    """A look at the oldest snapshot. `moved_before` counts the jobs that had left lists by the look before it."""
+
+    next_xid: int
+    at_s: float
+    moved_before: int
+
+
+class SnapshotAge:
+    """The age of the oldest snapshot, in time and in dead rows. The server tells it only in transactions.
+
+    Attributes:
+        moved: The number of jobs that have left a list so far.
+    """
+
+    def __init__(self) -> None:
+        self.moved = 0
+        self._moved_at_last_look = 0
+        self._looks: list[_Look] = []  # those at which the oldest snapshot was already open
+
+    def is_old(self, now_s: float, next_xid: int, age: int) -> bool:
+        """Record a look, which found a snapshot `age` transactions behind. Return whether that calls for bounds."""
+        earlier = [look for look in self._looks if next_xid - age < look.next_xid]
+        self._looks = [*earlier, _Look(next_xid, now_s, self._moved_at_last_look)]
+        del self._looks[1:-_LOOKS_MAX]
+        self._moved_at_last_look = self.moved
+        if not earlier:
+            return False
+        first = earlier[0]
+        return (now_s - first.at_s >= OLD_S and age > XID_MARGIN) or self.moved - first.moved_before >= DEAD_ROWS_MAX
 
 
 class FeedBound:
@@ -108,7 +144,7 @@ class ScanBounds(threading.local):
         self._until_s = 0.0  # while they are wanted, and polls go on
         self._scans = 0
         self._checked_s = 0.0
-        self._next_xid = 0  # at the last look
+        self._snapshot = SnapshotAge()
         self._last_batch: int | None = None
         self._feed = FeedBound()
         self._moved = Spans()  # since the last poll: a write whose answer was lost may commit after the next
@@ -146,6 +182,7 @@ class ScanBounds(threading.local):
     def count_moved(self, jobs: int) -> None:
         """Count jobs that have left a list. A burst leaves thousands of dead rows within a few scans."""
         self._scans += jobs
+        self._snapshot.moved += jobs
 
     def lift(self) -> None:
         """Use the usual statements until `renew`."""
@@ -158,22 +195,15 @@ class ScanBounds(threading.local):
         if now_s >= self._checked_s + CHECK_S and (self._is_wanted or self._scans >= CHECK_SCANS):
             self._checked_s = now_s
             self._scans = min(max(0, self._scans - CHECK_SCANS), _LOOKS_AHEAD * CHECK_SCANS)
-            self._is_wanted = self._has_old_snapshot(read)
+            with read(("bounded.horizon",)) as tx:
+                next_xid, age = tx.run("bounded.horizon").fetchone()
+            self._is_wanted = self._snapshot.is_old(now_s, next_xid, age)
         if self._is_wanted:
             self._until_s = now_s + LIFETIME_S
             self._bounds = self._find_bounds(read)
         else:
             self._until_s = 0.0
             self._last_batch = None
-
-    def _has_old_snapshot(self, read: Callable[..., AbstractContextManager[Tx]]) -> bool:
-        """Return whether a snapshot from before the last look is still open."""
-        with read(("bounded.horizon",)) as tx:
-            next_xid, age = tx.run("bounded.horizon").fetchone()
-        oldest_xid: int = next_xid - age
-        is_old: bool = oldest_xid < self._next_xid and age > XID_MARGIN
-        self._next_xid = next_xid
-        return is_old
 
     def _find_bounds(self, read: Callable[..., AbstractContextManager[Tx]]) -> Bounds | None:
         """Read each list from its start. The first time gives no bounds, as pushes under way would be overlooked."""

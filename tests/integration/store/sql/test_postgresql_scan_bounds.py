@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import ExitStack
+from types import SimpleNamespace
 
 import psycopg
 import pytest
@@ -14,7 +15,14 @@ from storeplaces import PLACES, rigs
 from callboard.backends.store.sql.postgresql import scan_bounds
 from callboard.backends.store.sql.postgresql.bounded_statements import BOUNDED_FORMS
 from callboard.backends.store.sql.postgresql.dialect import postgresql_dialect
-from callboard.backends.store.sql.postgresql.scan_bounds import FeedBound
+from callboard.backends.store.sql.postgresql.scan_bounds import (
+    CHECK_S,
+    DEAD_ROWS_MAX,
+    OLD_S,
+    XID_MARGIN,
+    FeedBound,
+    SnapshotAge,
+)
 from callboard.core.durable.events import WakeRequest, put_call
 from callboard.core.durable.sagas import read_due
 from callboard.core.execution.run_entries import put_saga
@@ -50,6 +58,7 @@ def rig(tmp_path, monkeypatch):
     """A leader that has admitted a tenant's job, and has bounded its scans beside an open snapshot."""
     monkeypatch.setattr(scan_bounds, "CHECK_S", 0.0)
     monkeypatch.setattr(scan_bounds, "CHECK_SCANS", 0)
+    monkeypatch.setattr(scan_bounds, "OLD_S", 0.0)
     monkeypatch.setattr(scan_bounds, "XID_MARGIN", 0)
     monkeypatch.setattr(scan_bounds, "LIFETIME_S", 600.0)
     with ExitStack() as cleanup:
@@ -214,16 +223,49 @@ def test_an_expired_job_is_not_assigned(rig):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("delay_s", [0.0, 1.0], ids=["assigned", "promoted"])
-def test_one_burst_beside_a_writing_transaction_starts_the_bounds(rig, monkeypatch, delay_s):
-    rig.report.execute("COMMIT; BEGIN; SELECT txid_current()")
+def test_one_burst_beside_a_writing_transaction_starts_the_bounds_within_three_polls(rig, monkeypatch, delay_s):
+    monkeypatch.setattr(scan_bounds, "CHECK_S", CHECK_S)
+    monkeypatch.setattr(scan_bounds, "OLD_S", OLD_S)
+    monkeypatch.setattr(scan_bounds, "XID_MARGIN", XID_MARGIN)
+    clock = SimpleNamespace(now_s=100.0)
+    monkeypatch.setattr(scan_bounds, "time", SimpleNamespace(monotonic=lambda: clock.now_s))
     monkeypatch.setattr(scan_bounds, "CHECK_SCANS", 3)
+    monkeypatch.setattr(scan_bounds, "DEAD_ROWS_MAX", 6)
+    rig.report.execute("COMMIT; BEGIN; SELECT txid_current()")
     rig.store._scan_bounds.reset()
     rig.other.push([job(name, delay_s=delay_s) for name in "abcdef"])
     rig.clock.advance(delay_s)
     assert (rig.store.promote_due(rig.epoch, 6).moved or len(assign(rig, 6))) == 6
     for _ in range(3):
+        clock.now_s += 1.0
         rig.store.poll(rig.epoch)
     assert rig.store._scan_bounds.are_set
+
+
+def test_a_snapshot_is_old_by_its_own_time_however_often_it_is_looked_at():
+    snapshot, behind = SnapshotAge(), XID_MARGIN + 1
+    assert not snapshot.is_old(0.0, 1_000, 0)
+    looks = [snapshot.is_old(float(at_s), 1_000 + behind + at_s, behind + at_s) for at_s in range(1, 200)]
+    assert looks == [at_s >= 1 + OLD_S for at_s in range(1, 200)]
+    assert snapshot.is_old(200.0, 9_000, 9_000 - (1_000 + behind + 190)), (
+        "the next oldest has been open for nine seconds"
+    )
+    assert not snapshot.is_old(201.0, 9_999, 999)
+
+
+def test_a_snapshot_that_keeps_a_bursts_rows_is_old_at_its_second_look_and_stays_so():
+    snapshot = SnapshotAge()
+    snapshot.moved += DEAD_ROWS_MAX
+    assert not snapshot.is_old(0.0, 1_010, 10), "it may have begun just now"
+    assert all(snapshot.is_old(float(at_s), 1_010, 10) for at_s in range(1, 200))
+
+
+def test_snapshots_that_keep_few_rows_are_not_old():
+    snapshot = SnapshotAge()
+    for at_s in range(20):  # each is open at two looks
+        snapshot.moved += DEAD_ROWS_MAX // 3
+        assert not snapshot.is_old(float(at_s), 1_000 * at_s, 1_500)
+    assert not any(snapshot.is_old(float(at_s), 30_000, XID_MARGIN) for at_s in range(20, 40))
 
 
 def test_the_bounds_end_with_the_snapshot_and_with_the_polls(rig, monkeypatch):
