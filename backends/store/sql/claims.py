@@ -197,7 +197,7 @@ def fitting(jobs: int, each_bytes: int, left_bytes: int) -> int:
 
 def leave(tx: Tx, runs: Sequence[Chosen]) -> None:
     """Remove whole ranges from their wait list."""
-    do_at(tx, "cuts.leave_waits", [*map(_KEY, runs)])
+    do_at(tx, "cuts.leave_waits", tx.take_back_waits([*map(_KEY, runs)]))
     drop_expiries(tx, [_KEY(run) for run in runs if run.expires])
 
 

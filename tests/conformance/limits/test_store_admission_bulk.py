@@ -6,11 +6,12 @@ import threading
 from contextlib import closing
 
 import pytest
+from notificationkit import await_end
 from storekit import BOOM, Rig, job
 
 from callboard.core.kv.values import Change, Move
 from callboard.core.lifecycle import Event
-from callboard.core.records import JobState, Outcome, OutcomeKind
+from callboard.core.records import Assignment, JobState, Outcome, OutcomeKind, Plan
 from callboard.core.storage.key_lists import KEY
 from callboard.core.storage.key_spec import KeySpec, pack_key_spec
 
@@ -58,14 +59,19 @@ def test_many_jobs_are_released_as_single_ones_are(rig: Rig):
         "ready": {},
         "back": keyed,
         "early": keyed,
+        "awaited": keyed,
+        "awaited-back": keyed,
         "f~expires": {"waits": True, "expires_s": 9.0},
     }
     push(rig, kinds)
     rig.clock.advance(5)
     pushed_ms = rig.record("bulk-early").pushed_ms
     for side in ("bulk-", "lone-"):  # a job with a history
-        rig.store.apply_changes([Change(moves=[Move(f"{side}back", Event.ADMIT, leaves=LINE)])])
-        rig.store.apply_changes([Change(moves=[Move(f"{side}back", Event.REQUEUE, list_name=LINE, position=1)])])
+        for job_id in (f"{side}back", f"{side}awaited-back"):
+            rig.store.apply_changes([Change(moves=[Move(job_id, Event.ADMIT, leaves=LINE)])])
+            rig.store.apply_changes([Change(moves=[Move(job_id, Event.REQUEUE, list_name=LINE, position=1)])])
+        rig.store.await_end(f"{side}awaited")
+        rig.store.await_end(f"{side}awaited-back")
 
     def move(job_id):
         if "~" in job_id:
@@ -82,10 +88,40 @@ def test_many_jobs_are_released_as_single_ones_are(rig: Rig):
 
     both(rig, list(kinds), release)
     counts = rig.counts()
-    assert (counts.ready, counts.delayed) == (2 * (2 * USUAL + 5), 6)
+    assert (counts.ready, counts.delayed) == (2 * (2 * USUAL + 7), 6)
     order = [one.id for one in rig.get(rig.node(capacity=100), counts.ready)]
     assert len(order) == counts.ready
     assert [one[5:] for one in order if "bulk" in one] == [one[5:] for one in order if "lone" in one]
+
+
+def test_awaited_jobs_are_admitted_and_assigned_in_one_write_and_notify_their_ends(rig: Rig):
+    session = rig.node()
+    rig.store.push([job(job_id, gate=KEY_SPEC) for job_id in "abc"])
+    ears = {job_id: await_end(rig, job_id)[0] for job_id in "ac"}
+    rig.clock.advance(5)
+    changes = (Change(moves=[Move(job_id, Event.ADMIT, leaves=LINE) for job_id in "abc"]),)
+    plan = Plan((Assignment(session, "q", "q", 2),), changes=changes)
+    taken = list(rig.store.assign(rig.epoch, plan, session).taken)
+    assert [rig.state(job_id) for job_id in "abc"] == [JobState.RUNNING, JobState.RUNNING, JobState.READY]
+    assert len({rig.record(job_id).due_ms for job_id in "abc"}) == 1
+    taken += rig.run(session, 1)
+    assert [one.id for one in taken] == ["a", "b", "c"]
+    for one in taken:
+        rig.succeed(session, one)
+    assert all(ear.wait_notified() for ear in ears.values())
+    assert (rig.counts().ready, rig.counts().running) == (0, 0)
+
+
+def test_an_awaited_job_that_has_slept_is_admitted_as_one_that_is_not_awaited(rig: Rig):
+    session, ids = rig.node(), ["new", "plain", "awaited"]
+    rig.store.push([job(job_id, gate=KEY_SPEC) for job_id in ids])
+    rig.store.await_end("awaited")
+    rig.store.apply_changes([Change(moves=[Move(job_id, Event.ADMIT, leaves=LINE) for job_id in ids[1:]])])
+    for one in rig.run(session, 2):
+        rig.succeed(session, one, OutcomeKind.ASLEEP, delay_s=60.0)
+    rig.store.apply_changes([Change(moves=[Move(one, Event.REQUEUE, list_name=LINE, position=1) for one in ids[1:]])])
+    rig.store.apply_changes([Change(moves=[Move(job_id, Event.ADMIT, leaves=LINE) for job_id in ids])])
+    assert [one.id for one in rig.run(session, 3)] == ["plain", "awaited", "new"]
 
 
 @pytest.mark.parametrize("odd", ["awaited", "unique", "failed", "hook"])

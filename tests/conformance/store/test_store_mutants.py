@@ -16,6 +16,7 @@ from callboard.backends.store.memory.rows import JobRow, QueueRow
 from callboard.backends.store.memory.table import Table
 from callboard.backends.store.sql.sqlite.dialect import sqlite_dialect
 
+admitting = suite("test_store_admission_bulk")
 finishing = suite("test_store_finish")
 model = suite("test_store_model")
 pushing = suite("test_store_push")
@@ -35,6 +36,14 @@ IN_SQLITE = {
         unroutable.check_unroutable_list_per_queue_and_name,
     ),
     "token reused": (token_reused, finishing.test_token_is_stale_after_release),
+    "an awaited job counts as new": (
+        partial(edited, "finding.new_waiters", "l.pack IS NULL OR", "l.pack IS NULL OR l.flags = 2 OR"),
+        admitting.test_an_awaited_job_that_has_slept_is_admitted_as_one_that_is_not_awaited,
+    ),
+    "an awaited job keeps its due time": (
+        partial(edited, "changes.set_due", "UPDATE SET due_ms = excluded.due_ms", "NOTHING"),
+        admitting.test_awaited_jobs_are_admitted_and_assigned_in_one_write_and_notify_their_ends,
+    ),
     "purged ids stay": (
         partial(edited, "producer.known_ids", "e.freed", "0"),
         partial(pushing.check_it_can_be_pushed_again, how=pushing.purge),

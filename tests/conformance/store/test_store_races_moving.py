@@ -186,6 +186,12 @@ def check_blocked_finish_notifies_waiters(rig: Rig, count: int = BATCH) -> None:
     assert (rig.state("a"), rig.record("a").attempts) == (JobState.COMPLETED, 1)
 
 
+def test_new_waiter_of_a_job_that_ends_meanwhile_sees_its_end(rig: Rig):
+    session, other = rig.node(), rig.another()
+    finish = partial(rig.store.finish, session, ends(running(rig, session, 1), OutcomeKind.FAILED))
+    assert behind(rig.store, finish, partial(other.await_end, "a")).state is JobState.FAILED
+
+
 def check_blocked_finish_keeps_the_entries_flag(rig: Rig, count: int = BATCH) -> None:
     session, other = rig.node(), rig.another()
     jobs = running(rig, session, count)

@@ -23,7 +23,9 @@ from callboard.backends.store.sql import open_mariadb, open_postgresql
 from callboard.backends.store.sql.node import MANY
 from callboard.core.durable import state
 from callboard.core.error_record import encode_error
+from callboard.core.kv.values import Change, Move
 from callboard.core.leader.unroutable import unroutable_list
+from callboard.core.lifecycle import Event
 from callboard.core.records import (
     Assignment,
     DirectDispatch,
@@ -41,6 +43,7 @@ from callboard.core.records import (
     RerouteAssignment,
     TermClaim,
 )
+from callboard.core.storage.key_lists import KEY
 from callboard.core.storage.key_spec import KeySpec, pack_key_spec
 
 if TYPE_CHECKING:
@@ -226,6 +229,25 @@ def test_an_assign_of_any_size(counted, mine):
     assign(Plan())  # may find that jobs came since the last poll, and notify: on MariaDB in a round trip of its own
     assert assign(Plan()) <= 2
     assert assign(counted.plan(1)._replace(wait=LeaderWait.BEGIN)) <= 3
+
+
+@pytest.mark.parametrize("awaited", [False, True], ids=["not awaited", "awaited"])
+def test_a_job_is_admitted_and_assigned_without_becoming_a_ready_row(counted, monkeypatch, awaited):
+    def admit() -> int:
+        counted.push(1, gate=pack_key_spec(KeySpec("q", keys=("k",))))
+        job_id = f"job-{counted.pushed}"
+        if awaited:
+            counted.store.await_end(job_id)
+        change = Change(moves=[Move(job_id, Event.ADMIT, leaves=f"{KEY}k")])
+        plan = counted.plan(1)._replace(changes=(change,), wait=LeaderWait.KEEP)
+        with monkeypatch.context() as patch:
+            patch.setitem(counted.store._dialect.statements, "changes.wait", "NOT NEEDED")
+            made = counted.count(lambda: counted.store.assign(counted.epoch, plan, counted.sessions[0]))
+        assert counted.store.job(job_id).state is JobState.RUNNING
+        return made
+
+    admit()  # its statements are prepared
+    assert admit() == 2
 
 
 def test_rerouting_stays_within_its_round_trips(counted):

@@ -2,6 +2,9 @@
 {upsert attempts losses doubts step flags due_ms error history
     epoch hand hand_place outcome node assigned_ms taken_ms started_ms}
 
+-- name: due_again
+{upsert due_ms}
+
 -- True if queue q has ready jobs. With min() the server would read the whole wait list, with EXISTS perhaps all lists.
 -- name: has_ready
 (SELECT 1 FROM callboard_waits w {by callboard_waits_line} WHERE w.line = q.queue LIMIT 1) IS NOT NULL
