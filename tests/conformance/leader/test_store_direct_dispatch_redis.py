@@ -10,10 +10,12 @@ import dispatchkit
 import pytest
 from luamutants import fresh_scripts, in_lua  # noqa: F401 - the former is a fixture
 from planting import CheckedPatch
+from storekit import job
 from storeplaces import redis_place, rigs
 from suites import suite
 
 from callboard.backends.store.redis.client import pack
+from callboard.core.errors import QueueError
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -31,6 +33,18 @@ def check_a_new_leaders_wait_revives_no_order(rig: Rig) -> None:
         rig.depose()
         rig.store._client.call(pack(b"HSET", rig.store._key, b"waiting", b"1"))
         dispatchkit.waits(rig)
+
+
+def check_a_push_into_a_list_of_another_type_writes_nothing(rig: Rig) -> None:
+    """With a rule, the push does not read the list to learn that the queue is registered."""
+    rig.store.push([job("first")])
+    session = rig.node()
+    rig.finish(session, rig.run_one(session))
+    dispatchkit.leave(rig, session)
+    rig.store._client.call(pack(b"SET", rig.store._key.removesuffix(b"store") + b"waits:q", b"not a list"))
+    with pytest.raises(QueueError):
+        rig.store.push([job("a")])
+    assert not rig.store._client.call(pack(b"HEXISTS", rig.store._key.removesuffix(b"store") + b"packs", b"a"))
 
 
 def ends(how: str):
@@ -71,6 +85,10 @@ MUTANTS = {
         in_lua("push_single", ", 'hand', to.field", ""),
         direct.test_tokens_continue_after_direct_dispatch,
     ),
+    "the list's type is not checked": (
+        in_lua("push_single", "if q[Queue.rule] and not to then", "if false then"),
+        check_a_push_into_a_list_of_another_type_writes_nothing,
+    ),
     "it stays in its queue": (
         in_lua("insert", "dispatch(ranges[1], data) else", "dispatch(ranges[1], data) end do"),
         direct.check_single_job_runs_at_once,
@@ -81,6 +99,11 @@ MUTANTS = {
 def test_a_new_leaders_wait_revives_no_order(tmp_path: Path):
     with ExitStack() as cleanup:
         check_a_new_leaders_wait_revives_no_order(rigs(redis_place, tmp_path, cleanup))
+
+
+def test_a_push_into_a_list_of_another_type_writes_nothing(tmp_path: Path):
+    with ExitStack() as cleanup:
+        check_a_push_into_a_list_of_another_type_writes_nothing(rigs(redis_place, tmp_path, cleanup))
 
 
 @pytest.mark.parametrize("name", MUTANTS)

@@ -262,7 +262,7 @@ local function wait(names, has_isolated)
     if q.rule and not rule then CALL('HDEL', P .. 'q:' .. name, 'order') end
   end
   local rests = idle and not has_isolated and string.format('%.0f', A[Arg.epoch]) or '0'
-  if CALL('HGET', KEYS[1], 'rests') ~= rests then CALL('HSET', KEYS[1], 'rests', rests) end
+  if STORE[Store.rests] ~= rests then CALL('HSET', KEYS[1], 'rests', rests) end
   local waits = missed and '0' or '1'
   if STORE[Store.leader_waiting] ~= waits then CALL('HSET', KEYS[1], 'waiting', waits) end
   if missed then notify('leader') end
