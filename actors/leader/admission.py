@@ -38,12 +38,20 @@ from callboard.actors.leader.withdrawals import (
     stop_holders,
     withdraw_unstarted,
 )
+from callboard.core.durable.inbox import READER
 from callboard.core.former_names import former_fields
 from callboard.core.leader.placement import Admitted, Constraints
 from callboard.core.leader.round_writes import RoundWrite
 from callboard.core.lifecycle import LIVE
 from callboard.core.limits.admission import Admission
-from callboard.core.limits.deferred_acks import GATHER_MAX_S, GATHER_S, gather_s, least_run_s, left_in_batches
+from callboard.core.limits.deferred_acks import (
+    GATHER_MAX_S,
+    GATHER_S,
+    UNREAD_MAX,
+    gather_s,
+    least_run_s,
+    left_in_batches,
+)
 from callboard.core.limits.free_slots import free_slots
 from callboard.core.limits.stored_admission import admission_changes, admission_receipt, heads_in
 from callboard.core.limits.stored_stops import tidy_stops
@@ -178,6 +186,18 @@ class AdmissionControl:
             and all(admission.frees_nothing(one.job_id.removeprefix(LIMITED)) for one in feed)
             and not admission.has_room(now_ms)
             and (admission.next_ms(now_ms) or until_ms) >= until_ms
+        )
+
+    def needs_completions(self) -> bool:
+        """Return whether the completion of any admitted job might start another, or an inbox's next reader."""
+        admission = self._admission
+        return (
+            admission is None
+            or self.has_backlog
+            or bool(admission.waiting.lengths)
+            or admission.serial.has_more
+            or len(admission.inside) > UNREAD_MAX
+            or any(job_id.startswith(READER) or not admission.frees_nothing(job_id) for job_id in admission.inside)
         )
 
     def update_backlog(self, survey: Survey) -> None:

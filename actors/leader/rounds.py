@@ -137,6 +137,10 @@ class Rounds(Component):
             self._run(epoch, for_feed=True)
         return self._flows.next_s
 
+    def defer_completions_s(self) -> float:
+        """Return for how long completions may stay in the change feed before `process_feed` is called."""
+        return self._flows.defer_completions_s()
+
     def _run(self, epoch: Epoch, *, for_feed: bool) -> bool:
         """Run one round, and return whether it has processed the change feed."""
         survey, feed = self._read_for_feed(epoch) if for_feed else self._read_for_jobs(epoch)

@@ -328,6 +328,10 @@ class Flows:
             self._due_s = 0.0  # also if the round fails
         return not self.next_s
 
+    def defer_completions_s(self) -> float:
+        """Return for how long completions may stay unread. A job that begins to wait meanwhile has them read."""
+        return 0.0 if self.admission.needs_completions() else self._begin_deferral_s()
+
     def read(self, epoch: Epoch, limit: int, *, may_wait: bool, is_idle: bool) -> FeedRound | None:
         """Read up to `limit` changes. With `may_wait`, return None if they start no job and can wait for others.
 
@@ -387,7 +391,11 @@ class Flows:
             or not self.admission.can_wait(ends, found.now_ms, found.now_ms + DEFER_MS)
         ):
             return 0.0
+        self._gathers_until_s = self._parts.clock.boot_s() + (run_s or 0.0)
+        return self._begin_deferral_s()
+
+    def _begin_deferral_s(self) -> float:
+        """Return the seconds left of the deferral, which begins with the first change that is left in the feed."""
         now_s = self._parts.clock.boot_s()
         self._defers_until_s = min(self._defers_until_s, now_s + DEFER_MS / 1000)
-        self._gathers_until_s = now_s + (run_s or 0.0)
         return self._defers_until_s - now_s

@@ -20,6 +20,8 @@ if TYPE_CHECKING:
 DEFER_MS: Final = 100
 ITEMS_MAX: Final = 4
 """The most items that wait, apart from those of serial batches. Each round reads them again."""
+UNREAD_MAX: Final = 100
+"""With more admitted jobs, completions are always read at once. Each notification would check all of these jobs."""
 GATHER_S: Final = 0.001
 GATHER_MAX_S: Final = 0.02
 """Cap on the time that changes accumulate, `GATHER_S` per remaining job, while only serial batches are running."""

@@ -96,6 +96,7 @@ from callboard.core.messages.supervision import (
 from callboard.core.messages.work import (
     Adjust,
     CheckSessionsDue,
+    CompletionsDue,
     DueSoon,
     EndsReady,
     ExecutorStopped,

@@ -206,6 +206,11 @@ class FlowsDue(Coalesced, frozen=True):
     """Notification or timer to Dispatcher: jobs of workflows have changed."""
 
 
+@message(172)
+class CompletionsDue(Coalesced, frozen=True):
+    """Notification or timer to Dispatcher: jobs with keys or tenants have completed."""
+
+
 @message(99)
 class HoursDue(Coalesced, frozen=True):
     """Notification or timer to Dispatcher: a queue's opening hours have changed, or it opens or closes."""

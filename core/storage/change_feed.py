@@ -18,6 +18,8 @@ if TYPE_CHECKING:
 
 LIMITED: Final = "~"
 """The prefix of a job's id in changes that are meant for admission control."""
+COMPLETIONS_TOPIC: Final = "completions"
+"""A store may notify its listeners instead of those of "flows", if it has only added completions for admission."""
 
 _OVER: Final = frozenset({JobState.COMPLETED, JobState.FAILED, JobState.CANCELLED, JobState.FORGOTTEN})
 

@@ -10,9 +10,10 @@ from admissionkit import Leader, limited
 from dispatchkit import dispatches, leave
 from storekit import WAIT_S, claim
 
+from callboard.core.durable.inbox import READER
 from callboard.core.errors import StaleEpoch
 from callboard.core.kv.values import Change, Put, Waiters
-from callboard.core.limits.deferred_acks import DEFER_MS, may_defer
+from callboard.core.limits.deferred_acks import DEFER_MS, UNREAD_MAX, may_defer
 from callboard.core.limits.stored_admission import admission_changes, heads_in
 from callboard.core.records import ADMITTED, AdmissionStep, Assignment, LeaderWait, Plan
 from callboard.core.records import JobState as S
@@ -132,12 +133,26 @@ def test_an_end_is_deferred_only_if_no_job_waits_for_its_key(rig, ids):
     leader.settle()
     rig.store.push(limited(*ids))
     leader.settle()
+    assert leader.admission_control.needs_completions() is (ids == "ab")
     rig.finish(session, rig.run_one(session))
     found = rig.store.read_feed(rig.epoch, 10)
     assert may_defer(found, ())
     assert leader.admission_control.can_wait(found.feed, found.now_ms, found.now_ms + DEFER_MS) is (ids == "a")
     rig.store.push(limited("c"))
     assert not may_defer(rig.store.read_feed(rig.epoch, 10), ())
+
+
+@pytest.mark.parametrize("rig", ["memory"], indirect=True)
+@pytest.mark.parametrize("ids", [[f"{READER}a"], [f"j{n}" for n in range(UNREAD_MAX + 1)]], ids=["reader", "many"])
+def test_completions_are_read_at_once_for_an_inbox_and_among_many_jobs(rig, ids):
+    leader = Leader(rig)
+    assert leader.admission_control.needs_completions(), "a new leader knows nothing"
+    rig.node(capacity=200)
+    leader.settle()
+    assert not leader.admission_control.needs_completions()
+    rig.store.push([one for job_id in ids for one in limited(job_id, keys=(f"of-{job_id}",))])
+    assert leader.settle() == len(ids)
+    assert leader.admission_control.needs_completions()
 
 
 def test_a_former_leader_notifies_its_successor_of_the_feed(rig):

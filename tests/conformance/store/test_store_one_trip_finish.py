@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import pytest
 from admissionkit import Leader, limited
-from notificationkit import Ear, await_end
+from notificationkit import Ear, await_end, silent
 from workflowkit import jobs_of, step
 
 from callboard.backends.store.sql.node import NodePart
 from callboard.core.records import FinishReceipt, JobState, Outcome, OutcomeKind, UniqueUntil
+from callboard.core.storage.change_feed import COMPLETIONS_TOPIC
 
 pytestmark = pytest.mark.parametrize("rig", ["memory", "postgresql"], indirect=True)
 
@@ -35,6 +36,27 @@ def test_keys_are_freed_and_waiters_and_the_leader_are_notified(rig, monkeypatch
     }
     assert (rig.counts().running, rig.counts().completed, rig.store.sessions()[0].held) == (0, 6, 0)
     assert (rig.push("next", unique="done").new, rig.push("early", unique="period").new) == (1, 0)
+
+
+@pytest.mark.parametrize("is_local", [False, True], ids=["other process", "same process"])
+def test_completions_are_told_apart_from_other_changes_for_a_leader_that_listens_for_them(rig, is_local):
+    rig.store.push([*limited("first"), *limited("second", keys=("other",)), *jobs_of("flow", step("a"))])
+    Leader(rig).settle()
+    session = rig.node()
+    first, member, second = sorted(rig.run(session, 3), key=lambda job: job.id)
+    leader = rig.store if is_local else rig.another()
+    flows = Ear(leader, "flows")
+    rig.succeed(session, first)
+    assert flows.wait_notified()
+    completions = Ear(leader, COMPLETIONS_TOPIC)
+    rig.succeed(session, second)
+    if rig.store.characteristics.name == "postgresql":
+        assert completions.wait_notified()
+        assert silent(rig, flows)
+    else:
+        assert flows.wait_notified()
+    rig.succeed(session, member)
+    assert flows.wait_notified()
 
 
 def test_stale_job_is_reported_and_the_others_complete_once(rig):

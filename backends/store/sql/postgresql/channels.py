@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.backends.store.sql.job_locks import names_of
 from callboard.backends.store.sql.poll_interval import is_of_node
+from callboard.core.storage.change_feed import COMPLETIONS_TOPIC
 
 from .arrays import Ints, Texts
 
@@ -21,7 +22,7 @@ if TYPE_CHECKING:
 EVERYBODY: Final = 0
 LEADER: Final = -1
 JOB: Final = "job-"
-_OF_LEADER: Final = frozenset({"leader", "due", "flows", "hours", "runs"})
+_OF_LEADER: Final = frozenset({"leader", "due", "flows", COMPLETIONS_TOPIC, "hours", "runs"})
 _OF_SESSION: Final = re.compile(r"(?:session|given|requests)-([0-9]{1,14})(?:-|\Z)")
 
 

@@ -15,6 +15,7 @@ from callboard.backends.forks import renew_in_children
 from callboard.backends.notifier import Notifier, SubscriptionHandle
 from callboard.core.leader.direct_dispatch import GIVEN
 from callboard.core.records import Arrival, SessionId
+from callboard.core.storage.change_feed import COMPLETIONS_TOPIC
 
 from . import channels
 from .arrays import Ints, Texts
@@ -124,6 +125,8 @@ class PostgresqlNotifier:
             self._add_arrival(None)
         elif topic.startswith(_SESSION):
             self.deliveries.expect_fetch(SessionId(channels.recipient_of(topic)))
+        elif topic == COMPLETIONS_TOPIC and not self._local.has(topic):
+            topic = "flows"
         self._local.notify(topic)
 
     def announce_local(self, arrival: Arrival) -> None:
@@ -244,18 +247,18 @@ class PostgresqlNotifier:
 
     def on_notification(self, payload: str) -> None:
         """Handle a received notification. Those on a job's path are handled on this thread, which saves a switch."""
-        sender, arrival, body = split_payload(payload)
+        sender, detail, body = split_payload(payload)
         if sender == self.sender:
             return
         if body == "leader":
-            self._add_arrival(decode_arrival(arrival))
+            self._add_arrival(decode_arrival(detail))
             self._local.call("leader")
         elif body.startswith(GIVEN):
             self._on_dispatch(body)
         elif body.startswith(DELIVERED):
             self._on_delivery(body)
         else:
-            self.notify_local(body)
+            self.notify_local(detail if detail == COMPLETIONS_TOPIC else body)
 
     def _on_dispatch(self, body: str) -> None:
         """Pass a job to its pool, if that is in this process."""

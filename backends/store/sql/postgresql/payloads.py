@@ -6,6 +6,7 @@ Each is `HEADER:BODY`. By the sender's id in the header, a process skips what it
 |---|---|---|
 | something has changed | `SENDER:TOPIC` | `encode_topic` |
 | a queue has new jobs | `SENDER QUEUE FIRST_RANK LAST_RANK:leader` | `notifications.announce`, `encode_arrival` |
+| jobs with keys or tenants have completed | `SENDER completions:flows` | `encode_topic` |
 | a pool gets this job | `:given-SESSION-POOL\nJOB` | the SQL part `delivery` |
 | a node gets a round's jobs | `:delivered-SESSION QUEUE\nJOBS` | `dispatch.deliver`; see deliveries.py |
 """
@@ -20,6 +21,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from callboard.backends.store.sql.columns import TakenRow, taken
 from callboard.core.records import Arrival
 from callboard.core.storage.batches import unpack_options
+from callboard.core.storage.change_feed import COMPLETIONS_TOPIC
 
 if TYPE_CHECKING:
     from callboard.core.records import TakenJob
@@ -28,23 +30,23 @@ _ARRIVAL: Final = re.compile(r"(\S+) (-?[0-9]{1,18}) (-?[0-9]{1,18})")
 
 
 class Payload(NamedTuple):
-    """The parts of a payload. `sender` and `arrival` may be empty."""
+    """The parts of a payload. `sender` may be empty, and so may `detail`, which is the rest of the header."""
 
     sender: str
-    arrival: str
+    detail: str
     body: str
 
 
 def split_payload(text: str) -> Payload:
     """Split a payload of any format."""
     header, _, body = text.partition(":")
-    sender, _, arrival = header.partition(" ")
-    return Payload(sender, arrival, body)
+    sender, _, detail = header.partition(" ")
+    return Payload(sender, detail, body)
 
 
 def encode_topic(sender: str, topic: str) -> str:
-    """Return the payload that only wakes a topic's listeners."""
-    return f"{sender}:{topic}"
+    """Return the payload that only wakes a topic's listeners. Up to 1.4, completions are just "flows"."""
+    return f"{sender} {topic}:flows" if topic == COMPLETIONS_TOPIC else f"{sender}:{topic}"
 
 
 def encode_arrival(arrival: Arrival) -> str:

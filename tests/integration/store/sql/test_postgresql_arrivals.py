@@ -13,8 +13,9 @@ from kit import eventually
 from storekit import WAIT_S, ids, info, job, pools
 from storeplaces import PLACES, rigs
 
-from callboard.backends.store.sql.postgresql.payloads import decode_arrival, encode_arrival
+from callboard.backends.store.sql.postgresql.payloads import decode_arrival, encode_arrival, encode_topic
 from callboard.core.records import Arrival, DirectDispatch, JobState, Plan, PoolReport, QueueShare, UniqueUntil
+from callboard.core.storage.change_feed import COMPLETIONS_TOPIC
 
 LOCK = "SELECT pg_advisory_xact_lock('callboard_hands'::regclass::oid::integer, -1)"
 
@@ -179,3 +180,7 @@ def test_counters_move_on_and_pruning_merges_what_stays_behind(rig, db):
     assert db.execute(sides).fetchall() == [(True, 3), (True, -3)]
     assert db.execute("SELECT shard FROM callboard_counts").fetchall() == [(32,)]
     assert rig.counts() == counts
+
+
+def test_an_older_leader_takes_completions_for_any_change_of_the_feed():
+    assert encode_topic("sender", COMPLETIONS_TOPIC).partition(":")[2] == "flows"
