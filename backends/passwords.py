@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.backends.forks import renew_in_children
 from callboard.backends.interpreter.import_locks import waits_for_our_import
-from callboard.backends.threads import started
+from callboard.backends.threads import PASSWORD_CALL, started
 from callboard.core.errors import StoreUnavailable
 
 if TYPE_CHECKING:
@@ -31,7 +31,7 @@ class _Call:
         self.outcome: object = None
         self.thread: threading.Thread | None = None
         try:
-            self.thread = started(partial(self._run, function), "callboard-password")
+            self.thread = started(partial(self._run, function), PASSWORD_CALL)
         except RuntimeError:  # out of threads, or in an `atexit` handler
             self._run(function)
 

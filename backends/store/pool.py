@@ -18,7 +18,8 @@ from callboard.backends.handoff import ThreadWaiter
 from callboard.backends.interpreter.import_locks import waits_for_our_import
 from callboard.backends.interrupts import Loan, Slots
 from callboard.backends.store.refusals import StoreClosed
-from callboard.backends.threads import POOL_CONNECT, POOL_TIMER, has_green_sockets_only, started
+from callboard.backends.system import at_fork
+from callboard.backends.threads import POOL_CONNECT, POOL_TIMER, has_green_sockets_only, join_pool_connects, started
 from callboard.core.errors import StoreUnavailable
 
 if TYPE_CHECKING:
@@ -546,3 +547,6 @@ class Pool(PoolBase[C]):
         for connection in connections:
             if connection.open:
                 connection.close()
+
+
+at_fork(before=join_pool_connects)

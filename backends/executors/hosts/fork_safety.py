@@ -11,7 +11,7 @@ from typing import Final
 
 from callboard.backends.executors.hosts import linux
 from callboard.backends.interpreter.process_state import running_loop
-from callboard.backends.threads import POOL_CONNECT, POOL_TIMER, join_thread
+from callboard.backends.threads import POOL_TIMER, join_pool_connects
 
 _FORK_SAFE: Final = frozenset({"jemalloc_bg_thd", POOL_TIMER})
 """Threads that a child does without. jemalloc, which pyarrow and polars contain, takes its locks around a fork."""
@@ -19,9 +19,7 @@ _FORK_SAFE: Final = frozenset({"jemalloc_bg_thd", POOL_TIMER})
 
 def unsafe_threads() -> list[str]:
     """Return the names of this process's other threads that a forked child may depend on."""
-    for thread in threading.enumerate():
-        if thread.name == POOL_CONNECT:  # it may have outlasted the app's call, and ends by itself
-            join_thread(thread)
+    join_pool_connects()
     names = _other_threads()
     if running_loop() is not None:  # as of Playwright's sync API, whose driver all children would share
         return [*names, "a running event loop"]

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import importlib
 import logging
+import os
 import queue
 import sys
 import threading
+import warnings
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextvars import ContextVar
 from itertools import count
@@ -310,13 +312,36 @@ def test_a_forked_child_does_not_wait_for_its_parents_connect(rig):
     assert rig.lent().is_new
 
 
+def fork_has(condition):
+    """Return whether a condition holds in a forked child."""
+    with warnings.catch_warnings(action="ignore", category=DeprecationWarning):  # that there are threads
+        if not (pid := os.fork()):
+            os._exit(int(condition()))
+    return os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]) == 1
+
+
+@pytest.mark.linux
+def test_a_fork_waits_for_a_connect_whose_locks_the_child_would_never_get(rig, monkeypatch):
+    _, _, connect = rig.growing()
+    join = connect.thread.join
+    monkeypatch.setattr(connect.thread, "join", lambda *_: (connect.set_result(Fake()), join(WAIT_S)))
+    assert fork_has(connect.done)
+
+
+@pytest.mark.linux
+def test_a_password_function_may_fork_while_a_connect_waits_for_it(rig, monkeypatch):
+    _, _, connect = rig.growing()
+    monkeypatch.setattr(connect.thread, "join", lambda *_: connect.cancel())
+    assert PasswordFunction("token", lambda: f"waited: {fork_has(connect.done)}")() == "waited: False"
+
+
 @pytest.mark.linux
 def test_a_connect_that_outlasts_an_apps_import_does_not_rule_out_forks(rig, monkeypatch):
     from callboard.backends.executors.hosts import fork_safety  # noqa: PLC0415 - only Linux has it
 
     _, _, connect = rig.growing()
     join = connect.thread.join
-    monkeypatch.setattr(connect.thread, "join", lambda **_: (connect.set_result(Fake()), join(WAIT_S)))
+    monkeypatch.setattr(connect.thread, "join", lambda *_: (connect.set_result(Fake()), join(WAIT_S)))
     assert POOL_CONNECT not in fork_safety.unsafe_threads()
 
 
