@@ -41,6 +41,13 @@ _ROUTINE: Final = frozenset(
     }
 )
 """The events of every start. If an actor logs one a second time, something has happened, and it is shown."""
+_RECOVERIES: Final = {
+    "cluster.subscribe_failed": "cluster.listening",
+    "heartbeat.name_taken": "heartbeat.session_opened",
+    "heartbeat.store_away": "heartbeat.session_opened",
+    "template.died": "template.started",
+}
+"""Troubles, and the routine event that says that each is over."""
 NAMES_SHOWN: Final = 5
 POOLS_SHOWN: Final = 8
 _INDENT: Final = len("  dashboard  ")
@@ -52,6 +59,7 @@ class Banner:
     def __init__(self, *, web: bool) -> None:
         """`web` says that the node is to serve the dashboard."""
         self._no_dashboard = "not served: see the warning above" if web else "not served: add --web"
+        self._routine = set(_ROUTINE)
         self._withheld: dict[tuple[str, str], dict[str, Any]] = {}
 
     def make_node(self, settings: NodeSettings, log_stream: TextIO | None) -> Node:
@@ -63,12 +71,15 @@ class Banner:
         return node
 
     def _withholds(self, line: dict[str, Any]) -> bool:
-        if line["event"] not in _ROUTINE or line.get("removed"):
+        if recovery := _RECOVERIES.get(line["event"]):
+            self._routine.discard(recovery)
+        if line["event"] not in self._routine or line.get("removed"):
             return False
         return self._withheld.setdefault((line["actor"], line["event"]), line) is line
 
     def show(self, node: Node) -> None:
         """Write the banner of a node that is ready, as one event, so that other nodes' lines can't split it."""
+        self._routine.discard("dispatcher.term_begun")  # a follower's first term may begin days later
         if node.log.is_on_terminal:
             rows = (f"{f'  {label}':{_INDENT}}{_indented(text)}" for label, text in self._rows(node))
             node.log.show("node.ready", "\n".join(rows))

@@ -27,6 +27,10 @@ def _plain(monkeypatch):
     monkeypatch.setenv("COLUMNS", "200")
 
 
+def away():
+    raise StoreUnavailable("no answer\x1b[2J")
+
+
 def written(node, stream):
     node.log.close()
     return stream.getvalue()
@@ -41,6 +45,32 @@ def test_only_the_first_of_each_routine_event_is_withheld():
     text = written(node, stream)
     assert ("session=1" in text, "session=2" in text, "nightly" in text) == (False, True, True)
     assert len(node.log.since(-1)[1]) == 3, "`callboard events` has them all"
+
+
+@pytest.mark.parametrize(
+    ("trouble", "recovery"),
+    [
+        ("cluster.subscribe_failed", "cluster.listening"),
+        ("heartbeat.name_taken", "heartbeat.session_opened"),
+        ("heartbeat.store_away", "heartbeat.session_opened"),
+        ("template.died", "template.started"),
+    ],
+)
+def test_the_event_that_ends_a_trouble_is_shown(trouble, recovery):
+    stream = Terminal()
+    node = Banner(web=False).make_node(NodeSettings(app=("shop",)), stream)
+    node.log.emit("actor", trouble)
+    node.log.emit("actor", recovery)
+    assert recovery in written(node, stream)
+
+
+def test_a_followers_takeover_is_no_part_of_its_start():
+    stream, banner = Terminal(), Banner(web=False)
+    node = banner.make_node(NodeSettings(app=("shop",)), stream)
+    node._parts = SimpleNamespace(store=SimpleNamespace(desired=away))
+    banner.show(node)
+    node.log.emit("dispatcher", "dispatcher.term_begun", term=2)
+    assert "dispatcher.term_begun" in written(node, stream)
 
 
 @pytest.mark.parametrize(
@@ -62,9 +92,6 @@ def test_other_logs_keep_their_events_and_get_no_banner(kind, settings):
 
 
 def test_it_shows_no_secret_and_outlasts_an_outage_of_the_store():
-    def away():
-        raise StoreUnavailable("no answer\x1b[2J")
-
     stream, banner = Terminal(), Banner(web=True)
     settings = NodeSettings(app=("shop",), store="postgresql://u:hunter2@db/shop", cluster="redis://:hunter2@cache")
     node = banner.make_node(settings, stream)
