@@ -113,7 +113,7 @@ def test_proxy_names_the_user(place, users):
 def test_a_node_serves_it_too(place):
     with place.node("--web", CALLBOARD_WEB_ADDRESS="127.0.0.1:0") as node:
         url = node.wait_event("node.web")["url"]
-        assert "is the only node" in ask(url)[2]
+        assert 'Nodes <b class="">1</b>' in ask(url)[2]
         port = re.search(r":(\d+)/", url)[1]
         with place.node("--web", "--node-id", "n2", CALLBOARD_WEB_ADDRESS=f"127.0.0.1:{port}") as other:
             assert "can't be listened on" in other.wait_event("node.web_failed")["error"]

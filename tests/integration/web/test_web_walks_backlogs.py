@@ -23,8 +23,10 @@ def walk(tmp_path_factory):
     node.fail("refunds", 120, "TimeoutError")
     node.store.set_key("stripe", KeyLimit(running=0))
     node.push("charges", 200, "stripe")
-    node.push("emails", 900)
-    node.push("imports", 1_000, text="s3://bucket/" + "a-long-folder/" * 40)
+    node.push("emails", 902)
+    node.push("imports", 1_002, text="s3://bucket/" + "a-long-folder/" * 40)
+    for queue in ("emails", "imports"):  # beside idle slots, a backlog would be a stall after 30 seconds
+        node.start(node.take(queue, 2))
     node.push(LONG, 1)
     node.past(emails=(900, 33), imports=(1_000, -1))
     with browsers(tmp_path_factory.mktemp("browser")) as make, board(place, "--role", "operate") as url:
