@@ -13,8 +13,7 @@ from callboard.core.leader.unroutable import missing, serves, takes
 from callboard.core.monitoring.attention import Stuck, held_up, stuck
 from callboard.core.monitoring.health import judge, stats_of, unserved
 from callboard.core.monitoring.overview import BEHIND_MS, Situation, Total, is_failing, summary
-from callboard.core.monitoring.stall_reads import read_activity
-from callboard.core.monitoring.stalls import Stall, is_overdue
+from callboard.core.monitoring.stall_reads import read_active_queues
 from callboard.core.monitoring.store_health import StoreWarning, read_health
 from callboard.core.monitoring.waiting import Stopped, Waits, earliest
 from callboard.core.monitoring.waits import read_unstarted
@@ -32,6 +31,7 @@ if TYPE_CHECKING:
     from callboard.core.messages import NodeStatus
     from callboard.core.monitoring.health import QueueStats
     from callboard.core.monitoring.minutes import History
+    from callboard.core.monitoring.stalls import Stall
     from callboard.core.ports import JobStore
     from callboard.core.records import (
         FenceView,
@@ -511,8 +511,7 @@ def _with_blocked(status: Status, store: JobStore, running: Sequence[JobRecord],
     blocked = {one.queue for one in problems if not one.about}
     quiet = {one.queue for one in status.queues if not (one.ready or one.assigned or one.running)}
     if by_key := {one.queue for one in problems if one.about} & quiet:
-        active_ms = read_activity(store, running)
-        blocked |= {queue for queue in by_key if is_overdue(active_ms.get(queue, 0), now_ms)}
+        blocked |= by_key - read_active_queues(store, running, now_ms)
     if not blocked:
         return status
     return replace(status, queues=tuple(replace(one, blocked=one.queue in blocked) for one in status.queues))

@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord, QueueCounts, SessionView
 
+_ENDS: Final = (JobState.COMPLETED, JobState.FAILED)
 _READY_HEAD: Final = 5
 _JOBS_MAX: Final = 100
 """The number of assigned jobs read, and of those that have ended in each way. Their arguments may be large."""
@@ -88,12 +89,22 @@ def read_facts(
     leader = reports.get(fence.owner)
     has_stepped_down = leader is not None and leader.status is not None and not leader.status.leading
     has_leader = not has_stepped_down and any(view.info.boot_id == fence.owner for view in sessions)
-    return Facts(now_ms, due, idle, read_activity(store, running) if idle else {}, has_leader)
+    return Facts(now_ms, due, idle, _read_activity(store, running, _ENDS) if idle else {}, has_leader)
 
 
-def read_activity(store: JobStore, running: Iterable[JobRecord]) -> dict[str, int]:
+def read_active_queues(store: JobStore, running: Iterable[JobRecord], now_ms: int) -> set[str]:
+    """Return the queues in which a job has started or ended within the time of a stall."""
+    ends = [
+        end
+        for end in _ENDS
+        if any(not is_overdue(job.finished_ms or 0, now_ms) for job in store.in_order(end, None, 1).jobs)
+    ]
+    return {queue for queue, at_ms in _read_activity(store, running, ends).items() if not is_overdue(at_ms, now_ms)}
+
+
+def _read_activity(store: JobStore, running: Iterable[JobRecord], ends: Iterable[JobState]) -> dict[str, int]:
     """Return when a job of each queue last started or ended, as far as the running and the latest jobs show."""
-    ended = (job for end in (JobState.COMPLETED, JobState.FAILED) for job in store.in_order(end, None, _JOBS_MAX).jobs)
+    ended = (job for end in ends for job in store.in_order(end, None, _JOBS_MAX).jobs)
     times = [*((job.started_ms, job.queue) for job in running), *((job.finished_ms, job.queue) for job in ended)]
     return {queue: at_ms for at_ms, queue in sorted((at_ms, queue) for at_ms, queue in times if at_ms)}
 
