@@ -45,11 +45,13 @@ _REAL_MINUTES: Final = 5
 _BAD_MINUTES: Final = 10
 _DEPLOYED_MINUTES_AGO: Final = 12
 _PICTURES: Final = {
-    "first": ("", 988),
-    "failures": ("failures", 380),
-    "work": ("work", 575),
-    "changes": ("changes?at={bad_ms}", 850),
+    "first": ("", "#queues"),
+    "failures": ("failures", "footer"),
+    "work": ("work", "footer"),
+    "changes": ("changes?at={bad_ms}", "footer"),
 }
+"""Each picture's page, and the last element that it shows."""
+_BOTTOM: Final = "return Math.ceil(document.querySelector('{}').getBoundingClientRect().bottom) + 12"
 
 
 def _past(store: JobStore, failed: int) -> None:
@@ -114,7 +116,7 @@ def take(url: str, failed: int, folder: Path) -> None:
             window = browser()
             window.devtools("Network.enable")
             window.devtools("Network.setExtraHTTPHeaders", headers={"X-User": USER})
-            for name, (page, height) in _PICTURES.items():
-                window.size(WIDE[0], height)
+            for name, (page, last) in _PICTURES.items():
                 window.open(address + page.format(bad_ms=bad_ms))
+                window.size(WIDE[0], window.run(_BOTTOM.format(last)))
                 window.picture(folder / f"board-{name}.png")
