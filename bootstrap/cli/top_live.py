@@ -16,14 +16,15 @@ from prompt_toolkit.styles import Style
 from callboard.core.errors import QueueError
 from callboard.core.execution.runs import SLOTS_MAX
 from callboard.core.messages import Done, Message, RetryAllFailed, Scale, SetPaused
-from callboard.core.monitoring.attention import most_telling
+from callboard.core.monitoring.attention import jobs_wait, most_telling
 from callboard.core.monitoring.forecast import RECENT_MINUTES
 from callboard.core.monitoring.minutes import MINUTE_MS
 from callboard.core.monitoring.state_names import BACKLOG, jobs_in_state
-from callboard.core.text.printable import fitted, printable
-from callboard.status import blocked_queues, stuck_of
+from callboard.core.monitoring.waiting import Waits
+from callboard.core.text.printable import count, fitted, printable
+from callboard.status import blocked_queues, long_step_since_ms, queues_behind, stuck_of
 from callboard.web.snapshot import Kept, read_snapshot
-from callboard.web.upcoming import details, outlook, rate_text, under, waiting_text
+from callboard.web.upcoming import describe_stop, empties, outage_advice, outlook, rate_text, waiting_text
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -33,7 +34,7 @@ if TYPE_CHECKING:
 
     from callboard.client import Client
     from callboard.core.monitoring.attention import Stuck
-    from callboard.status import QueueView
+    from callboard.status import QueueView, Status
     from callboard.web.snapshot import Snapshot
 
 Text = list[tuple[str, str]]
@@ -69,7 +70,7 @@ def screen(snapshot: Snapshot, place: Place, message: str, outage: str = "") -> 
     `outage` is the error of the last read, if that failed.
     """
     first = printable(snapshot.status.summary)
-    second = printable(under(snapshot.status) + details(snapshot, lambda minutes: _at(snapshot, minutes)))
+    second = printable(_details(snapshot, lambda minutes: _at(snapshot, minutes)))
     if outage:
         first, second = f"The store does not answer. These figures are from {_at(snapshot, 0)}.", printable(outage)
     head: Text = [
@@ -84,6 +85,68 @@ def screen(snapshot: Snapshot, place: Place, message: str, outage: str = "") -> 
     title = _line("QUEUE", BACKLOG.upper(), "LONGEST", "RUNNING", "DONE/MIN", "TREND", "NEXT", place.columns)
     footer = "class:said" if message else "class:dim", fitted(printable(message) or KEYS, place.columns)
     return [*head, ("", "\n"), ("class:dim", f"{title}\n"), *lines, ("", "\n" * max(1, room - len(lines) + 1)), footer]
+
+
+def _details(snapshot: Snapshot, at: Callable[[float | None], str]) -> str:
+    """Return the sentences on the leader, slots and waiting jobs. `at` formats a time given in minutes from now."""
+    status = snapshot.status
+    if status.leader is None or not status.nodes:
+        return outage_advice(status)
+    blocked = blocked_queues(status)
+    closed = [queue for queue in status.queues if queue.closed and queue.waits.due and queue.queue not in blocked]
+    return _nodes(status) + _longest_backlog(snapshot, at) + _closed(closed) + _other_waits(snapshot, at)
+
+
+def _nodes(status: Status) -> str:
+    nodes, busy = len(status.nodes), min(status.slots, sum(queue.running for queue in status.queues))
+    slots = f"{busy:,} of {count(status.slots, 'slot')} {'is' if busy == 1 else 'are'} busy"
+    leads = f"{status.leader} leads {nodes:,} nodes" if nodes > 1 else f"{status.nodes[0].node} is the only node"
+    return f"{leads}; {slots}."
+
+
+def _longest_backlog(snapshot: Snapshot, at: Callable[[float | None], str]) -> str:
+    queue = max(queues_behind(snapshot.status, snapshot.now_ms), key=lambda one: one.waits.due, default=None)
+    if queue is None:
+        return ""
+    ends = at(empties(snapshot, queue))
+    until = f" until {ends}" if ends else f", and {queue.grows:,} more each minute" if queue.grows else ""
+    verdict = f"; {queue.slots_verdict}" if queue.slots_verdict else ""
+    return f" {queue.queue} is {count(queue.waits.due, 'job')} behind{until}{verdict}."
+
+
+def _other_waits(snapshot: Snapshot, at: Callable[[float], str]) -> str:
+    """Describe the jobs that wait for limit keys or for other steps."""
+    queues = snapshot.status.queues
+    keyed = sorted(
+        (one for one in queues if one.waits.keys or one.waits.serial or one.waits.tenants),
+        key=lambda one: -one.waits.limit.jobs,
+    )
+    keys = tuple(dict.fromkeys(key for one in keyed for key in one.waits.keys))
+    limits = Waits(
+        keys=keys,
+        serial=any(one.waits.serial for one in keyed),
+        tenants=any(one.waits.tenants for one in keyed),
+        needs_slot=any(one.waits.needs_slot for one in keyed),
+    ).limits
+    stop = next(filter(None, (describe_stop(snapshot, one, at) for one in keyed)), "")
+    failed = ", some for one that failed" if any(one.waits.failed_flow for one in queues) else ""
+    age = snapshot.age(long_step_since_ms(snapshot.status, snapshot.now_ms))
+    longest = f"; the longest has waited {age}" if age else ""
+    text = ""
+    for waits, what in (
+        ([one.waits.limit for one in keyed], limits + (f"; {stop}" if stop else "")),
+        ([one.waits.step for one in queues], f"other steps{failed}{longest}"),
+    ):
+        if jobs := sum(one.jobs for one in waits):
+            text += f" {jobs_wait(jobs, at_least=any(one.at_least for one in waits))} for {what}."
+    return text
+
+
+def _closed(queues: Sequence[QueueView]) -> str:
+    """Describe the closed queues that have waiting jobs."""
+    if len(queues) > 1:
+        return f" {len(queues):,} queues are closed for now."
+    return "".join(f" {one.queue} is {one.hours.brief}." for one in queues if one.hours)
 
 
 def _problems(snapshot: Snapshot, room: int) -> list[str]:

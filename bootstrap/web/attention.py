@@ -17,8 +17,8 @@ from callboard.status import queues_behind, stuck_of
 from callboard.web.access import Role
 from callboard.web.axis import changes_since, link_to
 from callboard.web.failed import PAST_MINUTES
-from callboard.web.failures import buttons_of
-from callboard.web.upcoming import under
+from callboard.web.failures import REFUSED, buttons_of, is_refused
+from callboard.web.upcoming import outage_advice
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -50,6 +50,7 @@ class Problem(NamedTuple):
     since: str = ""
     deploy: tuple[str, str] | None = None
     commands: Sequence[Ask] = ()
+    note: str = ""
 
 
 def problems(context: PageContext) -> list[Problem]:
@@ -62,14 +63,14 @@ def _outages(context: PageContext) -> Iterator[Problem]:
     status, to = context.now.status, context.to
     if status.leader is None and status.queues:
         what = "No node leads" if status.nodes else "No node runs"
-        yield Problem(what, under(status), to.page("nodes"), tone="critical", headline=what)
+        yield Problem(what, outage_advice(status), to.page("nodes"), tone="critical", headline=what)
     for stall in status.stalls[:_ALIKE_MAX]:
         what, _, text = str(stall).removeprefix("queue ").partition(": ")
         yield Problem(what, text, to.queue(stall.queue), tone="critical", headline=what)
 
 
 def _failures(context: PageContext) -> Iterator[Problem]:
-    """Yield the urgent causes of failures, and the job types whose runs fail though they have attempts left."""
+    """Yield the urgent causes of failures, the job types that fail with attempts left, and refused jobs."""
     now, to = context.now, context.to
     minute = now.now_ms // MINUTE_MS
     failing = context.reads.get("failing", lambda: failing_names(now.runs, minute))
@@ -81,6 +82,7 @@ def _failures(context: PageContext) -> Iterator[Problem]:
             f"{group.cause.kind}: {context.message(group)}",
             to.page("failures"),
             commands=buttons_of(context, group),
+            note=REFUSED if is_refused(context, group) else "",
         )
         yield _with_beginning(context, row, name, _began_ms(context, group))
     if more := len(groups[SHOWN_MAX:]):
@@ -95,6 +97,12 @@ def _failures(context: PageContext) -> Iterator[Problem]:
             yield row._replace(tone="critical", headline=row.what, since="over an hour ago")
         else:
             yield _with_beginning(context, row, name, (first or min(now.runs)) * MINUTE_MS)
+    refused = sum(group.known.jobs for group in groups[:SHOWN_MAX] if is_refused(context, group))
+    for warning in (one for one in now.status.warnings if one.kind == "refused"):
+        what = warning.text.partition(": ")[0]
+        headline, _, jobs_behind = what.partition(", ")
+        if jobs_behind or warning.value != refused:  # otherwise the rows above have said it all
+            yield Problem(what, "", to.page("failures"), headline=headline, note=REFUSED)
 
 
 def _began_ms(context: PageContext, group: Group) -> int:
@@ -138,11 +146,7 @@ def _compensations(context: PageContext) -> Iterator[Problem]:
 def _warnings(context: PageContext) -> Iterator[Problem]:
     status, nodes = context.now.status, context.to.page("nodes")
     for warning in status.warnings:
-        if warning.kind == "refused":
-            what = warning.text.partition(": ")[0]
-            text = "nothing is undone yet: retry after a fix or rollback, or cancel to compensate"
-            yield Problem(what, text, context.to.page("failures"), headline=what.partition(", ")[0])
-        else:
+        if warning.kind != "refused":
             yield Problem("The store needs attention", warning.text, "", headline="The store needs attention")
     for pool in status.unready[:_ALIKE_MAX]:
         text = pool.describe(details=context.person.sees)

@@ -148,7 +148,7 @@ def retry_steps(context: PageContext, fields: Fields) -> None:
 def cancel(context: PageContext, fields: Fields) -> None:
     """Cancel waiting jobs and stop running ones. A search spares compensations, as `callboard cancel --all` does."""
     ids = tuple(one.id for one in _targets(context, fields))
-    if fields.get("id") and len(ids) == 1:
+    if fields.get("id") and len(ids) == 1 and "q" not in fields:  # a list reports the outcome of a single job too
         context.order(CancelJob(ids[0]))
     elif fields.get("id"):
         context.tasks.begin(Task("Cancel", context.person.name, len(ids)), [(CancelJob(one), 1) for one in ids])
@@ -178,7 +178,7 @@ def forget(context: PageContext, fields: Fields) -> None:
         return
     ids = tuple(one.id for one in _targets(context, fields))
     context.kept.failures.forget(ids)
-    if len(ids) == 1:
+    if len(ids) == 1 and "q" not in fields:
         context.order(ForgetFailed(ids))
     elif ids:
         _run_on_failed(context, "forget", JobFilter(ids=ids), {})

@@ -4,18 +4,18 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
+from callboard.core.durable.refusals import refused_among
 from callboard.core.monitoring.search import typed
 from callboard.core.text.printable import count
 from callboard.web import charts
 from callboard.web.commands import Ask, buttons
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
-
     from callboard.web.failed import Group
     from callboard.web.page_context import PageContext
 
 ROWS_MAX: Final = 100
+REFUSED: Final = "Refused, and not compensated yet: retry after a fix, or cancel."
 _TRIALS: Final = {
     "works": "One was tried: it works.",
     "failed": "One was tried: it failed again.",
@@ -33,7 +33,7 @@ def page(context: PageContext) -> dict[str, Any]:
         f"{count(failed, 'job')} failed permanently, for {reasons}." if failed > 0 else ("There are no failed jobs.")
     )
     under = (
-        _largest_cause(context, groups)
+        "A job is listed here when no automatic retry is left."
         if whole
         else (f"They are being counted: {seen:,} so far." if seen < failed else "They are being counted again.")
     )
@@ -45,13 +45,6 @@ def page(context: PageContext) -> dict[str, Any]:
         "rare": rare,
         "parents": parents,
     }
-
-
-def _largest_cause(context: PageContext, groups: Sequence[Group]) -> str:
-    if not groups:
-        return "A job is listed here when its attempts are used up."
-    first = groups[0]
-    return f"{first.number} of them {_when(context, first)}, with {first.cause.kind}."
 
 
 def _when(context: PageContext, group: Group) -> str:
@@ -67,10 +60,18 @@ def _row(context: PageContext, group: Group) -> dict[str, Any]:
         "place": group.cause.place if group.cause.in_code else "",
         "when": _when(context, group),
         "past": charts.marks(group.known.minutes[-context.now.minutes :], f"{group.number} failed"),
-        "trial": _TRIALS.get(group.tried, ""),
+        "note": _TRIALS.get(group.tried, REFUSED if is_refused(context, group) else ""),
         "actions": buttons_of(context, group),
         "list": context.to.page("jobs", q=search),
     }
+
+
+def is_refused(context: PageContext, group: Group) -> bool:
+    """Return True if the newest job of a cause was refused."""
+    if all(one.kind != "refused" for one in context.now.status.warnings):
+        return False
+    newest = tuple(one.known.newest.id for one in context.now.failed.groups)
+    return group.known.newest.id in context.read(refused_among, newest)
 
 
 def buttons_of(context: PageContext, group: Group) -> list[Ask]:

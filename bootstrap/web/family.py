@@ -69,11 +69,12 @@ def child_rows(context: PageContext, job_id: str) -> tuple[list[ChildRow], int]:
 
 
 def _row(context: PageContext, child: ChildView) -> ChildRow:
-    under_way = child.state == "waiting" and child.job_id is None
-    words = ("under way" if under_way else child.state, describe_progress(child, with_message=context.person.sees))
+    is_workflow_live = child.state == "waiting" and child.job_id is None
+    state = "in progress" if is_workflow_live else child.state
+    words = (state, describe_progress(child, with_message=context.person.sees))
     return ChildRow(
         child.name or child.id,
         context.to.job(child.job_id) if child.job_id else context.to.flow(child.id),
-        "running" if under_way else child.state,
+        "running" if is_workflow_live else child.state,
         ": ".join(filter(None, words)),
     )

@@ -1,4 +1,4 @@
-"""A workflow as an SVG graph: columns by dependency, rows with few edge crossings, and a progress line.
+"""A workflow as an SVG graph: columns by dependency, and rows with few edge crossings.
 
 Layered drawing after Sugiyama, Tagawa and Toda (1981): columns, lanes for long edges, sorting by neighbours' means.
 """
@@ -25,14 +25,13 @@ BOX: Final = 132
 HIGH: Final = 44
 GAP: Final = 42
 ROW: Final = 62
-TOP: Final = 32
-"""In pixels: a step's width and height, the column gap, the row pitch and the top margin."""
+MARGIN: Final = 8
+"""In pixels: a step's width and height, the column gap, the row pitch and the margin above and below."""
 _NAME_MAX: Final = 17
 _CAPTION_MAX: Final = 21
 """Characters that fit in a box, for the name and for the caption."""
 _SWEEPS: Final = 8
 _MOVES: Final = 24
-_MARGIN: Final = 9
 _SIGNS: Final = {"asks": "?", "asleep": "z"}
 
 
@@ -153,24 +152,20 @@ def _settled(order: Sequence[Sequence[Place]], neighbours: Mapping[Place, Sequen
     return {place: round((at - top) * 4) / 4 for place, at in row.items()}
 
 
-def graph(steps: Mapping[str, Step], now: str) -> Markup:
-    """Draw the graph. Finished work is left of the green line, which is labelled with `now`."""
+def graph(steps: Mapping[str, Step]) -> Markup:
+    """Draw the graph."""
     column, row = columns(steps), rows(steps)
-    corner = {place: (2 + place.column * (BOX + GAP), TOP + at * ROW) for place, at in row.items()}
+    corner = {place: (2 + place.column * (BOX + GAP), MARGIN + at * ROW) for place, at in row.items()}
     width = (max(column.values(), default=0) + 1) * (BOX + GAP) - GAP + 4
-    height = max(row.values(), default=0) * ROW + HIGH + TOP + 26
+    height = max(row.values(), default=0) * ROW + HIGH + 2 * MARGIN
     edges = "".join(
         _edge([corner[place] for place in chain], done=steps[chain[0].source].state == "completed")
         for chain in chains(steps, column)
     )
-    at = {name: corner[Place(name, name, column[name])] for name in steps}
-    boxes = "".join(_step_svg(name, step, at[name]) for name, step in steps.items())
-    line, pin = frontier([(step, *at[name]) for name, step in steps.items()], height)
+    boxes = "".join(_step_svg(name, step, corner[Place(name, name, column[name])]) for name, step in steps.items())
     size = f'viewBox="0 0 {number(width)} {number(height)}" width="{number(width)}" height="{number(height)}"'
     return Markup(  # noqa: S704 - numbers and escaped text
-        f'<svg class="graph" {size} role="group" aria-label="The steps, and what each waits for">{edges}'
-        f'<path class="front" d="{line}"/>{boxes}'
-        f'<text class="now" x="{number(pin)}" y="12" text-anchor="middle">{escape(now)}</text></svg>'
+        f'<svg class="graph" {size} role="group" aria-label="The steps, and what each waits for">{edges}{boxes}</svg>'
     )
 
 
@@ -201,33 +196,3 @@ def _step_svg(name: str, step: Step, corner: tuple[float, float]) -> str:
         f'<text class="name" x="{number(x + 10)}" y="{number(y + 18)}">{escape(fitted(name, _NAME_MAX))}</text>'
         f'<text x="{number(x + 10)}" y="{number(y + 34)}">{escape(fitted(step.text, _CAPTION_MAX))}</text></a>'
     )
-
-
-def frontier(steps: Sequence[tuple[Step, float, float]], height: float) -> tuple[str, float]:
-    """Return the path and starting x of the line between finished and pending work. It bends around steps."""
-    stops: list[tuple[float, float, float]] = []
-    for step, x, y in steps:
-        if step.state in {"completed", "failed"}:
-            stops.append((y, x + BOX + GAP / 2, math.inf))
-        elif step.state == "running":
-            inside = x + 1 + (BOX - 2) * min(1.0, step.fraction)
-            stops.append((y, inside, inside))
-        else:
-            stops.append((y, -math.inf, x - GAP / 2))
-    wanted = max((least for _, least, _ in stops if least > -math.inf), default=GAP / 2)
-    cuts = sorted({cut for y, _, _ in stops for cut in (y - _MARGIN, y + HIGH + _MARGIN)} | {18.0, height - 2})
-    path, last, first = "", math.nan, wanted
-    for above, below in pairwise(cuts):
-        beside = [(least, most) for y, least, most in stops if y - _MARGIN < below and y + HIGH + _MARGIN > above]
-        x = max([min([wanted, *(most for _, most in beside)]), *(least for least, _ in beside)])
-        if math.isnan(last):
-            path, first = f"M{number(x)} 18", x
-        elif abs(x - last) > 1:
-            bend = min(8, abs(x - last) / 2)
-            turn = math.copysign(bend, x - last)
-            path += (
-                f"V{number(above - bend)}q0 {number(bend)} {number(turn)} {number(bend)}H{number(x - turn)}"
-                f"q{number(turn)} 0 {number(turn)} {number(bend)}"
-            )
-        last = x
-    return f"{path}V{number(height - 2)}", first

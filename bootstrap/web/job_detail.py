@@ -15,7 +15,7 @@ from callboard.core.execution import output
 from callboard.core.lifecycle import FINISHED, Event
 from callboard.core.messages import RetryFailed
 from callboard.core.monitoring.causes import fold_frames
-from callboard.core.monitoring.changes import DEPLOY, words_of
+from callboard.core.monitoring.changes import DEPLOY, LEADER, words_of
 from callboard.core.monitoring.forecast import ends_ms
 from callboard.core.monitoring.job_waits import (
     attempts_begun,
@@ -41,7 +41,7 @@ from callboard.reads.steps import read_run
 from callboard.reads.workflows import is_flow
 from callboard.web import approvals, edit_job, family, waits
 from callboard.web.access import Role
-from callboard.web.axis import changes_since, link_to
+from callboard.web.axis import changes_since, kind_of, link_to
 from callboard.web.commands import Ask, Command, bring, buttons, field, gives, number_in
 from callboard.web.job_texts import CALL_MAX, attempts_text, value_text
 from callboard.web.page_context import PageContext, node_events
@@ -63,7 +63,7 @@ ENTRIES_MAX: Final = 200
 """The maximum number of arguments shown, and likewise of questions."""
 EDITING_S: Final = 3_600.0
 """The refresh interval of a page with a form, long enough not to disturb editing."""
-_DEPLOYS_MAX: Final = 3
+_CHANGES_MAX: Final = 5
 _ENDS: Final = {
     Event.RETRY: ("failed, tried again", "failed"),
     Event.FAIL: ("failed permanently", "failed"),
@@ -162,7 +162,7 @@ def page(context: PageContext) -> dict[str, Any]:
         **_buttons(context, found),
         "relatives": family.relatives(context, found),
         "children": family.child_rows(context, job_id),
-        "runs": _with_deploys(context, record, _runs(context, record)),
+        "runs": _with_changes(context, record, _runs(context, record)),
         "error": error,
         "frames": fold_frames(error.traceback),
         "earlier_errors": _earlier_errors(context, found),
@@ -376,15 +376,18 @@ def _last_run(context: PageContext, record: JobRecord) -> Run:
     return Run(begun_ms, text, state, took=took)
 
 
-def _with_deploys(context: PageContext, record: JobRecord, runs: Sequence[Run]) -> list[Run]:
-    """Put the latest deploys of the job's lifetime between its runs, since those may have run other code."""
+def _with_changes(context: PageContext, record: JobRecord, runs: Sequence[Run]) -> list[Run]:
+    """Put the latest deploys, new leaders and commands on the job's queue or keys between its runs."""
     until_ms = record.finished_ms or context.now.now_ms
-    deploys = sorted(
-        Run(one.at_ms, words_of(one).text, href=link_to(context, one.at_ms // MINUTE_MS))
+    subjects = {record.queue, *tenant_and_keys(record.key_spec)[1]}
+    changes = sorted(
+        Run(
+            one.at_ms, words_of(one).text, name=kind_of(one).capitalize(), href=link_to(context, one.at_ms // MINUTE_MS)
+        )
         for one in changes_since(context, record.pushed_ms).changes
-        if one.what == DEPLOY and record.pushed_ms <= one.at_ms <= until_ms
+        if (one.what in {DEPLOY, LEADER} or one.about in subjects) and record.pushed_ms <= one.at_ms <= until_ms
     )
-    return sorted([*runs, *deploys[-_DEPLOYS_MAX:]], key=lambda run: (run.at_ms is None, run.at_ms or 0))
+    return sorted([*runs, *changes[-_CHANGES_MAX:]], key=lambda run: (run.at_ms is None, run.at_ms or 0))
 
 
 def _usage(context: PageContext, record: JobRecord) -> list[tuple[str, str]]:

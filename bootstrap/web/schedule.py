@@ -5,13 +5,13 @@ from __future__ import annotations
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from callboard.core.scheduling.cron import zone
+from callboard.core.errors import InvalidSchedule
+from callboard.core.scheduling.cron import next_after, parse, zone
 from callboard.core.scheduling.cron_description import in_words
-from callboard.core.scheduling.schedule import tick_job_id
+from callboard.core.scheduling.schedule import job_name, tick_job_id
 from callboard.core.text.printable import span
 from callboard.reads.jobs import records_by_id
 from callboard.web.commands import Ask, buttons
-from callboard.web.upcoming import next_tick_ms, title_of
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -44,7 +44,7 @@ class CronRow(NamedTuple):
 def page(context: PageContext) -> dict[str, Any]:
     """Return the template's variables."""
     now_ms = context.now.now_ms
-    entries = context.now.schedules
+    entries = context.reads.get("schedules", context.client.store.schedules)
     nexts = {row.name: next_tick_ms(row, now_ms) for row in entries}
     rows = sorted(entries, key=lambda row: (nexts[row.name] or float("inf"), row.name))[:ROWS_MAX]
     last_ids = tuple(tick_job_id(row.name, row.fired_ms) for row in rows if row.fired_ms is not None)
@@ -59,6 +59,22 @@ def page(context: PageContext) -> dict[str, Any]:
         "more": len(entries) - ROWS_MAX,
         "rows": [_row(context, row, nexts[row.name], records) for row in rows],
     }
+
+
+def next_tick_ms(row: ScheduleRow, now_ms: int) -> int | None:
+    """Return a cron entry's next run time, or None if it has none."""
+    if row.unreadable or row.paused:
+        return None
+    try:
+        return next_after(parse(row.cron, row.timezone), max(row.last_tick_ms, now_ms))
+    except InvalidSchedule:
+        return None
+
+
+def title_of(row: ScheduleRow) -> str:
+    """Return a cron entry's name, without the cron expression that callboard appends to a job's name."""
+    name = job_name(row.job)
+    return name if row.name.startswith(f"{name}@") else row.name
 
 
 def _row(context: PageContext, row: ScheduleRow, next_ms: int | None, records: Mapping[str, JobRecord]) -> CronRow:

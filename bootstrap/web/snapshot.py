@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from callboard.client import Client
     from callboard.core.monitoring.throughput import MinuteRuns
     from callboard.core.ports import JobStore
-    from callboard.core.records import DueTime, MinuteEntry, ScheduleRow
+    from callboard.core.records import DueTime, MinuteEntry
     from callboard.status import QueueView, Status
     from callboard.web.failed import Failed
 
@@ -47,7 +47,6 @@ class Snapshot:
     now_ms: int
     status: Status
     history: History
-    schedules: tuple[ScheduleRow, ...]
     due: tuple[DueTime, ...]
     failed: Failed
     runs: Mapping[int, MinuteRuns]
@@ -123,7 +122,6 @@ def read_snapshot(client: Client, kept: Kept) -> Snapshot:
         status=status,
         history=history,
         runs=runs,
-        schedules=store.schedules(),
         due=store.due_times(DUE_MAX),
         failed=kept.failures.read(store, failed, now_ms),
     )

@@ -103,7 +103,7 @@ def page(context: PageContext) -> dict[str, Any]:
         "relatives": family.relatives(context, found.root),
         "rows": [_row(context, found, step) for step in found.shown],
         "more": len(found.plan.steps) - len(found.shown),
-        "graph": graph.graph(drawn, context.times.at(context.now.now_ms)) if graph.fits(drawn) else "",
+        "graph": graph.graph(drawn) if graph.fits(drawn) else "",
     }
 
 
@@ -192,7 +192,7 @@ def _steps_in(found: Details, *which: Stage) -> list[str]:
 def _sentence(context: PageContext, found: Details) -> str:
     name, state = name_of(context, found.root), found.root.state
     if state in {JobState.COMPLETED, JobState.CANCELLED}:
-        return f"{name} {'is done' if state is JobState.COMPLETED else 'was cancelled'}."
+        return f"{name}: {state.name.lower()}."
     failed, held, running = _steps_in(found, Stage.FAILED), list(found.held), _steps_in(found, Stage.OPEN)
     if failed:
         waits = f", and {_listed(held)} wait{'s' if len(held) == 1 else ''} for {'it' if len(failed) == 1 else 'them'}"
@@ -200,16 +200,16 @@ def _sentence(context: PageContext, found: Details) -> str:
     if events := list(_receivers(context, found)):
         return f"{name} waits for the event{'' if len(events) == 1 else 's'} {_listed(events)}."
     if running:
-        return f"{name}: {_steps(running)} {'is' if len(running) == 1 else 'are'} under way."
+        return f"{name}: {_steps(running)} {'is' if len(running) == 1 else 'are'} in progress."
     return f"{name}: the next step begins within a second."
 
 
 def _subheading(context: PageContext, found: Details) -> str:
     done, running, steps = len(_steps_in(found, Stage.DONE)), len(_steps_in(found, Stage.OPEN)), len(found.stages)
     end_ms = found.root.finished_ms or context.now.now_ms
-    under_way = f", {running:,} {'is' if running == 1 else 'are'} under way" if running else ""
+    active = f", {running:,} {'is' if running == 1 else 'are'} in progress" if running else ""
     return (
-        f"{done:,} of {count(steps, 'step')} {'is' if done == 1 else 'are'} done{under_way}; pushed "
+        f"{done:,} of {count(steps, 'step')} {'is' if done == 1 else 'are'} done{active}; pushed "
         f"{context.when(found.root.pushed_ms)}, "
         f"{span(max(0, end_ms - found.root.pushed_ms))} {'in all' if found.root.finished_ms else 'ago'}."
     )
@@ -293,7 +293,7 @@ def _summary(context: PageContext, step: StepPlan, record: JobRecord) -> str:
         return first_line(f"{error.kind}: {error.message}", TEXT_MAX).rstrip(": ")
     if record.state is JobState.COMPLETED:
         result = None if step.many else shown_result(view_of(shown))
-        return "" if result is None else f"returned {value_text(result, TEXT_MAX)}"
+        return "completed" if result is None else f"returned {value_text(result, TEXT_MAX)}"
     if is_asleep(record):
         return "sleeps, or awaits an event or a job"
     return record.state.name.lower() if step.count(At.OPEN, At.STOPS, At.AGAIN, At.NEVER) else ""

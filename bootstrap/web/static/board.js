@@ -103,7 +103,7 @@ if (live) {
 
 // A workflow wider than the screen opens where the work is.
 
-const flow = $(".flow"), here = flow && $(".now", flow);
+const flow = $(".flow"), here = flow && ($(".failed", flow) || $(".running", flow));
 if (here) flow.scrollLeft = here.getBoundingClientRect().left - flow.getBoundingClientRect().left - flow.clientWidth / 2;
 
 // Confirmations: a command is sent once confirmed. Without this script, or for ticked boxes, the server asks on a

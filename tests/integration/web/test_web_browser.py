@@ -167,16 +167,16 @@ def goes_on_with_a_workflow(window, place):
     window.click("nav a", "Workflows")
     window.click("tbody a", "catalogue-2027")
     window.until("h1", "captions failed, and search and publish wait for it.")
-    window.until(".under", "6 of 10 steps are done, 1 is under way")
+    window.until(".under", "6 of 10 steps are done, 1 is in progress")
     keep(window, "workflow", 500)
     (place.folder / "gateway").touch()
     window.click("button", "Retry captions and go on")
     window.click("dialog button", "Retry captions and go on")
     window.until("td", 'returned "8 captions"')
-    window.until("h1", "thumbnails is under way")
+    window.until("h1", "thumbnails is in progress")
     window.click("button", "Cancel the rest")
     window.click("dialog button", "Cancel the rest")
-    window.until("h1", "catalogue-2027 was cancelled.")
+    window.until("h1", "catalogue-2027: cancelled.")
 
 
 def runs_a_cron_entry(window, place):

@@ -123,5 +123,5 @@ def test_a_person_follows_a_bad_child_to_its_parent_and_on_to_the_compensations(
         browser.until(".relative", "No retry helps")
         keep(browser, "family-compensated")
         browser.click(".relative a", f"undo.{doc}")
-        browser.until("h1", "compensations is done")
+        browser.until("h1", "compensations: completed")
         assert browser.complaints() == []

@@ -126,7 +126,7 @@ def test_wrong_name_or_colour_is_reported_at_once(url, how, says):
 
 def test_a_workflow_s_drawing_is_open_to_screen_readers():
     """An image would hide its links from them."""
-    drawn = graph({"fetch": Step((), "running", "runs", "/a"), "store": Step(("fetch",), "waits", "waits", "/b")}, "")
+    drawn = graph({"fetch": Step((), "running", "runs", "/a"), "store": Step(("fetch",), "waits", "waits", "/b")})
     assert 'role="group"' in drawn
     assert re.findall("<title>(.*?)</title>", drawn) == ["fetch: runs", "store: waits; after fetch"]
 

@@ -72,3 +72,11 @@ def test_deploy_during_a_jobs_life_stands_between_its_runs(board, node, monkeypa
     runs = read(board.page("job", id="j000000"), 'section id="runs"')
     assert re.search(r"1 on n1 failed .* Deploy .*2\.0.* 2 on n1 completed", runs)
     assert runs.count("Deploy") == 1
+
+
+def test_only_commands_on_a_jobs_own_queue_stand_among_its_runs(board, node):
+    node.push("emails", 1)
+    for queue in ("emails", "imports"):
+        board.give("pause", queue=queue, sure="yes")
+    runs = read(board.page("job", id="j000000"), 'section id="runs"')
+    assert re.findall(r"Command .*? paused (\w+)", runs) == ["emails"]

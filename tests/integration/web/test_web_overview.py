@@ -55,7 +55,8 @@ def test_headline_names_only_a_deploy_that_shortly_preceded_the_failures(board, 
 def test_failing_runs_need_attention_while_their_jobs_have_attempts_left(board, node):
     tally = pasts.WorkTally()
     tally.count("charges", "charge", OutcomeKind.RETRY, 7)
-    node.store.record_minute("pool", 0, tally.report("n1", "charges", 2, 60.0))
+    into_minute_ms = node.store.store_now_ms() % 60_000  # a report goes to the nearest minute, which may be the next
+    node.store.record_minute("pool", into_minute_ms, tally.report("n1", "charges", 2, 60.0))
     assert "charge keeps failing 7 of 7 recent runs failed" in read(board.page())
 
 
@@ -65,3 +66,8 @@ def test_failing_runs_need_attention_while_their_jobs_have_attempts_left(board, 
 def test_a_series_of_failures_begins_after_the_last_good_minute(minutes, first):
     entries = {at: [] if one == " " else [runs(at, fails=one == "x")] for at, one in enumerate(minutes)}
     assert failing_since({at: minute_runs(some) for at, some in entries.items()}, "charge", len(minutes) - 1) == first
+
+
+def test_former_address_of_all_job_types_leads_to_them(board):
+    answer = board.http.get("/work", params={"span": "day", "types": "all"})
+    assert (answer.status_code, answer.headers["location"].lstrip(".")) == (303, "/job-types?span=day&types=all")

@@ -8,13 +8,14 @@ import re
 
 import pytest
 from browser import PHONE, browsers
-from webkit import Board, served
+from webkit import EVIL, Board, served
 
 import callboard
 from callboard import testing
 from callboard.cli.main import run
 from callboard.config.settings import DEFAULT_STORE
 from callboard.core.monitoring.job_filter import Conditions
+from callboard.web.access import Role
 
 
 @callboard.job(name="web_selection.refund")
@@ -29,6 +30,19 @@ def fulfil(cents):
         job.compensate("refund", refund.bind())
         raise callboard.PermanentError("out of stock")
     raise KeyError("sku")
+
+
+@callboard.job(name="web_selection.refuse", strict=True, max_attempts=1, compensate_on=callboard.PermanentError)
+def refuse():
+    job = callboard.current_job()
+    job.compensate("refund", refund.bind())
+    job.step("charge", int)
+    raise KeyError(EVIL)
+
+
+@callboard.job(name="web_selection.ask")
+def ask():
+    return callboard.current_job().receive("approved", question=f"Refund {EVIL}?")
 
 
 @pytest.fixture
@@ -135,6 +149,47 @@ def test_cancel_counts_no_job_that_had_ended(queue):
     board = Board(DEFAULT_STORE)
     board.give("cancel", q="state:delayed", id="a g", sure="yes", typed="2")
     assert "Cancel: 1 of 2 done; 1 skipped: already ended." in board.page("jobs")
+
+
+@pytest.mark.parametrize("command", ["retry", "run-now", "cancel", "forget"])
+@pytest.mark.parametrize("ticked", ["g", "g h"])
+def test_a_ticked_job_that_has_completed_since_is_reported_and_left_alone(queue, command, ticked):
+    for job_id in "gh":
+        queue.push(refund.bind(), id=job_id)
+    testing.drain(queue)
+    board = Board(DEFAULT_STORE)
+    answer = board.give(command, q="queue:*", id=ticked, sure="yes", typed=str(len(ticked.split())))
+    assert answer.status_code in {404, 409} or re.search(r": 0 of \d done; \d skipped", board.page("jobs"))
+    assert sorted(job.id for job in queue.jobs(state="completed") if job.id in "gh") == ["g", "h"]
+
+
+def test_ticks_keep_markup_as_text_and_hidden_data_hidden(queue):
+    ids = {refuse: "x+1", ask: "y/2"}
+    for job, job_id in ids.items():
+        queue.push(job.bind(), id=job_id)
+    testing.drain(queue)
+    board, blind = Board(DEFAULT_STORE, name="ada"), Board(DEFAULT_STORE, "operate", "ada", seeing=Role.DELETE)
+    for page in (board.page("jobs", q="queue:*"), board.give("cancel", q=EVIL, id=EVIL).text):
+        assert not re.search("<script>|<b onclick", page)
+    page = blind.page("jobs", q="queue:*")
+    assert "evil" not in page
+    anchors = {name: html.unescape(value) for name, value in re.findall(r'name="(approval-\w+)" value="(.*?)"', page)}
+    fields = {"q": "queue:*", "id": list(ids.values()), "sure": "yes", **anchors}
+    assert Board(DEFAULT_STORE, "read").give("approve", **fields).status_code == 403
+    for outcome in ("1 of 1 done.", "0 of 1 done; 1 skipped: no longer open."):
+        blind.give("approve", **fields)
+        assert f"Approve: {outcome}" in blind.page("jobs")
+    board.give("cancel", q="queue:*", id=ids[refuse], sure="yes", typed="1")
+    assert "Cancel: 1 of 1 done." in board.page("jobs")
+
+
+@pytest.mark.parametrize(("jobs", "row"), [(1, "1 refused job needs a decision"), (30, "30 web_selection.refuse")])
+def test_refused_jobs_have_one_row_on_the_overview(queue, jobs, row):
+    queue.push_many([refuse.bind()] * jobs)
+    testing.drain(queue)
+    board = Board(DEFAULT_STORE)
+    assert row in text_of(board)
+    assert [text_of(board, page).count("Refused, and not compensated yet") for page in ("", "failures")] == [1, 1]
 
 
 def test_each_row_names_only_the_commands_that_can_work(queue):

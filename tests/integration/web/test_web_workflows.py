@@ -68,7 +68,7 @@ def heading(page):
 
 def test_workflow_page_shows_failed_and_blocked_steps_and_resumes(board, jobs):
     flow_id = board.client.queue.push(shop(jobs))
-    assert heading(board.page("workflow", id=flow_id)) == "shop: photos and captions are under way."
+    assert heading(board.page("workflow", id=flow_id)) == "shop: photos and captions are in progress."
     node = Node(board.client.store)
     node.run(fails={"captions", "photos~1"})
     board.site._reads.renew()
@@ -86,7 +86,7 @@ def test_workflow_page_shows_failed_and_blocked_steps_and_resumes(board, jobs):
     for _ in range(3):
         node.run()
     page = board.page("workflow", id=flow_id)
-    assert heading(page) == "shop is done."
+    assert heading(page) == "shop: completed."
     assert "4 of 4 steps are done" in page
     assert "returned 42" in page
     assert "<form method" not in page
@@ -98,7 +98,7 @@ def test_cancel_the_rest(board, jobs):
     assert "Cancel every step that is not done?" in board.give("cancel-flow", flow=flow_id).text
     board.give("cancel-flow", flow=flow_id, sure="yes")
     Node(board.client.store).run()
-    assert heading(board.page("workflow", id=flow_id)) == "shop was cancelled."
+    assert heading(board.page("workflow", id=flow_id)) == "shop: cancelled."
     assert {record.id for record in board.client.store.jobs(JobState.CANCELLED, None, 10)} >= {
         flow_id,
         f"{flow_id}~search",

@@ -37,9 +37,9 @@ def test_edges_cross_only_where_they_must():
 
 
 def test_names_stay_text_and_are_cut():
-    drawn = graph({EVIL: Step((), "running", EVIL * 3, f"/job?id={EVIL}", 0.5)}, "12:00")
+    drawn = graph({EVIL: Step((), "running", EVIL * 3, f"/job?id={EVIL}", 0.5)})
     svg = ET.fromstring(drawn)  # noqa: S314 - our own
-    assert {one.tag for one in svg.iter()} == {"svg", "path", "a", "title", "rect", "text"}
+    assert {one.tag for one in svg.iter()} == {"svg", "a", "title", "rect", "text"}
     assert all(len(one.text) < 25 for one in svg.iter("text"))
     assert svg.find("a/title").text == f"{EVIL}: {EVIL * 3}"
 
@@ -61,5 +61,5 @@ def test_the_largest_is_drawn_within_a_moment():
     large = steps(**after)
     assert fits(large)
     began_s = time.process_time()
-    graph(large, "12:00")
+    graph(large)
     assert time.process_time() - began_s < 3

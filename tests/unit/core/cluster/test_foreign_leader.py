@@ -17,7 +17,7 @@ from callboard.core.cluster.foreign_leader import (
     unread,
 )
 from callboard.core.records import FenceView, NodeInfo, SessionId, SessionView, Term
-from callboard.web.upcoming import under
+from callboard.web.upcoming import outage_advice
 
 LEASE_S, SESSION_S = 5.0, 10.0
 NOBODY = FenceView(0, "", "", "", 0)
@@ -88,6 +88,6 @@ def test_the_remedy_names_the_option_that_the_clusters_address_takes(cluster, op
 def test_overview_says_whose_node_leads():
     trouble = describe(NodeInfo("shop-1", "theirs", host="web-1"), "name")
     status = SimpleNamespace(nodes=("blog-1",), leader=None, trouble=trouble, queues=())
-    message = under(status)
+    message = outage_advice(status)
     assert message.startswith("Nothing new starts: a node of another store (shop-1 on web-1) leads in the cluster")
     assert "?name=NAME" in message
