@@ -57,14 +57,8 @@ def differences_at_writes(model):
     """Lose a node before and after each write. That has to look like no loss, or like one at some point."""
     with executed(model) as world:
         writes = world.writes
-    allowed = [
-        model,
-        *(
-            Model(model.program.disturbed("lose", point))
-            for point, actions in model.points.items()
-            if "crash" in actions
-        ),
-    ]
+    points = [point for point, actions in model.points.items() if "crash" in actions] + model.after_rollbacks
+    allowed = [model, *(Model(model.program.disturbed("lose", point)) for point in points)]
     for write in range(1, writes + 1):
         with executed(model, write) as world:
             if all(map(world.differences, allowed)):

@@ -8,7 +8,7 @@ import copy
 import heapq
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, nullcontext
+from contextlib import closing, contextmanager, nullcontext
 from types import SimpleNamespace
 
 import pytest
@@ -263,5 +263,6 @@ def executed(model, crash_at_write=None):
         patch.setattr(RunState, "with_retries_async", ask_in_place)
         patch.setattr(step_attempts, "boot_ns", lambda: boot_ns() + world.skipped_ns)
         patch.setitem(_OUTCOMES, OutcomeKind.LOST, "retried")
-        world.execute()
-        yield world
+        with closing(world.store):  # else each world leaves a thread behind
+            world.execute()
+            yield world

@@ -122,6 +122,7 @@ class Model:
         self.effects, self.order, self.rows, self.state = defaultdict(list), [], [], {}
         self.points, self.cues, self.operations = {}, {}, []
         self.restarts, self.restarted, self.may_be_refused = [], None, set()
+        self.after_rollbacks = []  # points at which only a lost write can disturb a job
         self.stay_failed = []
         self.reused = self.races_on_retry = self.has_race = self.ended_before_child = False
         self.main = self.push("main", program.main)
@@ -378,7 +379,7 @@ class Model:
                 job.published = run.published or job.published
             self.point(job, "raised", str(self.effects[job.label].count("hook rolls back") + 1), ["crash"])
             run.error_class = "" if is_stop or run.stop else error.own_class
-            self.effect(job, "hook rolls back")
+            self.after_rollback(job, self.effect(job, "hook rolls back"))
             if run.refused or (not is_stop and self.is_final(job, error)):
                 return "permanent"
             if is_stop and job.code.hook == "swallows" and not (run.is_durable or job.code.strict):
@@ -395,6 +396,12 @@ class Model:
             return "error"
         self.store_values(job)
         return run.stop if run.stop and job.code.strict else "returned"
+
+    def after_rollback(self, job, count):
+        """Lose the node while it stores the classes of an error, if the program says so."""
+        self.after_rollbacks.append(point := Point(job.label, "rolled back", str(count)))
+        if "lose" in self.program.actions_at(point):
+            raise Abort("lose")
 
     def forget(self, job, error):  # R2: also an error whose handler raises before it begins another call
         ended = [error]
