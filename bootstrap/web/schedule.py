@@ -14,8 +14,9 @@ from callboard.reads.jobs import records_by_id
 from callboard.web.commands import Ask, buttons
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Mapping, Sequence
 
+    from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord, ScheduleRow
     from callboard.web.page_context import PageContext
 
@@ -44,7 +45,7 @@ class CronRow(NamedTuple):
 def page(context: PageContext) -> dict[str, Any]:
     """Return the template's variables."""
     now_ms = context.now.now_ms
-    entries = context.reads.get("schedules", context.client.store.schedules)
+    entries = context.read(_cron_entries)
     nexts = {row.name: next_tick_ms(row, now_ms) for row in entries}
     rows = sorted(entries, key=lambda row: (nexts[row.name] or float("inf"), row.name))[:ROWS_MAX]
     last_ids = tuple(tick_job_id(row.name, row.fired_ms) for row in rows if row.fired_ms is not None)
@@ -59,6 +60,10 @@ def page(context: PageContext) -> dict[str, Any]:
         "more": len(entries) - ROWS_MAX,
         "rows": [_row(context, row, nexts[row.name], records) for row in rows],
     }
+
+
+def _cron_entries(store: JobStore) -> Sequence[ScheduleRow]:
+    return store.schedules()
 
 
 def next_tick_ms(row: ScheduleRow, now_ms: int) -> int | None:
