@@ -49,6 +49,7 @@ def test_each_old_path_is_free_and_leads_to_a_module():
 
 
 @pytest.mark.filterwarnings("ignore:callboard.* has moved to:DeprecationWarning")
+@pytest.mark.linux  # it imports the fork host too
 def test_each_renamed_name_of_an_old_path_exists():
     for old, (_, names) in moves().items():
         if names and not old.startswith("callboard.django"):  # those need Django's settings
