@@ -99,6 +99,7 @@ def test_dashboard_does_not_claim_that_all_keep_up_during_a_long_wait(board, mon
 
 
 def test_marks_name_their_changes_and_keep_their_distance(board, monkeypatch):
+    MadeUp(board.client.store, "q")  # without a node, the page has no chart
     now_ms = board.client.store.store_now_ms()
     changes = [
         Changed(
