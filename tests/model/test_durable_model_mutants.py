@@ -20,7 +20,7 @@ from callboard.core.durable.events import Receiver
 from callboard.core.durable.primitives import PRIMITIVES
 from callboard.core.scheduling import replace
 
-SEEDS = range(3000)
+SEEDS = range(6000)
 """A mutant's search ends at the first program that differs, so no seed has to be recorded."""
 
 
