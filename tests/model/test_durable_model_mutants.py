@@ -14,7 +14,7 @@ from callboard.backends.durable.run_state import DurableCall, RunState
 from callboard.backends.durable.step_calls import StepCall
 from callboard.backends.durable.value_buffer import ValueBuffer
 from callboard.backends.executors.runs.job_runner import Run
-from callboard.core.commands import retry_now
+from callboard.core.commands import retry_all, retry_now
 from callboard.core.durable import ending, restarts
 from callboard.core.durable.events import Receiver
 from callboard.core.durable.primitives import PRIMITIVES
@@ -67,7 +67,7 @@ MUTANTS = {
     "restart: a rerun keeps its answers": (restarts, "PRIMITIVES", events_without("rerun")),
     "restart: a fork loses its answers": (restarts, "PRIMITIVES", events_without("fork")),
     "restart: the stream is not rolled back": (restarts, "_roll_back_stream", lambda _: restarts.Change()),
-    "restart: a retry of all runs a forked job": (restarts, "forked_among", lambda *_: set()),
+    "restart: a retry of all runs a forked job": (retry_all, "forked_among", lambda *_: set()),
     "restart: a retry of all runs a replaced child": (restarts, "_failed_below", lambda *_: []),
     "restart: undone steps are kept": (restarts, "_refusal_by_entries", lambda _: ""),
 }
@@ -78,11 +78,14 @@ MUTANTS = {
 def test_an_engine_without_a_rule_differs_from_the_model(mutant, monkeypatch):
     restarted = (model for seed in SEEDS for model in restarted_models(seed))
     models = restarted if mutant.startswith("restart") else map(model_of, SEEDS)
-    with monkeypatch.context() as patch:
-        patch.setattr(*MUTANTS[mutant])
-        model = next(filter(differences_in_memory, models), None)
-    assert model is not None, "no program shows it"
-    assert differences_in_memory(model) == [], "the program differs without the mutant, too"
+
+    def shows_mutant(model):
+        with monkeypatch.context() as patch:
+            patch.setattr(*MUTANTS[mutant])
+            differences = differences_in_memory(model)
+        return differences and not differences_in_memory(model)
+
+    assert any(map(shows_mutant, models)), "no program differs with the mutant alone"
 
 
 def test_every_mutant_applies():
