@@ -4,4 +4,4 @@ from __future__ import annotations
 
 from typing import Final
 
-VERSION: Final = "1.5.0.dev0"
+VERSION: Final = "1.5.0"
