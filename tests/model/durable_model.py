@@ -96,7 +96,7 @@ class Record:
         self.inbox, self.takes = [], []
         self.has_saved = self.undone = self.retried = self.is_first = False
         self.published, self.is_replaced, self.left_child = None, False, ""
-        self.attempt = 1
+        self.attempt, self.last_wait = 1, ""
         self.ending = [label, label + STOPPED]  # the jobs that its ending has waited for or run
 
     @property
@@ -311,6 +311,7 @@ class Model:
         job.errors = {name: error for name, error in job.errors.items() if name in kept}
         job.children = {name if name in kept else f"earlier {name}": child for name, child in job.children.items()}
         job.waits, job.sent = [name for name in job.waits if name in kept], job.sent & kept
+        job.last_wait = job.last_wait if job.last_wait in kept else ""
         job.stream = [(step, value) for step, value in job.stream if not step or step in kept]
         job.step_attempts.clear()
 
@@ -552,7 +553,8 @@ class Model:
         if name not in job.waits:  # R4
             self.go_on(job)
             job.waits.append(name)
-            job.attempts = 0
+            if job.attempt == 1 or job.last_wait in {"", *job.run.names}:
+                job.last_wait, job.attempts = name, 0
 
     def wake(self, job):
         if job.state != "live":

@@ -292,9 +292,9 @@ class World:
         if "fork" not in model.operations:
             return []
         labels = {job_id: f"{label} of the fork" for label, job_id in self.ids.items()}
-        if any(job.undone for job in model.jobs.values()):  # E7: it stays failed, and so may its family
-            labels.clear()
         labels |= {job_id: label for label, job_id in self.ids_before_restart.items()}
+        if any(job.undone for job in model.jobs.values()):  # E7: it stays failed, and so may its family
+            labels = {job_id: label for job_id, label in labels.items() if label in model.stay_failed}
         self.queue.failed.retry_all()
         states = self.queue.store.job_states(list(labels))
         found = sorted(labels[job_id] for job_id, state in states.items() if state.name == "FAILED")

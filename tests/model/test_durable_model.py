@@ -19,7 +19,20 @@ from durable_checks import (
     shrunk,
 )
 from durable_model import RUNNING, Model
-from durable_programs import Compensate, Except, Job, Program, Sleep, Statement, Step, parts_of
+from durable_programs import (
+    JOB_ATTEMPTS,
+    Child,
+    Compensate,
+    Except,
+    Job,
+    Point,
+    Program,
+    Raise,
+    Sleep,
+    Statement,
+    Step,
+    parts_of,
+)
 from durable_source import source_of
 
 QUICK = 100
@@ -67,6 +80,21 @@ def test_a_step_that_swallows_an_asyncio_timeout_takes_the_same_branch_in_a_repl
     step = Step("debit", 1, "wait_for", 1, transaction=transaction, swallows=True, function="async")
     body = Except("pay", (step,), (Step("invoice"),)), Sleep("nap")
     assert differences_in_memory(Model(Program(Job("main", body, is_async=True)))) == []
+
+
+def test_a_new_wait_before_an_earlier_attempts_last_one_does_not_restart_the_attempts():
+    skipped_at_first = Except("lookup", (Raise("miss", times=1), Sleep("early")))
+    model = Model(Program(Job("main", (skipped_at_first, Sleep("late"), Raise("fail")))))
+    assert model.effects["main"].count("hook rolls back") == JOB_ATTEMPTS
+    assert differences_in_memory(model) == []
+
+
+def test_a_retry_of_all_skips_a_compensated_child_that_a_fork_has_kept():
+    child = Job("child", (Compensate("refund"), Raise("decline", permanent=True)))
+    body = Except("order", (Child("child", child),)), Step("notify"), Raise("fail", permanent=True)
+    model = Model(Program(Job("main", body, strict=True)).disturbed("fork", Point("main", "settled")))
+    assert model.operations == ["fork"]
+    assert differences_in_memory(model) == []
 
 
 def test_the_quick_programs_have_each_statement_and_disturbance():

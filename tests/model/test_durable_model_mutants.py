@@ -78,14 +78,11 @@ MUTANTS = {
 def test_an_engine_without_a_rule_differs_from_the_model(mutant, monkeypatch):
     restarted = (model for seed in SEEDS for model in restarted_models(seed))
     models = restarted if mutant.startswith("restart") else map(model_of, SEEDS)
-
-    def shows_mutant(model):
-        with monkeypatch.context() as patch:
-            patch.setattr(*MUTANTS[mutant])
-            differences = differences_in_memory(model)
-        return differences and not differences_in_memory(model)
-
-    assert any(map(shows_mutant, models)), "no program differs with the mutant alone"
+    with monkeypatch.context() as patch:
+        patch.setattr(*MUTANTS[mutant])
+        model = next(filter(differences_in_memory, models), None)
+    assert model is not None, "no program shows it"
+    assert differences_in_memory(model) == [], "the program differs without the mutant, too"
 
 
 def test_every_mutant_applies():
