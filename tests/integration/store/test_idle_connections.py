@@ -18,6 +18,7 @@ from servers.proxy import Proxy, through
 
 from callboard.backends.store.redis import open_redis
 from callboard.backends.store.sql import open_mariadb
+from callboard.backends.threads import join_pool_connects
 from callboard.core.errors import PushOutcomeUnknown, StoreUnavailable
 
 if TYPE_CHECKING:
@@ -63,6 +64,7 @@ def other_idle_ones_are_used(kind: str, url: str, fail: Callable[[Any, Proxy], N
             proxy.delay_s = 0.05  # so that each needs one of its own
             proxy.round_trips.clear()
             list(threads.map(lambda _: store.counts(), range(4)))
+            join_pool_connects()  # one that is still being opened is not idle, and may outlast the failure
             return set(proxy.round_trips)
 
         before = four_at_once()
