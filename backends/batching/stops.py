@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from typing import TYPE_CHECKING, Final
 
 from callboard.backends.executors.runs.batch_host import batch_host
@@ -33,4 +34,4 @@ def give_up(queue: BatchQueue, name: str) -> None:
     """Have this process replaced, and then send the jobs behind a hung call to the next one."""
     if batch_host.replace_process is not None:
         batch_host.replace_process(describe_hung(name))
-        queue.give_up()
+        queue.give_up(time.monotonic())

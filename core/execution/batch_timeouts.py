@@ -23,7 +23,7 @@ class Caller:
 
     Attributes:
         timeouts: The earlier runs that a batch has held up. After the first, its items share no call with others.
-        finished_s: Its longest wait for one call with other jobs' items, among the calls that have ended.
+        finished_s: Its longest wait for one call with other jobs' items, among those that ended or were given up.
         unfinished_s: The same, among those that went on when it stopped waiting.
         waits: For each of its open requests, a function that takes the time and updates `unfinished_s`.
     """
