@@ -527,7 +527,7 @@ class Model:
     def begin_call(self, job, name):
         run = job.run
         run.is_durable = True
-        if run.stop and not run.cleanups and not run.refused:  # S2
+        if run.stop and not run.cleanups and not run.refused and name not in run.names:  # S2
             raise Stop
         if run.refused or job.undone or (run.unawaited and not run.stop) or name in run.names:
             self.refuse(job)
