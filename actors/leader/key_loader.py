@@ -124,11 +124,12 @@ class KeyLoader:
         if not self.is_due(admission, now_ms):
             return
         self._budget.spend(now_ms / 1000)
-        if due := stored.due_windows(self._store, WINDOWS_MAX, now_ms):
+        if windows := stored.due_windows(self._store, WINDOWS_MAX, now_ms):
+            due = {window.id: window.data for window in windows}
             if admission.capacity.lacks_limits:
                 self._load_capacity(admission, due, now_ms)
             ends_ms = admission.capacity.expire(due, now_ms)
-            self._store.apply_changes([stored.expire_windows(ends_ms, admission.version, now_ms)], self._epoch)
+            self._store.apply_changes([stored.expire_windows(windows, ends_ms, admission.version, now_ms)], self._epoch)
             self._unpruned = max(0, self._unpruned - len(due))
             if self._unpruned and len(due) == WINDOWS_MAX:  # a burst's credit is spent before its windows end
                 self._budget.earn(WINDOWS_MAX)

@@ -329,16 +329,20 @@ def read_capacity(store: KvStore, keys: Sequence[str], *, with_limits: bool) -> 
     return keys_in([entry for part in limits for entry in part], windows, ())
 
 
-def due_windows(store: KvStore, limit: int, now_ms: int) -> dict[str, bytes]:
-    """Return the first rate windows whose position has passed, by key."""
-    return {entry.id: entry.data for entry in store.read_entries([InList(SPENT, limit=limit, last=now_ms)]).entries[0]}
+def due_windows(store: KvStore, limit: int, now_ms: int) -> Sequence[KvEntry]:
+    """Return the first rate windows whose position has passed."""
+    return store.read_entries([InList(SPENT, limit=limit, last=now_ms)]).entries[0]
 
 
-def expire_windows(ends_ms: Mapping[str, int], version: int, now_ms: int) -> Change:
-    """Return the change that deletes the windows which have ended, and moves the others to their ends."""
+def expire_windows(windows: Sequence[KvEntry], ends_ms: Mapping[str, int], version: int, now_ms: int) -> Change:
+    """Return the change that deletes the windows which have ended, and moves the others to their ends.
+
+    It requires each window as it was read. Most advances leave the guard as it is, so that would not keep a late or
+    repeated deletion from removing a newer window.
+    """
     return Change(
         [Drop(SPENT, key) if at_ms <= now_ms else _put_window(key, None, at_ms) for key, at_ms in ends_ms.items()],
-        [Expect(GUARD, ADMISSION_GUARD, version)],
+        [Expect(GUARD, ADMISSION_GUARD, version), *(Expect(SPENT, window.id, window.version) for window in windows)],
     )
 
 

@@ -72,6 +72,24 @@ def test_windows_and_stops_are_deleted_when_they_end_and_not_before(rig: Rig, cl
     assert (stored(rig, STOP), set(stored(rig, LIMIT))) == ({}, {"*", "lengthened"})
 
 
+def test_a_deletion_that_arrives_again_spares_the_keys_new_window(rig: Rig, cluster: Cluster, monkeypatch):
+    deletions, expire_windows = [], stored_admission.expire_windows
+
+    def record(*arguments):
+        deletions.append(expire_windows(*arguments))
+        return deletions[-1]
+
+    monkeypatch.setattr(stored_admission, "expire_windows", record)
+    rig.store.set_key("k", KeyLimit(None, 1, 60.0))
+    assert run_under(cluster, a="k") == "a"
+    after(cluster, 70)
+    assert stored(rig, SPENT) == {}
+    assert run_under(cluster, b="k") == "b"
+    rig.store.apply_changes(deletions, rig.epoch)
+    cluster.elect()
+    assert run_under(cluster, c="k") == ""
+
+
 def test_old_windows_go_at_a_fixed_pace_and_faster_than_new_ones_come(rig: Rig, cluster: Cluster, monkeypatch):
     monkeypatch.setattr(key_loader, "WINDOWS_MAX", 2)
     rig.store.set_key("*", KeyLimit(None, 1, 60.0))
