@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from types import SimpleNamespace
 
 from kit import eventually
@@ -14,11 +15,15 @@ SIZE = TAKE_MAX_BYTES // 8
 JOBS = 40
 
 
-def test_pool_holds_at_most_two_byte_budgets_of_large_jobs(bench):
+def test_pool_holds_at_most_three_byte_budgets_of_large_jobs(bench):
+    """It may hold almost one when a fetch and the local leader's first large delivery cross."""
     held = []
-    bench.handler = lambda _job: eventually(
-        lambda: not any(row.ready for row in bench.store.counts()), 20, "all are assigned"
-    )
+
+    def work(_job):
+        eventually(lambda: not any(row.ready for row in bench.store.counts()), 20, "all are assigned")
+        time.sleep(0.03)  # longer than a fetch, so that a pool without a limit would get all jobs
+
+    bench.handler = work
     node = bench.node(slots=2, per_slot=JOBS)
     node.parts.directory._roundtrip = False  # a message that is encoded has a limit
     executor = node.parts.host.executors["default"]
@@ -31,7 +36,7 @@ def test_pool_holds_at_most_two_byte_budgets_of_large_jobs(bench):
     executor.submit = recording
     bench.store.push([NewJob(f"j{n}", "work", "default", bytes(SIZE)) for n in range(JOBS)])
     bench.wait_completed(JOBS)
-    assert max(held) <= 2 * 8 + 2
+    assert max(held) <= 3 * 8 + 2
     assert node.events.named("dispatcher.term_ended") == []
 
 
