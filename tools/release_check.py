@@ -33,18 +33,18 @@ class Step(NamedTuple):
 *OLDER_RELEASES, LAST_RELEASE = RELEASES
 RELEASE = (
     Step("check", "check", 2),
-    Step("types-elsewhere", "types-elsewhere", 2),
+    Step("types-elsewhere", "types-elsewhere", 1),
     Step("dist", "dist", 1),
     Step("site", "site", 1),
-    Step("test", "test", 7),
-    Step("test-ci", "test-ci", 22),
-    Step("test-slow", "test-slow", 35),
+    Step("test", "test", 4),
+    Step("test-ci", "test-ci", 9),
+    Step("test-slow", "test-slow", 46),
     Step("simulate", "simulate", 1),
-    Step("last-release", f"test-releases ARGS={LAST_RELEASE}", 12),
-    Step("systems", "test-systems", 15),
-    Step("newest-python", f"test-pythons ARGS={PYTHONS[-1]}", 7),
-    Step("lowest", "lowest", 7),
-    Step("cluster", "cluster", 10),
+    Step("last-release", f"test-releases ARGS={LAST_RELEASE}", 15),
+    Step("systems", "test-systems", 21),
+    Step("newest-python", f"test-pythons ARGS={PYTHONS[-1]}", 3),
+    Step("lowest", "lowest", 3),
+    Step("cluster", "cluster", 8),
 )
 WEEKLY = (
     *(Step(f"matrix-{number}", f"test-rest ARGS=--slice={number}", 8) for number in range(SLICES)),
