@@ -23,21 +23,24 @@ class Caller:
 
     Attributes:
         timeouts: The earlier runs that a batch has held up. After the first, its items share no call with others.
-        finished_s: Its longest wait for one call with other jobs' items, among those that ended or were given up.
+        finished_s: Its longest wait for one call with other jobs' items, among the calls that have ended.
         unfinished_s: The same, among those that went on when it stopped waiting.
+        given_up_s: The same, among those that hung until it was snoozed.
         waits: For each of its open requests, a function that takes the time and updates `unfinished_s`.
     """
 
     timeouts: int = 0
     finished_s: float = 0.0
     unfinished_s: float = 0.0
+    given_up_s: float = 0.0
     waits: dict[object, Callable[[float], None]] = field(default_factory=dict[object, Callable[[float], None]])
 
     def is_timeout_free(self, timeout_s: float, now_s: float) -> bool:
         """Return True if one call with other jobs' items took so much of the timeout that the job is not at fault."""
         for record_wait in list(self.waits.values()):  # of threads that the job has started
             record_wait(now_s)
-        is_held_up = self.finished_s > timeout_s * _FINISHED_SHARE or self.unfinished_s > timeout_s * _UNFINISHED_SHARE
+        unfinished_s = max(self.unfinished_s, self.given_up_s)
+        is_held_up = self.finished_s > timeout_s * _FINISHED_SHARE or unfinished_s > timeout_s * _UNFINISHED_SHARE
         return is_held_up and self.timeouts < FREE_TIMEOUTS_MAX
 
 

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from callboard.core.errors import RetryLater, Snooze
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Sequence
+    from collections.abc import Callable, Sequence
 
     from callboard.core.execution.batch_timeouts import Caller
 
@@ -120,8 +120,9 @@ class BatchQueue:
     def give_up(self, now_s: float) -> None:
         """Snooze the callers behind the running batch, now and until it ends."""
         self._is_hung = True
-        self._record_finished(chain(self._waiting, *self._halves), now_s)  # a timeout may cross the snooze
         for request in chain(self._waiting, *self._halves):
+            if request.caller is not None and not request.is_withdrawn:  # its timeout may cross the snooze
+                request.caller.given_up_s = max(request.caller.given_up_s, self._held_up_s(request, now_s))
             _answer(request, Snooze(0, _HUNG))
         self._waiting.clear()
         self._halves.clear()
@@ -154,7 +155,9 @@ class BatchQueue:
         """End the running batch, with an outcome for each item or with what the function has raised."""
         batch = self.running
         if now_s - self._started_s > _SLOW_S:
-            self._record_finished(chain(batch, self._waiting, *self._halves), now_s)
+            for request in chain(batch, self._waiting, *self._halves):
+                if request.caller is not None and not request.is_withdrawn:
+                    request.caller.finished_s = max(request.caller.finished_s, self._held_up_s(request, now_s))
         self.running = ()
         self._is_hung = False
         if isinstance(outcomes, BaseException):
@@ -167,11 +170,6 @@ class BatchQueue:
         for request, outcome in zip(batch, outcomes, strict=True):
             may_be_shared = isinstance(outcome, BaseException) and len(batch) > 1
             _answer(request, _copy_error(outcome) if may_be_shared else outcome)
-
-    def _record_finished(self, requests: Iterable[Request], now_s: float) -> None:
-        for request in requests:
-            if request.caller is not None and not request.is_withdrawn:
-                request.caller.finished_s = max(request.caller.finished_s, self._held_up_s(request, now_s))
 
     def _record_unfinished(self, request: Request, now_s: float) -> None:
         if request.caller is not None:

@@ -748,13 +748,14 @@ def test_a_timeout_is_free_after_a_long_wait_for_the_items_of_others(timeouts, c
     assert [caller.is_timeout_free(10, call_s) for caller in callers] == free
 
 
-def test_a_timeout_is_free_if_it_crosses_the_snooze_of_a_job_behind_a_hung_call():
+@pytest.mark.parametrize(("wait_s", "is_free"), [(10, True), (2, True), (0.5, False)])
+def test_a_timeout_is_free_if_it_crosses_the_snooze_of_a_job_behind_a_hung_call(wait_s, is_free):
     queue = BatchQueue(BatchOptions("model", size=1, wait_s=0, split_on_error=True))
     hung, behind = (Request(None, 0, list, Caller()) for _ in range(2))
     queue.add(hung)
     queue.take(0)
     queue.add(behind)
-    queue.give_up(10)
+    queue.give_up(wait_s)
     assert isinstance(behind.outcome, callboard.Snooze)
-    queue.withdraw(behind, 10)
-    assert behind.caller.is_timeout_free(10, 10)
+    queue.withdraw(behind, wait_s)
+    assert behind.caller.is_timeout_free(10, wait_s) == is_free
