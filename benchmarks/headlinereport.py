@@ -113,7 +113,7 @@ Versions: {versions}.
 
 ## Measured separately
 
-`make bench` does not renew these. They are of version 1.4.0 (commit c9eea9c8), on the same machine.
+`make bench` does not renew these. They are of version 1.5.0 (commit 284d9b0e), on the same machine.
 
 **Batched functions.** 320 concurrent requests each push a job and await it. The job embeds 8 to 12 words with
 all-MiniLM-L6-v2 (ONNX, one thread). Medians and ranges of five turns, by `benchmarks/batching.py --turns 5`. The model
@@ -121,17 +121,17 @@ pads each text to the longest of its batch, so with long or uneven texts a CPU m
 
 | jobs | model calls | CPU of the node and PostgreSQL, s | commits |
 |---|---|---|---|
-| unbatched, `process`, 2 slots | 320 | 7.7 (6.8-8.7) | 632 |
-| unbatched, `thread`, 32 slots | 320 | 5.9 (5.6-7.2) | 396 |
-| `size=32, wait=0.01`, `thread`, 32 slots | 23 | 3.9 (3.0-5.0) | 195 |
-| the same with `acall` and `asyncio` | 23 | 3.4 (2.9-4.0) | 156 |
+| unbatched, `process`, 2 slots | 320 | 1.56 (1.54-1.65) | 238 |
+| unbatched, `thread`, 32 slots | 320 | 1.62 (1.51-1.67) | 282 |
+| `size=32, wait=0.01`, `thread`, 32 slots | 21 | 0.76 (0.73-0.80) | 130 |
+| the same with `acall` and `asyncio` | 18 | 0.72 (0.67-0.76) | 93 |
 
-**Start methods.** A node with four slots whose app uses pandas takes 175 MiB forked, and 317 MiB spawned. That is the
+**Start methods.** A node with four slots whose app uses pandas takes 153 MiB forked, and 307 MiB spawned. That is the
 sum of `Pss` in `/proc/PID/smaps_rollup` after eight small jobs on SQLite, and the median of three starts.
 
 **What a limit delivers.** With free slots, spare CPU and jobs of 100 ms on PostgreSQL, a key uses 99 % of its rate,
-98 % of a limit of 3, and 95 % of a limit of 20. A limit of 1 is unused for about 13 ms after each job, and delivers
-88 %. Each was measured once, by `make day ARGS="rate limit1 limit3 limit20"`, and is the same on three nodes.
+or of a limit of 3 or 20. A limit of 1 is unused for about 6 ms after each job, and delivers 95 %. Each was measured
+once, by `make day ARGS="rate limit1 limit3 limit20"`, and is within a point of that on three nodes.
 """
 
 
