@@ -223,6 +223,9 @@ def test_renewing_a_part_keeps_the_other_figures(bench, tmp_path):
 )
 def test_a_loss_in_any_table_is_marked_and_the_worst_is_in_the_summary(ours, peer, name, theirs):
     results = load(PEERS.parent / "results.json")
+    for values in results.values.values():  # else the published figures decide whether another peer is ahead
+        if name in values:
+            values[name] = [theirs]
     results.values.setdefault(ours, {})[name] = [770_000.0] * 2
     results.values.setdefault(peer, {})[name] = [theirs]
     top, _, tables = headlinereport.page(results).partition("\n## An ordinary day")
