@@ -103,7 +103,7 @@ With *+2 ms*, a proxy delays each round trip.
 
 Contenders take turns (at most {repetitions}), beside their servers. Tables show the median and, in brackets,
 the range. Every server syncs a write before it answers, except under the Celery app's backlog. Counts repeat from run
-to run; on a shared host, rates can differ by a factor of three, so compare only those of one table.
+to run; on a shared host, rates can differ by a factor of five, so compare only those of one table.
 
 {parts}
 
