@@ -26,6 +26,8 @@ Prepare = Callable[[str], object]
 
 _END_S = 10.0
 _OURS = "callboard-tests"
+_JOB_IDS = "callboard_packs"
+"""It is truncated. InnoDB keeps deleted ids for any older snapshot on the server, and their reuse takes gap locks."""
 
 
 def address(url: str, database: str) -> str:
@@ -247,6 +249,8 @@ class Mariadb:
         end_sessions(self._on(url), name, self.spared)
         if not fixed and self._columns(url, name) != columns:
             return False
+        if _JOB_IDS in tables:
+            self._asked(url, f"TRUNCATE `{name}`.`{_JOB_IDS}`")
         deleted = [f"DELETE FROM `{name}`.`{table}`" for table in tables]
         copied = [f"INSERT INTO `{name}`.`{table}` SELECT * FROM `{template}`.`{table}`" for table in filled]
         self._asked(url, ";".join(["SET foreign_key_checks = 0", "START TRANSACTION", *deleted, *copied, "COMMIT"]))

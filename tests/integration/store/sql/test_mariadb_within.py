@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sqlite3
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import pymysql
@@ -178,6 +179,35 @@ def test_a_purged_id_that_the_caller_still_sees_keeps_nobody_waiting(url, store)
         assert finish_all(store, session, store.take(session, ["q"])).applied == 1
         caller.commit()
     assert store.job("a").state is JobState.READY
+
+
+def test_a_reused_id_holds_up_pushes_of_adjacent_ids_until_the_commit(url, store):
+    """InnoDB's check for duplicates locks the gaps beside a deleted row that it has not purged yet."""
+    with ThreadPoolExecutor(1) as threads, closing(ByDriver(url)) as caller:
+        with caller.raw.cursor() as cursor:
+            cursor.execute("SELECT * FROM callboard_packs")  # its snapshot keeps InnoDB from purging
+        store.push([job("order-1"), job("order-3", "purged"), job("order-5")])
+        store.purge("purged")
+        store.push([job("order-3")], connection=caller.given)
+        adjacent = threads.submit(store.push, [job("order-2")])
+        assert store.push([job("order-6")]).new == 1
+        with pytest.raises(TimeoutError):
+            adjacent.result(0.3)
+        caller.commit()
+        assert adjacent.result(20.0).new == 1
+    assert store.counts(["q"])[0].ready == 5
+
+
+def test_a_recycled_test_database_has_no_deleted_ids_that_hold_up_pushes(kind, url):
+    with closing(ByDriver(url)) as neighbour:
+        with neighbour.raw.cursor() as cursor:
+            cursor.execute("SELECT * FROM callboard_packs")  # another test's snapshot keeps InnoDB from purging
+        with database(kind=kind) as first, closing(open_mariadb(first)) as store:
+            store.push([job("z"), job("b")])
+        with database(kind=kind) as again, closing(open_mariadb(again)) as store, closing(ByDriver(again)) as caller:
+            assert again == first
+            store.push([job("b")], connection=caller.given)
+            assert store.push([job("a")]).new == 1
 
 
 def test_a_key_is_kept_from_others_until_the_end(url, store):
