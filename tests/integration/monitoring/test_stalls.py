@@ -60,7 +60,7 @@ class Scene:
         self.stack.callback(node.signal, signal.SIGKILL)  # a stalled node can't stop in good order
         if leads:
             node.wait_event("dispatcher.term_begun", WAIT_S)
-        self.client = callboard.Client(self.url)
+        self.client = self.stack.enter_context(callboard.Client(self.url))
         self.stack.callback(self.client.queue.close)
         return node
 
@@ -88,6 +88,9 @@ class Scene:
         health = queue.health()
         alerts = callboard.HealthChecker(queue, on_alert=lambda *_: None).check_now()
         (metric,) = (one for one in of_cluster(client.store) if one.name == "callboard_queue_stalled")
+        board = Board(self.url)
+        with board.client:
+            page = read(board.page())
         assert (snapshot.status.health == "critical") == ("default is stalled" in printed)
         assert (health.status == "critical") == bool(health.stalls)
         return {
@@ -96,7 +99,7 @@ class Scene:
             "why": "default is stalled" in reason_of(client, client.store.job(job_id)).sentence,
             "health": [one.queue for one in health.stalls] == ["default"],
             "checker": any(alert.kind == "stalled" for _, alert in alerts),
-            "dashboard": "default is stalled" in read(Board(self.url).page()),
+            "dashboard": "default is stalled" in page,
             "metric": any(sample.value for sample in metric.samples),
         }
 
