@@ -114,9 +114,10 @@ def test_nothing_of_a_copy_runs_before_it_is_resumed(copied):
             eventually(lambda: client.store.counts(["default"])[0].ready == 1, 30.0, "what ran in the original is back")
             eventually(lambda: client.store.counts(["stock"])[0].ready == 3, 30.0, "what was due later is ready")
             assert [row.paused for row in client.store.schedules()] == [True], "the app has written its entry again"
-            assert not (place.folder / "ran.txt").exists()
+            ran = place.folder / "ran.txt"
+            assert not ran.exists()
             place.ok("resume", "stock")
-            eventually(lambda: (place.folder / "ran.txt").read_text().count("\n") == 4, 30.0, "all of that queue ran")
+            eventually(lambda: ran.exists() and ran.read_text().count("\n") == 4, 30.0, "all of that queue ran")
             (place.folder / "go").touch()
             resumed = place.run("resume", "--all", "--json").json["resumed"]
             assert resumed == {"queues": ["default", "reports"], "schedules": paused["schedules"]}
