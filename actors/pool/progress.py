@@ -133,10 +133,14 @@ class JobReports(Component):
     def _log_event(self, event: str, pid: int, token: Token | None, fields: dict[str, Any]) -> None:
         """Log a worker process's event, and buffer any output. Called on the executor's thread."""
         job = None if token is None else self._pool.begun.get(token) or self._pool.held.get(token)
-        job_fields = (
-            {} if job is None else {"name": job.name, "job": job.id, "queue": job.queue, "token": list(job.token)}
-        )
         job_id, attempt = fields.pop("of_job", None), fields.pop("of_attempt", None)
+        name, queue = fields.pop("of_name", None), fields.pop("of_queue", None)
+        job_fields: dict[str, Any] = {}
+        if job is not None:
+            job_fields = {"name": job.name, "job": job.id, "queue": job.queue, "token": list(job.token)}
+        elif job_id is not None and token is not None:  # the job's outcome has overtaken this event
+            sent = {"name": name, "job": job_id, "queue": queue, "token": list(token)}
+            job_fields = {key: value for key, value in sent.items() if value is not None}
         self.emit(event, pid=pid, **job_fields, **fields)
         if not isinstance(job_id, str) or not self.parts.config.keeps_output:
             return

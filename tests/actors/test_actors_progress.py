@@ -12,7 +12,7 @@ from callboard.actors.pool.completions import progress_of
 from callboard.core.errors import StoreUnavailable
 from callboard.core.execution.runs import ChildEvent
 from callboard.core.messages import Adjust
-from callboard.core.records import Epoch, JobState
+from callboard.core.records import Epoch, JobState, Token
 
 
 class Calls:
@@ -137,6 +137,21 @@ def test_progress_between_sessions_does_not_delay_the_next_session(bench, job):
     executor.events.on_events([ChildEvent("job.progress", 1, token, {"fraction": 0.9, "message": "again"})])
     eventually(lambda: shown(bench) == (0.9, "again"), 2.0, "the next session's report")
     done.set()
+
+
+@pytest.mark.usefixtures("job")
+@pytest.mark.parametrize(
+    ("sent", "logged"),
+    [({"of_name": "mail", "of_queue": "emails"}, {"name": "mail", "queue": "emails"}), ({}, {})],
+    ids=["of the job", "of its program"],
+)
+def test_a_line_that_arrives_after_its_job_has_ended_names_the_job(bench, sent, logged):
+    (node,) = bench.nodes
+    fields = {"stream": "stdout", "line": "late", "of_job": "ended", "of_attempt": 1, **sent}
+    node.parts.host.executors["default"].events.on_events([ChildEvent("job.output", 1, Token(1, 99), fields)])
+    (line,) = node.events.wait("job.output")
+    about_job = {key: value for key, value in line.items() if key in {"job", "token", "name", "queue", *sent}}
+    assert about_job == {"job": "ended", "token": [1, 99], **logged}
 
 
 @pytest.mark.parametrize(

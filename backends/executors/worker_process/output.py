@@ -205,7 +205,12 @@ class Output:
         token = None if context is None else context.token
         lines = self._of(token)
         if context is not None and not lines.whose:
-            lines.whose = {"of_job": context.job_id, "of_attempt": context.attempt}
+            lines.whose = {
+                "of_job": context.job_id,
+                "of_attempt": context.attempt,
+                "of_name": context.name,
+                "of_queue": context.queue,
+            }
         return token, lines
 
     def _context(self) -> JobContext | None:

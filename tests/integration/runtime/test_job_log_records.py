@@ -43,6 +43,10 @@ async def async_rows():
     await asyncio.sleep(0)
     rows()
 
+@callboard.job(name="says_id")
+def says_id():
+    print(callboard.current_job().id)
+
 @callboard.job(name="flood")
 def flood():
     print("noise\\n" * 2_000, end="")
@@ -97,6 +101,20 @@ def test_a_record_is_one_event_with_its_level(place, executor):
     assert lines[2]["line"].split("\n")[-1].startswith("ValueError: invalid literal")
     stored = [line.text for line in output.read(place.client.store, job_id).lines]
     assert stored == [text for one in lines for text in one["line"].split("\n")]
+
+
+@pytest.mark.parametrize("executor", ["process", "thread", "asyncio"])
+def test_each_line_of_a_backlog_of_short_jobs_names_its_job(place, executor):
+    """A job's outcome often overtakes its lines here, and then the node no longer knows the job."""
+    with place.node("--queue", "default:4", "--executor", executor, app="records") as node:
+        place.client.pause("default")
+        job_ids = [place.client.push_named("says_id", {}) for _ in range(1_000)]
+        place.client.resume("default")
+        place.until("all have run", lambda status: status["queues"][0]["completed"] == len(job_ids))
+    lines = {
+        one["line"]: (one.get("job"), one.get("name"), one.get("queue")) for one in named(node.events, "job.output")
+    }
+    assert lines == {job_id: (job_id, "says_id", "default") for job_id in job_ids}
 
 
 @pytest.mark.parametrize("method", ["fork", "spawn"])
