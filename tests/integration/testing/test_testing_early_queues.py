@@ -126,7 +126,8 @@ def test_closing_an_early_queue_leaves_the_tests_queue_open():
 @pytest.mark.usefixtures("url")
 @pytest.mark.slow
 def test_a_worker_started_in_a_test_leaves_the_real_store_alone_and_says_so():
-    early = callboard.DistributedQueue()
+    worker = callboard.WorkerConfig(app=(__name__,))  # not every other test's jobs
+    early = callboard.DistributedQueue(callboard.DistributedConfig(worker=worker))
     real = early.store
     with testing.as_default(testing.memory_queue(cron=False)) as queue:
         with pytest.warns(UserWarning, match="testing.drain"), early:
