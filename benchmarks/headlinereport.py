@@ -113,7 +113,8 @@ Versions: {versions}.
 
 ## Measured separately
 
-`make bench` does not renew these. They are of version 1.5.0 (commit 284d9b0e), on the same machine.
+`make bench` does not renew these. They are of version 1.5.0 (commit 284d9b0e), on another machine with 2 cores (AMD
+EPYC), where `make bench` ran about 1.5 times as fast.
 
 **Batched functions.** 320 concurrent requests each push a job and await it. The job embeds 8 to 12 words with
 all-MiniLM-L6-v2 (ONNX, one thread). Medians and ranges of five turns, by `benchmarks/batching.py --turns 5`. The model
