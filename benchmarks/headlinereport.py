@@ -113,8 +113,7 @@ Versions: {versions}.
 
 ## Measured separately
 
-`make bench` does not renew these. They are of version 1.5.0 (commit 284d9b0e), on another machine with 2 cores (AMD
-EPYC), where `make bench` ran about 1.5 times as fast.
+`make bench` does not renew these. They are of version 1.5.0 (commit 85691010), on the same machine.
 
 **Batched functions.** 320 concurrent requests each push a job and await it. The job embeds 8 to 12 words with
 all-MiniLM-L6-v2 (ONNX, one thread). Medians and ranges of five turns, by `benchmarks/batching.py --turns 5`. The model
@@ -122,17 +121,17 @@ pads each text to the longest of its batch, so with long or uneven texts a CPU m
 
 | jobs | model calls | CPU of the node and PostgreSQL, s | commits |
 |---|---|---|---|
-| unbatched, `process`, 2 slots | 320 | 1.56 (1.54-1.65) | 238 |
-| unbatched, `thread`, 32 slots | 320 | 1.62 (1.51-1.67) | 282 |
-| `size=32, wait=0.01`, `thread`, 32 slots | 21 | 0.76 (0.73-0.80) | 130 |
-| the same with `acall` and `asyncio` | 18 | 0.72 (0.67-0.76) | 93 |
+| unbatched, `process`, 2 slots | 320 | 2.26 (2.12-2.62) | 315 |
+| unbatched, `thread`, 32 slots | 320 | 2.22 (2.08-2.50) | 334 |
+| `size=32, wait=0.01`, `thread`, 32 slots | 22 | 0.95 (0.92-1.08) | 120 |
+| the same with `acall` and `asyncio` | 21 | 0.89 (0.87-0.99) | 100 |
 
-**Start methods.** A node with four slots whose app uses pandas takes 153 MiB forked, and 307 MiB spawned. That is the
+**Start methods.** A node with four slots whose app uses pandas takes 132 MiB forked, and 259 MiB spawned. That is the
 sum of `Pss` in `/proc/PID/smaps_rollup` after eight small jobs on SQLite, and the median of three starts.
 
 **What a limit delivers.** With free slots, spare CPU and jobs of 100 ms on PostgreSQL, a key uses 99 % of its rate,
-or of a limit of 3 or 20. A limit of 1 is unused for about 6 ms after each job, and delivers 95 %. Each was measured
-once, by `make day ARGS="rate limit1 limit3 limit20"`, and is within a point of that on three nodes.
+and 98 % of a limit of 3 or 20. A limit of 1 is unused for about 6 ms after each job, and delivers 94 %. Each was
+measured once, by `make day ARGS="rate limit1 limit3 limit20"`, and is within two points of that on three nodes.
 """
 
 
