@@ -84,6 +84,7 @@ def test_worker_processes_and_nodes_killed_under_load(fleet, kind):
 def test_without_faults_each_of_10000_jobs_runs_once_and_both_nodes_work(fleet, kind):
     nodes = fleet(kind=kind, slots=4, **LONG_LEASES)
     nodes.start_all("n1", "n2")
+    nodes.wait_for_heartbeats()
     ids = nodes.queue.push_many(faultjobs.noop.bind() for _ in range(10_000))
     nodes.settle(60)
     history = nodes.history()
@@ -102,8 +103,7 @@ def test_untaken_jobs_of_a_dead_node_are_not_charged(fleet, caught):
         nodes = fleet(mutant, slots=4, session_ttl_s=4.0)
         nodes.start_all("n1", "n2")
         follower = next(node for node in nodes.nodes.values() if node is not nodes.leader())
-        # A leader that polled before it was a member suspects it, until its next beat.
-        eventually(lambda: all(view.counter > 1 for view in nodes.queue.store.sessions()), 20, "both have beaten")
+        nodes.wait_for_heartbeats()
         death = nodes.kill(follower)
         ids = nodes.queue.push_many(faultjobs.work.bind(0.2) for _ in range(20))
         eventually(lambda: nodes.file.held_by(follower).assigned, 5, "jobs are assigned to the dead node")
