@@ -23,6 +23,7 @@ from report import BACKLOGS_HEAD
 from callboard.actors.leader.admission import AdmissionControl
 from callboard.actors.leader.workflows import settle
 from callboard.backends.clock import SystemClock
+from callboard.config.stores import migrate_store, open_store
 from callboard.core.limits.start_permits import take_permits
 from callboard.core.records import (
     Assignment,
@@ -37,7 +38,6 @@ from callboard.core.records import (
     TermClaim,
 )
 from callboard.core.storage.key_spec import KeySpec, Tenant, pack_key_spec
-from callboard.stores import migrate_store, open_store
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator

@@ -28,12 +28,12 @@ from measure import table
 
 from callboard.backends.clock import SystemClock
 from callboard.client import Client
+from callboard.config.stores import open_store
 from callboard.core.body import encode_body
 from callboard.core.error_record import read_error
 from callboard.core.records import JobState, KeyLimit, NewJob
 from callboard.core.storage.key_spec import KeySpec, pack_key_spec
 from callboard.runtime.cause_counter import CauseCounter
-from callboard.stores import open_store
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence

@@ -21,11 +21,11 @@ from clikit import Place
 
 from callboard.backends.clock import SystemClock
 from callboard.client import Client
+from callboard.config.stores import open_cluster
 from callboard.control.commands import carry_out
 from callboard.core.messages import AdoptCluster, SetKeyLimit, SetPaused
 from callboard.core.monitoring.rollups import KeyUse
 from callboard.core.monitoring.versions import Started, record_version
-from callboard.stores import open_cluster
 
 if TYPE_CHECKING:
     from callboard.core.ports import JobStore

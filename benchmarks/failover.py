@@ -21,7 +21,7 @@ from places import Places
 from processes import Failed, Workers
 
 from callboard.backends.clock import SystemClock
-from callboard.stores import migrate_store, open_store
+from callboard.config.stores import migrate_store, open_store
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -28,6 +28,7 @@ import measure
 from report import TENFOLD_HEAD
 
 from callboard.backends.clock import SystemClock
+from callboard.config.stores import migrate_store, open_store
 from callboard.core.records import (
     Assignment,
     Held,
@@ -41,7 +42,6 @@ from callboard.core.records import (
     QueueShare,
     TermClaim,
 )
-from callboard.stores import migrate_store, open_store
 
 if TYPE_CHECKING:
     from callboard.core.ports import JobStore

@@ -18,7 +18,7 @@ from processes import Failed, Workers
 
 from callboard.backends.clock import SystemClock
 from callboard.backends.store.sql.poll_interval import QUIET_S
-from callboard.stores import migrate_store, open_store
+from callboard.config.stores import migrate_store, open_store
 
 HERE = Path(__file__).resolve().parent
 STORES = {

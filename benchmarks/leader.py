@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING
 
 from callboard.actors.leader.session_cache import SessionCache
 from callboard.backends.clock import SystemClock
+from callboard.config.stores import open_store
 from callboard.core.config import NodeConfig
 from callboard.core.leader.assignment import Credits, plan
 from callboard.core.records import (
@@ -35,7 +36,6 @@ from callboard.core.records import (
     SessionId,
     TermClaim,
 )
-from callboard.stores import open_store
 
 if TYPE_CHECKING:
     from callboard.core.ports import JobStore

@@ -25,7 +25,7 @@ import old_version
 
 FILL = """
 import os, sys, callboard
-from callboard.stores import migrate_store
+from callboard.config.stores import migrate_store
 
 @callboard.job
 def noop(n): pass

@@ -47,8 +47,8 @@ from steadytrial import SteadyTrial
 from trial import Size, Trial
 from works import HTTP
 
+from callboard.config.version import VERSION
 from callboard.core.errors import QueueError
-from callboard.version import VERSION
 
 HERE = Path(__file__).resolve().parent
 FULL = Size(drain_s=1.0, single=1_000, pings=100, later=100_000, limit_s=1.0, end_s=60.0)

@@ -20,11 +20,11 @@ from places import DATABASE, Places
 import callboard
 from callboard.backends.clock import SystemClock
 from callboard.config.settings import NodeSettings
+from callboard.config.stores import open_store
 from callboard.core.config import PoolConfig
 from callboard.core.records import NewJob, QueueShare, ScheduleRow, TermClaim
 from callboard.core.scheduling.schedule import due, ticks_of
 from callboard.runtime.handle import ProcessNode
-from callboard.stores import open_store
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator

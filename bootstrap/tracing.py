@@ -16,9 +16,9 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.extras import not_installed
+from callboard.config.version import VERSION
 from callboard.core.definitions.hooks import around_job, around_push, failures_in, hooks, on_child_stop
 from callboard.core.job import set_log_fields
-from callboard.version import VERSION
 
 try:
     from opentelemetry import metrics, propagate, trace

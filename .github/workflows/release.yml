@@ -28,7 +28,7 @@ jobs:
         if: github.ref_type == 'tag'
         run: |
           version="${GITHUB_REF_NAME#v}"
-          test -f "dist/callboard-$version.tar.gz" || { echo "bootstrap/version.py does not say $version"; exit 1; }
+          test -f "dist/callboard-$version.tar.gz" || { echo "bootstrap/config/version.py does not say $version"; exit 1; }
           grep -qF "## [$version]" CHANGELOG.md || { echo "CHANGELOG.md has no heading for $version"; exit 1; }
       - run: make check test test-ci
       - run: .venv/bin/pytest tests/integration/docs/test_docs_tutorial.py tests/integration/docs/test_docs_search.py

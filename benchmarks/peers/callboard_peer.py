@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 import work
 
 import callboard
-from callboard.stores import migrate_store
+from callboard.config.stores import migrate_store
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator

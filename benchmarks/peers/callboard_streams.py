@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import streamwork
 
 import callboard
-from callboard.stores import migrate_store
+from callboard.config.stores import migrate_store
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator

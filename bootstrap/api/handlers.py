@@ -43,10 +43,10 @@ from callboard.core.scheduling import debounce
 from callboard.core.storage.ids import FLOW_NAME, flow_of
 from callboard.core.storage.shared_calls import SHARED_MAX_BYTES
 from callboard.core.storage.store_clock import instant
+from callboard.monitoring.why import reason_of
 from callboard.pushes import events
 from callboard.reads.approvals import key_of, read_page
 from callboard.reads.sleepers import sleeper_of
-from callboard.why import reason_of
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine

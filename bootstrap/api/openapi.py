@@ -15,10 +15,10 @@ from callboard.api.problems import PROBLEM_JSON, TEMPORARY
 from callboard.api.pushes import KEY_MAX_CHARS
 from callboard.api.sse import EVENT_STREAM
 from callboard.config.api_tokens import base_url
+from callboard.config.version import VERSION
 from callboard.core.checks import NAME_MAX
 from callboard.core.durable.events import REASON_MAX
 from callboard.core.kv.values import NUMBER_MAX
-from callboard.version import VERSION
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -22,7 +22,7 @@ from callboard.core.checks import DELAY_MAX_S
 from callboard.core.job import current_job
 from callboard.core.scheduling import cron
 from callboard.core.scheduling.job_cron import Cron
-from callboard.jobs import job
+from callboard.decorators.jobs import job
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

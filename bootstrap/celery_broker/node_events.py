@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.backends.threads import join_thread, started
 from callboard.celery_broker.broadcasts import EventWriter
+from callboard.config.version import VERSION
 from callboard.core.celery_broker.broadcasts import Broadcast, topic_of
-from callboard.version import VERSION
 
 if TYPE_CHECKING:
     from collections.abc import Generator

@@ -26,13 +26,13 @@ from callboard.celery_broker.apps import URL, bindings_of, check_url, local_app
 from callboard.celery_broker.internals import known_apps
 from callboard.celery_broker.publisher import CATALOG_TTL_S, Publisher, new_delivery_tag, wait_in_task
 from callboard.celery_broker.queue_lists import QueueLists
+from callboard.config.version import VERSION
 from callboard.connections import default_queue
 from callboard.core.celery_broker.broadcasts import Broadcast, sweep, topic_of
 from callboard.core.celery_broker.catalog import Binding, read_bindings, remove_bindings
 from callboard.core.celery_broker.messages import Message
 from callboard.core.codec import SMALL
 from callboard.core.errors import InvalidArgument, StoreUnavailable
-from callboard.version import VERSION
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -12,8 +12,8 @@ from callboard.cli.options import EXIT_CODES, client_of, common_options, yes_opt
 from callboard.cli.output import echo_done
 from callboard.config.addresses import mask_url
 from callboard.config.sources import Config
+from callboard.config.stores import open_cluster
 from callboard.core.messages import AdoptCluster
-from callboard.stores import open_cluster
 
 
 @click.group("cluster", cls=HelpGroup, invoke_without_command=True, epilog=EXIT_CODES)

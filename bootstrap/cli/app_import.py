@@ -38,7 +38,7 @@ def import_checked(app: tuple[str, ...], store: str) -> list[str]:
     Raises:
         AppImportFailed: The import has raised an exception.
     """
-    from callboard.app_store import AppStore  # noqa: PLC0415 - `--help` needs none of it
+    from callboard.config.app_store import AppStore  # noqa: PLC0415 - `--help` needs none of it
 
     app_store = AppStore(store, "command")
     unmatched = import_modules(app)

@@ -7,6 +7,7 @@ from datetime import datetime
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.config.addresses import mask_url
+from callboard.config.version import VERSION
 from callboard.core.celery_broker.names import unescape
 from callboard.core.errors import InvalidSchedule, QueueError
 from callboard.core.execution.slots import order_for
@@ -14,7 +15,6 @@ from callboard.core.scheduling.cron import zone
 from callboard.core.scheduling.schedule import job_name, next_tick
 from callboard.core.text.printable import count, first_names, printable, span
 from callboard.runtime.node import Node
-from callboard.version import VERSION
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence

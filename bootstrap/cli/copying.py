@@ -15,6 +15,7 @@ from callboard.cli.output import echo_done, hint, progress
 from callboard.config.addresses import canonical_url, has_secret, location_of, mask_url
 from callboard.config.environment_keys import TARGET_ADDRESS, address_of_environment
 from callboard.config.sources import Config
+from callboard.config.stores import open_store
 from callboard.control.commands import this_user
 from callboard.control.copying import copy_between
 from callboard.core.errors import InvalidArgument, QueueError
@@ -26,7 +27,6 @@ from callboard.core.results.large_results import LARGE
 from callboard.core.storage.retention import REDIS_RETENTION
 from callboard.core.text.printable import printable
 from callboard.core.text.typed import bare_address
-from callboard.stores import open_store
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator

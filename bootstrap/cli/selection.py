@@ -17,8 +17,8 @@ from callboard.core.text.printable import count, first_names, printable
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
-    from callboard.bulk import BulkAction, BulkReport
     from callboard.cli.options import F
+    from callboard.control.bulk import BulkAction, BulkReport
     from callboard.core.monitoring.job_filter import JobFilter
     from callboard.core.ports import JobStore
 
@@ -101,7 +101,7 @@ def run_on_all(
     **options: Any,
 ) -> int:
     """Act on the matching jobs that a preview has found, and return the exit code. `options` go to `Bulk`."""
-    from callboard.bulk import PAST, Bulk, describe_skipped  # noqa: PLC0415 - as above
+    from callboard.control.bulk import PAST, Bulk, describe_skipped  # noqa: PLC0415 - as above
     from callboard.core.monitoring.job_filter import filter_of  # noqa: PLC0415 - as in options.client_of
 
     client = client_of(Config(flags))
@@ -160,7 +160,7 @@ def plan_dict(report: BulkReport, *, dry_run: bool) -> dict[str, Any]:
 
 def confirm(action: BulkAction, preview: BulkReport, *, dry_run: bool, yes: bool, as_json: bool) -> bool:
     """Show what would happen, ask on a terminal, and return True to go ahead."""
-    from callboard.bulk import cautions  # noqa: PLC0415 - as in options.client_of
+    from callboard.control.bulk import cautions  # noqa: PLC0415 - as in options.client_of
 
     jobs, asks = len(preview.done), not (yes or dry_run) and sys.stdin.isatty()
     if jobs and action in {"fork", "rerun"} and (asks or not as_json):

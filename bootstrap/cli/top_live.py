@@ -22,7 +22,7 @@ from callboard.core.monitoring.minutes import MINUTE_MS
 from callboard.core.monitoring.state_names import BACKLOG, jobs_in_state
 from callboard.core.monitoring.waiting import Waits
 from callboard.core.text.printable import count, fitted, printable
-from callboard.status import blocked_queues, long_step_since_ms, queues_behind, stuck_of
+from callboard.reads.status import blocked_queues, long_step_since_ms, queues_behind, stuck_of
 from callboard.web.snapshot import Kept, read_snapshot
 from callboard.web.upcoming import describe_stop, empties, outage_advice, outlook, rate_text, waiting_text
 
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
     from callboard.client import Client
     from callboard.core.monitoring.attention import Stuck
-    from callboard.status import QueueView, Status
+    from callboard.reads.status import QueueView, Status
     from callboard.web.snapshot import Snapshot
 
 Text = list[tuple[str, str]]

@@ -9,8 +9,8 @@ from importlib.metadata import distributions
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from callboard.config.version import VERSION
 from callboard.core.errors import UsageError
-from callboard.version import VERSION
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -29,7 +29,7 @@ from callboard.core.monitoring.waits import count_waiting
 from callboard.core.records import JobState
 from callboard.core.scheduling import opening_hours
 from callboard.core.storage.payload_keys import sealing_of
-from callboard.status import RUNNING_MAX, Status, status_of, with_backlogs, with_warnings
+from callboard.reads.status import RUNNING_MAX, Status, status_of, with_backlogs, with_warnings
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence

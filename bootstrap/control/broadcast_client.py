@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 from callboard.backends.clock import SystemClock
 from callboard.backends.forks import renew_in_children
 from callboard.config.addresses import mask_url, service_of
+from callboard.config.stores import open_cluster
 from callboard.control.socket_client import ASK_S, error_of
 from callboard.core.cluster.envelope import CLIENT, TIMEOUT_MAX_S, BroadcastFilter, Kind, Sender, unseal
 from callboard.core.errors import CodecError, QueueError, Unavailable
@@ -25,7 +26,6 @@ from callboard.core.messages import (
     encode_message,
 )
 from callboard.core.storage.payload_keys import SEALED_EVENTS
-from callboard.stores import open_cluster
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence

@@ -11,9 +11,9 @@ from callboard.backends.store.migration.copying import copy_store, refuse_runnin
 from callboard.backends.store.refusals import HalfCopied
 from callboard.config.addresses import mask_url, service_of
 from callboard.config.password_function import find_password_function
+from callboard.config.stores import open_store, tables_of
 from callboard.control.migration import open_link
 from callboard.core.errors import StoreUnavailable, UsageError
-from callboard.stores import open_store, tables_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable

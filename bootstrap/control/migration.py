@@ -11,8 +11,8 @@ from callboard.backends.store.migration.sql import OldSql
 from callboard.config.address_files import remember_file_of
 from callboard.config.addresses import SQL_SERVICES, mask_url, service_of, split_prefix
 from callboard.config.password_function import find_password_function
+from callboard.config.stores import kind_and_place, migrate_store, migration_sql, tables_of
 from callboard.core.errors import SchemaTooOld
-from callboard.stores import kind_and_place, migrate_store, migration_sql, tables_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -9,7 +9,7 @@ import uuid
 from typing import Any, Final
 
 from callboard.core.job import current_job
-from callboard.jobs import job
+from callboard.decorators.jobs import job
 
 NAME: Final = "admin:celery"
 

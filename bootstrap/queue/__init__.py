@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Self
 
 from callboard.config.addresses import mask_url
+from callboard.control.failed import FailedList
 from callboard.core.checks import name_of
 from callboard.core.monitoring.health import (
     DEFAULT_THRESHOLDS,
@@ -15,7 +16,6 @@ from callboard.core.monitoring.health import (
     stats_of,
     wait_alerts,
 )
-from callboard.failed import FailedList
 from callboard.queue.control import QueueControl
 from callboard.queue.messages import QueueMessages
 from callboard.queue.pushes import bound_job, template_of

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 class Backlog(NamedTuple):
-    """A queue's backlog and forecast. The attributes are those of `callboard.status.QueueView`."""
+    """A queue's backlog and forecast. The attributes are those of `callboard.reads.status.QueueView`."""
 
     waits: Waits
     stopped: tuple[Stopped, ...] = ()

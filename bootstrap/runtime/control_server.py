@@ -18,6 +18,7 @@ from callboard.actors.framework.base import CLUSTER, DISPATCHER, HEARTBEAT
 from callboard.actors.framework.directory import ask_later, message_of
 from callboard.backends.system import peer_uid, user_id
 from callboard.backends.waker import Waker
+from callboard.config.stores import RELAY_GREETING
 from callboard.control.commands import this_user
 from callboard.control.socket_file import ControlSocket, open_control_socket
 from callboard.core.checks import did_you_mean
@@ -50,7 +51,6 @@ from callboard.core.messages.commands import RECONCILED
 from callboard.core.storage.payload_keys import SEALED_EVENTS
 from callboard.runtime.control_connection import Connection, Stream, event_line
 from callboard.runtime.logs import passes
-from callboard.stores import RELAY_GREETING
 
 if TYPE_CHECKING:
     import socket

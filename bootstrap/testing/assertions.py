@@ -16,7 +16,7 @@ from callboard.core.job import Job
 from callboard.core.registry import arguments_of, registry
 from callboard.core.scheduling.replacements import replacements_of
 from callboard.core.storage.key_lists import serial_key, spec_of, tenant_and_keys
-from callboard.jobs import FunctionJob
+from callboard.decorators.jobs import FunctionJob
 from callboard.testing.queues import store_of
 from callboard.testing.report import call_text, listing
 

@@ -13,7 +13,7 @@ from callboard.core.monitoring.throughput import failing_names, failing_since
 from callboard.core.storage.ids import FLOW_NAME, is_compensation
 from callboard.core.text.printable import count
 from callboard.reads.progress import count_compensations
-from callboard.status import queues_behind, stuck_of
+from callboard.reads.status import queues_behind, stuck_of
 from callboard.web.access import Role
 from callboard.web.axis import changes_since, link_to
 from callboard.web.failed import PAST_MINUTES

@@ -17,7 +17,7 @@ from callboard.core.records import CancelResult
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-    from callboard.bulk import BulkReport
+    from callboard.control.bulk import BulkReport
     from callboard.core.messages import Done, Message
 
 SOON_S: Final = 1.0

@@ -13,9 +13,9 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from callboard.bulk import Bulk
-from callboard.bulk_failed import FailedBulk
 from callboard.client import send_event
+from callboard.control.bulk import Bulk
+from callboard.control.bulk_failed import FailedBulk
 from callboard.core.cluster.command_check import FORGET_MAX
 from callboard.core.errors import Conflict, InvalidArgument, NotFound, QueueError
 from callboard.core.messages import (
@@ -50,8 +50,8 @@ from callboard.web.search import SCAN_MAX, Query, Target, find
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence
 
-    from callboard.bulk import BulkAction, BulkReport
-    from callboard.bulk_failed import FailedAction
+    from callboard.control.bulk import BulkAction, BulkReport
+    from callboard.control.bulk_failed import FailedAction
     from callboard.core.messages import Message
     from callboard.core.records import JobRecord
     from callboard.web.failed import Group

@@ -34,6 +34,7 @@ from callboard.core.storage.history import has_slept, may_have_run
 from callboard.core.storage.ids import flow_of, is_member
 from callboard.core.storage.key_lists import serial_key, tenant_and_keys
 from callboard.core.text.printable import span, truncated
+from callboard.monitoring.why import reason_of
 from callboard.reads.inboxes import read_inbox
 from callboard.reads.jobs import option_texts, progress_text, shown_body, shown_result, view_of
 from callboard.reads.sleepers import sleeper_of
@@ -47,7 +48,6 @@ from callboard.web.job_texts import CALL_MAX, attempts_text, value_text
 from callboard.web.page_context import PageContext, node_events
 from callboard.web.redaction import HIDDEN
 from callboard.web.waterfall import ErrorRow, waterfall
-from callboard.why import reason_of
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

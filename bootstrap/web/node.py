@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from callboard.core.text.printable import count
 
 if TYPE_CHECKING:
-    from callboard.status import NodeView
+    from callboard.reads.status import NodeView
     from callboard.web.page_context import PageContext
 
 _PURPOSES: Final = {

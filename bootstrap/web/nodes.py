@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from markupsafe import Markup
 
     from callboard.core.records import JobRecord
-    from callboard.status import NodeView, RunningView
+    from callboard.reads.status import NodeView, RunningView
     from callboard.web.job_texts import Line
 
 LONG_S: Final = 10.0

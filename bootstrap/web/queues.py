@@ -13,7 +13,7 @@ from callboard.core.monitoring.waiting import earliest
 from callboard.core.monitoring.waits import key_waits
 from callboard.core.records import JobState
 from callboard.core.text.printable import count, span
-from callboard.status import blocked_queues, stuck_of
+from callboard.reads.status import blocked_queues, stuck_of
 from callboard.web import charts
 from callboard.web.access import Role
 from callboard.web.axis import recent_commands
@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from callboard.core.monitoring.minutes import QueueLine
     from callboard.core.monitoring.waiting import Wait
     from callboard.core.records import JobRecord, QueueCounts
-    from callboard.status import PoolStatus, QueueView
+    from callboard.reads.status import PoolStatus, QueueView
     from callboard.web.page_context import PageContext
 
 ROWS_MAX: Final = 1_000

@@ -6,7 +6,7 @@ import math
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote, unquote
 
-from callboard.bulk import PAST, Bulk, BulkReport, cautions, describe_skipped, new_fork_id, restart_job
+from callboard.control.bulk import PAST, Bulk, BulkReport, cautions, describe_skipped, new_fork_id, restart_job
 from callboard.core.commands.reschedule import can_run_now
 from callboard.core.durable.restarts import refusal
 from callboard.core.errors import InvalidArgument
@@ -21,7 +21,7 @@ from callboard.web.search import SCAN_MAX, SHOWN_MAX, Query, find
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from callboard.bulk import BulkAction
+    from callboard.control.bulk import BulkAction
     from callboard.core.durable.restarts import Action
     from callboard.core.records import JobRecord
     from callboard.web.page_context import Links, PageContext

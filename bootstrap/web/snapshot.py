@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from callboard.core.monitoring.throughput import MinuteRuns
     from callboard.core.ports import JobStore
     from callboard.core.records import DueTime, MinuteEntry
-    from callboard.status import QueueView, Status
+    from callboard.reads.status import QueueView, Status
     from callboard.web.failed import Failed
 
 DUE_MAX: Final = 500

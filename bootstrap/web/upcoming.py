@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from callboard.core.monitoring.attention import Stuck
-    from callboard.status import QueueView, Status
+    from callboard.reads.status import QueueView, Status
     from callboard.web.page_context import PageContext
     from callboard.web.snapshot import Snapshot
 

@@ -21,6 +21,7 @@ from callboard.backends.clock import SystemClock
 from callboard.backends.store.encrypted import Encryptor, sealed
 from callboard.backends.store.memory import MemoryStore
 from callboard.client import Client
+from callboard.config.stores import open_cluster, open_store
 from callboard.connections import connect
 from callboard.core.codec import SEALED, encode
 from callboard.core.error_record import decode_error
@@ -31,7 +32,6 @@ from callboard.core.messages import PushJobs
 from callboard.core.records import JobState, NewJob, ScheduleRow
 from callboard.core.scheduling.schedule import due
 from callboard.core.storage.payload_keys import PayloadKeys
-from callboard.stores import open_cluster, open_store
 
 VARIABLE = "CALLBOARD_PAYLOAD_KEY"
 APP = """

@@ -10,7 +10,7 @@ from storekit import Rig, ids, job
 
 from callboard.core.records import NewJob, OutcomeKind
 from callboard.core.storage.key_spec import KeySpec, Tenant, pack_key_spec
-from callboard.why import reason_of
+from callboard.monitoring.why import reason_of
 
 
 def serial(

@@ -14,11 +14,11 @@ from kit import eventually
 
 import callboard
 from callboard.backends.clock import SystemClock
+from callboard.config.stores import open_cluster
+from callboard.config.version import VERSION
 from callboard.core.cluster.election import Role
 from callboard.distributed.cluster import MEMBER_TTL_S
-from callboard.stores import open_cluster
 from callboard.testing import FakeClock
-from callboard.version import VERSION
 
 url = clusterobjects.url
 WAIT_S = 20.0

@@ -27,14 +27,14 @@ from callboard.core.messages import ForgetFailed
 from callboard.core.monitoring.health import QueueStats
 from callboard.core.monitoring.history import timeline
 from callboard.core.records import JobState
-from callboard.healthcheck import HealthChecker
+from callboard.monitoring.healthcheck import HealthChecker
+from callboard.monitoring.why import reason_of
 from callboard.reads import progress
 from callboard.reads.histories import read_history
 from callboard.reads.sleepers import count_sleepers
 from callboard.runtime.metrics import of_cluster
 from callboard.web.access import Role
 from callboard.web.job_rows import job_rows
-from callboard.why import reason_of
 
 if TYPE_CHECKING:
     from storekit import Rig

@@ -19,8 +19,8 @@ from callboard.core.records import JobState, KeyLimit, NewJob, OutcomeKind
 from callboard.core.storage.key_lists import KEY
 from callboard.core.storage.key_spec import KeySpec, Tenant, pack_key_spec
 from callboard.core.storage.permits import AGAIN_S
+from callboard.monitoring.why import reason_of
 from callboard.reads.key_usage import key_uses
-from callboard.why import reason_of
 
 S = JobState
 

@@ -14,7 +14,7 @@ from callboard.core.limits.stored_stops import order_stop
 from callboard.core.messages import StopKey
 from callboard.core.records import KeyLimit, OutcomeKind, QueueLimits
 from callboard.core.storage.key_lists import KEY, is_slot_list
-from callboard.why import reason_of
+from callboard.monitoring.why import reason_of
 
 each_kind = pytest.mark.parametrize("kind", ["key", "serial", "tenant"])
 

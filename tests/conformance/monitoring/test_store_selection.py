@@ -11,7 +11,7 @@ from durable_rig import Days
 import callboard
 from callboard import current_job
 from callboard.actors.admin.commands import execute
-from callboard.bulk_failed import FailedBulk
+from callboard.control.bulk_failed import FailedBulk
 from callboard.core.commands.reschedule import Reason
 from callboard.core.commands.retry_all import CHILD_COMPENSATED, COMPENSATED, KEY_HELD, PARENT_COMPENSATED
 from callboard.core.messages import RetryAllFailed, RetryJobs
@@ -35,7 +35,7 @@ def large(monkeypatch):
     monkeypatch.setattr("callboard.reads.jobs.SCAN_MAX", 1)
     monkeypatch.setattr(selection, "_PAGE", 2)
     monkeypatch.setattr("callboard.core.commands.retry_all._PAGE", 2)
-    monkeypatch.setattr("callboard.bulk_failed.FORGET_MAX", 2)
+    monkeypatch.setattr("callboard.control.bulk_failed.FORGET_MAX", 2)
 
 
 def fail(kind):

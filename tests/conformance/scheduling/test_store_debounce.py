@@ -19,7 +19,7 @@ from callboard.core.kv.values import ByIds, Change, Put
 from callboard.core.messages import CancelJob, PurgeQueue
 from callboard.core.records import CancelResult, NewJob, QueueLimits
 from callboard.core.scheduling import debounce
-from callboard.why import reason_of
+from callboard.monitoring.why import reason_of
 
 if TYPE_CHECKING:
     from storekit import Rig

@@ -9,8 +9,8 @@ import threading
 from pathlib import Path
 
 from callboard.backends.clock import SystemClock
+from callboard.config.stores import open_store
 from callboard.core.records import Completed, NodeInfo, PoolReport, QueueShare
-from callboard.stores import open_store
 
 TTL_S = 60.0
 NOTIFICATION_S = 0.05

@@ -15,9 +15,9 @@ from faultstores import on_stores
 from kit import eventually
 
 from callboard.backends.clock import SystemClock
+from callboard.config.stores import open_store
 from callboard.core.errors import StaleEpoch
 from callboard.core.records import Assignment, JobState, LeaderWait, NewBatch, NewJob, NewJobs, Plan, TermClaim
-from callboard.stores import open_store
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(400 if FULL else 120)]
 

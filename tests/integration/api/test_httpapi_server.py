@@ -24,8 +24,8 @@ import callboard
 from callboard import testing
 from callboard.api import service, sse
 from callboard.backends.system import raise_file_limit
+from callboard.config.stores import migrate_store
 from callboard.core.revocations import revoke
-from callboard.stores import migrate_store
 from callboard.web.server import WebServer
 
 

@@ -11,7 +11,7 @@ from brokerkit import WAIT_S, Project, Raised
 from kit import eventually
 from servers import shared
 
-from callboard.stores import migrate_store
+from callboard.config.stores import migrate_store
 
 pytestmark = pytest.mark.slow
 ONE_SLOT = ("--queue", "celery:1")

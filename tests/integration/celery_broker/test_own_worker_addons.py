@@ -14,10 +14,10 @@ from ownworkerkit import CELERY, Program, own_worker
 from servers import shared
 from servers.process import free_port
 
+from callboard.config.stores import migrate_store
 from callboard.core.celery_broker.broadcasts import subscribed_ms, topic_of
 from callboard.core.kv.kinds import CELERY_BROADCAST
 from callboard.core.kv.store import scan
-from callboard.stores import migrate_store
 
 pytestmark = pytest.mark.slow
 _BATCHES = """

@@ -12,7 +12,7 @@ from kit import eventually
 from ownworkerkit import CELERY, own_worker, sidecar_pid, wait_ended
 from servers import shared
 
-from callboard.stores import migrate_store
+from callboard.config.stores import migrate_store
 
 pytestmark = pytest.mark.slow
 

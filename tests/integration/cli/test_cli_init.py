@@ -23,7 +23,7 @@ from servers import shared
 import callboard
 from callboard.cli import init, starters
 from callboard.cli.wheel import write_wheel
-from callboard.stores import migrate_store
+from callboard.config.stores import migrate_store
 
 
 @pytest.fixture

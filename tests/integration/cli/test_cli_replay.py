@@ -12,8 +12,8 @@ from kit import eventually
 from servers import shared
 
 import callboard
+from callboard.config.stores import migrate_store
 from callboard.connections import put_between
-from callboard.stores import migrate_store
 
 APP = r"""
 import os

@@ -11,7 +11,7 @@ from kit import eventually
 from servers import shared
 
 import callboard
-from callboard.stores import migrate_store
+from callboard.config.stores import migrate_store
 
 APP = """
 import asyncio, dataclasses, callboard

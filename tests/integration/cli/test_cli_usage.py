@@ -16,7 +16,7 @@ from clikit import JOBS
 from heavy_modules import HEAVY
 
 from callboard.cli.main import run
-from callboard.stores import migrate_store
+from callboard.config.stores import migrate_store
 
 MISUSE = {
     "unknown command": (["stauts"], "no command 'stauts' (did you mean 'status'?); see callboard --help"),

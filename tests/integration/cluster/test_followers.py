@@ -21,9 +21,9 @@ from servers.proxy import Proxy, through
 import callboard
 from callboard.backends.clock import SystemClock
 from callboard.backends.store.sql.postgresql.notifier import PostgresqlNotifier
+from callboard.config.stores import migrate_store, open_cluster
 from callboard.core.cluster import broadcasts
 from callboard.core.kv.values import ByIds, InList
-from callboard.stores import migrate_store, open_cluster
 
 pytestmark = pytest.mark.slow
 WAIT_S = 90.0

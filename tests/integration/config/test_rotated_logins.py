@@ -17,8 +17,8 @@ from servers.process import HOST
 
 import callboard
 from callboard.backends.clock import SystemClock
+from callboard.config.stores import open_cluster
 from callboard.core.errors import ClusterUnavailable, QueueError, StoreUnavailable
-from callboard.stores import open_cluster
 
 WAIT_S = 40.0
 

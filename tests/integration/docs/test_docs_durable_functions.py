@@ -15,7 +15,7 @@ from manualkit import read
 from servers import shared
 
 import callboard
-from callboard.stores import migrate_store
+from callboard.config.stores import migrate_store
 
 pytestmark = pytest.mark.slow
 

@@ -18,7 +18,7 @@ from manualkit import read
 import callboard
 
 pytestmark = pytest.mark.timeout(900)
-ADAPTERS = ("pydantic_ai", "pydantic_ai_chat", "pydantic_ai_models", "openai_agents")
+ADAPTERS = ("pydantic_ai", "agents.pydantic_ai_chat", "agents.pydantic_ai_models", "openai_agents")
 APP = """
 import billing, callboard, scripted_openai, scripted_pydantic, support
 

@@ -19,9 +19,9 @@ from kit import eventually
 
 from callboard import testing
 from callboard.backends.clock import SystemClock
+from callboard.config.stores import open_store
 from callboard.core.error_record import decode_error
 from callboard.core.records import JobRecord, JobState
-from callboard.stores import open_store
 
 pytestmark = pytest.mark.slow
 

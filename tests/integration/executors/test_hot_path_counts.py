@@ -20,11 +20,11 @@ import callboard
 from callboard.actors.framework.base import DISPATCHER
 from callboard.backends.clock import SystemClock
 from callboard.config.settings import NodeSettings
+from callboard.config.stores import open_cluster, open_store
 from callboard.core.config import PoolConfig
 from callboard.core.messages import AskStatus, Notified
 from callboard.core.records import QueueShare
 from callboard.runtime.node import Node
-from callboard.stores import open_cluster, open_store
 
 JOBS = 2_000
 CALLS_MAX = 80

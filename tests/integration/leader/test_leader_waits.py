@@ -15,9 +15,9 @@ from servers import shared
 from callboard.actors.leader.rounds import Rounds
 from callboard.backends.clock import SystemClock
 from callboard.config.settings import NodeSettings
+from callboard.config.stores import open_cluster, open_store
 from callboard.core.records import AssignReceipt, NewJob, NodeInfo, PoolReport, QueueShare
 from callboard.runtime.node import Node
-from callboard.stores import open_cluster, open_store
 
 POOL = PoolReport("q", (QueueShare("q"),), 2, 2)
 OTHER = NodeInfo("other", "boot")

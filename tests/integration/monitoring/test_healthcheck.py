@@ -92,7 +92,9 @@ def test_the_interval_is_waited_for_and_stop_ends_the_wait(monkeypatch: pytest.M
             waits.put(timeout)
             return super().wait(timeout)
 
-    monkeypatch.setattr("callboard.healthcheck.threading", SimpleNamespace(**{**vars(threading), "Event": Recorded}))
+    monkeypatch.setattr(
+        "callboard.monitoring.healthcheck.threading", SimpleNamespace(**{**vars(threading), "Event": Recorded})
+    )
     alerts: queues.Queue[threading.Thread] = queues.Queue()
     checker = HealthChecker(
         ailing(),

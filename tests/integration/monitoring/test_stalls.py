@@ -24,9 +24,9 @@ from callboard.cli import status as status_command
 from callboard.cli import top_live
 from callboard.core.body import encode_body
 from callboard.core.records import NewJob
+from callboard.monitoring.why import reason_of
 from callboard.runtime.metrics import of_cluster
 from callboard.web.snapshot import Kept, read_snapshot
-from callboard.why import reason_of
 
 pytestmark = pytest.mark.slow
 

@@ -17,11 +17,11 @@ import callboard
 from callboard.backends.clock import SystemClock
 from callboard.cli.checks import all_checks
 from callboard.config.sources import Config
+from callboard.config.stores import open_store
 from callboard.core.monitoring import store_health
 from callboard.core.monitoring.store_health import read_health
 from callboard.core.records import NewJob
 from callboard.runtime.metrics import of_cluster
-from callboard.stores import open_store
 
 
 def opened(url: str):

@@ -19,7 +19,7 @@ from idlekit import APP
 from mariadbkit import tls_server
 from servers import shared
 
-from callboard.stores import migrate_store
+from callboard.config.stores import migrate_store
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -15,8 +15,8 @@ from callboard.backends import job_secrets
 from callboard.backends.clock import SystemClock
 from callboard.config.addresses import NODE_SOCKET, NODE_STORE
 from callboard.config.settings import NodeSettings
+from callboard.config.stores import migrate_store, open_store
 from callboard.runtime.node import Node
-from callboard.stores import migrate_store, open_store
 
 WAIT_S = 120
 APP = """

@@ -10,10 +10,10 @@ from kit import eventually, family
 from servers import shared
 
 import callboard
+from callboard.config.stores import migrate_store
 from callboard.core.celery_broker import results
 from callboard.core.kv.kinds import CELERY_RESULT
 from callboard.core.kv.values import ByIds
-from callboard.stores import migrate_store
 
 WAIT_S = 90
 APP = """

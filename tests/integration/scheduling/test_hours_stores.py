@@ -14,10 +14,10 @@ from servers import shared
 import callboard
 from callboard.backends.clock import SystemClock
 from callboard.config.settings import NodeSettings
+from callboard.config.stores import migrate_store, open_cluster, open_store
 from callboard.core.records import JobState, NewJob, NodeInfo, PoolReport, QueueShare
 from callboard.core.scheduling.opening_hours import HOURS, parse, set_hours
 from callboard.runtime.node import Node
-from callboard.stores import migrate_store, open_cluster, open_store
 
 pytestmark = pytest.mark.slow
 

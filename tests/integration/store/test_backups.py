@@ -12,8 +12,8 @@ from kit import eventually
 from sqlitekit import job, lead, node, outcome, run
 
 from callboard.backends.clock import SystemClock
+from callboard.config.stores import open_store
 from callboard.core.cluster.fencing import next_number
-from callboard.stores import open_store
 
 if TYPE_CHECKING:
     from callboard.core.ports import JobStore

@@ -15,7 +15,7 @@ from sqlitekit import job
 
 from callboard.backends.clock import SystemClock
 from callboard.backends.interrupts import Loan
-from callboard.stores import open_store
+from callboard.config.stores import open_store
 
 pytestmark = pytest.mark.slow
 

@@ -22,7 +22,7 @@ from servers import shared
 from servers.mariadbserver import connect
 
 import callboard
-from callboard.stores import migrate_store
+from callboard.config.stores import migrate_store
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -15,9 +15,9 @@ from sqlitekit import job, lead, node, outcome, run
 from callboard.backends.clock import SystemClock
 from callboard.backends.store.redis import server_check
 from callboard.backends.store.sql.postgresql import connection
+from callboard.config.stores import open_cluster, open_store
 from callboard.core.errors import StoreError, StoreUnavailable
 from callboard.core.records import NodeInfo
-from callboard.stores import open_cluster, open_store
 
 if TYPE_CHECKING:
     from callboard.core.ports import ClusterBackend, JobStore

@@ -15,8 +15,8 @@ from sqlitekit import job
 import callboard
 from callboard.backends.clock import SystemClock
 from callboard.backends.interrupts import Loan
+from callboard.config.stores import open_store
 from callboard.core.records import JobState
-from callboard.stores import open_store
 
 pytestmark = [pytest.mark.slow, pytest.mark.parametrize("kind", KINDS)]
 WAIT_S = 60.0

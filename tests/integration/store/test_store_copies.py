@@ -18,9 +18,9 @@ from sqlitekit import job
 
 from callboard.backends.clock import SystemClock
 from callboard.client import Client
+from callboard.config.stores import open_store
 from callboard.core.errors import Unavailable
 from callboard.core.messages import AskStatus, PushJobs
-from callboard.stores import open_store
 
 pytestmark = pytest.mark.slow
 

@@ -62,7 +62,7 @@ def test_three_clicks_lead_to_a_tools_error_and_a_fork_repairs_the_job(tmp_path,
         browser.click(".causes tbody a", "ConnectionError")
         browser.click(".waterfall .failed > summary", "refund(order=60, cents=500)")
         browser.until(".waterfall .error", ERROR)
-        assert ("in refund" in browser.text, "agent_runs.py" in browser.text) == (True, False)
+        assert ("in refund" in browser.text, "agents/runs.py" in browser.text) == (True, False)
         browser.until("#steps h2", "tokens in")
         check_widths(browser)
 

@@ -18,8 +18,8 @@ from callboard.core.messages import decode_message, encode_message
 from callboard.core.records import KeyLimit
 from callboard.core.registry import registry
 from callboard.core.storage.key_lists import spec_of
+from callboard.monitoring.why import reason_of
 from callboard.pushes.job_template import job_of_spec
-from callboard.why import reason_of
 
 # ruff: noqa: F811 - fixtures are imported
 

@@ -92,7 +92,7 @@ def test_the_page_of_a_sleeping_job_has_its_progress(board):
 
 
 def test_dashboard_does_not_claim_that_all_keep_up_during_a_long_wait(board, monkeypatch):
-    monkeypatch.setattr("callboard.status.BEHIND_MS", -1_000)
+    monkeypatch.setattr("callboard.reads.status.BEHIND_MS", -1_000)
     MadeUp(board.client.store, "docs").store.push([NewJob("f", FLOW_NAME, "docs", pack_body([]), waits=True)])
     assert read(board.page(), "h1") == "No queue is behind."
     assert re.search(r"docs 1 [\d.]+ m?s .* 1 waits for other steps", read(board.page()))

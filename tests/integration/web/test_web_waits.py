@@ -12,9 +12,9 @@ import callboard
 from callboard.cli.status import _show
 from callboard.core.records import Assignment, NewJob, Plan
 from callboard.core.storage.key_spec import KeySpec, Tenant, pack_key_spec
+from callboard.monitoring.why import reason_of
+from callboard.reads.status import QueueView
 from callboard.runtime.metrics import of_cluster
-from callboard.status import QueueView
-from callboard.why import reason_of
 
 
 @pytest.fixture

@@ -11,8 +11,8 @@ from clikit import Place
 from kit import eventually
 
 from callboard.backends.clock import SystemClock
+from callboard.config.stores import open_store
 from callboard.core.records import KeyLimit
-from callboard.stores import open_store
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]  # a browser on a busy machine
 

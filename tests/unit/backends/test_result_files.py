@@ -15,6 +15,7 @@ from callboard.backends import result_files as resultfiles
 from callboard.backends.clock import SystemClock
 from callboard.backends.result_files import result_files
 from callboard.config.addresses import location_of
+from callboard.config.stores import open_store
 from callboard.core.codec import encode
 from callboard.core.erasure.customer import Customer
 from callboard.core.erasure.run import Erasure
@@ -22,7 +23,6 @@ from callboard.core.errors import CodecError, InvalidArgument, UsageError
 from callboard.core.execution.file_owners import FILE_OWNERS, adopt_files, foreign_files, owner_at
 from callboard.core.kv.values import Change, InList, KvEntry, Put
 from callboard.core.results.large_results import LARGE, files_of, kept_in, whole
-from callboard.stores import open_store
 
 NAME = "0123456789abcdef" * 2
 

@@ -13,7 +13,7 @@ from callboard import current_job, testing
 from callboard.cli.main import run
 from callboard.core.errors import Conflict
 from callboard.core.monitoring.changes import read_changes, words_of
-from callboard.why import reason_of
+from callboard.monitoring.why import reason_of
 
 LOG = []
 

@@ -6,7 +6,7 @@ import pytest
 
 import callboard
 from callboard.core.registry import registry
-from callboard.worker import app_of_this_program
+from callboard.runtime.embedded_worker import app_of_this_program
 
 
 def test_it_runs_the_jobs_of_modules_and_warns_of_the_others(monkeypatch):

@@ -56,7 +56,6 @@ PURE = {
     "zoneinfo",  # reads the time zone's rules, which change with releases, not with time
 }
 EXCEPTIONS = {
-    ("former_names.py", "imports importlib"),  # for core's own modules only
     ("soft_warnings.py", "imports logging"),  # in place of `warnings`, and as it, of a job as it is defined
 }
 IMPURE_BUILTINS = {"open", "print", "input", "exec", "eval", "__import__", "breakpoint"}

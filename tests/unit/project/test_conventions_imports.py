@@ -74,6 +74,17 @@ def test_no_modules_import_each_other() -> None:
     assert not cycle(imports), "imported by the next: " + ", ".join(cycle(imports))
 
 
+def test_no_folders_of_bootstrap_import_each_other() -> None:
+    graph = grimp.build_graph("callboard", exclude_type_checking_imports=False, cache_dir=None)
+    graph.remove_import(importer="callboard.runtime.watched", imported="callboard.cli.main")  # see pyproject.toml
+    folders = graph.find_children("callboard")
+    for folder in folders:
+        graph.squash_module(folder)
+    imports = {folder: graph.find_modules_directly_imported_by(folder) & folders for folder in folders}
+    assert "callboard.queue" in imports["callboard.connections"], "it looks at the code"
+    assert not cycle(imports), "imported by the next: " + ", ".join(cycle(imports))
+
+
 def test_a_cycle_is_found() -> None:
     assert cycle({"a": {"b"}, "b": {"c"}, "c": set()}) == []
     assert set(cycle({"a": {"b"}, "b": {"c"}, "c": {"a"}, "d": {"a"}})) == {"a", "b", "c"}

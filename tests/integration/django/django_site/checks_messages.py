@@ -10,12 +10,12 @@ from django.test import TestCase, TransactionTestCase, override_settings
 
 import callboard
 from callboard import testing
+from callboard.config.stores import migrate_store
 from callboard.core.soft_warnings import log_once
 from callboard.django import conf
 from callboard.django.databases import address_of
 from callboard.django.queue import DjangoQueue
 from callboard.reads.approvals import Approval
-from callboard.stores import migrate_store
 
 ATOMIC = {"ATOMIC_MESSAGES": True}
 

@@ -13,9 +13,9 @@ from shelf.models import Book
 
 import callboard
 from callboard import testing
+from callboard.config.stores import migrate_store
 from callboard.django.databases import address_of
 from callboard.django.queue import DjangoQueue
-from callboard.stores import migrate_store
 
 
 class Stop(Exception):

@@ -19,9 +19,9 @@ from servers import shared
 
 import callboard
 from callboard.backends.clock import SystemClock
+from callboard.config.stores import open_cluster
 from callboard.core.cluster.fencing import next_number
 from callboard.core.durable.inbox import READER
-from callboard.stores import open_cluster
 
 WAIT_S = 90.0
 POOLS = "--queue", "default=1,timers=1:3", "--queue", "ordered:1"

@@ -37,13 +37,13 @@ from callboard.backends.store.migration.redis import OldRedis
 from callboard.backends.store.migration.redis_keys import Keys
 from callboard.backends.store.migration.sql import OldSql
 from callboard.config.addresses import with_table
+from callboard.config.stores import migrate_store, open_cluster, open_store
 from callboard.control import migration
 from callboard.control.migration import administrators_sql, migrate_all
 from callboard.core.error_record import decode_error
 from callboard.core.errors import Conflict, QueueError, SchemaTooOld, StoreError
 from callboard.core.kv.values import InList
 from callboard.core.records import Assignment, JobState, NewJob, NodeInfo, Plan, PoolReport, QueueShare, TermClaim
-from callboard.stores import migrate_store, open_cluster, open_store
 
 SQL = ("sqlite", "postgresql", "mariadb")
 KINDS = (
@@ -668,7 +668,7 @@ def test_nothing_is_changed_while_the_clusters_lease_is_renewed(kind, cluster, t
 @pytest.mark.parametrize("kind", ["redis"])
 def test_a_release_makes_no_second_cluster_on_a_migrated_or_a_new_server(cluster, empty, tmp_path):
     """Its cluster reads no schema."""
-    code = "import sys; from callboard.stores import open_cluster; open_cluster(sys.argv[1], None)"
+    code = "import sys; from callboard.config.stores import open_cluster; open_cluster(sys.argv[1], None)"
     env = os.environ | unpack(tmp_path, SECOND)
     migrate(cluster)
     with empty() as new:

@@ -14,6 +14,7 @@ from servers import shared
 
 from callboard.backends.clock import SystemClock
 from callboard.config.addresses import with_table
+from callboard.config.stores import migrate_store, migration_sql, open_cluster, open_store
 from callboard.core.errors import SchemaTooNew, StoreError, UnknownOption
 from callboard.core.records import (
     Assignment,
@@ -28,7 +29,6 @@ from callboard.core.records import (
     QueueShare,
     TermClaim,
 )
-from callboard.stores import migrate_store, migration_sql, open_cluster, open_store
 
 
 @pytest.fixture(params=["sqlite", "postgresql", "mariadb", "mysql"])

@@ -18,10 +18,10 @@ from stored_data import load
 
 from callboard.backends.cluster.server.postgresql import PostgresqlCluster
 from callboard.backends.store.sql.postgresql.address import PostgresqlAddress
+from callboard.config.stores import migration_sql, tables_of
 from callboard.control.migration import migrate_all
 from callboard.core.errors import InvalidArgument
 from callboard.core.records import JobState
-from callboard.stores import migration_sql, tables_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

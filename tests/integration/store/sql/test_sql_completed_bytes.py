@@ -12,10 +12,10 @@ from storesteps import claim, finish_all, node_of, plan
 
 from callboard.backends.clock import SystemClock
 from callboard.backends.store.sql import prune
+from callboard.config.stores import migrate_store, open_store
 from callboard.core.records import NewJob, NewJobs
 from callboard.core.storage.prune_scan import PruneScan
 from callboard.core.storage.retention import RetentionRule, RetentionSettings
-from callboard.stores import migrate_store, open_store
 
 SIZE = 20_000
 

@@ -14,8 +14,8 @@ from servers import shared
 from storesteps import claim, node_of, plan
 
 from callboard.backends.clock import SystemClock
+from callboard.config.stores import migrate_store, open_store
 from callboard.core.errors import StoreError
-from callboard.stores import migrate_store, open_store
 
 
 @pytest.mark.parametrize(("column", "number"), [("epoch", 2**62), ("epoch", -1), ("term_number", 2**63 - 1)])

@@ -16,9 +16,9 @@ from storesteps import claim, finish_all, node_of, plan
 
 from callboard.backends.clock import SystemClock
 from callboard.backends.store.migration.postgresql import PostgresqlLink
+from callboard.config.stores import migrate_store, open_cluster, open_store
 from callboard.core.errors import StoreUnavailable
 from callboard.core.records import DirectDispatch, JobState, Plan
-from callboard.stores import migrate_store, open_cluster, open_store
 
 WAIT_S = 30.0
 MARIADB = (

@@ -11,9 +11,9 @@ import callboard
 from callboard.backends.clock import SystemClock
 from callboard.backends.store.sql.statements import PREFIX
 from callboard.config.addresses import canonical_url, split_table, sqlite_path, with_table
+from callboard.config.stores import open_cluster, open_store
 from callboard.core.errors import UnknownOption
 from callboard.core.records import JobState, NewJob, NodeInfo, TermClaim
-from callboard.stores import open_cluster, open_store
 
 
 @pytest.fixture(params=["sqlite", "postgresql", "mariadb"])

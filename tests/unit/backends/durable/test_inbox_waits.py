@@ -26,7 +26,7 @@ from callboard.core.kv.values import Drop, InList
 from callboard.core.records import PoolReport, PoolView, QueueShare
 from callboard.core.storage.payload_keys import PayloadKeys
 from callboard.fakes.read_only_store import Left, unwritten
-from callboard.why import reason_of
+from callboard.monitoring.why import reason_of
 
 
 @pytest.fixture

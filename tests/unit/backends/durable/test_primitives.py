@@ -19,7 +19,7 @@ from callboard.core.durable.primitives import PRIMITIVES, WAITS, WORDING, Primit
 from callboard.core.durable.steps import Primitive, WaitKind
 from callboard.core.kv.kinds import DATA
 from callboard.core.kv.values import ByIds, Change, Drop, Put
-from callboard.why import reason_of
+from callboard.monitoring.why import reason_of
 
 
 @pytest.fixture

@@ -1,4 +1,4 @@
-"""bootstrap/stores.py: which addresses are a store's, which a cluster's, and how they are shown."""
+"""bootstrap/config/stores.py: which addresses are a store's, which a cluster's, and how they are shown."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ import pytest
 from callboard.backends.clock import SystemClock
 from callboard.backends.cluster.address import split_address
 from callboard.config.addresses import SERVICES, STORE_SCHEMES, mask_url, service_of
+from callboard.config.stores import migrate_store, open_cluster, open_store, tables_of
 from callboard.core.errors import InvalidArgument, UnknownOption, UsageError
-from callboard.stores import migrate_store, open_cluster, open_store, tables_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -109,7 +109,7 @@ def _open_cluster(url: str) -> object:
 def test_missing_driver_names_the_remedy(
     monkeypatch: pytest.MonkeyPatch, scheme: str, package: str, open_it: Callable[[str], object]
 ):
-    monkeypatch.setattr("callboard.stores.find_spec", lambda _name: None)  # as where no extra is installed
+    monkeypatch.setattr("callboard.config.stores.find_spec", lambda _name: None)  # as where no extra is installed
     with pytest.raises(UsageError, match=rf"not installed: pip install '{package}>="):
         open_it(f"{scheme}://u@127.0.0.1:1/x")
 

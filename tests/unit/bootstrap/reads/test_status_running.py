@@ -18,7 +18,7 @@ from callboard.core.records import (
     SessionView,
     UnroutableJobs,
 )
-from callboard.status import RUNNING_MAX, Status, status_of
+from callboard.reads.status import RUNNING_MAX, Status, status_of
 
 POOL = PoolReport("emails", (QueueShare("emails"), QueueShare("texts")), 2, 9)
 

@@ -2,9 +2,9 @@
 
 import pytest
 
+from callboard.config.version import VERSION
 from callboard.core.cluster.versions import Feature, nodes_without, supports
 from callboard.core.records import NodeInfo, SessionView
-from callboard.version import VERSION
 
 
 @pytest.mark.parametrize(

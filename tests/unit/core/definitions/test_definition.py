@@ -18,7 +18,7 @@ from callboard.core.errors import UsageError as Usage
 from callboard.core.job import Job, current_job
 from callboard.core.records import Backoff, Token, UniqueUntil
 from callboard.core.registry import Registry, registry
-from callboard.jobs import job
+from callboard.decorators.jobs import job
 from callboard.pushes.job_template import job_of_spec
 from callboard.testing import as_default, drain, memory_queue
 

@@ -142,7 +142,7 @@ def texts():
     }
 
 
-NAMED = {name for text in texts().values() for name in re.findall(r'"([a-z]+\.[a-z_]+)"', text)} - {"callboard.stores"}
+NAMED = {name for text in texts().values() for name in re.findall(r'"([a-z]+\.[a-z_]+)"', text)}
 NAMED |= {
     f"{start}{table.value}{end}"
     for text in texts().values()

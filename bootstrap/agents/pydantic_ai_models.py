@@ -13,7 +13,7 @@ from pydantic_ai.models.fallback import FallbackModel
 from pydantic_ai.models.function import FunctionModel
 from pydantic_ai.models.wrapper import WrapperModel
 
-from callboard.agent_runs import active_run, has_equal_stream
+from callboard.agents.runs import active_run, has_equal_stream
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterable, AsyncIterator

@@ -19,6 +19,7 @@ from callboard.config.connection_budget import CONNECTIONS_MAX
 from callboard.config.executors import EXECUTORS, executor_of, parse_executors, split_executors, unused_executors
 from callboard.config.local_defaults import cluster_beside
 from callboard.config.settings import NodeSettings, default_node_name
+from callboard.config.stores import open_cluster
 from callboard.core.body import decode_body
 from callboard.core.checks import name_of, seconds, several, whole
 from callboard.core.config import LEASE_TTL_S, SESSION_TTL_S, PoolConfig
@@ -33,7 +34,6 @@ from callboard.core.soft_warnings import warn_or_log
 from callboard.queue.redirects import target_of
 from callboard.runtime.background_thread import BackgroundThread
 from callboard.runtime.handle import InProcessNode, NodeHandle, ProcessNode
-from callboard.stores import open_cluster
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence

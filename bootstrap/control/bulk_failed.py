@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
-from callboard.bulk import BulkReport
+from callboard.control.bulk import BulkReport
 from callboard.core.cluster.command_check import FORGET_MAX
 from callboard.core.commands.retry_all import KEY_HELD, skip_reasons
 from callboard.core.durable.refusals import refused_among

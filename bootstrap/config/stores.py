@@ -24,10 +24,10 @@ from callboard.config.addresses import (
 )
 from callboard.config.environment_keys import PAYLOAD, RESULTS, secret_of_environment
 from callboard.config.password_function import find_password_function
+from callboard.config.version import VERSION
 from callboard.core.storage.payload_keys import PayloadKeys
 from callboard.core.storage.retention import ARGUMENTS_MAX_MB
 from callboard.core.text.typed import bare
-from callboard.version import VERSION
 
 if TYPE_CHECKING:
     from collections.abc import Callable

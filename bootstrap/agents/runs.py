@@ -27,7 +27,7 @@ from callboard.core.execution.retry_advice import allow_retry_of_account_error, 
 from callboard.core.job import current_job
 from callboard.core.monitoring.previews import preview_arguments
 from callboard.core.text.printable import printable, storable
-from callboard.steps import step
+from callboard.decorators.steps import step
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence

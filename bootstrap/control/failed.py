@@ -12,8 +12,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from datetime import datetime
 
-    from callboard.bulk import BulkReport
-    from callboard.bulk_failed import FailedAction
+    from callboard.control.bulk import BulkReport
+    from callboard.control.bulk_failed import FailedAction
     from callboard.core.messages import Done, Message
     from callboard.core.monitoring.job_filter import Conditions, JobFilter
     from callboard.core.ports import JobStore
@@ -236,7 +236,7 @@ class FailedList:
         return await threads_of(self._store).run(call)
 
     def _filter(self, conditions: Conditions, *, only_reads: bool = False) -> JobFilter:
-        from callboard.bulk_failed import only_failed  # noqa: PLC0415 - keeps a producer's import fast
+        from callboard.control.bulk_failed import only_failed  # noqa: PLC0415 - keeps a producer's import fast
         from callboard.core.monitoring.job_filter import filter_of  # noqa: PLC0415 - as above
 
         wanted = only_failed(filter_of(conditions, self._store.store_now_ms, only_reads=only_reads))
@@ -250,7 +250,7 @@ class FailedList:
         *,
         dry_run: bool,
     ) -> BulkCount:
-        from callboard.bulk_failed import FailedBulk, check_conditions  # noqa: PLC0415 - producers don't need it
+        from callboard.control.bulk_failed import FailedBulk, check_conditions  # noqa: PLC0415 - producers don't need it
 
         check_conditions(action, wanted := self._filter(conditions))
         bulk = FailedBulk(self._store, action, lambda command, _: self._run_command(command))

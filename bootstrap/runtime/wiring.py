@@ -61,9 +61,9 @@ def _default_store() -> JobStore:
 
 
 def _watch_app_store() -> Callable[[], list[str]]:
-    from callboard.app_store import AppStore
     from callboard.backends.job_secrets import variable
     from callboard.config.addresses import NODE_STORE
+    from callboard.config.app_store import AppStore
 
     return AppStore(own, "node").warnings if (own := variable(NODE_STORE)) else list
 

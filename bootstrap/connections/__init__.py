@@ -17,13 +17,13 @@ from callboard.config.drivers import redis_address
 from callboard.config.environment_keys import DATABASE_CONNECTION, STORE_ADDRESS, address_of_environment
 from callboard.config.local_defaults import cluster_beside, default_store
 from callboard.config.password_function import find_password_function
+from callboard.config.stores import import_store, open_store
 from callboard.core.checks import did_you_mean
 from callboard.core.errors import InvalidArgument, QueueError, UnknownOption
 from callboard.core.text.typed import bare, bare_address
 from callboard.fakes.current_queue import queue_of_job
 from callboard.queue import Queue
 from callboard.queue.redirects import at_own_address, own_store, redirect, without_redirect
-from callboard.stores import import_store, open_store
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator

@@ -1,0 +1,1 @@
+"""What the adapters for AI agents are built from."""

@@ -1,0 +1,1 @@
+"""The decorators that define jobs, steps, batched functions and approval hooks."""

@@ -1,0 +1,1 @@
+"""Health checks, and the reason why a job waits."""
