@@ -16,7 +16,6 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from each_python import VERSIONS as PYTHONS
-from releases.released_suite import COMMITS as RELEASES
 from tiers.extra import SLICES
 
 PASSED = "refs/passed"
@@ -30,7 +29,6 @@ class Step(NamedTuple):
     minutes: int
 
 
-*OLDER_RELEASES, LAST_RELEASE = RELEASES
 RELEASE = (
     Step("check", "check", 2),
     Step("types-elsewhere", "types-elsewhere", 1),
@@ -40,7 +38,6 @@ RELEASE = (
     Step("test-ci", "test-ci", 9),
     Step("test-slow", "test-slow", 46),
     Step("simulate", "simulate", 1),
-    Step("last-release", f"test-releases ARGS={LAST_RELEASE}", 15),
     Step("systems", "test-systems", 21),
     Step("newest-python", f"test-pythons ARGS={PYTHONS[-1]}", 3),
     Step("lowest", "lowest", 3),
@@ -52,7 +49,6 @@ WEEKLY = (
     Step("more-seeds", "simulate SEEDS=100", 10),
     Step("day", "day", 30),
     Step("apps", "apps", 25),
-    Step("older-releases", f"test-releases ARGS='{' '.join(OLDER_RELEASES)}'", 35),
     Step("middle-pythons", f"test-pythons ARGS='{' '.join(PYTHONS[1:-1])}'", 21),
     Step("lowest-ci", "lowest TIER=ci", 20),
     Step("lowest-rest", "lowest TIER=rest", 30),

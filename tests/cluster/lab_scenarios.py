@@ -170,12 +170,12 @@ def full_disk(cluster):
 
 
 def upgrade(cluster, store):
-    files, old = old_version.from_history(old_version.V1_1), str(HOME / "old")
-    assert files, f"this clone lacks commit {old_version.V1_1}: run `git fetch --unshallow`"
+    files, old = old_version.from_history(old_version.LAST), str(HOME / "old")
+    assert files, f"this clone lacks commit {old_version.LAST}: run `git fetch --unshallow`"
     old_version.lay_out(HOME / "old", files)
     cluster.open(start(cluster.network, store), release=old)
     cluster.begin_load()
-    for what, release in (("a rolling upgrade from 1.1.0", ""), ("a rollback", old)):
+    for what, release in (("a rolling upgrade from the last release", ""), ("a rollback", old)):
         with cluster.fault(what):
             for host in sorted(cluster.nodes):
                 cluster.stop(host)

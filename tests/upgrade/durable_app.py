@@ -141,13 +141,6 @@ class Gateway:
         """Stand for a method of a client, which 1.1.0 did not compare."""
 
 
-@durable
-def repeating() -> None:
-    current_job().compensate("undo", undo.bind("repeating undone"))
-    step("repeating step")
-    step("repeating step")
-
-
 def bill(invoice: dict, _reason: Reason, seen: list, *, number: int) -> int:
     invoice["billed"] = True
     seen.append(report(f"looping {invoice['id']}"))

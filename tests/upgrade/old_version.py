@@ -13,10 +13,19 @@ from pathlib import Path
 HERE = Path(__file__).parent
 RELEASES = FIRST, SECOND = ("bd7c242", "40637f4")
 """By their commits: their version numbers do not identify them."""
-V1_0, V1_1, V1_2, V1_3, V1_4 = "54a949fb", "c44886c6", "1e68a9ed", "a29fc1f3", "f09c288b"
-"""The commits of 1.0.0 to 1.4.0, which are taken from git's history."""
-SINCE_1_0 = (V1_0, V1_1, V1_2, V1_3, V1_4)
+BEFORE_1_0 = "097b9287"
+"""A commit of 0.2.0.dev0 whose stores need no migration."""
+SINCE_1_0 = V1_0, V1_1, V1_2, V1_3, V1_4, V1_5 = (
+    "54a949fb",
+    "c44886c6",
+    "1e68a9ed",
+    "a29fc1f3",
+    "f09c288b",
+    "3528eff2",
+)
+"""The commits of 1.0.0 to 1.5.0, which are taken from git's history."""
 LAST = SINCE_1_0[-1]
+"""The only one whose programs and nodes are compared with today's. Of the others, only the stored data counts."""
 PLACES = {"bootstrap": "callboard", **{name: f"callboard/{name}" for name in ("core", "actors", "backends")}}
 """Their folders' locations after installation (setup.cfg)."""
 

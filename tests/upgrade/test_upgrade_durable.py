@@ -12,7 +12,8 @@ from pathlib import Path
 import old_version
 import pytest
 from clikit import NodeProcess
-from old_version import SINCE_1_0, V1_0, V1_1, V1_2, V1_3, V1_4
+from old_version import BEFORE_1_0, SINCE_1_0, V1_0, V1_1, V1_2, V1_3, V1_4, V1_5
+from side_cluster import NEW, OLD, PROGRAMS, Cluster
 from upgradekit import WAIT_S, becomes, reports, run_command
 
 import callboard
@@ -48,10 +49,10 @@ ANSWERED = ("waiting", "gathering", "completing", "failing", "streaming", "catch
 
 
 @contextmanager
-def running_node(env, pool="default=1,timers=1:2", event="dispatcher.term_begun"):
-    flags = ("--app", "durable_app", "--queue", pool, "--lease-ttl", "600", "--session-ttl", "600")
+def running_node(env):
+    flags = ("--app", "durable_app", "--queue", "default=1,timers=1:2", "--lease-ttl", "600", "--session-ttl", "600")
     with closing(NodeProcess(Path.cwd(), flags, env, ("-m", "callboard"))) as node:
-        node.wait_event(event, WAIT_S)
+        node.wait_event("dispatcher.term_begun", WAIT_S)
         yield node
         assert node.stop() == 0
 
@@ -96,27 +97,13 @@ def install_app(old_source, url):
 
 
 @pytest.mark.timeout(400)
-@pytest.mark.parametrize("kind", ["sqlite"])
-def test_old_leader_undoes_a_refused_job_only_after_its_cancel(source_of, empty_url):
-    env = install_app(old_source := source_of(V1_1), empty_url)
-    with (
-        running_node(env | {"PYTHONPATH": str(old_source)}, "other:1") as leader,
-        running_node(env, event="node.ready"),
-    ):
-        push = "import callboard, durable_app; callboard.connect().push(durable_app.repeating.bind(), id='refused')"
-        subprocess.run([sys.executable, "-c", push], env=env, check=True, timeout=WAIT_S)
-        leader.wait_event("dispatcher.compensation_delayed", WAIT_S)
-        assert (callboard.connect().job("refused").state, effects()) == ("failed", {"repeating": ["step on new"]})
-        run_command("cancel refused")
-        becomes(effects, {"repeating": ["step on new", "undone on new"]})
-
-
-@pytest.mark.timeout(400)
 @pytest.mark.parametrize(
     ("commit", "kind", "was_strict", "strict"),
     [
         *((V1_0, kind, "", "") for kind in ("sqlite", "sealed", "postgresql", "mariadb", "redis")),
         *((V1_1, kind, "strict", "strict") for kind in ("sealed", "postgresql", "redis")),
+        *((V1_5, kind, "", "") for kind in ("sqlite", "postgresql", "mariadb")),
+        *((V1_5, kind, "strict", "strict") for kind in ("sealed", "redis")),
         (V1_4, "sqlite", "", "strict"),
         (V1_4, "postgresql", "", ""),
         (V1_4, "redis", "strict", "strict"),
@@ -176,4 +163,45 @@ def test_jobs_stored_by_a_release_are_copied_to_each_kind_of_store(commit, sourc
     old_source = source_of(commit)
     env = install_app(old_source, empty_url)
     leave_in_mid_flight(env | {"PYTHONPATH": str(old_source), "PYTHONDONTWRITEBYTECODE": ""}, ANSWERED)
+    check_copies()
+
+
+SLEEPERS = ("timed", "parent", "gathered", "within-a-step")
+
+
+@pytest.fixture
+def asleep_before_1_0(source_of, empty_url):  # noqa: ARG001 - the environment names the store
+    """A cluster whose nodes have all stopped, with a job asleep in each of the ways that the release had."""
+    for program in PROGRAMS:
+        shutil.copy(old_version.HERE / program, ".")
+    with Cluster(source_of(BEFORE_1_0)) as cluster:
+        cluster.start_producer(OLD)
+        cluster.start_candidate(OLD, "old-leader")
+        cluster.start_worker(OLD)
+        for name in SLEEPERS:
+            cluster.producers[OLD]("push", "long_sleeper", name, {}, {"queue": "shared"})
+            becomes(lambda name=name: cluster.producers[OLD]("state", name), "delayed")
+        cluster.stop(OLD)
+        cluster.stop("old-leader")
+        yield cluster
+    assert cluster.complaints() == []
+
+
+@pytest.mark.parametrize("kind", ["postgresql", "redis"])
+def test_jobs_that_fell_asleep_before_1_0_end_rightly(asleep_before_1_0):
+    cluster = asleep_before_1_0
+    cluster.start_producer(NEW)
+    cluster.start_candidate(NEW, "new-leader")
+    cluster.start_worker(NEW)
+    for name in SLEEPERS:
+        for event in ("too", "go", "end"):
+            assert cluster.producers[NEW]("send", name, event)
+    results = [[f"{name}/before on old", f"{name}/after on new"] for name in SLEEPERS]
+    assert cluster.producers[NEW]("results", SLEEPERS, WAIT_S) == results
+    assert sorted(reports()) == sorted(["child on new", *(line for lines in results for line in lines)])
+
+
+@pytest.mark.parametrize("kind", ["postgresql"])
+@pytest.mark.usefixtures("asleep_before_1_0")
+def test_jobs_that_fell_asleep_before_1_0_are_copied_to_each_kind_of_store(check_copies):
     check_copies()

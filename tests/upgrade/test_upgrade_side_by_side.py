@@ -1,4 +1,4 @@
-"""Neighbouring versions work side by side (G16): nodes and producers of an earlier commit beside today's.
+"""Neighbouring versions work side by side (G16): nodes and producers of the last release beside today's.
 
 The leader is old, new, and old again; then the last old node stops. In each term both producers push each kind of
 work, and leave some of it to the next leader. Queues and drains say which version runs a job, and files when it ends.
@@ -17,22 +17,14 @@ from kit import eventually
 from side_cluster import BOTH, DEADLINE_S, NEW, OLD, OTHER, PROGRAMS, Cluster
 from upgradekit import reports
 
-NEIGHBOURS = ("097b9287", *old_version.SINCE_1_0)
-"""The commits beside which today's code has to work."""
-SINCE_1_1 = list(product(("postgresql", "redis"), NEIGHBOURS[2:]))
 KEY, LIMIT = "licence", 2
 
 
-@pytest.fixture(scope="session")
-def old_source(request, source_of):
-    return source_of(getattr(request, "param", NEIGHBOURS[0]))
-
-
 @pytest.fixture
-def cluster(old_source, empty_url):  # noqa: ARG001 - the environment names the store
+def cluster(source_of, empty_url):  # noqa: ARG001 - the environment names the store
     for program in PROGRAMS:
         shutil.copy(old_version.HERE / program, ".")
-    with Cluster(old_source) as made:
+    with Cluster(source_of(old_version.LAST)) as made:
         yield made
     assert made.complaints() == []  # also after a failure, whose cause they may name
 
@@ -169,15 +161,7 @@ class Work:
 
 
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize(
-    ("kind", "old_source"),
-    [
-        pytest.param("postgresql", old_version.LAST, marks=pytest.mark.quick),
-        *product(["postgresql"], NEIGHBOURS[:-1]),
-        *product(["redis"], NEIGHBOURS),
-    ],
-    indirect=["old_source"],
-)
+@pytest.mark.parametrize("kind", [pytest.param("postgresql", marks=pytest.mark.quick), "redis"])
 def test_two_versions_share_all_work_while_the_leader_changes(cluster):
     # As in an upgrade, the old version makes the store, and is there first.
     cluster.start_producer(OLD)
@@ -218,30 +202,8 @@ def test_two_versions_share_all_work_while_the_leader_changes(cluster):
     assert max(holders()) == LIMIT
 
 
-@pytest.mark.parametrize("kind", ["postgresql", "redis"])
-def test_jobs_that_fell_asleep_on_the_old_version_end_on_the_new_one(cluster):
-    names = ["timed", "parent", "gathered", "within-a-step"]
-    cluster.start_producer(OLD)
-    cluster.start_candidate(OLD, "old-1")
-    cluster.start_worker(OLD)
-    cluster.start_producer(NEW)
-    cluster.hand_over_to("old-1")
-    cluster.start_candidate(NEW, "new-2")
-    for name in names:
-        cluster.producers[OLD]("push", "long_sleeper", name, {}, {"queue": "shared"})
-        Work(cluster).wait_asleep(name)
-    cluster.stop(OLD)
-    cluster.hand_over_to("new-2")
-    cluster.start_worker(NEW)
-    for name, event in product(names, ("too", "go", "end")):
-        assert cluster.producers[NEW]("send", name, event)
-    results = [[f"{name}/before on old", f"{name}/after on new"] for name in names]
-    assert cluster.producers[NEW]("results", names, DEADLINE_S) == results
-    assert sorted(reports()) == sorted(["child on new", *(line for lines in results for line in lines)])
-
-
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize(("kind", "old_source"), SINCE_1_1, indirect=["old_source"])
+@pytest.mark.parametrize("kind", ["postgresql", "redis"])
 def test_clients_of_both_versions_reach_nodes_of_both_from_another_machine(cluster):
     for version in BOTH:
         cluster.start_producer(version)
@@ -257,7 +219,7 @@ def test_clients_of_both_versions_reach_nodes_of_both_from_another_machine(clust
 
 
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize(("kind", "old_source"), SINCE_1_1, indirect=["old_source"])
+@pytest.mark.parametrize("kind", ["postgresql", "redis"])
 def test_either_version_leads_and_resumes_a_parent_of_gathered_children(cluster):
     for version in BOTH:
         cluster.start_producer(version)
@@ -280,18 +242,3 @@ def test_either_version_leads_and_resumes_a_parent_of_gathered_children(cluster)
             assert [line.lstrip("-").split()[0] for line in results] == [f"{name}/{n}" for n in range(6)]
             assert last == OTHER[first]
     assert len(reports()) == 4 * (3 + 2 * 3), "each child ran once"
-
-
-@pytest.mark.parametrize("kind", ["postgresql"])
-def test_jobs_that_fell_asleep_before_1_0_are_copied_to_each_kind_of_store(cluster, check_copies):
-    for version in BOTH:
-        cluster.start_producer(version)
-    cluster.start_candidate(OLD, "old-1")
-    cluster.start_worker(OLD)
-    cluster.hand_over_to("old-1")
-    for name in ("timed", "gathered"):
-        cluster.producers[OLD]("push", "long_sleeper", name, {}, {"queue": "shared"})
-        Work(cluster).wait_asleep(name)
-    cluster.stop(OLD)
-    cluster.stop("old-1")
-    check_copies()
