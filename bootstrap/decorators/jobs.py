@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import inspect
+import warnings
 import weakref
 from copy import copy
 from typing import TYPE_CHECKING, Any, Concatenate, Final, Generic, ParamSpec, TypeVar, Unpack, overload
@@ -14,7 +15,6 @@ from callboard.core.definitions.options import DECORATOR_OPTIONS, JOB_OPTIONS, O
 from callboard.core.definitions.overrides import overrides_of
 from callboard.core.errors import InvalidArgument
 from callboard.core.registry import registry
-from callboard.core.soft_warnings import warn_or_log
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -192,7 +192,7 @@ class FunctionJob(Generic[P, R]):
             is_method = name in _FOREIGN_METHODS and callable(value)  # as in `task.delay = task.push`
             if name in DECORATOR_OPTIONS and name not in vars(self) and not is_method:
                 remedy = f"give it to @job{' or using()' if name in PUSH_OPTIONS else ''}"
-                warn_or_log(f"{name} was assigned on a job's function, which sets no option: {remedy}", stacklevel=2)
+                warnings.warn(f"{name} was assigned on a job's function, which sets no option: {remedy}", stacklevel=2)
             super().__setattr__(name, value)
 
 

@@ -30,7 +30,6 @@ from callboard.core.execution.readiness import START_TIMEOUT_S
 from callboard.core.execution.runs import SLOTS_MAX
 from callboard.core.records import QueueShare
 from callboard.core.registry import registry
-from callboard.core.soft_warnings import warn_or_log
 from callboard.queue.redirects import target_of
 from callboard.runtime.background_thread import BackgroundThread
 from callboard.runtime.handle import InProcessNode, NodeHandle, ProcessNode
@@ -450,7 +449,7 @@ class Worker:
     def _make(self) -> NodeHandle:
         settings = self.node_settings()
         if getattr(self.queue.store, "is_stand_in", False):
-            warn_or_log(
+            warnings.warn(
                 "a Worker runs no jobs of a test's queue: call testing.drain(queue), or open the Worker's queue "
                 "by its address",
                 stacklevel=3,

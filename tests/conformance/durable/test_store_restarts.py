@@ -117,7 +117,7 @@ def test_fork_has_the_options_outlives_its_original_and_leaves_nothing(engine, r
     fork = rig.store.job(engine.queue.fork(job_id, "amount"))
     assert rig.store.job(job_id) == original
     assert read_body(fork.body) == read_body(original.body)
-    for name in ("name", "queue", "priority", "unique", "gate", "options"):
+    for name in ("name", "queue", "priority", "unique", "key_spec", "options"):
         assert getattr(fork, name) == getattr(original, name)
     with pytest.raises(Conflict, match=f"{fork.id} holds its unique key"):
         engine.queue.fork(job_id, "amount")

@@ -139,7 +139,7 @@ def test_the_tables_name_what_there_is():
     reference = (MANUAL / "reference/settings.md").read_text()
     source = "".join(
         (ROOT / "bootstrap" / name).read_text()
-        for name in ("connections.py", "config/drivers.py", "config/environment_keys.py")
+        for name in ("connections/__init__.py", "config/drivers.py", "config/environment_keys.py")
     )
     variables = set(re.findall(r'"(QUEUE_\w+)"', source))
     assert len(variables) >= 10

@@ -101,7 +101,8 @@ def test_mypy_accepts_the_adapters(tmp_path):
 def test_pyright_accepts_the_adapters(tmp_path):
     settings = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["pyright"]
     for name in ADAPTERS:
-        (tmp_path / f"adapter_{name}.py").write_text((ROOT / "bootstrap" / f"{name}.py").read_text())
+        source = ROOT / "bootstrap" / f"{name.replace('.', '/')}.py"
+        (tmp_path / f"adapter_{source.name}").write_text(source.read_text())
     (tmp_path / "pyrightconfig.json").write_text(
         json.dumps({**settings, "include": ["."], "ignore": [], "extraPaths": [str(ROOT / "build")]})
     )

@@ -117,9 +117,9 @@ def cover_a_key():
         (cover_a_key, "applies to it too"),
     ],
 )
-def test_where_warnings_are_errors_those_about_working_programs_are_logged(program, message, caplog):
-    program()
-    assert message in caplog.text
+def test_a_doubtful_definition_gets_a_warning(program, message):
+    with pytest.warns(UserWarning, match=message):
+        program()
 
 
 def test_other_attributes_and_fields_get_no_warning():

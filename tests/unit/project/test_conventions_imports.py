@@ -80,7 +80,7 @@ def test_no_folders_of_bootstrap_import_each_other() -> None:
     folders = graph.find_children("callboard")
     for folder in folders:
         graph.squash_module(folder)
-    imports = {folder: graph.find_modules_directly_imported_by(folder) & folders for folder in folders}
+    imports = {folder: graph.find_modules_directly_imported_by(folder) & folders - {folder} for folder in folders}
     assert "callboard.queue" in imports["callboard.connections"], "it looks at the code"
     assert not cycle(imports), "imported by the next: " + ", ".join(cycle(imports))
 

@@ -131,14 +131,6 @@ def test_check_replay_reports_a_repeated_push(lab, work):
         testing.drain(lab.queue, delayed=True, check_replay=True)
 
 
-@pytest.mark.filterwarnings("error")
-def test_a_repeated_push_fails_no_suite_whose_warnings_are_errors(lab, caplog):
-    lab.id = as_job(between_steps(mail.push)).push()
-    testing.drain(lab.queue, delayed=True, check_replay=True).assert_no_failures()
-    assert lab.queue.job(lab.id).state == "completed"
-    assert "'outside.mail' is pushed outside a step" in caplog.text
-
-
 def test_check_replay_accepts_a_push_that_the_program_guards(lab):
     as_job(between_steps(lambda: lab.did or lab.do(mail.push()))).push()
     testing.drain(lab.queue, delayed=True, check_replay=True).assert_no_failures()

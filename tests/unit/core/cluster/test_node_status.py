@@ -76,7 +76,7 @@ def test_a_node_leads_if_it_was_elected_since_but_not_if_it_has_stepped_down(las
         (PurgeQueue("q"), KEYS, {}, "not allowed"),
         (AskStatus(), NONE, {}, "not signed"),
         (AskStatus(), OTHER, {}, "not authentic"),
-        (AskStatus(), KEYS, {"line": "requests-2"}, "not authentic"),
+        (AskStatus(), KEYS, {"list_name": "requests-2"}, "not authentic"),
     ],
 )
 def test_requests_are_refused(message, keys, changed, reason):
