@@ -63,7 +63,7 @@ def migrate_all(
     for url in urls:
         on_sql, stage = service_of(url, "store") != "redis", stages.get(url)
         if on_sql:
-            migrate_store(url)  # even if the tables exist: on PostgreSQL this also updates the sequences
+            migrate_store(url)  # even if the tables exist: on PostgreSQL this also updates sequences and grants
         done.append(Migrated(mask_url(url), on_sql, stage not in {Stage.EMPTY, Stage.CURRENT}, reports.get(url)))
     return done
 

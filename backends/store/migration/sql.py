@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.backends.store.sql.columns import new_version
 from callboard.backends.store.sql.creation import schema_statements, script
+from callboard.backends.store.sql.postgresql.grants import revocation_block
 from callboard.backends.store.sql.statements import PREFIX
 from callboard.backends.store.sql.versions import NEEDS_VERSION, SCHEMA_VERSION, UNDER_WAY
 from callboard.core.errors import StoreError
@@ -225,7 +226,9 @@ def additions(link: Link, source: int) -> list[str]:
         for table, column, kind in _COLUMNS[link.dialect]
         if column not in link.columns(table)
     ]
-    return [*tables, *columns, *(_sequences(link, made=not lacking) if link.dialect == "postgresql" else ())]
+    if link.dialect != "postgresql":
+        return [*tables, *columns]
+    return [*tables, *columns, *_sequences(link, made=not lacking), *([revocation_block()] if lacking else [])]
 
 
 def refuse_foreign_tables(link: Link, source: int) -> None:

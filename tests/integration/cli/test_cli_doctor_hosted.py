@@ -47,8 +47,8 @@ def test_the_budget_of_connections_and_other_roles(kind, doctor):
 
 def test_default_grants_row_level_security_and_libpqs_form(doctor):
     with hosted("postgresql") as server:
-        server.run(f"CREATE USER anon PASSWORD '{server.password}'")
-        edit(server.url, "ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO anon")
+        server.run(f"CREATE USER reports PASSWORD '{server.password}'")
+        edit(server.url, "ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO reports")
         for url, result in ((server.url, "warn"), (f"{server.url}?schema=jobs", "ok")):
             callboard.connect(url).close()
             assert doctor(url, "rights").startswith(result)
@@ -56,7 +56,7 @@ def test_default_grants_row_level_security_and_libpqs_form(doctor):
         edit(server.url, *(f"ALTER TABLE {name} ENABLE ROW LEVEL SECURITY" for (name,) in tables))
         keywords = f"host={HOST} port={server.server.port} dbname=shop password={server.password}"
         assert doctor(f"{keywords} user=shop", "rights").startswith("ok")
-        assert "row-level security hides its rows" in doctor(f"{keywords} user=anon", "store")
+        assert "row-level security hides its rows" in doctor(f"{keywords} user=reports", "store")
 
 
 def test_redis_names_the_missing_right(doctor):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from contextlib import closing
+from contextlib import closing, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final, TypeAlias
 
@@ -18,6 +18,7 @@ from callboard.core.errors import StoreError
 from .connection import PostgresqlConnection, refuse_old
 from .dialect import postgresql_dialect
 from .errors import translate
+from .grants import revocations_query
 from .text import trusted_sql
 
 if TYPE_CHECKING:
@@ -112,6 +113,53 @@ def _create(connection: psycopg.Connection[Any], address: PostgresqlAddress, pre
         connection.execute(trusted_sql(f"SET LOCAL search_path TO {address.schema}"))
     if not has_tables(address.name, versions_at(connection, address, prefix)):
         connection.execute(trusted_sql(";\n".join(schema_statements("postgresql", prefix))))
+        _revoke(connection, address, prefix)
+
+
+# The grants to `anon` and `authenticated`; see grants.py.
+
+
+def revoke_at(address: PostgresqlAddress, prefix: str) -> None:
+    """Revoke the grants on existing tables.
+
+    Raises:
+        StoreUnavailable: The database can't be reached.
+        StoreError: This user may not revoke them.
+    """
+    try:
+        with connect_plainly(address) as connection:
+            if _revocations(connection, address, prefix):
+                with connection.transaction():
+                    connection.execute(TAKE_TURN)
+                    _revoke(connection, address, prefix)
+    except psycopg.Error as error:
+        raise translate(error, address.name) from error
+
+
+def revocations_at(address: PostgresqlAddress, prefix: str) -> list[str]:
+    """Return the statements that `revoke_at` would run. Raises StoreUnavailable."""
+    try:
+        with connect_plainly(address) as connection:
+            return _revocations(connection, address, prefix)
+    except psycopg.Error as error:
+        raise translate(error, address.name) from error
+
+
+def _revocations(connection: psycopg.Connection[Any], address: PostgresqlAddress, prefix: str) -> list[str]:
+    return [statement for (statement,) in connection.execute(trusted_sql(revocations_query(prefix, address.schema)))]
+
+
+def _revoke(connection: psycopg.Connection[Any], address: PostgresqlAddress, prefix: str) -> None:
+    if not (statements := _revocations(connection, address, prefix)):
+        return
+    with suppress(psycopg.errors.InsufficientPrivilege), connection.transaction():
+        connection.execute(trusted_sql(";\n".join(statements)))
+    if left := _revocations(connection, address, prefix):  # REVOKE only warns of a grant that another role has made
+        raise StoreError(
+            f"job store {address.name}: the role anon or authenticated, which a REST API may serve to every browser, "
+            "has rights on its tables, and this user can't revoke them. Have the role that granted them, usually the "
+            f"tables' owner, run what `callboard migrate --sql` prints, such as: {left[0]}"
+        )
 
 
 # Repair of sequences that lag behind their tables. Logical replication copies rows but not sequences. After a
