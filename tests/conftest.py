@@ -87,7 +87,7 @@ def pytest_collection(session: pytest.Session) -> Generator[None, Any, Any]:
 
     It then looks less often than by default, which was a tenth of what a simulation takes.
     """
-    if session.config.option.tier == "commit":
+    if session.config.option.markexpr == "commit":
         # Hypothesis would parse every loaded module for constants to try: 8 s in a new clone. No setting stops it.
         providers.is_local_module_file = lambda _: False
     gc.disable()
@@ -220,7 +220,7 @@ class _Hosted:
 
         self._mark = uuid.uuid4().hex
         self.host = Host(str(folder), {**os.environ, leftovers.MARK: self._mark})
-        if config.option.tier in {"commit", "ci", "quick"} and not (config.option.file_or_dir or config.option.keyword):
+        if config.option.markexpr in {"commit", "ci"} and not (config.option.file_or_dir or config.option.keyword):
             self.host.start_early()
         self._loaded = loadedtests.load(config)
 

@@ -10,13 +10,44 @@ from pathlib import PurePath
 
 import pytest
 from kit import ROOT
-from tiers import extra, rules
 from tiers.cases import CLUSTER_BACKENDS, EXECUTORS, IMPLEMENTATIONS, STORES
-from tiers.features import FEATURES, is_about
 from tiers.plugin import CHOICE
 
 SHARED = sorted({*STORES, *CLUSTER_BACKENDS} - {"memory", "sealed"})
 """Those that several processes can use."""
+FEATURES = (
+    *SHARED,
+    "actors",
+    "agents",
+    "api",
+    "celery",
+    "cli",
+    "cluster",
+    "config",
+    "control",
+    "distributed",
+    "django",
+    "docs",
+    "durable",
+    "erasure",
+    "examples",
+    "execution",
+    "executors",
+    "kv",
+    "leader",
+    "limits",
+    "migration",
+    "monitoring",
+    "pushes",
+    "reads",
+    "runtime",
+    "scheduling",
+    "security",
+    "system",
+    "testing",
+    "web",
+    "workflows",
+)
 
 
 def promises():
@@ -32,19 +63,19 @@ def promises():
 
 
 @pytest.fixture(scope="module")
-def collected(pytestconfig):
+def tiers(pytestconfig):
     if [(pytestconfig.invocation_params.dir / arg).resolve() for arg in pytestconfig.args] != [ROOT / "tests"]:
         pytest.skip("it needs all tests: pytest -k conventions_tiers")
-    return pytestconfig.stash[CHOICE].collected
+    return pytestconfig.stash[CHOICE].tiers
 
 
 @pytest.fixture(scope="module")
-def chosen(collected):
-    return rules.of_tier(collected, "commit")
+def chosen(tiers):
+    return [case for case, tier in tiers.items() if tier == "commit"]
 
 
 def runs_on(cases, folder):
-    return {name for case in cases if case.folder == folder for name in case.runs_on}
+    return {name for case in cases if case.file.startswith(f"tests/{folder}/") for name in case.runs_on}
 
 
 def test_the_contracts_run_on_each_store_backend_and_executor(chosen):
@@ -63,7 +94,7 @@ def test_each_store_and_backend_of_the_source_is_known():
 
 
 def test_each_feature_has_cases(chosen):
-    assert [name for name in FEATURES if not any(is_about(case, name) for case in chosen)] == []
+    assert set(FEATURES) <= {word for case in chosen for word in (*case.runs_on, *re.split(r"[/_.]", case.file))}
 
 
 def test_each_promise_has_cases(chosen):
@@ -76,15 +107,9 @@ def test_each_promise_has_cases(chosen):
     "name", ["test_web_browser.py", "test_sim_protocol.py::test_every_promise_holds", "test_upgrade_stored.py"]
 )
 def test_a_browser_the_simulation_and_released_data_have_cases(chosen, name):
-    assert any(case.name.startswith(name) for case in chosen)
+    assert any(f"/{name}" in case.function for case in chosen)
 
 
-def test_each_case_is_in_one_tier_or_slice(collected, chosen):
-    rest = rules.of_tier(collected, "rest")
-    parts = [chosen, rules.of_tier(collected, "ci"), *(extra.slice_of(rest, number) for number in range(extra.SLICES))]
-    assert sorted(case.id for part in parts for case in part) == sorted(case.id for case in collected)
-
-
-def test_a_release_runs_each_function_that_is_no_mutant(collected):
-    cases = rules.of_tier(collected, "quick") + rules.of_tier(collected, "release")
-    assert {case.function for case in cases} == {case.function for case in collected if not case.mutant}
+def test_only_what_is_marked_weekly_waits_a_week_for_its_first_run(tiers):
+    in_a_release = {case.function for case, tier in tiers.items() if tier != "weekly"}
+    assert {case.function for case in tiers if case.marked != "weekly"} <= in_a_release

@@ -1,4 +1,4 @@
-"""Run the tests of executors and durable functions on each supported Python: `make test-pythons`.
+"""Run the tests of executors and durable functions on each supported Python: `make pythons`.
 
 Each Python comes from conda-forge, and gets the locked packages in `.venv/pythons`. Arguments such as `3.14` choose
 versions, and the others go to pytest.
@@ -61,7 +61,7 @@ def outcome(version: str, arguments: list[str]) -> str:
         python = install(version)
     except (Missing, subprocess.CalledProcessError) as error:
         return f"could not be installed: {error}"
-    done = subprocess.run([python, "-m", "pytest", "--tier", "quick", *FOLDERS, *arguments], check=False)
+    done = subprocess.run([python, "-m", "pytest", "-m", "commit or ci", *FOLDERS, *arguments], check=False)
     return "failed" if done.returncode else "passed"
 
 

@@ -16,7 +16,7 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from each_python import VERSIONS as PYTHONS
-from tiers.extra import SLICES
+from tiers.rules import SLICES
 
 PASSED = "refs/passed"
 
@@ -35,23 +35,27 @@ RELEASE = (
     Step("dist", "dist", 1),
     Step("site", "site", 1),
     Step("test", "test", 4),
-    Step("test-ci", "test-ci", 9),
-    Step("test-slow", "test-slow", 46),
+    Step("ci", "test TIER=ci", 9),
+    Step("slow", "test TIER=slow ARGS=--ignore=tests/systems", 46),
     Step("simulate", "simulate", 1),
-    Step("systems", "test-systems", 21),
-    Step("newest-python", f"test-pythons ARGS={PYTHONS[-1]}", 3),
+    # A run of their own: Wine crawls on a busy machine.
+    Step("systems", "test TIER=slow ARGS='tests/systems -n 2'", 21),
+    Step("newest-python", f"pythons ARGS={PYTHONS[-1]}", 3),
     Step("lowest", "lowest", 3),
     Step("cluster", "cluster", 8),
 )
 WEEKLY = (
-    *(Step(f"matrix-{number}", f"test-rest ARGS=--slice={number}", 8) for number in range(SLICES)),
+    *(
+        Step(f"matrix-{n}", f"test TIER='slow or weekly' ARGS='--ignore=tests/systems --slice={n}'", 8)
+        for n in range(SLICES)
+    ),
     Step("faults", "faults", 120),
     Step("more-seeds", "simulate SEEDS=100", 10),
     Step("day", "day", 30),
     Step("apps", "apps", 25),
-    Step("middle-pythons", f"test-pythons ARGS='{' '.join(PYTHONS[1:-1])}'", 21),
+    Step("middle-pythons", f"pythons ARGS='{' '.join(PYTHONS[1:-1])}'", 21),
     Step("lowest-ci", "lowest TIER=ci", 20),
-    Step("lowest-rest", "lowest TIER=rest", 30),
+    Step("lowest-slow", "lowest TIER='slow or weekly'", 30),
 )
 
 

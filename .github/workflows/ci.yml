@@ -32,4 +32,3 @@ jobs:
       - run: .ci/run
         env:
           PYTHON: /usr/local/bin/python3
-          CI_BASE: ${{ github.event.pull_request.base.sha }}

@@ -1,5 +1,5 @@
 # The tests for macOS and Windows on real machines. THIS WORKFLOW WAS NEVER RUN: the project has had no such machine.
-# `make test-all` runs the same tests under Wine, and on a Linux that imitates macOS.
+# `make release-check` runs the same tests under Wine, and on a Linux that imitates macOS.
 name: laptops
 on: workflow_dispatch
 permissions:

@@ -30,7 +30,7 @@ jobs:
           version="${GITHUB_REF_NAME#v}"
           test -f "dist/callboard-$version.tar.gz" || { echo "bootstrap/config/version.py does not say $version"; exit 1; }
           grep -qF "## [$version]" CHANGELOG.md || { echo "CHANGELOG.md has no heading for $version"; exit 1; }
-      - run: make check test test-ci
+      - run: make check test TIER='commit or ci'
       - run: .venv/bin/pytest tests/integration/docs/test_docs_tutorial.py tests/integration/docs/test_docs_search.py
       - run: make site
       - uses: actions/upload-artifact@v4

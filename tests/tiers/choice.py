@@ -15,11 +15,10 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class Choice:
-    """All cases, the ids of those that don't run, and the lines that report it."""
+    """The tiers of all cases, and the ids of those that don't run."""
 
-    collected: list[Case]
+    tiers: dict[Case, str]
     left_out: set[str]
-    summary: list[str]
     latest: ClassVar[Choice | None] = None
 
 
@@ -28,8 +27,8 @@ class OnlyChosen:
 
     def __init__(self, choice: Choice) -> None:
         self._left_out = choice.left_out
-        needed = {case.function for case in choice.collected if case.id not in choice.left_out}
-        self._functions_left_out = {case.function for case in choice.collected} - needed
+        needed = {case.function for case in choice.tiers if case.id not in choice.left_out}
+        self._functions_left_out = {case.function for case in choice.tiers} - needed
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_pycollect_makeitem(self, collector: pytest.Collector, name: str) -> list[pytest.Item] | None:

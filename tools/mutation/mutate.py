@@ -1,7 +1,7 @@
 """Plant random bugs in the lines that have changed, run the tests that reach each, and list those that survive.
 
 The tests first run once without a bug, which shows who reaches which line. Other arguments go to that run of pytest:
-name files or folders to make it shorter, or `--tier quick` to try more tests than those of `make test`.
+name files or folders to make it shorter, or `-m "commit or ci"` to try more tests than those of `make test`.
 """
 
 # ruff: noqa: S603, S607, T201 - the commands are fixed, and it talks to a person
@@ -87,9 +87,9 @@ def find_tests(
     for path in paths:
         numbers = {mutant.statement: number for number, mutant in enumerate(mutants) if mutant.path == path}
         sandbox.write(path, with_probes(sources[path], numbers))
-    run = sandbox.pytest(["--tier=commit", "--tb=line", *arguments])
+    run = sandbox.pytest(["-m", "commit", "--tb=line", *arguments])
     if run.exit_code == pytest.ExitCode.NO_TESTS_COLLECTED:
-        sys.exit("None of these tests is in this tier. For slower ones, add --tier quick or --tier rest.")
+        sys.exit("None of these tests is in this tier. For slower ones, add -m ci or -m slow.")
     if run.exit_code not in {pytest.ExitCode.OK, pytest.ExitCode.TESTS_FAILED}:
         sys.exit(f"The tests did not run to their end: pytest's exit code is {run.exit_code}.")
     if run.failed:

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
+import pytest
 from admissionkit import Leader, limited, stop
 from storekit import Rig, job
 
@@ -16,9 +15,6 @@ from callboard.core.records import KeyLimit
 from callboard.core.storage.key_spec import KeySpec, pack_key_spec
 from callboard.reads.key_usage import key_uses, one_key
 from callboard.reads.periods import read_period
-
-if TYPE_CHECKING:
-    import pytest
 
 
 def calling(queue: str, key: str, jobs: int, **options: object) -> list:

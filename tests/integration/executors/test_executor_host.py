@@ -225,8 +225,7 @@ def test_processes_lead_a_session_read_nothing_and_inherit_nothing(tmp_path, kin
         pid, session, stdin, name = lines(tmp_path / "who")[0].split()
         assert (pid, stdin, name) == (session, "/dev/null", "__callboard_main__")
         for line in lines(path):
-            words = [word for word in line.split("|") if not word.endswith("/build/reached")]  # of make choose-tests
-            kinds = sorted(word.partition("=")[2].partition(":")[0] for word in words)
+            kinds = sorted(word.partition("=")[2].partition(":")[0] for word in line.split("|"))
             own = [target for target in kinds if target not in ("/dev/null", "pipe", f"/proc/{pid}/fd")]
             assert len(set(re.findall(r"pipe:\[\d+\]", line))) == 2  # stdout and stderr
             assert kinds.count("pipe") == (4 if kind == "process" else 2)  # and the copies that mark a job's output

@@ -48,7 +48,7 @@ def project(tmp_path):
         ".gitignore": "__pycache__",
         "bootstrap/__init__.py": "",
         "core/numbers.py": BEFORE,
-        "tests/conftest.py": "def pytest_addoption(parser): parser.addoption('--tier')",
+        "tests/conftest.py": "def pytest_itemcollected(item): item.add_marker('commit')",
         "tests/test_numbers.py": TESTS,
     }
     for name, text in files.items():

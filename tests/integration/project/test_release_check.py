@@ -7,7 +7,7 @@ import sys
 
 import pytest
 from kit import ROOT
-from tiers.extra import SLICES
+from tiers.rules import SLICES
 
 TOOL = ROOT / "tools" / "release_check.py"
 STEPS = ["check", "types-elsewhere", "dist", "site", "test"]
@@ -90,7 +90,7 @@ def test_an_unknown_step_is_refused_with_the_names_of_the_others(project):
 def test_each_step_is_a_target_and_the_workflow_has_each_weekly_one(project):
     release, weekly = (output_of(project, "--list", *args)[1] for args in ((), ("--weekly",)))
     targets = re.findall(r"\n([a-z-]+):", (ROOT / "Makefile").read_text())
-    assert {"test-slow", "faults"} <= set(re.findall(r"Left: .*?: make (\S+)", release + weekly)) <= set(targets)
+    assert {"test", "faults"} <= set(re.findall(r"Left: .*?: make (\S+)", release + weekly)) <= set(targets)
     (matrix,) = re.findall(r"step: \[([^]]*)\]", (ROOT / ".github/workflows/weekly.yml").read_text())
     assert matrix.replace(",", " ").split() == re.findall(r"Left: (.*?):", weekly)
 
@@ -101,12 +101,12 @@ def make_ci(*args):
 
 
 def test_ci_draws_a_slice_and_prints_the_one_that_it_runs():
-    drawn = [set(re.findall(r"test-slice N=(\d+)", make_ci("MAKE=echo").stdout)) for _ in range(12)]
+    drawn = [set(re.findall(r"(?:N|--slice)=(\d+)", make_ci("MAKE=echo").stdout)) for _ in range(12)]
     assert {len(one) for one in drawn} == {1}
     assert 1 < len(set.union(*drawn)) <= SLICES
 
 
 def test_a_failed_ci_says_how_to_repeat_its_slice():
-    done = make_ci("MAKE=false", "N=3", "SINCE=abc")
+    done = make_ci("MAKE=false", "N=3")
     assert done.returncode != 0
-    assert done.stdout.endswith("make test-slice N=3 SINCE=abc\n")
+    assert done.stdout.endswith("make test TIER='slow or weekly' ARGS=--slice=3\n")

@@ -10,194 +10,101 @@ from collections import Counter
 
 import pytest
 from kit import ROOT
-from tiers import extra, probes, rules, worth
+from tiers import rules
 from tiers.cases import EXECUTORS, Case
-from tiers.features import features_of
 
 
-def matrix(function, implementations, values=("a", "b"), **marks):
-    return [Case(f"tests/{function}[{name}-{value}]", (name,), **marks) for name in implementations for value in values]
+def tiers(implementations, function="test_y", **marks):
+    """Return the cases in each tier, of a function that has the arguments a and b on each implementation."""
+    cases = [Case(f"test_x.py::{function}[{on}-{value}]", (on,), **marks) for on in implementations for value in "ab"]
+    found = {}
+    for case, tier in rules.tiers_of(cases).items():
+        found.setdefault(tier, []).append(case.id.partition("[")[2].rstrip("]"))
+    return {tier: " ".join(names) for tier, names in found.items()}
 
 
-def quick(cases):
-    return sorted(name.partition("[")[2].rstrip("]") for name in rules.quick(cases))
+def test_a_case_that_repeats_its_function_on_another_store_runs_later():
+    assert tiers(("memory", "sqlite", "redis", "mysql")) == {
+        "commit": "memory-a memory-b",
+        "ci": "sqlite-a sqlite-b redis-a",
+        "slow": "mysql-a",
+        "weekly": "redis-b mysql-b",
+    }
 
 
-@pytest.mark.parametrize("file", ["conformance/test_store_x.py", "integration/test_x.py"])
-def test_a_test_runs_on_each_store_and_a_server_gets_one_set_of_parameters(file):
-    cases = matrix(f"{file}::test_y", ("sqlite", "redis", "mariadb"))
-    assert quick(cases) == ["mariadb-a", "redis-a", "sqlite-a", "sqlite-b"]
+@pytest.mark.parametrize(
+    ("marks", "expected"),
+    [
+        ({"is_contract": True}, "memory-a memory-b sqlite-a sqlite-b redis-a"),
+        ({"is_contract": True, "store_agnostic": True}, "memory-a memory-b"),
+        ({"is_contract": True, "marked": "ci"}, None),
+        ({"marked": "commit"}, "memory-a memory-b sqlite-a sqlite-b redis-a redis-b"),
+        ({"whole_matrix": True}, "memory-a memory-b sqlite-a sqlite-b redis-a redis-b"),
+    ],
+)
+def test_markers_and_the_stores_contract_change_what_runs_before_a_commit(marks, expected):
+    assert tiers(("memory", "sqlite", "redis"), **marks).get("commit") == expected
 
 
-def test_a_feature_of_the_core_runs_on_one_server_and_each_gets_its_share():
+def test_a_store_agnostic_test_runs_on_one_server_and_each_gets_its_share():
     stores = ("sqlite", "sealed", "redis", "mariadb")
-    chosen = [quick(matrix(f"conformance/test_store_durable.py::test_{number}", stores)) for number in range(30)]
-    assert {tuple(one) for one in chosen} == {(f"{name}-a", "sealed-a", "sqlite-a", "sqlite-b") for name in stores[2:]}
-    assert [file for file in rules.CORE_FEATURES if not any((ROOT / "tests").rglob(file))] == []
+    in_ci = {tiers(stores, f"test_{number}", store_agnostic=True)["ci"] for number in range(30)}
+    assert in_ci == {"sealed-a redis-a", "sealed-a mariadb-a"}
 
 
-def test_a_test_runs_on_one_executor_and_each_gets_its_share():
-    chosen = [quick(matrix(f"integration/test_executor_x.py::test_{number}", EXECUTORS)) for number in range(30)]
-    assert {tuple(one) for one in chosen} == {(f"{name}-a", f"{name}-b") for name in EXECUTORS}
-
-
-@pytest.mark.parametrize(
-    ("folder", "marks", "is_quick"),
-    [
-        ("integration", {}, True),
-        ("a_new_folder", {}, True),
-        ("integration", {"slow": True}, False),
-        ("integration", {"slow": True, "smoke": True}, True),
-        ("unit", {"mutant": True}, False),
-        ("faults", {}, False),
-        ("faults", {"quick": True}, True),
-        ("faults", {"smoke": True}, True),
-        ("faults", {"smoke": True, "mutant": True}, False),
-    ],
-)
-def test_a_test_is_quick_unless_a_marker_or_its_folder_says_otherwise(folder, marks, is_quick):
-    assert bool(rules.quick([Case(f"tests/{folder}/test_x.py::test_y", **marks)])) == is_quick
+def test_a_test_runs_on_one_executor_which_get_their_shares_and_a_release_adds_the_others():
+    found = [tiers(EXECUTORS, f"test_{number}") for number in range(30)]
+    assert {one["commit"] for one in found} == {f"{name}-a {name}-b" for name in EXECUTORS}
+    for one in found:
+        assert one["slow"].split() == [f"{name}-a" for name in EXECUTORS if name not in one["commit"]]
 
 
 @pytest.mark.parametrize(
-    ("file", "lines", "expected"),
+    ("marks", "expected"),
     [
-        ("integration/test_x.py", [], "memory"),
-        ("conformance/test_store_durable.py", [], "memory"),
-        ("conformance/test_x.py", [], "memory sqlite redis"),
-        ("unit/test_x.py", [], "memory sqlite mariadb redis"),
-        ("unit/test_x.py", ["- test_x.py::test_y"], ""),
-        ("integration/test_x.py", ["+ test_x.py::test_y mariadb"], "memory mariadb"),
-        ("integration/test_x.py", ["- test_x.py::test_y", "+ test_x.py::test_y redis"], "redis"),
+        ({"marked": "slow"}, "sqlite-a redis-b mysql-a"),
+        ({"store_agnostic": True}, None),
+        ({"marked": "slow", "store_agnostic": True}, "sqlite-a sqlite-b"),
+        ({"marked": "slow", "whole_matrix": True}, "sqlite-a sqlite-b redis-a redis-b mysql-a mysql-b"),
+        ({"marked": "weekly"}, None),
     ],
 )
-def test_make_test_runs_a_function_once_unless_a_measurement_says_otherwise(file, lines, expected):
-    cases = matrix(f"{file}::test_y", ("memory", "sqlite", "mariadb", "redis"), "a")
-    assert [case.runs_on[0] for case in cases if case.id in rules.commit(cases, lines)] == expected.split()
-
-
-def for_a_release(cases):
-    return sorted(case.id.partition("[")[2].rstrip("]") for case in rules.of_tier(cases, "release"))
-
-
-@pytest.mark.parametrize(
-    ("file", "marks", "expected"),
-    [
-        ("conformance/test_store_x.py", {}, "mysql-a"),
-        ("conformance/test_store_x.py", {"slow": True}, "mysql-a redis-b sqlite-a"),
-        ("conformance/test_store_durable.py", {}, ""),
-        ("conformance/test_store_durable.py", {"slow": True}, "sqlite-a sqlite-b"),
-        ("conformance/test_store_x.py", {"mutant": True}, ""),
-        ("upgrade/test_upgrade_stored.py", {}, "mysql-a mysql-b redis-a redis-b sqlite-a sqlite-b"),
-    ],
-)
-def test_a_release_adds_each_argument_and_each_store_that_differs_once(file, marks, expected):
-    assert for_a_release(matrix(f"{file}::test_y", ("sqlite", "redis", "mysql"), **marks)) == expected.split()
-
-
-def test_a_release_adds_the_executors_on_which_a_quick_test_does_not_run():
-    cases = matrix("integration/test_x.py::test_y", EXECUTORS)
-    assert len(for_a_release(cases)) == len(EXECUTORS) - 1
-    assert {name.partition("-")[0] for name in for_a_release(cases) + quick(cases)} == set(EXECUTORS)
-
-
-def test_smoke_outranks_a_measurement():
-    cases = matrix("faults/test_x.py::test_y", ("sqlite", "redis"), smoke=True)
-    assert len(rules.commit(cases, ["- test_x.py::test_y"])) == len(cases)
-
-
-def test_a_costly_test_stays_only_for_branches_that_no_cheaper_one_reaches():
-    many = 2**100 - 1
-    costs = {"cheap": (0.01, 0), "first": (1, many), "same": (2, many), "adds_one": (1, 1 << 100)}
-    measures = {Case(f"tests/integration/test_x.py::{name}"): worth.Measure(*cost) for name, cost in costs.items()}
-    on_stores = matrix("integration/test_x.py::stores", ("memory", "redis"), "a")
-    measures |= dict(zip(on_stores, (worth.Measure(0.01, 0), worth.Measure(0.05, 1 << 101)), strict=True))
-    assert worth.renewed("# why\n- test_x.py::cheap\n- test_z.py::other\n", measures).splitlines() == [
-        "# why",
-        "- test_x.py::adds_one",
-        "- test_x.py::same",
-        "+ test_x.py::stores redis",
-        "- test_z.py::other",
-    ]
-
-
-def test_probes_record_the_branches_of_a_process_that_is_killed(tmp_path):
-    function = 'def f(x):\n    "Doc."\n    if x:\n        return 1\n    return 2\n'
-    (tmp_path / "probed.py").write_text(f"import os\n{function}f(f.__doc__ != 'Doc.')\nos.kill(os.getpid(), 9)\n")
-    probes.install(tmp_path, tmp_path / "reached")
-    subprocess.run([sys.executable, "-m", "probed"], cwd=tmp_path, check=False)
-    assert list((tmp_path / "reached").read_bytes()) == [0, 1, 1]  # the inner branch comes first
-
-
-def test_each_measured_test_exists():
-    paths = {path.name: path for path in (ROOT / "tests").rglob("test_*.py")}
-    named = re.findall(r"^[+-] (\S+\.py)\S*::(\w+)", rules.MEASURED.read_text(), re.MULTILINE)
-    gone = [name for file, name in named if file not in paths or f"def {name}(" not in paths[file].read_text()]
-    assert named
-    assert not gone, f"rename or delete their lines in {rules.MEASURED}"
+def test_a_release_adds_each_argument_and_each_store_that_differs_once(marks, expected):
+    assert tiers(("sqlite", "redis", "mysql"), **marks).get("slow") == expected
 
 
 def test_any_eight_slices_in_a_row_have_each_case_once_and_equal_shares_of_a_file():
-    cases = matrix("faults/test_x.py::test_y", ("redis",), range(8 * 5))
-    slices = [extra.slice_of(cases, number) for number in range(1_421, 1_421 + extra.SLICES)]
-    assert Counter(case for one in slices for case in one) == Counter(cases)
+    ids = [f"test_x.py::test_y[{number}]" for number in range(8 * 5)]
+    slices = [rules.slice_of(ids, number) for number in range(1_421, 1_421 + rules.SLICES)]
+    assert Counter(case for one in slices for case in one) == Counter(ids)
     assert {len(one) for one in slices} == {5}
-
-
-@pytest.mark.parametrize(
-    ("path", "feature"),
-    [
-        ("backends/store/redis/lua/take.lua", "redis"),
-        ("backends/store/sql/tx.py", "mariadb"),
-        ("backends/system/linux.py", "system"),
-        ("backends/store/migration/redis_jobs.py", "migration"),
-        ("bootstrap/web/redaction.py", "web"),
-        ("core/limits/key_turns.py", "limits"),
-        ("docs/jobs/jobs.md", "docs"),
-    ],
-)
-def test_a_file_belongs_to_its_feature(path, feature):
-    assert feature in features_of([path])
-
-
-def test_a_change_gets_the_cases_of_its_feature_and_of_its_test_files():
-    contract = matrix("conformance/test_store_x.py::test_y", ("etcd", "consul"))
-    own, other = (matrix(f"integration/test_{name}.py::test_y", ("sqlite",)) for name in ("web_x", "web_y"))
-    changed = extra.of_change([*contract, *own, *other], ["backends/cluster/etcd/client.py", own[0].file], {})
-    assert (changed.chosen, changed.left_out) == ([*own, *contract[:2]], 0)
-
-
-def test_a_large_change_is_bounded_with_files_in_turn_and_says_what_is_left_out():
-    first, second = (matrix(f"integration/test_web_{name}.py::test_y", ("sqlite",), range(10)) for name in "xy")
-    durations = {case.file: extra.CHANGED_MAX_S / 4 for case in (*first, *second)}
-    changed = extra.of_change([*first, *second], ["bootstrap/web/redaction.py"], durations)
-    assert changed == (["web"], [first[0], second[0], first[1], second[1]], 16)
 
 
 def test_ci_counts_the_same_slices_and_nothing_is_run_a_second_time():
     script = (ROOT / ".ci" / "run").read_text() + (ROOT / "Makefile").read_text()
-    assert f"% {extra.SLICES}))" in script
+    assert f"% {rules.SLICES}))" in script
     assert not re.findall(r"--last-failed|--lf\b|--reruns", script)
 
 
 MARKED = """
 import pytest
-pytestmark = pytest.mark.parametrize("store", ["sqlite", "redis"])
-def test_plain(store): ...
+pytestmark = [pytest.mark.parametrize("store", ["sqlite", "redis"]), pytest.mark.slow]
+def test_as_its_file(store): ...
+@pytest.mark.ci
 @pytest.mark.slow("redis")
 def test_slow_on_one(store): ...
 @pytest.mark.slow
-@pytest.mark.smoke("redis")
-def test_smoke_on_one(store): ...
+@pytest.mark.commit("redis")
+def test_commit_on_one(store): ...
 @pytest.mark.parametrize("mutant", ["", "planted"])
-@pytest.mark.slow("sqlite")
+@pytest.mark.commit
 def test_with_a_bug(store, mutant): ...
 """
 
 
 def run_pytest(folder, text, *args):
     (folder / "test_x.py").write_text(text)
-    (folder / "pytest.ini").write_text("[pytest]\nmarkers =\n slow\n smoke\n")
+    (folder / "pytest.ini").write_text("[pytest]\nmarkers =\n commit\n ci\n slow\n weekly\n")
     env = os.environ | {"PYTHONPATH": str(ROOT / "tests"), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
     return subprocess.run(
         [sys.executable, "-m", "pytest", "-p", "tiers.plugin", "-v", *args],
@@ -209,16 +116,24 @@ def run_pytest(folder, text, *args):
     )
 
 
-def test_markers_choose_by_what_a_case_runs_on_and_the_run_says_its_choice(tmp_path):
-    output = run_pytest(tmp_path, MARKED, "--tier", "quick").stdout
-    assert re.findall(r"::test_(\S+) PASSED", output) == [
-        "plain[sqlite]",
-        "plain[redis]",
-        "slow_on_one[sqlite]",
-        "smoke_on_one[redis]",
-        "with_a_bug[-redis]",
-    ]
-    assert "--tier quick: 5 of 10 cases" in output
+@pytest.mark.ci
+@pytest.mark.parametrize(
+    ("tier", "expected"),
+    [
+        ("commit", "commit_on_one[redis] with_a_bug[-sqlite] with_a_bug[-redis]"),
+        ("ci", "slow_on_one[sqlite]"),
+        ("slow", "as_its_file[sqlite] as_its_file[redis] slow_on_one[redis] commit_on_one[sqlite]"),
+        ("weekly", "with_a_bug[planted-sqlite] with_a_bug[planted-redis]"),
+    ],
+)
+def test_pytest_finds_each_case_under_the_nearest_marker_that_holds_for_it(tmp_path, tier, expected):
+    assert re.findall(r"::test_(\S+) PASSED", run_pytest(tmp_path, MARKED, "-m", tier).stdout) == expected.split()
+
+
+@pytest.mark.ci
+def test_a_slice_is_a_part_of_the_chosen_tier(tmp_path):
+    text = "import pytest\n@pytest.mark.parametrize('mutant', [0, 1] * 16)\ndef test_y(mutant): ..."
+    assert " 2 passed, 30 deselected" in run_pytest(tmp_path, text, "-m", "weekly", "--slice=3").stdout
 
 
 WITHOUT_SERVERS = """
@@ -232,11 +147,13 @@ def test_other(): pytest.skip("no browser")
 """
 
 
+@pytest.mark.ci
 def test_a_run_names_the_servers_that_it_lacked(tmp_path):
-    run_pytest(tmp_path, WITHOUT_SERVERS, "--tier", "quick", "--untested-to=line")
+    run_pytest(tmp_path, WITHOUT_SERVERS, "--untested-to=line")
     assert (tmp_path / "line").read_text() == ("NOT TESTED, for lack of a server: etcd (1 skipped), redis (1 skipped).")
 
 
+@pytest.mark.ci
 def test_a_marker_that_names_no_store_is_refused(tmp_path):
-    done = run_pytest(tmp_path, MARKED.replace('smoke("redis")', 'smoke("reddis")'), "--tier", "quick")
+    done = run_pytest(tmp_path, MARKED.replace('commit("redis")', 'commit("reddis")'))
     assert (done.returncode, "reddis" in done.stderr) == (pytest.ExitCode.USAGE_ERROR, True)
