@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import time
 
+import pytest
+
 JOBS = 3_000
 JOB_S = 0.000_8
 
@@ -23,5 +25,6 @@ def check_one_leader(bench):
     assert node.events.named("dispatcher.term_ended") == []
 
 
+@pytest.mark.ci
 def test_a_leader_whose_store_is_slow_assigns_less_at_once_and_keeps_its_lead(bench):
     check_one_leader(bench)

@@ -157,6 +157,7 @@ def test_a_newer_versions_message_is_refused_with_an_event_and_its_new_field_let
     assert Caller(bench, me=f"{CLIENT}2").ask(node, None, data=newer) == Done(9)
 
 
+@pytest.mark.ci
 @pytest.mark.usefixtures("keyed")
 def test_hostile_bytes_are_all_refused_and_the_node_lives(bench, listening, caplog):
     seed = random.SystemRandom().randrange(2**32)

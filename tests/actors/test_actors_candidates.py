@@ -61,6 +61,7 @@ def boot_ids(nodes):
     return {node.parts.info.boot_id for node in nodes}
 
 
+@pytest.mark.ci
 def test_only_the_five_oldest_nodes_campaign(crowd, bench, monkeypatch):
     monkeypatch.setattr(election, "PATIENCE_S", math.inf)  # its end is the last test's subject
     nodes, campaigns = crowd
@@ -74,6 +75,7 @@ def test_only_the_five_oldest_nodes_campaign(crowd, bench, monkeypatch):
     assert campaigns.owners() == boot_ids(nodes[:5])
 
 
+@pytest.mark.ci
 def test_while_one_leads_the_others_only_read_that(crowd, bench, monkeypatch):
     _, campaigns = crowd
     polls, read_leader = [], bench.cluster.leader
@@ -82,6 +84,7 @@ def test_while_one_leads_the_others_only_read_that(crowd, bench, monkeypatch):
     assert not campaigns.owners()
 
 
+@pytest.mark.ci
 def test_the_others_lead_when_the_five_are_gone(crowd, bench):
     nodes, _ = crowd
     bench.cluster.resign(bench.cluster.leader())

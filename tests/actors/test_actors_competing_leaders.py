@@ -27,6 +27,7 @@ def other(bench):
     store.close()
 
 
+@pytest.mark.ci
 def test_the_second_store_says_who_leads_and_leaves_the_lead_to_the_first(bench, other):
     first = bench.node("shop-1", cluster="redis://shared/0")
     first.events.wait("dispatcher.term_begun")

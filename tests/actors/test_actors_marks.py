@@ -60,6 +60,7 @@ def end_sessions(store):
     return [store.end_session(Epoch(fence.epoch, fence.owner), view.session, "test") for view in store.sessions()]
 
 
+@pytest.mark.ci
 def test_jobs_that_start_and_end_within_a_batch_cost_no_mark(bench, calls):
     bench.node()
     bench.push(1_000)

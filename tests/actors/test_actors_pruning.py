@@ -49,6 +49,7 @@ def check_a_leader_prunes_until_nothing_is_over(bench):
     assert sum(line["jobs"] for line in second.events.named("dispatcher.pruned")) == KEPT
 
 
+@pytest.mark.ci
 def test_a_leader_prunes_until_nothing_is_over(bench):
     check_a_leader_prunes_until_nothing_is_over(bench)
 
@@ -72,6 +73,7 @@ def test_pruning_outruns_the_jobs_although_rounds_delay_each_batch(monkeypatch):
     assert sum(pruned) > 1.25 * jobs_per_s * 30
 
 
+@pytest.mark.ci
 def test_a_leader_whose_store_fails_at_large_batches_goes_on_with_smaller_ones(bench, monkeypatch):
     def impatient(epoch, limit, scan):
         if limit > LARGEST:

@@ -25,6 +25,7 @@ def crash(node, actor, number):
     node.events.wait("supervisor.restarted", number)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("actor", ACTORS)
 def test_a_hundred_crashes_lose_no_ack_and_no_thread(bench, actor):
     node = bench.node(restart_max=CRASHES + 1)

@@ -87,6 +87,7 @@ BROKEN = [  # the finding, a plan, the starts of a right schedule, and those of 
 ]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("name", [name for name in DAYS if not name.startswith("limit20-")])  # those are large
 def test_an_ideal_schedule_has_no_finding(name):
     plan = plan_of(name, seed=1)

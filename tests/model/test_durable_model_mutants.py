@@ -20,6 +20,8 @@ from callboard.core.durable.events import Receiver
 from callboard.core.durable.primitives import PRIMITIVES
 from callboard.core.scheduling import replace
 
+pytestmark = pytest.mark.weekly
+
 SEEDS = range(6000)
 """A mutant's search ends at the first program that differs, so no seed has to be recorded."""
 
@@ -85,6 +87,7 @@ def test_an_engine_without_a_rule_differs_from_the_model(mutant, monkeypatch):
     assert differences_in_memory(model) == [], "the program differs without the mutant, too"
 
 
+@pytest.mark.commit
 def test_every_mutant_applies():
     for mutant in MUTANTS.values():
         with CheckedPatch.context() as patch:

@@ -26,6 +26,7 @@ def fastapi_page(laptop):
     return page(laptop, "docs/integrations/frameworks.md", without=("## Flask", "## Hooks"))
 
 
+@pytest.mark.ci
 def test_the_first_example(laptop):
     install, start, push, status = re.findall(r"^\$ (.*)$", page(laptop, "README.md"), re.MULTILINE)
     assert install.startswith("pip install . ")  # who runs these tests has done that

@@ -69,6 +69,7 @@ def test_the_board_is_served_until_ctrl_c(laptop):
     assert board.wait() == 0
 
 
+@pytest.mark.ci
 def test_events_are_followed_until_ctrl_c(laptop):
     laptop.node("--executor thread")
     events = laptop.start("callboard events --follow")

@@ -29,6 +29,7 @@ sys.stdin.read()
 """
 
 
+@pytest.mark.ci
 def test_processes_agree_on_boot_and_clock_and_see_each_other_end():
     before_ns = system.boot_ns()
     with subprocess.Popen(

@@ -121,18 +121,21 @@ def status_of(make_api, method, route, signed):
     return response.status_code
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("name", TOKENS)
 def test_a_token_on_each_route(make_api, name):
     signed, expected = TOKENS[name]
     assert [status_of(make_api, *route, signed) for route in TOKEN_ROUTES] == expected
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("name", LINKS)
 def test_a_link_on_each_route(make_api, name):
     signed, expected = LINKS[name]
     assert [status_of(make_api, *route, signed) for route in LINK_ROUTES] == expected
 
 
+@pytest.mark.ci
 def test_a_published_value_needs_the_grant_of_a_result(make_api):
     for route, grants in zip(VALUE_ROUTES, (TOKENS, LINKS), strict=True):
         for name, (signed, (_, of_result, *_)) in grants.items():
@@ -144,6 +147,7 @@ def question():
     return callboard.current_job().receive("approved", question="Refund order 60?")
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("signed", "sees", "answers"),
     [

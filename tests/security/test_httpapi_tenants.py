@@ -143,6 +143,7 @@ def random_requests(rng, tenants, python_job=None):
     return [*requests, (None, "drain", None), *((tenant, "GET", (number, "result")) for tenant, number in pushes)]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("seed", [pytest.param(seed, marks=[pytest.mark.slow] * (seed > 3)) for seed in range(SEEDS)])
 def test_each_tenant_gets_the_responses_that_it_would_get_alone(make_api, seed):
     rng = random.Random(seed)
@@ -160,6 +161,7 @@ def test_each_tenant_gets_the_responses_that_it_would_get_alone(make_api, seed):
         assert together[tenant] == observe(make_api, requests, [tenant])[0][tenant]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("pattern", "shop", "item"),
     [
@@ -179,6 +181,7 @@ def test_token_continues_the_state_under_its_stored_key(http, queue, pattern, sh
     assert len(queue.state(pattern.format(shop=shop, item=item))["history"]) == 2
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("option", ["serial", "limit"])
 @pytest.mark.parametrize(
     ("pattern", "item"),
@@ -203,6 +206,7 @@ def test_limit_without_the_tenant_is_shared_unless_it_reads_as_a_tenants(http):
     assert [push(http, shop, item).status_code for item in ("x.org", "of:a") for shop in "ab"] == [201, 201, 201, 403]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("how", ["run", "arun", "push", "apush", "push_many"])
 @pytest.mark.parametrize(
     ("pattern", "shared", "runs"),
@@ -335,6 +339,7 @@ def test_open_request_does_not_follow_its_id_to_another_tenants_job(http, queue,
     assert "private" not in text
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("job", ["job", "parent"])
 @pytest.mark.parametrize("pattern", ["build", "{item}", "{shop}-{item}", "k:{shop}:{item}"])
 def test_a_token_replaces_only_the_jobs_of_its_tenant(http, queue, pattern, job):

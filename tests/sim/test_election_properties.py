@@ -1,5 +1,6 @@
 """Invariants of the election's core for any events in any order, sensible or not."""
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -21,6 +22,8 @@ from callboard.core.messages import (
     Trust,
 )
 from callboard.core.records import Term
+
+pytestmark = pytest.mark.ci
 
 TTL_S = 6.0
 OWNER = "boot-1"

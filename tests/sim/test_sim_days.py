@@ -19,6 +19,7 @@ SEEDS = range(1, 1 + int(os.environ.get("SIM_DAY_SEEDS", "1")))
 QUICK = {"grow", "shrink", "shared", "undeployed"}
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize(
     "name",

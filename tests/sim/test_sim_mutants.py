@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 
+import pytest
 from simmutants import check_apply, each, expect_caught
 
 from callboard.actors.heartbeat import Heartbeat
@@ -20,6 +21,8 @@ from callboard.core.cluster.process_identity import has_ended, life_of
 from callboard.core.messages import LeaseExtended
 from callboard.core.records import Epoch, JobState, Released, Token
 from callboard.testing.simulation import machine
+
+pytestmark = pytest.mark.weekly
 
 HOLDING = JobRow.holding
 
@@ -191,5 +194,6 @@ def test_the_mutant_is_caught(mutant, monkeypatch, cache):
     expect_caught(mutant, monkeypatch, cache)
 
 
+@pytest.mark.commit
 def test_every_mutant_applies():
     check_apply(MUTANTS)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from simmutants import check_apply, each, expect_caught
 
 from callboard.actors.leader.holder_sweep import HolderSweep
@@ -14,6 +15,8 @@ from callboard.core.limits.tenant_turns import TenantTurns
 from callboard.core.records import ADMITTED, JobState
 from callboard.core.storage.key_lists import KEY, TENANT
 from callboard.core.storage.permits import Start
+
+pytestmark = pytest.mark.weekly
 
 
 def rule_1_what_has_ended_holds_its_key(patch):
@@ -110,5 +113,6 @@ def test_the_mutant_is_caught(mutant, monkeypatch, cache):
     expect_caught(mutant, monkeypatch, cache)
 
 
+@pytest.mark.commit
 def test_every_mutant_applies():
     check_apply(MUTANTS)

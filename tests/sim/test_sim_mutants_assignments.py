@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import pytest
 from simmutants import check_apply, each, expect_caught
 
 from callboard.actors.pool.outbox import Outbox
 from callboard.core.execution import held_jobs
 from callboard.core.execution.held_jobs import HeldJobs
 from callboard.core.records import AssignedRange, Completed, Held, TokenRange
+
+pytestmark = pytest.mark.weekly
 
 
 def a_run_names_one_job_more(patch):
@@ -71,5 +74,6 @@ def test_the_mutant_is_caught(mutant, monkeypatch, cache):
     expect_caught(mutant, monkeypatch, cache)
 
 
+@pytest.mark.commit
 def test_every_mutant_applies():
     check_apply(MUTANTS)

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import pytest
 from simmutants import check_apply, each, expect_caught
 
 from callboard.actors.pool.intake import Fetcher
 from callboard.backends.store.memory import base, direct_dispatch, leader
 from callboard.backends.store.memory.table import Table
+
+pytestmark = pytest.mark.weekly
 
 
 def a_dispatch_rule_outlives_its_epoch(patch):
@@ -70,5 +73,6 @@ def test_the_mutant_is_caught(mutant, monkeypatch, cache):
     expect_caught(mutant, monkeypatch, cache)
 
 
+@pytest.mark.commit
 def test_every_mutant_applies():
     check_apply(MUTANTS)

@@ -5,6 +5,7 @@ Random faults hardly ever meet a late copy of a move, or rule 3: `test_store_mut
 
 from __future__ import annotations
 
+import pytest
 from simmutants import check_apply, each, expect_caught
 
 from callboard.backends.store.memory import MemoryStore, base
@@ -14,6 +15,8 @@ from callboard.core.workflows import progress
 from callboard.core.workflows import stored_plans as composed
 from callboard.core.workflows.plan import At
 from callboard.testing.simulation import Simulation
+
+pytestmark = pytest.mark.weekly
 
 
 def nobody_polls(patch):
@@ -107,5 +110,6 @@ def test_the_mutant_is_caught(mutant, monkeypatch, cache):
     expect_caught(mutant, monkeypatch, cache)
 
 
+@pytest.mark.commit
 def test_every_mutant_applies():
     check_apply(MUTANTS)

@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import math
 
+import pytest
 from simmutants import check_apply, each, expect_caught
 
 from callboard.actors.leader import opening_hours, rounds
 from callboard.core.leader import dispatch
+
+pytestmark = pytest.mark.weekly
 
 
 def the_leader_sees_jobs_of_closed_queues(patch):
@@ -35,5 +38,6 @@ def test_the_mutant_is_caught(mutant, monkeypatch, cache):
     expect_caught(mutant, monkeypatch, cache)
 
 
+@pytest.mark.commit
 def test_every_mutant_applies():
     check_apply(MUTANTS)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from simmutants import check_apply, each, expect_caught
 
 from callboard.actors.pool import permit_reports
@@ -13,6 +14,8 @@ from callboard.core.limits.prefetch_rules import PrefetchRules
 from callboard.core.storage.key_spec import KeySpec
 from callboard.core.storage.permits import Start, is_prefetched
 from callboard.testing.simulation.run import has_prefetching
+
+pytestmark = pytest.mark.weekly
 
 SEEDS = tuple(filter(has_prefetching, range(400)))
 
@@ -78,5 +81,6 @@ def test_the_mutant_is_caught(mutant, monkeypatch, cache):
     expect_caught(mutant, monkeypatch, cache, SEEDS)
 
 
+@pytest.mark.commit
 def test_every_mutant_applies():
     check_apply(MUTANTS)

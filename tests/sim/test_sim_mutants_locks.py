@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from simmutants import check_apply, each, expect_caught
 
 from callboard.actors.admin import commands
@@ -12,6 +13,8 @@ from callboard.core.limits import withdrawals
 from callboard.core.limits.admitted_jobs import AdmittedJobs
 from callboard.core.limits.prefetch_rules import PrefetchRules
 from callboard.testing.simulation.locked_jobs import LIMITS, has_locks
+
+pytestmark = pytest.mark.weekly
 
 SEEDS = tuple(filter(has_locks, range(0, 2_000, 5)))  # calm ones: the operator is enough
 
@@ -85,5 +88,6 @@ def test_the_mutant_is_caught(mutant, monkeypatch, cache):
     expect_caught(mutant, monkeypatch, cache, SEEDS, MUTANTS[mutant])
 
 
+@pytest.mark.commit
 def test_every_mutant_applies():
     check_apply(MUTANTS)

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import pytest
 from simmutants import check_apply, each, expect_caught
 
 from callboard.actors.leader.outliers import OutlierDetector
 from callboard.core.leader import outliers
 from callboard.testing.simulation.outliers import has_outlier
+
+pytestmark = pytest.mark.weekly
 
 CALM_SEEDS = [seed for seed in range(0, 500, 5) if has_outlier(seed)]
 
@@ -31,5 +34,6 @@ def test_the_mutant_is_caught(mutant, monkeypatch, cache):
     expect_caught(mutant, monkeypatch, cache, CALM_SEEDS)
 
 
+@pytest.mark.commit
 def test_every_mutant_applies():
     check_apply(MUTANTS)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from simmutants import check_apply, each, expect_caught
 
 from callboard.actors.pool.start_permits import StartPermits
@@ -15,6 +16,8 @@ from callboard.core.records import FinishReceipt, Outcome, OutcomeKind
 from callboard.core.storage import placement
 from callboard.core.storage.key_lists import NO_TICKET, SERIAL, spec_of
 from callboard.testing.simulation.run import has_entities
+
+pytestmark = pytest.mark.weekly
 
 SEEDS = tuple(filter(has_entities, range(1_000)))
 
@@ -122,5 +125,6 @@ def test_the_mutant_is_caught(mutant, monkeypatch, cache):
     expect_caught(mutant, monkeypatch, cache, SEEDS)
 
 
+@pytest.mark.commit
 def test_every_mutant_applies():
     check_apply(MUTANTS)

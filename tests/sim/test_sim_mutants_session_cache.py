@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import pytest
 from simmutants import check_apply, each, expect_caught
 
 from callboard.actors.leader import session_cache as leader_cache
 from callboard.backends.store.memory import operators
 from callboard.backends.store.memory.table import Changes, Table
+
+pytestmark = pytest.mark.weekly
 
 
 def _unrecorded(patch, owner, name):
@@ -59,5 +62,6 @@ def test_the_mutant_is_caught(mutant, monkeypatch, cache):
     expect_caught(mutant, monkeypatch, cache)
 
 
+@pytest.mark.commit
 def test_every_mutant_applies():
     check_apply(MUTANTS)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from simmutants import check_apply, each, expect_caught
 
 from callboard.actors.leader import wakeups as leader_wakeups
@@ -16,6 +17,8 @@ from callboard.core.kv.values import Change, Drop
 from callboard.core.lifecycle import Due, Event, Transition
 from callboard.core.records import JobState, Step
 from callboard.testing.simulation.run import has_sleepers
+
+pytestmark = pytest.mark.weekly
 
 S = JobState
 
@@ -98,5 +101,6 @@ def test_the_mutant_is_caught(mutant, monkeypatch, cache):
     expect_caught(mutant, monkeypatch, cache, [seed for seed in range(800) if has_sleepers(seed)])
 
 
+@pytest.mark.commit
 def test_every_mutant_applies():
     check_apply(MUTANTS)

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import pytest
 from simmutants import check_apply, each, expect_caught
 
 from callboard.actors.heartbeat import Heartbeat
 from callboard.actors.pool.intake import Intake
 from callboard.actors.pool.outbox import Outbox
 from callboard.backends.store.memory import table
+
+pytestmark = pytest.mark.weekly
 
 
 def the_late_delivery_restarts_a_reconciled_job(patch):
@@ -39,5 +42,6 @@ def test_the_mutant_is_caught(mutant, monkeypatch, cache):
     expect_caught(mutant, monkeypatch, cache)
 
 
+@pytest.mark.commit
 def test_every_mutant_applies():
     check_apply(MUTANTS)

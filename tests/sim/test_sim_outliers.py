@@ -93,6 +93,7 @@ def test_other_jobs_in_the_queue_do_not_hide_a_broken_node(start, slots, broken)
     assert (cluster.nodes_in("node_on_probation"), cluster.nodes_in("node_restored")) == ([broken], [])
 
 
+@pytest.mark.ci
 def test_a_broken_leader_is_not_freed_by_the_other_jobs_that_it_had_begun(start, monkeypatch):
     """The load of the cluster scenario `broken-leader`: a few other jobs, and then a backlog that fails."""
 

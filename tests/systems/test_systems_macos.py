@@ -13,6 +13,8 @@ import sys
 import pytest
 from kit import ROOT
 
+pytestmark = pytest.mark.slow
+
 LIKE = {"PYTHONPATH": str(ROOT / "tools" / "likemacos")}
 OF_LINUX = {"test_executor_files.py", "test_executor_link.py", "test_executor_linux.py", "test_executor_guard.py"}
 """They test the host that forks its worker processes."""

@@ -20,7 +20,7 @@ from kit import ROOT, require
 from servers import shared, wine
 from servers.packages import Missing
 
-pytestmark = pytest.mark.timeout(1_600)  # the first one installs Python
+pytestmark = [pytest.mark.timeout(1_600), pytest.mark.slow]  # the first one installs Python
 WAIT_S, INSTALL_S = 120.0, 900.0
 PORTABLE = sorted(path.name for path in (ROOT / "tests" / "portable").glob("test_*.py"))
 EXECUTORS = ("ends", "results")

@@ -14,6 +14,8 @@ from behaviour_differences import INTENDED, complaints, parse
 from behaviour_run import CASES, WORKERS, Run, rows_of
 from servers import shared
 
+pytestmark = pytest.mark.slow
+
 TREE = "tree"
 VERSIONS = os.environ.get("COMPARE_OLD", old_version.LAST), os.environ.get("COMPARE_NEW", TREE)
 
@@ -22,7 +24,7 @@ def no_tables(_url):
     """Each version makes its own."""
 
 
-@pytest.mark.quick
+@pytest.mark.ci
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize(("worker", "disruption"), CASES)
 def test_jobs_record_the_same_as_on_the_last_release(worker, disruption, source_of, tmp_path):
@@ -43,13 +45,13 @@ def test_jobs_record_the_same_as_on_the_last_release(worker, disruption, source_
         pytest.fail("\n".join([f"old is {VERSIONS[0]}, new is {VERSIONS[1]}", *found]), pytrace=False)
 
 
-@pytest.mark.quick
+@pytest.mark.commit
 def test_each_intended_difference_names_a_row():
     rows = [f"{disruption} {row}" for worker, disruption in CASES for row in rows_of(WORKERS[worker], disruption)]
     assert [line for line in INTENDED if not any(map(line.names, rows))] == []
 
 
-@pytest.mark.quick
+@pytest.mark.commit
 @pytest.mark.parametrize(
     ("record", "line", "complaint"),
     [

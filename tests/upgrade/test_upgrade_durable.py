@@ -18,6 +18,8 @@ from upgradekit import WAIT_S, becomes, reports, run_command
 
 import callboard
 
+pytestmark = pytest.mark.slow
+
 RESULTS = {
     "sleeping": None,
     "completing": None,

@@ -17,6 +17,8 @@ from kit import eventually
 from side_cluster import BOTH, DEADLINE_S, NEW, OLD, OTHER, PROGRAMS, Cluster
 from upgradekit import reports
 
+pytestmark = pytest.mark.slow
+
 KEY, LIMIT = "licence", 2
 
 
@@ -161,7 +163,7 @@ class Work:
 
 
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("kind", [pytest.param("postgresql", marks=pytest.mark.quick), "redis"])
+@pytest.mark.parametrize("kind", [pytest.param("postgresql", marks=pytest.mark.ci), "redis"])
 def test_two_versions_share_all_work_while_the_leader_changes(cluster):
     # As in an upgrade, the old version makes the store, and is there first.
     cluster.start_producer(OLD)

@@ -18,7 +18,7 @@ from upgradekit import WAIT_S, leading, run_command
 
 import callboard
 
-pytestmark = pytest.mark.parametrize("kind", STORES)
+pytestmark = [pytest.mark.parametrize("kind", STORES), pytest.mark.slow]
 
 CALLBOARD = ("-m", "callboard")
 NODE = (*CALLBOARD, "node", "--app", "upgrade_app", "--queue", "default:1", "--log-level", "error")

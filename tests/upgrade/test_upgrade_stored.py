@@ -20,6 +20,8 @@ from upgradekit import WAIT_S, becomes, leading, reports, run_command, working
 
 import callboard
 
+pytestmark = [pytest.mark.slow, pytest.mark.whole_matrix]
+
 of_the_second = pytest.mark.parametrize("release", [SECOND])
 
 
@@ -94,7 +96,7 @@ def lasting(line, answer, loose):
     }
 
 
-@pytest.mark.smoke("sqlite")
+@pytest.mark.commit("sqlite")
 @pytest.mark.usefixtures("url")
 def test_commands_print_the_same_as_in_the_release(kind, release):
     output = dict(json.loads(output_file(kind, release).read_text()))
@@ -165,7 +167,7 @@ def ends(queue, job_ids):
     return {job.id: (job.state, job.attempts, job.losses) for job in map(queue.job, job_ids)}
 
 
-@pytest.mark.smoke("sqlite")
+@pytest.mark.commit("sqlite")
 def test_a_node_of_today_runs_what_waits_and_what_is_retried(client):
     for job_id in ("failed", "failed-order"):  # the second one fails again; left alone, it would be pruned after a year
         client.queue.failed.retry(job_id)

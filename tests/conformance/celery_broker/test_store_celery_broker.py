@@ -43,6 +43,8 @@ def test_a_success_stays_until_it_expires(rig):
     assert results.read_results(rig.store, ["a"]) == {"a": b"again"}
 
 
+@pytest.mark.ci
+@pytest.mark.commit("sealed")
 def test_the_leader_deletes_only_what_has_expired(rig):
     store = rig.store
     pruner = Pruner(SimpleNamespace(store=store, clock=rig.clock, config=NodeConfig("n", ()), emit=lambda *_, **__: 0))
@@ -172,6 +174,8 @@ def test_a_revocation_that_commits_after_a_later_read_is_found(rig):
     assert message("a") in known
 
 
+@pytest.mark.ci
+@pytest.mark.commit("sealed")
 @pytest.mark.parametrize("is_attached", [True, False])
 def test_a_large_body_is_there_from_the_push_until_its_task_is_erased(rig, is_attached):
     store, data = rig.store, random.randbytes(600_000)
@@ -230,6 +234,7 @@ def add_part_as_1_2(store, group, task, data):
     return chord if chord.is_complete else None
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("old_tasks", "uncounted_max"), [(1, 64), (0, 64), (0, 2)])
 def test_of_tasks_that_end_together_exactly_one_finishes_the_chord(rig, monkeypatch, old_tasks, uncounted_max):
     monkeypatch.setattr(results, "_UNCOUNTED_MAX", uncounted_max)
@@ -241,6 +246,7 @@ def test_of_tasks_that_end_together_exactly_one_finishes_the_chord(rig, monkeypa
         assert [chord.ended for chord in chords if chord is not None] == [4], seed
 
 
+@pytest.mark.ci
 def test_tasks_that_end_together_do_not_contend_for_the_counter(rig):
     turns = Turns(rig.store, 1)
     turns.run([partial(results.add_part, turns, "g", str(number), b"") for number in range(24)])

@@ -14,6 +14,7 @@ from callboard.core.errors import InvalidArgument, PayloadTooLarge
 rig = cluster_kit.rig
 
 
+@pytest.mark.ci
 def test_every_subscriber_gets_each_message_once_in_order_the_senders_own_too(rig: ClusterRig):
     inboxes = [Inbox(rig, rig.a), Inbox(rig, rig.a), Inbox(rig, rig.b)]
     sent = [b"message %d" % n for n in range(50)]
@@ -91,6 +92,7 @@ def test_any_bytes_up_to_the_limit_pass_and_one_more_is_refused(rig: ClusterRig)
     assert inbox.wait(4) == [*sent, b"end"]
 
 
+@pytest.mark.ci
 @pytest.mark.slow("postgresql", "mariadb", "redis", "etcd", "consul", "zookeeper")
 def test_a_flood_from_many_arrives_whole_at_every_subscriber(rig: ClusterRig):
     inboxes = [Inbox(rig, rig.a), Inbox(rig, rig.b)]

@@ -291,6 +291,7 @@ def test_a_term_that_nobody_holds_is_none(site):
     assert a.campaign("A", 30.0) is not None
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     "value",
     [
@@ -359,6 +360,7 @@ def test_node_returns_after_its_service_is_removed_manually(site):
     a.unregister("boot-n1")
 
 
+@pytest.mark.ci
 def test_to_stay_a_member_costs_no_write(site):
     a = site.open()
     a.register(node(), 600.0)
@@ -376,6 +378,7 @@ def test_to_stay_a_member_costs_no_write(site):
 # Broadcasts
 
 
+@pytest.mark.ci
 def test_old_broadcasts_are_removed_and_who_is_behind_misses_them(site, monkeypatch):
     monkeypatch.setattr("callboard.backends.cluster.consul.keys.BUCKETS_KEPT", 1)
     monkeypatch.setattr("callboard.backends.cluster.consul.keys.MESSAGES_KEPT", 32)

@@ -38,6 +38,7 @@ def test_the_owners_own_second_campaign_is_lost_too(rig: ClusterRig):
     assert rig.a.campaign("A", 30.0) is None
 
 
+@pytest.mark.ci
 def test_of_many_at_once_one_wins(rig: ClusterRig):
     barrier = threading.Barrier(8)
 
@@ -88,6 +89,8 @@ def stays_while_renewed(rig: ClusterRig) -> bool:
     return True
 
 
+@pytest.mark.ci
+@pytest.mark.commit("zookeeper")
 def test_a_term_that_is_renewed_stays(rig: ClusterRig):
     eventually(lambda: stays_while_renewed(rig), rig.wait_s, "no renewal is late for two and a half ttls")
 
@@ -123,6 +126,7 @@ def test_an_old_term_of_the_same_owner_does_not_end_its_new_one(rig: ClusterRig)
     assert rig.a.renew(new, 30.0) is True
 
 
+@pytest.mark.commit("etcd")
 def test_a_resignation_sent_again_is_harmless(rig: ClusterRig):
     term = rig.a.campaign("A", 30.0)
     rig.a.resign(term)
@@ -130,6 +134,7 @@ def test_a_resignation_sent_again_is_harmless(rig: ClusterRig):
     assert rig.a.leader() is None
 
 
+@pytest.mark.commit("zookeeper")
 def test_a_term_that_was_never_granted_neither_renews_nor_resigns(rig: ClusterRig):
     term = rig.a.campaign("A", 30.0)
     for forged in (
@@ -145,6 +150,7 @@ def test_a_term_that_was_never_granted_neither_renews_nor_resigns(rig: ClusterRi
     assert leads(rig.b, term)
 
 
+@pytest.mark.commit("zookeeper")
 def test_leader_is_read_from_the_backend_and_not_cached(rig: ClusterRig):
     term = rig.a.campaign("A", 30.0)
     assert leads(rig.a, term)
@@ -155,6 +161,7 @@ def test_leader_is_read_from_the_backend_and_not_cached(rig: ClusterRig):
     assert rig.a.leader() is None
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("after", ["resign", "expire", "reopen", "wipe", "reopen and wipe"])
 def test_numbers_only_grow_whatever_ended_the_term(rig: ClusterRig, after):
     numbers = []
@@ -172,6 +179,7 @@ def test_numbers_only_grow_whatever_ended_the_term(rig: ClusterRig, after):
     assert numbers == sorted(set(numbers))
 
 
+@pytest.mark.commit("zookeeper")
 def test_deleted_lease_is_not_renewed_and_the_next_has_a_higher_number(rig: ClusterRig):
     if rig.place.wipe is None:
         pytest.skip("nobody can delete this backend's leases")
@@ -227,6 +235,7 @@ def test_a_watch_that_was_closed_is_silent_and_one_that_raises_silences_no_other
     assert not closed.is_set()
 
 
+@pytest.mark.commit("consul", "zookeeper")
 def test_a_closed_backend_refuses_and_closing_twice_is_harmless(rig: ClusterRig):
     rig.a.close()
     rig.a.close()

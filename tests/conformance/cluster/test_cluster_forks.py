@@ -9,6 +9,8 @@ import pytest
 from cluster_kit import ClusterRig, Inbox, info
 from kit import in_child
 
+pytestmark = pytest.mark.ci
+
 rig = cluster_kit.rig
 
 
@@ -18,6 +20,7 @@ def _forks(rig: ClusterRig) -> None:
         pytest.skip("its library's threads do not survive a fork; the backend's page says so")
 
 
+@pytest.mark.commit("postgresql")
 def test_forked_child_receives_broadcasts_and_changes(rig: ClusterRig):
     cluster = rig.a
     parent = Inbox(rig, cluster)

@@ -65,6 +65,7 @@ SPOILERS = (
 )
 
 
+@pytest.mark.ci
 def test_a_lease_that_cannot_be_ours_or_a_clock_that_was_set_holds_nobody_up(rig: ClusterRig):
     term, lock = rig.a.campaign("A", 30.0), rig.a.acquire_lock("k", "holder", 30.0)
     for number, spoil in enumerate(SPOILERS):
@@ -267,6 +268,7 @@ def test_writer_that_always_conflicts_gives_up_with_a_reason(rig: ClusterRig, mo
         rig.a.broadcast(b"mine")
 
 
+@pytest.mark.ci
 def test_many_who_send_and_lock_at_once_all_get_through(rig: ClusterRig):
     clients = [rig.another() for _ in range(12)]
     barrier = threading.Barrier(len(clients))

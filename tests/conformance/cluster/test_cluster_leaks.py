@@ -62,6 +62,7 @@ def test_leftovers_of_nodes_expire(rig: ClusterRig):
     eventually(lambda: rig.place.kept() <= least, MARGIN_S, f"no more than the {least} keys or rows of the beginning")
 
 
+@pytest.mark.ci
 def test_clients_leave_no_thread(rig: ClusterRig):
     come_and_go(rig, 1)
     before = threading.active_count()

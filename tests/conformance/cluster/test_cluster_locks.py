@@ -52,6 +52,7 @@ def test_a_lock_excludes_others_and_not_other_locks(rig: ClusterRig):
     assert rig.b.acquire_lock("K", "two", 30.0) is not None
 
 
+@pytest.mark.commit("consul")
 def test_a_released_lock_is_free(rig: ClusterRig):
     token = rig.a.acquire_lock("k", "one", 30.0)
     assert rig.a.release_lock(token) is True
@@ -59,7 +60,7 @@ def test_a_released_lock_is_free(rig: ClusterRig):
     assert rig.b.acquire_lock("k", "two", 30.0).number > token.number
 
 
-@pytest.mark.smoke("etcd")
+@pytest.mark.commit("etcd")
 def test_a_lock_keeps_its_number_however_often_it_is_extended(rig: ClusterRig):
     tokens = [rig.a.acquire_lock("k", "one", 30.0) for _ in range(3)]
     assert [token.number for token in tokens] == [tokens[0].number] * 3
@@ -107,6 +108,7 @@ def test_the_release_of_a_lock_that_ended_is_refused_even_if_nobody_took_it(rig:
     assert rig.a.acquire_lock("k", "one", 30.0).number > probe.number
 
 
+@pytest.mark.commit("zookeeper")
 def test_the_holders_own_call_again_gets_the_same_lock_for_longer(rig: ClusterRig):
     def taken_twice() -> LockToken | None:
         asked_s = time.monotonic()
@@ -125,6 +127,7 @@ def test_the_holders_own_call_again_gets_the_same_lock_for_longer(rig: ClusterRi
     assert rig.a.release_lock(again) is True
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("after", ["release", "expire", "reopen", "wipe", "reopen and wipe"])
 def test_numbers_of_a_key_only_grow_whatever_ended_the_lock(rig: ClusterRig, after):
     numbers = []
@@ -177,6 +180,8 @@ class Contest:
         return token
 
 
+@pytest.mark.ci
+@pytest.mark.commit("etcd")
 def test_only_one_is_inside_however_many_try(rig: ClusterRig):
     assert rig.a is not None and rig.b is not None  # noqa: PT018 - opens both before the threads do
     contest = Contest(rig, 4)
@@ -186,6 +191,7 @@ def test_only_one_is_inside_however_many_try(rig: ClusterRig):
     assert len(contest.numbers) == 40
 
 
+@pytest.mark.ci
 def test_hostile_keys_are_keys_like_others(rig: ClusterRig):
     tokens = [rig.a.acquire_lock(key, "one", 30.0) for key in HOSTILE_KEYS]
     assert [token.key for token in tokens] == HOSTILE_KEYS

@@ -21,6 +21,7 @@ def test_members_are_visible_to_all_with_their_full_info(rig: ClusterRig):
     assert rig.a.nodes() == rig.b.nodes() == (one, two)
 
 
+@pytest.mark.commit("consul", "zookeeper")
 def test_leaving_ends_membership_and_is_idempotent(rig: ClusterRig):
     rig.a.register(info("n1"), 30.0)
     rig.a.register(info("n2"), 30.0)
@@ -30,6 +31,7 @@ def test_leaving_ends_membership_and_is_idempotent(rig: ClusterRig):
     assert rig.a.nodes() == (info("n2"),)
 
 
+@pytest.mark.ci
 def test_silent_member_expires_and_the_watch_fires(rig: ClusterRig):
     rig.a.register(info("n1"), 30.0)
     rig.a.register(info("n2"), rig.ttl_s)
@@ -43,6 +45,7 @@ def test_registering_again_extends_membership(rig: ClusterRig):
     rig.watch_until(rig.b, lambda: rig.b.nodes() == (info("n1"),), "n2 is gone, n1 is not")
 
 
+@pytest.mark.ci
 def test_watch_fires_on_join_leave_and_change(rig: ClusterRig):
     rig.a.register(info("n1"), 30.0)
     rig.watch_until(rig.b, lambda: rig.b.nodes() == (info("n1"),), "n1 came")
@@ -73,6 +76,7 @@ def test_two_lives_of_one_name_are_two_members(rig: ClusterRig):
     assert {member.boot_id for member in rig.a.nodes()} == {"boot-1", "boot-2"}
 
 
+@pytest.mark.ci
 @pytest.mark.slow("postgresql", "mariadb", "redis", "etcd", "consul", "zookeeper")
 def test_two_hundred_nodes(rig: ClusterRig):
     everyone = tuple(info(f"n{n:03}", host="host-" + "x" * 100) for n in range(200))
@@ -84,6 +88,7 @@ def test_two_hundred_nodes(rig: ClusterRig):
     assert rig.b.nodes() == everyone[1::2]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("value", ["..", "/a//b", "'; DROP TABLE x; --", "ключ", "🔑", "⁂" * 255, "%s{}", "a b"])
 def test_hostile_values_come_back_as_they_went(rig: ClusterRig, value):
     node = info(value, value, host=value, version=value, socket=value)

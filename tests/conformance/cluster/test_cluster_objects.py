@@ -83,6 +83,7 @@ def test_members_come_go_and_are_replaced(pair):
     assert names(a) == []
 
 
+@pytest.mark.commit("postgresql")
 def test_a_member_stays_one_past_its_ttl(pair, clock, monkeypatch):
     a, b = pair
     until_s, passed = clock.boot_s() + 2.5 * MEMBER_TTL_S, threading.Event()
@@ -114,6 +115,7 @@ def test_a_member_stays_one_past_its_ttl(pair, clock, monkeypatch):
     assert all(next_s < at_s + ttl_s for (at_s, ttl_s), (next_s, _) in pairwise(registered))
 
 
+@pytest.mark.ci
 def test_locks_exclude_expire_and_are_released_by_their_token_alone(pair):
     a, b = pair
     first = a.acquire_lock("door", 30)
@@ -155,6 +157,8 @@ def was_refused_at(cluster, now_s):
     return (state.role, state.campaigned_s) == (Role.FOLLOWER, now_s)
 
 
+@pytest.mark.ci
+@pytest.mark.commit("memory")
 def test_a_leader_is_renewed_past_its_ttl_while_the_other_waits(pair, clock, monkeypatch):
     """That a server counts a lock's ttl from its renewal is in test_cluster_locks.py."""
     monkeypatch.setattr("callboard.distributed.election.IDLE_S", 0.01)  # how soon they see that the clock has moved
@@ -184,6 +188,7 @@ def test_a_leader_is_renewed_past_its_ttl_while_the_other_waits(pair, clock, mon
     assert a.trust_left_s() > 0.0
 
 
+@pytest.mark.ci
 def test_an_election_is_not_the_nodes_own(url, pair):
     a, b = pair
     of_a, of_b = Recorder(), Recorder()

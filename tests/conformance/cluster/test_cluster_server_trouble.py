@@ -125,6 +125,7 @@ def test_an_idle_connection_that_the_server_closed_is_opened_again_without_an_er
     assert cluster.leader() == term
 
 
+@pytest.mark.ci
 def test_a_forked_child_has_connections_of_its_own(opened):
     cluster = opened()
     term = cluster.campaign("A", 60.0)
@@ -195,6 +196,7 @@ def cut_off_listeners(url):
     mariadbserver.cut(url)
 
 
+@pytest.mark.commit("mariadb")
 def test_notifications_resume_after_a_lost_connection_and_miss_nothing(unpolled):
     url, one, two = unpolled
     got, hint = [], threading.Event()

@@ -69,6 +69,7 @@ def held(url, statement):
     return connection
 
 
+@pytest.mark.commit("mariadb")
 def test_a_row_that_another_holds_is_an_error_in_time_and_reads_go_on(opened, url):
     cluster = opened(timeout_s=0.8)
     term = cluster.campaign("A", 3_000.0)
@@ -132,6 +133,7 @@ def test_server_disconnects_a_client_stalled_in_a_transaction(opened):
     assert stopped.leader()[:2] == term[:2]
 
 
+@pytest.mark.ci
 def test_a_flood_of_broadcasts_keeps_no_renewal_waiting(opened):
     cluster, others = opened(), [opened() for _ in range(3)]
     term, stop = cluster.campaign("A", 5.0), threading.Event()

@@ -39,6 +39,7 @@ def test_nodes_that_are_none_of_ours_are_left_out_with_a_warning_and_hold_nobody
             cluster.acquire_lock("deep", "h", 30.0)
 
 
+@pytest.mark.ci
 def test_leftover_seen_by_several_clients_is_replaced_once(opened, address):
     clusters, rounds = [opened() for _ in range(4)], 5
     root = f"{kit.base(address)}/{clusters[0].cluster_id}"

@@ -170,7 +170,7 @@ def test_a_reconnected_subscriber_gets_what_was_sent_meanwhile_once(opened):
 # Sessions
 
 
-@pytest.mark.smoke
+@pytest.mark.commit
 def test_the_lock_of_a_dead_holder_ends_within_its_ttl(opened):
     cluster = opened()
     assert cluster.acquire_lock("k", "h", 7.0) is not None

@@ -15,6 +15,8 @@ from callboard.core.kv.kinds import APPROVAL
 from callboard.core.monitoring.overview import Total
 from callboard.reads.approvals import count_approvals
 
+pytestmark = pytest.mark.store_agnostic
+
 
 @callboard.job(name="listed.refund")
 def refund(order: int):

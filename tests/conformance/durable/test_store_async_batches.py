@@ -86,6 +86,7 @@ def test_results_and_pieces_of_all_jobs_take_one_write(loop):
     assert loop.pieces(loop.jobs[0]) == ["piece"]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("lost", ["reply", "request"])
 def test_outage_of_a_shared_write_repeats_no_step_or_piece(loop, lost):
     def fail(write):

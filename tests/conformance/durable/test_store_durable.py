@@ -26,6 +26,8 @@ from callboard.pushes import events as sending
 if TYPE_CHECKING:
     from storekit import Rig
 
+pytestmark = pytest.mark.store_agnostic
+
 DONE: list[object] = []
 
 

@@ -23,6 +23,8 @@ from callboard.core.records import NodeInfo, OutcomeKind
 from callboard.fakes.read_only_store import Left, unwritten
 from callboard.pushes import events as sending
 
+pytestmark = pytest.mark.store_agnostic
+
 BUYER, SELLER = "f~sign~0", "f~sign~1"
 
 
@@ -108,6 +110,7 @@ def test_second_taker_gets_the_event_and_a_warning(days, first):
     assert (days.result(job_id), any(earlier), last) == ([5, 5], False, [("event_reused", "ok")])
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("plan", [["strict", "strict"], ["own", "first"], ["first", "async"], ["lenient", "own"]])
 def test_strict_second_taker_waits_for_its_own_event(days, plan):
     job_id = days.queue.push(parent.bind(plan))
@@ -137,6 +140,7 @@ def test_strict_job_that_loses_the_claim_keeps_waiting(days, monkeypatch, how):
     assert sorted(answers(days)) == [5, 6]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("early", [True, False])
 @pytest.mark.parametrize("way", ["exclusive", "link", "strict"])
 def test_each_job_of_a_workflow_gets_its_own_answer(days, way, early):

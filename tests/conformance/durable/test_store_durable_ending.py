@@ -24,6 +24,8 @@ from callboard.core.limits.stored_admission import TURN, job_with_turn
 from callboard.core.messages import PurgeQueue, PurgeTenant
 from callboard.core.records import JobState
 
+pytestmark = pytest.mark.store_agnostic
+
 LOG = []
 BROKEN = set()
 WAIT, FAIL = ["wait"], ["fail"]
@@ -118,6 +120,7 @@ def warnings_of(engine, job_id):
 # Children
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("end", ["cancel", "purge", "prune"])
 def test_descendants_are_undone_before_their_parents(engine, end):
     job_id = start(engine, make("a"), child(child(make("b", 5), child(make("c", 50), WAIT))), job=lenient)
@@ -138,6 +141,7 @@ async def impatient(policy, program):
             await asyncio.wait_for(current_job().arun("slow", strict.bind(program), parent_close_policy=policy), 60)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("policy", "state", "log", "warnings"),
     [
@@ -155,6 +159,7 @@ def test_only_cancel_always_stops_the_child_of_a_job_that_completes(engine, poli
     finish(engine)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("end", ["returns at once", "pruned", "cancelled"])
 def test_cancel_always_holds_however_the_parent_ends(engine, end):
     job_id = engine.queue.push(impatient.bind("cancel_always", [make("b"), WAIT]))
@@ -170,6 +175,7 @@ def test_cancel_always_holds_however_the_parent_ends(engine, end):
     assert finish(engine) == "b -b"
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("policy", ["cancel", "cancel_always"])
 def test_a_child_that_has_ended_before_its_parent_stays_without_a_warning(engine, policy):
     done, failed = (engine.queue.push(impatient.bind(policy, program)) for program in ([make("b")], [FAIL]))
@@ -229,6 +235,7 @@ def test_compensation_waits_for_the_cancelled_run(engine):
     assert finish(engine) == "a -a"
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("pruned", [True, False])
 def test_strict_parent_undoes_completed_children_last_first(engine, pruned):
     job_id = start(
@@ -342,6 +349,7 @@ def test_descendant_with_an_ancestors_serial_key_is_refused(engine):
 # The serial turn
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("options", [KEY, {}], ids=["same key", "no key"])
 @pytest.mark.parametrize("end", ["fail", "cancel", "expire"])
 def test_strict_job_keeps_its_turn_until_it_is_undone(engine, end, options):
@@ -386,6 +394,7 @@ def test_purge_spares_compensations_and_says_so(engine, command):
     assert (done.count, "compensations stay" in done.text, finish(engine)) == (1, True, "a b -b -a")
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("options", [{}, KEY], ids=["no key", "key"])
 @pytest.mark.parametrize("job", [strict, lenient], ids=["strict", "lenient"])
 @pytest.mark.parametrize("second", [strict.bind([make("b")]), asynchronous.bind("b")], ids=["plain", "async"])
@@ -475,6 +484,7 @@ def test_replayed_children_with_other_arguments_warn(engine, verb):
     assert warnings_of(engine, job_id) == ["arguments_changed"]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("command", [PurgeQueue("q"), PurgeTenant("q", "acme")], ids=["queue", "tenant"])
 def test_purge_spares_the_descendants_of_a_compensation(engine, command):
     @callboard.job(name=f"ending.nested.{uuid.uuid4().hex}")
@@ -531,6 +541,8 @@ def batch():
     current_job().run("batch", flow.add("report", asynchronous.bind("report"), after="all", always=True))
 
 
+@pytest.mark.ci
+@pytest.mark.commit("sealed")
 @pytest.mark.parametrize("broken", ["", "c"])
 @pytest.mark.parametrize("is_pruned", [False, True])
 def test_retry_reruns_only_the_cancelled_job_of_a_child_workflow(engine, broken, is_pruned):

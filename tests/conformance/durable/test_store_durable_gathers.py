@@ -21,6 +21,8 @@ from callboard.core.kv.kinds import AWAITS
 from callboard.core.kv.values import Drop
 from callboard.core.records import JobState, QueueLimits
 
+pytestmark = pytest.mark.store_agnostic
+
 RAN = []
 
 
@@ -102,6 +104,7 @@ def test_gathered_children_take_one_push_and_one_replay(days, writes, how):
     assert [days.queue.result(job_id, step=f"child {n}", timeout=0) for n in values] == values
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("how", ["gather", "followed", "race"])
 def test_children_beyond_the_limit_of_wake_ups_are_polled(days, monkeypatch, how):
     monkeypatch.setattr(events, "AWAITED_MAX", 3)
@@ -186,6 +189,7 @@ def cancel_after(days, job_id, outcomes, completed):
     return between_ms
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("is_pruned", [True, False])
 def test_a_fork_has_the_results_that_its_cancelled_original_slept_through(days, is_pruned):
     job_id, outcomes = start(days, [0, "large", None, 3, 4])
@@ -224,6 +228,8 @@ def test_such_a_result_stays_as_long_as_its_parent(days):
     assert not days.rig.store.read_entries([], lengths_of="result").lengths
 
 
+@pytest.mark.ci
+@pytest.mark.commit("sealed")
 @pytest.mark.parametrize("action", ["fork", "rerun"])
 def test_a_restart_from_such_a_child_keeps_those_that_completed_before_it(days, action):
     job_id, outcomes = start(days, values := list(range(5)))
@@ -239,6 +245,7 @@ def test_a_restart_from_such_a_child_keeps_those_that_completed_before_it(days, 
     assert (RAN, days.result(job_id)) == ([0, 1, 3, 4] if action == "fork" else [0, 1], values)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("action", ["fork", "rerun"])
 @pytest.mark.parametrize(("completed", "warnings"), [([2, 1, 0], ["child_order_unknown"]), ([1], [])])
 def test_a_restart_from_a_pruned_child_repeats_no_other_pruned_child(days, action, completed, warnings):

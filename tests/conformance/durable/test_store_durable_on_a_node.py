@@ -75,6 +75,7 @@ def run_next(days):
     return outcome.kind
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("leads", [False, True], ids=["leader behind", "leader ahead"])
 @pytest.mark.parametrize(
     ("what", "result"), [("plain", {"n": [1]}), ("nothing", None), ("large", RESULT_MAX_BYTES + 1)]
@@ -86,6 +87,7 @@ def test_a_parent_has_a_short_childs_result_without_sleeping(days, node, what, r
     assert (days.work(), [one.state for one in days.queue.children(job_id)]) == (0, ["completed"])
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("leads", [False, True], ids=["leader behind", "leader ahead"])
 @pytest.mark.parametrize(
     ("what", "options", "result"), [("fails", {}, "failed"), ("adds", {}, 1), ("plain", {"result_ttl": 0}, None)]
@@ -99,6 +101,7 @@ def test_the_leader_decides_on_any_other_end_of_a_child(days, node, what, option
     assert days.result(job_id) == result
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("leads", [False, True], ids=["leader behind", "leader ahead"])
 def test_a_child_that_was_cancelled_as_it_ran_has_no_result(days, node, leads):
     def cancel_and_end():
@@ -121,6 +124,7 @@ def test_a_parent_sleeps_if_the_change_feed_may_hide_something(days, node, monke
     assert run_next(days) is OutcomeKind.ASLEEP
 
 
+@pytest.mark.ci
 def test_a_parent_sleeps_when_its_node_stops_and_the_next_one_does_not_try(days, node):
     fails, node.meanwhile, node.stopping = node.meanwhile, lambda: None, True
     ids = [days.queue.push(parent.bind("plain", {})) for _ in range(2)]
@@ -130,6 +134,7 @@ def test_a_parent_sleeps_when_its_node_stops_and_the_next_one_does_not_try(days,
     assert [days.result(job_id) for job_id in ids] == [{"n": [1]}] * 2
 
 
+@pytest.mark.ci
 @pytest.mark.usefixtures("node")
 def test_no_parent_waits_that_may_cancel_its_child_or_may_not_sleep(days):
     cancels = days.queue.push(parent.bind("plain", {"parent_close_policy": "cancel"}))
@@ -168,6 +173,7 @@ def test_a_first_run_reads_no_steps_while_the_stores_time_is_known(days, reads, 
     assert (reads, DONE) == ([ids[0], *ids[2:]], list("abcd"))
 
 
+@pytest.mark.ci
 @pytest.mark.usefixtures("node")
 @pytest.mark.parametrize("kind", [OutcomeKind.HANDED_BACK, OutcomeKind.LOST, OutcomeKind.RETRY, None])
 def test_any_later_run_reads_its_steps(days, kind):
@@ -182,6 +188,8 @@ def test_any_later_run_reads_its_steps(days, kind):
     assert (days.work(60), days.rig.state(job_id), DONE) == (1, JobState.COMPLETED, ["a"])
 
 
+@pytest.mark.ci
+@pytest.mark.commit("sealed")
 @pytest.mark.parametrize("lost", ["nothing", "request", "reply"])
 def test_one_write_links_and_pushes_a_child_once(rig, node, monkeypatch, lost):
     engine, pushed, apply_changes = Days(rig), [], rig.store.apply_changes

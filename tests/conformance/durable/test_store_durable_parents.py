@@ -12,6 +12,8 @@ from callboard.core.kv.kinds import WAKES
 from callboard.core.kv.values import InList
 from callboard.core.records import JobState
 
+pytestmark = pytest.mark.store_agnostic
+
 
 @callboard.job(name="parents.child", max_attempts=1)
 def child(divisor: int) -> float:

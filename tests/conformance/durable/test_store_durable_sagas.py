@@ -17,6 +17,8 @@ from callboard.core.kv.kinds import AWAITS, SAGA, UNDO
 from callboard.core.messages import PurgeQueue
 from callboard.core.records import JobState, OutcomeKind
 
+pytestmark = pytest.mark.store_agnostic
+
 DID = []
 BROKEN = set()
 
@@ -64,6 +66,7 @@ def parent(child, args=(), then=None, options=None):
 UNDONE = ["seat", "card", "undo card", "undo seat"]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("end", ["cancel", "expire", "purge", "crash", "workflow"])
 def test_compensations_run_last_first_however_a_sleeping_job_ends(days, end):
     job_id = days.queue.push(callboard.group([book.bind()]) if end == "workflow" else book.bind(), expires=9 * DAY_S)
@@ -303,6 +306,7 @@ async def decide(timeout_s, *, is_async=False):
     return [*first, await job.areceive("a")]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("is_async", [False, True])
 @pytest.mark.parametrize("winner", [["b", 2], ["check", "fraud"], [None, None]], ids=str)
 def test_wait_first_takes_the_first_cancels_other_jobs_and_leaves_other_events(days, winner, is_async):

@@ -39,6 +39,8 @@ from callboard.web.job_rows import job_rows
 if TYPE_CHECKING:
     from storekit import Rig
 
+pytestmark = pytest.mark.store_agnostic
+
 HOUR_S = 3_600
 
 
@@ -118,6 +120,8 @@ def above(levels: int):
     callboard.current_job().run("below", above.bind(levels - 1) if levels else repeats.bind())
 
 
+@pytest.mark.ci
+@pytest.mark.commit("sealed")
 def test_refused_job_shows_with_what_waits_behind_it(days: Shown):
     top, follower = (days.queue.push(job, serial="k") for job in (above.bind(1), text.bind(1)))
     days.work()
@@ -192,6 +196,7 @@ def buttons(page: str) -> list[str]:
     return [html.unescape(label) for label in re.findall(r'value="send">.*?<button[^>]*>(.*?)</button>', page)]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("options", [{}, {"limit": "shop"}, {"tenant": "acme"}], ids=["plain", "key", "tenant"])
 def test_why_says_what_is_awaited_since_when_and_until_when(days: Shown, options):
     days.queue.push(ask.bind(timeout=14 * DAY_S), id="order:17", **options)
@@ -239,6 +244,7 @@ def test_a_list_says_what_each_job_waits_for_in_a_fixed_number_of_reads(days: Sh
     assert 0 < few == many
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("options", [{}, {"limit": "shop"}], ids=["plain", "key"])
 def test_a_wait_without_a_deadline_is_due_at_no_time(days: Shown, options):
     job_id = days.queue.push(ask.bind(), **options)
@@ -267,6 +273,7 @@ def test_the_command_is_quoted_for_a_shell_and_names_for_a_page(days: Shown):
     assert buttons(page) == [f"{name}: yes", f"{name}: no"]
 
 
+@pytest.mark.ci
 def test_long_history_is_shown_in_time_order_and_reveals_a_typo(days: Shown):
     job_id = days.queue.push(fulfil.bind())
     days.work()
@@ -328,6 +335,7 @@ def test_the_buttons_answer_once_and_only_for_who_may(days: Shown):
     assert days.result(job_id) is False
 
 
+@pytest.mark.ci
 def test_a_workflow_says_which_step_waits_and_has_the_buttons(days: Shown):
     flow = callboard.Workflow("article").add("chief", ask.bind()).add("all", [ask.bind() for _ in range(3)])
     flow_id = days.queue.push(flow.add("last", ask.bind("printed"), after=["chief", "all"]), id="f")
@@ -346,6 +354,7 @@ def test_a_workflow_says_which_step_waits_and_has_the_buttons(days: Shown):
     assert [(one.name, one.state, one.value) for one in days.history(flow_id).entries] == [("approved", "shared", True)]
 
 
+@pytest.mark.ci
 def test_tolerated_failures_ask_for_no_retry_and_a_large_result_is_named(days: Shown):
     flow = callboard.Workflow().add("parts", [text.bind(1), text.bind(-1)], may_fail=1)
     flow_id = days.queue.push(flow.add("long", text.bind(100_000), after="parts"))
@@ -357,6 +366,8 @@ def test_tolerated_failures_ask_for_no_retry_and_a_large_result_is_named(days: S
         assert "a large result of 100," in shown
 
 
+@pytest.mark.ci
+@pytest.mark.commit("sqlite")
 def test_damaged_entries_are_reported(days: Shown):
     job_id = days.queue.push(ask.bind())
     days.work()
@@ -374,6 +385,7 @@ def test_damaged_entries_are_reported(days: Shown):
     assert "An event can&#39;t be read" in days.page("job", id=job_id)
 
 
+@pytest.mark.ci
 def test_sleepers_are_no_backlog_and_nothing_is_behind(days: Shown):
     checker = HealthChecker(days.queue, on_alert=lambda *_: None, thresholds=callboard.Thresholds(pending=1))
     days.queue.push_many([ask.bind() for _ in range(3)])
@@ -456,6 +468,8 @@ def causes(days: Shown) -> list[str]:
     return re.findall(r'name="cause" value="(\w+)"', days.page("failures"))
 
 
+@pytest.mark.ci
+@pytest.mark.commit("sealed")
 def test_a_family_is_linked_both_ways_and_names_all_that_it_waits_for(days: Shown):
     days.queue.push(order.bind(), id="o")
     days.work()
@@ -552,6 +566,7 @@ def counted_everywhere(days: Shown, state: str) -> set[float]:
     return {getattr(queue, state), *measured, len(days.queue.jobs(state=state)), len(on_page)}
 
 
+@pytest.mark.ci
 def test_a_child_counts_once_in_each_state(days: Shown):
     good, bad, dropped = tickets(days, 3)
     assert (days.queue.stats().pending_jobs, counted_everywhere(days, "delayed")) == (6, {6})
@@ -573,6 +588,7 @@ def test_a_child_counts_once_in_each_state(days: Shown):
         assert [job.id for job in days.queue.jobs(state="failed", **asked)] == [wrapper]
 
 
+@pytest.mark.ci
 @pytest.mark.slow("mariadb")
 def test_commands_on_all_failed_jobs_cover_the_wrappers_and_do_not_count_them(days: Shown):
     answer(days, ids := tickets(days, 3), value=False)
@@ -589,6 +605,7 @@ def test_commands_on_all_failed_jobs_cover_the_wrappers_and_do_not_count_them(da
     assert (days.queue.failed.flush(), days.rig.store.jobs(JobState.FAILED, None, 9)) == (2, ())
 
 
+@pytest.mark.ci
 def test_a_parent_is_a_failure_of_its_own_once_its_child_has_left_the_list(days: Shown):
     days.queue.push(document.bind(), id="d")
     days.work()
@@ -612,6 +629,7 @@ def test_nobody_is_advised_to_retry_where_compensations_have_begun(days: Shown):
     assert (causes(days), undo in days.page("failures")) == ([], True)
 
 
+@pytest.mark.ci
 def test_the_history_has_caught_failures_attempts_and_compensations(days: Shown):
     days.queue.push(pay.bind(), id="p")
     days.work()
@@ -642,6 +660,7 @@ def publisher():
     job.receive("checkout")
 
 
+@pytest.mark.ci
 def test_the_page_shows_published_values_and_the_replacing_job(days):
     days.queue.push(publisher.bind(), id="old")
     days.work()

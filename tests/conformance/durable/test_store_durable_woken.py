@@ -21,6 +21,8 @@ from callboard.core.records import OutcomeKind, Progress, QueueLimits
 if TYPE_CHECKING:
     from storekit import Rig
 
+pytestmark = pytest.mark.store_agnostic
+
 ASLEEP, RETRY = OutcomeKind.ASLEEP, OutcomeKind.RETRY
 
 
@@ -52,6 +54,7 @@ def order(rig: Rig, session) -> list[str]:
 # Its position
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("options", [{}, {"limit": "k"}, {"tenant": "acme"}], ids=["plain", "key", "tenant"])
 @pytest.mark.parametrize("what", ["event", "sleep", "deadline", "child"])
 def test_woken_job_precedes_unstarted_jobs_of_its_priority(rig: Rig, what, options):

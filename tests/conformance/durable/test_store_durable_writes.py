@@ -44,6 +44,7 @@ async def parent():
     return await job.areceive("go")
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("version", "count"), [("0.3.0", 3), ("0.2.0.dev0", 1)])
 def test_pages_are_small_once_all_nodes_are_new(days, monkeypatch, version, count):
     store = days.rig.store
@@ -59,6 +60,8 @@ def test_pages_are_small_once_all_nodes_are_new(days, monkeypatch, version, coun
     assert (days.result(job_id), DONE) == (7, list(range(10)))
 
 
+@pytest.mark.ci
+@pytest.mark.commit("postgresql")
 @pytest.mark.parametrize("jobs", [3, 1])
 def test_a_later_step_is_fenced_and_expects_its_page(days, monkeypatch, jobs):
     def write(memory, name):
@@ -91,6 +94,7 @@ def test_a_later_step_is_fenced_and_expects_its_page(days, monkeypatch, jobs):
     assert list(load_history(days.rig.store, job.id)) == ["first", "second", "third"]
 
 
+@pytest.mark.ci
 def test_the_sender_wakes_a_job_that_sleeps_for_its_event(days):
     job_id = days.queue.push(export.bind())
     days.work()
@@ -112,6 +116,7 @@ def test_an_event_for_a_sleeper_costs_its_sender_and_the_job_one_read_each(days,
     assert (outcome.kind, len(reads)) == (OutcomeKind.COMPLETED, 2)
 
 
+@pytest.mark.ci
 def test_the_sender_leaves_a_job_that_still_holds_its_key_to_the_leader(days):
     job_id = days.queue.push(export.bind(), limit="k")
     days.lead()
@@ -123,6 +128,7 @@ def test_the_sender_leaves_a_job_that_still_holds_its_key_to_the_leader(days):
     assert days.result(job_id) == 1
 
 
+@pytest.mark.ci
 def test_a_child_that_waits_for_the_same_event_is_woken_too(days):
     job_id = days.queue.push(parent.bind())
     days.work()
@@ -132,6 +138,7 @@ def test_a_child_that_waits_for_the_same_event_is_woken_too(days):
     assert [days.result(one) for one in (job_id, days.queue.children(job_id)[0].id)] == [7, 7]
 
 
+@pytest.mark.ci
 def test_a_first_step_is_deleted_with_its_job(days):
     rig = days.rig
     ids = [days.queue.push(export.bind()) for _ in range(8)]

@@ -63,7 +63,7 @@ def has_inbox(store):
     return bool({INBOX, MAIL} & entries(store).keys())
 
 
-@pytest.mark.smoke
+@pytest.mark.commit
 def test_job_wakes_at_its_count_and_the_rest_is_left_over_until_it_is_pruned(engine, rig):
     job_id = engine.queue.push(collect.bind(3))
     assert engine.work() == 1
@@ -80,7 +80,7 @@ def test_job_wakes_at_its_count_and_the_rest_is_left_over_until_it_is_pruned(eng
     assert not has_inbox(rig.store)
 
 
-@pytest.mark.smoke
+@pytest.mark.commit
 def test_readers_follow_each_other_until_the_inbox_is_empty(engine, rig):
     first = engine.queue.post(batch.bind("a", 2), 1)
     engine.work()

@@ -16,6 +16,8 @@ from suites import suite
 from callboard.backends.store.sql.postgresql.dialect import postgresql_dialect
 from callboard.backends.store.sql.sqlite.dialect import sqlite_dialect
 
+pytestmark = pytest.mark.weekly
+
 marks = suite("test_store_marks")
 moving = suite("test_store_races_moving")
 states = suite("test_store_state")
@@ -70,6 +72,7 @@ def test_a_planted_bug_fails_its_test(name, tmp_path_factory, monkeypatch):
             check(rigs(PLACES[store], tmp_path_factory.mktemp("mutant"), cleanup))
 
 
+@pytest.mark.commit
 def test_every_mutant_applies():
     for _, plant, _ in MUTANTS.values():
         with CheckedPatch.context() as patch:

@@ -16,6 +16,8 @@ from callboard.queue import Queue
 from callboard.reads import results
 from callboard.reads.queries import Query
 
+pytestmark = pytest.mark.store_agnostic
+
 WAIT_S = 60
 PRICE = {}
 

@@ -26,6 +26,8 @@ from callboard.core.monitoring.store_health import read_health
 from callboard.core.records import CancelResult, FlowChanges, JobState
 from callboard.core.storage.retention import RetentionRule
 
+pytestmark = pytest.mark.store_agnostic
+
 LOG = []
 DEPLOY = set()
 
@@ -200,6 +202,7 @@ def test_job_does_not_fail_before_its_refusal_is_stored(days, monkeypatch):
     assert LOG == ["thank"]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("action", "log"), [("retry", ["thank"]), ("cancel", ["refund"]), ("forget", [])])
 def test_serial_key_waits_and_keeps_its_order(days, action, log):
     job_id = refuse(days, order.bind(), serial="k")
@@ -229,6 +232,7 @@ def test_refused_child_without_compensations_keeps_its_serial_turn(days):
     assert log_after_work(days) == ["thank", "next"]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("has_undo", [True, False])
 @pytest.mark.parametrize(
     ("action", "log"),

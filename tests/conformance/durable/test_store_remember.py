@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import pytest
 from storekit import BOOM, Rig
 
 from callboard.core.records import OutcomeKind, Token
 
 
+@pytest.mark.commit("sealed")
 def test_a_job_finds_at_its_next_attempt_what_it_did(rig: Rig):
     rig.push("a", "b")
     session = rig.node()

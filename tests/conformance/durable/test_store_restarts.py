@@ -14,6 +14,8 @@ from callboard.core.kv.kinds import OF_A_JOB
 from callboard.core.messages import RetryAllFailed, RetryJobs
 from callboard.core.records import JobState
 
+pytestmark = pytest.mark.store_agnostic
+
 LOG = []
 PRICE = {}
 KEYS = pytest.mark.parametrize("keys", [{}, {"tenant": "acme"}, {"serial": "k"}], ids=["plain", "tenant", "serial"])
@@ -56,6 +58,7 @@ def assert_repaired(engine, job_id, size=1):
     assert (engine.result(job_id), LOG) == ([size, 5], ["charge", "amount", "amount"])
 
 
+@pytest.mark.ci
 @KEYS
 @pytest.mark.parametrize("state", ["asleep", "due", "paused", "failed"])
 def test_rerun_repeats_only_the_step_and_later_ones(engine, rig, keys, state):
@@ -186,6 +189,7 @@ def payout(policy):
     job.run("transfer", transfer.bind(job.step("amount", lambda: PRICE["cents"]), 1), parent_close_policy=policy)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("policy", ["abandon", "cancel"])
 def test_rerun_takes_only_the_children_that_it_replaces_off_the_failed_list(engine, policy):
     job_id = pushed(engine, 61, job=payout.bind(policy))
@@ -198,6 +202,7 @@ def test_rerun_takes_only_the_children_that_it_replaces_off_the_failed_list(engi
     assert LOG == [5, 1]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("forgets_parent", [False, True])
 @pytest.mark.parametrize("by_ids", [False, True])
 @pytest.mark.slow("mariadb")

@@ -15,6 +15,8 @@ from callboard.core.kv.kinds import STEP
 from callboard.core.kv.values import Change, InList
 from callboard.core.records import Outcome, OutcomeKind
 
+pytestmark = pytest.mark.store_agnostic
+
 RUNS = []
 THEN = []
 
@@ -165,6 +167,7 @@ def test_stale_outcome_stores_no_state(days):
     assert (days.work(), days.queue.state("sum")) == (1, {"sum": 5})
 
 
+@pytest.mark.commit("redis", "sealed", "sqlite")
 def test_finish_deletes_a_state_that_its_job_has_cleared(days):
     days.finish(outcome_with_state(days, 5))
     THEN.append(lambda job: job.state.clear())

@@ -19,6 +19,8 @@ from callboard.core.durable import state
 if TYPE_CHECKING:
     from storekit import Rig
 
+pytestmark = pytest.mark.ci
+
 
 def append(entry: str) -> list[str]:
     history = callboard.current_job().state.setdefault("history", [])
@@ -42,6 +44,7 @@ def run(cluster: Days, job, **options):
     return cluster.result(job_id)
 
 
+@pytest.mark.commit("sealed")
 @pytest.mark.parametrize("job", [chat, message], ids=["sync", "async"])
 def test_job_fails_instead_of_getting_another_tenants_state(rig: Rig, job) -> None:
     cluster = Days(rig)

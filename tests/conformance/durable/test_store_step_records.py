@@ -15,6 +15,8 @@ from callboard.cli.main import cli
 from callboard.web import waterfall
 from callboard.web.access import Role
 
+pytestmark = pytest.mark.ci
+
 ACCOUNT = {"owner": f"Lovelace{EVIL}", "iban": "DE89", "token": "hunter2"}
 
 
@@ -71,6 +73,7 @@ def test_long_run_is_shown_in_pages(board, monkeypatch):
     ]
 
 
+@pytest.mark.commit("sealed")
 def test_command_prints_the_records(board, monkeypatch):
     monkeypatch.setattr(command, "client_of", lambda _: board().client)
     text, data = (

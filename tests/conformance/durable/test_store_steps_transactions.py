@@ -74,6 +74,7 @@ def shop(request, tmp_path):
         made.sql("DROP TABLE bookings")
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("how", ["engine", "session", "in an async job"])
 def test_failed_attempt_leaves_no_row_and_pruning_leaves_no_entry(shop, how):
     begin = sessionmaker(shop.engine).begin if how == "session" else shop.engine.begin
@@ -84,6 +85,7 @@ def test_failed_attempt_leaves_no_row_and_pruning_leaves_no_entry(shop, how):
     assert not shop.rig.store.read_entries([], lengths_of=STEP).lengths
 
 
+@pytest.mark.commit("postgresql")
 def test_an_async_transaction(shop):
     async def book(db):
         return await db.run_sync(shop.book, 1)
@@ -118,6 +120,8 @@ def test_committed_step_is_not_repeated(shop, error):
     assert shop.end() == (1, 1)
 
 
+@pytest.mark.ci
+@pytest.mark.commit("postgresql")
 @pytest.mark.parametrize("pruned", [False, True])
 def test_a_run_that_was_paused_before_its_transaction_writes_nothing(shop, pruned):
     def begin():

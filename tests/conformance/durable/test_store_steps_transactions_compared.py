@@ -57,6 +57,7 @@ def app(place, library):
         yield App(cleanup, *place, library)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("store", "library"),
     [pytest.param(*row, marks=[pytest.mark.slow] * (row[0] == "pgbouncer" or row[1] != "session")) for row in TABLE],
@@ -224,6 +225,7 @@ def test_cancelled_step_has_either_its_rows_or_its_fallback(app, during, outcome
     assert (app.ended(app.push(order)).result, app.take_rows()) == outcome
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("store", "library"), [("sqlite", "engine"), ("sqlite", "async engine"), ("postgresql", "async engine")]
 )

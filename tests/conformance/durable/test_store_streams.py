@@ -17,6 +17,8 @@ from callboard.core.records import OutcomeKind
 from callboard.queue import Queue
 from callboard.reads import results, streams
 
+pytestmark = pytest.mark.store_agnostic
+
 GO = threading.Semaphore(0)
 
 

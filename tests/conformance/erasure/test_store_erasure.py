@@ -22,6 +22,8 @@ from callboard.core.records import JobState, KeyLimit, ScheduleRow
 from callboard.core.storage.retention import RetentionRule
 from callboard.runtime.cause_counter import CauseCounter
 
+pytestmark = pytest.mark.store_agnostic
+
 TENANT, TAG, SERIAL = Customer(tenant="acme"), Customer(tag="customer:acme"), Customer(serial="chat:acme")
 
 
@@ -63,6 +65,8 @@ def prune_all(engine):
     engine.lead()
 
 
+@pytest.mark.ci
+@pytest.mark.commit("sealed")
 @pytest.mark.slow("postgresql", "mariadb", "sqlite", "redis")
 @pytest.mark.parametrize("customer", [TENANT, TAG, SERIAL], ids=["tenant", "tag", "serial"])
 def test_raw_store_has_nothing_of_the_customer_and_others_go_on(engine, customer, tmp_path):

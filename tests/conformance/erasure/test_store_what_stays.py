@@ -373,6 +373,7 @@ def test_rerun_keeps_earlier_and_unread_events_and_earlier_pieces(engine):
     assert [piece.step for piece in engine.queue.stream(job_id) if piece.value is None] == ["draft"], "retracted"
 
 
+@pytest.mark.ci("memory")
 def test_rerun_keeps_a_history_of_several_pages(engine):
     @callboard.job(name="stays.long")
     def long():
@@ -419,6 +420,7 @@ def races():
     return child[0], first[1], second[1]
 
 
+@pytest.mark.ci("memory")
 @pytest.mark.parametrize(("step", "first"), [("second", "old"), ("c", "old"), ("first", "new")])
 def test_rerun_keeps_the_winners_of_earlier_races(engine, step, first):
     job_id = engine.queue.push(races.bind())

@@ -95,6 +95,7 @@ FREE: dict[Operation, JobState] = {
 }
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("operation", FREE, ids=lambda operation: operation.__name__)
 def test_free_operation_charges_nothing_and_keeps_other_fields(rig: Rig, operation: Operation):
     session = worn(rig)
@@ -115,6 +116,7 @@ COSTS = {
 }
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", COSTS)
 def test_each_outcome_is_charged_correctly(rig: Rig, kind: OutcomeKind):
     session = worn(rig)
@@ -144,6 +146,7 @@ def test_failed_is_due_at_once(rig: Rig):
     assert record.due_ms == rig.store.store_now_ms() - 3_000, "when the job failed"
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("state", [JobState.DELAYED, JobState.READY, JobState.ASSIGNED, JobState.RUNNING])
 def test_a_job_that_has_failed_is_failed_when_its_failed_is_cancelled(rig: Rig, state: JobState):
     session = worn(rig, hook=True)
@@ -161,6 +164,7 @@ def test_a_job_that_has_failed_is_failed_when_its_failed_is_cancelled(rig: Rig, 
     assert (rig.counts().failed, rig.counts().cancelled) == (1, 0)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("how", ["pause", "end", "hand back", "snooze", "snooze for long"])
 def test_failed_that_comes_back_is_still_due_and_costs_nothing(rig: Rig, how: str):
     session = worn(rig, hook=True)

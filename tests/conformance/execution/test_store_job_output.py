@@ -5,6 +5,7 @@ from __future__ import annotations
 import threading
 from typing import TYPE_CHECKING
 
+import pytest
 from kit import eventually
 
 import callboard
@@ -19,6 +20,8 @@ from callboard.queue import Queue
 
 if TYPE_CHECKING:
     from storekit import Rig
+
+pytestmark = pytest.mark.store_agnostic
 
 
 @callboard.job(name="printed.speaks")

@@ -192,6 +192,7 @@ def test_two_isolated_jobs_never_share_a_node(rig: Rig):
     assert rig.store.assign(rig.epoch, both).assigned == {}
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("how", ["draining", "paused", "ended", "no room", "other queue", "other id"])
 def test_an_isolated_job_keeps_to_the_rules_of_the_others(rig: Rig, how: str):
     rig.push("a")
@@ -266,6 +267,7 @@ def test_a_job_with_failed_runs_it_after_it_failed(rig: Rig):
     assert (taken.step, taken.error, taken.attempt) == (Step.FAILED_HOOK, BOOM, 1)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", [OutcomeKind.COMPLETED, OutcomeKind.FAILED, OutcomeKind.RETRY, OutcomeKind.CANCELLED])
 def test_whatever_comes_of_failed_the_job_has_failed_as_it_did(rig: Rig, kind: OutcomeKind):
     failed(rig)

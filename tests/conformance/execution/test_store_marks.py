@@ -69,6 +69,7 @@ def test_nothing_to_mark(rig: Rig):
     assert rig.store.mark_started(SessionId(4711), []) == ()
 
 
+@pytest.mark.ci
 def test_marks_on_their_way_to_a_server_arrive_though_the_process_is_killed_just_then(rig: Rig):
     rig.push("a")
     session = rig.node()
@@ -147,6 +148,7 @@ def test_a_mark_of_what_never_was_is_refused(rig: Rig):
     assert rig.record("a").started_ms is None
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", KEEPING)
 def test_a_mark_of_a_run_that_has_ended_is_refused(rig: Rig, kind: OutcomeKind):
     rig.push("a")
@@ -322,6 +324,7 @@ def test_an_operators_retry_forgets_doubts(rig: Rig):
     assert not rig.get_one(session).careful
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", [OutcomeKind.RETRY, OutcomeKind.SNOOZED, OutcomeKind.HANDED_BACK, OutcomeKind.LOST])
 def test_a_doubt_stays_over_other_ends(rig: Rig, kind: OutcomeKind):
     rig.push("a")

@@ -70,6 +70,7 @@ def test_at_most_once_job_does_not_run_again(rig: Rig, kind: OutcomeKind):
     check_once_does_not_run_again(rig, kind)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", ENDS)
 def test_at_most_once_job_runs_its_failed_hook(rig: Rig, kind: OutcomeKind):
     rig.push("a", at_most_once=True, has_failed_hook=True)

@@ -97,6 +97,7 @@ def test_a_stale_report_is_dropped(rig: Rig):
     check_a_stale_report_is_dropped(rig)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", KEEPING)
 def test_progress_outlasts_its_run_and_resets_unless_the_job_slept(rig: Rig, kind: OutcomeKind):
     rig.push("a")
@@ -113,6 +114,7 @@ def test_progress_outlasts_its_run_and_resets_unless_the_job_slept(rig: Rig, kin
         assert rig.record("a").progress == (seen.progress if kind is OutcomeKind.ASLEEP else None)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", KEEPING)
 def test_last_progress_can_come_with_the_outcome(rig: Rig, kind: OutcomeKind):
     rig.push("a", "b")

@@ -92,6 +92,7 @@ def test_a_result_goes_with_its_row(rig: Rig):
     assert rig.store.await_end("a") is None
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", [kind for kind in KEEPING if kind is not OutcomeKind.COMPLETED])
 def test_only_success_has_a_result(rig: Rig, kind: OutcomeKind):
     rig.push("a")

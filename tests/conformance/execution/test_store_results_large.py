@@ -24,6 +24,8 @@ if TYPE_CHECKING:
 
     from storekit import Rig
 
+pytestmark = pytest.mark.store_agnostic
+
 DONE: list[int] = []
 HOUR_S = 3_600
 
@@ -174,6 +176,7 @@ def test_files_of_steps_go_with_their_job(days: Days, folder: Path):
     assert (list(folder.iterdir()), entries(days, LARGE)) == ([], 0)
 
 
+@pytest.mark.commit("sealed")
 def test_a_later_write_removes_the_file_of_an_earlier_one(days: Days, folder: Path):
     days.queue.push(returns.bind(1))
     job = days.take()

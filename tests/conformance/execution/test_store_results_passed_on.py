@@ -19,6 +19,8 @@ from callboard.core.results.large_results import files_of
 if TYPE_CHECKING:
     from storekit import Rig
 
+pytestmark = [pytest.mark.ci, pytest.mark.store_agnostic]
+
 SEEN: list[object] = []
 MANY = 3_000
 

@@ -67,6 +67,7 @@ def test_entry_round_trips_and_kinds_are_separate(rig):
     assert found.now_ms == applied.now_ms == rig.store.store_now_ms()
 
 
+@pytest.mark.commit("postgresql")
 def test_the_longest_names_and_large_data_fit(rig):
     put = Put("k" * 32, "😀" * ID_MAX, bytes(range(256)) * 4_200, "😀" * LIST_NAME_MAX, 1 << 51)
     version = write(rig, put).version
@@ -162,6 +163,7 @@ def test_recreated_entry_has_a_new_version(rig):
     assert write(rig, Drop("a", "x"), expects=[Expect("a", "x", first)]).done == (False,)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("there", [False, True])
 def test_one_of_several_writers_of_a_version_wins(rig, there):
     stores, barrier = [rig.another() for _ in range(4)], threading.Barrier(4, timeout=WAIT_S)

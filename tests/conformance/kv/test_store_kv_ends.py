@@ -24,6 +24,8 @@ from callboard.core.limits.waiter_counts import put_counts
 from callboard.core.messages import AskStatus, NodeStatus, PurgeQueue
 from callboard.core.scheduling import debounce
 
+pytestmark = pytest.mark.store_agnostic
+
 ENDING = {name for name, kind in KINDS.items() if kind.end in (End.WITH_JOB, End.AFTER_USE, End.AGE)}
 NOT_WRITTEN_HERE = {
     "celery_result",
@@ -43,6 +45,7 @@ NOT_WRITTEN_HERE = {
 """
 
 
+@pytest.mark.ci
 @pytest.mark.slow("postgresql", "mariadb", "sqlite", "redis")
 @pytest.mark.parametrize("how", ["purge", "cancel", "answer"])
 def test_only_settings_and_bounded_kinds_are_left_when_all_jobs_are_gone(rig, tmp_path, how):

@@ -222,6 +222,7 @@ def test_survey_shows_what_sessions_hold(rig: Rig):
     assert rig.store.sessions() == rig.store.survey(rig.epoch, 100).sessions
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("how", ["finish", "hand back", "pause", "purge", "cancel"])
 def test_every_way_out_frees_the_slot(rig: Rig, how: str):
     rig.push("a")

@@ -66,6 +66,7 @@ OPERATIONS = {
 }
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("what", OPERATIONS)
 def test_leader_sees_the_changes_of_each_operation(rig: Rig, what: str):
     session, kept = begin(rig)

@@ -111,6 +111,7 @@ def test_another_program_s_job_comes_as_whole(rig: Rig):
         assert rig.take(session, holding=()) == (given,)
 
 
+@pytest.mark.commit("redis")
 def test_tokens_continue_after_direct_dispatch(rig: Rig):
     session = rig.node()
     with dispatches(rig, session) as dispatched:
@@ -159,6 +160,7 @@ def test_a_push_goes_to_the_least_loaded_pool(rig: Rig):
         assert dispatched.get(timeout=WAIT_S).id == "a"
 
 
+@pytest.mark.commit("mariadb")
 def test_never_beyond_the_pools_capacity(rig: Rig):
     session = rig.node(capacity=1)
     with dispatches(rig, session):
@@ -228,6 +230,7 @@ def test_dispatch_rule_ends_when_invalidated(rig: Rig, how: str):
     check_it_ends(rig, how)
 
 
+@pytest.mark.commit("sealed")
 def test_a_beat_keeps_it(rig: Rig):
     session = rig.node()
     with dispatches(rig, session) as dispatched:
@@ -246,6 +249,7 @@ def check_non_subscriber_gets_nothing(rig: Rig):
     assert ids(rig.get(session)) == ["a"]
 
 
+@pytest.mark.commit("mariadb")
 def test_unsubscribed_session_gets_no_dispatch(rig: Rig):
     check_non_subscriber_gets_nothing(rig)
 
@@ -317,6 +321,7 @@ def test_the_only_job_of_a_workflow_runs_at_once_and_the_workflow_ends_with_it(r
     assert (rig.state("f"), rig.store.step_results("f~a")) == (JobState.COMPLETED, {-1: b"7"})
 
 
+@pytest.mark.commit("postgresql")
 def test_write_of_a_parent_dispatches_its_child_and_marks_its_own_start(rig: Rig):
     session = rig.node()
     with dispatches(rig, session) as dispatched:

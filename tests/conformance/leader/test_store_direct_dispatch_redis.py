@@ -106,6 +106,7 @@ def test_a_push_into_a_list_of_another_type_writes_nothing(tmp_path: Path):
         check_a_push_into_a_list_of_another_type_writes_nothing(rigs(redis_place, tmp_path, cleanup))
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("name", MUTANTS)
 def test_a_planted_bug_fails_its_test(name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     plant, check = MUTANTS[name]

@@ -13,6 +13,7 @@ def by_rules(*sessions, most=2, jobs=100):
     return Plan(dispatch_rules=tuple(DirectDispatch(session, "q", "q", most) for session in sessions), by_rules=jobs)
 
 
+@pytest.mark.commit("mariadb")
 def test_rules_fill_the_least_loaded_pools_and_the_leader_waits_again(rig: Rig):
     busy, idle = rig.node("n1"), rig.node("n2")
     rig.push("long", "a")
@@ -39,6 +40,7 @@ def test_the_store_checks_rules_like_any_plan(rig: Rig):
     assert rig.store.assign(rig.epoch, plan).assigned == {small: 1}
 
 
+@pytest.mark.commit("postgresql")
 @pytest.mark.parametrize("kind", [OutcomeKind.COMPLETED, OutcomeKind.FAILED])
 def test_a_finish_marks_other_jobs_and_says_whether_anybody_waited(rig: Rig, kind):
     session = rig.node()

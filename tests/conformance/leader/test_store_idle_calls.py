@@ -61,7 +61,7 @@ def test_heartbeats_renewals_and_time_need_no_full_poll(rig: Rig, full_polls):
     assert len(full_polls) == is_cached == (rig.store.characteristics.name not in {"memory", "sqlite"})
 
 
-@pytest.mark.smoke("postgresql")
+@pytest.mark.commit("postgresql")
 def test_the_first_poll_after_a_quiet_time_sees_each_change(rig: Rig):
     store, session = rig.store, rig.node()
     node = store.sessions()[0].info
@@ -104,7 +104,7 @@ def test_a_quiet_leader_is_fenced_at_its_next_poll(rig: Rig):
         rig.store.poll(rig.depose())
 
 
-@pytest.mark.smoke("postgresql")
+@pytest.mark.commit("postgresql")
 def test_a_renewal_needs_the_terms_version_and_comes_before_its_end(rig: Rig):
     first = begin_term(rig)
     rig.clock.advance(4.999)

@@ -147,6 +147,8 @@ def test_ten_times_the_data_costs_at_most_half_as_many_statements_and_rows_more(
     assert {name: (few, many) for name, (few, many) in costs.items() if not 0 < many <= 1.5 * few} == {}
 
 
+@pytest.mark.ci
+@pytest.mark.commit("memory", "sealed")
 @pytest.mark.parametrize("how", ["purge", "cancel", "unannounced cancel", "cancel by 1.0.0"])
 def test_sleeping_saga_is_undone_although_nothing_polls_it(rig: Rig, how: str):
     cluster = Cluster(rig)
@@ -169,6 +171,7 @@ def test_sleeping_saga_is_undone_although_nothing_polls_it(rig: Rig, how: str):
     assert rig.state("undo.s") is JobState.COMPLETED
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("rig", ["memory"], indirect=True)
 def test_checks_go_on_at_once_while_they_find_plans_to_delete(rig: Rig):
     cluster = Cluster(rig)
@@ -180,6 +183,7 @@ def test_checks_go_on_at_once_while_they_find_plans_to_delete(rig: Rig):
     assert rig.store.read_entries([InList(PLAN)]).entries == ((),)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("rig", ["memory"], indirect=True)
 def test_partial_update_goes_before_overdue_checks_under_a_new_leader(rig: Rig):
     cluster = Cluster(rig)
@@ -205,6 +209,8 @@ def test_status_reads_few_sleepers_if_it_cannot_count_all(rig: Rig, monkeypatch,
     assert str(with_backlogs(status, store, store.counts(), None).sleeping) == shown
 
 
+@pytest.mark.ci
+@pytest.mark.commit("memory", "sealed")
 @pytest.mark.parametrize("counted_max", [3, 10_000])
 def test_backlog_leaves_out_sleepers_and_steps_however_many(rig: Rig, monkeypatch, counted_max: int):
     monkeypatch.setattr(waits, "WAITING_MAX", counted_max)

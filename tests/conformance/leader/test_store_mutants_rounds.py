@@ -8,6 +8,8 @@ from planting import CheckedPatch
 from sqlmutants import expect_caught
 from suites import suite
 
+pytestmark = pytest.mark.weekly
+
 rounds = suite("test_store_rounds")
 
 
@@ -30,6 +32,7 @@ def test_a_planted_bug_fails_its_test(rule, tmp_path, monkeypatch):
     expect_caught(*MUTANTS[rule], tmp_path, monkeypatch)
 
 
+@pytest.mark.commit
 def test_every_mutant_applies():
     for _, _, plant in MUTANTS.values():
         with CheckedPatch.context() as patch:

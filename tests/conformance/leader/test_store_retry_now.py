@@ -25,6 +25,8 @@ def flaky() -> int:
     return attempt
 
 
+@pytest.mark.ci
+@pytest.mark.commit("sealed")
 @pytest.mark.parametrize("options", [{}, {"limit": "api"}], ids=["plain", "limited"])
 def test_retry_now_keeps_attempts_and_applies_only_to_the_attempt_seen(rig: Rig, options):
     days = Days(rig)

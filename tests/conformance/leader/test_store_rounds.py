@@ -155,6 +155,7 @@ def test_completions_are_read_at_once_for_an_inbox_and_among_many_jobs(rig, ids)
     assert leader.admission_control.needs_completions()
 
 
+@pytest.mark.commit("postgresql")
 def test_a_former_leader_notifies_its_successor_of_the_feed(rig):
     former, successor, notified = rig.store, rig.another(), threading.Event()
     former.begin_term(claim())

@@ -74,6 +74,7 @@ def wake_up_calls(days):
     return days.rig.store.read_entries([InList(WAKES)]).entries[0]
 
 
+@pytest.mark.ci
 def test_one_write_wakes_advances_admits_and_assigns(days, monkeypatch):
     parent_id, sleeper_id = days.queue.push(parent.bind()), days.queue.push(sleeper.bind())
     finish_ready(days)
@@ -95,6 +96,7 @@ def test_one_write_wakes_advances_admits_and_assigns(days, monkeypatch):
     assert wake_up_calls(days) == ()
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("job", [sleeper, parent], ids=["event", "child"])
 def test_refused_wake_up_is_repeated(days, job):
     job_id = days.queue.push(job.bind())

@@ -134,6 +134,7 @@ def test_an_epoch_from_the_future_is_refused(rig: Rig, operation_names: Iterable
     check_stale_epoch_is_refused(rig, operation_names, Epoch(rig.epoch.number + 1, rig.epoch.owner))
 
 
+@pytest.mark.ci
 @every_operation
 def test_before_the_first_term_nobody_leads(rig: Rig, operation_names: Iterable[str]):
     scene(rig)
@@ -148,6 +149,7 @@ def test_the_leader_is_not_refused(rig: Rig):
         operation(rig, rig.epoch)
 
 
+@pytest.mark.ci
 @every_operation
 def test_an_older_epoch_of_the_same_owner_is_refused(rig: Rig, operation_names: Iterable[str]):
     scene(rig)

@@ -281,6 +281,7 @@ def test_sample_job_shows_what_the_arguments_need(rig: Rig):
     assert ids(rig.take(new)) == ["a"]
 
 
+@pytest.mark.ci
 def test_counts_are_bounded_and_names_too(rig: Rig):
     count = 1_200
     rig.push(*[f"j{number}" for number in range(count)])

@@ -95,6 +95,7 @@ def test_a_failed_one_frees_its_key_and_asks_again_when_it_is_retried(rig: Rig, 
     assert rig.run_one(session).id == "a"
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("how", ["cancel", "purge", "expire"])
 def test_job_that_stops_waiting_leaves_its_wait_list(rig: Rig, leader: Leader, how: str):
     rig.store.push(limited("a", "b", "c", expires_s=60.0 if how == "expire" else None))
@@ -327,6 +328,7 @@ def test_limited_job_expires_while_waiting_for_a_retry(rig: Rig, leader: Leader)
     assert rig.state("a") is S.FAILED
 
 
+@pytest.mark.ci
 def test_a_paused_queue_holds_no_key_that_others_wait_for(rig: Rig, leader: Leader):
     spec = pack_key_spec(KeySpec("paused", ("k",), None, 0))
     rig.store.push([job(one, "paused", gate=spec) for one in ("p1", "p2", "p3")])
@@ -383,6 +385,7 @@ def test_a_deposed_leader_lets_nobody_in(rig: Rig):
         rig.store.apply_admission(old, 0, [], [], {})
 
 
+@pytest.mark.ci
 def test_a_share_for_each_tenant(rig: Rig, leader: Leader):
     rig.store.push(limited(*[f"big{number:03}" for number in range(100)], keys=(), tenant="big"))
     session = rig.node(capacity=1)
@@ -417,6 +420,7 @@ def test_a_job_that_is_retried_at_once_does_not_wait_for_the_next_delayed_one(ri
     assert rig.state("a") is S.READY
 
 
+@pytest.mark.ci
 def test_tenants_and_a_backlog_of_later_jobs_share_the_queue(rig: Rig, leader: Leader):
     session, ran = rig.node(capacity=1), ""
     rig.store.push(limited(*(f"t{number}" for number in range(16)), keys=(), tenant="acme"))

@@ -47,6 +47,8 @@ def push(rig: Rig, kinds) -> None:
     )
 
 
+@pytest.mark.ci
+@pytest.mark.commit("sqlite")
 def test_many_jobs_are_released_as_single_ones_are(rig: Rig):
     keyed = {"gate": KEY_SPEC}
     kinds = {
@@ -124,6 +126,7 @@ def test_an_awaited_job_that_has_slept_is_admitted_as_one_that_is_not_awaited(ri
     assert [one.id for one in rig.run(session, 3)] == ["plain", "awaited", "new"]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("odd", ["awaited", "unique", "failed", "hook"])
 def test_many_jobs_complete_as_single_ones_do(rig: Rig, odd):
     kinds = {

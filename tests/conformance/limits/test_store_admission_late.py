@@ -17,6 +17,8 @@ from callboard.core.storage.key_spec import KeySpec, pack_key_spec
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+pytestmark = pytest.mark.store_agnostic
+
 S = JobState
 
 

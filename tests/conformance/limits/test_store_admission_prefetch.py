@@ -22,6 +22,8 @@ from callboard.core.storage.permits import AGAIN_S
 from callboard.monitoring.why import reason_of
 from callboard.reads.key_usage import key_uses
 
+pytestmark = pytest.mark.store_agnostic
+
 S = JobState
 
 
@@ -183,6 +185,8 @@ def test_ineligible_key_gets_no_prefetched_jobs(rig: Rig, where: str):
     assert prefetched(rig) == ""
 
 
+@pytest.mark.ci
+@pytest.mark.commit("sealed")
 @pytest.mark.parametrize(
     "other",
     [

@@ -21,6 +21,8 @@ from callboard.core.storage.permits import AGAIN_S
 if TYPE_CHECKING:
     from storekit import Rig
 
+pytestmark = pytest.mark.store_agnostic
+
 
 # Tenants
 
@@ -166,7 +168,7 @@ def test_a_tenants_backlog_under_a_key_holds_up_no_other_tenant(rig: Rig):
     assert cluster.run(4).count("q") + cluster.started[0].count("q") == 2
 
 
-@pytest.mark.smoke("memory")
+@pytest.mark.commit("memory")
 def test_a_keys_next_slot_goes_to_its_least_served_list(rig: Rig):
     rig.store.set_key("api", KeyLimit(running=2))
     cluster = Cluster(rig, q=1)
@@ -230,6 +232,7 @@ def stalled(rig: Rig, limit: int = 1) -> Cluster:
     return cluster
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("leader", ["the same", "a new one"])
 def test_withdrawn_jobs_keep_their_order_and_their_place(rig: Rig, leader):
     cluster = stalled(rig, 3)

@@ -14,6 +14,8 @@ from callboard.core.storage.change_feed import LIMITED
 from callboard.core.storage.key_lists import KEY
 from callboard.core.storage.permits import AGAIN_S
 
+pytestmark = pytest.mark.store_agnostic
+
 S = JobState
 
 
@@ -185,6 +187,7 @@ def test_one_tenants_jobs_are_purged_wherever_they_wait(rig: Rig):
     assert [rig.state(one) for one in ("other", "nobody's")].count(S.READY) == 1, "the key is free"
 
 
+@pytest.mark.ci
 def test_a_tenant_is_purged_from_among_many(rig: Rig):
     for tenant in ("acme", "other"):
         rig.store.push(limited(*[f"{tenant}{number}" for number in range(1_200)], tenant=tenant))

@@ -20,6 +20,8 @@ from callboard.core.storage.key_lists import KEY
 from callboard.core.storage.key_spec import KeySpec, pack_key_spec
 from callboard.core.storage.permits import AGAIN_S
 
+pytestmark = pytest.mark.store_agnostic
+
 S = JobState
 
 

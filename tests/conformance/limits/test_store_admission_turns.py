@@ -16,6 +16,8 @@ from callboard.core.records import JobState, PoolReport, QueueShare
 if TYPE_CHECKING:
     from storekit import Rig
 
+pytestmark = pytest.mark.store_agnostic
+
 DONE: list[str] = []
 TWO_SLOTS = (PoolReport("q", (QueueShare("q"),), 2, 2),)
 
@@ -32,6 +34,7 @@ def work(how: str = "plain") -> None:
     DONE.append(how)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("how", ["sleep", "receive", "run"])
 @pytest.mark.parametrize("options", [{"limit": "k", "tenant": "t"}, {"limit": "k"}, {"tenant": "t"}], ids="-".join)
 def test_a_job_that_wakes_goes_before_those_that_have_not_begun(rig: Rig, options, how):

@@ -16,6 +16,8 @@ from callboard.core.storage.key_spec import KeySpec, pack_key_spec
 from callboard.reads.key_usage import key_uses, one_key
 from callboard.reads.periods import read_period
 
+pytestmark = pytest.mark.store_agnostic
+
 
 def calling(queue: str, key: str, jobs: int, **options: object) -> list:
     spec = pack_key_spec(KeySpec(queue, (key,)))

@@ -16,6 +16,8 @@ from callboard.core.records import KeyLimit, OutcomeKind, QueueLimits
 from callboard.core.storage.key_lists import KEY, is_slot_list
 from callboard.monitoring.why import reason_of
 
+pytestmark = pytest.mark.store_agnostic
+
 each_kind = pytest.mark.parametrize("kind", ["key", "serial", "tenant"])
 
 

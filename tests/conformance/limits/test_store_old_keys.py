@@ -39,6 +39,8 @@ def after(cluster: Cluster, seconds: float) -> str:
     return cluster.drain()
 
 
+@pytest.mark.ci
+@pytest.mark.commit("sealed")
 @pytest.mark.parametrize("limits_max", [0, 1_000])
 @pytest.mark.parametrize("new_leader", [True, False])
 def test_rate_holds_for_a_key_that_is_not_in_memory(rig: Rig, cluster: Cluster, monkeypatch, new_leader, limits_max):
@@ -53,6 +55,7 @@ def test_rate_holds_for_a_key_that_is_not_in_memory(rig: Rig, cluster: Cluster, 
     assert (after(cluster, 29), after(cluster, 3)) == ("", "c")
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("version", ["1.0", "this"])
 def test_windows_and_stops_are_deleted_when_they_end_and_not_before(rig: Rig, cluster: Cluster, version: str):
     rig.store.set_key("*", KeyLimit(None, 1, 60.0))
@@ -115,6 +118,8 @@ def test_windows_of_a_burst_are_all_deleted_when_they_end(rig: Rig, cluster: Clu
     assert stored(rig, SPENT) == {}
 
 
+@pytest.mark.ci
+@pytest.mark.commit("postgresql", "redis")
 @pytest.mark.parametrize("page", [2, 5])
 def test_admitted_jobs_and_wait_lists_are_complete_when_read_in_pages(rig: Rig, cluster: Cluster, monkeypatch, page):
     for n, key in enumerate(("a", "A", "a b", "b", "\u00e9")):
@@ -141,6 +146,8 @@ def test_admitted_job_is_found_although_its_flags_change_between_pages(rig: Rig,
     assert [row.id for row in rig.store.read_admission(rig.epoch).admitted] == ["c", "a", "b"]
 
 
+@pytest.mark.ci
+@pytest.mark.commit("redis")
 @pytest.mark.parametrize("version", ["1.0", "this"])
 def test_turn_is_kept_and_passed_on_for_a_key_that_is_not_in_memory(rig: Rig, cluster: Cluster, version: str):
     rig.store.push([one for key in "abc" for one in serial(key, key=key)])
@@ -235,6 +242,7 @@ def size_of(value: object, seen: set[int]) -> int:
     return size_of(vars(value), seen) if hasattr(value, "__dict__") else 0
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("rig", ["memory"], indirect=True)
 def test_leaders_memory_does_not_grow_with_former_keys_and_tenants(rig: Rig, cluster: Cluster, monkeypatch):
     monkeypatch.setattr(loaded_keys, "UNUSED_MAX", 5)

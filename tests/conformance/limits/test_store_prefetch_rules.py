@@ -15,6 +15,8 @@ from callboard.core.storage.key_spec import KeySpec, pack_key_spec
 from callboard.core.storage.permits import AGAIN_S, promoted
 from callboard.reads.key_usage import key_uses
 
+pytestmark = pytest.mark.store_agnostic
+
 
 def under_a_rate(rig: Rig) -> Busy:
     """Return a key whose six admitted jobs count for a minute, and have taken their permits."""

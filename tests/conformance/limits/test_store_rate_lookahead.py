@@ -9,6 +9,8 @@ from storekit import Rig, pools
 from callboard.core.limits.start_permits import report_started, take_permits
 from callboard.core.records import JobState, KeyLimit, NodeInfo
 
+pytestmark = pytest.mark.store_agnostic
+
 
 class UsedRate:
     """A rate of two in ten seconds. Its jobs started at 0 s and 5 s, and the first counts until `free_ms`."""

@@ -23,6 +23,8 @@ from callboard.core.scheduling import debounce
 if TYPE_CHECKING:
     from storekit import Rig
 
+pytestmark = pytest.mark.store_agnostic
+
 
 def obeying(rig: Rig, session, held):
     """In place of a pause: the node gives up what is recalled from it."""
@@ -85,6 +87,7 @@ def test_a_purge_deletes_a_job_that_is_sent_back_behind_its_scan(rig: Rig, monke
     assert (execute(rig.store, PurgeQueue("q")), rig.state("a")) == (Done(1), None)
 
 
+@pytest.mark.commit("sqlite")
 def test_the_purge_of_a_tenant_reaches_all_its_jobs_and_no_others(rig: Rig):
     whose = {
         tenant: limited(*(f"{tenant}-{kind}" for kind in ("asleep", "held", "debounced")), keys=(), tenant=tenant)
@@ -105,6 +108,7 @@ def test_the_purge_of_a_tenant_reaches_all_its_jobs_and_no_others(rig: Rig):
     assert left == ["globex-asleep", "globex-held", "globex-debounced"]
 
 
+@pytest.mark.commit("sqlite")
 def test_a_debounced_job_whose_tenant_cannot_be_read_is_kept_and_named(rig: Rig):
     debounce.push(rig.store, "key", job("a"), 30.0)
     rig.store.apply_changes([Change([Put(DEBOUNCED, "a", b"\x01", "key")])])

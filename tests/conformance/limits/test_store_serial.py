@@ -16,6 +16,8 @@ from callboard.core.limits.stored_admission import job_with_turn
 from callboard.core.records import JobState, OutcomeKind
 from callboard.core.storage.permits import AGAIN_S
 
+pytestmark = pytest.mark.store_agnostic
+
 
 @pytest.fixture
 def cluster(rig: Rig) -> Cluster:

@@ -103,6 +103,7 @@ def test_requeue_accepts_only_admission_wait_lists(rig: Rig):
     assert rig.state("a") is JobState.READY
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("how", ["pruned", "purged", "forgotten"])
 @pytest.mark.parametrize("said", ["meanwhile", "at its end"])
 def test_run_entries_are_deleted_with_their_job(rig: Rig, how: str, said: str):

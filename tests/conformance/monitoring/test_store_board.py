@@ -104,6 +104,8 @@ def workflows(rig: Rig, state: JobState) -> list[str]:
             return found
 
 
+@pytest.mark.ci
+@pytest.mark.commit("sealed", "sqlite")
 @pytest.mark.parametrize("plans_max", [1_000, 1], ids=["few", "many"])
 def test_workflows_by_their_state_the_newest_first(rig: Rig, monkeypatch, plans_max):
     monkeypatch.setattr("callboard.backends.store.refusals.PLANS_MAX", plans_max)
@@ -168,6 +170,8 @@ def small_scan_limit(monkeypatch):
     monkeypatch.setattr("callboard.backends.store.refusals.SCAN_AT_ONCE", 3)
 
 
+@pytest.mark.ci
+@pytest.mark.commit("sqlite")
 @pytest.mark.usefixtures("small_scan_limit")
 def test_page_that_scans_many_other_jobs_omits_none(rig: Rig):
     session = rig.node("both", "q", capacity=40)

@@ -17,6 +17,8 @@ from callboard.core.monitoring.stored_causes import count_on, failed_for, read_c
 from callboard.core.records import ErrorRecord, Outcome, OutcomeKind
 from callboard.runtime.cause_counter import CauseCounter
 
+pytestmark = pytest.mark.store_agnostic
+
 
 def key(kind: str) -> str:
     return Cause("app.work", kind, "no answer").key

@@ -1,6 +1,7 @@
 """The history of weeks, on each store: minutes are folded once, read in few entries, and removed when they are old."""
 
 import pasts
+import pytest
 from storekit import Rig
 
 from callboard.core.kv.values import Change, InList, Put
@@ -8,6 +9,8 @@ from callboard.core.monitoring.rollups import DAY, HOUR, SCALES, WEEK, KeyUse
 from callboard.core.monitoring.runs import all_runs
 from callboard.core.monitoring.stored_periods import PERIOD, fold, read_folded
 from callboard.reads.periods import Periods, read_period
+
+pytestmark = pytest.mark.store_agnostic
 
 
 class Counted:

@@ -31,6 +31,8 @@ from callboard.core.records import ScheduleRow
 if TYPE_CHECKING:
     from storekit import Rig
 
+pytestmark = pytest.mark.store_agnostic
+
 
 def recorded(rig: Rig) -> list[tuple[str, str]]:
     return [(words_of(one).text, was_of(one, lambda _: "then")) for one in read_changes(rig.store).changes]

@@ -218,6 +218,7 @@ def stored_ids(queue, text):
     return debounced | {job.id for job in jobs if job.arguments.get("text") == text}
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", KINDS)
 def test_no_error_hides_a_stored_job(rig, kind, monkeypatch, request):
     monkeypatch.setattr(batches, "BATCH", 4)

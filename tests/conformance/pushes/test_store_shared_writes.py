@@ -161,6 +161,7 @@ def test_one_statement_stores_a_group_as_the_general_push_does(rig, case):
     assert Context().run(push, rig, is_shared=True) == Context().run(push, rig.fresh(), is_shared=False)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("topic", "options"), [("leader", {}), ("flows", {"serial": "k"}), ("due", {"delay": 0.1})])
 def test_a_shared_write_notifies_the_leader(rig, program, topic, options):
     program.queue.store.set_queue("held", paused=True)
@@ -371,6 +372,7 @@ def test_a_lost_reply_names_each_callers_own_job(rig, program, exact):
     assert [(type(one), one.job_ids) for one in errors] == [(PushOutcomeUnknown, (one,)) for one in "ab"]
 
 
+@pytest.mark.ci
 @pytest.mark.slow("mariadb")
 @pytest.mark.parametrize("rig", ["postgresql", "mariadb"], indirect=True)
 def test_an_id_in_an_open_transaction_holds_up_only_its_own_push(rig, program):

@@ -140,6 +140,7 @@ def test_every_read_returns_the_records_of_the_store(relay):
         relay.store.cancel("nobody")
 
 
+@pytest.mark.ci
 def test_steps_share_a_commit_and_a_stale_run_is_refused_alone(relay):
     jobs = relay.running_jobs()
     jobs[4] = jobs[4]._replace(token=jobs[4].token._replace(epoch=99))
@@ -149,6 +150,7 @@ def test_steps_share_a_commit_and_a_stale_run_is_refused_alone(relay):
     assert load_history(relay.rig.store, jobs[4].id) == {}
 
 
+@pytest.mark.ci
 def test_shared_commit_reports_each_jobs_own_watcher(relay, monkeypatch):
     store, jobs, notified = relay.rig.store, relay.running_jobs(), []
     store.apply_changes([Change([put_steps(one.id, b"\x80")], run=(one.id, one.token)) for one in jobs[::2]])

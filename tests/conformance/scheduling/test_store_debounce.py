@@ -24,6 +24,8 @@ from callboard.monitoring.why import reason_of
 if TYPE_CHECKING:
     from storekit import Rig
 
+pytestmark = pytest.mark.store_agnostic
+
 
 @callboard.job(name="debounce.index", unique=Unique("index:{page}", debounce=30))
 def index(page: str, text: str) -> str:

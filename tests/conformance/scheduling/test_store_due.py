@@ -124,6 +124,7 @@ def test_a_jump_of_the_wall_clock_moves_nothing(rig: Rig, jump_s: float):
     assert promote(rig).moved == 1
 
 
+@pytest.mark.ci
 def test_a_wall_clock_that_stays_elsewhere_is_believed_in_the_end(rig: Rig):
     if rig.place.own_clock:
         pytest.skip("its time is the server's: no clock of a node's machine moves it")

@@ -22,6 +22,8 @@ def post(number: int) -> None:
     POSTED.append(number)
 
 
+@pytest.mark.ci
+@pytest.mark.commit("sealed")
 @pytest.mark.parametrize("options", [{"serial": "account"}, {}, {"limit": "bank"}], ids=["serial", "plain", "limit"])
 def test_pushes_with_one_eta_run_then_and_in_order(rig: Rig, monkeypatch, options):
     cluster, clock_ms = Days(rig), rig.store.store_now_ms

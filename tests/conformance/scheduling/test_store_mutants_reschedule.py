@@ -8,6 +8,8 @@ from planting import CheckedPatch
 from sqlmutants import expect_caught
 from suites import suite
 
+pytestmark = pytest.mark.weekly
+
 TEST = suite("test_store_reschedule").test_move_applies_only_to_the_job_as_it_was_read
 MUTANTS = {
     "another job with the id is moved": "r.batch[Batch.pushed] == seen[Unchanged.pushed]",
@@ -27,6 +29,7 @@ def test_a_planted_bug_fails_its_test(rule, tmp_path, monkeypatch):
     expect_caught(TEST, "redis", plant(rule), tmp_path, monkeypatch)
 
 
+@pytest.mark.commit
 def test_every_mutant_applies():
     for rule in MUTANTS:
         with CheckedPatch.context() as patch:

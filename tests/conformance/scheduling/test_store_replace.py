@@ -78,6 +78,7 @@ def pusher_dies():
         yield
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("state", ["running", "ready", "delayed", "asleep", "serial"])
 def test_a_push_cancels_the_previous_job_and_leaves_nothing_behind(engine, rig, state):
     serial = "k" if state == "serial" else None
@@ -106,6 +107,7 @@ def test_other_keys_and_repeated_ids_cancel_nothing(engine):
     assert engine.states("plain", "other", "a", "b") == "ready ready cancelled ready"
 
 
+@pytest.mark.ci
 def test_of_concurrent_pushes_the_last_in_the_store_survives(engine, rig):
     with ThreadPoolExecutor(6) as pool:
         ids = list(pool.map(engine.push, map(str, range(18))))
@@ -113,6 +115,7 @@ def test_of_concurrent_pushes_the_last_in_the_store_survives(engine, rig):
     assert engine.states(*in_order) == "cancelled " * 17 + "ready"
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("by", ["leader", "repeat", "next push"])
 def test_the_cancel_outlasts_its_pusher(engine, by):
     engine.push("a")
@@ -133,6 +136,8 @@ def test_a_reused_id_is_not_replaced(engine, rig):
     assert engine.states("a", "b", engine.push("c")) == "ready ready ready"
 
 
+@pytest.mark.ci
+@pytest.mark.commit("sealed")
 @pytest.mark.parametrize(
     ("how", "end"), [("repeats", "completed"), ("repeats, sleeps", "cancelled"), ("workflow", "completed")]
 )
@@ -147,6 +152,8 @@ def test_a_job_that_replaces_itself_ends_its_run(engine, rig, how, end):
     assert not engine.has_entries(REPLACING)
 
 
+@pytest.mark.ci
+@pytest.mark.commit("memory")
 def test_a_workflow_is_replaced_with_its_jobs_and_its_id_can_be_reused(engine, rig):
     def push(flow_id):
         return engine.queue.push(callboard.chain(undo.bind(flow_id), undo.bind(flow_id)), id=flow_id, unique=MAIN)
@@ -166,6 +173,7 @@ def test_a_workflow_is_replaced_with_its_jobs_and_its_id_can_be_reused(engine, r
     assert UNDONE == ["b", "b", "c", "c", "c"]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("is_workflow", [False, True])
 def test_a_tick_replaces_the_job_of_the_last_one(engine, rig, is_workflow):
     scheduler = callboard.Scheduler(engine.queue)
@@ -181,6 +189,8 @@ def test_a_tick_replaces_the_job_of_the_last_one(engine, rig, is_workflow):
     assert (engine.states(*ids), UNDONE) == ("cancelled cancelled completed", [""])
 
 
+@pytest.mark.ci
+@pytest.mark.commit("memory")
 def test_a_failed_job_can_be_retried_until_it_is_replaced(engine):
     engine.push("a", "fails")
     engine.work()
@@ -214,6 +224,7 @@ def test_a_full_queue_keeps_the_previous_job(engine, rig):
     assert (engine.states("a"), engine.has_entries(REPLACING)) == ("ready", False)
 
 
+@pytest.mark.ci
 def test_an_erasure_leaves_no_entry(engine, rig):
     engine.push("a", tenant="acme")
     with pusher_dies():

@@ -120,6 +120,7 @@ def of(program: str, *names: str, last_tick_ms: int = 1_000) -> list[ScheduleRow
     return [ROW._replace(name=name, program=program, last_tick_ms=last_tick_ms) for name in names]
 
 
+@pytest.mark.commit("sealed")
 def test_a_sync_removes_what_its_program_names_no_more_and_nothing_else(rig: Rig):
     rig.store.put_schedule(ROW)
     assert rig.store.sync_schedules("mail", of("mail", "m")) == ()

@@ -99,11 +99,13 @@ def check_each_end_notifies(rig: Rig, how: str = "completed") -> None:
     assert rig.state("a") is state
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("how", ENDS)
 def test_each_final_outcome_notifies(rig: Rig, how: str):
     check_each_end_notifies(rig, how)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", [OutcomeKind.RETRY, OutcomeKind.SNOOZED, OutcomeKind.HANDED_BACK, OutcomeKind.LOST])
 @pytest.mark.parametrize("delay_s", [0.0, 5.0])
 def test_only_a_final_outcome_notifies(rig: Rig, kind: OutcomeKind, delay_s: float):

@@ -27,6 +27,7 @@ def give(rig: Rig, session: SessionId) -> AssignReceipt:
     return rig.store.assign(rig.epoch, Plan((Assignment(session, "q", "q", 1000),)), session)
 
 
+@pytest.mark.ci
 def test_leaders_node_gets_large_jobs_within_the_byte_budget(rig: Rig):
     names = push_large(rig, FIT + 2)
     session = rig.node(capacity=100)
@@ -39,6 +40,7 @@ def test_leaders_node_gets_large_jobs_within_the_byte_budget(rig: Rig):
     assert give(rig, session).idle
 
 
+@pytest.mark.ci
 def test_node_takes_large_jobs_within_the_byte_budget(rig: Rig):
     names = push_large(rig, FIT + 2)
     session = rig.node(capacity=100)
@@ -50,6 +52,7 @@ def test_node_takes_large_jobs_within_the_byte_budget(rig: Rig):
     assert rig.take(session) == ()
 
 
+@pytest.mark.ci
 def test_many_small_jobs_and_large_ones_among_them(rig: Rig):
     small = [f"small-{number:03d}" for number in range(300)]
     rig.push(*small)

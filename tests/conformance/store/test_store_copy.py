@@ -132,6 +132,8 @@ def later_replies(rig, session):
     )
 
 
+@pytest.mark.ci
+@pytest.mark.commit("redis")
 @slow_on_servers
 @each_kind
 @pytest.mark.parametrize("direction", ["to", "from"])
@@ -154,6 +156,7 @@ def pair(key):
     return callboard.current_job().take_many(key, 2)
 
 
+@pytest.mark.ci
 def test_inboxes_keep_their_messages_and_wake_their_jobs(empty, tmp_path):
     engine = engine_with_files(empty("sqlite"), tmp_path)
     job_ids = [engine.queue.post(to, 1, id="first") for to in (engine.queue.push(pair.bind("own")), pair.bind("key"))]
@@ -176,6 +179,8 @@ def test_round_trip_restores_every_redis_key_and_index(empty):
     assert {key: after[key] for key in indexes} == indexes
 
 
+@pytest.mark.ci
+@pytest.mark.commit("redis")
 @slow_on_servers
 @each_kind
 def test_interrupted_copy_is_unusable_until_it_is_repeated(kind, empty):
@@ -197,6 +202,8 @@ def test_interrupted_copy_is_unusable_until_it_is_repeated(kind, empty):
     assert ids(copy(source, target).another().jobs(JobState.READY, None, 9)) == ["b"]
 
 
+@pytest.mark.ci
+@pytest.mark.commit("sqlite")
 @slow_on_servers
 @each_kind
 def test_used_target_is_refused_and_left_alone(kind, empty):

@@ -64,6 +64,7 @@ def test_tombstones_are_listed_beyond_one_page(rig, monkeypatch, keys, ids):
     ]
 
 
+@pytest.mark.commit("mariadb")
 def test_erase_within_a_batch_keeps_the_neighbours_results(rig):
     ids, session = batchkit.pushed(rig, 9), rig.node()
     for _ in range(3):

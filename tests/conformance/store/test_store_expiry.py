@@ -180,6 +180,7 @@ def test_a_limit_holds_for_what_expires_too(rig: Rig):
 # Later in its life ----------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", [OutcomeKind.RETRY, OutcomeKind.SNOOZED, OutcomeKind.HANDED_BACK, OutcomeKind.LOST])
 @pytest.mark.parametrize("delay_s", [0.0, 5.0])
 def test_job_waiting_to_run_again_expires(rig: Rig, kind: OutcomeKind, delay_s: float):
@@ -256,6 +257,7 @@ def test_expiry_is_final(rig: Rig):
     assert rig.record("a").result_until_ms is None
 
 
+@pytest.mark.commit("postgresql")
 def test_expired_job_is_pruned_like_a_cancelled_one(rig: Rig):
     rig = rig.fresh(retention=Retention(finished_max=1))
     rig.push("a", "b", expires_s=5.0)

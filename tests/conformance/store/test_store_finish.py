@@ -21,6 +21,7 @@ LANDINGS = {
 }
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", KEEPING)
 def test_where_each_outcome_leads(rig: Rig, kind: OutcomeKind):
     rig.push("a")
@@ -45,7 +46,7 @@ def test_a_failure_keeps_its_reason(rig: Rig):
     assert rig.record("b").error == BOOM
 
 
-@pytest.mark.smoke("mysql")
+@pytest.mark.commit("mysql")
 def test_success_after_a_retry_counts_two_attempts(rig: Rig):
     rig.push("a")
     session = rig.node()
@@ -58,6 +59,7 @@ def test_success_after_a_retry_counts_two_attempts(rig: Rig):
 # Twice ----------------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", KEEPING)
 def test_the_same_finish_twice_is_one_success(rig: Rig, kind: OutcomeKind):
     rig.push("a")
@@ -85,6 +87,7 @@ def test_the_same_finish_after_an_operators_order_is_the_success_that_it_was(rig
     assert (rig.record("a"), rig.store.counts()) == before
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", [OutcomeKind.RETRY, OutcomeKind.FAILED])
 def test_a_repeated_finish_of_a_deleted_job_is_stale(rig: Rig, kind: OutcomeKind):
     rig.push("a")
@@ -269,6 +272,7 @@ def test_nothing_to_finish(rig: Rig):
 # State ----------------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", [kind for kind in OutcomeKind if kind is not OutcomeKind.HANDED_BACK])
 def test_untaken_job_can_only_be_released(rig: Rig, kind: OutcomeKind):
     rig.push("a")
@@ -311,6 +315,7 @@ def test_finish_works_after_the_nodes_session_as_long_as_the_token_holds(rig: Ri
 # Cancelled while it ran -----------------------------------------------------------------------------------------------
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     "kind", [OutcomeKind.RETRY, OutcomeKind.SNOOZED, OutcomeKind.HANDED_BACK, OutcomeKind.LOST, OutcomeKind.CANCELLED]
 )

@@ -81,6 +81,7 @@ def test_a_run_taken_again_keeps_its_instants(rig: Rig):
     assert last_run(rig) == before
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", KEEPING)
 def test_the_last_run_stays_when_it_has_ended(rig: Rig, kind: OutcomeKind):
     rig.push("a")
@@ -124,6 +125,7 @@ def check_run_outcome_is_recorded(rig: Rig, kind: OutcomeKind, mark: bool = True
     assert rig.record("a").history == (expected,)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", ENDS)
 @pytest.mark.parametrize("mark", [True, False])
 def test_run_is_recorded_with_its_outcome(rig: Rig, kind: OutcomeKind, mark: bool):  # noqa: FBT001 - as above
@@ -165,6 +167,7 @@ RELEASED = {
 }
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("mark", "once", "cancelled"), RELEASED)
 @pytest.mark.parametrize("own", [True, False])
 def test_run_of_an_ended_session_is_recorded(
@@ -220,6 +223,7 @@ def test_a_failed_step_is_a_run_of_its_own(rig: Rig):
     ]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("how", ["end", "close", "pause", "hand back", "cancel"])
 def test_untaken_assignment_is_not_recorded(rig: Rig, how: str):
     rig.push("a")
@@ -261,6 +265,7 @@ def test_operator_retry_is_recorded(rig: Rig):
     check_operator_retry_is_recorded(rig)
 
 
+@pytest.mark.ci
 def test_the_newest_are_kept_oldest_first(rig: Rig):
     rig.push("a")
     session = rig.node()

@@ -116,6 +116,7 @@ def test_lowering_it_leaves_what_waits(rig: Rig):
     assert rig.push("d").new == 1
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", [OutcomeKind.RETRY, OutcomeKind.SNOOZED, OutcomeKind.HANDED_BACK, OutcomeKind.LOST])
 @pytest.mark.parametrize("delay_s", [0.0, 5.0])
 def test_depth_limit_never_refuses_a_rerun(rig: Rig, kind: OutcomeKind, delay_s: float):
@@ -221,6 +222,7 @@ def test_job_due_again_is_ranked_by_the_new_setting(rig: Rig):
     assert [rig.get_one(session).id for _ in range(2)] == ["later", "high"]
 
 
+@pytest.mark.commit("postgresql")
 def test_one_operation_changes_only_the_given_settings(rig: Rig):
     def settings():
         counts = rig.counts()

@@ -16,6 +16,8 @@ from callboard.backends.store.memory.rows import JobRow, QueueRow
 from callboard.backends.store.memory.table import Table
 from callboard.backends.store.sql.sqlite.dialect import sqlite_dialect
 
+pytestmark = pytest.mark.weekly
+
 admitting = suite("test_store_admission_bulk")
 finishing = suite("test_store_finish")
 model = suite("test_store_model")
@@ -129,6 +131,7 @@ def test_the_model_sees_a_planted_bug(plant, monkeypatch):
         )
 
 
+@pytest.mark.commit
 def test_every_mutant_applies():
     for plant in (*(plant for plant, _ in IN_SQLITE.values()), *SEEN_BY_THE_MODEL):
         with CheckedPatch.context() as patch:

@@ -31,6 +31,8 @@ if TYPE_CHECKING:
 
     from callboard.backends.store.sql.tx import Tx
 
+pytestmark = pytest.mark.weekly
+
 concurrent = suite("test_store_concurrent")
 expiry = suite("test_store_expiry")
 finishing = suite("test_store_finish")
@@ -209,6 +211,7 @@ def test_a_planted_bug_loses_a_race(plant: Mutant, race: Any, tmp_path: Path, mo
             race([(number, rig, other) for number in range(200)])
 
 
+@pytest.mark.commit
 def test_every_mutant_applies():
     for plant, _ in CAUGHT + RACED:
         with CheckedPatch.context() as patch:

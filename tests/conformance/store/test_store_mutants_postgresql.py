@@ -25,6 +25,8 @@ from callboard.core.errors import QueueError
 if TYPE_CHECKING:
     from pathlib import Path
 
+pytestmark = pytest.mark.weekly
+
 concurrent = suite("test_store_concurrent")
 finishing = suite("test_store_finish")
 idle = suite("test_store_idle_calls")
@@ -198,6 +200,7 @@ def test_a_planted_bug_loses_a_race(plant: Mutant, race: Any, tmp_path: Path, mo
             race([(number, rig, other) for number in range(200)])
 
 
+@pytest.mark.commit
 def test_every_mutant_applies():
     for plant, _ in CAUGHT + RACED:
         with CheckedPatch.context() as patch:

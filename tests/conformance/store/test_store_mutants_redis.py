@@ -22,6 +22,8 @@ from callboard.core.records import PushReceipt, UniqueUntil
 if TYPE_CHECKING:
     from pathlib import Path
 
+pytestmark = pytest.mark.weekly
+
 assigning = suite("test_store_assign")
 awaiting = suite("test_store_await")
 changes = suite("test_store_changes")
@@ -270,6 +272,7 @@ def test_a_planted_bug_fails_its_test(name: str, tmp_path: Path, monkeypatch: py
             check(rigs(redis_place, tmp_path, cleanup))
 
 
+@pytest.mark.commit
 def test_every_mutant_applies():
     for plant, _ in MUTANTS.values():
         with CheckedPatch.context() as patch:

@@ -105,6 +105,7 @@ def test_a_callback_that_raises_does_not_silence_the_others(rig: Rig):
         assert ear.wait_notified()
 
 
+@pytest.mark.commit("mariadb", "postgresql")
 def test_notify_never_raises(rig: Rig):
     rig.store.notify("nobody listens")
     rig.store.close()
@@ -112,6 +113,7 @@ def test_notify_never_raises(rig: Rig):
     rig.store.close()
 
 
+@pytest.mark.ci
 def test_forked_child_sends_and_receives_notifications(rig: Rig):
     """Also one that was forked while its parent notified, with locks held that nobody releases in the child."""
     store, stop = rig.store, threading.Event()
@@ -209,6 +211,7 @@ def test_a_paused_backlog_is_idle(rig: Rig):
     assert rig.poll().idle is True
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("how", ["finish", "hand back", "close", "cancel", "resume", "capacity", "retry"])
 def test_new_room_or_work_notifies_a_waiting_leader(rig: Rig, how: str):
     session = rig.node(capacity=1)

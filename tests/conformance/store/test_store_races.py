@@ -52,6 +52,7 @@ def test_two_pushes_of_one_id(rounds):
     assert rig.counts().ready == 5 * ROUNDS
 
 
+@pytest.mark.ci
 def test_two_takes_of_one_session(rounds):
     for number, rig, other in rounds:
         session = rig.node(f"n{number}")
@@ -61,6 +62,7 @@ def test_two_takes_of_one_session(rounds):
         assert sorted(ids(one + two)) == [f"{number}-{part}" for part in range(4)]
 
 
+@pytest.mark.ci
 def test_take_and_the_end_of_the_session(rounds):
     for number, rig, other in rounds:
         session = rig.node(f"n{number}")
@@ -78,6 +80,7 @@ def test_take_and_the_end_of_the_session(rounds):
         rig.store.cancel(f"a{number}")
 
 
+@pytest.mark.ci
 def test_finish_and_the_end_of_the_session(rounds):
     for number, rig, other in rounds:
         session = rig.node(f"n{number}")
@@ -92,6 +95,7 @@ def test_finish_and_the_end_of_the_session(rounds):
             assert (released, rig.state(taken.id)) == (Released(0, 0), JobState.COMPLETED)
 
 
+@pytest.mark.ci
 def test_two_ends_of_one_session(rounds):
     for number, rig, other in rounds:
         session = rig.node(f"n{number}")
@@ -104,6 +108,7 @@ def test_two_ends_of_one_session(rounds):
         rig.store.cancel(f"a{number}")
 
 
+@pytest.mark.ci
 def test_the_same_finish_from_two_threads(rounds):
     for number, rig, other in rounds:
         session = rig.node(f"n{number}")
@@ -127,6 +132,7 @@ def test_two_leaders_of_one_term(rounds):
         assert won.number == number + 1
 
 
+@pytest.mark.ci
 def test_assign_and_a_new_term(rounds):
     for number, rig, other in rounds:
         session = rig.node(f"n{number}")
@@ -145,6 +151,7 @@ def test_assign_and_a_new_term(rounds):
         rig.store.cancel(f"a{number}")
 
 
+@pytest.mark.ci
 def test_a_deposed_leader_changes_nothing_once_the_new_term_has_begun(rounds):
     for number, rig, other in rounds:
         session = rig.node(f"n{number}")
@@ -161,6 +168,7 @@ def test_a_deposed_leader_changes_nothing_once_the_new_term_has_begun(rounds):
         rig.store.cancel(f"a{number}")
 
 
+@pytest.mark.ci
 def test_two_assigns_share_the_capacity(rounds):
     for number, rig, other in rounds:
         session = rig.node(f"n{number}", capacity=3)
@@ -173,6 +181,7 @@ def test_two_assigns_share_the_capacity(rounds):
         rig.store.purge("q")
 
 
+@pytest.mark.ci
 def test_two_firings_of_one_tick(rounds):
     for number, rig, other in rounds:
         rig.store.put_schedule(ScheduleRow(f"s{number}", "* * * * *", "UTC", "skip", 1.0, job("t"), 1_000))
@@ -185,6 +194,7 @@ def test_two_firings_of_one_tick(rounds):
     assert rig.counts().ready == ROUNDS
 
 
+@pytest.mark.ci
 def test_two_releases_sync_their_entries(rounds):
     for number, rig, other in rounds:
         program = f"shop{number}"
@@ -201,6 +211,7 @@ def test_two_releases_sync_their_entries(rounds):
         assert stands in (sorted(old), sorted(new)), "one of both, and no mixture"
 
 
+@pytest.mark.ci
 def test_two_operators_scale_two_queues(rounds):
     for number, rig, other in rounds:
         overrides = Desired(f"a{number}", "*", 2), Desired(f"b{number}", "*", 3)
@@ -211,6 +222,7 @@ def test_two_operators_scale_two_queues(rounds):
         assert set(rig.store.desired()[-2:]) == set(overrides)
 
 
+@pytest.mark.ci
 def test_two_operators_retry_one_job(rounds):
     for number, rig, other in rounds:
         session = rig.node(f"n{number}")
@@ -224,6 +236,7 @@ def test_two_operators_retry_one_job(rounds):
         rig.store.cancel(taken.id)
 
 
+@pytest.mark.ci
 def test_an_operators_retry_and_a_push_of_the_same_unique_key(rounds):
     for number, rig, other in rounds:
         session = rig.node(f"n{number}")
@@ -240,6 +253,7 @@ def test_an_operators_retry_and_a_push_of_the_same_unique_key(rounds):
         rig.store.purge("q")
 
 
+@pytest.mark.ci
 def test_cancel_and_take(rounds):
     for number, rig, other in rounds:
         session = rig.node(f"n{number}")
@@ -251,6 +265,7 @@ def test_cancel_and_take(rounds):
             rig.succeed(session, taken[0], OutcomeKind.CANCELLED)
 
 
+@pytest.mark.ci
 def test_two_lives_of_one_node(rounds):
     for number, rig, other in rounds:
         results = race(
@@ -261,6 +276,7 @@ def test_two_lives_of_one_node(rounds):
     assert len(rig.store.sessions()) == ROUNDS
 
 
+@pytest.mark.ci
 def test_forget_and_retry_of_one_job(rounds):
     for number, rig, other in rounds:
         session = rig.node(f"n{number}")
@@ -277,6 +293,7 @@ def test_forget_and_retry_of_one_job(rounds):
             rig.store.cancel(f"a{number}")
 
 
+@pytest.mark.ci
 def test_pushes_into_a_limited_queue_do_not_exceed_it_together(rounds):
     for number, rig, other in rounds:
         queue = f"limited-{number}"

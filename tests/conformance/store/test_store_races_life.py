@@ -53,6 +53,7 @@ def rounds(rig: Rig) -> Iterator[list[Round]]:
 # Marks ----------------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("own", [True, False])
 def test_a_mark_and_the_end_of_the_session(rounds: list[Round], own: bool):  # noqa: FBT001 - a parameter of the test
     for it in rounds:
@@ -72,6 +73,7 @@ def test_a_mark_and_the_end_of_the_session(rounds: list[Round], own: bool):  # n
         rig.store.cancel(it.name)
 
 
+@pytest.mark.ci
 def test_a_careful_job_starts_or_is_given_to_another_but_not_both(rounds: list[Round]):
     for it in rounds:
         rig, session = it.rig, it.node()
@@ -87,6 +89,7 @@ def test_a_careful_job_starts_or_is_given_to_another_but_not_both(rounds: list[R
             assert (released, rig.state(it.name)) == (Released(0, 1), JobState.FAILED)
 
 
+@pytest.mark.ci
 def test_two_marks_of_one_run(rounds: list[Round]):
     for it in rounds:
         rig, session = it.rig, it.node()
@@ -100,6 +103,7 @@ def test_two_marks_of_one_run(rounds: list[Round]):
         rig.succeed(session, taken)
 
 
+@pytest.mark.ci
 def test_concurrent_marks_in_opposite_order_succeed(rounds: list[Round]):
     for it in rounds:
         rig, session = it.rig, it.node()
@@ -116,6 +120,7 @@ def test_concurrent_marks_in_opposite_order_succeed(rounds: list[Round]):
             assert (rig.record(one.id).started_ms is None) == (one in refused)
 
 
+@pytest.mark.ci
 def test_progress_and_the_end_of_the_run(rounds: list[Round]):
     for it in rounds:
         rig, session = it.rig, it.node()
@@ -134,6 +139,7 @@ def test_progress_and_the_end_of_the_run(rounds: list[Round]):
 # Ends -----------------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.ci
 def test_a_finish_and_a_cancel(rounds: list[Round]):
     for it in rounds:
         rig, session = it.rig, it.node()
@@ -150,6 +156,7 @@ def test_a_finish_and_a_cancel(rounds: list[Round]):
     assert rig.counts().cancelled == ROUNDS
 
 
+@pytest.mark.ci
 def test_a_success_and_a_cancel(rounds: list[Round]):
     for it in rounds:
         rig, session = it.rig, it.node()
@@ -163,6 +170,7 @@ def test_a_success_and_a_cancel(rounds: list[Round]):
         assert (rig.state(it.name), rig.record(it.name).result) == (JobState.COMPLETED, b"\x2a")
 
 
+@pytest.mark.ci
 def test_the_same_finish_with_two_results(rounds: list[Round]):
     for it in rounds:
         rig, session = it.rig, it.node()
@@ -177,6 +185,7 @@ def test_the_same_finish_with_two_results(rounds: list[Round]):
     assert rig.counts().completed == ROUNDS
 
 
+@pytest.mark.ci
 def test_waiter_gets_the_outcome_or_a_notification(rounds: list[Round]):
     for it in rounds:
         rig, session = it.rig, it.node()
@@ -192,6 +201,7 @@ def test_waiter_gets_the_outcome_or_a_notification(rounds: list[Round]):
 # Expiry ---------------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.ci
 def test_concurrent_leader_operations_expire_a_job_once(rounds: list[Round]):
     for it in rounds:
         rig, session = it.rig, it.node()
@@ -209,6 +219,7 @@ def test_concurrent_leader_operations_expire_a_job_once(rounds: list[Round]):
         assert rig.counts().cancelled == it.number + 1, "it is counted once"
 
 
+@pytest.mark.ci
 def test_an_expiry_and_a_cancel(rounds: list[Round]):
     for it in rounds:
         rig = it.rig
@@ -220,6 +231,7 @@ def test_an_expiry_and_a_cancel(rounds: list[Round]):
         assert rig.counts().cancelled == it.number + 1
 
 
+@pytest.mark.ci
 def test_a_take_and_an_expiry(rounds: list[Round]):
     for it in rounds:
         rig, session = it.rig, it.node()
@@ -234,6 +246,7 @@ def test_a_take_and_an_expiry(rounds: list[Round]):
 # Keys -----------------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("one", UniqueUntil)
 @pytest.mark.parametrize("two", UniqueUntil)
 def test_two_pushes_of_one_key(rounds: list[Round], one: UniqueUntil, two: UniqueUntil):
@@ -248,6 +261,7 @@ def test_two_pushes_of_one_key(rounds: list[Round], one: UniqueUntil, two: Uniqu
     assert rounds[0].rig.counts().ready == 8
 
 
+@pytest.mark.ci
 def test_two_pushes_of_a_key_whose_period_is_over(rounds: list[Round]):
     for it in rounds:
         rig = it.rig
@@ -263,6 +277,7 @@ def test_two_pushes_of_a_key_whose_period_is_over(rounds: list[Round]):
         rig.clock.advance(10.0)
 
 
+@pytest.mark.ci
 def test_a_push_and_the_take_that_frees_its_key(rounds: list[Round]):
     for it in rounds:
         rig, session = it.rig, it.node()
@@ -278,6 +293,7 @@ def test_a_push_and_the_take_that_frees_its_key(rounds: list[Round]):
         rig.succeed(session, taken[0])
 
 
+@pytest.mark.ci
 def test_a_push_and_the_end_that_frees_its_key(rounds: list[Round]):
     for it in rounds:
         rig, session = it.rig, it.node()
@@ -293,6 +309,7 @@ def test_a_push_and_the_end_that_frees_its_key(rounds: list[Round]):
         rig.store.purge("q")
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("form", UniqueUntil)
 def test_an_operators_retry_and_a_push_of_its_key(rounds: list[Round], form: UniqueUntil):
     for it in rounds:
@@ -315,6 +332,7 @@ def test_an_operators_retry_and_a_push_of_its_key(rounds: list[Round], form: Uni
 # Limits ---------------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.ci
 def test_two_pushes_share_the_depth(rounds: list[Round]):
     rig = rounds[0].rig
     rig.store.set_limits("q", QueueLimits(3, None))
@@ -328,6 +346,7 @@ def test_two_pushes_share_the_depth(rounds: list[Round]):
         rig.store.purge("q")
 
 
+@pytest.mark.ci
 def test_a_push_and_new_limits(rounds: list[Round]):
     for it in rounds:
         rig = it.rig

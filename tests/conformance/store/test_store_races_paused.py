@@ -77,6 +77,7 @@ def test_a_take_of_what_ended_meanwhile(rig: Rig, monkeypatch: pytest.MonkeyPatc
         assert ids(rig.take(other, holding=())) == ["a"]
 
 
+@pytest.mark.commit("mariadb")
 def test_a_mark_is_kept_or_refused(rig: Rig, monkeypatch: pytest.MonkeyPatch):
     rig.push("a")
     session = rig.node()

@@ -169,6 +169,7 @@ def test_lag_is_reported_until_pruning_catches_up(leader: Leader, monkeypatch):
     assert read_health(rig.store).lag_s == 0
 
 
+@pytest.mark.commit("postgresql")
 def test_queue_without_job_node_or_setting_leaves_the_counts(leader: Leader):
     store = leader.rig.store
     leader.rig.node()

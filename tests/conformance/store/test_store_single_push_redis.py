@@ -149,6 +149,7 @@ def both_ways(folder: Path, monkeypatch: pytest.MonkeyPatch, *, quick: bool) -> 
         assert tried[-1] is quick
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("place", PLACES)
 def test_both_ways_write_the_same(
     place: str, new: NewJob, tmp_path: Path, admin: redis.Redis, monkeypatch: pytest.MonkeyPatch
@@ -163,6 +164,7 @@ def test_both_ways_write_the_same(
         assert seen[0] == seen[1]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("place", PLACES)
 @pytest.mark.parametrize("spec", LIMITED.values(), ids=LIMITED)
 def test_both_ways_write_the_same_for_a_job_with_keys(place, spec, tmp_path, admin, monkeypatch):
@@ -199,6 +201,7 @@ def test_without_a_clock_of_ours_the_servers_counts_in_whole_ms(tmp_path: Path, 
         assert before_ms <= pushed_ms == rig.store.job("a").position <= after_ms
 
 
+@pytest.mark.ci
 def test_both_ways_give_the_same_away(new: NewJob, tmp_path: Path, admin: redis.Redis, monkeypatch: pytest.MonkeyPatch):
     with both_ways(tmp_path, monkeypatch, quick=True) as ways:
         seen = []

@@ -66,6 +66,7 @@ def test_rows_come_and_go(rig: Rig, check: Any):
     check(rig)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("module", "name", "check"),
     [

@@ -157,6 +157,7 @@ ROWS = [
 ]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("check", ROWS)
 def test_rows(rig: Rig, check: Any):
     check(rig)

@@ -25,6 +25,8 @@ from callboard.reads import jobs
 if TYPE_CHECKING:
     from storekit import Rig
 
+pytestmark = pytest.mark.store_agnostic
+
 
 @callboard.job(name="tags.charge", tags=["customer:{customer}", "billing"])
 def charge(customer: int = 0) -> int:
@@ -114,6 +116,7 @@ def test_a_workflow_and_its_jobs_are_found_also_those_that_are_added(days: Days)
         days.queue.push(Workflow().add("a", plain.bind()).add("b", charge.bind(customer=result("a"))))
 
 
+@pytest.mark.commit("redis")
 def test_jobs_with_tags_of_their_arguments_share_a_batch(days: Days):
     ids = days.queue.push_many(map(charge.bind, range(3)))
     assert len({job_id[:-4] for job_id in ids}) == 1
@@ -191,6 +194,7 @@ def test_foreign_data_stops_neither_search_nor_leader(days: Days):
     assert rig.store.read_entries([tags.ANY_DUE]).entries == ((),)
 
 
+@pytest.mark.commit("sealed")
 def test_no_tag_stands_in_clear_with_a_payload_key(days: Days):
     store = days.rig.store
     flow = days.queue.push(Workflow().add("pay", charge.bind(4711)), tags=["customer:4711"])

@@ -97,6 +97,7 @@ def test_healing_keeps_to_the_queues_asked_for(rig: Rig):
     assert ids(rig.take(session, "b", holding=())) == ["b"]
 
 
+@pytest.mark.commit("postgresql")
 @pytest.mark.parametrize("how", ["ended", "closed", "never"])
 def test_an_ended_session_takes_nothing(rig: Rig, how: str):
     rig.push("a")

@@ -44,6 +44,7 @@ def free(rig: Rig, job_id: str = "probe", form: UniqueUntil = DONE) -> bool:
 # Any form -------------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.ci
 @FORMS
 @pytest.mark.parametrize("other", UniqueUntil)
 def test_one_job_holds_it_whatever_form_the_next_one_has(rig: Rig, form: UniqueUntil, other: UniqueUntil):
@@ -156,12 +157,14 @@ def check_the_next_one_is_a_job(rig: Rig, form: UniqueUntil, end: Callable[[Rig]
     assert push(rig, "c", DONE) == "b", "which holds the key from now on"
 
 
+@pytest.mark.ci
 @ENDS
 @FORMS
 def test_a_job_that_will_not_run_keeps_its_key_from_nobody(rig: Rig, form: UniqueUntil, end: Callable[[Rig], None]):
     check_the_next_one_is_a_job(rig, form, end)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", [OutcomeKind.CANCELLED, OutcomeKind.COMPLETED, OutcomeKind.FAILED, OutcomeKind.LOST])
 def test_the_end_of_a_job_that_was_asked_to_stop_frees_nothing_of_the_next_one(rig: Rig, kind: OutcomeKind):
     push(rig, "a", DONE)
@@ -213,6 +216,7 @@ def test_key_is_free_after_assign_and_take_in_one_call(rig: Rig):
     assert push(rig, "b", STARTED) == "b"
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", [OutcomeKind.RETRY, OutcomeKind.SNOOZED, OutcomeKind.HANDED_BACK, OutcomeKind.LOST])
 @pytest.mark.parametrize("delay_s", [0.0, 5.0])
 def test_freed_key_stays_free(rig: Rig, kind: OutcomeKind, delay_s: float):

@@ -13,6 +13,8 @@ import callboard
 if TYPE_CHECKING:
     from storekit import Rig
 
+pytestmark = pytest.mark.ci
+
 
 @callboard.job(name="own.month")
 def month() -> None: ...
@@ -46,6 +48,7 @@ def strict_renew() -> None:
     PUSHES["step"](callboard.connect())
 
 
+@pytest.mark.commit("sealed")
 @pytest.mark.parametrize("how", PUSHES)
 def test_push_under_the_jobs_own_key_warns(rig: Rig, how: str):
     cluster = Days(rig)

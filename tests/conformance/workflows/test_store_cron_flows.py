@@ -19,6 +19,8 @@ from callboard.core.scheduling.stored_cron import CRON
 if TYPE_CHECKING:
     from storekit import Rig
 
+pytestmark = pytest.mark.store_agnostic
+
 
 @callboard.job(name="cronflow.word")
 def word(text: str) -> str:
@@ -67,6 +69,7 @@ def test_with_a_unique_key_a_tick_pushes_nothing_beside_the_one_before(days: Day
     assert days.work() == 3
 
 
+@pytest.mark.commit("sealed")
 def test_cron_workflow_is_rewritten_when_a_step_changes_and_encrypted_with_a_key(days: Days):
     store = days.rig.store
 

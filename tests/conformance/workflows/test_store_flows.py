@@ -273,6 +273,8 @@ def test_only_jobs_that_returned_something_leave_a_result(rig: Rig):
     assert rig.store.step_results("f~a") == {0: b"\x00large", 2: b"\xc0"}
 
 
+@pytest.mark.ci
+@pytest.mark.commit("redis")
 def test_ends_during_the_read_of_many_new_workflows_go_into_their_first_plans(rig: Rig, monkeypatch):
     rig.store.push([one for n in range(NEW_MANY) for one in jobs_of(f"f{n}", step("a"), step("b", "a"))])
     session, store = rig.node(capacity=200), getattr(rig.store, "_inner", rig.store)

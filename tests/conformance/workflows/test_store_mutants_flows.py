@@ -26,6 +26,8 @@ if TYPE_CHECKING:
     from sqlmutants import Check, Mutant
     from storekit import Rig
 
+pytestmark = pytest.mark.weekly
+
 admitting = suite("test_store_admission")
 flows = suite("test_store_flows")
 kv = suite("test_store_kv")
@@ -155,6 +157,7 @@ def test_the_twins_see_a_planted_bug(monkeypatch: pytest.MonkeyPatch):
         )
 
 
+@pytest.mark.commit
 def test_every_mutant_applies():
     for rule, place in PAIRS:
         with CheckedPatch.context() as patch:

@@ -14,6 +14,8 @@ from callboard.core.errors import Conflict
 if TYPE_CHECKING:
     from storekit import Rig
 
+pytestmark = pytest.mark.store_agnostic
+
 DONE: list[object] = []
 BROKEN: set[object] = set()
 
@@ -48,6 +50,7 @@ def nightly() -> Workflow:
     return Workflow().add("load", load.bind()).add("report", tell.bind(result("load")), always=True)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("options", [{}, {"tenant": "acme", "unique": "one"}], ids=["plain", "gated"])
 def test_a_step_is_done_once_more_with_all_that_follows_and_nothing_else(days: Days, options):
     flow = Workflow().add("first", load.bind("first")).add("load", load.bind(), after="first")

@@ -42,6 +42,7 @@ def push(engine, cents, first=price):
     return engine.queue.push(callboard.chain(first.bind(cents), pay.bind(cents=callboard.result())), id="pay")
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("leader_sees_the_end", [False, True])
 def test_forgotten_workflow_runs_again_with_new_arguments(engine, leader_sees_the_end):
     push(engine, 5_000)
@@ -63,6 +64,7 @@ def test_earlier_failed_job_refuses_the_push_and_stays(engine):
     assert (engine.rig.state("pay"), engine.rig.state(refusal.value.job)) == (None, JobState.FAILED)
 
 
+@pytest.mark.ci
 def test_plan_of_a_pruned_workflow_is_not_used(engine):
     push(engine, 7)
     engine.work()
@@ -74,6 +76,8 @@ def test_plan_of_a_pruned_workflow_is_not_used(engine):
     assert engine.result("pay") == "paid 50"
 
 
+@pytest.mark.ci
+@pytest.mark.commit("sealed")
 @pytest.mark.parametrize("has_plan", [False, True])
 def test_unread_purge_does_not_end_the_next_workflow(engine, has_plan):
     push(engine, 7)
@@ -85,6 +89,8 @@ def test_unread_purge_does_not_end_the_next_workflow(engine, has_plan):
     assert engine.result("pay") == "paid 50"
 
 
+@pytest.mark.ci
+@pytest.mark.commit("sealed")
 def test_added_jobs_replace_those_of_the_earlier_workflow(engine):
     push(engine, 5_000, add_price)
     engine.work()

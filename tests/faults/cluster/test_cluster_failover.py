@@ -21,7 +21,7 @@ LASTING = 100
 KILLS, PAUSES = (30, 20) if faultkit.FULL else (1, 1)
 SEED = int(os.environ.get("CALLBOARD_TEST_SEED", "0")) or random.SystemRandom().randrange(1, 2**32)
 
-pytestmark = [pytest.mark.faults, pytest.mark.timeout(600 if faultkit.FULL else 120)]
+pytestmark = [pytest.mark.faults, pytest.mark.timeout(600 if faultkit.FULL else 120), pytest.mark.slow]
 
 
 class Nodes:

@@ -10,7 +10,7 @@ from faultkit import FULL, boot_s, rss_bytes, tell, within
 from kit import eventually
 from servers.proxy import BACK, THERE
 
-pytestmark = [pytest.mark.faults, pytest.mark.timeout(900 if FULL else 120)]
+pytestmark = [pytest.mark.faults, pytest.mark.timeout(900 if FULL else 120), pytest.mark.slow]
 
 OUTAGES, OUTAGE_S = (10, 15.0) if FULL else (1, 2.2)
 WORK_S = OUTAGE_S * 0.6

@@ -7,7 +7,7 @@ from faulthistory import bit, hold
 from faultkit import FULL, READY_S, boot_s, tell, within
 from faultstores import SHORT, on_short_stores, with_mutants
 
-pytestmark = [pytest.mark.faults, pytest.mark.timeout(600 if FULL else 120)]
+pytestmark = [pytest.mark.faults, pytest.mark.timeout(600 if FULL else 120), pytest.mark.slow]
 
 KILLS = 30 if FULL else 2
 LEASE_TTL_S = 1.5
@@ -66,7 +66,7 @@ def test_kill_9_of_either_node_and_the_other_assigns_in_time(fleet, kind):
     hold(leaders[-1] < bound_s, "G7", f"the other assigned only after {leaders[-1]:.2f} s")
 
 
-@pytest.mark.smoke
+@pytest.mark.commit
 @pytest.mark.parametrize(("kind", "cluster"), PAIRS, ids=map("-".join, PAIRS))
 def test_job_pushed_after_the_leaders_death_does_not_wait_for_its_session_to_end(fleet, kind, cluster):
     """Its membership and its session outlive its lease by far: the next leader must not count on it."""

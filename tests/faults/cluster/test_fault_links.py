@@ -15,7 +15,7 @@ from faultstores import ON_SERVERS
 from kit import eventually
 from servers.proxy import BACK, THERE, Proxy, through
 
-pytestmark = [pytest.mark.faults, pytest.mark.timeout(600 if FULL else 120)]
+pytestmark = [pytest.mark.faults, pytest.mark.timeout(600 if FULL else 120), pytest.mark.slow]
 
 ROUNDS = 4 if FULL else 1
 SLOTS = 2
@@ -143,7 +143,7 @@ EVERY = [
 ]
 
 
-@pytest.mark.smoke("redis")
+@pytest.mark.commit("redis")
 @pytest.mark.parametrize(("kind", "cluster", "fault"), [case for case in EVERY if FULL or case in SHORT])
 def test_bad_links_lose_no_job_and_let_no_old_leader_or_node_in(fleet, kind, cluster, fault):
     lease_ttl_s, session_ttl_s = (

@@ -13,7 +13,7 @@ TTL_S = 1.0
 BOUND_S = 2 * 1.5 * TTL_S + MARGIN_S
 """One number is given again. A term that the store refused is not tried again for up to 1.5 ttl."""
 
-pytestmark = [pytest.mark.faults, pytest.mark.timeout(300 if FULL else 120)]
+pytestmark = [pytest.mark.faults, pytest.mark.timeout(300 if FULL else 120), pytest.mark.slow]
 
 
 class Copy:

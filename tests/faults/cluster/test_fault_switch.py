@@ -19,7 +19,7 @@ REMEDY = "callboard cluster adopt"
 KINDS = ("sqlite", "postgresql") if FULL else ("sqlite",)
 CASES = [(kind, "") for kind in KINDS] + [("sqlite", "any_cluster_leads")]
 
-pytestmark = [pytest.mark.faults, pytest.mark.timeout(300 if FULL else 120)]
+pytestmark = [pytest.mark.faults, pytest.mark.timeout(300 if FULL else 120), pytest.mark.slow]
 
 
 class Installation:

@@ -9,7 +9,7 @@ from faulthistory import bit, hold
 from faultkit import FULL, tell
 from kit import eventually
 
-pytestmark = [pytest.mark.faults, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.faults, pytest.mark.timeout(900), pytest.mark.slow]
 
 PROMISE = "G17"
 CHATS = range(12 if FULL else 4)

@@ -15,7 +15,7 @@ from kit import eventually
 
 from callboard import NotFound, StoreUnavailable
 
-pytestmark = [pytest.mark.faults, pytest.mark.timeout(900 if FULL else 180)]
+pytestmark = [pytest.mark.faults, pytest.mark.timeout(900 if FULL else 180), pytest.mark.slow]
 
 PROMISE = "G17"
 JOBS, KILLS, RESTARTS = (1_000, 12, 2) if FULL else (40, 2, 1)
@@ -118,7 +118,7 @@ def repeats_of(lines, ids):
     return len(lines) - len(ids) * len(durablejobs.STEPS)
 
 
-@pytest.mark.smoke("sqlite")
+@pytest.mark.commit("sqlite")
 @pytest.mark.parametrize("kind", KINDS if FULL else ("sqlite", "redis"))
 def test_jobs_that_sleep_and_wait_end_once_whoever_dies(fleet, kind):
     nodes = fleet(kind=kind, slots=SLOTS, app="durablejobs")

@@ -11,7 +11,7 @@ from kit import eventually
 
 from callboard.core.kv.kinds import INBOX
 
-pytestmark = [pytest.mark.faults, pytest.mark.timeout(900 if FULL else 180)]
+pytestmark = [pytest.mark.faults, pytest.mark.timeout(900 if FULL else 180), pytest.mark.slow]
 
 PROMISE = "G17"
 SENDERS, INBOXES = 8, 20

@@ -15,7 +15,7 @@ from kit import eventually
 from callboard import NotFound
 from callboard.core.kv.kinds import SAGA
 
-pytestmark = [pytest.mark.faults, pytest.mark.timeout(900 if FULL else 180)]
+pytestmark = [pytest.mark.faults, pytest.mark.timeout(900 if FULL else 180), pytest.mark.slow]
 
 PROMISE = "G17"
 TRIPS, WAVE = (500, 50) if FULL else (42, 14)

@@ -15,7 +15,7 @@ from streamjobs import STEPS, WORDS
 
 from callboard import StoreUnavailable
 
-pytestmark = [pytest.mark.faults, pytest.mark.timeout(900 if FULL else 300)]
+pytestmark = [pytest.mark.faults, pytest.mark.timeout(900 if FULL else 300), pytest.mark.slow]
 
 PROMISE = "G17"
 JOBS, WAVE = (200, 40) if FULL else (24, 12)

@@ -8,7 +8,7 @@ from faultkit import FULL, LONG_LEASES, tell
 from faultstores import KINDS, on_short_stores, on_stores, with_mutants
 from kit import eventually
 
-pytestmark = [pytest.mark.faults, pytest.mark.timeout(400 if FULL else 120)]
+pytestmark = [pytest.mark.faults, pytest.mark.timeout(400 if FULL else 120), pytest.mark.slow]
 
 
 # On a busy machine, a shorter job often ends before its process has followed its node into death.
@@ -64,7 +64,7 @@ def tell_of(load, killer, history):
     )
 
 
-@pytest.mark.smoke("sqlite")
+@pytest.mark.commit("sqlite")
 @with_mutants("no_rescue", "acknowledged_before_run", kinds=KINDS if FULL else ("sqlite", "postgresql"))
 def test_nodes_killed_under_load_lose_nothing_and_charge_exactly(fleet, caught, kind, mutant):
     load = SMALL if mutant else NODES
@@ -79,7 +79,7 @@ def test_worker_processes_and_nodes_killed_under_load(fleet, kind):
     bit(attempts > 0, "no child was killed inside of a job")
 
 
-@pytest.mark.smoke("sqlite")
+@pytest.mark.commit("sqlite")
 @on_stores("sqlite", "redis")
 def test_without_faults_each_of_10000_jobs_runs_once_and_both_nodes_work(fleet, kind):
     nodes = fleet(kind=kind, slots=4, **LONG_LEASES)

@@ -10,7 +10,7 @@ from kit import eventually
 
 from callboard.core.error_record import decode_error
 
-pytestmark = [pytest.mark.faults, pytest.mark.timeout(400 if FULL else 120)]
+pytestmark = [pytest.mark.faults, pytest.mark.timeout(400 if FULL else 120), pytest.mark.slow]
 
 LOAD = Load(3_000, 0.02, 3, 2, 20, 3.0) if FULL else Load(900, 0.02, 3, 2, 4, 1.5)
 SMALL = Load(500, 0.02, 3, 2, 4, 0.8)

@@ -14,7 +14,7 @@ from faultstores import SHORT, with_mutants
 
 from callboard.core.error_record import decode_error
 
-pytestmark = [pytest.mark.faults, pytest.mark.timeout(300 if FULL else 120)]
+pytestmark = [pytest.mark.faults, pytest.mark.timeout(300 if FULL else 120), pytest.mark.slow]
 
 OTHERS = 1_000 if FULL else 300
 """So many jobs to begin with, and again whenever fewer are left while the poison job may still run: it needs company
@@ -142,7 +142,7 @@ def test_a_run_is_beside_another_until_its_process_is_dead(died_s, alone):
         check_alone(history, "last")
 
 
-@pytest.mark.smoke
+@pytest.mark.commit
 @with_mutants("losses_not_counted", "no_isolation", kinds=SHORT)
 def test_poison_jobs_do_not_take_the_others_with_them(fleet, caught, kind, mutant):
     def check():

@@ -16,7 +16,7 @@ IDLE_S = 3.0
 MODES = ("a finish is on its way", "results wait in the node", "the children stand still too")
 """The ways in which a resumed node may report its old jobs; only the first is certain to show."""
 
-pytestmark = [pytest.mark.faults, pytest.mark.timeout(600 if FULL else 120)]
+pytestmark = [pytest.mark.faults, pytest.mark.timeout(600 if FULL else 120), pytest.mark.slow]
 
 
 class Round:
@@ -104,7 +104,7 @@ class Round:
         history.check_charges("G6")
 
 
-@pytest.mark.smoke
+@pytest.mark.commit
 @with_mutants("matched_by_id", "token_reused", kinds=SHORT)
 def test_a_node_that_was_paused_past_its_ttl_does_no_harm(fleet, caught, kind, mutant):
     """Every take and finish also comes a second time, late: the same finish twice is one success."""

@@ -10,14 +10,14 @@ from faultkit import FULL, LONG_LEASES, READY_S, boot_s, tell
 from faultstores import on_short_stores
 from kit import eventually, state_of
 
-pytestmark = [pytest.mark.faults, pytest.mark.timeout(700 if FULL else 180)]
+pytestmark = [pytest.mark.faults, pytest.mark.timeout(700 if FULL else 180), pytest.mark.slow]
 
 STOPS, JOBS, JOB_S = (20, 1_000, 0.005) if FULL else (3, 250, 0.02)
 """The jobs are for each stop; side by side they last as long."""
 IN_ORDER = ["elector.stepped_down", "heartbeat.session_closed"]
 
 
-@pytest.mark.quick
+@pytest.mark.ci
 @on_short_stores
 def test_sigterm_under_load_repeats_nothing_and_charges_nothing(fleet, kind):
     made = fleet(kind=kind, slots=2, **LONG_LEASES)

@@ -5,7 +5,7 @@ import pytest
 from faulthistory import bit, hold
 from faultkit import FULL, boot_s, tell, within
 
-pytestmark = [pytest.mark.faults, pytest.mark.timeout(600 if FULL else 120)]
+pytestmark = [pytest.mark.faults, pytest.mark.timeout(600 if FULL else 120), pytest.mark.slow]
 
 JOBS = 50 if FULL else 10
 

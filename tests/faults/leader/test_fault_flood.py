@@ -15,7 +15,7 @@ from kit import eventually, family, state_of
 
 from callboard.actors.framework.mailbox import MAILBOX_MAX
 
-pytestmark = [pytest.mark.faults, pytest.mark.timeout(400 if FULL else 120)]
+pytestmark = [pytest.mark.faults, pytest.mark.timeout(400 if FULL else 120), pytest.mark.slow]
 
 FLOOD_S = 60.0 if FULL else 5.0
 RSS_MAX_KIB = 64 << 10
@@ -115,7 +115,7 @@ def judge(watch, figures, late_s, kind):
     )
 
 
-@pytest.mark.smoke
+@pytest.mark.commit
 @with_mutants("unbounded_mailbox", kinds=SHORT)  # what is flooded is not the store
 def test_a_flood_and_a_worker_that_stands_still_cost_bounded_memory_and_no_leadership(fleet, caught, kind, mutant):
     caught(mutant, lambda: flood(fleet(mutant, "flood_from_within", kind=kind, slots=2), kind))

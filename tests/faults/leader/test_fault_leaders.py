@@ -19,7 +19,7 @@ LEFT_S = LEFT_TTL_S / 2
 """From the stop signal to the next term. A lease that is not given back lasts for two thirds of its ttl at least."""
 NODES = ("n1", "n2", "n3")
 
-pytestmark = [pytest.mark.faults, pytest.mark.timeout(900 if FULL else 120)]
+pytestmark = [pytest.mark.faults, pytest.mark.timeout(900 if FULL else 120), pytest.mark.slow]
 
 
 # G4 -------------------------------------------------------------------------------------------------------------------
@@ -53,7 +53,7 @@ def pause_leader(nodes, *, holding):
         )
 
 
-@pytest.mark.smoke
+@pytest.mark.commit
 @on_clusters("redis", mutants=(("sqlite", "redis", "no_epoch_check"), ("sqlite", "store", "epoch_checked_apart")))
 def test_stalled_leader_writes_only_in_its_own_epoch(fleet, caught, kind, cluster, mutant):
     def check():

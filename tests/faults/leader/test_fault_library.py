@@ -17,7 +17,7 @@ LIBRARY = Path(sysconfig.get_path("stdlib"))
 NOT_OURS = {"site-packages", "dist-packages", "__pycache__"}
 PARTS = ("",) if FULL else ("asyncio", "email", "encodings", "json")
 
-pytestmark = [pytest.mark.faults, pytest.mark.timeout(300 if FULL else 120)]
+pytestmark = [pytest.mark.faults, pytest.mark.timeout(300 if FULL else 120), pytest.mark.slow]
 
 
 def library():

@@ -12,7 +12,7 @@ from faultkit import boot_s, tell, within
 from callboard.backends.processes import Processes
 from callboard.client import Client
 
-pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.faults, pytest.mark.timeout(300), pytest.mark.slow]
 
 LASTING = {"lease_ttl_s": 35.0, "session_ttl_s": 60.0, "slots": 3}
 SOON_S = 20.0

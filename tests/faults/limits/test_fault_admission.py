@@ -20,7 +20,7 @@ from callboard.core.limits.stored_admission import HOLDS
 from callboard.core.storage.key_lists import KEY
 from callboard.core.storage.permits import PREFETCHED
 
-pytestmark = [pytest.mark.faults, pytest.mark.timeout(900 if FULL else 120)]
+pytestmark = [pytest.mark.faults, pytest.mark.timeout(900 if FULL else 120), pytest.mark.slow]
 
 PROMISE = "limits"
 LIMIT = 3
@@ -52,7 +52,7 @@ def push_limited(nodes, jobs, job_s=JOB_S):
     return nodes.queue.push_many((faultjobs.work.bind(job_s) for _ in range(jobs)), limit="three")
 
 
-@pytest.mark.quick("sqlite")
+@pytest.mark.ci("sqlite")
 @pytest.mark.parametrize("kind", KINDS if FULL else ("sqlite", "redis"))
 def test_a_limit_holds_and_leaks_nothing_whoever_dies(fleet, kind):
     nodes = fleet(kind=kind, slots=4)

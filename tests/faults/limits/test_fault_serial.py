@@ -9,7 +9,7 @@ from kit import eventually
 from callboard import StoreUnavailable
 from callboard.pushes.job_template import new_job_ids
 
-pytestmark = [pytest.mark.faults, pytest.mark.timeout(1_200 if FULL else 180)]
+pytestmark = [pytest.mark.faults, pytest.mark.timeout(1_200 if FULL else 180), pytest.mark.slow]
 
 PROMISE = "entities"
 FAULTS = ("node", "store", "leader") * (2 if FULL else 1)

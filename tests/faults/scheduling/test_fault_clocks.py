@@ -15,7 +15,7 @@ from kit import eventually
 
 from callboard.core.errors import StoreUnavailable
 
-pytestmark = [pytest.mark.faults, pytest.mark.timeout(400 if FULL else 180)]
+pytestmark = [pytest.mark.faults, pytest.mark.timeout(400 if FULL else 180), pytest.mark.slow]
 
 SETTABLE = tuple(kind for kind in ON_SERVERS if kind != "redis")
 """Servers whose clock a test can set (see tests/servers/faketime.py); on Redis only the nodes' clocks are wrong."""

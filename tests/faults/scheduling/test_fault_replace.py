@@ -14,7 +14,7 @@ from kit import eventually
 from callboard.core.kv.kinds import REPLACING
 from callboard.core.lifecycle import LIVE
 
-pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.faults, pytest.mark.timeout(300), pytest.mark.slow]
 
 PUSHES = 200
 WAIT_S = 90.0

@@ -11,7 +11,7 @@ from kit import eventually
 
 from callboard import Scheduler
 
-pytestmark = [pytest.mark.faults, pytest.mark.timeout(400 if FULL else 120)]
+pytestmark = [pytest.mark.faults, pytest.mark.timeout(400 if FULL else 120), pytest.mark.slow]
 
 FAILOVERS = 10 if FULL else 2
 JUMPS_S = 20.0 if FULL else 3.0
@@ -53,7 +53,7 @@ def ticks_over_failovers(made, failovers):
     tell(f"G14: {len(ticks)} ticks over {failovers} failovers, each once")
 
 
-@pytest.mark.smoke
+@pytest.mark.commit
 @pytest.mark.parametrize("mutant", ["", "last_tick_not_compared"])
 def test_each_tick_is_enqueued_once(fleet, caught, mutant):
     plants = [mutant, "late_ticks", "minute_a_second"]
@@ -89,7 +89,7 @@ def jump(made):
     )
 
 
-@pytest.mark.smoke
+@pytest.mark.commit
 @pytest.mark.parametrize("mutant", ["", "leases_by_wall_clock"])
 def test_wall_clock_jumps_move_nothing(fleet, caught, mutant):
     caught(mutant, lambda: jump(fleet(mutant, "wall_jumps")))

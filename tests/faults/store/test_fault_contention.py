@@ -19,7 +19,7 @@ from callboard.config.stores import open_store
 from callboard.core.errors import StaleEpoch
 from callboard.core.records import Assignment, JobState, LeaderWait, NewBatch, NewJob, NewJobs, Plan, TermClaim
 
-pytestmark = [pytest.mark.faults, pytest.mark.timeout(400 if FULL else 120)]
+pytestmark = [pytest.mark.faults, pytest.mark.timeout(400 if FULL else 120), pytest.mark.slow]
 
 SECONDS, TERM_S = (60.0, 5.0) if FULL else (1.8, 0.5)
 CAPACITY = 200

@@ -9,7 +9,7 @@ from faulthistory import COMPLETED, bit, hold
 from faultkit import FULL, LONG_LEASES, tell
 from kit import eventually
 
-pytestmark = [pytest.mark.faults, pytest.mark.timeout(300 if FULL else 120)]
+pytestmark = [pytest.mark.faults, pytest.mark.timeout(300 if FULL else 120), pytest.mark.slow]
 
 LOADS = {"": (2_000, 10) if FULL else (700, 4), "push_acknowledged_before_commit": (500, 3)}
 """Pushes, and kills beside the pusher's own; a mutant shows at once."""
@@ -69,7 +69,7 @@ def push_under_kills(nodes, mutant):
     return pushing, killed
 
 
-@pytest.mark.quick
+@pytest.mark.ci
 @pytest.mark.parametrize("mutant", ["", "push_acknowledged_before_commit"])
 def test_an_acknowledged_push_survives_kill_9_and_a_repeated_one_makes_no_duplicate(fleet, caught, mutant):
     def check():

@@ -12,7 +12,7 @@ from faulthistory import bit, hold
 from faultkit import FULL, boot_s, tell, within
 from faultstores import on_servers
 
-pytestmark = [pytest.mark.faults, pytest.mark.timeout(400 if FULL else 90)]
+pytestmark = [pytest.mark.faults, pytest.mark.timeout(400 if FULL else 90), pytest.mark.slow]
 
 ROUND_TRIP_S = 0.5
 LEASE_TTL_S = 10 * ROUND_TRIP_S

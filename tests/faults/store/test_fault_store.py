@@ -14,7 +14,7 @@ from kit import eventually
 import callboard
 from callboard.core.errors import StoreUnavailable
 
-pytestmark = [pytest.mark.faults, pytest.mark.timeout(900 if FULL else 180)]
+pytestmark = [pytest.mark.faults, pytest.mark.timeout(900 if FULL else 180), pytest.mark.slow]
 
 PUSHES, KILLS = (2_000, 10) if FULL else (400, 2)
 OUTAGES, OUTAGE_S = (10, 15.0) if FULL else (1, 3.5)
@@ -122,7 +122,7 @@ def play(nodes, number):
     return ids, took_s
 
 
-@pytest.mark.smoke("redis")
+@pytest.mark.commit("redis")
 @on_stores("redis", "postgresql")
 def test_a_store_that_is_away_for_a_while_loses_and_kills_and_rescues_nothing(fleet, kind):
     nodes = fleet(kind=kind, slots=SLOTS, lease_ttl_s=1.0, session_ttl_s=SESSION_TTL_S)

@@ -13,7 +13,7 @@ from kit import eventually
 from callboard import chain, chord, result
 from callboard.core.storage.ids import flow_of
 
-pytestmark = [pytest.mark.faults, pytest.mark.timeout(900 if FULL else 120)]
+pytestmark = [pytest.mark.faults, pytest.mark.timeout(900 if FULL else 120), pytest.mark.slow]
 
 PROMISE = "workflows"
 
@@ -83,7 +83,7 @@ def _evidence_bytes(folder):
     return sum(path.stat().st_size for path in folder.glob("evidence-*.txt"))
 
 
-@pytest.mark.quick("sqlite")
+@pytest.mark.ci("sqlite")
 @pytest.mark.parametrize("kind", KINDS if FULL else ("sqlite", "redis"))
 def test_workflows_lose_and_double_nothing_whoever_dies(fleet, kind):
     nodes = fleet(kind=kind, slots=2)

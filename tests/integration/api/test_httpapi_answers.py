@@ -23,6 +23,7 @@ def give_up():
     job.receive("other")
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("grant", ["link", "token"])
 def test_grant_for_one_job_leaves_its_siblings_waiting(http, queue, grant):
     queue.push(callboard.Workflow("w").add("sign", [sign.bind(), sign.bind()]), id="f")

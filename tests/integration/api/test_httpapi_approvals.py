@@ -42,6 +42,7 @@ def key_on(page):
     return html.unescape(re.search('name="approval" value="(.*?)"', page)[1])
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("send", ["approve it", "approve *"])
 def test_links_page_shows_the_details_and_records_holder_and_reason(http, queue, send):
     link = queue.link("acme", send=send, by="ada")

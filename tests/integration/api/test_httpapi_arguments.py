@@ -127,6 +127,7 @@ class OwnParser(Rows):
         return cls.model_validate({"rows": list(map(as_row, msgspec.json.decode(data)["rows"]))})
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("model", [OwnInit, OwnParser, pydantic.RootModel[OwnInit]])
 def test_model_with_overrides_stops_at_the_first_error_only_in_the_api(push, model):
     invalid = {"rows": ["x"] * 2_000}

@@ -164,7 +164,7 @@ def test_the_command_refuses_what_can_not_work(place):
 
 
 @pytest.mark.slow
-@pytest.mark.smoke("sqlite")
+@pytest.mark.commit("sqlite")
 @pytest.mark.parametrize("store", ["sqlite", "sealed", "postgresql", "mariadb", "mysql", "redis"])
 @pytest.mark.usefixtures("url")
 def test_a_tenant_s_job_on_a_node(place):

@@ -210,6 +210,7 @@ def test_inspect_and_terminate(shop):
         shop("app.control.pool_grow()")
 
 
+@pytest.mark.ci
 def test_an_operators_cancel_ends_the_wait_for_a_result(shop):
     first, retrying = shop("[now.apply_async(countdown=900), flaky.delay(1, 900)]")
     shop.wait_state(retrying, "completed")

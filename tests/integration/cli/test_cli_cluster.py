@@ -33,6 +33,7 @@ def test_store_changes_cluster_only_by_command(place):
     assert {first, second} == {job.id for job in place.client.store.jobs(4, None, 10)}
 
 
+@pytest.mark.ci
 def test_adopting_the_current_cluster_needs_no_confirmation(place):
     with place.node() as node:
         node.wait_event("dispatcher.term_begun")

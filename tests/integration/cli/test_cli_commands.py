@@ -226,6 +226,7 @@ def test_push_options_reach_the_job_and_a_unique_key_gives_its_holder(place, nod
         assert (row.queue, row.priority, row.max_attempts) == ("emails", 5, 1)
 
 
+@pytest.mark.ci
 def test_push_warns_of_what_may_happen_to_the_job(place, node):
     del node
     far = ("--in", "3600", "--arg", "to=x")
@@ -425,6 +426,7 @@ def test_doctor_checks_everything_and_says_what_holds(place, node):
     assert "CALLBOARD_STOER (did you mean 'CALLBOARD_STORE'?)" in place.ok("doctor", CALLBOARD_STOER="x")
 
 
+@pytest.mark.ci
 def test_doctor_without_a_store_makes_none_and_with_a_broken_one_fails(place):
     assert "is not there yet" in place.ok("doctor")
     assert not (place.folder / "callboard.db").exists()
@@ -455,6 +457,7 @@ def test_doctor_names_the_variables_that_nodes_do_not_read(place):
     assert "callboard.driver" not in place.ok("doctor")
 
 
+@pytest.mark.ci
 def test_the_client_answers_for_the_package(place, node):
     del node
     client = Client(f"sqlite:///{place.folder}/callboard.db")

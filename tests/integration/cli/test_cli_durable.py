@@ -86,6 +86,7 @@ def test_an_event_is_sent_once_and_shown(place):
     assert (late.code, "has completed" in late.err) == (1, True)
 
 
+@pytest.mark.ci
 def test_unsendable_event_is_reported(place):
     job_id = push(place, "days_fulfil")
     for args, code, message in (

@@ -48,6 +48,7 @@ def test_a_store_without_tables_is_refused_in_one_line(place):
         assert (done.code, len(done.err.splitlines())) == (2, 1)
 
 
+@pytest.mark.ci
 def test_another_applications_file_is_shared_when_it_is_migrated(place):
     """A job and a row in one transaction need one file."""
     store = ("--store", "sqlite:///shop.db")
@@ -82,6 +83,7 @@ def store(request, place):
 READ_COMMANDS = [("status",), ("failed", "list"), ("pause", "emails")]
 
 
+@pytest.mark.ci
 @pytest.mark.usefixtures("store")
 def test_read_commands_create_no_tables(place):
     assert "has no tables yet" in place.ok("doctor")
@@ -100,6 +102,7 @@ def test_drain_off_succeeds_before_the_first_node(place):
     assert place.run("drain", "n1").code == 3, "that order would be lost"
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("store", ["sqlite", "postgresql", "mariadb"], indirect=True)  # no older version ran on MySQL
 def test_only_migrate_changes_the_tables_of_an_older_version(place, store):
     load(store.partition(":")[0], store)

@@ -49,6 +49,7 @@ def place(tmp_path):
     return Place(tmp_path)
 
 
+@pytest.mark.ci
 def test_with_nothing_but_an_app_it_works_on_a_file_and_a_push_needs_only_the_node(place):
     with place.node() as node:
         assert node.wait_event("node.starting")["store"] == "sqlite:///callboard.db"
@@ -89,6 +90,7 @@ def _hangups_not_ignored():
     signal.signal(signal.SIGHUP, before)
 
 
+@pytest.mark.ci
 @pytest.mark.usefixtures("_hangups_not_ignored")
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT, signal.SIGHUP])
 def test_a_signal_begins_a_graceful_stop_that_waits_for_what_runs(place, number):
@@ -117,6 +119,7 @@ def test_a_signal_to_all_processes_costs_a_job_no_attempt(place, executor):
     assert (row.state, row.attempts, row.losses) == (JobState.READY, 0, 0)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("executor", KINDS)
 def test_a_second_signal_kills_what_runs_and_the_job_goes_back_uncharged(place, executor):
     with place.node("--executor", executor) as node:
@@ -196,6 +199,7 @@ def test_a_node_that_is_killed_within_its_grace_costs_its_jobs_nothing(place):
     assert (row.attempts, row.losses, row.doubts) == (0, 0, 0)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("executor", KINDS)
 def test_an_at_most_once_job_that_a_stop_cuts_off_fails_and_its_error_says_why(place, executor):
     with place.node("--stop-grace", "0.1", "--executor", executor) as node:
@@ -208,6 +212,7 @@ def test_an_at_most_once_job_that_a_stop_cuts_off_fails_and_its_error_says_why(p
     assert decode_error(row.error).message.endswith("it is at_most_once: it never starts twice")
 
 
+@pytest.mark.ci
 def test_a_signal_while_the_app_is_imported_stops_the_start(place):
     (place.folder / "slow.py").write_text("import time, pathlib\npathlib.Path('importing').touch()\ntime.sleep(60)\n")
     node = NodeProcess(place.folder, ("--app", "slow"), place.env)
@@ -259,6 +264,7 @@ def test_signals_that_the_parent_ignored_stay_ignored(place):
         signal.signal(signal.SIGHUP, before)
 
 
+@pytest.mark.ci
 def test_events_go_to_a_file_of_the_format_asked_for(place):
     log = place.folder / "node.log"
     log.write_text("what was there stays\n")
@@ -274,6 +280,7 @@ def test_events_go_to_a_file_of_the_format_asked_for(place):
     assert json.loads(lines[-1])["event"] == "node.stopped"
 
 
+@pytest.mark.ci
 def test_a_log_file_can_be_copied_and_truncated_while_the_node_writes(place):
     """As logrotate does with copytruncate: docs/production/deployment.md says so."""
     log = place.folder / "node.log"
@@ -290,6 +297,7 @@ def test_a_log_file_can_be_copied_and_truncated_while_the_node_writes(place):
     assert events[-1] == "node.stopped"
 
 
+@pytest.mark.ci
 def test_flags_override_the_settings_file(place):
     (place.folder / "callboard.toml").write_text(
         'app = "shop"\nstore = "sqlite:///from-file.db"\nqueues = ["emails:2", "default=2,low:6"]\nnode_id = "filed"\n'
@@ -320,6 +328,7 @@ def test_defaults_apply_to_jobs_without_settings(place):
         assert (row["error_kind"], row["attempts"]) == ("Timeout", 1)
 
 
+@pytest.mark.ci
 def test_the_main_thread_sleeps_while_the_node_works(place):
     with place.node() as node:
         stat = Path(f"/proc/{node.process.pid}/task/{node.process.pid}/stat")

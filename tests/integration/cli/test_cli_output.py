@@ -10,6 +10,8 @@ import pytest
 from clijobs import fail_jobs
 from clikit import Place
 
+pytestmark = pytest.mark.ci
+
 FULL, CLOSED = ">/dev/full", ">&-"
 
 

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import pytest
 import servers
 from clikit import Place
 
 
+@pytest.mark.ci
 def test_only_doctor_warns_that_jobs_may_be_lost(tmp_path):
     with servers.redis(appendonly=False) as server:
         place = Place(tmp_path)

@@ -56,6 +56,7 @@ def place(tmp_path):
     return made
 
 
+@pytest.mark.ci
 def test_a_job_runs_within_its_hooks_and_its_result_is_shown(place):
     done = place.run("run", "add", "--app", "shop", "--arg-json", "a=1", "--arg-json", "b=2")
     assert done.code == 0, done.err
@@ -65,6 +66,7 @@ def test_a_job_runs_within_its_hooks_and_its_result_is_shown(place):
     assert pushed["name"] == "follow_up"  # what it pushes is real
 
 
+@pytest.mark.ci
 def test_a_failure_shows_where(place):
     done = place.run("run", "fails", "--app", "shop")
     assert done.code == 1

@@ -89,6 +89,7 @@ def test_stream_resumes_and_fails_with_its_job(stream, command):
     assert "nobody" in command("stream", "nobody", code=1).err
 
 
+@pytest.mark.ci
 def test_the_board_follows_a_stream_as_text_without_secrets(url, stream):
     board = Board(url, masks=["iban"])
     assert stream.shown(board) == ""

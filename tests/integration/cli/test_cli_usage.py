@@ -153,6 +153,7 @@ def test_help_alone_and_no_argument_show_the_commands(capsys):
     assert "callboard failed retry ID" in capsys.readouterr().out
 
 
+@pytest.mark.ci
 def test_help_loads_nothing_heavy():
     program = "import sys; from callboard.cli.main import run; run(['--help']); print(*sys.modules, file=sys.stderr)"
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True, timeout=60)
@@ -173,6 +174,7 @@ def test_calling_program_still_gets_warnings_after_commands(folder):
     assert [log.name for log in loggers if log.level != logging.NOTSET] == []
 
 
+@pytest.mark.ci
 def test_no_colours_where_no_terminal_is(folder):
     done = subprocess.run([sys.executable, "-m", "callboard", "stauts"], cwd=folder, capture_output=True, check=False)
     assert done.returncode == 2

@@ -16,6 +16,8 @@ from servers import shared
 if TYPE_CHECKING:
     from pathlib import Path
 
+pytestmark = pytest.mark.ci
+
 SECRET = "canary-of-an-address"  # noqa: S105 - a test's own
 COMMANDS = (("status",), ("push", "send_email", "--arg", "to=x", "--app", "shop"), ("node", "--app", "shop"))
 LACKS = {

@@ -20,6 +20,7 @@ def place(tmp_path):
     return Place(tmp_path)
 
 
+@pytest.mark.ci
 def test_with_the_only_node_killed_no_command_counts_on_it(place):
     with place.node("--node-id", "n1") as node:
         node.wait_event("dispatcher.term_begun")

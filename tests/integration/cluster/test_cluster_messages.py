@@ -209,6 +209,7 @@ def test_only_who_has_a_key_is_answered(tmp_path):
     assert "cluster_key = (not shown)" in doctor.out
 
 
+@pytest.mark.ci
 def test_command_reports_a_bad_key(tmp_path):
     place = Place(tmp_path)
     place.push("send_email", "--arg", "to=x")

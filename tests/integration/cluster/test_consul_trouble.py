@@ -112,6 +112,7 @@ def test_a_server_that_is_killed_and_started_again_in_mid_lease(opened):
         eventually(lambda: b.nodes() == (NodeInfo("n1", "b1"),), WAIT_S, "the member is there")
 
 
+@pytest.mark.ci
 def test_a_server_that_is_stopped_costs_the_timeout_and_holds_nobody_up(opened):
     with servers.consul() as server:
         a = opened(server.url, timeout_s=1.0)
@@ -137,6 +138,7 @@ def test_a_server_that_lost_its_data_is_noticed(opened):
                 call()
 
 
+@pytest.mark.ci
 def test_of_several_agents_the_next_is_asked(opened):
     with servers.consul() as server:
         a = opened(server.url.replace("127.0.0.1:", "127.0.0.1:1,127.0.0.1:"))
@@ -197,6 +199,7 @@ def test_tokens_the_least_that_is_enough_and_less(opened, caplog):
             assert secret not in shown
 
 
+@pytest.mark.ci
 def test_missing_permission_is_not_mistaken_for_a_lost_race(opened):
     with servers.consul() as server:
         assert opened(server.url).leader() is None
@@ -287,6 +290,7 @@ def test_tls_checks_who_answers(opened, tmp_path):
             opened(server.url.partition("?")[0].replace("consuls:", "consul:"))
 
 
+@pytest.mark.ci
 def test_a_datacenter_is_the_agents_own(opened):
     with servers.consul() as server:
         assert opened(f"{server.url}dc=dc1").leader() is None

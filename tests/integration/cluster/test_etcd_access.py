@@ -26,6 +26,7 @@ def tls():
         yield started
 
 
+@pytest.mark.ci
 def test_tls_with_a_client_certificate_user_and_password(tls):
     files = f"?ca={tls.ca}&cert={tls.folder}/client.pem&key={tls.folder}/client.key"
     with closing(open_etcd_cluster(tls.url_of("limited") + files)) as cluster:
@@ -37,6 +38,7 @@ def test_tls_with_a_client_certificate_user_and_password(tls):
         eventually(lambda: got == [b"x"], WAIT_S, "the broadcast arrives")
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("change", ["no ca", "another ca", "no certificate", "in the clear"])
 def test_untrusted_peer_is_refused(tls, change, tmp_path):
     import trustme  # noqa: PLC0415 - for this test alone
@@ -108,6 +110,7 @@ def test_operations_continue_when_one_of_three_servers_dies():
         assert works(cluster.leader) == term
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("user", ["limited", ""])
 def test_leases_are_kept_by_way_of_etcds_proxy(user):
     """It takes the end of a client's requests for the end of its interest in an answer.

@@ -21,6 +21,7 @@ server = etcdkit.server
 opened = etcdkit.opened
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     "value",
     [
@@ -64,6 +65,7 @@ def test_nodes_that_cannot_be_ours_are_left_out(opened, caplog):
     assert cluster.nodes() == (node("good"),)
 
 
+@pytest.mark.ci
 def test_registering_again_renews_the_whole_ttl(opened):
     cluster = opened()
     cluster.register(node("n1"), 60.0)
@@ -213,6 +215,7 @@ def test_a_full_etcd_refuses_what_is_new_and_keeps_what_is_held():
         assert cluster.leader() is None
 
 
+@pytest.mark.ci
 def test_ttl_extended_by_etcd_is_reported():
     with servers.etcd(election_timeout_ms=2_000, users=False) as slow, closing(open_etcd_cluster(slow.url)) as cluster:
         term = cluster.campaign("A", 1.0)
@@ -222,6 +225,7 @@ def test_ttl_extended_by_etcd_is_reported():
         assert cluster.acquire_lock("k", "h", 0.5).ttl_s == 3.0
 
 
+@pytest.mark.ci
 def test_closing_ends_every_thread(server):
     before = set(threading.enumerate())
     cluster = open_etcd_cluster(server.url)

@@ -114,6 +114,7 @@ def test_too_large_an_argument_is_one_line_on_the_command_line(place):
     assert place.status()["jobs"]["total_jobs"] == 0
 
 
+@pytest.mark.ci
 def test_a_newer_schema_refuses_commands_and_nodes_with_the_remedy(place):
     place.push("send_email", "--arg", "to=x")
     with closing(sqlite3.connect(place.folder / "callboard.db")) as connection, connection:

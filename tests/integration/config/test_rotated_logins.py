@@ -84,6 +84,7 @@ def server(request):
         yield one
 
 
+@pytest.mark.ci
 def test_a_program_and_its_cluster_find_the_new_password(server, tmp_path, monkeypatch):
     monkeypatch.setenv("CALLBOARD_STORE_FILE", str(secret_file(tmp_path, server.url)))
     with closing(callboard.driver()) as queue, closing(open_cluster(server.url, SystemClock())) as cluster:

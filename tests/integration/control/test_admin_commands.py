@@ -115,6 +115,7 @@ def test_each_order_has_a_command_here():
     assert {*COMMANDS, "RetryJobs"} == {*SEEN, "RetryJobs"} == {order.__name__ for order in ADMIN_COMMANDS}
 
 
+@pytest.mark.ci
 @pytest.mark.usefixtures("node")
 def test_many_jobs_are_retried_by_one_order(place):
     """Pages give it; a command names few jobs, and says of each what became of it."""
@@ -178,6 +179,7 @@ def test_page_client_and_queue_issue_commands_alike(place):
     assert client.status().paused == ("a", "b", "c")
 
 
+@pytest.mark.ci
 def test_refused_command_leaves_no_event(place, node):
     client = place.client
     with pytest.raises(NotFound):

@@ -206,6 +206,7 @@ def test_event_emitted_while_a_client_subscribes_is_sent_once():
     assert got[-1] == EventsEnd()
 
 
+@pytest.mark.ci
 def test_a_slow_follower_loses_lines_with_a_count_and_blocks_nobody(monkeypatch):
     monkeypatch.setattr(control_connection, "LINES_MAX", 100)
     text = "x" * 10_000

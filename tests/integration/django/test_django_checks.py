@@ -22,7 +22,7 @@ CHECKS_MIN = 30
 @pytest.mark.parametrize(
     ("django", "kind"),
     [
-        pytest.param("5.2", "sqlite", marks=pytest.mark.smoke),
+        pytest.param("5.2", "sqlite", marks=pytest.mark.commit),
         ("6", "sqlite"),
         *((django, "postgresql") for django in DJANGOS),
         ("5.2", "mysql"),

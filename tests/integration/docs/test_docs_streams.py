@@ -62,6 +62,7 @@ def run(folder, files, app, executor, script):
     assert done.returncode == 0, done.stderr
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("executor", ["process", "thread", "asyncio"])
 def test_the_page_on_streams(tmp_path, executor):
     page = read("durable/messages.md:streams")

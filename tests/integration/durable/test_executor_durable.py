@@ -8,6 +8,8 @@ from clikit import Place
 
 import callboard
 
+pytestmark = pytest.mark.ci
+
 
 @pytest.mark.parametrize("executor", ["process", "thread", "asyncio"])
 def test_durable_jobs_side_by_side_on_a_node(tmp_path, executor):

@@ -42,6 +42,7 @@ def test_commands_post_show_and_forget_messages(queue, monkeypatch):
     assert "in its inbox" not in run("job", reader)
 
 
+@pytest.mark.ci
 def test_job_page_shows_left_over_messages_masked_and_escaped(url):
     own = callboard.connect(url)
     job_id = own.post(own.push(cart.bind()), {"add": "oolong", "password": "hunter2", "text": EVIL})

@@ -196,6 +196,7 @@ def test_plain_arguments_are_encoded_as_ever():
     assert prepare(app.same_day.bind(JULY), {}).body == b"\x82" + july[1:] + b"\xa1z\x91\xadEurope/Berlin"
 
 
+@pytest.mark.ci
 def test_tests_see_what_was_pushed():
     queue = memory_queue()
     queue.push(app.typed.bind(decimal=Decimal("1.50")))

@@ -189,6 +189,7 @@ def test_ring_buffer_wraps_around_a_job_that_keeps_its_cell(hosts, log):
         assert rig.kinds([long]) == DONE
 
 
+@pytest.mark.ci
 def test_large_bodies_go_in_several_frames_and_one_that_is_too_large_fails_alone(rig):
     sizes = [BATCH_MAX_BYTES // 3] * 60 + [FRAME_MAX_BYTES // 2]
     jobs = [rig.job("acts", value=bytes(size)) for size in sizes]

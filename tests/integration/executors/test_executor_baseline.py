@@ -88,7 +88,7 @@ def complete_in_one_process(rig, *names):
     assert not rig.recorder.of("job.left_behind")
 
 
-@pytest.mark.parametrize("kind", [pytest.param("process", marks=pytest.mark.smoke), "thread", "asyncio"])
+@pytest.mark.parametrize("kind", [pytest.param("process", marks=pytest.mark.commit), "thread", "asyncio"])
 def test_variables_of_a_late_import_stay_and_those_of_the_job_do_not(tmp_path, kind):
     (tmp_path / "billing.py").write_text("import os\nos.environ['MODE'] = 'live'\nos.environ['TENANT'] += ''\n")
     app = app_with(
@@ -115,7 +115,7 @@ def test_neither_a_hooks_memory_nor_reserved_addresses_count(tmp_path):
         assert not rig.recorder.of("child.memory_limit")
 
 
-@pytest.mark.smoke
+@pytest.mark.commit
 def test_a_job_s_limit_begins_above_the_loaded_app(tmp_path):
     with running(
         "process", 1, app=app_with(tmp_path, MEMORY), child_memory_max_mb=100, variables={"MODEL_MB": "110"}
@@ -165,7 +165,7 @@ def test_the_retry_of_a_killed_job_is_refused_its_allocation(tmp_path):
 
 
 @pytest.mark.linux
-@pytest.mark.smoke
+@pytest.mark.commit
 def test_a_reserve_that_was_set_stays(tmp_path):
     app = app_with(tmp_path, MEMORY)
     with running("process", 1, app=app, child_memory_max_mb=100, child_memory_reserve_mb=256) as rig:

@@ -42,6 +42,7 @@ def service(tmp_path):
     return made
 
 
+@pytest.mark.ci
 @shared
 def test_jobs_of_several_tenants_share_a_call_and_a_bad_one_fails_alone(service, executor):
     with service.start(executor):

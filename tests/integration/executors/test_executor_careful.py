@@ -50,6 +50,7 @@ def start_blocked(rig, folder, *, how=careful, name="gate"):
     return token, folder / "started", folder / "go"
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("once", [False, True])
 def test_careful_job_starts_only_when_admitted_and_blocks_no_others(rig, tmp_path, once):
     token = careful(rig, "who", once=once, path=str(tmp_path / "ran"))
@@ -192,6 +193,7 @@ def test_abandoning_drops_it(rig):
     assert token not in rig.recorder.ends
 
 
+@pytest.mark.ci
 def test_reserved_job_is_reported_again_when_its_process_dies(rig, tmp_path):
     other, started, _ = start_blocked(rig, tmp_path, how=lambda rig, *a, **k: rig.start(*a, **k))
     eventually(lambda: pids(started), 20, "the other runs")

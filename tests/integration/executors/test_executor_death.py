@@ -85,6 +85,7 @@ def default_sighup():
     signal.signal(signal.SIGHUP, before)
 
 
+@pytest.mark.ci
 @pytest.mark.usefixtures("default_sighup")
 @pytest.mark.parametrize("reported", ["before", "behind"])
 @pytest.mark.parametrize("struck", ["worker", pytest.param("fork_server", marks=pytest.mark.linux)])
@@ -173,6 +174,7 @@ def test_allocation_without_end_is_a_memory_error_of_that_job_alone(rig):
     assert not rig.recorder.of("child.died")
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("how", ["return", "raise", "exit", "print"])
 def test_a_process_that_a_job_forks_never_runs_our_loop(rig, tmp_path, how):
     path = tmp_path / "forked"
@@ -196,6 +198,7 @@ def test_a_job_that_closes_all_descriptors_ends_with_its_process(rig, tmp_path):
     assert rig.run("nothing").kind == EndKind.COMPLETED
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("how", ["plain", "group", "session", "daemon", "forked-daemon"])
 @pytest.mark.parametrize("end_by", ["overrun", "death", "stop"])
 def test_subprocesses_of_a_job_die_with_its_process(ungraceful, kind, tmp_path, how, end_by):
@@ -241,6 +244,7 @@ linux.end_all_descendants()
 """
 
 
+@pytest.mark.ci
 @pytest.mark.linux
 def test_leftover_process_is_dead_after_its_kill_even_when_starved_of_cpu():
     """A killed process dies when it next runs."""
@@ -329,6 +333,7 @@ def test_a_daemon_that_took_off_its_marks_dies_with_the_fork_server_at_the_lates
     assert not alive(daemon)
 
 
+@pytest.mark.ci
 def test_jobs_that_kill_their_processes_one_after_the_other_are_no_fault_of_the_processes(kind):
     with running(kind, slots=1) as rig:
         for _ in range(5):  # in each worker process it is the first, and the last

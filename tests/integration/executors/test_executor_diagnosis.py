@@ -102,6 +102,7 @@ def measured(place, job_id, cpu_min_ms=0, peak_min_mib=0):
     )[0]
 
 
+@pytest.mark.ci
 def test_each_job_has_the_output_of_its_own_program(place):
     ids = ended(place, "convert_many").result
     assert [lines_of(place, job_id) for job_id in ids] == [[f"file {number}"] for number in range(20)]
@@ -116,6 +117,7 @@ def test_failure_shows_captured_stderr_and_the_pid(place):
     assert f"pid {usage.pid}\n" in shown
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("how", "end"),
     [("segfault", "SIGSEGV, in step 'embed'"), ("between", "SIGSEGV"), ("killed", "SIGKILL, in step 'embed'")],
@@ -156,6 +158,7 @@ def test_breakpoint_says_how_to_debug(place):
     assert "callboard run --pdb" in ended(place, "debugged").error
 
 
+@pytest.mark.ci
 def test_lost_result_is_a_warning_on_the_job(place):
     job = ended(place, "unstorable")
     assert (job.state, [warning.code for warning in job.warnings]) == ("completed", ["result_lost"])

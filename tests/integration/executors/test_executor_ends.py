@@ -30,6 +30,7 @@ def test_arguments_arrive_and_what_is_returned_is_ignored(rig):
     assert rig.run("two_arguments", a=1, c={"deep": [1, b"\xff", None]}).kind == EndKind.COMPLETED
 
 
+@pytest.mark.ci
 def test_context_identifies_the_job(rig, tmp_path):
     path = tmp_path / "context"
     token = rig.start("context", path=str(path), timeout_s=12.0, attempt=3, headers={"h": "v"})
@@ -44,6 +45,7 @@ def test_context_variables_do_not_leak_from_job_to_job(rig, tmp_path):
     assert lines(path) == ["clean"] * 6
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("what", "kind", "message"),
     [
@@ -168,6 +170,7 @@ def test_a_body_that_is_none_of_ours_fails_permanently(rig, body):
     assert (end.kind, end.error.kind, end.permanent) == (EndKind.RAISED, "CodecError", True)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("name", "arguments"),
     [

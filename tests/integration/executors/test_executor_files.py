@@ -46,6 +46,7 @@ def test_a_node_that_can_have_no_more_files_says_so_and_works_with_the_processes
     assert came["few_plans"]  # to ask again: one, however often it was checked
 
 
+@pytest.mark.ci
 def test_a_process_whose_pidfd_found_no_room_is_a_process_all_the_same():
     limits = resource.getrlimit(resource.RLIMIT_NOFILE)
     with running("process", slots=1) as rig:
@@ -99,6 +100,7 @@ def test_where_no_more_processes_can_be_made_those_that_die_are_replaced_at_once
             rig.recorder.wait(lambda output, n=started: len(output.of("child.started")) == n, "the next worker process")
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("slots", [3, 9])
 def test_where_no_more_processes_can_be_made_old_ones_make_room_for_new_ones(crowded, slots):
     with crowded(pause_s=0.01, slots=slots, recycle_jobs=2) as rig:

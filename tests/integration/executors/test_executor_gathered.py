@@ -26,6 +26,7 @@ def rig(hosts, request):
         yield made
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("barrier", [True, False])
 def test_jobs_of_some_milliseconds_do_not_each_wake_the_node(rig, monkeypatch, barrier):
     if not barrier:
@@ -58,6 +59,7 @@ def test_completion_is_reported_while_the_next_job_runs(rig, tmp_path):
     assert rig.kinds(tokens[40:]) == [EndKind.COMPLETED] * 4
 
 
+@pytest.mark.ci
 def test_completions_are_reported_beside_an_unexpectedly_slow_job(rig, tmp_path):
     """Their frames are read by the thread that watches the long one."""
     rig.kinds(rig.submit(*(rig.job("usually_fast") for _ in range(JOBS))))
@@ -105,6 +107,7 @@ def test_process_leaves_completions_to_an_upcoming_poll(reporter, sent):
     assert sent == [frame(FromProcess.WAKE, [("a", 2, 6)])]
 
 
+@pytest.mark.ci
 def test_process_always_reports_many_completions(reporter, sent):
     made, _ = reporter
     for _ in range(WAKE_RUNS):

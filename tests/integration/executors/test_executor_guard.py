@@ -39,6 +39,7 @@ def rests(rig):
     return rig.host.fork_server_pid
 
 
+@pytest.mark.ci
 def test_unloaded_fork_server_is_small_and_its_process_continues(kind):
     with running(kind) as rig:
         worker_pid = eventually(lambda: rig.recorder.of("child.started"), 30, "its worker process")[0].pid
@@ -104,6 +105,7 @@ def test_a_guard_leaves_sigterm_to_the_node(kind):
         assert not rig.recorder.of("template.died")
 
 
+@pytest.mark.ci
 def test_a_guard_that_is_killed_takes_its_process_along_and_both_are_replaced(kind):
     with running(kind) as rig:
         worker_pid = eventually(lambda: rig.recorder.of("child.started"), 30, "its worker process")[0].pid
@@ -113,6 +115,7 @@ def test_a_guard_that_is_killed_takes_its_process_along_and_both_are_replaced(ki
         assert not alive(worker_pid)
 
 
+@pytest.mark.ci
 def test_a_guard_and_its_process_that_are_found_dead_together_are_replaced(kind, monkeypatch):
     monkeypatch.setattr(fork_host, "UNLOAD_AFTER_S", (0.0, 1e6))  # a second guard would notice the dead process, too
     with running(kind) as rig:
@@ -127,6 +130,7 @@ def test_a_guard_and_its_process_that_are_found_dead_together_are_replaced(kind,
         assert rig.run("nothing").kind == EndKind.COMPLETED
 
 
+@pytest.mark.ci
 def test_a_host_stops_at_once_while_its_fork_server_is_unloaded(kind):
     with running(kind) as rig:
         resting = rests(rig)
@@ -135,6 +139,7 @@ def test_a_host_stops_at_once_while_its_fork_server_is_unloaded(kind):
     assert not Path(f"/proc/{resting}").exists()
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("how", ["plain", "session", "daemon", "forked-daemon"])
 def test_a_node_that_is_killed_while_its_fork_server_is_unloaded_leaves_no_process(kind, how, tmp_path):
     started = tmp_path / "pids"
@@ -156,6 +161,7 @@ def test_a_node_that_is_killed_while_its_fork_server_is_unloaded_leaves_no_proce
     eventually(lambda: not any(map(alive, everyone)), 5, f"all are gone: {sorted(everyone)}")
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("why", ["a hook of the node", "a process of the import", "two pools", "processes"])
 def test_a_fork_server_that_is_needed_is_not_unloaded(kind, why, tmp_path):
     """Its hook is to run once; what the import started is its own; and worker processes share its memory."""

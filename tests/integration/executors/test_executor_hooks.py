@@ -41,6 +41,7 @@ def rig(request, hosts, path):
         yield rig
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", KINDS)
 def test_processes_start_and_end_with_their_hooks_in_order(tmp_path, kind):
     path = tmp_path / "calls"
@@ -96,6 +97,7 @@ def app_of(tmp_path, text):
     return (str(app),)
 
 
+@pytest.mark.ci
 def test_a_node_whose_hook_fails_does_not_start_and_says_why(tmp_path):
     app = app_of(tmp_path, "@callboard.on_node_start\ndef load(): raise OSError('no model')\n")
     with (
@@ -127,6 +129,7 @@ def connect():
         assert rig.end(token).kind == EndKind.COMPLETED
 
 
+@pytest.mark.ci
 def test_one_end_that_fails_holds_up_no_other(tmp_path):
     path = tmp_path / "ended"
     app = app_of(
@@ -156,6 +159,7 @@ def leaves():
     assert lines(path) == ["imported", "ran", "registered by a job", *own]
 
 
+@pytest.mark.ci
 def test_a_hook_is_a_function():
     for decorator in (callboard.on_node_start, callboard.on_child_start, callboard.on_child_stop, callboard.around_job):
         with pytest.raises(callboard.InvalidArgument, match=f"@{decorator.__name__} takes a function"):

@@ -61,6 +61,7 @@ def script(folder, text, name="app.py"):
     return str(file)
 
 
+@pytest.mark.ci
 def test_the_specs_of_the_app_are_known_after_the_start():
     host = host_of(APP)
     try:
@@ -73,6 +74,7 @@ def test_the_specs_of_the_app_are_known_after_the_start():
     assert not specs["nothing"].has_failed_hook
 
 
+@pytest.mark.ci
 def test_the_app_may_be_modules_and_scripts(tmp_path, monkeypatch):
     package = tmp_path / "shop"
     package.mkdir()
@@ -90,6 +92,7 @@ def test_the_app_may_be_modules_and_scripts(tmp_path, monkeypatch):
         assert rig.kinds([rig.start("sell"), rig.start("buy")]) == [EndKind.COMPLETED] * 2
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("how", ["async ", ""])
 def test_an_async_job_finds_asyncio_imported_and_other_apps_do_not_pay_for_it(tmp_path, how):
     app = script(
@@ -108,17 +111,20 @@ def checks(): assert (BEFORE, 'asyncio' in sys.modules) == (False, {bool(how)})
         assert end.kind == EndKind.COMPLETED, end.error
 
 
+@pytest.mark.ci
 def test_an_app_that_is_not_there():
     assert "No module named 'no_such_app'" in import_error("no_such_app")
     assert "there is no file 'no/such.py'" in import_error("no/such.py")
 
 
+@pytest.mark.ci
 def test_an_app_that_raises_shows_the_last_lines_of_why(tmp_path):
     why = import_error(script(tmp_path, "def broken():\n    raise ValueError('the cause')\nbroken()\n"))
     assert "ValueError: the cause" in why
     assert "line 2, in broken" in why
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("text", "why"),
     [
@@ -138,6 +144,7 @@ def test_an_import_that_never_ends(tmp_path):
     assert "took longer than 0.5 s" in why
 
 
+@pytest.mark.ci
 def test_an_import_that_stops_for_no_signal_is_killed_with_what_it_started(tmp_path):
     path = tmp_path / "pids"
     file = script(
@@ -212,6 +219,7 @@ def test_processes_started_at_import_die_with_the_spawned_process(tmp_path):
         assert not alive(of_worker)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.templates
 def test_processes_lead_a_session_read_nothing_and_inherit_nothing(tmp_path, kind):
@@ -237,6 +245,7 @@ def test_processes_lead_a_session_read_nothing_and_inherit_nothing(tmp_path, kin
             assert len(own) == sockets + 1 + own.count("anon_inode")
 
 
+@pytest.mark.ci
 def test_a_program_that_a_job_starts_inherits_nothing_either(tmp_path):
     file = script(
         tmp_path,
@@ -351,6 +360,7 @@ def test_processes_are_killed_in_groups_too(tmp_path):
         assert not rig.recorder.of("template.died")
 
 
+@pytest.mark.ci
 @pytest.mark.templates
 def test_a_fork_server_that_cant_be_started_says_why_at_once_and_leaves_nothing_open():
     in_a_new_process(check_a_failed_start)
@@ -363,6 +373,7 @@ def check_a_failed_start():
     assert resources() == before, resources() ^ before
 
 
+@pytest.mark.ci
 @pytest.mark.templates
 def test_a_fork_server_that_cant_be_started_again_is_tried_until_it_can(monkeypatch):
     with running("process", slots=1) as rig:
@@ -391,6 +402,7 @@ def test_app_that_no_longer_imports_is_reported_with_the_reason(tmp_path):
         assert failed.fields["reason"].startswith("ValueError: the cause\n")
 
 
+@pytest.mark.ci
 @pytest.mark.templates
 def test_a_job_that_kills_the_fork_server_is_charged():
     with running("process", slots=1) as rig:
@@ -398,6 +410,7 @@ def test_a_job_that_kills_the_fork_server_is_charged():
         assert rig.run("nothing").kind == EndKind.COMPLETED
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("how", ["plain", "session", "daemon", "forked-daemon"])
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGTERM])
@@ -445,6 +458,7 @@ def check_a_stopped_host():
     assert resources() == before, resources() ^ before
 
 
+@pytest.mark.ci
 def test_stopping_a_host_stops_its_pools_and_may_be_repeated(tmp_path):
     with running("process", slots=1) as rig:
         token = rig.start("gate", path=str(tmp_path / "never"), started=str(tmp_path / "started"))
@@ -454,6 +468,7 @@ def test_stopping_a_host_stops_its_pools_and_may_be_repeated(tmp_path):
         rig.host.stop()
 
 
+@pytest.mark.ci
 @pytest.mark.templates
 def test_two_pools_share_a_fork_server_and_nothing_else():
     with running("process", slots=1) as rig:

@@ -22,6 +22,7 @@ def result(rig, job):
     return None if end.result is None else decode_result(end.result)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("job", [*EVERYWHERE, "output", "handlers"])
 def test_the_next_job_of_a_process_finds_all_as_it_was(hosts, job):
     with hosts.running("process", 1) as rig:
@@ -80,6 +81,7 @@ def test_shared_process_is_replaced_once_its_jobs_have_ended(hosts, kind, job):
         eventually(lambda: result(rig, "pid") != worker_pid, 30, "another process")
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", ["process", "thread", "asyncio"])
 def test_a_loop_that_a_job_closed_or_stopped_is_replaced(hosts, kind):
     jobs = ["awaits", "runs", "awaits"]

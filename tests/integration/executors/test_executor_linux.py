@@ -65,6 +65,7 @@ kill(others, signal.SIGKILL)
 """
 
 
+@pytest.mark.ci
 def test_process_of_another_user_is_neither_killed_nor_awaited():
     """Such as sudo: only its own user may kill it, and it ends when it likes."""
     output = subprocess.run([sys.executable, "-c", OTHERS], capture_output=True, text=True, timeout=15, check=True)
@@ -101,6 +102,7 @@ linux.end_all_descendants()
 """
 
 
+@pytest.mark.ci
 def test_a_process_whose_first_thread_has_ended_lives_and_is_killed():
     assert subprocess.check_output([sys.executable, "-c", HEADLESS], text=True, timeout=30) == "9\n"
 
@@ -141,6 +143,7 @@ linux.end_all_descendants()
 """
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("ident", "other"), [(1, 2), (12_345, 123_456), (123_456, 12_345), (10**12, 10**12 + 1)])
 def test_daemon_is_attributed_to_its_child_among_many_children(ident, other):
     output = subprocess.check_output([sys.executable, "-c", DAEMONS, str(ident), str(other)], text=True, timeout=30)

@@ -11,6 +11,8 @@ from kit import eventually
 
 from callboard.core.execution.result import decode_result
 
+pytestmark = pytest.mark.ci
+
 APP = str(Path(__file__).with_name("loops_app.py"))
 KINDS = ("process", "thread", "asyncio")
 AFTERWARDS = ["awaits", "runs", "awaits"]

@@ -123,6 +123,7 @@ def test_jobs_of_a_crash_take_turns_for_a_limited_time_and_the_youngest_first(ki
         assert rig.kinds([first, second]) == [EndKind.COMPLETED] * 2
 
 
+@pytest.mark.ci
 def test_a_job_that_has_crashed_alone_goes_last_and_waits_while_the_others_share(kind, tmp_path):
     with running(kind, 4) as rig:
         admit(rig, crashed := rig.start("kills_itself", losses=1))
@@ -151,6 +152,7 @@ def test_without_extra_processes_lost_jobs_run_in_the_pools_own(kind, tmp_path):
         assert set(processes) == {link.pid for link in rig.pool.processes.links} == {processes[0]}
 
 
+@pytest.mark.ci
 def test_pool_goes_on_while_an_extra_process_starts(kind, tmp_path):
     (tmp_path / "app.py").write_text(SLOW_START)
     (tmp_path / "model").touch()
@@ -165,6 +167,7 @@ def test_pool_goes_on_while_an_extra_process_starts(kind, tmp_path):
         assert rig.end(lost).kind is EndKind.COMPLETED
 
 
+@pytest.mark.ci
 def test_a_slot_is_kept_for_the_next_turn_while_an_extra_process_starts(kind, tmp_path):
     (tmp_path / "app.py").write_text(SLOW_START)
     (tmp_path / "model").touch()
@@ -184,6 +187,7 @@ def test_a_slot_is_kept_for_the_next_turn_while_an_extra_process_starts(kind, tm
         assert rig.kinds(long) == [EndKind.COMPLETED] * 2
 
 
+@pytest.mark.ci
 def test_lost_job_shares_the_pools_process_if_no_other_can_start(kind, tmp_path):
     (tmp_path / "app.py").write_text(ONE_PROCESS)
     with running(kind, 3, app=(str(tmp_path / "app.py"),)) as rig:

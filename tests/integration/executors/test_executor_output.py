@@ -63,6 +63,7 @@ def test_long_lines_are_cut_in_pieces(rig):
     assert [len(line) for line in lines_of(rig, token, 3)] == [8_192, 8_192, 3_616]
 
 
+@pytest.mark.ci
 def test_a_flood_is_cut_and_counted(rig):
     token = rig.start("prints_lines", count=5_000)
     rig.end(token)
@@ -155,6 +156,7 @@ def test_newest_progress_of_a_flood_is_reported_while_the_job_runs(rig, tmp_path
     assert not rig.recorder.of("job.output_dropped")
 
 
+@pytest.mark.ci
 def test_newest_progress_of_a_brief_job_is_reported(rig, tmp_path):
     (tmp_path / "go").touch()
     tokens = [rig.start("progresses_often", path=str(tmp_path / "go")) for _ in range(4)]

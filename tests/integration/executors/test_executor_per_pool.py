@@ -58,6 +58,7 @@ def result_in(place, queue, name="where"):
     return place.client.queue.result(place.push(name, "--queue", queue), timeout=60)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("method", ["auto", pytest.param("spawn", marks=pytest.mark.slow)])
 def test_each_pool_has_its_executor_and_its_hooks(place, method):
     with place.node(*FLAGS, "--start-method", method, CALLBOARD_EXECUTOR="gpu=thread") as node:

@@ -125,6 +125,7 @@ def test_slots_are_bounded(rig):
         rig.pool.resize(-1)
 
 
+@pytest.mark.ci
 def test_the_capacity_grows_with_fast_jobs_and_is_the_slots_with_slow_ones(kind, tmp_path):
     with running(kind, slots=2) as rig:
         eventually(lambda: rig.pool.capacity() == 2, 30, "both slots are ready")
@@ -179,6 +180,7 @@ def test_nothing_starts_once_the_lease_has_passed(rig, tmp_path):
     assert rig.run("record", path=str(path), text="y").kind == EndKind.COMPLETED
 
 
+@pytest.mark.ci
 def test_before_the_first_lease_nothing_starts(kind):
     with running(kind, lease_s=0.0) as rig:
         assert rig.run("nothing").kind == EndKind.NOT_STARTED
@@ -359,6 +361,7 @@ def test_cancelling_what_has_ended_or_never_was_does_nothing(rig):
     assert rig.run("nothing").kind == EndKind.COMPLETED
 
 
+@pytest.mark.ci
 def test_jobs_waiting_in_a_process_behind_a_cancelled_one_run_once(rig, latches, tmp_path):
     path = tmp_path / "ran"
     for _ in range(10):

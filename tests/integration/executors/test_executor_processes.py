@@ -19,6 +19,7 @@ def kind(request):
     return request.param
 
 
+@pytest.mark.ci
 def test_a_single_job_process_is_replaced_after_so_many_jobs_and_never_by_two_at_once(tmp_path):
     path = tmp_path / "ran"
     with running("process", slots=1, recycle_jobs=5) as rig:
@@ -42,6 +43,7 @@ def test_a_single_job_process_is_replaced_after_so_many_jobs_and_never_by_two_at
         assert (begin, end, first) == ("begin", "end", second)  # with one slot nothing ever ran beside another
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("many", ["thread", "asyncio"])
 def test_one_process_for_all_jobs_is_replaced_too_if_that_is_asked_for(many, tmp_path):
     """Its replacement takes over while its last jobs end."""
@@ -81,6 +83,7 @@ def test_a_process_that_grew_too_much_is_replaced(kind):
         assert rig.run("nothing").kind == EndKind.COMPLETED
 
 
+@pytest.mark.ci
 def test_a_process_that_was_large_from_the_start_is_kept(kind, tmp_path):
     app = tmp_path / "app.py"
     app.write_text("import executor_app\nmodel = b'x' * (150 << 20)\n")
@@ -93,6 +96,7 @@ def test_a_process_that_was_large_from_the_start_is_kept(kind, tmp_path):
         assert len(rig.recorder.of("child.started")) == 1
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", ["thread", "asyncio"])
 def test_slots_may_change_while_a_process_is_on_its_way(kind):
     with running(kind, slots=2) as rig:
@@ -111,6 +115,7 @@ def test_a_process_is_replaced_after_a_job_never_before(kind):
         rig.recorder.wait(lambda recorder: recorder.of("child.recycled"), "it is replaced")
 
 
+@pytest.mark.ci
 @pytest.mark.templates
 def test_processes_that_die_at_once_are_made_ever_more_slowly_and_ask_for_no_work(tmp_path):
     app = tmp_path / "app.py"
@@ -129,6 +134,7 @@ def test_processes_that_die_at_once_are_made_ever_more_slowly_and_ask_for_no_wor
         assert rig.recorder.ends[token].kind == EndKind.NOT_STARTED
 
 
+@pytest.mark.ci
 def test_a_process_that_sends_invalid_frames_is_killed(kind):
     with running(kind, slots=1) as rig:
         assert rig.run("talks_rubbish").kind == EndKind.CHILD_DIED
@@ -137,6 +143,7 @@ def test_a_process_that_sends_invalid_frames_is_killed(kind):
         assert rig.run("nothing").kind == EndKind.COMPLETED
 
 
+@pytest.mark.ci
 def test_whatever_a_job_writes_over_the_shared_memory_every_job_ends_once(kind):
     with running(kind, slots=1) as rig:
         for _ in range(20):
@@ -177,6 +184,7 @@ def without_barrier(kind):
         yield rig
 
 
+@pytest.mark.ci
 def test_without_a_barrier_hold_gets_back_what_waits_once_its_process_says_so(without_barrier, tmp_path):
     rig, go, started = without_barrier, tmp_path / "go", tmp_path / "started"
     tokens = rig.submit(
@@ -188,6 +196,7 @@ def test_without_a_barrier_hold_gets_back_what_waits_once_its_process_says_so(wi
     assert rig.kinds(tokens) == [EndKind.COMPLETED] + [EndKind.NOT_STARTED] * 20
 
 
+@pytest.mark.ci
 def test_without_a_barrier_a_waiting_job_is_cancelled_and_the_others_run(without_barrier, tmp_path):
     rig, go, started = without_barrier, tmp_path / "go", tmp_path / "started"
     tokens = rig.submit(

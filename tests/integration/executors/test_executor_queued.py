@@ -61,6 +61,7 @@ def test_recall_reaches_jobs_that_are_queued_in_a_process(hosts, kind, tmp_path)
         assert rig.end(slow).kind is EndKind.COMPLETED
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", ["process", "thread", "asyncio"])
 def test_job_that_expires_while_it_waits_does_not_start(hosts, kind, tmp_path):
     with hosts.running(kind, slots=1) as rig:

@@ -45,6 +45,7 @@ def await_capacity(rig, capacity):
     eventually(lambda: rig.pool.capacity(0) == capacity, DEADLINE_S, f"a capacity of {capacity}")
 
 
+@pytest.mark.ci
 def test_each_slot_counts_once_its_process_is_ready_and_a_long_start_is_logged(tmp_path, monkeypatch):
     monkeypatch.setattr(process_starts, "PROGRESS_S", 0.1)
     with running("process", 2, app=app_with(tmp_path, LOADS)) as rig:

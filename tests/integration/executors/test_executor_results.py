@@ -33,6 +33,7 @@ def test_result_arrives_with_the_outcome(rig, name):
     assert rig.run(name, what="none").result is None
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("what", "why"),
     [
@@ -66,6 +67,7 @@ def test_return_value_of_a_failed_hook_is_discarded(rig):
     assert (end.kind, end.result) == (EndKind.COMPLETED, None)
 
 
+@pytest.mark.ci
 def test_a_time_limit_holds_while_a_result_is_encoded(rig):
     assert rig.run("returns", what="slow", timeout_s=0.2).kind is EndKind.TIMED_OUT
     assert decode_result(rig.run("returns", what="plain").result) == PLAIN

@@ -148,7 +148,7 @@ def test_retry_never_meets_the_old_program(tmp_path, executor):
         assert "child.killed" not in [event["event"] for event in shop.node.events]
 
 
-@pytest.mark.smoke
+@pytest.mark.commit
 def test_retry_waits_until_the_old_process_has_run_its_hooks_and_ended(tmp_path):
     with shop_with(tmp_path, "process", 2) as shop:
         assert shop.run("plain", "thread") is False

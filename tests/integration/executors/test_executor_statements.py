@@ -15,6 +15,8 @@ from servers import shared
 from callboard.core.execution.result import decode_result
 from callboard.core.execution.runs import EndKind
 
+pytestmark = pytest.mark.ci
+
 KINDS = ("process", "thread", "asyncio")
 TIMEOUT_S = 1.0
 hosts = lasting_hosts(app=(str(Path(__file__).with_name("statements_app.py")),))

@@ -121,6 +121,7 @@ def test_the_others_notice_nothing_of_a_kill(rig, kind, tmp_path):
     assert rig.end(bad).kind == EndKind.TIMED_OUT
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", ["thread", "asyncio"])
 def test_after_their_grace_the_neighbours_of_an_overrun_go_back_uncharged(kind, tmp_path):
     with running(kind, slots=3, kill_grace_s=0.2, replace_grace_s=0.5) as rig:
@@ -133,6 +134,7 @@ def test_after_their_grace_the_neighbours_of_an_overrun_go_back_uncharged(kind, 
         assert rig.recorder.ends[others[0]].error.kind == "ChildDied"
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("kind", "name"), [("thread", "stands_still"), ("asyncio", "stands_still")])
 def test_neighbours_that_can_not_go_on_are_not_kept_waiting_for_their_grace(kind, name, tmp_path):
     with running(kind, slots=2, app=(ODD_APP,), kill_grace_s=0.2, replace_grace_s=600.0) as rig:
@@ -164,6 +166,7 @@ def test_a_job_that_blocks_the_loop_of_others_ends_and_they_go_on(name, how, tmp
         assert not rig.recorder.of("child.killed")
 
 
+@pytest.mark.ci
 def test_a_limit_that_comes_late_strikes_no_other_job(rig):
     """Jobs end close to their limits, over and over; whoever had time enough must never be interrupted."""
     tokens = []
@@ -174,6 +177,7 @@ def test_a_limit_that_comes_late_strikes_no_other_job(rig):
     assert {end.kind for end in ends[::2]} <= {EndKind.COMPLETED, EndKind.TIMED_OUT}
 
 
+@pytest.mark.ci
 def test_a_signal_that_means_no_job_that_runs_now_does_nothing(tmp_path):
     with running("process", slots=1) as rig:
         go, started = tmp_path / "go", tmp_path / "started"
@@ -243,6 +247,7 @@ def test_a_retry_after_that_hangs_is_stopped_as_part_of_its_job(rig):
     assert end.kind == EndKind.TIMED_OUT
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("name", ["hangs", "hangs_async"])
 def test_without_grace_a_job_is_killed_at_its_limit(kind, tmp_path, name):
     with running(kind, kill_grace_s=0.0, replace_grace_s=0.1) as rig:

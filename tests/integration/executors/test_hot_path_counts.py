@@ -161,12 +161,14 @@ def test_drain_stays_within_its_call_budget(place):
     assert max(calls["assign"], calls["finish"], messages["Taken"], messages["EndsReady"]) > 0, "nothing was counted"
 
 
+@pytest.mark.ci
 def test_millisecond_jobs_stay_within_their_call_budget(place):
     place.drain(50, executor_app.dozes, 0.01)  # how long they take is known from now on
     calls, _ = place.drain(DOZES, executor_app.dozes, 0.01)
     assert 0 < sum(calls.values()) <= DOZE_CALLS_MAX * DOZES, calls
 
 
+@pytest.mark.commit("redis")
 def test_single_job_stays_within_its_call_budget(place):
     place.drain(1)
     direct_dispatch = place.store.inner.characteristics.direct_dispatch  # the push itself assigns the job

@@ -32,6 +32,7 @@ def kind(request):
     return request.param
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("how", ["polls", "waits", "in a thread"])
 def test_a_job_sees_that_its_node_is_stopping(kind, how, tmp_path):
     with running(kind, slots=2) as rig:
@@ -44,6 +45,7 @@ def test_a_job_sees_that_its_node_is_stopping(kind, how, tmp_path):
     assert [lines(path) for path in paths] == [found] * 2
 
 
+@pytest.mark.ci
 def test_async_jobs_await_it_side_by_side(kind, tmp_path):
     with running(kind, slots=2) as rig:
         paths = [str(tmp_path / str(number)) for number in range(2)]
@@ -54,11 +56,13 @@ def test_async_jobs_await_it_side_by_side(kind, tmp_path):
     assert [lines(path) for path in paths] == [["False False", "True"]] * 2
 
 
+@pytest.mark.ci
 def test_a_time_limit_ends_the_wait(kind):
     with running(kind, slots=1) as rig:
         assert rig.run("waits_in_vain", timeout_s=0.3).kind == EndKind.TIMED_OUT
 
 
+@pytest.mark.ci
 def test_a_pool_that_is_killed_does_not_tell_the_others_jobs_that_the_node_stops(kind, tmp_path):
     with running(kind, slots=1) as rig:
         other = rig.host.executor("other", 1)

@@ -80,6 +80,8 @@ def take(store, session, count):
     return jobs
 
 
+@pytest.mark.ci
+@pytest.mark.commit("redis")
 def test_a_job_that_comes_as_the_leader_begins_to_wait_needs_no_poll(store):
     session = store.open_session(OTHER, 60.0, (POOL,))
     store.operation = lambda: push(store, "b")

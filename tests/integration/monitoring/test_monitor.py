@@ -241,6 +241,7 @@ def test_names_with_markup_stay_names(place):
         assert samples(port_of(node))["callboard_queue_paused", HOSTILE] == 1
 
 
+@pytest.mark.ci
 def test_only_reads_of_known_paths_are_served(place):
     with place.node("--monitor", "0") as node:
         port = port_of(node)
@@ -253,6 +254,7 @@ def test_only_reads_of_known_paths_are_served(place):
         assert ask(port, "/live")[0] == 200
 
 
+@pytest.mark.ci
 def test_an_address_that_is_taken_is_named(place):
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]

@@ -44,6 +44,7 @@ def test_a_log_in_json_needs_no_structlog() -> None:
     )
 
 
+@pytest.mark.ci
 def test_a_template_loads_nothing_that_few_jobs_need() -> None:
     """Each page of it that a child touches is that child's own from then on."""
     modules = loaded("import callboard.backends.executors.hosts.fork_server")

@@ -50,6 +50,7 @@ def release_check(project, *args, **variables):
     return code, re.findall(r"ran (.*)", output), re.findall(r"Left: (.*?):", output)
 
 
+@pytest.mark.ci
 def test_a_run_resumes_with_what_failed_or_was_interrupted(project):
     left = [STEPS[1], *STEPS[3:]]
     assert release_check(project, *STEPS, FAILS=STEPS[1], INTERRUPTED=STEPS[3]) == (1, STEPS[:4], left)
@@ -57,6 +58,7 @@ def test_a_run_resumes_with_what_failed_or_was_interrupted(project):
     assert release_check(project, *STEPS) == (0, left, [])
 
 
+@pytest.mark.ci
 def test_passes_of_an_earlier_commit_count_only_on_request(project):
     release_check(project, FAILS="cluster")
     commit(project)
@@ -64,15 +66,18 @@ def test_passes_of_an_earlier_commit_count_only_on_request(project):
     assert release_check(project, "--since", "HEAD~") == (0, ["cluster"], [])
 
 
+@pytest.mark.ci
 def test_nothing_runs_on_uncommitted_changes(project):
     (project / "new.py").touch()
     assert release_check(project, *STEPS) == (1, [], STEPS)
 
 
+@pytest.mark.ci
 def test_a_step_during_which_files_have_changed_is_not_recorded(project):
     assert release_check(project, *STEPS, EDITS=STEPS[1]) == (1, STEPS[:2], STEPS[1:])
 
 
+@pytest.mark.ci
 def test_a_release_says_at_which_commit_each_weekly_step_last_passed(project):
     assert release_check(project, "--weekly", "day", "apps", FAILS="apps") == (1, ["day", "apps"], ["apps"])
     passed = subprocess.check_output(["git", "rev-parse", "--short", "HEAD"], cwd=project, text=True).strip()
@@ -82,11 +87,13 @@ def test_a_release_says_at_which_commit_each_weekly_step_last_passed(project):
     assert "apps: no pass is recorded" in output
 
 
+@pytest.mark.ci
 def test_an_unknown_step_is_refused_with_the_names_of_the_others(project):
     code, output = output_of(project, "day")
     assert (code, "no step day; choose from: check " in output) == (2, True)
 
 
+@pytest.mark.ci
 def test_each_step_is_a_target_and_the_workflow_has_each_weekly_one(project):
     release, weekly = (output_of(project, "--list", *args)[1] for args in ((), ("--weekly",)))
     targets = re.findall(r"\n([a-z-]+):", (ROOT / "Makefile").read_text())

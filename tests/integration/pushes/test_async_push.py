@@ -80,6 +80,7 @@ def place(request, tmp_path):
         place.queue.close()
 
 
+@pytest.mark.ci
 def test_push_follows_the_sessions_commit_or_rollback(place):
     async def main():
         async with place.engine() as engine, AsyncSession(engine) as session:
@@ -102,6 +103,7 @@ def test_push_follows_the_sessions_commit_or_rollback(place):
     assert place.names() == ["done", "first"]
 
 
+@pytest.mark.ci
 def test_a_connection_and_the_drivers_own_do_as_well(place):
     async def main():
         async with place.engine() as engine, engine.connect() as connection:
@@ -118,6 +120,7 @@ def test_a_connection_and_the_drivers_own_do_as_well(place):
     assert place.names() == ["by connection", "by driver"]
 
 
+@pytest.mark.ci
 def test_ids_and_keys_are_as_in_any_push(place):
     held = place.queue.push(log_call.bind("held"), unique="k")
     place.queue.push(log_call.bind("known"), id="known")
@@ -133,6 +136,7 @@ def test_ids_and_keys_are_as_in_any_push(place):
     assert place.names() == ["held", "known", "new"]
 
 
+@pytest.mark.ci
 def test_a_refused_push_leaves_the_transaction_as_it_was(place):
     callboard.Client(place.queue.url).limit("default", max_depth=3)
 
@@ -148,6 +152,7 @@ def test_a_refused_push_leaves_the_transaction_as_it_was(place):
     assert place.names() == ["a", "b"]
 
 
+@pytest.mark.ci
 def test_the_loop_goes_on_while_a_push_waits_for_another_transaction(place):
     """Two tasks of one loop push the same id: the second waits for the first one's commit, which needs the loop."""
 
@@ -242,6 +247,7 @@ def test_a_push_that_is_cancelled_again_and_again_ends_before_it_raises(place):
     asyncio.run(main())
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("place", ["asyncpg"], indirect=True)
 @pytest.mark.parametrize("cache_size", [0, 100])
 def test_asyncpg_is_left_no_named_statement(place, cache_size):

@@ -33,6 +33,7 @@ def place(tmp_path, monkeypatch):
     return Place(tmp_path)
 
 
+@pytest.mark.ci
 def test_a_node_s_store_by_a_flag(place):
     url = f"sqlite:///{place.folder}/elsewhere.db"
     queue = callboard.connect(url)

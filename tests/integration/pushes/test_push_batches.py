@@ -133,6 +133,7 @@ WAYS = {
 }
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("way", WAYS)
 def test_a_batch_is_one_pack_whose_ids_count_and_no_job_is_made_of_it(queue, way, monkeypatch):
     monkeypatch.delattr(NewBatch, "at")
@@ -159,6 +160,7 @@ def test_jobs_stay_in_their_order_and_each_pack_has_its_own_head(queue):
     assert queue.store.jobs == [queue.prepare(job, {"id": job_id}) for job, job_id in zip(jobs, ids, strict=True)]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     "options",
     [
@@ -195,6 +197,7 @@ def test_batch_due_soon_notifies_and_keeps_its_time(queue):
     assert [job.delay_s for job in queue.store.pushes[-1]] == [6.0, 6.0]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("options", [{}, {"headers": {"a": "b"}, "tags": ["t"]}])
 @pytest.mark.parametrize(
     "jobs",
@@ -214,6 +217,7 @@ def test_bodies_are_those_of_single_pushes(queue, jobs, options):
     ]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("bad", "raised"),
     [

@@ -89,6 +89,7 @@ def slots_in_use(kind, store):
     return len((store._client if kind == "redis" else store._database.pool)._slots._owners)
 
 
+@pytest.mark.ci
 @pytest.mark.slow(*SERVERS)
 @pytest.mark.parametrize("error_type", [KeyboardInterrupt, TimeoutError])
 @pytest.mark.parametrize("options", [{}, {"delay": 0.5, "expires": 600}], ids=["plain", "general"])

@@ -46,6 +46,7 @@ def waiting(queue):
     return queue.stats().pending_jobs
 
 
+@pytest.mark.ci
 def test_first_jobs_are_written_while_the_generator_is_read(queue):
     behind = []
 
@@ -61,6 +62,7 @@ def test_first_jobs_are_written_while_the_generator_is_read(queue):
     assert [queue.job(ids[at]).arguments["value"] for at in (0, 499, 500, MANY - 1)] == [0, 499, 500, MANY - 1]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("given", [list, iter])
 def test_a_queue_without_room_for_joined_batches_takes_each_that_fits(queue, given, monkeypatch):
     monkeypatch.setattr(batches, "AHEAD_MAX", MANY)
@@ -83,6 +85,7 @@ def test_a_full_queue_that_the_generator_meets_is_its_own_error(queue, monkeypat
     assert waiting(queue) == 2_000
 
 
+@pytest.mark.ci
 def test_large_arguments_are_not_read_far_ahead(queue, monkeypatch):
     monkeypatch.setattr(batches, "AHEAD_MAX", MANY)
     monkeypatch.setattr(batches, "AHEAD_MAX_BYTES", 100_000)
@@ -99,6 +102,7 @@ def test_large_arguments_are_not_read_far_ahead(queue, monkeypatch):
     assert waiting(queue) == MANY
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("jobs", "written"),
     [
@@ -115,6 +119,7 @@ def test_bad_job_stops_the_push_after_the_batches_already_written(queue, jobs, w
     assert written <= waiting(queue) <= written + batches.BATCH
 
 
+@pytest.mark.ci
 def test_generator_error_propagates_and_the_same_ids_make_no_duplicates(queue):
     ids = [f"row:{number}" for number in range(MANY)]
 
@@ -138,6 +143,7 @@ def test_ids_that_do_not_fit_are_refused(queue, count, says):
     assert waiting(queue) == 0
 
 
+@pytest.mark.ci
 def test_a_time_is_the_same_however_long_it_takes():
     clock = testing.FakeClock()
     queue = testing.memory_queue(clock)
@@ -152,6 +158,8 @@ def test_a_time_is_the_same_however_long_it_takes():
     assert [queue.job(job_id).due_at for job_id in (ids[0], ids[-1])] == [when, when]
 
 
+@pytest.mark.ci
+@pytest.mark.commit("redis")
 @pytest.mark.parametrize(
     ("jobs", "counts"),
     [(iter, [AHEAD, AHEAD, 500]), (list, [2_500]), (lambda jobs: iter(jobs[:AHEAD]), [AHEAD]), (lambda _: [], [0])],

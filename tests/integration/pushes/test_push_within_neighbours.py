@@ -72,6 +72,7 @@ def begin(url, level):
     return connection
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", PUSHES)
 def test_serializable_pushes_all_commit(url, kind):
     """Each is a new program's first push, which has to count the queue's jobs."""
@@ -94,6 +95,7 @@ def test_serializable_pushes_all_commit(url, kind):
     assert jobs == 2 + 3 * (20 if kind == "many" else 1)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("level", LEVELS)
 def test_one_statement_at_each_level(url, queue, level, monkeypatch):
     sent, execute = [], psycopg.Cursor.execute
@@ -112,6 +114,7 @@ def test_one_statement_at_each_level(url, queue, level, monkeypatch):
     assert queue.store.counts([queue.name])[0].ready == 2
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("level", LEVELS)
 @pytest.mark.parametrize("driver", ["psycopg", "asyncpg"])
 def test_one_statement_with_asyncio(url, queue, driver, level, monkeypatch):
@@ -134,6 +137,7 @@ def test_one_statement_with_asyncio(url, queue, driver, level, monkeypatch):
     assert queue.store.counts([queue.name])[0].ready == 3
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("level", LEVELS)
 def test_an_id_that_is_newer_than_the_snapshot_is_a_repeat(url, queue, level):
     with begin(url, level) as caller:
@@ -154,6 +158,7 @@ def test_an_own_repeated_id_goes_before_a_unique_key(url, queue):
         assert store.push([job("c", unique="free")], connection=caller)[:2] == (("c",), 1)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("level", LEVELS)
 def test_the_bound_counts_the_transactions_own_jobs(url, level):
     with closing(open_postgresql(url, options=SqlStoreOptions(queue_max_jobs=3))) as store, begin(url, level) as caller:
@@ -171,6 +176,7 @@ def test_a_count_from_outside_adds_the_uncommitted_jobs(url):
         assert not store._bound.is_far("q")
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", ["plain", "unique"])
 def test_the_transaction_itself_notifies_nobody(url, queue, kind, monkeypatch):
     monkeypatch.setattr(queue.store._commits, "watch", lambda *_: None)

@@ -88,6 +88,7 @@ def written(caller, job_id):
     ).fetchall()
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     "options",
     [
@@ -124,6 +125,7 @@ def entries(caller, job_id):
     ).fetchall()
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     "options",
     [
@@ -196,6 +198,7 @@ def test_postgresql_pushes_once_more_where_the_answer_is_lost(url, store, monkey
     assert sorted(one.id for one in store.jobs(JobState.READY, "q", 9)) == ["a", "first"]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("topic", "options"), [("leader", {}), (DUE_TOPIC, {"delay_s": 5.0}), ("flows", {"gate": KEYED})]
 )

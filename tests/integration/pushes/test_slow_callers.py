@@ -159,6 +159,7 @@ def test_a_queue_that_is_newer_than_the_callers_snapshot(caller):
     assert caller.store.counts([f"{caller.tag}-new"])[0].ready == 1
 
 
+@pytest.mark.ci
 def test_one_connection_again_and_again(caller):
     for number in range(3):
         caller.begin()

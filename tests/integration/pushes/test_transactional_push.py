@@ -185,6 +185,7 @@ def test_single_job_expires_as_in_any_push(place):
     assert place.store.job("a").state is JobState.CANCELLED
 
 
+@pytest.mark.commit("postgresql")
 def test_ids_and_keys_are_as_in_any_push(place):
     place.store.push([job("a", unique="k")])
     connection = place.driver()
@@ -288,6 +289,7 @@ def test_leader_is_notified_at_commit(place):
     listener.close()
 
 
+@pytest.mark.commit("postgresql")
 def test_a_connection_in_no_transaction_is_refused(place):
     connection = place.driver(isolation_level=None) if place.kind == "sqlite" else place.driver(autocommit=True)
     with pytest.raises(InvalidArgument, match="begin one first"):
@@ -312,6 +314,7 @@ def test_another_drivers_connection_is_refused(place):
     other.close()
 
 
+@pytest.mark.commit("postgresql")
 def test_a_wrong_database_is_refused_and_left_as_it_was(place, tmp_path):
     with shared.database("postgresql", prepare) as url:
         others = (

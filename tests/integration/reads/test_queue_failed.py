@@ -85,6 +85,7 @@ def test_unreadable_job_is_shown_as_far_as_possible(queue: callboard.Queue, monk
     assert (job.arguments, job.error_kind) == ({}, "Unknown")
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("url", ["memory://", "sqlite:///"])
 def test_many_jobs_pushed_again_under_their_ids_are_the_same_jobs(tmp_path, url: str):
     queue = callboard.connect(f"{url}{tmp_path.name}" if url.startswith("memory") else f"{url}{tmp_path}/jobs.db")

@@ -89,6 +89,7 @@ def test_search_scans_a_bounded_number_of_jobs_and_returns_a_cursor(queue, monke
     assert [job.id for job in queue.jobs(name="finds_nothing", before=page.next)] == [first]
 
 
+@pytest.mark.ci
 def test_results_of_many_come_in_order(queue):
     ids = queue.push_many(add_up.bind(n) for n in range(250))
     testing.drain(queue)

@@ -52,6 +52,7 @@ def push(place, name, **arguments):
     return place.ok("push", name, *args, "--app", "counter").strip()
 
 
+@pytest.mark.ci
 def test_results_and_failure_reasons_reach_the_caller(shop):
     queue = callboard.connect(f"sqlite:///{shop.folder}/callboard.db")
     assert queue.result(push(shop, "add", a=2, b=3), timeout=20) == 5

@@ -63,6 +63,7 @@ def test_each_read_is_repeated(queue, wait, monkeypatch, caplog):
     assert "it restarts" in caplog.text
 
 
+@pytest.mark.ci
 @each_wait
 @pytest.mark.parametrize(("timeout", "outage_max_s"), [(0, 3_600), (0.02, 3_600), (None, 0.02)])
 def test_an_outage_that_lasts_is_raised(queue, wait, monkeypatch, timeout, outage_max_s):

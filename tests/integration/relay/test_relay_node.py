@@ -114,6 +114,7 @@ def result_of(place, *job):
         return queue.result(place.push(*job), timeout=WAIT_S)
 
 
+@pytest.mark.ci
 @pytest.mark.templates
 @pytest.mark.slow("sqlite", "mariadb", "redis")
 @pytest.mark.parametrize("place", ["sqlite", "postgresql", "mariadb", "redis"], indirect=True)

@@ -25,6 +25,7 @@ finally:
 SEEN_TO = ["finally", "thread", "registered last", "registered first"]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("end", "last"), [("end_process", []), ("sys.exit", ["taken apart"])])
 def test_a_process_ends_as_by_sys_exit_but_for_its_taking_apart(end, last):
     done = subprocess.run(

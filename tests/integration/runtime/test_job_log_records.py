@@ -87,7 +87,7 @@ def named(events, name):
     return [event for event in events if event["event"] == name]
 
 
-@pytest.mark.smoke("process")
+@pytest.mark.commit("process")
 @pytest.mark.parametrize("executor", ["process", "thread", "asyncio"])
 def test_a_record_is_one_event_with_its_level(place, executor):
     job_id, events = run(place, "async_rows" if executor == "asyncio" else "rows", "--executor", executor)

@@ -53,6 +53,7 @@ def works_and_stops(place, node):
     assert place.status()["nodes"] == []
 
 
+@pytest.mark.ci
 @UNWRITABLE
 def test_a_node_works_and_stops_though_its_log_cant_be_written(place, unwritable):
     with unwritable() as stream, node_with_log(place, stream) as node:
@@ -60,6 +61,7 @@ def test_a_node_works_and_stops_though_its_log_cant_be_written(place, unwritable
         works_and_stops(place, node)
 
 
+@pytest.mark.ci
 def test_a_node_works_on_when_the_reader_of_its_log_has_gone(place):
     reader, writer = os.pipe()
     with os.fdopen(reader) as lines, os.fdopen(writer, "w") as stream, node_with_log(place, stream) as node:
@@ -120,6 +122,7 @@ def test_a_log_that_can_be_written_again_says_how_much_it_lost():
     assert json.loads(ready)["event"] == "node.ready"
 
 
+@pytest.mark.ci
 def test_log_buffer_for_a_stalled_reader_is_bounded_and_flushed_at_exit(monkeypatch):
     monkeypatch.setattr("callboard.runtime.log_writer.END_S", 60.0)  # a busy machine needs seconds for so many events
     count = WAITING_MAX + 100

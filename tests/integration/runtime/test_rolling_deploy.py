@@ -88,6 +88,7 @@ def report(job_id: str, number: int) -> NewJob:
     return NewJob(job_id, NAMES[number % 2], "default", b"\x81\xa1a\x81\xa6number" + bytes([number]), max_attempts=1)
 
 
+@pytest.mark.ci
 def test_jobs_run_where_their_code_is_at_their_first_attempt(place, run_command):
     with place.node("--node-id", "old", *_VERBOSE) as old:
         old.wait_event("dispatcher.term_begun")

@@ -75,6 +75,7 @@ def test_a_node_whose_program_has_gone_does_not_end_its_import(settings, tmp_pat
     assert errors
 
 
+@pytest.mark.ci
 def test_stop_during_startup_is_not_logged_as_a_failure(settings, tmp_path):
     node = NodeProcess(tmp_path, ("--app", settings.app[0]), dict(os.environ))
     try:
@@ -107,6 +108,7 @@ def test_a_signal_before_the_start_was_begun_is_not_lost(settings, monkeypatch):
     assert serving.serve(settings, make_node=Node) == 0
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("step", ["_wait_started", "_report_unserved"])
 def test_a_signal_after_the_actors_started_is_a_graceful_shutdown(step, tmp_path):
     """Jobs may run by then, and an exception from the handler could leave a lock held that the actors need."""

@@ -83,6 +83,8 @@ def test_callbacks_run_in_order_and_do_not_delay_jobs(jobs):
     assert sorted(seen) == sorted(ids), "stop waits for what is due"
 
 
+@pytest.mark.ci
+@pytest.mark.commit("memory")
 def test_stop_waits_for_callbacks_no_longer_than_its_grace_and_they_go_on(jobs):
     worker, seen, go_on = worker_of(jobs, stop_grace=0.5), queue.Queue(), threading.Event()
     worker.pool.set_on_completed(lambda job: (go_on.wait(WAIT_S), seen.put(job.payload)))

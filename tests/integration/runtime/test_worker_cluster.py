@@ -80,6 +80,7 @@ def test_a_memory_store_is_its_own_cluster(make, monkeypatch):
         make("memory://alone", cluster="memory://elsewhere")
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("make", [worker, distributed])
 def test_a_node_that_has_started_is_in_the_store(make, monkeypatch):
     has_looked, open_session = threading.Event(), NodeOperations.open_session
@@ -100,6 +101,7 @@ def test_a_worker_and_a_distributed_queue_check_the_address(store):
         worker(store, cluster="etdc://localhost")
 
 
+@pytest.mark.ci
 def test_a_serial_job_runs_on_a_node_with_the_memory_store_unless_it_uses_state():
     with callboard.connect("memory://turns") as queue, worker("memory://turns"):
         assert queue.result(queue.push(served_in_turn.bind(with_state=False), max_attempts=1), timeout=WAIT_S) == "ran"

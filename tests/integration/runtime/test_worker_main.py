@@ -62,6 +62,7 @@ def test_program_without_a_main_guard_fails_instead_of_spawning_forever(tmp_path
     assert 'below `if __name__ == "__main__":`' in message
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("message", [["-"], ["-c", PROGRAM.format(how="")]])
 def test_program_without_a_file_gets_the_remedy(tmp_path, message):
     done = subprocess.run(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from clikit import Place
 from kit import eventually
 
@@ -23,6 +24,7 @@ with callboard.Scheduler(callboard.connect()) as scheduler:
 """
 
 
+@pytest.mark.ci
 def test_a_node_runs_the_last_push_and_the_workflow_of_a_tick(tmp_path):
     place = Place(tmp_path)
     (tmp_path / "pages.py").write_text(APP)

@@ -84,6 +84,7 @@ def test_why_status_and_result_wait_show_the_opening_time(place):
     assert closed in place.run("resume", "night").err
 
 
+@pytest.mark.ci
 def test_unreadable_hours_are_reported_and_can_be_replaced(place):
     spoil(place.client.store)
     for command in (("why", "j"), ("status",), ("limit", "night")):
@@ -117,6 +118,7 @@ def test_the_board_says_that_a_queue_is_closed_and_calls_nobody(board):
     assert f"Open {hours} UTC: it opens in" in page
 
 
+@pytest.mark.ci
 def test_the_board_calls_for_a_person_where_hours_can_not_be_read(board):
     spoil(board.client.store)
     for page in (board.page(), board.page("queue", name="night")):

@@ -82,6 +82,7 @@ def test_a_tick_is_run(place):
     assert done["name"] == "clean"
 
 
+@pytest.mark.ci
 def test_an_entry_that_is_stored_takes_the_projects_time_zone_and_says_so(place):
     release(place, clean='(cron="0 3 * * *")')
     with place.node(app="shop_cron") as node:

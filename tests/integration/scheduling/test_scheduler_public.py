@@ -216,6 +216,7 @@ def due_for(queue: callboard.Queue, minutes: int) -> None:
         queue.store.put_schedule(row._replace(last_tick_ms=row.last_tick_ms - minutes * 60_000))
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("write", [Scheduler.start, lambda scheduler: scheduler.sync("shop")], ids=["start", "sync"])
 @pytest.mark.parametrize(
     ("given", "pushed"),

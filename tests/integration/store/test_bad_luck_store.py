@@ -17,6 +17,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
+pytestmark = pytest.mark.ci
+
 TTLS = ("--lease-ttl", "0.5", "--session-ttl", "0.5")
 
 

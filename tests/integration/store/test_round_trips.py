@@ -366,6 +366,7 @@ def trips(proxy: Proxy, operation: Callable[[], Any]) -> int:
     return sum(proxy.round_trips.values()) - before
 
 
+@pytest.mark.ci
 def test_cluster_operations_stay_within_their_round_trips(proxied_cluster):
     cluster, proxy = proxied_cluster
     term = cluster.campaign("boot-n1", 60.0)

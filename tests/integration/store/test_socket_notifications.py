@@ -58,6 +58,7 @@ def sockets(base: Path) -> list[Path]:
     return [file for file in base.rglob("*") if stat.S_ISSOCK(file.lstat().st_mode)]
 
 
+@pytest.mark.ci
 def test_another_process_is_woken(notifier):
     with subprocess.Popen([sys.executable, "-c", LISTENER], stdout=subprocess.PIPE, text=True) as process:
         assert process.stdout.readline() == "listening\n"
@@ -108,6 +109,7 @@ def test_next_notification_removes_a_killed_listeners_socket(base, notifier):
     assert sockets(base) == []
 
 
+@pytest.mark.ci
 def test_the_next_listener_removes_what_killed_ones_left_of_any_subject(base, notifier):
     with subprocess.Popen([sys.executable, "-c", LISTENER], stdout=subprocess.PIPE, text=True) as process:
         assert process.stdout.readline() == "listening\n"
@@ -126,6 +128,7 @@ def test_the_next_listener_removes_what_killed_ones_left_of_any_subject(base, no
     kept.unlink()
 
 
+@pytest.mark.ci
 def test_full_socket_neither_blocks_nor_raises_and_notifications_coalesce(notifier):
     entered, leave, calls = threading.Semaphore(0), threading.Event(), []
 

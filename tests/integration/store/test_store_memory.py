@@ -41,6 +41,7 @@ def test_a_thousand_jobs_by_default_and_not_one_more():
     assert store.push(jobs("more")).new == 1
 
 
+@pytest.mark.ci
 def test_without_a_leader_what_is_over_stays_bounded(monkeypatch):
     monkeypatch.setattr(table, "REMEMBERED_MAX", 50)
     store = MemoryStore(max_jobs=5, retention=Retention(finished_max=10))
@@ -56,6 +57,7 @@ def test_without_a_leader_what_is_over_stays_bounded(monkeypatch):
     assert store.counts(["q"])[0].cancelled == 500
 
 
+@pytest.mark.ci
 def test_heaps_do_not_grow_with_what_was_cancelled():
     store = MemoryStore(max_jobs=10)
     for number in range(2_000):
@@ -92,6 +94,7 @@ def test_a_closed_store_says_so():
         store.store_now_ms()
 
 
+@pytest.mark.ci
 def test_many_threads_lose_nothing_and_do_nothing_twice():
     store = MemoryStore(max_jobs=100_000)
     epoch = store.begin_term(TermClaim("c", "memory", 1, "b"))

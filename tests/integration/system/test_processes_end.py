@@ -67,6 +67,7 @@ def _unshared(*options):
     return command
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("options", [["--mount-proc"], []], ids=["its own /proc", "the machine's /proc"])
 def test_a_container_says_nothing_of_the_machines_processes(other, options):
     """They share the kernel's boot id, and none sees the other's pids: 'no such process' is no proof there."""

@@ -50,6 +50,7 @@ def test_the_store_s_clock_is_this_one():
     assert queue.store.store_now_ms() == round(clock.wall_s() * 1000)
 
 
+@pytest.mark.ci
 def test_cron_entries_fire_on_the_way_each_at_its_instant():
     clock = testing.FakeClock(datetime(2026, 1, 5, 8, 30, tzinfo=UTC))  # a Monday
     queue = testing.memory_queue(clock)

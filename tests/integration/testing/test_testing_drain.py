@@ -98,6 +98,7 @@ def test_queues_take_turns(queue: callboard.Queue):
     assert 8 <= seen.count("a") <= 12
 
 
+@pytest.mark.ci
 def test_a_named_queue_drains_its_own_jobs(queue: callboard.Queue):
     queue.push(drain_record.bind("other"))
     emails = queue.named("emails")
@@ -277,6 +278,7 @@ def test_max_jobs_is_kept(queue: callboard.Queue):
     assert len(testing.drain(queue, max_jobs=100).runs) == 3
 
 
+@pytest.mark.ci
 def test_jobs_that_push_each_other_for_ever_end_the_test(queue: callboard.Queue, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr("callboard.testing.engine.RUNS_MAX", 50)
 

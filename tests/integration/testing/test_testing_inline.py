@@ -130,6 +130,7 @@ def test_a_push_from_another_thread_of_a_running_job_does_not_hang(seen: list[ob
         assert seen == [False, "leaf"]
 
 
+@pytest.mark.ci
 def test_pushes_from_many_threads_have_all_run_in_the_end(seen: list[object]):
     @callboard.job(name="inline_crowd")
     def crowd(number: int) -> None:

@@ -61,6 +61,7 @@ def _production(request, tmp_path, monkeypatch):
     real.close()
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("way", _WAYS)
 def test_nested_push_runs_in_the_same_drain(way: str):
     queue = testing.memory_queue()
@@ -105,6 +106,7 @@ def waits_for_another() -> None:
     queue.result(queue.push(mail.bind("a")))
 
 
+@pytest.mark.ci
 def test_job_that_would_wait_forever_for_another_gets_an_error():
     queue = testing.memory_queue()
     queue.push(waits_for_another.bind())

@@ -77,6 +77,7 @@ def test_all_charts_of_a_page_begin_with_the_first_statistics(queue, ago, minute
     assert f'data-past="{min(60, max(BARS_MIN, ago))}"' in board.page("job-types") or not ago
 
 
+@pytest.mark.ci
 def test_charts_show_measured_times_of_the_current_minute_by_queue_and_name(queue):
     report(queue, [("emails", EVIL, 20, 0.1)], waits_s=[1.0] * 18 + [8.0, 40.0])
     report(queue, [("reports", "sum", 1, 30.0), ("emails", "sum", 1, 30.0)], node="app-2", waits_s=[0.0])
@@ -117,6 +118,7 @@ def test_chart_names_a_node_that_measures_no_waits(queue):
     assert "minute 5 completed" in chart(page, "throughput")
 
 
+@pytest.mark.ci
 def test_page_is_bounded_with_thousands_of_names(queue):
     for node in range(20):
         report(queue, [("q", f"job-{node}-{number}", 1, 0.1) for number in range(150)], node=f"n{node}", waits_s=[1.0])

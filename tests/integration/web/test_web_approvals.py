@@ -70,6 +70,7 @@ def pages(site):
     return [site.page("approvals"), site.page("job", id="large"), site.page("entity", key=EVIL)]
 
 
+@pytest.mark.ci
 def test_overview_counts_failed_jobs_sleepers_and_approvals(lab):
     lab.start(lambda: 1 / 0, max_attempts=1)
     lab.start(lambda: callboard.current_job().sleep("rest", 60))
@@ -79,6 +80,7 @@ def test_overview_counts_failed_jobs_sleepers_and_approvals(lab):
     assert "Asleep 2 in a sleep or wait Approvals 1 open" in text
 
 
+@pytest.mark.ci
 def test_pages_escape_mask_and_hide_questions_and_state(lab):
     for page in pages(site_of(lab, masks=["iban"])):
         assert [word in page for word in ("Quito", ">Approve<", "DE89", EVIL, "ok: yes")] == [True] * 2 + [False] * 3
@@ -196,6 +198,7 @@ def test_people_answer_in_the_dashboard_by_a_link_and_by_a_command(tmp_path, tmp
         assert all(words in place.ok("job", "refund:62") for words in ("question: Refund", "sent by: the link of ada"))
 
 
+@pytest.mark.ci
 def test_jobs_page_counts_a_sleeper_with_a_key_only_where_it_is_listed(lab):
     site = site_of(lab)
     assert "2 jobs match." in site.page("jobs", q="state:waiting")

@@ -83,6 +83,7 @@ CALLS = {
 }
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("call", CALLS.values(), ids=CALLS)
 def test_positional_secrets_are_on_no_page(board, app, call):
     call(app, app.task(sign_up))
@@ -123,6 +124,7 @@ def anything(*args, **kwargs):
     del args, kwargs
 
 
+@pytest.mark.ci
 def test_bytes_keys_are_shown_and_masked(board):
     anything.push("grace", fields={b"Password": SECRET, b"\xff": float("nan")})
     text = all_pages(board)

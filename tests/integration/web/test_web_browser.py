@@ -209,7 +209,7 @@ def test_an_operator_s_day(place, browser):
     assert {event["by"] for event in commands} == {this_user()}
 
 
-@pytest.mark.smoke
+@pytest.mark.commit
 def test_a_page_follows_what_happens_without_being_loaded_again(place, browser):
     window = browser()
     with board(place) as url:

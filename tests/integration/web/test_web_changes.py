@@ -57,6 +57,7 @@ def button(page, label):
     return {name: unescape(value) for name, value in re.findall(r'name="(\w+)" value="([^"]*)"', form)}
 
 
+@pytest.mark.ci
 def test_page_shows_an_anomaly_and_the_changes_before_it(board, now):
     page = board.page("changes")
     text = read(page)
@@ -113,6 +114,7 @@ def test_a_wrong_minute_is_refused(board, at, status):
     assert board.http.get("/changes", params={"at": at, "span": EVIL}).status_code == status
 
 
+@pytest.mark.ci
 @pytest.mark.usefixtures("now")
 def test_limit_is_undone_once_and_only_with_the_role(board, url):
     sent = button(board.page("changes"), "Set it back to 30 in 10 s…")
@@ -177,6 +179,7 @@ def test_queue_page_names_who_paused_it_after_many_commands(board, now):
     assert text.count("autoscaler set it to") == 5
 
 
+@pytest.mark.ci
 def test_each_axis_has_the_marks_and_names_stay_text(board, now):
     store = board.client.store
     carry_out(Earlier(store, now, 50), SetKeyLimit(EVIL, 1), by=EVIL)

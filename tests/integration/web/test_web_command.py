@@ -36,6 +36,7 @@ def sign_in(url, name, password):
     return code, (headers["set-cookie"] or "").partition(";")[0], text
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("address", ["0.0.0.0:0", "[::]:0"])
 def test_public_address_requires_authentication(place, address):
     done = place.run("web", "--address", address)

@@ -43,6 +43,7 @@ def costs_in(queue) -> list[dict[str, int]]:
     return [job.costs for job in testing.pushed(queue, ask)]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("push", "expected"),
     [
@@ -148,6 +149,7 @@ def test_cheap_job_waits_for_another_tenants_costly_one_until_its_cancel():
     assert queue.result(ids[2], timeout=0) == 1
 
 
+@pytest.mark.ci
 def test_pages_show_costs(monkeypatch):
     for url in without_nodes(monkeypatch):
         board = Board(url, name="ada")

@@ -46,6 +46,7 @@ def rows(board, kind, headers=None, **query):
     return list(csv.DictReader(io.StringIO(text, newline=""))) if kind == "csv" else json.loads(answer.text)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", export.KINDS)
 def test_export_has_all_matches(board, kind):
     assert f"/jobs.{kind}?q=state%3Adelayed" in board.page("jobs", q="state:delayed")
@@ -63,6 +64,7 @@ def test_json_has_what_the_job_has(board):
     assert job["pushed_at"].endswith("+00:00")
 
 
+@pytest.mark.ci
 def test_partly_scanned_page_does_not_shorten_the_export(board, monkeypatch):
     monkeypatch.setattr("callboard.web.search.SCAN_S", -1.0)
     monkeypatch.setattr("callboard.web.search._SLICE", 50)
@@ -122,6 +124,7 @@ def test_a_spreadsheet_reads_a_person_s_file(board):
     assert json.loads(plain["arguments"]) == {"to": "x" * 40_000}, "a program gets all"
 
 
+@pytest.mark.ci
 def test_export_omits_what_the_role_may_not_see(board):
     site = Board(board.client.url, "read", seeing=Role.OPERATE)
     for kind in export.KINDS:

@@ -34,6 +34,7 @@ def board(url):
     return board
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("cookie", "says", "fires"),
     [
@@ -54,6 +55,7 @@ def test_times_use_the_browser_zone_or_are_labelled_otherwise(board, cookie, say
     assert re.search(rf"<h1>Next is books, at [^<]*{fires}\.", page)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("form", ['"{}"', 'W/"{}"', '"{}-gzip"', '"other", W/"{}"'])
 def test_compressing_proxy_causes_no_page_to_be_resent(board, monkeypatch, form):
     """Nor does a page differ because the store was read again, a moment later."""
@@ -83,6 +85,7 @@ def test_each_page_is_under_one_of_seven_tabs(board):
         assert path == tab or path in [href for href, _, _ in links(board.page(tab), 3)]
 
 
+@pytest.mark.ci
 def test_each_page_has_its_files(board):
     for path in RAIL:
         names = re.findall(r'(?:href|src)="(/static/[^"]*)"', board.page(path))
@@ -91,6 +94,7 @@ def test_each_page_has_its_files(board):
         assert any(name.startswith(own) for name in names) == (board.http.get(own).status_code == 200), path
 
 
+@pytest.mark.ci
 def test_the_installation_is_named_on_each_page_and_in_each_question(url, tmp_path):
     config = Config(
         {"web_hosts": ("board",), "web_role": "operate"},
@@ -131,6 +135,7 @@ def test_a_workflow_s_drawing_is_open_to_screen_readers():
     assert re.findall("<title>(.*?)</title>", drawn) == ["fetch: runs", "store: waits; after fetch"]
 
 
+@pytest.mark.ci
 def test_buttons_name_their_subject_and_their_absence_is_explained(board, url):
     assert re.findall(r'<button[^>]*aria-label="([^"]*)"', board.page("schedule")) == [
         "Run now: books",

@@ -166,6 +166,7 @@ def test_the_page_s_own_tests_pass(name, tmp_path):
     assert "1 passed" in run(tests, tmp_path)
 
 
+@pytest.mark.ci
 def test_node_imports_the_module_for_an_app_factory(tmp_path):
     lay_out("flask", tmp_path)
     run([sys.executable, "-c", "import nodes"], tmp_path)

@@ -103,6 +103,7 @@ def test_search_reveals_no_hidden_data(place):
             assert ("No job matches" not in found) is finds, (role, search)
 
 
+@pytest.mark.ci
 def test_command_applies_only_to_jobs_that_the_user_can_find(place):
     http = Http(callboard.web.app(place.client.url, arguments="delete", login=lambda _: ("x", "operate")))
     fields = {"order": "cancel", "q": f"state:delayed to:{CANARY}", "jobs": "1", "sure": "yes", "typed": "1"}

@@ -57,6 +57,7 @@ def press(board, page, label, **typed):
     return give(board, **hidden, **typed)
 
 
+@pytest.mark.ci
 def test_each_key_and_prefix_has_a_row(board):
     now = board.client.store.store_now_ms() // 60_000
     write(
@@ -96,6 +97,7 @@ def test_extending_and_ending_a_stop_can_be_undone(board):
     assert (stop(), board.client.store.key_limits()[0].limit) == (None, KeyLimit(3))
 
 
+@pytest.mark.ci
 def test_changed_limit_can_be_undone(board):
     for key, had in (("stripe", "3 at once"), ("account:*", "no limit of its own")):
         before = board.client.store.key_limits()
@@ -114,6 +116,7 @@ def test_a_period_that_is_too_short_to_be_used_fully_gives_a_warning(board):
     assert board.client.store.key_limits()[0].limit == KeyLimit(None, 1, 0.02)
 
 
+@pytest.mark.ci
 def test_time_of_day_is_the_next_one_in_the_users_zone(board):
     board.give(
         "stop-key",
@@ -127,6 +130,7 @@ def test_time_of_day_is_the_next_one_in_the_users_zone(board):
     assert "ada stopped all of account:*" in text(board.page("work", key="account:7"))
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("order", "fields"),
     [
@@ -146,6 +150,7 @@ def test_invalid_input_is_refused_and_changes_nothing(board, order, fields):
     assert board.client.store.key_limits() == before
 
 
+@pytest.mark.ci
 def test_reader_gets_no_buttons_and_user_text_is_escaped(board, url):
     call(board, ODD, 1)
     give(Board(url), "stop-key", key=ODD, minutes="never", reason=EVIL)

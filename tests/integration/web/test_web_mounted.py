@@ -62,6 +62,7 @@ def in_litestar(board):
     return app
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("mounted", [in_fastapi, in_starlette, in_litestar])
 @pytest.mark.parametrize("login", [by_header, by_header_later])
 def test_below_a_path_all_ways_lead_to_its_pages(url, mounted, login):

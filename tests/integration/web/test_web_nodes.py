@@ -10,6 +10,7 @@ from numberskit import read
 from webkit import Board
 
 
+@pytest.mark.ci
 @pytest.mark.linux
 def test_a_node_shows_its_busy_slots_cpu_memory_and_actors(tmp_path):
     place = Place(tmp_path)

@@ -60,6 +60,7 @@ def in_terminals(board, capsys):
     return " ".join(capsys.readouterr().out.split()), top
 
 
+@pytest.mark.ci
 def test_jobs_behind_a_limit_of_0_wait_for_a_person(board, node, capsys):
     node.store.set_key("stripe", KeyLimit(running=0))
     node.push("charges", 200, "stripe")
@@ -91,6 +92,7 @@ def test_timed_stop_needs_no_operator_but_counts_as_behind(board, node):
     assert "it is stopped until somebody starts it" in fresh(board)
 
 
+@pytest.mark.ci
 def test_steps_count_as_waiting_and_need_attention_after_a_failure(board, node):
     node.store.push(
         [
@@ -120,6 +122,7 @@ def test_a_queue_says_by_how_much_it_grows_or_when_it_is_empty(board, node, caps
     assert all("grows by 33 a minute" in text for text in in_terminals(board, capsys))
 
 
+@pytest.mark.ci
 def test_a_queue_shows_the_jobs_that_finished_in_its_last_minute(board, node):
     node.push("emails", 54)
     tally = Tally()
@@ -181,6 +184,7 @@ def test_a_node_s_page_says_if_it_is_silent_or_gone(board, node):
     assert "<gone>" not in page
 
 
+@pytest.mark.ci
 def test_no_more_run_than_there_are_slots(board, node):
     node.push("emails", 9)
     node.start(node.take("emails", 9))
@@ -188,6 +192,7 @@ def test_no_more_run_than_there_are_slots(board, node):
     assert [(one.assigned, one.running) for one in board.client.status().queues] == [(0, 0), (7, 2)]
 
 
+@pytest.mark.ci
 def test_among_many_queues_the_paused_one_is_named_and_the_quiet_one_is_found(board, node, url):
     for number in range(228):
         node.push(f"tenant-{number:03}", 3)
@@ -205,6 +210,7 @@ def test_among_many_queues_the_paused_one_is_named_and_the_quiet_one_is_found(bo
     assert "It takes the role operate to resume it." in reader.page("queue", name="zebra")
 
 
+@pytest.mark.ci
 def test_first_view_counts_each_failure_and_the_rest_matches_the_button(board, node, url):
     node.fail("charges", 700, "TimeoutError")
     node.fail("charges", 40, "KeyError")
@@ -228,6 +234,7 @@ def test_first_view_counts_each_failure_and_the_rest_matches_the_button(board, n
     assert sum(one.failed for one in node.store.counts()) == 58
 
 
+@pytest.mark.ci
 def test_a_long_list_is_counted_by_the_leader_or_says_that_it_is_being_counted(board, node, url, monkeypatch):
     monkeypatch.setattr(causes, "PAGE_MAX", 10)
     node.fail("charges", 200, "TimeoutError")
@@ -270,6 +277,7 @@ def test_count_is_encrypted_and_ignored_from_a_leader_without_the_key(node):
     assert plain.read_entries([ByIds("causes", ["failed"])]).entries[0][0].data.startswith(SEALED)
 
 
+@pytest.mark.ci
 def test_the_node_that_leads_counts_each_minute(board, url):
     store = board.client.store
     store.push([NewJob("j", "charge", "charges", b"\x81\xa1a\x80", waits=True)])

@@ -40,6 +40,7 @@ def board(queue):
         yield board
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("option", CARRIED, ids=lambda option: option.name)
 def test_option_is_shown_and_kept_by_an_edit(queue, board, option):
     value = SAMPLES[option.kind]

@@ -133,6 +133,7 @@ def test_missing_object_is_reported(board):
         assert board.http.get(f"/{path}", params=query).status_code == code, path
 
 
+@pytest.mark.ci
 def test_a_page_that_has_not_changed_is_not_sent_again(board):
     fill(board.client.store)
     first = board.http.get("/")
@@ -182,6 +183,7 @@ def test_fifty_viewers_make_no_more_reads_than_one(url, monkeypatch):
     assert one["minutes"] == 1, "the last minutes, for the forecasts too"
 
 
+@pytest.mark.ci
 def test_commands_are_confirmed_executed_and_logged_with_the_user(board, caplog):
     caplog.set_level("INFO", "callboard.orders")
     store = board.client.store
@@ -213,6 +215,7 @@ def test_cron_entry_stays_paused_until_resumed(board):
     assert board.give("pause-entry", entry="none", sure="yes").status_code == 404
 
 
+@pytest.mark.ci
 def test_irreversible_command_needs_typed_confirmation(board):
     store = board.client.store
     store.push([NewJob(f"j{number}", "any", "emails", body(to="x")) for number in range(3)])
@@ -223,6 +226,7 @@ def test_irreversible_command_needs_typed_confirmation(board):
     assert store.counts(["emails"])[0].ready == 0
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("role", "may"), [("read", set()), ("operate", {"pause", "scale"}), ("delete", {"pause", "scale", "purge"})]
 )
@@ -273,6 +277,7 @@ def test_malformed_commands_are_refused(board):
         assert "<h1>" in answer.text
 
 
+@pytest.mark.ci
 def test_every_response_has_the_security_headers(url):
     http = Http(Site(callboard.Client(url), lambda _: ("ada", "read")).application(["board.example"]))
     for host, path, code in (
@@ -292,6 +297,7 @@ def ids_on(page):
     return re.findall(r'name="id" value="([^"]*)"', page)
 
 
+@pytest.mark.ci
 def test_search_shows_what_it_scanned_and_continues(board, monkeypatch):
     store = board.client.store
     store.push(
@@ -316,6 +322,7 @@ def test_search_shows_what_it_scanned_and_continues(board, monkeypatch):
     assert "jobs were searched; there are more" in board.page("jobs", q="state:delayed to:u11*")
 
 
+@pytest.mark.ci
 def test_ready_jobs_are_shown_queue_by_queue(board):
     """All together they have no index: a million of them would be sorted."""
     store = board.client.store
@@ -335,6 +342,7 @@ def test_ready_jobs_are_shown_queue_by_queue(board):
     assert board.http.get("/jobs", params={"q": "state:ready", "after": "x@a"}).status_code == 400
 
 
+@pytest.mark.ci
 def test_command_applies_to_the_selection_or_all_matches(board):
     store = board.client.store
     store.push([NewJob(f"j{number}", "any", "emails", body(to=f"u{number}"), delay_s=60.0) for number in range(6)])
@@ -350,6 +358,7 @@ def test_command_applies_to_the_selection_or_all_matches(board):
     assert store.counts(["emails"])[0].delayed == 0
 
 
+@pytest.mark.ci
 def test_the_whole_failed_list_is_retried_at_once(board):
     queue = fill(board.client.store)["queue"]["name"]
     board.give("retry", q="state:failed", jobs="3", sure="yes")

@@ -59,6 +59,7 @@ def test_search_says_if_a_condition_is_also_a_tag(queue):
     assert "1 job matches" in board.page("jobs", q="tag:step:3")
 
 
+@pytest.mark.ci
 def test_fork_is_previewed_and_a_form_sent_twice_makes_one(queue):
     board = Board(DEFAULT_STORE, "operate", "ada")
     assert "action=fork&amp;job=done-1&amp;step=Amount" in board.page("job", id="done-1")
@@ -70,6 +71,7 @@ def test_fork_is_previewed_and_a_form_sent_twice_makes_one(queue):
     assert [(one.by, one.number) for one in read_changes(queue.store).changes] == [("ada", 1)]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("action", "jobs"), [("fork", 2), ("rerun", 1), ("cancel", 1)])
 def test_bulk_action_applies_to_the_previewed_jobs_once(queue, action, jobs):
     board = Board(DEFAULT_STORE, "operate", "ada")
@@ -87,6 +89,7 @@ def test_preview_says_if_it_leaves_matches_out(monkeypatch):
     assert "More jobs may match" in Board(DEFAULT_STORE).page("restart", action="fork", q=WRONG)
 
 
+@pytest.mark.ci
 def test_readers_and_other_sites_cannot_fork(queue):
     board, reader = Board(DEFAULT_STORE), Board(DEFAULT_STORE, "read")
     form = form_of(board.page("restart", action="fork", job="done-1"))

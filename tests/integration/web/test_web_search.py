@@ -60,6 +60,7 @@ def walk(board, text):
     return seen, pages
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("state", ["state:ready ", ""])
 def test_a_search_goes_on_until_it_has_shown_each_job_that_matches(board, state):
     ids = board.client.queue.push_many(map(mail.bind, range(320)))
@@ -70,6 +71,7 @@ def test_a_search_goes_on_until_it_has_shown_each_job_that_matches(board, state)
     assert walk(board, f"{state}name:search.mail")[0] == ids, "also those behind the first 50 that match"
 
 
+@pytest.mark.ci
 def test_a_tag_is_found_at_once_behind_any_number_of_jobs(board):
     queue = board.client.queue
     queue.push_many(mail.bind(number) for number in range(300))
@@ -109,6 +111,7 @@ def test_invalid_cursor_is_refused(board, after):
     assert board.http.get("/jobs", params={"q": "state:ready a", "after": after}).status_code == 400
 
 
+@pytest.mark.ci
 def test_each_filter_that_is_offered_finds_its_job(board):
     odd = {"客户": "acme", "state": "TX", "name": "Ada L", "url": "//host/a", "a b": "c", "said": 'a "b"', "9": "x"}
     board.client.store.push([NewJob("j", "send", "post", encode_body("send", odd, {}))])
@@ -137,6 +140,7 @@ def test_long_argument_is_shown_below_the_headline(board):
     assert below.count("Lorem") == 1_000
 
 
+@pytest.mark.ci
 def test_masked_arguments_are_on_no_page_and_found_by_no_search(board):
     bound = charge.bind(1, card={"owners": [{"IBAN": "s3cret-1"}], "kind": "visa"}, api_token="s3cret-2")  # noqa: S106 - made up
     job_id = board.client.queue.push(bound, headers={"Authorization": "s3cret-3"})
@@ -177,6 +181,7 @@ def test_a_job_is_edited_and_runs_as_a_new_one(board, caplog):
     assert queue.job(new_id).tags == ("by hand",)
 
 
+@pytest.mark.ci
 def test_impossible_edit_is_refused_and_not_offered(url, board):
     queue, old = board.client.queue, ended(board)
     for text, message in (("two", "must be JSON"), ('"two"', "customer")):
@@ -238,6 +243,7 @@ def crawl(address: str) -> None:
     del address
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("indexed", [False, True])
 def test_a_tag_that_was_shortened_is_found_as_it_is_spelled(board, monkeypatch, indexed):
     monkeypatch.setattr(jobs, "index_helps", lambda *_: indexed)
@@ -251,6 +257,7 @@ def test_a_tag_that_was_shortened_is_found_as_it_is_spelled(board, monkeypatch, 
     assert [job.id for job in queue.jobs(tag="Page:two\nlines")] == [broken]
 
 
+@pytest.mark.ci
 def test_job_page_omits_command_hints_but_keeps_user_text_that_resembles_one(board):
     job_id = board.client.queue.push(charge.bind(1))
     store = board.client.store
@@ -262,6 +269,7 @@ def test_job_page_omits_command_hints_but_keeps_user_text_that_resembles_one(boa
     assert "key start" not in sentence
 
 
+@pytest.mark.ci
 def test_search_finds_a_job_that_changes_state_between_reads(board, monkeypatch):
     store, job_id = board.client.store, board.client.queue.push(mail.bind(7))
     epoch, session = store.begin_term(claim()), node_of(store, "n1", queue="mail")

@@ -91,6 +91,7 @@ def test_the_page_of_a_sleeping_job_has_its_progress(board):
     assert "Progress 90% needs approval" in read(board.page("job", id=job.id))
 
 
+@pytest.mark.ci
 def test_dashboard_does_not_claim_that_all_keep_up_during_a_long_wait(board, monkeypatch):
     monkeypatch.setattr("callboard.reads.status.BEHIND_MS", -1_000)
     MadeUp(board.client.store, "docs").store.push([NewJob("f", FLOW_NAME, "docs", pack_body([]), waits=True)])

@@ -61,6 +61,7 @@ def links_of(page):
     return set(re.findall(r'(?:href|src|action)="([^"#]+)', page))
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("peer", "proxies", "status"),
     [
@@ -86,6 +87,7 @@ def test_only_a_trusted_proxy_can_name_the_user(serve, peer, proxies, status):
         assert "--proxy" in answer.text
 
 
+@pytest.mark.ci
 def test_servers_own_setting_does_not_make_a_client_trusted(tmp_path):
     place = Place(tmp_path)
     place.push("send_email", "--arg", "to=a")
@@ -154,6 +156,7 @@ def test_below_a_path_all_ways_lead_to_its_pages(serve, given, takes_away):
     )
 
 
+@pytest.mark.ci
 def test_a_board_below_the_name_of_a_page(serve):
     board = serve(web_path="/jobs")
     assert "/jobs/jobs" in links_of(board.get("/jobs/").text)
@@ -180,6 +183,7 @@ def test_a_hostile_path_is_in_no_link_and_no_cookie(serve, users, prefix):
         assert all(link.startswith("./") for link in links_of(board.get("/", headers=cookie_of(signed)).text))
 
 
+@pytest.mark.ci
 def test_untrusted_client_cannot_change_links(serve):
     board = serve(STRANGER, {"x-forwarded-prefix": "/evil"}, web_proxies=(PROXY,))
     assert "evil" not in board.get("/").text
@@ -219,6 +223,7 @@ def test_a_host_that_is_not_served_is_named(serve):
         assert origin in answer.text
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     "place", ["jobs?q=state%3Afailed+name%3Acharge", "job?id=a%26b%23c", "queue?name=%C3%BC", "nodes"]
 )
@@ -233,6 +238,7 @@ def test_sign_in_redirects_to_the_requested_link(serve, users, place):
     assert sign_in(board, to=to).headers["location"] == f"/board/{place}"
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     "to",
     [
@@ -254,11 +260,13 @@ def test_sign_in_never_redirects_to_another_site(serve, users, to):
     assert sign_in(board, to=to).headers["location"] == "/board/"
 
 
+@pytest.mark.ci
 def test_a_file_is_asked_for_again_on_its_page(serve, users):
     board = serve(web_users=str(users))
     assert board.get("/jobs.csv", params={"q": "a"}).headers["location"] == "./sign-in?to=jobs%3Fq%3Da"
 
 
+@pytest.mark.ci
 def test_command_after_the_session_expired(serve, users):
     board = serve(web_users=str(users))
     asked = board.post("/order", data=PAUSE, headers=OURS).headers["location"]
@@ -306,6 +314,7 @@ def test_user_without_a_password_cannot_be_forged(serve, users):
     assert serve(web_users=str(users)).get("/", headers={"cookie": f"callboard_session={made_up}"}).status_code == 303
 
 
+@pytest.mark.ci
 def test_with_a_cluster_key_the_users_file_alone_makes_no_session(serve, users):
     old, new = "o" * 32, "n" * 32
     ada = cookie_of(sign_in(serve(web_users=str(users), cluster_key=old)))
@@ -313,6 +322,7 @@ def test_with_a_cluster_key_the_users_file_alone_makes_no_session(serve, users):
         assert serve(web_users=str(users), cluster_key=key).get("/", headers=ada).status_code == status, key
 
 
+@pytest.mark.ci
 def test_sign_out_invalidates_all_the_users_cookies(serve, users):
     board = serve(web_users=str(users))
     both = {"cookie": "; ".join(cookie_of(sign_in(board, name))["cookie"] for name in ("ada", "eve"))}
@@ -324,6 +334,7 @@ def test_sign_out_invalidates_all_the_users_cookies(serve, users):
     assert board.get("/", headers=both).status_code == 303
 
 
+@pytest.mark.ci
 def test_two_boards_of_one_host_keep_their_own_cookies(serve, users, tmp_path):
     others = tmp_path / "others"
     others.write_text(line_of("ada", "read", "secret"))
@@ -334,6 +345,7 @@ def test_two_boards_of_one_host_keep_their_own_cookies(serve, users, tmp_path):
     assert "ada <i>read only</i>" in other.get("/", headers=both).text
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("peer", "headers", "secure"),
     [

@@ -91,6 +91,7 @@ def test_job_that_stays_on_a_node_with_idle_slots_is_a_stall(board, node, look_l
     assert "emails is stalled due jobs have not started for 5 min; node n1 holds one" in read(board.page())
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("spec", "reason"),
     [
@@ -110,6 +111,7 @@ def test_overview_says_what_jobs_wait_for_and_whether_slots_would_help(
     assert reason_of(board.client, node.store.job("j")).sentence.endswith("It has waited for 5 min")
 
 
+@pytest.mark.ci
 def test_page_of_a_job_has_the_wait_of_each_run(board, node):
     node.fail("emails", 1, "Boom")
     node.store.retry_failed("j000000", None)

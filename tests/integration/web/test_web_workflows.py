@@ -93,6 +93,7 @@ def test_workflow_page_shows_failed_and_blocked_steps_and_resumes(board, jobs):
     assert board.give("retry-step", flow=flow_id, step="", steps="1", sure="yes").status_code == 404
 
 
+@pytest.mark.ci
 def test_cancel_the_rest(board, jobs):
     flow_id = board.client.queue.push(shop(jobs))
     assert "Cancel every step that is not done?" in board.give("cancel-flow", flow=flow_id).text
@@ -165,6 +166,7 @@ def test_waiting_jobs_are_apart_from_delayed_ones(board, jobs):
     assert (status.delayed, status.waiting, status.in_line) == (5, 3, 1)
 
 
+@pytest.mark.ci
 def test_each_job_leads_to_its_workflow(board, jobs):
     flow_id = board.client.queue.push(shop(jobs))
     board.client.store.push([NewJob("lone", "j", "default", b"\x81\xa1a\x80")])
@@ -176,6 +178,7 @@ def test_each_job_leads_to_its_workflow(board, jobs):
         assert board.http.get("/workflow", params={"id": job_id}).status_code == 404
 
 
+@pytest.mark.ci
 def test_user_text_is_escaped_and_hidden_by_role(board, jobs):
     flow_id = board.client.queue.push(shop(jobs))
     Node(board.client.store).run(fails={"captions"}, returns=EVIL)

@@ -100,6 +100,7 @@ def test_a_workflow_does_not_wait_for_ever_for_a_part_that_failed(here, jobs):
     assert here.records("after bad") == []
 
 
+@pytest.mark.ci
 def test_a_workflow_does_not_wait_for_ever_for_a_part_that_was_deleted(here, jobs):
     here.place.ok("pause", "attic")
     flow = here.queue.push(
@@ -165,6 +166,7 @@ def test_a_chain_goes_on_after_a_link_that_was_tried_again(here, jobs):
     assert here.records("link") == ["link 0", "link 0", "link 1", "link 1", "link 2", "link 2"]
 
 
+@pytest.mark.ci
 def test_a_callback_of_no_parts_runs(here, jobs):
     assert here.queue.result(here.queue.push(chord([], jobs.say.bind("none", of=result()))), DEADLINE_S) == []
     empty_between = chain(jobs.say.bind("one"), group([]), jobs.say.bind("two"))

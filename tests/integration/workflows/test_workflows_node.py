@@ -97,6 +97,7 @@ def test_the_commands_name_steps_and_what_each_waits_for(place, jobs):
         assert "all of its 30 jobs are done" in place.ok("why", f"{flow_id}~pages")
 
 
+@pytest.mark.ci
 def test_a_workflow_s_own_job_needs_no_node(place, jobs):
     with place.node("--queue", "slow:1", app="flows_app") as node:
         node.wait_event("dispatcher.term_begun")

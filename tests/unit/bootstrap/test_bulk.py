@@ -211,6 +211,7 @@ def repair(queue, **options):
     testing.drain(queue)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("writes", range(8))
 def test_repeating_an_interrupted_repair_does_nothing_twice(queue, monkeypatch, writes):
     def interrupted(*args, **kwargs):

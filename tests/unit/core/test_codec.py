@@ -84,6 +84,7 @@ def test_arrays_are_bounded_in_elements():
         decode(encode([0] * (ARRAY_MAX + 1)))
 
 
+@pytest.mark.ci
 def test_random_bytes_raise_codec_error_alone():
     seed = random.SystemRandom().randrange(2**32)
     draw = random.Random(seed)

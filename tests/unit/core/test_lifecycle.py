@@ -177,6 +177,7 @@ def test_at_most_once_job_fails_where_others_rerun():
     assert event(OutcomeKind.HANDED_BACK) is Event.RELEASE
 
 
+@pytest.mark.ci
 @given(STEPS, st.lists(st.tuples(st.sampled_from(OutcomeKind), st.booleans()), max_size=12), st.booleans())
 def test_no_way_through_the_table_loses_more_nodes_than_are_allowed(step, ends, has_hook):
     """Assign, take, end; again and again, until the job is no longer live."""

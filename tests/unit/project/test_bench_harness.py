@@ -181,6 +181,7 @@ def bench(monkeypatch):
     return state
 
 
+@pytest.mark.ci
 @pytest.mark.linux
 def test_run_keeps_its_results_after_a_failure_and_resumes_the_missing_turns(bench, tmp_path):
     bench.broken = {"calls-restate"}
@@ -198,6 +199,7 @@ def test_run_keeps_its_results_after_a_failure_and_resumes_the_missing_turns(ben
         bench.main("--output", tmp_path, "--quick", "--resume")
 
 
+@pytest.mark.ci
 @pytest.mark.linux
 def test_renewing_a_part_keeps_the_other_figures(bench, tmp_path):
     before = load(Path(shutil.copy(PEERS.parent / "results.json", tmp_path)))
@@ -212,6 +214,7 @@ def test_renewing_a_part_keeps_the_other_figures(bench, tmp_path):
     assert "version 9.0.0 (commit new) for rows 1, 2" in summary.update_readme(README, after)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("ours", "peer", "name", "theirs"),
     [
@@ -460,6 +463,7 @@ def test_a_drain_is_over_when_each_job_has_run():
     assert seen == [False, False, True]
 
 
+@pytest.mark.ci
 @pytest.mark.linux
 def test_the_bytes_of_a_waiting_job_are_what_its_store_grows_by(monkeypatch):
     monkeypatch.setattr(trial, "ROOM_BYTES", 50_000)
@@ -611,6 +615,7 @@ def test_sidekiq_is_left_out_with_a_word_where_ruby_is_missing(monkeypatch, tmp_
         processes.program_of(contenders.BY_NAME["sidekiq"])
 
 
+@pytest.mark.ci
 def test_the_server_that_jobs_call_answers_them(monkeypatch, tmp_path):
     path = tmp_path / "evidence"
     evidence.create(path, 2)
@@ -640,6 +645,7 @@ def test_callboard_alone_is_measured_on_both_stores():
     assert all(float(value.replace(",", "")) > 0 for row in rows for value in (row[1], *row[4:]))
 
 
+@pytest.mark.ci
 def test_results_are_not_recorded_under_load(tmp_path):
     check_idle(ROOT / "benchmarks", 1.0, 2)
     check_idle(tmp_path, 18.0, 2)

@@ -43,6 +43,7 @@ def test_a_child_is_found_and_its_death_too(mark: str) -> None:
     assert child.pid not in {p.pid for p in leftovers.processes(mark)}
 
 
+@pytest.mark.ci
 def test_one_that_made_its_own_session_and_lost_its_parent_is_found(mark: str) -> None:
     done = subprocess.run([sys.executable, "-c", ESCAPER], stdout=subprocess.PIPE, text=True, check=True, timeout=30)
     orphan = int(done.stdout)

@@ -27,6 +27,7 @@ def mentioned(text):
     return [found[0] for found in FROM_AN_INDEX.finditer(text)]
 
 
+@pytest.mark.ci
 def test_no_page_and_no_message_names_a_package_of_an_index():
     paths = [
         path
@@ -58,6 +59,7 @@ def test_search_pattern_finds_its_targets():
         assert not mentioned(text), text
 
 
+@pytest.mark.whole_matrix
 @pytest.mark.parametrize("extra", sorted({*metadata("callboard").get_all("Provides-Extra")} - {"all"}))
 def test_each_extra_is_named_by_its_packages(extra):
     command = split(extras.install(extra, "none"))

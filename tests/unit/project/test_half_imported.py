@@ -47,6 +47,8 @@ assert name in around._watched | patched(), "it is seen to once it is whole"
 """
 
 
+@pytest.mark.ci
+@pytest.mark.whole_matrix
 @pytest.mark.parametrize("module", ["asyncio", "asyncio.events", "concurrent.futures.thread"])
 def test_the_end_of_a_job_leaves_alone_what_another_thread_still_imports(module):
     done = subprocess.run(

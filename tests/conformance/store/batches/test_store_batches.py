@@ -88,6 +88,7 @@ BODIES = {
 }
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", BODIES)
 def test_bodies_come_back_as_they_were(rig: Rig, kind: str):
     bodies = BODIES[kind]
@@ -99,6 +100,7 @@ def test_bodies_come_back_as_they_were(rig: Rig, kind: str):
     assert (rig.counts().completed, rig.record(job_ids[-1]).body) == (len(bodies), bodies[-1])
 
 
+@pytest.mark.ci
 def test_the_last_job_of_a_full_batch_is_not_the_first_of_the_next(rig: Rig):
     full, following = pack(1, BATCH_SPAN, bodies=[b"x"] * BATCH_SPAN), pack(2, 2)
     job_ids = push(rig, full, following).ids
@@ -275,6 +277,7 @@ def test_a_node_takes_its_own_part_of_a_batch_once(rig: Rig):
     assert [one.body for one in rig.take(two)] == list(pack(1, 7).bodies[2:5])
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("named", [(), (0,), (3,), (5,), (0, 1, 4, 5), (0, 1, 3, 4, 5)])
 def test_take_reconciles_the_part_of_an_assignment_that_the_node_omits(rig: Rig, named: tuple[int, ...]):
     job_ids = pushed(rig, 8)
@@ -297,6 +300,7 @@ def test_a_name_with_an_older_token_does_not_keep_a_job_from_healing(rig: Rig):
     assert rig.take(session, holding=(held(new[0]), held(old[1]), held(old[2]))) == new[1:]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("own", [True, False])
 def test_batches_are_assigned_within_the_byte_budget(rig: Rig, *, own: bool):
     """A store may count a whole batch at a time, and what a seal adds."""

@@ -66,6 +66,7 @@ def test_a_whole_run_completes_each_of_its_jobs(rig: Rig):
         )
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("parts", [((0, 2), (2, 4), (4, 6)), ((4, 6), (2, 4), (0, 2)), ((2, 3), (4, 5), (0, 2))])
 def test_part_of_an_assignment_completes_and_the_rest_runs_on(rig: Rig, parts: tuple[tuple[int, int], ...]):
     session, taken = assigned_batch(rig)
@@ -195,6 +196,7 @@ def test_a_run_that_names_its_jobs_wrongly_is_stale(rig: Rig):
         complete(rig, session, taken)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("jobs", "more"), [(7, 2), (4, 1), (4, 5_000)])
 def test_overlong_range_ends_no_job_beyond_its_assignment(rig: Rig, jobs: int, more: int):
     job_ids = pushed(rig, jobs) + pushed(rig, 2, 2)
@@ -228,6 +230,7 @@ def test_completed_range_makes_room_and_notifies_the_leader(rig: Rig):
 # Over jobs that differ from their batch -------------------------------------------------------------------------------
 
 
+@pytest.mark.commit("postgresql")
 def test_a_run_keeps_the_marks_of_its_jobs(rig: Rig):
     session, taken = assigned_batch(rig)
     began_ms = rig.store.store_now_ms()
@@ -247,6 +250,7 @@ def test_a_run_keeps_the_marks_of_its_jobs(rig: Rig):
     assert rig.store.mark_started(session, [held(taken[1])]) == (held(taken[1]),)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("since", ["delayed", "ready", "assigned", "running"])
 def test_completed_range_notifies_waiters_of_its_jobs(rig: Rig, since: str):
     job_ids = pushed(rig, 5, delay_s=1.0)

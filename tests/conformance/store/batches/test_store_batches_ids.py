@@ -33,6 +33,7 @@ def test_a_batch_that_is_pushed_again_is_known_in_each_state(rig: Rig):
     assert (push(rig, PACK).new, rig.store.push(JOBS).new, states(rig, IDS)) == (0, 0, "-FRa-r")
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("places", SOME)
 def test_single_jobs_after_their_batch_are_known(rig: Rig, places: tuple[int, ...]):
     push(rig, PACK)
@@ -41,6 +42,7 @@ def test_single_jobs_after_their_batch_are_known(rig: Rig, places: tuple[int, ..
     assert [(one.id, one.body) for one in drain(rig)[:-1]] == [(one.id, one.body) for one in JOBS]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("places", SOME)
 def test_a_batch_after_some_of_its_jobs_brings_the_others(rig: Rig, places: tuple[int, ...]):
     assert rig.store.push([JOBS[place] for place in places]).new == len(places)
@@ -60,6 +62,7 @@ def test_a_batch_after_one_of_its_jobs_has_ended_and_was_pruned(rig: Rig):
     assert (push(rig, PACK).new, states(rig, IDS)) == (5, "rr-rrr")
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("order", ["pack pack", "job pack", "pack job", "job job pack job"])
 def test_one_push_that_names_jobs_twice(rig: Rig, order: str):
     parts = [PACK if word == "pack" else JOBS[2] for word in order.split()]
@@ -107,6 +110,7 @@ def test_a_known_job_of_a_batch_takes_no_unique_key(rig: Rig):
     assert rig.push("a", unique="k")[:2] == (("a",), 1)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("as_pack", [True, False])
 def test_ids_that_were_purged_or_forgotten_are_free_and_the_others_are_not(rig: Rig, *, as_pack: bool):
     push(rig, PACK)

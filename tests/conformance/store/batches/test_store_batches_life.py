@@ -23,6 +23,7 @@ def test_untaken_jobs_are_released_unchanged(rig: Rig):
     assert [(one.id, one.attempt, one.careful) for one in drain(rig)] == [(one, 1, False) for one in job_ids]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("own", [False, True])
 @pytest.mark.parametrize("marked", [(), (0,), (3, 5), (0, 1, 3, 4, 5)])
 def test_only_marked_jobs_of_an_assignment_are_lost(rig: Rig, marked: tuple[int, ...], *, own: bool):
@@ -51,6 +52,7 @@ def test_rescue_keeps_assignments_of_other_nodes(rig: Rig):
     complete(rig, other, taken)
 
 
+@pytest.mark.ci
 def test_a_job_that_kills_nodes_runs_alone_and_its_batch_goes_on(rig: Rig):
     job_ids = pushed(rig, 5)
     for number in range(2):
@@ -146,6 +148,7 @@ def test_unroutable_jobs_of_a_batch_wait_in_push_order(rig: Rig):
 # Expiry ---------------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("delay_s", [0.0, 60.0])
 def test_a_batch_expires_and_the_limit_counts_jobs(rig: Rig, delay_s: float):
     job_ids = pushed(rig, 5, expires_s=10.0, delay_s=delay_s)
@@ -168,6 +171,7 @@ def test_a_batch_that_has_expired_is_not_assigned(rig: Rig, *, own: bool):
     check_counts(rig, job_ids, "XXXXXRRRr")
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("back", ["handed back", "retried", "rescued", "withdrawn"])
 @pytest.mark.parametrize("rest_expires_first", [False, True])
 def test_released_part_of_a_half_held_batch_expires(rig: Rig, back: str, *, rest_expires_first: bool):

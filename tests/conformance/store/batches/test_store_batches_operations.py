@@ -130,6 +130,7 @@ OPERATIONS: dict[str, Operation] = {
 }
 
 
+@pytest.mark.ci
 @pytest.mark.slow("sqlite", "postgresql", "mariadb", "redis")
 @pytest.mark.parametrize("state", STATES)
 def test_each_operation_treats_a_batched_job_like_a_single_one(rig: Rig, tmp_path: Path, state: str):

@@ -114,6 +114,7 @@ def in_state(rig: Rig, state: JobState) -> list[str]:
     return job_ids
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     "state", [JobState.DELAYED, JobState.READY, JobState.ASSIGNED, JobState.RUNNING, JobState.COMPLETED]
 )
@@ -131,6 +132,7 @@ def test_pages_of_the_newest_jobs_end_within_runs(rig: Rig, state: JobState):
     assert sorted(rig.store.records([*job_ids[1:-2], job_ids[1], "nobody"])) == sorted(whole[:-1])
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("state", [JobState.DELAYED, JobState.READY, JobState.COMPLETED])
 def test_pages_in_a_states_own_order_end_within_runs(rig: Rig, state: JobState):
     job_ids = in_state(rig, state)
@@ -188,6 +190,7 @@ def test_the_bound_of_a_number_cuts_a_run(rig: Rig):
     assert (small.counts().completed, push(small, pack(1, 7)).new) == (11, 0)
 
 
+@pytest.mark.ci
 def test_the_oldest_end_of_a_batch_goes_first_and_what_lives_keeps_its_body(rig: Rig):
     small = rig.fresh(retention=Retention(finished_age_s=100.0, failed_age_s=1_000.0))
     job_ids = pushed(small, 8)
@@ -206,6 +209,7 @@ def test_the_oldest_end_of_a_batch_goes_first_and_what_lives_keeps_its_body(rig:
     assert small.take(session, holding=()) == taken[5:]
 
 
+@pytest.mark.commit("sealed")
 def test_a_young_run_stays_however_many_jobs_it_has(rig: Rig):
     small = rig.fresh(retention=Retention(finished_max=3, finished_least_s=60.0))
     job_ids = pushed(small, 7)

@@ -33,6 +33,8 @@ if TYPE_CHECKING:
     from callboard.core.ports import JobStore
     from callboard.core.records import SessionId, TakenJob
 
+pytestmark = pytest.mark.ci
+
 ROUNDS = int(os.environ.get("RACE_ROUNDS", "12"))
 JOBS = 8
 AT_ONCE = 4

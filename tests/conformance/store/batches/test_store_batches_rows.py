@@ -86,6 +86,7 @@ def test_neighbours_that_are_marked_together_stay_one_run(rig: Rig):
     assert (released.lost, released.doubted) == (3, 5)
 
 
+@pytest.mark.ci
 def test_the_way_of_a_batch_takes_few_rows_however_many_jobs_it_has(rig: Rig):
     """Its bodies may lie in some slices."""
 
@@ -170,6 +171,7 @@ def all_ways(rig: Rig, number: int) -> None:
     prune_all(rig, 100_000.0)
 
 
+@pytest.mark.ci
 def test_batches_with_old_ids_leave_nothing_behind(rig: Rig):
     """The first times make what a store has once: counters, the queue and what is said of it."""
     all_ways(rig, 1)

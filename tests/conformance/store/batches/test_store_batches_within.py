@@ -126,6 +126,8 @@ def test_jobs_that_were_purged_since_the_transaction_began_are_new(rig: Rig, cal
     check_each_is_there_once(rig, len(WAYS[then]), push(rig, PACK).new)
 
 
+@pytest.mark.ci
+@pytest.mark.commit("postgresql")
 @pytest.mark.parametrize(("first", "then"), PAIRS)
 def test_another_push_meets_a_transaction_that_is_open(rig: Rig, caller: Any, first: str, then: str):
     begin(rig, caller)

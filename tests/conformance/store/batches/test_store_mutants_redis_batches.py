@@ -24,6 +24,8 @@ if TYPE_CHECKING:
 
     from storekit import Rig
 
+pytestmark = pytest.mark.weekly
+
 batches = suite("test_store_batches")
 finishing = suite("test_store_batches_finish")
 ids = suite("test_store_batches_ids")
@@ -191,6 +193,7 @@ def test_a_planted_bug_fails_its_test(name: str, tmp_path: Path, monkeypatch: py
             check(rigs(redis_place, tmp_path, cleanup))
 
 
+@pytest.mark.commit
 def test_every_mutant_applies():
     for plant, _ in MUTANTS.values():
         with CheckedPatch.context() as patch:

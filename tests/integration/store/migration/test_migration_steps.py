@@ -189,6 +189,7 @@ def server(url):
     return redis.Redis.from_url(url)
 
 
+@pytest.mark.commit("redis")
 @pytest.mark.parametrize("kind", STORES)
 @pytest.mark.parametrize("batches_before", [0, 2])
 @pytest.mark.usefixtures("small_batches")
@@ -203,6 +204,8 @@ def test_a_bar_follows_the_jobs_also_where_a_migration_goes_on(url, batches_befo
     assert 0 <= min(steps) <= max(steps) < totals[0] / 2
 
 
+@pytest.mark.ci
+@pytest.mark.commit("mariadb", "postgresql")
 @pytest.mark.parametrize("kind", SQL)
 @pytest.mark.parametrize("release", [FIRST, SECOND])
 def test_a_migrated_store_has_the_tables_of_a_new_one(kind, release, empty):
@@ -213,6 +216,7 @@ def test_a_migrated_store_has_the_tables_of_a_new_one(kind, release, empty):
         assert tables(kind, old) == tables(kind, new)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", ["redis"])
 def test_no_old_key_stays(url):
     gone = {
@@ -326,6 +330,7 @@ def test_several_at_once_do_what_one_does(expected, url):
     assert (next(filter(None, reports)).ledger, all_of(url)) == expected
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", ["redis"])
 def test_a_slow_migration_writes_nothing_once_another_has_ended(url, monkeypatch):
     real = OldRedis._put
@@ -425,6 +430,7 @@ def change(kind, url, job_id, **columns):
         admin.hset("{callboard}:rows", ref, bytes(row))
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", STORES)
 def test_unprocessed_limit_changes_strand_no_job_and_exceed_no_limit(kind, url):
     tell(kind, url, "~unheard~b", 8, "1234")  # its step has begun
@@ -520,6 +526,7 @@ def test_tables_of_another_name_and_in_a_schema_of_their_own(kind, empty):
                 execute(plain, "DROP SCHEMA own CASCADE")
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", SQL)
 def test_another_applications_table_is_not_taken_over(kind, empty):
     with empty() as url:
@@ -542,6 +549,7 @@ def test_migration_data_from_before_a_restored_backup_is_ignored(url):
         migrate(url)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", ["redis"])
 def test_another_applications_keys_are_neither_taken_over_nor_removed(empty):
     with empty() as url, server(url) as admin:
@@ -683,6 +691,7 @@ def test_a_release_makes_no_second_cluster_on_a_migrated_or_a_new_server(cluster
 # What can't be read ---------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", ["sqlite"])
 @pytest.mark.usefixtures("small_batches")
 def test_damaged_rows_are_named_and_stop_no_others(expected, url):
@@ -703,6 +712,7 @@ def test_damaged_rows_are_named_and_stop_no_others(expected, url):
         assert "could not be read" in store.schedules(["broken"])[0].unreadable
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", ["redis"])
 def test_damaged_values_are_named_and_stop_no_others(expected, url):
     with server(url) as admin:
@@ -739,6 +749,7 @@ def spoil(kind, url):
         admin.hset("{callboard}:gated", "stripe-2", b"\xc1")
 
 
+@pytest.mark.commit("redis")
 @pytest.mark.parametrize("kind", ["sqlite", "redis"])
 def test_damaged_jobs_are_named_and_go_to_the_failed_list(kind, url):
     spoil(kind, url)

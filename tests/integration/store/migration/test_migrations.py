@@ -58,6 +58,7 @@ def whole_life(store, name=""):
     store.close_session(session)
 
 
+@pytest.mark.commit("mariadb")
 @pytest.mark.parametrize("table", ["jobs", "foo"])
 def test_an_administrators_sql_makes_what_a_store_would(url, table):
     url = with_table(url, table)
@@ -110,6 +111,7 @@ def few_rights():
         execute(url, f"DROP OWNED BY {role}; DROP ROLE {role}")
 
 
+@pytest.mark.ci
 def test_a_user_who_may_only_read_and_write_rows_is_enough(few_rights):
     _, url = few_rights
     store = open_store(url, SystemClock())

@@ -151,6 +151,7 @@ def test_room_is_made_of_the_jobs_of_a_batch_that_are_over(scene: Scene):
     assert [one.body[:4] for one in scene.run(2)] == [b"<50>", b"<51>"]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("at_once", [True, False], ids=["at once", "its ids later"])
 def test_nothing_stays_of_a_batch_that_is_gone(scene: Scene, *, at_once: bool):
     store, ids = scene.store, push(scene, 600, expires_s=900.0)
@@ -171,6 +172,7 @@ def test_nothing_stays_of_a_batch_that_is_gone(scene: Scene, *, at_once: bool):
     assert scene.admin.hget(scene.prefix + "store", "packed") == b"0"
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("garbage", GARBAGE, ids=range(len(GARBAGE)))
 @pytest.mark.parametrize("assigned", [False, True])
 def test_the_jobs_of_a_batch_of_garbage_fail_and_go(scene: Scene, garbage: bytes, *, assigned: bool):
@@ -191,6 +193,7 @@ def test_the_jobs_of_a_batch_of_garbage_fail_and_go(scene: Scene, garbage: bytes
     assert scene.keys() == set()
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("garbage", [None, *GARBAGE], ids=range(len(GARBAGE) + 1))
 @pytest.mark.parametrize("step", [1, 12])
 def test_a_slice_of_garbage_fails_its_own_jobs(scene: Scene, garbage: bytes | None, step: int):
@@ -202,6 +205,7 @@ def test_a_slice_of_garbage_fails_its_own_jobs(scene: Scene, garbage: bytes | No
     assert scene.store.forget_failed(None) == 4
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("span", ["00010004", "0000ffff", "00030001", "0000000A", "zzzzzzzz", "-0010002"])
 def test_a_run_that_its_batch_does_not_have_gives_no_job_twice(scene: Scene, span: str):
     ids, key = push(scene, 10), scene.prefix + "waits:q"
@@ -213,6 +217,7 @@ def test_a_run_that_its_batch_does_not_have_gives_no_job_twice(scene: Scene, spa
     assert (scene.run(100), scene.store.counts(["q"])[0].ready) == ((), 0)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("number", ["x", "nan", "-7", "1e308", "0.5", "99999"])
 def test_an_absurd_count_of_a_list_keeps_no_job_back_and_ends_with_the_list(scene: Scene, number: str):
     ids = push(scene, 10)
@@ -231,6 +236,7 @@ WAITING = {
 }
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("options", WAITING.values(), ids=WAITING)
 @pytest.mark.parametrize("garbage", [None, b"garbage"], ids=["missing", "garbage"])
 def test_a_purge_takes_what_cannot_be_read_out_of_its_list(scene: Scene, options: dict, garbage: bytes | None):
@@ -244,6 +250,7 @@ def test_a_purge_takes_what_cannot_be_read_out_of_its_list(scene: Scene, options
     assert not {key for key in sorted(scene.keys()) if key.startswith(("waits", "later", "asks"))}
 
 
+@pytest.mark.ci
 def test_random_bytes_in_place_of_any_value_of_a_batch(scene: Scene):
     chance, store = random.Random(40), scene.store
     for number in range(40):

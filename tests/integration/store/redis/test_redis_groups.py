@@ -132,6 +132,7 @@ def test_a_cluster_sends_us_to_who_has_the_data():
         assert group.ask(group.servers[1], "DBSIZE") == 0
 
 
+@pytest.mark.ci
 def test_while_a_cluster_moves_the_data_nothing_is_written_and_then_all_goes_on():
     with servers.redis_cluster() as group, opened(group.url) as store:
         store.push([job(f"before-{number}") for number in range(20)])
@@ -150,6 +151,7 @@ def test_while_a_cluster_moves_the_data_nothing_is_written_and_then_all_goes_on(
         assert group.ask(group.servers[0], "DBSIZE") == 0
 
 
+@pytest.mark.ci
 def test_a_move_that_takes_long_is_named():
     with servers.redis_cluster() as group, opened(group.url, SOON) as store:
         store.push([job("a")])

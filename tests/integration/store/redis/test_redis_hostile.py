@@ -120,6 +120,7 @@ NAME, DUE, OPTIONS, BODIES = 4, 6, 11, 13
 """Field positions in a batch."""
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("garbage", GARBAGE, ids=range(len(GARBAGE)))
 @pytest.mark.parametrize("when", ["it is assigned", "it is assigned and taken", "it is taken"])
 def test_a_batch_of_garbage_leaves_the_queue_and_the_others_run(scene: Scene, garbage: bytes, when: str):
@@ -137,6 +138,7 @@ def test_a_batch_of_garbage_leaves_the_queue_and_the_others_run(scene: Scene, ga
     assert scene.store.survey(scene.epoch, 10).ready == {}
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("garbage", GARBAGE, ids=range(len(GARBAGE)))
 @pytest.mark.parametrize("take", [False, True])
 def test_job_with_corrupt_state_does_not_restart(scene: Scene, garbage: bytes, take: bool):  # noqa: FBT001 - a parameter
@@ -217,6 +219,7 @@ def test_corrupt_data_of_a_failed_job_hides_no_other(scene: Scene):
     assert {one.id for one in scene.store.jobs(JobState.FAILED, None, 10)} == {"b"}
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("number", ["1e308", "-1", "nan", "inf", "99999999999999999999"])
 @pytest.mark.parametrize("field", ["writes", "epoch", "hand"])
 def test_an_absurd_number_in_the_stores_own_record_is_a_clear_error(scene: Scene, url: str, field: str, number: str):
@@ -337,6 +340,7 @@ KEYS = [
 ]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("key", KEYS)
 def test_a_key_of_another_type_raises_no_other_error_than_ours(scene: Scene, key: str):
     scene.push("a", "b", unique=None)

@@ -75,7 +75,7 @@ def test_a_push_takes_the_room_of_jobs_that_are_over(server: RedisServer):
         assert all(job.body == BIG for job in store.jobs(JobState.READY, None, 1_000))
 
 
-@pytest.mark.smoke
+@pytest.mark.commit
 def test_pruning_leaves_completed_jobs_their_arguments_on_a_server_without_a_bound(server: RedisServer):
     with opened(server.url) as store:
         epoch = store.begin_term(TermClaim("c", "redis", 1, "boot"))
@@ -85,6 +85,7 @@ def test_pruning_leaves_completed_jobs_their_arguments_on_a_server_without_a_bou
         assert kept(store) == ["a", "b", "c"]
 
 
+@pytest.mark.ci
 def test_waiting_jobs_are_not_evicted_for_room(server: RedisServer):
     with opened(server.url) as store:
         push(store, *[f"old{number}" for number in range(10)])

@@ -98,6 +98,7 @@ def test_a_connection_that_is_sound_is_seen_to_be_at_a_glance(store, monkeypatch
     assert store._client._idle == [connection]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("emptied", [True, False], ids=["emptied", "restored"])
 def test_program_gets_one_error_for_lost_jobs_and_continues(emptied):
     """As a web server does whose Redis without a file was restarted: no push would succeed until it is, too."""

@@ -68,6 +68,7 @@ def test_a_store_that_a_newer_callboard_made_is_refused(server: RedisServer):
 # Restarts -------------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.ci
 def test_scripts_are_loaded_again_after_a_restart(server: RedisServer):
     with opened(server.url) as store:
         store.push([job("a")])
@@ -120,6 +121,7 @@ def test_a_silent_server_fails_the_connect_before_any_command_is_in_doubt(login)
             pool.connect()
 
 
+@pytest.mark.ci
 def test_acknowledged_jobs_survive_kill_9_and_the_store_continues(server: RedisServer):
     with opened(server.url) as store:
         epoch, session = lead(store)
@@ -134,6 +136,7 @@ def test_acknowledged_jobs_survive_kill_9_and_the_store_continues(server: RedisS
         assert (store.counts(), store.sessions(), store.fence()) == before
 
 
+@pytest.mark.ci
 def test_a_push_while_the_server_is_away_was_not_sent(server: RedisServer):
     with opened(server.url) as store:
         store.push([job("a")])
@@ -145,6 +148,7 @@ def test_a_push_while_the_server_is_away_was_not_sent(server: RedisServer):
         assert store.job("b") is None
 
 
+@pytest.mark.ci
 def test_notifications_resume_after_a_restart_and_wake_all_listeners(server: RedisServer):
     with opened(server.url) as store, opened(server.url) as other:
         notified = threading.Semaphore(0)
@@ -158,6 +162,7 @@ def test_notifications_resume_after_a_restart_and_wake_all_listeners(server: Red
         assert notified.acquire(timeout=WAIT_S)
 
 
+@pytest.mark.ci
 def test_closed_subscription_leaves_no_channel_or_pending_reply(server: RedisServer):
     with opened(server.url) as store, client(server) as admin:
         for n in range(20):
@@ -199,6 +204,7 @@ def test_quiet_notification_connection_is_pinged(server: RedisServer, monkeypatc
 # Another store, an older one ------------------------------------------------------------------------------------------
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("again", [False, True], ids=["emptied", "emptied and begun anew"])
 def test_every_operation_detects_an_emptied_server(server: RedisServer, again: bool):  # noqa: FBT001 - a parameter
     with opened(server.url) as store:
@@ -239,6 +245,7 @@ def test_a_store_that_lost_writes_is_noticed_by_who_wrote_them(server: RedisServ
             assert fresh.push([job("c")]).new == 1
 
 
+@pytest.mark.ci
 def test_after_a_rewind_no_token_or_session_is_given_again(server: RedisServer):
     with opened(server.url) as paused, client(server) as admin:
         epoch = paused.begin_term(TermClaim("c", "redis", 1, "boot"))
@@ -317,6 +324,7 @@ def test_a_server_that_may_evict_jobs_is_refused(server: RedisServer):
             assert store.job("a") is not None
 
 
+@pytest.mark.ci
 def test_a_full_server_takes_no_push_says_so_and_works_off_what_it_has(server: RedisServer):
     with opened(server.url) as store, client(server) as admin, closing(open_redis_cluster(server.url)) as cluster:
         epoch, session = lead(store)

@@ -51,6 +51,7 @@ def test_a_server_that_stands_still_is_unavailable_in_time_and_a_push_says_that_
         assert store.counts(["q"])[0].ready == 2, "pushed again under the same ids: no duplicate"
 
 
+@pytest.mark.ci
 def test_a_connection_killed_in_the_middle_of_a_push(server: RedisServer):
     with opened(server.url) as store, client(server) as admin:
         admin.client_pause(int(WAIT_S * 1000), all=False)  # writing scripts wait
@@ -96,6 +97,7 @@ def test_a_heartbeat_keeps_its_timeout_on_a_small_pool(server: RedisServer):
         admin.client_unpause()
 
 
+@pytest.mark.ci
 def test_connections_are_bounded(server: RedisServer):
     with opened(server.url, RedisStoreOptions(connections_max=3)) as store, client(server) as admin:
         threads = [threading.Thread(target=store.push, args=([job(f"{n}-{k}") for k in range(20)],)) for n in range(20)]
@@ -120,6 +122,7 @@ def test_notifications_resume_after_any_refused_connection(server: RedisServer):
         assert notified.acquire(timeout=WAIT_S), "it was deaf for a moment: what rang meanwhile counts as rung"
 
 
+@pytest.mark.ci
 def test_a_forked_child_has_connections_of_its_own(server: RedisServer):
     with opened(server.url) as store:
         store.push([job("parent")])

@@ -76,6 +76,7 @@ def scene(store: RedisStore) -> None:
         store.assign(epoch, Plan((Assignment(session, "q", "q", 5),)))
 
 
+@pytest.mark.ci
 def test_pages_are_whole_and_in_order_however_many_slices_they_take(store: RedisStore):
     scene(store)
     every = [store.job(f"j{n:04d}") for n in range(300)]
@@ -144,6 +145,7 @@ def test_poll_reads_only_due_jobs_and_the_next_one(store: RedisStore):
     assert max(map(len, found)) == 2, "one job, and when it is due"
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("queue", [None, "q"])
 def test_forget_removes_all_failed_jobs_in_several_operations(store: RedisStore, queue: str | None):
     scene(store)
@@ -157,6 +159,7 @@ def test_forget_removes_all_failed_jobs_in_several_operations(store: RedisStore,
     assert store.forget_failed([*names, *names, "nope"]) == left
 
 
+@pytest.mark.ci
 def test_a_batch_of_more_than_a_script_passes_at_once(store: RedisStore):
     many = [job(number, unique=f"k{number}" if number % 3 else None) for number in range(6_001)]
     assert store.push(many).new == 6_001

@@ -12,6 +12,8 @@ from rediskit import SOON, WAIT_S, job, opened
 from callboard.backends.store.redis import open_redis
 from callboard.core.errors import StoreUnavailable
 
+pytestmark = pytest.mark.ci
+
 
 def test_tls_with_a_certificate_that_is_checked():
     with servers.redis(tls=True, durable=True) as server:

@@ -113,6 +113,7 @@ def test_own_notification_arrives_once(two):
     assert not ear.notified.acquire(blocking=False)
 
 
+@pytest.mark.ci
 def test_forked_child_and_parent_notify_each_other(two):
     one, _ = two
     one.listen("question", lambda: one.notify("answer"))

@@ -185,6 +185,7 @@ def run(cursor, parts: list[str]) -> int:
         cursor.execute("ROLLBACK")
 
 
+@pytest.mark.ci
 def test_the_server_accepts_each_statement_and_reads_few_rows(kind: str, cursor):
     read = {
         (name, number): run(cursor, parts_of(kind, name, number))
@@ -227,6 +228,7 @@ def test_jobs_are_locked_in_batch_order(kind: str, cursor, name: str):
     assert not [row for row in cursor.fetchall() if row[1] == "PRIMARY" and "temporary" in (row[-1] or "")]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("jobs", [4, 40])
 def test_no_statement_waits_for_jobs_that_it_does_not_name(kind: str, jobs: int):
     """Small tables are those that a planner likes to read whole."""

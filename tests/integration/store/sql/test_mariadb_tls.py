@@ -41,6 +41,7 @@ def test_a_server_that_is_who_it_should_be(tls: tuple[str, Path]):
     assert cipher(url)
 
 
+@pytest.mark.ci
 def test_a_server_that_somebody_else_vouches_for_is_refused(tls: tuple[str, Path]):
     url, folder = tls
     with pytest.raises(StoreUnavailable, match="certificate"):
@@ -55,6 +56,7 @@ def test_a_server_of_another_name_is_refused(tls: tuple[str, Path]):
     assert cipher(f"{elsewhere}?ssl_ca={folder}/ca.pem&ssl_mode=verify_ca")
 
 
+@pytest.mark.ci
 def test_without_encryption_there_is_no_way_in(tls: tuple[str, Path]):
     url, _ = tls
     with pytest.raises(StoreUnavailable, match="ssl_mode"):

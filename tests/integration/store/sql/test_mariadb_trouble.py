@@ -110,6 +110,7 @@ def test_a_connection_that_is_lost_before_the_commit_leaves_nothing(url: str):
         assert store.counts(["q"])[0].ready == 1
 
 
+@pytest.mark.ci
 def test_a_forked_child_uses_connections_of_its_own(store):
     store.push([job("a")])
     child = os.fork()
@@ -192,6 +193,7 @@ def deadlocks(url: str) -> int:
     return int(count)
 
 
+@pytest.mark.ci
 def test_a_deadlock_is_tried_again(url: str, store):
     before = deadlocks(url)
     session = node_of(store, capacity=10)
@@ -275,6 +277,7 @@ def test_similar_ids_keys_and_queues_stay_distinct(store, names: tuple[str, str]
     assert [counts.ready for counts in store.counts(names)] == [1, 1]
 
 
+@pytest.mark.ci
 def test_a_batch_of_many_messages_is_one_push(store):
     body = b"\xff" * 700_000
     jobs = [job(f"{number}", body=body) for number in range(9)]
@@ -303,6 +306,7 @@ def test_results_of_any_length_are_kept_whole_in_one_finish(store):
     assert [store.job(f"{number}").result for number in range(len(results))] == results
 
 
+@pytest.mark.ci
 def test_a_batch_of_many_messages_that_is_cut_off_leaves_nothing(url: str):
     with line(url) as way, closing(open_mariadb(way.url)) as store:
         way.lose, way.after = b"'3'", True  # in a message of its own
@@ -325,6 +329,7 @@ def test_one_operation_handles_thousands_of_jobs(store):
     assert store.counts(["q"])[0].completed == 3_000
 
 
+@pytest.mark.ci
 def test_read_only_connections_are_discarded():
     """After a failover the same address leads to another server: new connections write, the old ones never will."""
     with servers.mariadb() as server, closing(open_mariadb(server.url)):

@@ -218,6 +218,7 @@ def test_a_key_is_kept_from_others_until_the_end(url, store):
     assert store.push([job("b", unique="k")]).ids == ("b",)
 
 
+@pytest.mark.ci
 def test_rows_of_the_callers_own_kind_do_no_harm(url, store):
     connection = pymysql.connect(**{**connection_options(url), "cursorclass": pymysql.cursors.SSDictCursor})
     store.push([job("a")], connection=connection)

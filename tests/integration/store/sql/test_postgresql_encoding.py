@@ -29,6 +29,7 @@ def url(request):
     edit(server, f"DROP DATABASE {name} WITH (FORCE)")
 
 
+@pytest.mark.ci
 def test_one_job_holds_a_key_with_an_umlaut(url):
     with closing(opened(url)) as store:
         assert [store.push([job(name, "größe")]).ids for name in "ab"] == [("a",), ("a",)]
@@ -61,6 +62,7 @@ def test_a_text_that_is_not_utf8_fails_alone(url):
         assert store.forget_failed([r"A\xff"]) == 1
 
 
+@pytest.mark.ci
 def test_unencodable_character_is_refused_in_a_key_and_kept_in_progress(url):
     with closing(opened(url)) as store:
         if "latin1" in url:

@@ -64,6 +64,7 @@ def test_an_interrupted_round_trip_closes_the_connection(connection):
     assert not connection.open
 
 
+@pytest.mark.ci
 def test_requests_and_results_that_both_exceed_the_sockets_buffers_arrive(connection):
     blobs = [bytes([number]) * (4 << 20) for number in range(6)]
     assert values(connection, *((ECHO, (blob,)) for blob in blobs)) == blobs

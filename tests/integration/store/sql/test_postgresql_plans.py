@@ -76,6 +76,7 @@ def first_columns(connection: PostgresqlConnection) -> dict[str, str]:
     return dict(connection.run("SELECT indexrelid::regclass::text, pg_get_indexdef(indexrelid, 1, true) FROM pg_index"))
 
 
+@pytest.mark.ci
 def test_no_statement_reads_a_whole_table(connection):
     first, wrong = first_columns(connection), set()
     for name, node in [(name, node) for name, text in STATEMENTS.items() for node in nodes(plan(connection, text))]:
@@ -87,6 +88,7 @@ def test_no_statement_reads_a_whole_table(connection):
     assert wrong == set()
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("name", "index"),
     [
@@ -123,6 +125,7 @@ def test_each_hot_statement_goes_by_its_index(connection, name, index):
     assert f"callboard_{index}" in used
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("name", [name for name, text in STATEMENTS.items() if "till > j.place" in text])
 def test_the_index_leads_to_a_jobs_run_and_the_search_ends_there(connection, name):
     below = [node["Plans"][0] for node in nodes(plan(connection, STATEMENTS[name])) if node["Node Type"] == "Limit"]
@@ -151,6 +154,7 @@ def test_a_page_of_few_jobs_passes_by_all_others_that_came_later():
                 assert used == {None, f"callboard_{index}", "callboard_packs_pkey"}, name
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     "drop", [lambda store: store.purge("b"), lambda store: store.forget_failed(None, "b")], ids=["delayed", "failed"]
 )

@@ -21,6 +21,8 @@ from callboard.core.errors import StoreUnavailable
 from callboard.core.kv.values import Change, Put
 from callboard.core.records import JobState, NodeInfo
 
+pytestmark = pytest.mark.ci
+
 OTHERS = "SELECT name, setting FROM pg_settings WHERE name <> 'application_name' ORDER BY name"
 """The name is PgBouncer's own affair."""
 

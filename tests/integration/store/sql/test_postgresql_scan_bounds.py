@@ -121,6 +121,7 @@ def costly_statements(rig, monkeypatch, operation):
     return costly
 
 
+@pytest.mark.ci
 def test_no_statement_on_a_jobs_path_passes_the_dead_rows(rig, monkeypatch):
     def run_jobs():
         run_tenants_job(rig, f"tenant-{rig.clock.boot}")
@@ -175,6 +176,7 @@ def test_a_retry_is_found_at_once_and_a_job_with_an_old_rank_by_the_next_poll(ri
     assert ids(assign(rig, 2)) == ["released"]
 
 
+@pytest.mark.ci
 def test_a_tenants_job_that_commits_late_is_admitted_at_once(rig):
     with rig.db.transaction():
         rig.other.push(limited("late", keys=(), tenant="t"), connection=rig.db)
@@ -186,6 +188,7 @@ def test_a_tenants_job_that_commits_late_is_admitted_at_once(rig):
     assert ids(assign(rig)) == ["late"]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("wait_list", "delay_s"), [(SERIAL_LIST, 0.0), (ADMIT_LATER, 1.0)], ids=["due", "delayed"])
 def test_a_serial_job_that_commits_late_is_first_before_the_leader_has_read_the_feed(rig, wait_list, delay_s):
     with rig.db.transaction():

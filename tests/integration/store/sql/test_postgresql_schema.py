@@ -76,6 +76,7 @@ def test_invalid_schema_is_refused(schema: str):
         PostgresqlAddress(f"postgresql://localhost/x?schema={schema}", 1.0)
 
 
+@pytest.mark.ci
 def test_the_manuals_rights_cover_the_tables_of_later_migrations(url: str):
     """Its SQL is run by the tables' owner, on those of an older version."""
     page = (ROOT / "docs" / "reference/servers.md").read_text()
@@ -102,6 +103,7 @@ def waiting(url: str) -> int:
     )[0][0]
 
 
+@pytest.mark.ci
 def test_a_migration_and_a_programs_transaction_never_wait_for_each_other(url: str):
     """The program's has read a table that the migration changes late, and then wants one that is changed early."""
     load("postgresql", url)

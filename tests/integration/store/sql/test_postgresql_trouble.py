@@ -67,6 +67,7 @@ def answers(store) -> bool:
 # Connections that are cut ---------------------------------------------------------------------------------------------
 
 
+@pytest.mark.ci
 def test_an_idle_connection_that_was_cut_is_replaced(url, store):
     for number in range(3):
         assert store.push([job(f"a{number}")]).new == 1
@@ -122,6 +123,7 @@ def test_a_restart_is_survived_and_nothing_acknowledged_is_lost(own):
     store.close()
 
 
+@pytest.mark.ci
 def test_a_server_that_keeps_silent_is_given_up_within_the_timeout(own):
     store = opened(own.url, QUICK)
     own.pause()
@@ -215,6 +217,7 @@ def test_a_lock_that_is_held_for_long_is_given_up(url):
     store.close()
 
 
+@pytest.mark.ci
 def test_a_process_that_stands_still_in_a_transaction_keeps_nobody_from_leading(url, store):
     lead(store)
     other = opened(url)
@@ -238,6 +241,7 @@ def test_a_process_that_stands_still_in_a_transaction_keeps_nobody_from_leading(
     other.close()
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("place", ["as it begins", "as it commits"])
 def test_client_stalled_between_pipelined_statements_blocks_nobody(url, monkeypatch, place):
     """No timeout of the server's counts there: it waits for the rest of what it was promised."""
@@ -410,6 +414,7 @@ def test_bad_address_is_reported_without_its_password(url):
     assert "c4nary" not in text
 
 
+@pytest.mark.ci
 def test_wrong_password_is_reported_as_such(own):
     with pytest.raises(StoreUnavailable, match="password") as caught:
         opened(own.url.replace(own.password, "c4nary"), QUICK)

@@ -46,6 +46,7 @@ def check_once(store, *pushes) -> None:
     assert store.counts(["q"])[0].ready == len(bodies)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("inside", [(True, True), (True, False), (False, True)], ids=["both", "first", "second"])
 @pytest.mark.parametrize("forms", ["pack pack", "pack some", "some pack", "all pack"])
 def test_no_job_is_there_twice(both, forms, inside):

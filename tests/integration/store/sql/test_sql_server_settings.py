@@ -96,6 +96,7 @@ def set_global(server):
             cursor.execute(f"SET GLOBAL {name} = DEFAULT")
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     "settings",
     [pytest.param(", ".join(MARIADB), id="all"), *(pytest.param(one, marks=pytest.mark.slow) for one in MARIADB)],
@@ -126,6 +127,7 @@ def postgresql():
         admin.execute(f"{alter} RESET ALL")
 
 
+@pytest.mark.ci
 def test_defaults_of_a_postgresql_database_do_no_harm(postgresql):
     url, set_default = postgresql
     for setting in POSTGRESQL:
@@ -134,6 +136,7 @@ def test_defaults_of_a_postgresql_database_do_no_harm(postgresql):
         check_it_works(url, caller)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("writes", [True, False])
 @pytest.mark.parametrize("timeout", ["statement_timeout", "idle_in_transaction_session_timeout"])
 def test_a_migration_is_not_bound_by_postgresqls_timeouts(postgresql, timeout: str, *, writes: bool):

@@ -105,6 +105,7 @@ class Walk:
         self.store.prune(self.epoch, 4)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("life", range(3))
 def test_counters_are_right_after_any_operations(tmp_path, life):
     seed = random.randrange(1 << 30)

@@ -21,6 +21,7 @@ def path(tmp_path):
     return tmp_path / "jobs.db"
 
 
+@pytest.mark.ci
 def test_parent_and_child_push_side_by_side(path):
     store = opened(path)
     store.push([job("before")])
@@ -47,6 +48,7 @@ def test_parent_and_child_push_side_by_side(path):
     check_counters(path)
 
 
+@pytest.mark.ci
 def test_the_parents_end_takes_no_log_from_the_child(path):
     """The parent closes as the last connection that it knows of; the child's work must stay."""
     store = opened(path)
@@ -142,6 +144,7 @@ def test_a_child_of_a_parent_that_can_not_let_go_refuses_the_file(path, monkeypa
     store.close()
 
 
+@pytest.mark.ci
 def test_one_store_that_can_not_let_go_stops_no_other_in_the_child(path, tmp_path, monkeypatch):
     """Whichever of two on its file is closed first."""
     monkeypatch.setattr(sqlite_locks, "FORK_WAIT_S", 0.05)

@@ -37,6 +37,7 @@ def test_a_store_keeps_what_it_has_when_opened_again(path):
     again.close()
 
 
+@pytest.mark.ci
 def test_opening_an_up_to_date_file_is_quick_and_loads_no_migration_tool(path):
     opened(path).close()
     code = """
@@ -185,6 +186,7 @@ def test_tables_are_made_all_or_not_at_all(path, monkeypatch):
     opened(path).close()
 
 
+@pytest.mark.ci
 def test_a_read_only_file_or_folder_is_named(path):
     """As another user: root may write everywhere."""
     require(os.geteuid() == 0, "root, to become a user who may not write")
@@ -238,6 +240,7 @@ def another(path):
     edit(path, "UPDATE callboard_store SET store_id = 'another'")
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("change", [move_away, replace, empty, drop, another])
 def test_another_file_in_its_place_is_noticed(path, change):
     store = opened(path)

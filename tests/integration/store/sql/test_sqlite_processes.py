@@ -15,6 +15,8 @@ from sqlitekit import WAIT_S, check_counters, job, lead, node, opened, outcome, 
 from callboard.backends.store.sql.sqlite import database
 from callboard.core.records import Assignment, JobState, Plan
 
+pytestmark = pytest.mark.ci
+
 _LOG = logging.getLogger(__name__)
 PUSHER = """
 import sys

@@ -119,6 +119,7 @@ def test_a_full_file_takes_nothing_and_works_again_when_there_is_room(path, stor
     check_counters(path)
 
 
+@pytest.mark.ci
 def test_a_limit_of_file_sizes_is_an_error_not_a_signal(path):
     """As on a full disk: SQLite finds it while it writes its log. What was acknowledged is there, nothing else."""
     opened(path).close()

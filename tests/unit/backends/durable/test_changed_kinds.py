@@ -55,6 +55,7 @@ def deploy(lab, old, new, **options):
     return verbs
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("is_async", [False, True])
 @pytest.mark.parametrize(
     ("old", "new", "fails"),
@@ -74,6 +75,7 @@ def test_the_outcome_of_another_kind_is_refused_and_a_rollback_goes_on(lab, old,
     assert (lab.finish(), lab.did) == (None, done)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("is_async", [False, True])
 @pytest.mark.parametrize(
     ("old", "new"),

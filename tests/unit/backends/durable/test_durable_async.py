@@ -38,6 +38,7 @@ async def first_of(*awaitables, cancels=True):
     return [task.result() for task in done]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("cancels", [True, False])
 @pytest.mark.parametrize("wakes_between", [True, False])
 @pytest.mark.parametrize("own_loop", [False, True])
@@ -84,6 +85,7 @@ async def by_shield(awaitable, seconds):
     return await asyncio.wait_for(asyncio.shield(awaitable), seconds)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("limit", [asyncio.wait_for, by_timeout, by_anyio, by_wait, by_as_completed, by_shield])
 @pytest.mark.parametrize(
     ("sent_s", "awake"), [(DAY_S - 60, True), (DAY_S - 60, False), (DAY_S + 1, True), (DAY_S + 1, False)]

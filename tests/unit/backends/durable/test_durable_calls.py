@@ -113,6 +113,7 @@ CALLS = {
 ONLY_WARN = {"lambda", "default", "async", "method", "changed record", "changed dict"}
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("strict", [False, True])
 @pytest.mark.parametrize("call", CALLS)
 def test_other_arguments_in_a_replay_are_reported(lab, call, strict):
@@ -130,6 +131,7 @@ def test_other_arguments_in_a_replay_are_reported(lab, call, strict):
     assert warnings_of(lab) == ([] if fails else [("arguments_changed", "pay 0")])
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("name", "outcome"),
     [
@@ -285,6 +287,7 @@ def refused_push(name):
     return current_job().arun(name, as_job(lambda: None).bind(), priority="high")
 
 
+@pytest.mark.ci
 @pytest.mark.usefixtures("store_calls")
 @pytest.mark.parametrize("slots", [1, 2])
 def test_a_job_that_catches_one_failed_push_of_a_gather_is_warned_of_the_other(lab, slots):
@@ -303,6 +306,7 @@ def test_a_job_that_catches_one_failed_push_of_a_gather_is_warned_of_the_other(l
     )
 
 
+@pytest.mark.ci
 @pytest.mark.usefixtures("store_calls")
 @pytest.mark.parametrize("first", ["caught", "unseen"])
 def test_a_failed_push_that_nothing_awaits_fails_the_job(lab, first):
@@ -434,6 +438,7 @@ def test_history_has_the_error_of_a_step_that_will_be_retried(lab):
     assert (entry.state, entry.error) == ("retrying", ("ConnectionError", "lapsed"))
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("call", CALLS)
 def test_same_arguments_in_a_replay_raise_no_alarm(lab, call):
     lab.start(lambda: [CALLS[call](current_job(), "a"), current_job().sleep("nap", 5)], strict=True)

@@ -221,6 +221,7 @@ def check(seed):
         assert world.done.total() - len(world.done) <= under_way, f"seed {seed}, crash {write}"
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     "seed", [*QUICK, *(pytest.param(seed, marks=pytest.mark.slow) for seed in SEEDS if seed not in QUICK)]
 )

@@ -39,6 +39,7 @@ def warnings_of(lab):
     return [warning[:2] for warning in lab.queue.job(lab.id).warnings]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("caught", [Exception, BaseException, callboard.QueueError, (Snooze, TimeLimitExceeded)])
 @pytest.mark.parametrize(
     ("stop", "outcome"),

@@ -273,6 +273,7 @@ def test_fork_reads_on_when_the_reader_behind_it_is_cancelled(lab):
     assert (lab.queue.post(reader, "c"), lab.finish()) == (lab.id, ["a", "b", "c"])
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("action", ["rerun", "fork"])
 @pytest.mark.parametrize("step", ["open", "take 0", "use 1"])
 def test_repair_keeps_the_taken_messages_in_their_order(lab, action, step):

@@ -106,6 +106,7 @@ def test_async_steps_keep_types_too_and_take_plain_functions():
     assert done["receipt"] == 2
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("function", "message"),
     [

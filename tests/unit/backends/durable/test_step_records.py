@@ -44,6 +44,7 @@ def test_step_has_its_times_in_a_form_that_older_nodes_read(lab, monkeypatch):
     assert (step.state, step.started_at, step.duration_s, step.finished_ms) == ("done", None, None, old.since_ms)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("is_async", [False, True])
 @pytest.mark.parametrize("own_attempts", [0, 2, 5])
 def test_every_attempts_error_is_kept_and_logged(lab, monkeypatch, is_async, own_attempts):

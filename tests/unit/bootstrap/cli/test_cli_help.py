@@ -44,6 +44,7 @@ def all_commands(group: click.Group, path: tuple[str, ...] = ()):
             yield from all_commands(command, (*path, name))
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("path", "command"), [pytest.param(p, c, id=" ".join(p)) for p, c in all_commands(cli)])
 def test_every_help_says_what_it_does_shows_an_example_and_the_exit_codes(path, command, capsys):
     assert run([*path, "--help"]) == 0

@@ -29,6 +29,7 @@ def test_the_variables_make_an_address(environ, address):
     assert redis_address(environ) == address
 
 
+@pytest.mark.ci
 @given(TEXT)
 def test_any_password_survives(password):
     assert unquote(urlsplit(redis_address({"QUEUE_REDIS_PASSWORD": password})).password or "") == password
@@ -49,6 +50,7 @@ def test_a_wrong_number_names_its_variable(name, text):
         redis_address({name: text})
 
 
+@pytest.mark.whole_matrix
 @pytest.mark.parametrize(("name", "start"), [("redis", "redis://"), ("database", "sqlite:///")])
 def test_each_driver_takes_its_own_default_queue(monkeypatch, name, start):
     monkeypatch.setenv("QUEUE_DATABASE_CONNECTION", "sqlite:///jobs.db")

@@ -16,11 +16,13 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 
+@pytest.mark.whole_matrix
 @pytest.mark.parametrize("scheme", STORE_SCHEMES)
 def test_each_stores_address_is_a_clusters_too(scheme: str):
     assert service_of(f"{scheme}://h", "store") == service_of(f"{scheme}://h", "cluster") == SERVICES[scheme]
 
 
+@pytest.mark.whole_matrix
 @pytest.mark.parametrize("scheme", ["etcd", "consul", "zookeeper"])
 def test_a_service_that_keeps_no_jobs_is_no_store(scheme: str):
     with pytest.raises(UnknownOption, match=f"{scheme}:// keeps no jobs"):
@@ -95,6 +97,7 @@ def _open_cluster(url: str) -> object:
     return open_cluster(url, SystemClock())
 
 
+@pytest.mark.whole_matrix
 @pytest.mark.parametrize(
     ("scheme", "package", "open_it"),
     [

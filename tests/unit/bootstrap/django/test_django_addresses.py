@@ -84,6 +84,7 @@ def test_included_option_file_counts(address, tmp_path):
     assert parse_address(address("mysql", options, "MySQLdb")).ssl_mode == "verify_identity"
 
 
+@pytest.mark.whole_matrix
 @pytest.mark.parametrize(
     ("vendor", "name", "value"),
     [

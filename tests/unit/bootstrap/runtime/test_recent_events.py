@@ -25,6 +25,7 @@ def test_events_after_a_number_come_whole_and_in_order(count, after, first):
     )
 
 
+@pytest.mark.ci
 def test_full_buffer_takes_under_a_megabyte():
     tracemalloc.start()
     try:

@@ -3,6 +3,8 @@
 import subprocess
 import sys
 
+import pytest
+
 PROGRAM = """
 import sys, callboard.testing
 assert "callboard.testing.simulation" not in sys.modules
@@ -11,5 +13,6 @@ assert simulate is sys.modules["callboard.testing.simulation"].simulate
 """
 
 
+@pytest.mark.ci
 def test_simulation_is_imported_on_first_use():
     subprocess.run([sys.executable, "-c", PROGRAM], check=True, timeout=60)

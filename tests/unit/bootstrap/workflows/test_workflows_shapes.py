@@ -125,6 +125,7 @@ def test_a_workflow_without_steps_keeps_its_place(queue):
     assert ran == []
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("may_fail", "enough"), [(2, True), (1, False), (0.5, True), (0.49, False), (True, True)])
 def test_allowed_number_of_failures_is_tolerated(queue, may_fail, enough):
     broken.update({"1", "40"})

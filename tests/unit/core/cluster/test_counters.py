@@ -16,6 +16,7 @@ def test_a_cluster_that_was_carried_over_keeps_its_id_and_its_numbers_go_on():
     assert (head.cluster_id, head.terms.draw()[0], head.locks.draw()[0]) == ("abc", 42, (1 << 60) + 1)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("size_bytes", "apart_ms", "kept"), [(10, 1, 10_000), (60_000, 1, 1_118), (10, 1_000, 600)])
 def test_broadcasts_stay_within_a_32nd_of_the_first_bound_and_their_entry_stays_small(size_bytes, apart_ms, kept):
     entries, message, dropped = entries_of(cluster.first_entries("abc"))[-1:], bytes(size_bytes), 0

@@ -240,6 +240,7 @@ def test_values_out_of_their_limits_are_no_broadcast(change):
         unseal(encode([1, "", b"", encode(list((fields | change).values()))]))
 
 
+@pytest.mark.ci
 def test_hostile_bytes_are_codec_errors_alone(draw):
     whole = broadcast(KEY, body=b"x" * 50)
     for _ in range(20_000):

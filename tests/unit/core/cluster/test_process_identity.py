@@ -63,6 +63,7 @@ def test_boot_id_identifies_its_process(life):
     assert life_of(boot_id_of("ab12", life)) == life
 
 
+@pytest.mark.ci
 @given(lives, st.dictionaries(st.tuples(st.sampled_from([HERE, THERE]), st.integers(1, 4)), st.integers(0, 3)))
 def test_no_living_process_is_ever_taken_for_dead(life, table):
     """Whatever else runs, here and there."""

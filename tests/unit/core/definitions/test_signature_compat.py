@@ -152,6 +152,7 @@ def test_a_call_within_a_job(function, supplied, args, kwargs, need):
     assert definition.lacks(body(call, args=args, kwargs=kwargs)) == need
 
 
+@pytest.mark.ci
 @given(st.sampled_from(FORMS), st.sampled_from(FORMS), st.sampled_from([{}, {"language": "en"}, {"day": date.min}]))
 def test_waiting_job_reports_what_it_needs(pushed, here, more):
     definition = form(pushed)

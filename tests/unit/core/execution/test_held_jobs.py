@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -42,6 +43,7 @@ STEPS = st.lists(
 )
 
 
+@pytest.mark.ci
 @settings(max_examples=150, deadline=None, derandomize=True)
 @given(STEPS)
 def test_held_jobs_behave_like_a_dict_of_single_jobs(steps):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -41,6 +42,7 @@ def test_nothing_runs():
     assert overruns([], {}, 1.0, 2.0) == ((), (), None)
 
 
+@pytest.mark.ci
 @given(
     st.lists(st.tuples(st.floats(0, 100), st.floats(0.001, 50), st.none() | st.floats(0, 100)), max_size=8),
     st.floats(0, 200),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -107,6 +108,7 @@ lines = st.lists(
 )
 
 
+@pytest.mark.ci
 @given(lines, loads)
 def test_every_placement_keeps_the_rules(line, processes):
     held = [load.held for load in processes]
@@ -160,6 +162,7 @@ def test_a_group_fills_a_process_up_to_the_bound():
     assert place_groups([(0.000_001, Need.ROOM, 4_096)], [ProcessLoad(10, 7, 0.0)]) == [(0, HELD_MAX - 7)]
 
 
+@pytest.mark.ci
 @given(st.sampled_from([1 / 16_384, 1 / 1024, 1 / 64, 5.0, UNKNOWN]), st.integers(1, 400), loads)
 def test_as_many_of_a_group_go_as_would_one_by_one_and_no_process_is_overfilled(seconds, jobs, processes):
     job = seconds, Need.ROOM

@@ -69,6 +69,7 @@ def test_long_jobs_get_none_ahead():
     assert learned.room(processes=4, slots=4) == 0
 
 
+@pytest.mark.ci
 @given(st.lists(st.tuples(st.sampled_from("abc"), st.integers(-1, 1_000), st.floats(allow_nan=True)), max_size=50))
 def test_whatever_a_process_claims_the_room_stays_within_bounds(claims):
     learned = Expectations()

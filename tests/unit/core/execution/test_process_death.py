@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import signal
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -60,6 +61,7 @@ def test_job_with_an_unreceived_outcome_counts_as_started():
     assert death_outcomes({1: R}).ended == ((1, EndKind.CHILD_DIED),)
 
 
+@pytest.mark.ci
 @given(
     st.dictionaries(st.integers(1, 50), st.integers(0, 255), max_size=20),
     st.sets(st.integers(1, 50)),

@@ -27,6 +27,7 @@ plain = st.recursive(
 )
 
 
+@pytest.mark.ci
 @given(plain)
 def test_plain_data_comes_back_as_it_went(value):
     data = encode_result(value)
@@ -50,6 +51,7 @@ def test_oversized_result_is_refused():
         encode_result(b"x" * RESULT_MAX_BYTES)
 
 
+@pytest.mark.ci
 @given(st.text(max_size=5_000))
 def test_a_lost_result_says_why(text):
     data = lost_result(PayloadTooLarge(text))

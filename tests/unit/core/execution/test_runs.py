@@ -175,6 +175,7 @@ def test_characters_that_utf8_cannot_carry_are_escaped():
     assert decode_error(encode_error(ErrorRecord("E", "name \udcff"))).message == "name \\udcff"
 
 
+@pytest.mark.ci
 @given(st.text(), st.text(), st.text())
 def test_a_record_within_bounds_comes_back_as_it_went(kind, message, traceback):
     record = error_record(kind, message, traceback)

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from callboard.core.execution.slots import shares
 
 
+@pytest.mark.ci
 @given(st.integers(0, 10_000), st.lists(st.text(max_size=5), min_size=1, max_size=50))
 def test_the_shares_add_up_and_differ_by_one_at_most(total, names):
     found = shares(total, names)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from importlib import import_module
 
+import pytest
 from kit import ROOT
 
 from callboard.core.kv.kinds import KINDS, End
@@ -21,6 +22,7 @@ def written_kinds():
                 yield eval(name, vars(module))  # noqa: S307 - a constant of our own source
 
 
+@pytest.mark.ci
 def test_declared_kinds_are_those_that_the_source_writes():
     assert set(written_kinds()) == set(KINDS), "declare its owner and end in core/kv/kinds.py"
 

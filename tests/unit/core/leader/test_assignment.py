@@ -29,6 +29,7 @@ def pool_of(survey: Survey, part) -> PoolView:
     return pool
 
 
+@pytest.mark.ci
 @given(surveys, st.integers(1, 200), st.integers(1, 4))
 def test_no_limit_is_ever_exceeded(survey, max_batch, rounds):
     kept = Credits()
@@ -49,6 +50,7 @@ def test_no_limit_is_ever_exceeded(survey, max_batch, rounds):
         assert not closed & {part.session for part in (*decided.assignments, *decided.isolated)}
 
 
+@pytest.mark.ci
 @given(surveys, st.integers(1, 200))
 def test_no_free_slot_stays_idle_beside_ready_work(survey, max_batch):
     decided, kept = plan(survey, Credits(), max_batch=max_batch)
@@ -68,6 +70,7 @@ def test_no_free_slot_stays_idle_beside_ready_work(survey, max_batch):
                 assert all(left[share.queue] <= 0 for share in pool.report.queues)
 
 
+@pytest.mark.ci
 @given(surveys, st.integers(1, 200))
 def test_the_same_values_give_the_same_plan(survey, max_batch):
     assert plan(survey, Credits(), max_batch=max_batch) == plan(survey, Credits(), max_batch=max_batch)
@@ -82,6 +85,7 @@ alike = st.lists(
 )
 
 
+@pytest.mark.ci
 @given(alike, ready_counts, st.integers(1, 200), st.integers(0, 7))
 def test_load_is_even_relative_to_slots_and_idle_slots_go_first(pools, ready, max_batch, turn):
     survey = Survey(tuple(session(i, pool) for i, pool in enumerate(pools, 1)), ready)

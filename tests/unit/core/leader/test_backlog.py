@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from callboard.core.leader.backlog import KEPT_MAX, READ_MAX, Backlog
 
 NOW_MS = 10_000_000
@@ -37,6 +39,7 @@ def test_most_recently_due_jobs_come_first():
     assert table.promote(backlog, 100, NOW_MS + 5) == ["new"]
 
 
+@pytest.mark.ci
 def test_each_queue_behind_the_backlog_has_its_share_until_it_is_empty():
     size = 3 * KEPT_MAX
     table = Table(

@@ -58,6 +58,7 @@ def test_a_queue_that_shares_a_pool_with_a_backlog_is_excluded():
     ]
 
 
+@pytest.mark.ci
 @given(surveys)
 def test_only_open_pools_get_rules_for_their_queues(survey):
     views = {view.session: view for view in survey.sessions}

@@ -1,5 +1,6 @@
 """Suspected nodes get nothing new; what is not known is no reason to suspect."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -85,6 +86,7 @@ def test_where_all_are_suspected_nothing_is_decided():
     assert decided.empty
 
 
+@pytest.mark.ci
 @given(st.lists(st.tuples(st.sampled_from([{LEADER}, {LEADER, "b2"}, None, frozenset()]), st.booleans()), max_size=30))
 def test_whatever_membership_says_a_node_that_beats_is_free_of_suspicion_by_its_next_beat(polls):
     absent, counter = {}, 0

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -192,6 +193,7 @@ def test_one_session_alternates_a_filling_and_an_isolated_job():
     assert story.startswith("InnnnInnnnInnnn")
 
 
+@pytest.mark.ci
 @given(st.integers(1, 5), st.integers(0, 2**32), st.integers(1, 6))
 def test_isolated_jobs_and_the_others_all_end(nodes, seed, bad_jobs):
     """A small cluster that ends random jobs: isolation is real, and neither kind of work starves."""

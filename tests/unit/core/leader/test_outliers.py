@@ -103,6 +103,7 @@ def test_one_job_that_keeps_failing_is_no_streak():
     assert Fleet().run("1xxxxxxxx", job_id="poison") == {}
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("share", [0.3, 0.6, 0.9])
 def test_a_type_that_fails_at_random_ejects_nobody(share):
     fleet, rng = Fleet(), random.Random(share)

@@ -1,5 +1,6 @@
 """A session ends when the leader itself watched its counter stand still for the ttl."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -104,6 +105,7 @@ polls = st.lists(
 )
 
 
+@pytest.mark.ci
 @given(polls)
 def test_an_ended_session_stood_still_for_its_ttl_of_truly_watched_time(reads):
     """Counts again, in another way: sum over neighbouring good reads since the counter last moved."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -87,6 +88,7 @@ def test_two_unroutable_lists_share_free_capacity():
     assert more
 
 
+@pytest.mark.ci
 @given(
     st.lists(st.tuples(st.integers(0, 2), st.integers(0, 20)), max_size=6),
     st.lists(st.tuples(st.sets(st.integers(0, 2)), st.integers(0, 6), st.integers(0, 6)), max_size=4),
@@ -145,6 +147,7 @@ def test_each_queue_and_name_has_an_unroutable_list():
     assert len({unroutable_list("a", "b"), unroutable_list("ab", ""), unroutable_list("b", "a")}) == 3
 
 
+@pytest.mark.ci
 @given(st.sets(st.text(max_size=20).filter(lambda name: not is_mark(name)), max_size=20))
 def test_session_registration_round_trips(names):
     assert unpack_known(pack_known(names)) == {digest(name) for name in names}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -10,6 +11,7 @@ from callboard.core.leader.waterfill import fill
 vessels = st.lists(st.tuples(st.integers(1, 50), st.floats(0, 20), st.integers(0, 60)), min_size=1, max_size=12)
 
 
+@pytest.mark.ci
 @given(st.integers(0, 400), vessels)
 def test_all_is_shared_within_the_limits_and_evenly(amount, given_vessels):
     rates, levels, limits = zip(*given_vessels, strict=True)

@@ -35,6 +35,7 @@ def overtakers(seed, **limits):
 RATE = KeyLimit(rate=1, per_s=0.3)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("limits", [{}, {"x": RATE}, {"z": RATE}, {"x": RATE, "y": RATE}], ids="".join)
 def test_a_job_with_several_keys_is_not_overtaken_for_ever_and_none_waits_for_ever(limits):
     assert max(overtakers(seed, **limits) for seed in range(0, 10, 2)) <= 12  # without claims: 44 and more
@@ -99,6 +100,7 @@ def test_costly_job_blocks_only_while_it_is_first(event):
     assert rig.began == ["first", "cheap"]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("seed", range(20))
 def test_random_costs_under_several_keys_neither_exceed_a_limit_nor_deadlock(seed):
     rng, costs = random.Random(seed), {}

@@ -94,6 +94,7 @@ def test_a_step_of_a_workflow_may_be_limited(queue):
     assert queue.job(flow_id).state == "completed"
 
 
+@pytest.mark.ci
 def test_a_tenant_has_its_share_beside_a_flood(queue):
     queue.push_many([plain.bind(f"big{number}") for number in range(200)], tenant="big")
     queue.push(plain.bind("small"), tenant=Tenant("small"))

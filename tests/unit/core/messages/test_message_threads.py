@@ -3,6 +3,7 @@
 import subprocess
 import sys
 
+import pytest
 from kit import in_child
 
 from callboard.core.messages import AskStatus, base, decode_message, encode_message
@@ -35,6 +36,7 @@ print("all read")
 """
 
 
+@pytest.mark.ci
 def test_threads_that_read_the_first_message_of_a_kind_at_once():
     done = subprocess.run(
         [sys.executable, "-X", "faulthandler", "-c", PROGRAM], capture_output=True, text=True, timeout=60, check=False

@@ -41,6 +41,7 @@ def recorded(tally: Tally, now_s: float = 60.0) -> Rollup:
     return found
 
 
+@pytest.mark.ci
 @given(st.lists(st.floats(0.006, 1e6), min_size=1, max_size=60), st.integers(0, 60))
 def test_a_percentile_of_parts_is_less_than_a_tenth_off(times_s: list[float], cut: int):
     whole = all_runs(

@@ -130,6 +130,7 @@ def by_the_rule(line: str, timezone: str, start: datetime, end: datetime) -> lis
     return sorted(found)
 
 
+@pytest.mark.ci
 @settings(deadline=None, max_examples=60)
 @given(st.sampled_from(CHANGES), st.sampled_from(MINUTES), st.sampled_from(HOURS), st.integers(-1500, 1500))
 def test_ticks_are_those_of_the_rule(change, minute, hour, offset):
@@ -149,6 +150,7 @@ months = st.sampled_from(("*", "2", "JAN,JUL", "3-10", "*/5"))
 weekdays = st.sampled_from(("*", "MON", "FRI#2", "5L", "1-5", "0", "7"))
 
 
+@pytest.mark.ci
 @settings(deadline=None)
 @given(
     st.sampled_from(MINUTES),
@@ -263,6 +265,7 @@ def test_bad_expressions_name_the_error_and_the_remedy(line, says):
         parse(line, "UTC")
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("timezone", "says"),
     [

@@ -179,6 +179,7 @@ def test_a_row_that_is_wrong_says_so(broken, says):
 names = st.from_regex(r"[A-Za-z0-9_][A-Za-z0-9_.:@/+-]{0,199}", fullmatch=True)
 
 
+@pytest.mark.ci
 @given(names, names, st.integers(0, 4_000_000_000), st.integers(0, 4_000_000_000))
 def test_ids_of_ticks_are_valid_and_differ(name, other, second, other_second):
     one, two = tick_job_id(name, second * 1000), tick_job_id(other, other_second * 1000)

@@ -45,6 +45,7 @@ def test_a_batch_is_as_full_as_it_may_be(sizes_bytes, batches):
     assert cut_into_batches("a" * len(sizes_bytes), sizes_bytes) == batches
 
 
+@pytest.mark.ci
 @given(
     st.lists(st.tuples(st.sampled_from(["a", "b", None]), st.integers(0, SHARES_MAX_BYTES + 50), st.integers(1, 20)))
 )

@@ -57,6 +57,7 @@ def expected(settings, rows, now_ms):
     return left
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("seed", range(6))
 def test_scan_agrees_with_a_full_pass(seed, monkeypatch):
     monkeypatch.setattr("callboard.core.storage.prune_scan._SEGMENT_ROWS", 5)

@@ -18,6 +18,7 @@ BODY = pack_body(
 ENDS = [JobState.COMPLETED] * 12 + [JobState.FAILED, JobState.CANCELLED]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("limit", [4, 20, 1_000])
 @pytest.mark.parametrize("seed", range(5))
 def test_each_workflow_gets_the_update_that_it_would_get_alone(seed, limit):

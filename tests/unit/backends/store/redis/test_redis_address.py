@@ -13,6 +13,7 @@ from callboard.config.drivers import redis_address
 from callboard.core.errors import InvalidArgument
 
 
+@pytest.mark.whole_matrix
 @pytest.mark.parametrize(
     ("url", "scheme", "arguments"),
     [

@@ -151,6 +151,7 @@ NAMED |= {
 }
 
 
+@pytest.mark.whole_matrix
 @pytest.mark.parametrize("dialect", DIALECTS)
 def test_every_statement_that_is_named_exists(dialect):
     known = DIALECTS[dialect]().statements
@@ -160,6 +161,7 @@ def test_every_statement_that_is_named_exists(dialect):
     assert named - LACKS[dialect] <= set(known)
 
 
+@pytest.mark.whole_matrix
 @pytest.mark.parametrize("dialect", DIALECTS)
 def test_every_statement_is_used(dialect):
     by_fence = {"store.row", "store.row_share", "store.row_update"}
@@ -167,6 +169,7 @@ def test_every_statement_is_used(dialect):
     assert known - by_fence - NAMED - {f"bounded.{name}" for name in NAMED & known} == set()
 
 
+@pytest.mark.whole_matrix
 @pytest.mark.parametrize("dialect", DIALECTS)
 def test_no_macro_is_left_and_the_prefix_is_everywhere(dialect):
     for name, text in DIALECTS[dialect]("tasks_").statements.items():
