@@ -14,6 +14,7 @@ from callboard.core.messages import Begin, Hello, Hold, Lead, PollDue, StepDown
 from callboard.core.scheduling.debounce import release_due
 from callboard.core.scheduling.replace import settle_all
 from callboard.core.scheduling.schedule import Decision, due, in_burst, ticks_of
+from callboard.core.scheduling.stored_cron import fire_ticks, read_schedules
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -83,7 +84,7 @@ class Scheduler(Leadership):
     def fire_cron(self) -> float:
         """Push the jobs of the cron entries that are due."""
         epoch = self._begin()
-        rows = self.parts.store.schedules()
+        rows = read_schedules(self.parts.store)
         if not rows:
             return NOTHING_S
         now_ms = self.parts.store.store_now_ms()
@@ -134,7 +135,7 @@ class Scheduler(Leadership):
             return {tick.schedule for tick in ticks}
         try:
             tags.index(self.parts.store, [job for tick in ticks for job in tick.jobs])
-            fired = self.parts.store.fire_ticks(epoch, ticks)
+            fired = fire_ticks(self.parts.store, epoch, ticks)
         except QueueFull as error:  # the ticks stay due: the next check retries them within their window
             if len(ticks) > 1:  # the other ticks' queues may have capacity
                 return {schedule for tick in ticks for schedule in self._fire(epoch, [tick])}

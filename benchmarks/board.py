@@ -31,6 +31,7 @@ from callboard.client import Client
 from callboard.config.stores import open_store
 from callboard.core.body import encode_body
 from callboard.core.error_record import read_error
+from callboard.core.limits.stored_admission import set_key_limit
 from callboard.core.records import JobState, KeyLimit, NewJob
 from callboard.core.storage.key_spec import KeySpec, pack_key_spec
 from callboard.runtime.cause_counter import CauseCounter
@@ -74,7 +75,7 @@ def fill(url: str, waiting: int, keyed: int) -> dict[str, list[int]]:
         place.open()
         place.fill(waiting, waiting // 10)
         store.close_session(place.session)
-        store.set_key("stripe", KeyLimit(running=0))
+        set_key_limit(store, "stripe", KeyLimit(running=0))
         gate, body = pack_key_spec(KeySpec("charges", ("stripe",))), encode_body("charge", {}, {})
         for start in range(0, keyed, growth.PUSH):
             store.push(

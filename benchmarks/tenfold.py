@@ -24,6 +24,7 @@ from callboard.config.stores import open_store
 from callboard.core.config import PoolConfig
 from callboard.core.records import NewJob, QueueShare, ScheduleRow, TermClaim
 from callboard.core.scheduling.schedule import due, ticks_of
+from callboard.core.scheduling.stored_cron import fire_ticks, read_schedules, sync_schedules
 from callboard.runtime.handle import ProcessNode
 
 if TYPE_CHECKING:
@@ -136,7 +137,8 @@ def ticks(url: str, size: int) -> float:
     """Microseconds of a tick, where so many entries fire in one minute."""
     with _led(url) as (store, epoch):
         now_ms = store.store_now_ms() // _MINUTE_MS * _MINUTE_MS + 1
-        store.sync_schedules(
+        sync_schedules(
+            store,
             "tenfold",
             [
                 ScheduleRow(
@@ -152,9 +154,9 @@ def ticks(url: str, size: int) -> float:
             ],
         )
         started_s = time.perf_counter()
-        found = [tick for row in store.schedules() for tick in ticks_of(row, due(row, now_ms))]
+        found = [tick for row in read_schedules(store) for tick in ticks_of(row, due(row, now_ms))]
         fired = [
-            done for start in range(0, size, _TICKS) for done in store.fire_ticks(epoch, found[start : start + _TICKS])
+            done for start in range(0, size, _TICKS) for done in fire_ticks(store, epoch, found[start : start + _TICKS])
         ]
         took_s = time.perf_counter() - started_s
     if sum(fired) != size:

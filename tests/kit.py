@@ -14,6 +14,7 @@ import pytest
 
 from callboard.backends.executors.hosts.linux import processes
 from callboard.core.records import Tick
+from callboard.core.scheduling.stored_cron import fire_ticks
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -81,7 +82,7 @@ def fire_tick(
     store: JobStore, epoch: Epoch, schedule: str, last_tick_ms: int, tick_ms: int, jobs: Iterable[NewJob]
 ) -> bool:
     """One tick alone."""
-    return store.fire_ticks(epoch, [Tick(schedule, last_tick_ms, tick_ms, tuple(jobs))])[0]
+    return fire_ticks(store, epoch, [Tick(schedule, last_tick_ms, tick_ms, tuple(jobs))])[0]
 
 
 def in_child(operation: Callable[[], object]) -> None:

@@ -31,6 +31,7 @@ from callboard.core.messages import (
 from callboard.core.monitoring.changes import SAVED, Changed, record
 from callboard.core.records import CancelResult
 from callboard.core.scheduling import opening_hours
+from callboard.core.scheduling.stored_cron import read_schedules
 from callboard.core.text.printable import printable
 
 if TYPE_CHECKING:
@@ -60,7 +61,7 @@ def in_force(store: JobStore, command: Message) -> Message | None:  # noqa: PLR0
         case StopKey(key):
             return stop_in_force(store, key)
         case PauseSchedule(name):
-            return next((PauseSchedule(name, row.paused) for row in store.schedules([name])), None)
+            return next((PauseSchedule(name, row.paused) for row in read_schedules(store, [name])), None)
         case _:
             return None
 

@@ -53,6 +53,7 @@ from callboard.core.messages.commands import RECONCILED
 from callboard.core.records import CancelResult, Desired, KeyLimit, QueueLimits
 from callboard.core.scheduling import debounce, opening_hours
 from callboard.core.scheduling.schedule import pushed_jobs
+from callboard.core.scheduling.stored_cron import read_schedules, remove_schedule, set_schedule_paused
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -293,11 +294,11 @@ def _execute_on_entry(store: JobStore, message: Message) -> Done:
     """Execute a command on a cron entry."""
     match message:
         case RemoveSchedule(name):
-            return Done(int(store.remove_schedule(name)))
+            return Done(int(remove_schedule(store, name)))
         case RunSchedule(name, job_id):
             return _run_entry(store, name, name_of(job_id, "id"))
         case PauseSchedule(name, paused):
-            store.set_schedule_paused(_entry(store, name).name, paused=paused)
+            set_schedule_paused(store, _entry(store, name).name, paused=paused)
             return Done(1)
         case _:
             raise InvalidArgument(f"{type(message).__name__} is not a command")
@@ -311,7 +312,7 @@ def _run_entry(store: JobStore, name: str, job_id: str) -> Done:
 
 
 def _entry(store: JobStore, name: str) -> ScheduleRow:
-    for row in store.schedules([name]):
+    for row in read_schedules(store, [name]):
         if not row.unreadable:
             return row
     raise NotFound(f"there is no cron entry {name!r} that can be read; `callboard schedule list` has all")

@@ -7,7 +7,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.errors import QueueError
-from callboard.core.monitoring.minutes import leaders_report, minute_change, minute_of
+from callboard.core.monitoring.minutes import leaders_report, minute_change, minute_of, record_minute
 from callboard.core.monitoring.stored_periods import fold, read_folded
 from callboard.core.monitoring.waiting import as_backlogs, within_hours
 from callboard.core.monitoring.waits import read_waits
@@ -139,7 +139,7 @@ class PoolMinutes(WorkTally):
 
         def call() -> None:
             try:
-                parts.store.record_minute(part, round((parts.clock.boot_s() - began_s) * 1000), report)
+                record_minute(parts.store, part, round((parts.clock.boot_s() - began_s) * 1000), report)
             except QueueError as error:  # a gap in a chart: the jobs themselves are safe
                 self._is_lost = not is_over
                 if is_over:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from callboard.core.lifecycle import LIVE
-from callboard.core.limits.stored_admission import holders_now
+from callboard.core.limits.stored_admission import holders_now, read_holders
 from callboard.core.records import JobState, LimitedRow
 from callboard.core.storage.change_feed import LIMITED
 from callboard.core.storage.job_states import in_parts, states_of
@@ -70,7 +70,7 @@ def holders_with_states(store: JobStore, job_ids: Iterable[str]) -> Iterator[tup
     """Yield the key holders among these jobs, each with its state."""
     for part in in_parts(sorted(job_ids)):
         states = store.job_states(part)
-        yield from ((row, states.get(row.id, JobState.FORGOTTEN)) for row in store.holders(part))
+        yield from ((row, states.get(row.id, JobState.FORGOTTEN)) for row in read_holders(store, part))
 
 
 def _rows(store: JobStore, ids: Iterable[str]) -> tuple[dict[str, LimitedRow], int]:

@@ -46,14 +46,14 @@ if TYPE_CHECKING:
 
     from callboard.actors.leader.round_writer import RoundWriter
     from callboard.core.kv.values import KvEntry
+    from callboard.core.ports import JobStore
     from callboard.core.records import Epoch, FlowChanges
-    from callboard.core.workflows.stored_plans import FlowStore
 
 _CHILD_ENDED: Final = ""
 """The name of a request that is not for an event."""
 
 
-def wake(store: FlowStore, writer: RoundWriter, found: FlowChanges, concluded: Container[str] = ()) -> None:
+def wake(store: JobStore, writer: RoundWriter, found: FlowChanges, concluded: Container[str] = ()) -> None:
     """Add to a round the wake-ups for stored requests that are due, and for the parents of children that have ended.
 
     `concluded` has children whose completion is known to wake nobody.
@@ -123,7 +123,7 @@ def _drop_gathered(
     writer.add(RoundWrite(tuple(drops)))
 
 
-def unawaited(store: FlowStore, children: Sequence[str]) -> set[str]:
+def unawaited(store: JobStore, children: Sequence[str]) -> set[str]:
     """Return those of these ended children for which no job sleeps.
 
     No job will sleep for them later either: a parent checks its child again after registering its wait.
@@ -132,7 +132,7 @@ def unawaited(store: FlowStore, children: Sequence[str]) -> set[str]:
     return {request.mailbox_id for request, waits in waits_of.items() if not waits}
 
 
-def waiters(store: FlowStore, requests: Sequence[WakeRequest]) -> dict[WakeRequest, list[KvEntry]]:
+def waiters(store: JobStore, requests: Sequence[WakeRequest]) -> dict[WakeRequest, list[KvEntry]]:
     """Return the `awaits` entries that each request is meant for."""
     mailbox_ids = list(dict.fromkeys(request.mailbox_id for request in requests))
     waits_at: dict[str, Sequence[KvEntry]] = {}
@@ -142,7 +142,7 @@ def waiters(store: FlowStore, requests: Sequence[WakeRequest]) -> dict[WakeReque
     return {request: called(request, waits_at[request.mailbox_id]) for request in requests}
 
 
-def _requests_after_purge(store: FlowStore, epoch: Epoch, found: FlowChanges) -> list[WakeRequest]:
+def _requests_after_purge(store: JobStore, epoch: Epoch, found: FlowChanges) -> list[WakeRequest]:
     """Return requests for the parents of purged children.
 
     A purge deletes the child's mailbox, and the parent's wait with it. So a new wait is written at the parent's own
@@ -168,7 +168,7 @@ def _requests_after_purge(store: FlowStore, epoch: Epoch, found: FlowChanges) ->
     return [WakeRequest(job_id, _CHILD_ENDED) for job_id in parents]
 
 
-def _seen(store: FlowStore, waits_of: Mapping[WakeRequest, Sequence[KvEntry]], now_ms: int) -> WakeSnapshot:
+def _seen(store: JobStore, waits_of: Mapping[WakeRequest, Sequence[KvEntry]], now_ms: int) -> WakeSnapshot:
     """Read the states of the requests' mailbox owners and waiters."""
     job_ids = [request.mailbox_id for request in waits_of]
     job_ids += map(waiter_of, chain(*waits_of.values()))

@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from callboard.actors.leader.holder_reads import holders_with_states
-from callboard.core.limits.stored_admission import heads_of
+from callboard.core.limits.stored_admission import heads_of, read_holders
 from callboard.core.records import AdmissionStep, JobState, LimitedRow
 from callboard.core.storage.job_states import IDS_MAX, in_parts, states_of
 
@@ -31,7 +31,7 @@ def find_unstarted(
     moved = {step.row.id for step in decided}
     states = states_of(store, [one for one in to_check if one not in moved])
     ids = sorted(job_id for job_id, state in states.items() if state in {JobState.READY, JobState.DELAYED})
-    return [row for part in in_parts(ids) for row in store.holders(part)]
+    return [row for part in in_parts(ids) for row in read_holders(store, part)]
 
 
 def withdraw_unstarted(

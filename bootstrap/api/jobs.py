@@ -21,6 +21,7 @@ from callboard.core.storage.job_states import in_parts, states_of
 from callboard.core.storage.key_lists import tenant_and_keys
 from callboard.core.storage.store_clock import instant
 from callboard.core.workflows.progress import plan_of
+from callboard.core.workflows.stored_plans import read_flow
 from callboard.reads.inboxes import read_inbox
 from callboard.reads.jobs import view_of
 from callboard.reads.sleepers import sleeper_of, sleepers_in
@@ -59,7 +60,7 @@ def tenant_of(job: JobRecord | NewJob) -> str | None:
 def status_of(store: JobStore, job: JobRecord) -> JobStatus:
     """Return the public view of a job or workflow."""
     view = view_of(with_causes(store, [job])[0])
-    flow = store.flow(job.id) if job.name == FLOW_NAME and job.state is JobState.WAITING else None
+    flow = read_flow(store, job.id) if job.name == FLOW_NAME and job.state is JobState.WAITING else None
     sleepers = [sleeper_of(store, job)] if flow is None else sleepers_in(store, job.id, plan_of(flow).steps)
     return JobStatus(
         job.id,

@@ -15,6 +15,7 @@ from callboard.core.errors import NotFound, ResultTimeout
 from callboard.core.storage.ids import FLOW_NAME, flow_of, is_member
 from callboard.core.workflows.plan import At, ahead
 from callboard.core.workflows.progress import plan_of
+from callboard.core.workflows.stored_plans import read_flow
 from callboard.reads.results import POLL_S, deadline_of, wait_end, with_retries
 from callboard.reads.results import current_record as record_of
 
@@ -70,7 +71,7 @@ def _of_replacement(queue: Queue, job_id: str, *, tracks_start: bool) -> Meta:
 
 def plan_in(queue: Queue, flow_id: str) -> FlowPlan | None:
     """Return a workflow's current plan, or None if it is gone."""
-    row = queue.store.flow(flow_id)
+    row = read_flow(queue.store, flow_id)
     return None if row is None else plan_of(row)
 
 

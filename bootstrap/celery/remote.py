@@ -20,6 +20,7 @@ from callboard.core.storage.end_errors import has_expired
 from callboard.core.storage.ids import FLOW_NAME, MEMBER
 from callboard.core.workflows.plan import At
 from callboard.core.workflows.progress import plan_of
+from callboard.core.workflows.stored_plans import read_flow
 
 if TYPE_CHECKING:
     from callboard.core.records import JobRecord
@@ -116,7 +117,7 @@ def _of_flow(queue: Queue, view: JobView) -> Meta:
         return Meta(states.SUCCESS, original(queue.result(view.id, 0)), None, view)
     if view.state not in ("failed", "cancelled"):
         return Meta(states.PENDING, None, None, view)
-    plan = None if (row := queue.store.flow(view.id)) is None else plan_of(row)
+    plan = None if (row := read_flow(queue.store, view.id)) is None else plan_of(row)
     for step in () if plan is None else plan.steps:
         for position in step.positions(At.FAILED):
             return meta_of(queue, step.job_id(view.id, position), tracks_start=False)

@@ -13,6 +13,7 @@ from callboard.core.errors import InvalidSchedule, QueueError
 from callboard.core.execution.slots import order_for
 from callboard.core.scheduling.cron import zone
 from callboard.core.scheduling.schedule import job_name, next_tick
+from callboard.core.scheduling.stored_cron import read_schedules
 from callboard.core.text.printable import count, first_names, printable, span
 from callboard.runtime.node import Node
 
@@ -139,7 +140,7 @@ def _jobs(names: Sequence[str]) -> str:
 def _cron(node: Node) -> str:
     """Describe the store's cron entries, since a leader fires those of all apps. Store errors propagate."""
     store = node.parts.store
-    return describe_cron(store.schedules(), store.store_now_ms())
+    return describe_cron(read_schedules(store), store.store_now_ms())
 
 
 def describe_cron(entries: Sequence[ScheduleRow], now_ms: int) -> str:

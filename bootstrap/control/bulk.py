@@ -20,7 +20,7 @@ from callboard.core.durable.steps import step_name
 from callboard.core.errors import InvalidArgument, QueueError, Unavailable
 from callboard.core.kv.values import InList
 from callboard.core.lifecycle import FINISHED, LIVE
-from callboard.core.limits.stored_admission import HOLDS
+from callboard.core.limits.stored_admission import HOLDS, read_holders
 from callboard.core.monitoring.changes import Changed, record
 from callboard.core.monitoring.job_filter import JobFilter
 from callboard.core.monitoring.job_waits import is_unstarted
@@ -287,7 +287,7 @@ class Bulk:
 
     def _is_prefetched(self, job: JobRecord) -> bool:
         is_pending = job.state is JobState.READY or is_unstarted(job)
-        return is_pending and any(is_prefetched(one.position) for one in self.store.holders([job.id]))
+        return is_pending and any(is_prefetched(one.position) for one in read_holders(self.store, [job.id]))
 
     def _act(self, job: JobRecord, step: str | None, report: BulkReport, *, dry_run: bool) -> str:
         """Act on a job, or return why it is skipped."""

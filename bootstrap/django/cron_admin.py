@@ -32,6 +32,7 @@ from callboard.core.records import ScheduleRow
 from callboard.core.scheduling.cron import LINE_MAX, check_steps, next_after, parse, step_warning, zone
 from callboard.core.scheduling.cron_description import in_words
 from callboard.core.scheduling.schedule import DEFAULT_WINDOW_S
+from callboard.core.scheduling.stored_cron import put_schedule, read_schedules, set_schedule_paused
 from callboard.django.admin_pages import StoreAdmin, masks, need
 from callboard.django.cron_calls import CronCall, call_of, callable_names, job_for
 from callboard.django.models import CronEntry
@@ -311,7 +312,7 @@ def _at(ms: int | None) -> datetime | None:
 def _row(object_id: str) -> ScheduleRow:
     """Read the entry for an admin object id. Raises NotFound."""
     name = unquote(object_id)
-    for row in callboard.connect().store.schedules([name]):
+    for row in read_schedules(callboard.connect().store, [name]):
         return row
     raise NotFound(
         gettext("%(name)s with ID “%(key)s” doesn’t exist. Perhaps it was deleted?")  # noqa: RUF001 - Django's
@@ -322,13 +323,13 @@ def _row(object_id: str) -> ScheduleRow:
 def _write(row: ScheduleRow, by: str) -> None:
     """Create or replace an entry. A paused one is paused first, so that it never fires in its new form."""
     store = callboard.connect().store
-    was = store.schedules([row.name])
+    was = read_schedules(store, [row.name])
     if row.paused:
-        store.set_schedule_paused(row.name, paused=True)
+        set_schedule_paused(store, row.name, paused=True)
     row = row._replace(last_tick_ms=store.store_now_ms())
-    push_due(store, [row], store.schedules([row.name]))
-    store.put_schedule(row)
-    store.set_schedule_paused(row.name, paused=row.paused)
+    push_due(store, [row], read_schedules(store, [row.name]))
+    put_schedule(store, row)
+    set_schedule_paused(store, row.name, paused=row.paused)
     entry_saved(store, row, was, by)
 
 
@@ -374,7 +375,7 @@ class CronEntryAdmin(StoreAdmin):
             now_ms = store.store_now_ms()
             entries = [
                 (self._redacted(request, _shown(row, jobs, now_ms)), self.url("change", quote(row.name)))
-                for row in store.schedules()
+                for row in read_schedules(store)
             ]
         except QueueError as error:
             self.message_user(request, error.message, messages.ERROR)
@@ -398,7 +399,7 @@ class CronEntryAdmin(StoreAdmin):
         """Add an entry."""
         del form_url
         need(allowed=self.has_add_permission(request))
-        taken = {row.name for row in callboard.connect().store.schedules()}
+        taken = {row.name for row in read_schedules(callboard.connect().store)}
         form = EntryForm(request.POST if request.method == "POST" else None, callable_names(), taken)
         if self._saved(request, form):
             self.log_addition(request, CronEntry(form.row.name), [{"added": {}}])

@@ -19,7 +19,7 @@ from callboard.core.leader.unroutable import is_unroutable
 from callboard.core.lifecycle import LIVE
 from callboard.core.limits.aging import aged_heads
 from callboard.core.limits.key_capacity import BATCH
-from callboard.core.limits.stored_admission import job_with_turn
+from callboard.core.limits.stored_admission import first_waiters, job_with_turn, read_holders
 from callboard.core.limits.wait_reason import WaitingJob, describe_turn
 from callboard.core.monitoring.competing_backlogs import competing_backlogs
 from callboard.core.monitoring.family import ChildView, describe_progress
@@ -35,6 +35,7 @@ from callboard.core.storage.permits import is_prefetched, keys_awaited
 from callboard.core.storage.wait_lists import FOR_ADMISSION
 from callboard.core.workflows.plan import Root
 from callboard.core.workflows.progress import plan_of
+from callboard.core.workflows.stored_plans import read_flow
 from callboard.reads.backlogs import backlogs_s
 from callboard.reads.family import parent_id, refused_below, remedy_of, with_progress
 from callboard.reads.histories import read_steps
@@ -64,7 +65,7 @@ def reason_of(
     )
     now_ms = store.store_now_ms()
     ends_s = backlogs_s(store, [counts], now_ms, history).get(row.queue) if row.state is JobState.READY else None
-    flow = store.flow(flow_of(row.id)) if row.state is JobState.WAITING else None
+    flow = read_flow(store, flow_of(row.id)) if row.state is JobState.WAITING else None
     plan = None if flow is None else plan_of(flow)
     steps_asleep = sleepers_in(store, row.id, plan.steps) if plan is not None and row.name == FLOW_NAME else ()
     failed_flow = store.job(flow_of(row.id)) if plan is not None and plan.root is Root.FAILED else None
@@ -168,7 +169,7 @@ def _prefetched_key(store: JobStore, row: JobRecord) -> str:
     """Return the key that a prefetched job waits for; empty for any other job."""
     if row.state not in {JobState.READY, JobState.ASSIGNED, JobState.RUNNING}:
         return ""
-    specs = [spec_of(one.key_spec) for one in store.holders([row.id]) if is_prefetched(one.position)]
+    specs = [spec_of(one.key_spec) for one in read_holders(store, [row.id]) if is_prefetched(one.position)]
     return next((key for spec in specs for key in keys_awaited(spec)), "")
 
 
@@ -183,7 +184,7 @@ def _waiting_job(store: JobStore, row: JobRecord, aging_s: float | None, now_ms:
     """Return the job's position in an admission wait list. A workflow's job has none while it waits for its step."""
     if not row.list_name.startswith(FOR_ADMISSION):
         return None
-    first = store.first_waiters(row.list_name, BATCH)
+    first = first_waiters(store, row.list_name, BATCH)
     if aging_s is not None and has_priorities(row.list_name):
         first = tuple(aged_heads(store, {row.list_name: first}, {row.queue: aging_s}, now_ms)[row.list_name])
     ahead = next((at for at, one in enumerate(first) if one.id == row.id), len(first))

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from callboard.core.records import ScheduleRow
 from callboard.core.scheduling.schedule import job_name, overdue
-from callboard.core.scheduling.stored_cron import is_of_program
+from callboard.core.scheduling.stored_cron import is_of_program, sync_schedules
 from callboard.pushes.job_template import job_of_spec
 
 if TYPE_CHECKING:
@@ -38,7 +38,9 @@ def sync_entries(
     names = {row.name for row in rows}
     is_own = is_replaced or partial(is_of_program, program)
     push_due(store, new, [row for row in stored.values() if is_own(row) or row.name in names])
-    return store.sync_schedules(program, new, is_replaced)
+    if getattr(store, "is_read_only", False):  # a replay imports programs that declare entries
+        return ()
+    return sync_schedules(store, program, new, is_replaced)
 
 
 def push_due(store: JobStore, rows: Sequence[ScheduleRow], stored: Iterable[ScheduleRow]) -> None:

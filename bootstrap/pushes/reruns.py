@@ -20,6 +20,7 @@ from callboard.core.workflows import rerun as stored
 from callboard.core.workflows.plan import At
 from callboard.core.workflows.progress import plan_of
 from callboard.core.workflows.rerun import ENDED, following
+from callboard.core.workflows.stored_plans import read_flow
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -44,7 +45,7 @@ def rerun(store: JobStore, flow_id: str, step: str) -> None:
         CodecError: The jobs' stored progress can't be read, for example without the payload key.
     """
     state = store.job_states([text(flow_id, "a workflow's id", 400)]).get(flow_id, JobState.FORGOTTEN)
-    row = None if state is JobState.FORGOTTEN else store.flow(flow_id)
+    row = None if state is JobState.FORGOTTEN else read_flow(store, flow_id)
     plan = None if row is None else plan_of(row)
     if plan is None or not plan.steps:
         raise _unknown(flow_id)

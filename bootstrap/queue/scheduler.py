@@ -19,7 +19,7 @@ from callboard.core.registry import registry
 from callboard.core.scheduling.cron import check_steps, next_after, parse
 from callboard.core.scheduling.job_cron import entry_name
 from callboard.core.scheduling.schedule import DEFAULT_WINDOW_S, check_policy, job_name
-from callboard.core.scheduling.stored_cron import check_flow
+from callboard.core.scheduling.stored_cron import check_flow, put_schedule, read_schedules, remove_schedule
 from callboard.core.storage.ids import FLOW_NAME
 from callboard.core.storage.store_clock import instant
 from callboard.pushes.cron_entries import push_due, sync_entries
@@ -202,14 +202,14 @@ class Scheduler:
             self._unsaved.discard(name)
             self._added.pop(name, None)
             self._auto_named.pop(name, None)
-            stored = self.queue.store.remove_schedule(name)
+            stored = remove_schedule(self.queue.store, name)
         if stored:
             self._log_line("info", "schedule %s is removed", name)
         return was_unsaved or stored
 
     def list(self) -> tuple[ScheduleEntry, ...]:
         """Return all stored entries, sorted by name. Other programs' are included, those not yet written are not."""
-        return tuple(_entry(row) for row in sorted(self.queue.store.schedules(), key=lambda row: row.name))
+        return tuple(_entry(row) for row in sorted(read_schedules(self.queue.store), key=lambda row: row.name))
 
     def sync(self, program: str) -> tuple[str, ...]:
         """Atomically replace a program's stored entries with those added to this scheduler.
@@ -230,7 +230,7 @@ class Scheduler:
         name_of(program, "program")
         store = self.queue.store
         with self._lock:
-            stored = {row.name: row for row in store.schedules()}
+            stored = {row.name: row for row in read_schedules(store)}
             rows = [row._replace(program=program) for row in self._added.values()]
             gone = sync_entries(store, program, rows, stored)
             self._unsaved.clear()
@@ -321,8 +321,9 @@ class Scheduler:
     def _put(self, name: str) -> None:
         store, row = self.queue.store, self._added[name]
         row = row._replace(last_tick_ms=store.store_now_ms())
-        push_due(store, [row], store.schedules([name]))
-        store.put_schedule(row)
+        push_due(store, [row], read_schedules(store, [name]))
+        if not getattr(store, "is_read_only", False):  # a replay imports programs that declare entries
+            put_schedule(store, row)
         self._unsaved.discard(name)
         self._log_written(row)
 
@@ -338,7 +339,7 @@ class Scheduler:
             )
         if self._warned_leftovers or not self._prefixes:
             return
-        for row in store.schedules():
+        for row in read_schedules(store):
             if not row.program and row.name not in self._added and row.name.startswith(tuple(self._prefixes)):
                 self._warned_leftovers = True
                 self._log_line(

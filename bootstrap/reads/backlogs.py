@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from callboard.core.limits.wait_reason import HoldReason
 from callboard.core.monitoring.forecast import RECENT_MINUTES, growth, minutes_left, pace
-from callboard.core.monitoring.minutes import MINUTE_MS, History
+from callboard.core.monitoring.minutes import MINUTE_MS, History, read_minutes
 from callboard.core.monitoring.waiting import Stopped, Waits, with_unstarted
 from callboard.core.monitoring.waits import adjust_waits, read_keys, read_waits
 
@@ -106,4 +106,4 @@ def recent_history(store: JobStore, now_ms: int) -> History:
     """Read the statistics of the last complete minutes."""
     last = now_ms // MINUTE_MS - 1
     first = last - RECENT_MINUTES
-    return History(store.minutes(first, last), first, last)
+    return History(read_minutes(store, first, last), first, last)

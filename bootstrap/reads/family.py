@@ -21,6 +21,7 @@ from callboard.core.storage.ids import CHILD, flow_of
 from callboard.core.storage.job_states import in_parts, states_of
 from callboard.core.workflows.plan import At
 from callboard.core.workflows.progress import plan_of
+from callboard.core.workflows.stored_plans import read_flows
 from callboard.reads.histories import read_steps
 from callboard.reads.workflows import cause_of, is_flow
 
@@ -73,7 +74,7 @@ def read_children(store: JobStore, job_id: str, limit: int = _ALL) -> tuple[list
 
 def with_progress(store: JobStore, children: Sequence[ChildView]) -> list[ChildView]:
     """Return the children with the counts of their jobs, and the state and progress of a single one."""
-    rows = {row.flow: row for row in store.flows([child.id for child in children])} if children else {}
+    rows = {row.flow: row for row in read_flows(store, [child.id for child in children])} if children else {}
     views = [_counted(child, rows[child.id]) if child.id in rows else child for child in children]
     jobs = _records(store, (view.job_id for view in views if view.job_id))
     return [_with_job(view, jobs.get(view.job_id or "")) for view in views]

@@ -21,6 +21,7 @@ from callboard.core.storage.ids import is_compensation
 from callboard.core.storage.wrappers import is_wrapper
 from callboard.core.text.printable import first_names
 from callboard.core.workflows.progress import Stage, plan_of, stages
+from callboard.core.workflows.stored_plans import read_flows
 from callboard.reads.jobs import records_by_id
 
 if TYPE_CHECKING:
@@ -79,7 +80,7 @@ def read_workflows(
 ) -> tuple[list[Progress], PageMark | None]:
     """Return a page of workflows, newest first, and the start of the next."""
     page = store.workflows(STATES[state], limit, after)
-    plans = {row.flow: plan_of(row) for row in store.flows([job.id for job in page.jobs])} if page.jobs else {}
+    plans = {row.flow: plan_of(row) for row in read_flows(store, [job.id for job in page.jobs])} if page.jobs else {}
     found = [_of_plan(job, plans.get(job.id)) for job in page.jobs if not _wraps_one_job(job, plans.get(job.id))]
     return found, page.next
 

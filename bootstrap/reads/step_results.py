@@ -18,6 +18,7 @@ from callboard.core.records import JobState
 from callboard.core.results.large_results import whole
 from callboard.core.results.result_types import child_result, winner_in
 from callboard.core.storage.ids import FLOW_NAME
+from callboard.core.workflows.stored_plans import read_flow
 from callboard.reads.results import returned_by
 from callboard.reads.workflows import steps_of
 
@@ -57,7 +58,7 @@ class StepResult:
         )
 
     def _read_workflow(self, record: JobRecord) -> list[str]:
-        if self._store.flow(record.id) is None:  # the leader has not begun it
+        if read_flow(self._store, record.id) is None:  # the leader has not begun it
             return []
         done = {name: step for name, step in steps_of(self._store, record.id).items() if step.state == "done"}
         if self.name in done:

@@ -16,6 +16,7 @@ from callboard.core.scheduling.debounce import find_job
 from callboard.core.storage.job_states import in_parts, states_of
 from callboard.core.workflows.plan import Root
 from callboard.core.workflows.progress import plan_of
+from callboard.core.workflows.stored_plans import read_flow, read_flows
 from callboard.reads.histories import read_history
 from callboard.reads.results import returned_by
 from callboard.reads.step_results import stored_result
@@ -80,7 +81,9 @@ def _follow_children(store: JobStore, steps: list[HistoryStep]) -> None:
     states = states_of(store, list(positions))
     pruned = [child for child in positions if states.get(child) in (None, JobState.FORGOTTEN)]
     completed = [child for child, state in states.items() if state is JobState.COMPLETED]
-    completed += [row.flow for part in in_parts(pruned) for row in store.flows(part) if plan_of(row).root is Root.DONE]
+    completed += [
+        row.flow for part in in_parts(pruned) for row in read_flows(store, part) if plan_of(row).root is Root.DONE
+    ]
     for child in completed:
         view, entry = steps[positions[child]]
         if entry.error is None:
@@ -101,7 +104,7 @@ def _with_compensations(store: JobStore, job: JobRecord, steps: list[HistoryStep
     """Move the compensations that have begun to the end, in the order in which they run."""
     undos = [step for step in reversed(steps) if step.entry.what == "undo"]
     flow_id = undone_by(store, [job.id]).get(job.id) if undos else None
-    if not flow_id or (row := store.flow(flow_id)) is None:
+    if not flow_id or (row := read_flow(store, flow_id)) is None:
         return steps
     ids = [step.job_id(flow_id, 0) for step in plan_of(row).steps]
     jobs = {one.id: one for one in store.records(ids)}

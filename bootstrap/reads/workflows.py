@@ -12,6 +12,7 @@ from callboard.core.storage.ids import FLOW_NAME
 from callboard.core.workflows.additions import more_of
 from callboard.core.workflows.plan import MORE, At
 from callboard.core.workflows.progress import Stage, first_plan, plan_of, stages
+from callboard.core.workflows.stored_plans import read_flow
 from callboard.core.workflows.workflow_results import step_value
 
 if TYPE_CHECKING:
@@ -28,7 +29,7 @@ _PRECEDENCE: Final = (Stage.OPEN, Stage.BEGINS, Stage.WAITS, Stage.FAILED, Stage
 
 def steps_of(store: JobStore, flow_id: str) -> dict[str, StepView]:
     """Return the steps of a workflow. Raises NotFound."""
-    row = store.flow(flow_id)
+    row = read_flow(store, flow_id)
     if row is None:
         raise NotFound(
             f"no workflow has the id {flow_id!r}: it was never pushed here, or was pruned, purged or forgotten", flow_id
@@ -67,7 +68,7 @@ def flow_result(store: JobStore, record: JobRecord, read: Callable[[bytes], Any]
         last = first_plan(record.body).last
     except CodecError:
         last = None
-    row = None if last is None else store.flow(record.id)
+    row = None if last is None else read_flow(store, record.id)
     return None if last is None or row is None else step_result(store, record.id, plan_of(row), last.name, read)
 
 
@@ -85,7 +86,7 @@ def cause_of(store: JobStore, record: JobRecord) -> tuple[JobRecord | None, int]
 
     The leader does not copy that job's message into the workflow's error, which is not encrypted.
     """
-    row = store.flow(record.id) if is_flow(record) and record.state is JobState.FAILED else None
+    row = read_flow(store, record.id) if is_flow(record) and record.state is JobState.FAILED else None
     if row is None:
         return None, 0
     plan = plan_of(row)

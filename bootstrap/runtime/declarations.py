@@ -8,6 +8,7 @@ from callboard.core.definitions.ownership import APP_PREFIX, owner_of
 from callboard.core.errors import QueueFull
 from callboard.core.limits.app_limits import store_limits
 from callboard.core.limits.wait_reason import short_period_warning
+from callboard.core.scheduling.stored_cron import read_schedules
 from callboard.pushes.cron_entries import rows_of, sync_entries
 from callboard.reads.limit_sources import limit_text
 
@@ -51,7 +52,7 @@ def _store_limits(store: JobStore, app: App, emit: Callable[..., None]) -> None:
 
 def _store_cron_entries(store: JobStore, app: App, emit: Callable[..., None]) -> None:
     rows = {row.name: row._replace(module=spec.module) for spec in app.specs for row in rows_of([spec])}
-    stored = {row.name: row for row in store.schedules()}
+    stored = {row.name: row for row in read_schedules(store)}
     for old in stored.values():
         if old.program.startswith(APP_PREFIX) and (text := _warning(app, old, rows.get(old.name))):
             emit("node", "node.declaration_warning", text=f"cron entry {old.name} of {old.program} {text}")
@@ -64,7 +65,7 @@ def _store_cron_entries(store: JobStore, app: App, emit: Callable[..., None]) ->
         return
     emit("node", "node.schedules", entries=len(rows), removed=list(removed))
     added = sorted(rows.keys() - stored.keys())
-    for name in [row.name for row in store.schedules(added) if row.paused] if added else ():
+    for name in [row.name for row in read_schedules(store, added) if row.paused] if added else ():
         text = f"cron entry {name} begins paused, as its job was. To end that, run `callboard schedule resume {name}`"
         emit("node", "node.declaration_warning", text=text)
     for row in rows.values():

@@ -40,6 +40,7 @@ from callboard.core.storage.job_states import in_parts
 from callboard.core.text.printable import count
 from callboard.core.workflows.plan import At, FlowPlan
 from callboard.core.workflows.progress import Stage, plan_of, stages
+from callboard.core.workflows.stored_plans import read_flow
 from callboard.pushes.job_template import new_job_id
 from callboard.reads.family import remedies
 from callboard.reads.sleepers import sleeper_of
@@ -133,7 +134,7 @@ def _retries(jobs: Sequence[JobRecord]) -> list[tuple[Message, int]]:
 def retry_steps(context: PageContext, fields: Fields) -> None:
     """Retry the failed jobs of one workflow step, or of all steps. Raises NotFound."""
     flow_id = fields.get("flow", "")
-    row = context.client.store.flow(flow_id)
+    row = read_flow(context.client.store, flow_id)
     plan = FlowPlan() if row is None else plan_of(row)
     found = stages(plan)  # tolerated failures block nothing
     steps = [

@@ -9,6 +9,7 @@ from callboard.core.errors import InvalidSchedule
 from callboard.core.scheduling.cron import next_after, parse, zone
 from callboard.core.scheduling.cron_description import in_words
 from callboard.core.scheduling.schedule import job_name, tick_job_id
+from callboard.core.scheduling.stored_cron import read_schedules
 from callboard.core.text.printable import span
 from callboard.reads.jobs import records_by_id
 from callboard.web.commands import Ask, buttons
@@ -63,7 +64,7 @@ def page(context: PageContext) -> dict[str, Any]:
 
 
 def _cron_entries(store: JobStore) -> Sequence[ScheduleRow]:
-    return store.schedules()
+    return read_schedules(store)
 
 
 def next_tick_ms(row: ScheduleRow, now_ms: int) -> int | None:

@@ -8,7 +8,7 @@ from functools import lru_cache
 from itertools import chain
 from typing import TYPE_CHECKING, Final
 
-from callboard.core.monitoring.minutes import MINUTE_MS, History
+from callboard.core.monitoring.minutes import MINUTE_MS, History, read_minutes
 from callboard.core.monitoring.throughput import BARS_MIN, minute_runs
 from callboard.core.text.printable import elapsed
 from callboard.reads.periods import Periods
@@ -82,7 +82,7 @@ class Past:
         with self._lock:
             known = self._until if first <= self._until < current else first
             read: dict[int, list[MinuteEntry]] = {}
-            for entry in store.minutes(max(first, known - _LATE_MINUTES), current):
+            for entry in read_minutes(store, max(first, known - _LATE_MINUTES), current):
                 read.setdefault(entry.minute, []).append(entry)
             self._runs |= {
                 minute: minute_runs(entries) for minute, entries in read.items() if entries != self._entries.get(minute)

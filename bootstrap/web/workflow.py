@@ -12,6 +12,7 @@ from callboard.core.records import JobState
 from callboard.core.text.printable import count, first_line, span
 from callboard.core.workflows.plan import At
 from callboard.core.workflows.progress import Stage, plan_of, stages
+from callboard.core.workflows.stored_plans import read_flow
 from callboard.reads.jobs import records_by_id, shown_result, view_of
 from callboard.reads.sleepers import sleepers_in, step_name_of
 from callboard.reads.workflows import is_flow
@@ -114,7 +115,7 @@ def name_of(context: PageContext, root: JobRecord) -> str:
 
 def _read(store: JobStore, flow_id: str) -> Details | None:
     root = store.job(flow_id)
-    row = None if root is None or not is_flow(root) else store.flow(flow_id)
+    row = None if root is None or not is_flow(root) else read_flow(store, flow_id)
     if root is None or row is None:
         return None
     plan = plan_of(row)

@@ -35,6 +35,7 @@ from callboard.core.workflows.additions import (
 from callboard.core.workflows.plan import FlowPlan, StepPlan
 from callboard.core.workflows.progress import first_plan, pack_addition, plan_of
 from callboard.core.workflows.reused_ids import remove_earlier_jobs
+from callboard.core.workflows.stored_plans import add_steps, read_flow
 from callboard.workflows import Workflow
 
 if TYPE_CHECKING:
@@ -178,7 +179,7 @@ class RunningWorkflow:
             check_keys_of_ancestors(self._store, self._context.job_id, jobs)
             try:
                 tags.index(self._store, jobs)
-                return self._store.add_steps(*run, jobs, data, fresh=True)
+                return add_steps(self._store, *run, jobs, data, fresh=True)
             except StoreUnavailable:
                 self._is_outcome_unknown = True
                 raise
@@ -206,7 +207,7 @@ class RunningWorkflow:
 
     def _plan(self) -> FlowPlan:
         """Read the current plan, including the steps added by this run."""
-        row = self._store.flow(self.id)
+        row = read_flow(self._store, self.id)
         if row is None:
             raise NotFound(f"workflow {self.id} is gone: it was purged or forgotten, and nothing can be added", self.id)
         plan = plan_of(row)

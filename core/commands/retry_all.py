@@ -17,6 +17,7 @@ from callboard.core.storage.job_states import in_parts
 from callboard.core.storage.wrappers import is_wrapper
 from callboard.core.workflows.plan import At, Stage, stages
 from callboard.core.workflows.progress import plan_of
+from callboard.core.workflows.stored_plans import read_flows
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
@@ -91,7 +92,7 @@ def _retried_with(store: JobStore, jobs: Sequence[JobRecord]) -> Iterator[tuple[
     for part in in_parts([job_id for job_id, failure in failures.items() if failure.is_encrypted], _PAGE):
         yield from ((link.parent, link.child) for link in children_among(store, part))
     for part in in_parts([job.id for job in jobs if job.name == FLOW_NAME], _PAGE):
-        for row in store.flows(part):
+        for row in read_flows(store, part):
             plan = plan_of(row)
             stage_of = stages(plan)
             for step in plan.steps:

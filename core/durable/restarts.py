@@ -42,6 +42,7 @@ from callboard.core.storage.ids import FLOW_NAME, is_member
 from callboard.core.storage.job_states import in_parts, states_of
 from callboard.core.storage.wait_lists import ADMIT_LATER, is_unfinished_fork
 from callboard.core.workflows.progress import plan_of
+from callboard.core.workflows.stored_plans import read_flows
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -309,7 +310,7 @@ def _failed_below(store: JobStore, children: Sequence[str]) -> list[str]:
         ids.update(
             step.job_id(row.flow, index)
             for part in in_parts(children)
-            for row in store.flows(part)
+            for row in read_flows(store, part)
             for step in plan_of(row).steps
             for index in range(len(step.jobs))
         )

@@ -42,6 +42,7 @@ from callboard.core.storage.job_states import IDS_MAX, in_parts, states_of
 from callboard.core.storage.key_lists import is_of_tenant, serial_key
 from callboard.core.workflows.plan import At, StepPlan
 from callboard.core.workflows.progress import pack_body, plan_of
+from callboard.core.workflows.stored_plans import read_flows
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -136,7 +137,7 @@ def waiting_for_turns(store: JobStore, job_ids: Sequence[str]) -> dict[str, str]
         job_ids = [
             job_id
             for part in in_parts(flows)
-            for row in store.flows(part)
+            for row in read_flows(store, part)
             for job_id in plan_of(row).job_ids(row.flow, At.OPEN)
         ]
         if not job_ids:

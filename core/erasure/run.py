@@ -22,6 +22,7 @@ from callboard.core.monitoring.changes import some
 from callboard.core.records import JobState
 from callboard.core.results.large_results import files_of
 from callboard.core.scheduling import debounce
+from callboard.core.scheduling.stored_cron import remove_schedule
 from callboard.core.storage.ids import flow_of
 from callboard.core.storage.job_states import in_parts, states_of
 
@@ -106,7 +107,7 @@ class Erasure:
         """Cancel the live jobs without their compensations, and wait for their ends. Return False if none was live."""
         store, found = self._store, self._found
         for row in found.schedules:
-            store.remove_schedule(row.name)
+            remove_schedule(store, row.name)
         for job_id in sorted(found.debounced):
             with suppress(NotFound):  # purged meanwhile
                 debounce.cancel(store, job_id)

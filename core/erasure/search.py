@@ -22,10 +22,11 @@ from callboard.core.kv.values import ByIds
 from callboard.core.lifecycle import LIVE
 from callboard.core.records import JobState
 from callboard.core.scheduling import debounce
+from callboard.core.scheduling.stored_cron import read_schedules
 from callboard.core.storage.ids import FLOW_NAME, flow_of, is_member
 from callboard.core.storage.job_states import in_parts
 from callboard.core.workflows.progress import plan_of
-from callboard.core.workflows.stored_plans import RESULT
+from callboard.core.workflows.stored_plans import RESULT, read_flows
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -63,7 +64,7 @@ class JobSearch:
         self.users = KeyUsers(customer, set(), set(), set())
         self._ambiguous: set[str] = set()
         self.unreadable = 0
-        self.schedules = [row for row in store.schedules() if any(map(self._is_own, (row.job, *row.steps)))]
+        self.schedules = [row for row in read_schedules(store) if any(map(self._is_own, (row.job, *row.steps)))]
         self.debounced = self._scan()
         self.until_ms = store.store_now_ms()
         self._follow(self._set_aside_mixed())
@@ -201,7 +202,7 @@ class JobSearch:
         unknown = {
             row.flow
             for part in in_parts(flows)
-            for row in self._store.flows(part)
+            for row in read_flows(self._store, part)
             for step in plan_of(row).steps
             if step.many
             for index in range(len(step.jobs))

@@ -48,14 +48,15 @@ from callboard.core.records import (
 from callboard.core.storage.change_feed import LIMITED
 from callboard.core.storage.job_states import IDS_MAX, StateReader, in_parts, states_of
 from callboard.core.storage.permits import FREE, PENDING, is_prefetched, is_promoted
-from callboard.core.storage.wait_list_reads import WaitListStore
 from callboard.core.storage.wait_lists import ADMIT_LATER, FOR_ADMISSION
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping, Sequence
 
     from callboard.core.kv.values import Found, KvEntry, WriteResult
+    from callboard.core.ports import JobStore
     from callboard.core.records import AdmissionStep, Epoch
+    from callboard.core.storage.wait_list_reads import WaitListStore
 
 HOLDS: Final = "holds"
 """An admitted job. The data is `LimitedRow.key_spec`, and the position holds the flags of `core/storage/permits.py`."""
@@ -96,98 +97,93 @@ _LISTS: Final = 256
 """The number of lists into which version 1.0 hashes tickets. Its leaders also read our lists, one per key."""
 
 
-class AdmissionStore(KvStore, WaitListStore, Protocol):
-    """Operations on the jobs that wait for admission, and on the limits of keys."""
+def read_admission(store: JobStore, epoch: Epoch) -> AdmissionView:
+    """Read the admitted jobs, the wait lists' lengths, the stops, and other entries of keys if they are few."""
+    found = store.read_entries(
+        [
+            ask_guard(ADMISSION_GUARD),
+            InList(HOLDS, limit=HOLDS_MAX),
+            InList(LIMIT, limit=LIMITS_MAX + 1),
+            InList(SPENT, limit=PRELOAD_MAX + 1),
+            InList(STOP),
+            Scan(TURN, PRELOAD_MAX + 1),
+        ],
+        epoch,
+    )
+    guard, admitted, limits, windows, stops, tickets = found.entries
+    if len(admitted) == HOLDS_MAX:
+        admitted = _all_holds(store)
+    (later,), lengths = store.read_wait_lists([ListHead(ADMIT_LATER, 1)], lengths_of=FOR_ADMISSION)
+    lacks_limits = len(limits) > LIMITS_MAX
+    lacks_windows = lacks_limits or len(windows) > PRELOAD_MAX
+    lacks_tickets = found.cursor is not None or len(tickets) > PRELOAD_MAX
+    return AdmissionView(
+        _rows(admitted),
+        dict(lengths),
+        keys_in(limits, () if lacks_windows else windows, stops),
+        hold_guard(ADMISSION_GUARD, guard).version,
+        () if lacks_tickets else tuple(sorted(tickets_in(tickets))),
+        later[0].position if later else 0,
+        lacks_limits,
+        lacks_windows,
+        lacks_tickets,
+    )
 
-    def read_admission(self, epoch: Epoch) -> AdmissionView:
-        """Read the admitted jobs, the wait lists' lengths, the stops, and other entries of keys if they are few."""
-        found = self.read_entries(
-            [
-                ask_guard(ADMISSION_GUARD),
-                InList(HOLDS, limit=HOLDS_MAX),
-                InList(LIMIT, limit=LIMITS_MAX + 1),
-                InList(SPENT, limit=PRELOAD_MAX + 1),
-                InList(STOP),
-                Scan(TURN, PRELOAD_MAX + 1),
-            ],
-            epoch,
+
+def first_waiters(store: WaitListStore, list_name: str, limit: int) -> tuple[LimitedRow, ...]:
+    """Return the first jobs of a wait list."""
+    return heads_of(store, [(list_name, limit)])[0]
+
+
+def read_holders(store: KvStore, job_ids: Sequence[str]) -> tuple[LimitedRow, ...]:
+    """Return those of up to 1,000 jobs that hold their keys, in any order."""
+    return _rows(*store.read_entries([ByIds(HOLDS, job_ids)]).entries)
+
+
+def report_throttle(store: KvStore, job_id: str, after_s: float) -> None:
+    """Report through the change feed that a job was throttled, so nothing starts under its keys for `after_s`."""
+    until_ms = store.read_entries([]).now_ms + round(after_s * 1000)
+    store.apply_changes([Change(feed_items=[(LIMITED + job_id, JobState.RUNNING, str(until_ms).encode())])])
+
+
+def is_throttle(change: Change) -> bool:
+    """Return True for the change that `report_throttle` makes."""
+    return any(job_id.startswith(LIMITED) and job_id != LIMITED for job_id, _, _ in change.feed_items)
+
+
+def read_key_limits(store: KvStore) -> tuple[KeyRow, ...]:
+    """Return the limits and stops of all keys and key prefixes, and the usage of up to 1,000, sorted by name."""
+    return keys_in(
+        [entry for page in scan(store, LIMIT, IDS_MAX) for entry in page],
+        *store.read_entries([InList(SPENT, limit=IDS_MAX), InList(STOP)]).entries,
+    )
+
+
+def set_key_limit(store: KvStore, key: str, limit: KeyLimit | None) -> None:
+    """Set the limits of a key, or of a key prefix that ends with `*`. None removes them.
+
+    The change feed informs the leader. A stopped key stays stopped.
+    """
+    write = write_limit(key, limit, shut=False)
+    if not store.apply_changes([Change([write], [Expect(GUARD, STOPS, ABSENT)], feed_items=RELOAD)], durable=True).done[
+        0
+    ]:
+        decide_and_write(
+            store,
+            [ask_guard(STOPS), InList(STOP)],
+            partial(_set_beside_stops, key, limit),
+            "the stops of keys",
+            durable=True,
         )
-        guard, admitted, limits, windows, stops, tickets = found.entries
-        if len(admitted) == HOLDS_MAX:
-            admitted = _all_holds(self)
-        (later,), lengths = self.read_wait_lists([ListHead(ADMIT_LATER, 1)], lengths_of=FOR_ADMISSION)
-        lacks_limits = len(limits) > LIMITS_MAX
-        lacks_windows = lacks_limits or len(windows) > PRELOAD_MAX
-        lacks_tickets = found.cursor is not None or len(tickets) > PRELOAD_MAX
-        return AdmissionView(
-            _rows(admitted),
-            dict(lengths),
-            keys_in(limits, () if lacks_windows else windows, stops),
-            hold_guard(ADMISSION_GUARD, guard).version,
-            () if lacks_tickets else tuple(sorted(tickets_in(tickets))),
-            later[0].position if later else 0,
-            lacks_limits,
-            lacks_windows,
-            lacks_tickets,
-        )
-
-    def first_waiters(self, list_name: str, limit: int) -> tuple[LimitedRow, ...]:
-        """Return the first jobs of a wait list."""
-        return heads_of(self, [(list_name, limit)])[0]
-
-    def holders(self, job_ids: Sequence[str]) -> tuple[LimitedRow, ...]:
-        """Return those of up to 1,000 jobs that hold their keys, in any order."""
-        return _rows(*self.read_entries([ByIds(HOLDS, job_ids)]).entries)
-
-    def apply_admission(
-        self,
-        epoch: Epoch,
-        version: int,
-        acks: Sequence[int],
-        steps: Sequence[AdmissionStep],
-        spent: Mapping[str, bytes],
-    ) -> AdmissionReceipt:
-        """Apply each step whose job is still where the leader expects it, and acknowledge the changes in `acks`.
-
-        `spent` is stored for each key. `version` comes from the view or the previous advance.
-        """
-        written = self.apply_changes(admission_changes(version, acks, steps, spent), epoch)
-        return admission_receipt(version, acks, steps, written)
-
-    def throttle(self, job_id: str, after_s: float) -> None:
-        """Report through the change feed that a job was throttled, so nothing starts under its keys for `after_s`."""
-        until_ms = self.read_entries([]).now_ms + round(after_s * 1000)
-        self.apply_changes([Change(feed_items=[(LIMITED + job_id, JobState.RUNNING, str(until_ms).encode())])])
-
-    def key_limits(self) -> tuple[KeyRow, ...]:
-        """Return the limits and stops of all keys and key prefixes, and the usage of up to 1,000, sorted by name."""
-        return keys_in(
-            [entry for page in scan(self, LIMIT, IDS_MAX) for entry in page],
-            *self.read_entries([InList(SPENT, limit=IDS_MAX), InList(STOP)]).entries,
-        )
-
-    def set_key(self, key: str, limit: KeyLimit | None) -> None:
-        """Set the limits of a key, or of a key prefix that ends with `*`. None removes them.
-
-        The change feed informs the leader. A stopped key stays stopped.
-        """
-        write = write_limit(key, limit, shut=False)
-        if not self.apply_changes(
-            [Change([write], [Expect(GUARD, STOPS, ABSENT)], feed_items=RELOAD)], durable=True
-        ).done[0]:
-            decide_and_write(
-                self,
-                [ask_guard(STOPS), InList(STOP)],
-                partial(_set_beside_stops, key, limit),
-                "the stops of keys",
-                durable=True,
-            )
 
 
 def admission_changes(
     version: int, acks: Sequence[int], steps: Sequence[AdmissionStep], spent: Mapping[str, bytes]
 ) -> tuple[Change, ...]:
-    """Return the changes of `AdmissionStore.apply_admission`."""
+    """Return the changes that apply each step whose job is still where the leader expects it, and acknowledge `acks`.
+
+    `spent` is stored for each key. `version` comes from the view or the previous advance.
+    """
     guard = (Expect(GUARD, ADMISSION_GUARD, version),)
     is_once = _applies_once(version, acks, steps)
     windows = [put_spent(key, data) for key, data in spent.items()]
@@ -271,7 +267,7 @@ def begun_among(store: KvStore, job_ids: Sequence[str]) -> set[str]:
 
 
 def holders_now(store: KvStore, job_ids: Sequence[str]) -> tuple[tuple[LimitedRow, ...], int]:
-    """Return `AdmissionStore.holders` and the store's time in one round trip, since a key idles meanwhile."""
+    """Return `read_holders` and the store's time in one round trip, since a key idles meanwhile."""
     found = store.read_entries([ByIds(HOLDS, job_ids)])
     return _rows(*found.entries), found.now_ms
 

@@ -22,6 +22,7 @@ from callboard.core.records import JobState, ListHead, PageMark
 from callboard.core.scheduling import debounce
 from callboard.core.scheduling.cron import next_after, parse
 from callboard.core.scheduling.opening_hours import closed_of, openings
+from callboard.core.scheduling.stored_cron import read_schedules
 from callboard.core.storage.change_feed import LIMITED
 from callboard.core.storage.job_states import states_of
 from callboard.core.storage.key_lists import serial_of_list, spec_of
@@ -46,7 +47,7 @@ def demand(store: JobStore, queues: Sequence[str] | None, has_leader: Callable[[
         return jobs
     now_ms = store.store_now_ms()
     timed = queues_due(store, now_ms)
-    ticks = [row for row in store.schedules() if is_tick_due(row, now_ms)]
+    ticks = [row for row in read_schedules(store) if is_tick_due(row, now_ms)]
     debounced = debounce.due_queues(store, PAGE_MAX)
     if any(queues is None or queue in queues for queue in (*debounced, *(row.job.queue for row in ticks))):
         return 1

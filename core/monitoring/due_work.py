@@ -19,6 +19,7 @@ from callboard.core.records import ListHead, WaitingCount
 from callboard.core.scheduling import debounce
 from callboard.core.scheduling.opening_hours import closed_of, openings
 from callboard.core.scheduling.schedule import due
+from callboard.core.scheduling.stored_cron import read_schedules
 from callboard.core.storage.wait_lists import ADMIT_LATER, LATER
 from callboard.core.text.printable import span
 
@@ -51,7 +52,7 @@ def read_due_work(store: JobStore, own: SessionView, ahead_s: float) -> DueWork:
     now_ms = store.store_now_ms()
     # In the order in which work moves, so that none slips between two reads.
     is_leaders_turn = (
-        any(is_tick_due(row, now_ms) for row in store.schedules())
+        any(is_tick_due(row, now_ms) for row in read_schedules(store))
         or bool(debounce.due_queues(store, 1))
         or needs_leader(store, now_ms + round(ahead_s * 1000))
         or any(queues_due(store, now_ms))
@@ -108,7 +109,7 @@ def _describe_next(store: JobStore) -> Iterator[str]:
     for entry in store.read_entries([InList(debounce.DEBOUNCE, limit=1)]).entries[0]:
         yield f"the next debounced job is due in {span(max(entry.position - now_ms, 0))}"
     ticks_ms: dict[str, int] = {}
-    for row in store.schedules():
+    for row in read_schedules(store):
         with suppress(InvalidSchedule):  # the Scheduler has logged it
             if (next_ms := due(row, now_ms).next_ms) is not None:
                 ticks_ms[row.name] = next_ms

@@ -6,17 +6,17 @@ few seconds during that minute. The leader writes one after every minute. Reader
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.codec import decode, encode
 from callboard.core.errors import CodecError
-from callboard.core.kv.store import StoreTime
 from callboard.core.kv.values import Change, InList, Put, Sweep
 from callboard.core.records import MinuteEntry, OutcomeKind
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
 
+    from callboard.core.kv.store import StoreTime
     from callboard.core.kv.values import KvEntry
     from callboard.core.records import QueueCounts
 
@@ -282,18 +282,16 @@ def minute_change(report: MinuteEntry) -> Change:
     return Change((put,) if report.part else (put, Sweep(MINUTE, last=report.minute - DAY_MINUTES)))
 
 
-class Minutes(StoreTime, Protocol):
-    """The store operations for the history of a day."""
+def record_minute(store: StoreTime, part: str, ago_ms: int, data: bytes) -> None:
+    """Store or replace the report of `part` for the minute that began `ago_ms` ago.
 
-    def record_minute(self, part: str, ago_ms: int, data: bytes) -> None:
-        """Store or replace the report of `part` for the minute that began `ago_ms` ago.
+    No decision depends on it, so it is not fenced. It is retained for a day: the leader's report (`part` is empty)
+    deletes older ones.
+    """
+    store.apply_changes([minute_change(MinuteEntry(minute_of(store.store_now_ms(), ago_ms), part, data))])
 
-        No decision depends on it, so it is not fenced. It is retained for a day: the leader's report (`part` is empty)
-        deletes older ones.
-        """
-        self.apply_changes([minute_change(MinuteEntry(minute_of(self.store_now_ms(), ago_ms), part, data))])
 
-    def minutes(self, first: int, last: int) -> tuple[MinuteEntry, ...]:
-        """Return all reports from minute `first` to `last` inclusive, oldest first."""
-        (found,) = self.read_entries([InList(MINUTE, first=first, last=last)]).entries
-        return tuple(map(minute_entry, found))
+def read_minutes(store: StoreTime, first: int, last: int) -> tuple[MinuteEntry, ...]:
+    """Return all reports from minute `first` to `last` inclusive, oldest first."""
+    (found,) = store.read_entries([InList(MINUTE, first=first, last=last)]).entries
+    return tuple(map(minute_entry, found))

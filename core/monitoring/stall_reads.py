@@ -10,6 +10,7 @@ from callboard.core.checks import PAGE_MAX
 from callboard.core.errors import InvalidSchedule
 from callboard.core.leader.outliers import queues_of
 from callboard.core.leader.stored_outliers import read_outliers
+from callboard.core.limits.stored_admission import read_holders
 from callboard.core.monitoring.job_waits import is_unstarted
 from callboard.core.monitoring.stalls import DueJob, Facts, idle_pool, is_overdue
 from callboard.core.monitoring.waits import sample_runnable
@@ -17,6 +18,7 @@ from callboard.core.records import JobState, ListHead
 from callboard.core.scheduling import debounce
 from callboard.core.scheduling.cron import next_after, parse
 from callboard.core.scheduling.opening_hours import closed_of, openings
+from callboard.core.scheduling.stored_cron import read_schedules
 from callboard.core.storage.permits import is_prefetched, is_promoted
 from callboard.core.storage.wait_lists import ADMIT_LATER, LATER
 
@@ -135,7 +137,7 @@ def _in_lists(store: JobStore, counts: Sequence[QueueCounts], now_ms: int) -> It
 def _not_pushed(store: JobStore, bounded: Collection[str]) -> Iterator[DueJob]:
     """Yield the jobs that the leader pushes: debounced ones, and cron ticks. A full queue may put them off."""
     found = [DueJob(queue, "", due_ms, "leader") for queue, due_ms in debounce.due_times(store, _JOBS_MAX)]
-    for row in store.schedules():
+    for row in read_schedules(store):
         with suppress(InvalidSchedule):  # no node could fire it, and the Scheduler has logged that
             tick_ms = None if row.paused else next_after(parse(row.cron, row.timezone), row.last_tick_ms)
             if tick_ms is not None and not row.unreadable:
@@ -153,7 +155,7 @@ def _allowed(store: JobStore, jobs: Sequence[DueJob]) -> list[DueJob]:
     prefetched = {
         holder.id
         for first in range(0, len(job_ids), PAGE_MAX)
-        for holder in store.holders(job_ids[first : first + PAGE_MAX])
+        for holder in read_holders(store, job_ids[first : first + PAGE_MAX])
         if is_prefetched(holder.position) or is_promoted(holder.position)
     }
     return [

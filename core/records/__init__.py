@@ -115,7 +115,6 @@ if TYPE_CHECKING:
         FlowChanges,
         FlowEnd,
         FlowMove,
-        FlowReceipt,
         FlowRow,
         JobChange,
     )

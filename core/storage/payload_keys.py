@@ -10,6 +10,8 @@ from callboard.core.errors import InvalidArgument
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+    from callboard.core.records import NewJob
+
 
 PLAIN: Final = "plain"
 """The word in a list of keys that allows plaintext, while older jobs are still being processed."""
@@ -107,6 +109,14 @@ class KeyFingerprints(Protocol):
 
     def open(self, data: bytes, what: str, owner: str) -> bytes:
         """Decrypt data with the same purpose and owner. Raises CodecError."""
+        ...
+
+    def seal_body(self, job: NewJob, what: str, owner: str) -> bytes:
+        """Encrypt a job's arguments, bound also to its name. The same input always gives the same ciphertext."""
+        ...
+
+    def open_body(self, data: bytes, name: str, what: str, owner: str) -> bytes:
+        """Decrypt arguments, and check that they belong to a job of this name. Raises CodecError."""
         ...
 
     def digests(self, data: bytes) -> list[bytes]:

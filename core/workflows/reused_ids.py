@@ -24,7 +24,6 @@ if TYPE_CHECKING:
 
     from callboard.core.ports import JobStore
     from callboard.core.records import Epoch, FlowChanges, FlowRow, JobChange, JobRecord
-    from callboard.core.workflows.stored_plans import FlowStore
 
 
 def remove_earlier_jobs(store: JobStore, job_ids: Sequence[str]) -> None:
@@ -47,7 +46,7 @@ def remove_earlier_jobs(store: JobStore, job_ids: Sequence[str]) -> None:
         store.erase(part, until_ms)
 
 
-def drop_earlier_plans(store: FlowStore, epoch: Epoch, found: FlowChanges) -> bool:
+def drop_earlier_plans(store: JobStore, epoch: Epoch, found: FlowChanges) -> bool:
     """Delete the plans, results and changes of workflows whose id was reused. Return True if there were any."""
     feed = flows_of(found.feed)
     rows = {row.flow: row for row in found.flows if _may_be_replaced(row, feed.get(row.flow, ()))}

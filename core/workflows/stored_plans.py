@@ -7,24 +7,26 @@ not part of the push.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Final
 
 from callboard.core.errors import Conflict
 from callboard.core.execution.run_entries import stream_id, undone_id
 from callboard.core.kv.kinds import AWAITS, DATA, PLAN, PROGRESS, SAGA, STEP, WAKES
-from callboard.core.kv.store import KvStore
 from callboard.core.kv.values import ABSENT, AckChanges, ByIds, Change, Drop, Expect, InList, Move, Put, Sweep
 from callboard.core.lifecycle import Event
-from callboard.core.records import FlowChanges, FlowEnd, FlowReceipt, FlowRow, JobState
+from callboard.core.records import FlowChanges, FlowEnd, FlowRow, JobState
 from callboard.core.records.workflows import AGAIN_S
 from callboard.core.storage.change_feed import flows_in
-from callboard.core.storage.ids import MEMBER, step_of
-from callboard.core.storage.job_states import StateReader, in_parts
+from callboard.core.storage.ids import MEMBER, id_in_step, step_of
+from callboard.core.storage.job_states import in_parts
+from callboard.core.storage.payload_keys import sealing_of
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
+    from callboard.core.kv.store import KvStore
     from callboard.core.kv.values import KvEntry, Waiters
+    from callboard.core.ports import JobStore
     from callboard.core.records import Epoch, FlowMove, JobRecord, NewJob, Token
 
 URGENT: Final = 0
@@ -44,100 +46,105 @@ _ENDS: Final = {
 }
 
 
-class FlowStore(KvStore, StateReader, Protocol):
-    """The store operations for workflows: plans, results, and their jobs' state changes."""
+def read_feed(
+    store: JobStore,
+    epoch: Epoch,
+    limit: int,
+    also: Sequence[str] = (),
+    *,
+    routine: bool = True,
+    heads: Sequence[Waiters] = (),
+) -> FlowChanges:
+    """Read up to `limit` change-feed entries, their workflows, and the workflows in `also`.
 
-    def records(self, job_ids: Sequence[str]) -> tuple[JobRecord, ...]:
-        """See `OperatorStore.records`, which the store implements."""
-        ...
+    The result also has up to `CHECKS_MAX` workflows that are due for a check, and the first wake-up requests for
+    sleeping jobs (`core/durable/events.py`). After `NEW_MANY` new workflows it has one more entry for each, and
+    these may be of workflows that only the next call returns. Without `routine`, only urgent checks are due.
+    """
+    asks = [
+        InList(PLAN, limit=CHECKS_MAX, last=None if routine else URGENT),
+        InList(WAKES, limit=CALLS_MAX),
+        InList(SAGA, limit=1),
+    ]
+    found = store.read_entries([*asks, *heads], epoch, feed_max=limit + 1)
+    due, calls, sagas = found.entries[: len(asks)]
+    saga_ms = sagas[0].position if sagas else found.horizon_ms
+    rows = _rows(store, list(dict.fromkeys([*flows_in(found.feed[:limit]), *also, *(entry.id for entry in due)])), due)
+    if (new := sum(row.body is not None for row in rows)) >= NEW_MANY:
+        # Their first jobs may have ended during that read, which saves each a write of its plan.
+        limit += new
+        found = store.read_entries([], epoch, feed_max=limit + 1)
+    return FlowChanges(
+        found.feed[:limit],
+        rows,
+        len(found.feed) > limit,
+        frozenset(entry.id for entry in due).difference(also),
+        calls,
+        found.now_ms,
+        saga_ms,
+        found.entries[len(asks) :],
+    )
 
-    def read_feed(
-        self, epoch: Epoch, limit: int, also: Sequence[str] = (), *, routine: bool = True, heads: Sequence[Waiters] = ()
-    ) -> FlowChanges:
-        """Read up to `limit` change-feed entries, their workflows, and the workflows in `also`.
 
-        The result also has up to `CHECKS_MAX` workflows that are due for a check, and the first wake-up requests for
-        sleeping jobs (`core/durable/events.py`). After `NEW_MANY` new workflows it has one more entry for each, and
-        these may be of workflows that only the next call returns. Without `routine`, only urgent checks are due.
-        """
-        asks = [
-            InList(PLAN, limit=CHECKS_MAX, last=None if routine else URGENT),
-            InList(WAKES, limit=CALLS_MAX),
-            InList(SAGA, limit=1),
-        ]
-        found = self.read_entries([*asks, *heads], epoch, feed_max=limit + 1)
-        due, calls, sagas = found.entries[: len(asks)]
-        saga_ms = sagas[0].position if sagas else found.horizon_ms
-        rows = _rows(
-            self, list(dict.fromkeys([*flows_in(found.feed[:limit]), *also, *(entry.id for entry in due)])), due
-        )
-        if (new := sum(row.body is not None for row in rows)) >= NEW_MANY:
-            # Their first jobs may have ended during that read, which saves each a write of its plan.
-            limit += new
-            found = self.read_entries([], epoch, feed_max=limit + 1)
-        return FlowChanges(
-            found.feed[:limit],
-            rows,
-            len(found.feed) > limit,
-            frozenset(entry.id for entry in due).difference(also),
-            calls,
-            found.now_ms,
-            saga_ms,
-            found.entries[len(asks) :],
-        )
+def read_flow(store: JobStore, flow_id: str) -> FlowRow | None:
+    """Return a workflow as the leader last wrote it or as it was pushed, or None if it does not exist."""
+    return next(iter(read_flows(store, [flow_id])), None)
 
-    def flow(self, flow_id: str) -> FlowRow | None:
-        """Return a workflow as the leader last wrote it or as it was pushed, or None if it does not exist."""
-        return next(iter(self.flows([flow_id])), None)
 
-    def flows(self, flow_ids: Sequence[str]) -> tuple[FlowRow, ...]:
-        """Return several workflows as `flow` does, omitting those that are gone."""
-        return tuple(row for row in _rows(self, flow_ids) if row.version != ABSENT or row.body is not None)
+def read_flows(store: JobStore, flow_ids: Sequence[str]) -> tuple[FlowRow, ...]:
+    """Return several workflows as `read_flow` does, omitting those that are gone."""
+    return tuple(row for row in _rows(store, flow_ids) if row.version != ABSENT or row.body is not None)
 
-    def advance_flows(self, epoch: Epoch, moves: Sequence[FlowMove]) -> FlowReceipt:
-        """Atomically apply each update whose workflow still has the expected version, and skip the others.
 
-        A job that is not in the state that an update expects is left unchanged.
-        """
-        written = self.apply_changes(self.flow_changes(moves), epoch)
-        return FlowReceipt(sum(written.done), written.ready)
+def flow_changes(store: JobStore, moves: Sequence[FlowMove]) -> tuple[Change, ...]:
+    """Return the changes that apply each update whose workflow still has the expected version.
 
-    def flow_changes(self, moves: Sequence[FlowMove]) -> tuple[Change, ...]:
-        """Return the changes of `advance_flows`. They copy results as stored, so encrypted ones stay encrypted."""
-        found = _records(self, [job_id for move in moves for job_id in move.found])
-        return tuple(_change(move, found) for move in moves)
+    A job that is not in the state that an update expects is left unchanged.
+    """
+    found = _records(store, [job_id for move in moves for job_id in move.found])
+    return tuple(_change(move, found) for move in moves)
 
-    def add_steps(self, job_id: str, token: Token, jobs: Sequence[NewJob], data: bytes, *, fresh: bool = False) -> bool:
-        """Durably push waiting jobs on behalf of a running workflow job, and announce them in the change feed.
 
-        Args:
-            job_id: The running job.
-            token: Its fencing token.
-            jobs: The jobs to push.
-            data: The output of `core.workflows.progress.pack_addition`.
-            fresh: Require all ids to be new. Otherwise jobs with known ids are left unchanged.
+def add_steps(
+    store: KvStore, job_id: str, token: Token, jobs: Sequence[NewJob], data: bytes, *, fresh: bool = False
+) -> bool:
+    """Durably push waiting jobs on behalf of a running workflow job, and announce them in the change feed.
 
-        Returns:
-            False if the token is stale or the job is not running. Nothing is written then.
+    Args:
+        store: The store.
+        job_id: The running job.
+        token: Its fencing token.
+        jobs: The jobs to push.
+        data: The output of `core.workflows.progress.pack_addition`.
+        fresh: Require all ids to be new. Otherwise jobs with known ids are left unchanged.
 
-        Raises:
-            QueueFull: A bound is reached; nothing was written.
-            Conflict: It is to be fresh, and the store knows one of the ids; nothing was written.
-        """
-        change = Change(jobs=jobs, fresh=fresh, run=(job_id, token), feed_items=[(job_id, JobState.RUNNING, data)])
-        try:
-            return self.apply_changes([change], durable=True).done[0]
-        except Conflict as error:
-            raise Conflict(f"a job of those that {job_id} adds is there already", job=job_id) from error
+    Returns:
+        False if the token is stale or the job is not running. Nothing is written then.
 
-    def step_results(self, step_id: str) -> Mapping[int, bytes]:
-        """Return the results of the completed jobs of a step, `FLOW~step`.
+    Raises:
+        QueueFull: A bound is reached; nothing was written.
+        Conflict: It is to be fresh, and the store knows one of the ids; nothing was written.
+    """
+    change = Change(jobs=jobs, fresh=fresh, run=(job_id, token), feed_items=[(job_id, JobState.RUNNING, data)])
+    try:
+        return store.apply_changes([change], durable=True).done[0]
+    except Conflict as error:
+        raise Conflict(f"a job of those that {job_id} adds is there already", job=job_id) from error
 
-        They are keyed by index, which is `core.storage.ids.SINGLE` in a single-job step. A job that returned nothing is
-        left out, or has empty bytes if an earlier version stored it.
-        """
-        (results,) = self.read_entries([InList(RESULT, step_id)]).entries
+
+def read_step_results(store: KvStore, step_id: str) -> Mapping[int, bytes]:
+    """Return the results of the completed jobs of a step, `FLOW~step`.
+
+    They are keyed by index, which is `core.storage.ids.SINGLE` in a single-job step. A job that returned nothing is
+    left out, or has empty bytes.
+    """
+    (results,) = store.read_entries([InList(RESULT, step_id)]).entries
+    if (sealing := sealing_of(store)) is None:
         return {entry.position: entry.data for entry in results}
+    return {
+        entry.position: entry.data and sealing.open(entry.data, "result", id_in_step(step_id, entry.position))
+        for entry in results
+    }
 
 
 def put_plan(flow: str, plan: bytes, check_ms: int, *, from_now: bool = False) -> Put:
@@ -150,7 +157,7 @@ def put_result(job_id: str, result: bytes | AckChanges) -> Put:
     return Put(RESULT, job_id, result, *step_of(job_id))
 
 
-def _rows(store: FlowStore, flows: Sequence[str], known: Sequence[KvEntry] = ()) -> tuple[FlowRow, ...]:
+def _rows(store: JobStore, flows: Sequence[str], known: Sequence[KvEntry] = ()) -> tuple[FlowRow, ...]:
     """Read workflow rows. One without a stored plan gets the body of its own job, which has the initial plan."""
     plans = {entry.id: entry for entry in known}
     if unread := [flow for flow in flows if flow not in plans]:
@@ -164,8 +171,9 @@ def _rows(store: FlowStore, flows: Sequence[str], known: Sequence[KvEntry] = ())
     )
 
 
-def _records(store: FlowStore, job_ids: Sequence[str]) -> dict[str, JobRecord]:
-    return {record.id: record for part in in_parts(job_ids) for record in store.records(part)}
+def _records(store: JobStore, job_ids: Sequence[str]) -> dict[str, JobRecord]:
+    """Read jobs without decrypting them, since their results and tags are copied into entries."""
+    return {record.id: record for part in in_parts(job_ids) for record in store.stored_records(part)}
 
 
 def _change(move: FlowMove, found: Mapping[str, JobRecord]) -> Change:

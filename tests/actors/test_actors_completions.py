@@ -10,6 +10,7 @@ from kit import eventually
 from callboard.actors.dispatcher import Dispatcher
 from callboard.actors.leader import workflows
 from callboard.actors.leader.workflows import Flows
+from callboard.core.limits.stored_admission import read_holders
 from callboard.core.records import JobState
 from callboard.core.storage.change_feed import COMPLETIONS_TOPIC
 from callboard.core.storage.key_spec import KeySpec, pack_key_spec
@@ -75,7 +76,7 @@ def test_a_job_that_waits_starts_at_its_predecessors_completion(bench, watch, mo
 
 
 def test_the_last_completion_frees_its_key_a_moment_later(bench, watch):
-    assert bench.store.holders(["first0"])
+    assert read_holders(bench.store, ["first0"])
     watch.may_end.set()
-    eventually(lambda: not bench.store.holders(["first0"]), 20.0, "the key is free")
+    eventually(lambda: not read_holders(bench.store, ["first0"]), 20.0, "the key is free")
     assert watch.deferrals_s[0] > 0.0

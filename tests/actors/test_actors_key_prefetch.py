@@ -12,6 +12,7 @@ from callboard.actors.pool.run_reporter import RunReporter
 from callboard.core.errors import StoreUnavailable
 from callboard.core.execution.runs import EndKind, RunEnd
 from callboard.core.limits import handover, key_capacity, prefetch, start_permits
+from callboard.core.limits.stored_admission import read_holders, report_throttle, set_key_limit
 from callboard.core.records import JobState, KeyLimit, NewJob
 from callboard.core.storage.key_spec import KeySpec, pack_key_spec
 from callboard.core.storage.permits import USED
@@ -27,7 +28,7 @@ class Key:
         self.bench, self.began, self.may_end = bench, [], {one: threading.Event() for one in IDS}
         self.fails_once = set()
         bench.handler = self.run
-        bench.store.set_key("k", KeyLimit(2, rate, 3_600))
+        set_key_limit(bench.store, "k", KeyLimit(2, rate, 3_600))
         self.node = bench.node(slots=4, lease_ttl_s=30.0, session_ttl_s=30.0)
         eventually(bench.store.sessions, 20.0, "the leader can see the node's version")
         self.end("j0", "j1")
@@ -99,7 +100,7 @@ def test_a_pool_that_keeps_failing_returns_the_key_to_the_leader(key, monkeypatc
 @pytest.mark.parametrize("rate", [JOBS])
 def test_a_start_after_a_handover_is_reported_while_the_job_runs(bench, key):
     key.end("j2")
-    eventually(lambda: bench.store.holders(["j4"])[0].position == USED, 20.0, "the leader has counted its start")
+    eventually(lambda: read_holders(bench.store, ["j4"])[0].position == USED, 20.0, "the leader has counted its start")
     assert "j4" in key.began
 
 
@@ -143,12 +144,12 @@ def test_a_job_that_awaits_its_rate_on_a_node_goes_back_when_its_key_is_throttle
     monkeypatch.setattr(key_capacity.KeyCapacity, "_lookahead_ms", lambda *_: 7_200_000)
     monkeypatch.setattr(start_permits, "PATIENCE_S", 7_200.0)
     monkeypatch.setattr("callboard.actors.leader.queue_cache.SLOTS_S", 0.0)
-    bench.store.set_key("k", KeyLimit(None, 1, 3_600))
+    set_key_limit(bench.store, "k", KeyLimit(None, 1, 3_600))
     worker = bench.node(lease_ttl_s=30.0, session_ttl_s=30.0)._parts.directory.ref("worker:default")._actor_weakref()
     bench.push(2, gate=pack_key_spec(KeySpec("default", ("k",), may_wait=True)))
     starts = worker._pool.starts
     eventually(lambda: starts.prefetched == 1 and not starts._may_be_revoked, 20.0, "the second waits on the node")
-    bench.store.throttle("j1", 30.0)
+    report_throttle(bench.store, "j1", 30.0)
     eventually(lambda: bench.store.job("j1").state is JobState.WAITING, 20.0, "it is back in its wait list")
 
 

@@ -9,6 +9,7 @@ import pasts
 import pytest
 from kit import eventually
 
+from callboard.actors.admin import minute_stats
 from callboard.actors.admin.minute_stats import REPORT_EVERY_S, PoolMinutes, to_next_minute_s
 from callboard.backends.store.encrypted import sealed
 from callboard.backends.store.memory import MemoryStore
@@ -17,7 +18,7 @@ from callboard.core.execution.meter import Meter
 from callboard.core.execution.runs import EndKind, RunEnd
 from callboard.core.kv.values import Change, Sweep
 from callboard.core.messages import MinuteDue
-from callboard.core.monitoring.minutes import History
+from callboard.core.monitoring.minutes import History, read_minutes, record_minute
 from callboard.core.monitoring.rollups import HOUR, by_minute, joined
 from callboard.core.monitoring.stored_periods import read_folded
 from callboard.core.records import ErrorRecord, OutcomeKind
@@ -27,7 +28,7 @@ from callboard.reads.periods import read_period
 
 def history(bench):
     minute = bench.store.store_now_ms() // 60_000
-    return History(bench.store.minutes(minute - 5, minute + 1), minute - 5, minute + 1)
+    return History(read_minutes(bench.store, minute - 5, minute + 1), minute - 5, minute + 1)
 
 
 def test_a_minute_that_is_over_can_be_read(bench, monkeypatch):
@@ -70,7 +71,7 @@ def test_a_store_that_can_not_keep_a_minute_costs_only_that(bench, monkeypatch):
     def away(*_about):
         raise StoreUnavailable("away")
 
-    monkeypatch.setattr(bench.store, "record_minute", away)
+    monkeypatch.setattr(minute_stats, "record_minute", away)
     node = bench.node()
     bench.push(1)
     bench.wait_completed(1)
@@ -109,7 +110,7 @@ def test_pool_started_within_a_minute_reports_that_minute(early_s):
         assert 0 < to_next_minute_s(clock) <= 60.5
         clock.wall = 60.0 * (MINUTE + minute + 1) - early_s
         pool.end(1, None)
-    assert History(store.minutes(MINUTE, MINUTE + 3), MINUTE, MINUTE + 3).queue("q").completed == [1, 2, 3, 0]
+    assert History(read_minutes(store, MINUTE, MINUTE + 3), MINUTE, MINUTE + 3).queue("q").completed == [1, 2, 3, 0]
     store.close()
 
 
@@ -117,14 +118,14 @@ def test_pool_reports_the_current_minute_when_it_changes_but_not_for_each_job(mo
     clock = Clock(60.0 * MINUTE)
     store, meter, writes = MemoryStore(clock=clock), Meter(), []
     parts = SimpleNamespace(clock=clock, store=store, info=SimpleNamespace(boot_id="b", node="n1"))
-    pool, record = PoolMinutes(parts, "worker:p", "p", {}, meter), store.record_minute
-    monkeypatch.setattr(store, "record_minute", lambda *about: writes.append(record(*about)))
+    pool = PoolMinutes(parts, "worker:p", "p", {}, meter)
+    monkeypatch.setattr(minute_stats, "record_minute", lambda *about: writes.append(record_minute(*about)))
     for second in range(50):
         clock.wall += 1
         if second < 3 * REPORT_EVERY_S:
             pool.waited("q", "work", 2.0)
         pool.poll(1, None)
-    (entry,) = store.minutes(MINUTE - 1, MINUTE + 1)
+    (entry,) = read_minutes(store, MINUTE - 1, MINUTE + 1)
     runs = by_minute([entry])[0][MINUTE].jobs["q", "work"]
     assert (len(writes), sum(runs.waits.values()), meter.waited["q"].total_s) == (4, 15, 30.0)
     store.close()
@@ -137,7 +138,7 @@ def test_running_job_shows_its_wait_in_the_current_minute(bench):
     bench.node()
 
     def waits():
-        return joined(by_minute(bench.store.minutes(0, 1 << 40))[0].values()).by_name().get("work")
+        return joined(by_minute(read_minutes(bench.store, 0, 1 << 40))[0].values()).by_name().get("work")
 
     runs = eventually(waits, 10.0, "the pool's entry")
     go.set()
@@ -159,7 +160,7 @@ def test_pool_records_times_and_error_kinds_by_job_type(bench):
     node.stop(5.0)
     assert node.wait(10) == 0
     minute = bench.store.store_now_ms() // 60_000
-    found = joined(by_minute(bench.store.minutes(minute - 5, minute + 1))[0].values())
+    found = joined(by_minute(read_minutes(bench.store, minute - 5, minute + 1))[0].values())
     work, other = found.jobs["default", "work"], found.jobs["default", "other"]
     assert (work.completed, work.timed, work.errors) == (32, 32, {})
     assert (other.failed, other.failures, other.p95_s) == (3, {"Refused": 3}, pytest.approx(2.0, rel=0.1))
@@ -185,6 +186,6 @@ def test_minute_omits_error_kinds_with_a_payload_key():
     pool = PoolMinutes(parts, "worker:p", "p", {})
     pool.count("q", "charge", OutcomeKind.FAILED, 1, "CardStolen")
     pool.end(1, None)
-    (entry,) = store.minutes(MINUTE, MINUTE)
+    (entry,) = read_minutes(store, MINUTE, MINUTE)
     assert (b"CardStolen" in entry.data, by_minute([entry])[0][MINUTE].by_name()["charge"].failed) == (False, 1)
     store.close()

@@ -9,6 +9,7 @@ from kit import eventually
 
 from callboard.actors.admin.commands import execute
 from callboard.core.execution.prefetch import Supply
+from callboard.core.limits.stored_admission import set_key_limit
 from callboard.core.messages import PurgeQueue, SetPaused, StopKey
 from callboard.core.records import JobState, KeyLimit
 from callboard.core.storage.key_spec import KeySpec, pack_key_spec
@@ -22,7 +23,7 @@ def go(bench, monkeypatch):
     monkeypatch.setattr(Supply, "stuck", lambda *_: False)  # else they go back by themselves within seconds
     may_end = threading.Event()
     bench.handler = lambda _job: may_end.wait(60.0)
-    bench.store.set_key("k", KeyLimit(10))
+    set_key_limit(bench.store, "k", KeyLimit(10))
     bench.push(3, gate=pack_key_spec(KeySpec("default", ("k",))))
     node = bench.node(slots=1, per_slot=3, lease_ttl_s=30.0, session_ttl_s=30.0)
     eventually(

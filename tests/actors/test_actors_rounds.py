@@ -7,6 +7,7 @@ from kit import eventually
 
 from callboard.actors.pool import start_permits
 from callboard.core.errors import StoreUnavailable
+from callboard.core.limits.stored_admission import read_holders, set_key_limit
 from callboard.core.records import KeyLimit, NewJob
 from callboard.core.storage.key_spec import KeySpec, pack_key_spec
 
@@ -29,7 +30,7 @@ def run_under_one_key(bench):
     name, gate = bench.store.job("j0").name, pack_key_spec(KeySpec("default", ("k",)))
     bench.store.push([NewJob(job_id, name, "default", b"", gate=gate) for job_id in IDS])
     bench.wait_completed(1 + len(IDS))
-    eventually(lambda: not bench.store.holders(IDS), 20.0, "the last end is acknowledged")
+    eventually(lambda: not read_holders(bench.store, IDS), 20.0, "the last end is acknowledged")
 
 
 @pytest.mark.parametrize("rate", [None, 100])
@@ -41,7 +42,7 @@ def test_a_permit_is_read_only_under_a_rate(bench, began, monkeypatch, rate):
         "take_permits",
         lambda store, jobs, *more: asked.extend(job.id for job in jobs) or take(store, jobs, *more),
     )
-    bench.store.set_key("k", KeyLimit(1, rate))
+    set_key_limit(bench.store, "k", KeyLimit(1, rate))
     run_under_one_key(bench)
     assert began == IDS
     assert ("c" in asked) is bool(rate)

@@ -5,13 +5,14 @@ import os
 import time
 from pathlib import Path
 
+from callboard.actors import scheduler
 from callboard.backends.cluster.base import ClusterBase
 from callboard.backends.store.sql import SqlStore, leader
 from callboard.backends.store.sql.tx import Tx
 from callboard.core.errors import QueueError, StaleEpoch
 from callboard.core.limits import prefetch
 
-OPERATIONS = ("survey", "assign", "promote_due", "end_session", "prune", "fire_ticks")
+OPERATIONS = ("survey", "assign", "promote_due", "end_session", "prune")
 
 
 def leader_operations():
@@ -26,6 +27,7 @@ def leader_operations():
         store.begin_term = _recorded("begin_term", store.begin_term)
         for name in OPERATIONS:
             setattr(store, name, _recorded(name, getattr(store, name)))
+    scheduler.fire_ticks = _recorded("fire_ticks", scheduler.fire_ticks)
 
 
 def _recorded(name, operation):

@@ -31,6 +31,7 @@ from callboard.core.execution.result import decode_result
 from callboard.core.messages import PushJobs
 from callboard.core.records import JobState, NewJob, ScheduleRow
 from callboard.core.scheduling.schedule import due
+from callboard.core.scheduling.stored_cron import put_schedule, read_schedules
 from callboard.core.storage.payload_keys import PayloadKeys
 
 VARIABLE = "CALLBOARD_PAYLOAD_KEY"
@@ -335,25 +336,25 @@ def test_a_schedule_is_sealed_and_an_unchanged_one_keeps_its_last_tick():
     inner = MemoryStore(100, SystemClock())
     store = sealed(inner, PayloadKeys([KEY]))
     row = ScheduleRow("nightly", "0 3 * * *", "UTC", "skip", 60.0, _job("echo", "x"), 1_000)
-    store.put_schedule(row)
-    store.put_schedule(row._replace(last_tick_ms=5_000))
-    assert store.schedules() == (row,)
-    assert inner.schedules()[0].job.body.startswith(SEALED)
-    (unread,) = sealed(inner, PayloadKeys([OTHER])).schedules()
+    put_schedule(store, row)
+    put_schedule(store, row._replace(last_tick_ms=5_000))
+    assert read_schedules(store) == (row,)
+    assert read_schedules(inner)[0].job.body.startswith(SEALED)
+    (unread,) = read_schedules(sealed(inner, PayloadKeys([OTHER])))
     with pytest.raises(InvalidSchedule, match="another payload key"):  # so it does not fire, and its leader says so
         due(unread, 10**15)
     with pytest.raises(InvalidSchedule, match="no payload key"):  # its jobs could be opened by nobody
-        due(inner.schedules()[0], 10**15)
+        due(read_schedules(inner)[0], 10**15)
 
 
 @pytest.mark.parametrize(("before", "between"), [(OTHER, f"{KEY},{OTHER}"), ("", f"{KEY},plain")])
 def test_a_schedule_that_is_added_again_while_keys_change_is_the_new_keys(url, before, between):
     row = ScheduleRow("nightly", "0 3 * * *", "UTC", "skip", 60.0, _job("echo", "x"), 1_000)
     with closing(open_store(url, SystemClock())) as inner:
-        sealed(inner, PayloadKeys.of(before)).put_schedule(row)
+        put_schedule(sealed(inner, PayloadKeys.of(before)), row)
         for _ in range(2):
-            sealed(inner, PayloadKeys.of(between)).put_schedule(row._replace(last_tick_ms=5_000))
-        assert sealed(inner, PayloadKeys([KEY])).schedules() == (row,), "with its last tick: it is unchanged"
+            put_schedule(sealed(inner, PayloadKeys.of(between)), row._replace(last_tick_ms=5_000))
+        assert read_schedules(sealed(inner, PayloadKeys([KEY]))) == (row,), "with its last tick: it is unchanged"
         changed = row._replace(cron="0 4 * * *", last_tick_ms=5_000)
-        sealed(inner, PayloadKeys.of(between)).put_schedule(changed)
-        assert sealed(inner, PayloadKeys([KEY])).schedules() == (changed,)
+        put_schedule(sealed(inner, PayloadKeys.of(between)), changed)
+        assert read_schedules(sealed(inner, PayloadKeys([KEY]))) == (changed,)

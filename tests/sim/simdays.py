@@ -15,6 +15,7 @@ from callboard.backends.executors.pools.pending_jobs import _precedes
 from callboard.core.config import PoolConfig
 from callboard.core.execution.prefetch import Expectations
 from callboard.core.execution.runs import EndKind, RunEnd
+from callboard.core.limits.stored_admission import set_key_limit
 from callboard.core.records import Desired, ErrorRecord, KeyLimit, NewJob, QueueShare, TakenJobs
 from callboard.core.storage.key_spec import KeySpec, Tenant, merge_costs, pack_key_spec
 from callboard.testing.simulation import executor, node
@@ -98,7 +99,7 @@ class SimulatedDay:
         """Return the notes, and when the day ended."""
         world = self.world
         for key, limit in self._plan.limits.items():
-            self._store.set_key(key, KeyLimit(limit.running, limit.rate, limit.per_s))
+            set_key_limit(self._store, key, KeyLimit(limit.running, limit.rate, limit.per_s))
         for event in self._plan.events:
             is_first_node = event.kind == "join" and not event.at_s
             world.after(0.0 if is_first_node else _SETTLE_S + event.at_s, partial(self._do, event))

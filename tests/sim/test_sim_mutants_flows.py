@@ -8,13 +8,16 @@ from __future__ import annotations
 import pytest
 from simmutants import check_apply, each, expect_caught
 
-from callboard.backends.store.memory import MemoryStore, base
+from callboard.actors.leader import workflows as leader_workflows
+from callboard.backends.store.memory import base
 from callboard.backends.store.memory.table import Table
 from callboard.core.records import JobState
 from callboard.core.workflows import progress
 from callboard.core.workflows import stored_plans as composed
 from callboard.core.workflows.plan import At
+from callboard.core.workflows.stored_plans import add_steps, read_feed
 from callboard.testing.simulation import Simulation
+from callboard.testing.simulation import jobs as simulated_jobs
 
 pytestmark = pytest.mark.weekly
 
@@ -54,29 +57,26 @@ def rule_4_nobody_waits_for_what_was_added(patch):
 
 
 def rule_4_any_run_adds_steps(patch):
-    add = MemoryStore.add_steps
-    patch(
-        MemoryStore,
-        "add_steps",
-        lambda self, job_id, _token, *more, **how: add(self, job_id, self._table.by_id[job_id].token, *more, **how),
-    )
+    def added(store, job_id, _token, *more, **how):
+        return add_steps(store, job_id, store._table.by_id[job_id].token, *more, **how)
+
+    patch(simulated_jobs, "add_steps", added)
 
 
 def rule_4_a_run_that_has_ended_adds_steps(patch):
-    def added(self, job_id, token, jobs, data, **_):
-        if self._table.by_id[job_id].token != token:
+    def added(store, job_id, token, jobs, data, **_):
+        if store._table.by_id[job_id].token != token:
             return False
-        self._write(self._table, jobs, self._now_ms())
-        self._table.add_to_feed(job_id, JobState.RUNNING, data)
+        store._write(store._table, jobs, store._now_ms())
+        store._table.add_to_feed(job_id, JobState.RUNNING, data)
         return True
 
-    patch(MemoryStore, "add_steps", added)
+    patch(simulated_jobs, "add_steps", added)
 
 
 def rule_5_the_leader_never_polls(patch):
-    read = MemoryStore.read_feed
     patch(
-        MemoryStore, "read_feed", lambda self, *args, **more: read(self, *args, **more)._replace(due_checks=frozenset())
+        leader_workflows, "read_feed", lambda *args, **more: read_feed(*args, **more)._replace(due_checks=frozenset())
     )
 
 

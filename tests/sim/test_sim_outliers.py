@@ -9,6 +9,7 @@ import pytest
 
 from callboard.core.execution.runs import EndKind, RunEnd
 from callboard.core.records import Backoff, ErrorRecord, JobState, NewJob
+from callboard.core.scheduling.stored_cron import remove_schedule
 from callboard.testing.simulation import jobs as simulated_jobs
 from callboard.testing.simulation import node as simulated_node
 from callboard.testing.simulation.executor import SimulatedExecutor
@@ -30,7 +31,7 @@ class Cluster:
         self.broken = {self.names[position] for position in broken}
         self.failures, self.completions, self.events = Counter(), Counter(), []
         self._pushed = 0
-        simulation.store.remove_schedule(EVERY_MINUTE.name)
+        remove_schedule(simulation.store, EVERY_MINUTE.name)
         monkeypatch.setattr(simulated_node, "has_outlier", lambda _seed: True)
         monkeypatch.setattr(simulated_jobs, "run", self._run)
         monkeypatch.setattr(simulation.checks.outage, "logged", lambda *event: self.events.append(event))

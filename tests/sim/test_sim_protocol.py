@@ -89,7 +89,7 @@ def test_the_faults_take_effect():
         "job.interrupted",
         "dispatcher.session_suspected",
         "add_steps",
-        "read_feed: StaleEpoch",
+        "fenced_read: StaleEpoch",
         "round",
         "ends a run",
     )

@@ -6,6 +6,7 @@ from storekit import Rig, job
 
 from callboard.actors.leader import workflows
 from callboard.actors.leader.admission import AdmissionControl
+from callboard.core.limits.stored_admission import read_holders
 from callboard.core.limits.stored_stops import order_stop
 from callboard.core.messages import StopKey
 from callboard.core.records import (
@@ -41,7 +42,7 @@ def line_of(rig: Rig, job_id: str) -> str | None:
     found = rig.store.job(job_id)
     if found is not None and found.state is S.WAITING:
         return found.list_name
-    return ADMITTED if rig.store.holders([job_id]) else None
+    return ADMITTED if read_holders(rig.store, [job_id]) else None
 
 
 def stop(rig: Rig, key: str = "k", for_s: float | None = None) -> None:

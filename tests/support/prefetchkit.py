@@ -9,6 +9,7 @@ from storekit import Rig, job, pools
 
 from callboard.core.limits.handover import Handover
 from callboard.core.limits.start_permits import hand_over, take_permits
+from callboard.core.limits.stored_admission import read_holders, set_key_limit
 from callboard.core.records import KeyLimit, NewJob, NodeInfo, TakenJob
 from callboard.core.storage.key_spec import KeySpec, Tenant, pack_key_spec
 from callboard.core.storage.permits import USED, is_prefetched
@@ -22,11 +23,11 @@ def patient(*job_ids: str, keys: tuple[str, ...] = ("k",), tenant: str | None = 
 
 
 def prefetched(rig: Rig, among: str = NAMES) -> str:
-    return "".join(sorted(row.id for row in rig.store.holders(list(among)) if is_prefetched(row.position)))
+    return "".join(sorted(row.id for row in read_holders(rig.store, list(among)) if is_prefetched(row.position)))
 
 
 def with_leave(rig: Rig) -> str:
-    return "".join(sorted(row.id for row in rig.store.holders(list(NAMES)) if not row.position & USED))
+    return "".join(sorted(row.id for row in read_holders(rig.store, list(NAMES)) if not row.position & USED))
 
 
 class Busy:
@@ -42,7 +43,7 @@ class Busy:
     ) -> None:
         self.rig, self.leader, self._version = rig, Leader(rig), version
         self.session = self._join("n1")
-        rig.store.set_key("k", limit or KeyLimit(2))
+        set_key_limit(rig.store, "k", limit or KeyLimit(2))
         rig.store.push(jobs or patient(*NAMES))
         first = rig.run(self.session, self.leader.settle())
         rig.clock.advance(took_s)

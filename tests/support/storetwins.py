@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 from batchkit import pack, runs
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
+from leaderwrites import advance_flows
 from storekit import BOOM, Rig, held, job
 from storeplaces import PLACES, rigs
 from workflowkit import jobs_of, step
@@ -20,6 +21,7 @@ from workflowkit import jobs_of, step
 from callboard.actors.leader import workflows
 from callboard.actors.leader.admission import AdmissionControl
 from callboard.core.errors import QueueError
+from callboard.core.limits.stored_admission import read_admission, read_holders, report_throttle, set_key_limit
 from callboard.core.records import JobState, KeyLimit, NewJobs, Outcome, OutcomeKind
 from callboard.core.storage.change_feed import LIMITED
 from callboard.core.storage.ids import flow_of, is_member
@@ -27,6 +29,7 @@ from callboard.core.storage.key_lists import unpack_joined
 from callboard.core.storage.key_spec import KeySpec, Tenant, pack_key_spec
 from callboard.core.workflows.plan import At
 from callboard.core.workflows.progress import all_to_check, moves_of, pack_addition
+from callboard.core.workflows.stored_plans import add_steps, read_feed, read_flows, read_step_results
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -92,7 +95,7 @@ class Twins(RuleBasedStateMachine):
 
     @initialize()
     def begin(self) -> None:
-        self.both(lambda twin: twin.store.set_key("two", KeyLimit(running=2)))
+        self.both(lambda twin: set_key_limit(twin.store, "two", KeyLimit(running=2)))
         self.push_flow(SHAPES[0], frozenset(), None, None)
         self.push_limited([("k",), ("k",), ("k", "two")], tenant=None, delay_s=0.0)
         self.push_pack(3, 0.0, None, None)
@@ -166,9 +169,9 @@ class Twins(RuleBasedStateMachine):
         """A leader's act that is on its way while others go on."""
 
         def decide(twin: Twin) -> None:
-            found: FlowChanges = twin.store.read_feed(twin.rig.epoch, 500)
+            found: FlowChanges = read_feed(twin.store, twin.rig.epoch, 500)
             moves = moves_of(found, twin.store.job_states(all_to_check(found)), 500)
-            twin.late.append(partial(twin.store.advance_flows, twin.rig.epoch, moves))
+            twin.late.append(partial(advance_flows, twin.store, twin.rig.epoch, moves))
 
         self.both(decide)
 
@@ -244,7 +247,7 @@ class Twins(RuleBasedStateMachine):
             jobs = [replace(job(f"{flow_of(job_id)}~more~{place}"), waits=True) for place in range(2)]
             if (
                 self.both(
-                    lambda twin: twin.store.add_steps(job_id, twin.running[job_id].token, jobs, pack_addition([more]))
+                    lambda twin: add_steps(twin.store, job_id, twin.running[job_id].token, jobs, pack_addition([more]))
                 )
                 is True
             ):
@@ -264,9 +267,9 @@ class Twins(RuleBasedStateMachine):
             "cancel": lambda twin: twin.store.cancel(job_id),
             "retry_failed": lambda twin: twin.store.retry_failed(name, None),
             "forget": lambda twin: twin.store.forget_failed([name]),
-            "throttle": lambda twin: twin.store.throttle(job_id, 3.0),
+            "throttle": lambda twin: report_throttle(twin.store, job_id, 3.0),
             "purge": lambda twin: twin.store.purge("q"),
-            "limit": lambda twin: twin.store.set_key("k", KeyLimit(running=len(job_id) % 3 + 1)),
+            "limit": lambda twin: set_key_limit(twin.store, "k", KeyLimit(running=len(job_id) % 3 + 1)),
             "prune": lambda twin: twin.store.prune_finished(),
         }
         self.both(operations[what])
@@ -298,14 +301,16 @@ class Twins(RuleBasedStateMachine):
 
     @invariant()
     def workflows_are_alike(self) -> None:
-        self.both(lambda twin: unversioned(twin.store.flows(self.flows)))
-        self.both(lambda twin: [twin.store.step_results(f"{flow}~{name}") for flow in self.flows for name in "abcd"])
-        self.both(lambda twin: feed_summary(twin.store.read_feed(twin.rig.epoch, 1_000)))
+        self.both(lambda twin: unversioned(read_flows(twin.store, self.flows)))
+        self.both(
+            lambda twin: [read_step_results(twin.store, f"{flow}~{name}") for flow in self.flows for name in "abcd"]
+        )
+        self.both(lambda twin: feed_summary(read_feed(twin.store, twin.rig.epoch, 1_000)))
 
     @invariant()
     def lines_are_alike(self) -> None:
-        self.both(lambda twin: sorted(twin.store.holders(self.ids)))
-        self.both(lambda twin: twin.store.read_admission(twin.rig.epoch)._replace(version=0))
+        self.both(lambda twin: sorted(read_holders(twin.store, self.ids)))
+        self.both(lambda twin: read_admission(twin.store, twin.rig.epoch)._replace(version=0))
 
 
 def unversioned(rows) -> list:

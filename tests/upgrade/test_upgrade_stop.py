@@ -17,6 +17,7 @@ from upgrade_app import add
 from upgradekit import WAIT_S, leading, run_command
 
 import callboard
+from callboard.core.monitoring.minutes import read_minutes
 
 pytestmark = [pytest.mark.parametrize("kind", STORES), pytest.mark.slow]
 
@@ -153,7 +154,7 @@ def test_the_last_minutes_and_the_ids_of_pruned_jobs_are_kept(empty_url, env_of)
     run_command("migrate")
     queue = callboard.connect(empty_url)
     now = queue.store.store_now_ms() // 60_000
-    assert str([tuple(entry) for entry in queue.store.minutes(now - 60, now + 1)]) == done.stdout.strip()
+    assert str([tuple(entry) for entry in read_minutes(queue.store, now - 60, now + 1)]) == done.stdout.strip()
     queue.push_many([add.bind(1, 2)] * 2, ids=["a", "new"])
     assert [job.id for job in queue.jobs()] == ["new"]
 

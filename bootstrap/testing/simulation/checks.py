@@ -55,8 +55,8 @@ FENCED = frozenset(
         "end_session",
         "fire_ticks",
         "prune",
-        "read_feed",
-        "read_admission",
+        "read_ticks",
+        "fenced_read",
         "round",
     }
 )

@@ -7,8 +7,10 @@ from typing import TYPE_CHECKING, Any
 
 from callboard.core.errors import QueueError
 from callboard.core.execution.runs import EndKind, RunEnd
+from callboard.core.limits.stored_admission import report_throttle
 from callboard.core.records import ErrorRecord
 from callboard.core.storage.ids import is_member
+from callboard.core.workflows.stored_plans import add_steps
 
 from . import entities, limited_jobs, locked_jobs, sleepers, workflows
 from .entity_checks import ENTRY
@@ -78,7 +80,7 @@ def left_behind(node: NodeContext, job: TakenJob) -> Activity:
 def _add_steps(node: NodeContext, job: TakenJob) -> Generator[ServerCall, Any, bool]:
     """Add steps to the job's workflow. Return True if the store confirmed that."""
     steps, jobs, data = workflows.addition(job.id, node.world.random)
-    add = partial(node.store.add_steps, job.id, job.token, jobs, data)
+    add = partial(add_steps, node.store, job.id, job.token, jobs, data)
     try:
         added: bool = yield ServerCall(node.store_server, "add_steps", add, (job, steps))
     except QueueError:
@@ -90,7 +92,7 @@ def _throttle(node: NodeContext, job: TakenJob) -> Code:
     """Throttle all jobs that share this job's limit keys. Return its outcome, if it ends with that."""
     seconds = _THROTTLES_S[job.name]
     try:
-        yield ServerCall(node.store_server, "throttle", partial(node.store.throttle, job.id, seconds))
+        yield ServerCall(node.store_server, "throttle", partial(report_throttle, node.store, job.id, seconds))
     except QueueError as error:
         node.world.tell(node.name, "throttle failed", error)
     if job.name == locked_jobs.REFUSED:

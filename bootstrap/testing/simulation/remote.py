@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any
 
 from callboard.core.records import Characteristics, outcomes_in
-from callboard.core.workflows.stored_plans import FlowStore
+from callboard.core.scheduling.stored_cron import CRON
 
 from .announcing_store import AnnouncingStore
 from .checks import FENCED
@@ -15,12 +15,23 @@ from .world import ServerCall
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from callboard.core.kv.values import Change
     from callboard.core.ports import Subscription
-    from callboard.core.records import Arrival, Epoch, FlowMove, SessionId, SessionView, Survey, TakenJob, Term
+    from callboard.core.records import Arrival, Epoch, SessionId, SessionView, Survey, TakenJob, Term
 
     from .node_context import NodeContext
     from .notifier import Listener
+
+
+_FENCED_KV = frozenset({"read_ticks", "fenced_read", "fire_ticks", "round"})
+
+
+def _name_for_checks(name: str, args: Sequence[Any]) -> str:
+    """Return an operation's name. The leader's reads and writes of entries are named by their purpose."""
+    if name == "read_entries" and any(args[1:]):
+        return "read_ticks" if any(ask.kind == CRON for ask in args[0]) else "fenced_read"
+    if name == "apply_changes" and any(args[1:]):
+        return "fire_ticks" if any(write.kind == CRON for change in args[0] for write in change.writes) else "round"
+    return name
 
 
 class RemoteStore:
@@ -51,17 +62,13 @@ class RemoteStore:
         survey, self.surveyed = self._ask("survey", operation, epoch, ready_limit, known)
         return survey
 
-    def flow_changes(self, moves: Sequence[FlowMove]) -> tuple[Change, ...]:
-        return FlowStore.flow_changes(cast("FlowStore", self), moves)  # it seldom asks the store
-
     def _ask(self, name: str, operation: Callable[..., Any], *args: Any, **more: Any) -> Any:
+        name = _name_for_checks(name, args)
         if self.before is not None:
             self.before(name)
         sent = [arg.copy() if isinstance(arg, list) else arg for arg in args]  # a duplicate must not see edits
         details = self._details(name, sent)
-        if name == "apply_changes" and any(args[1:]):  # fenced: a leader's write that assigns nothing
-            name, details = "round", (self._boot_id, args[1])
-        elif name == "assign" and args[1].changes:
+        if name == "assign" and args[1].changes:
             name = "round"
         call = ServerCall(self._node.store_server, name, partial(operation, *sent, **more), details)
         return self._node.world.wait(self._process, call)
@@ -70,6 +77,8 @@ class RemoteStore:
         """Return the details of an operation that the checks need."""
         if name == "assign":
             self._node.checks.gives(self._boot_id, args[1])
+        if name in _FENCED_KV:
+            return self._boot_id, args[1]
         if name in FENCED:
             return self._boot_id, tuple(args[:2]) if name == "end_session" else args[0]
         if name == "close_session":

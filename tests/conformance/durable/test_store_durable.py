@@ -21,6 +21,7 @@ from callboard.core.errors import StaleEpoch
 from callboard.core.kv.kinds import AWAITS, EVENT, STEP, WAKES
 from callboard.core.monitoring.step_views import steps_and_waits
 from callboard.core.records import JobState, OutcomeKind
+from callboard.core.workflows.stored_plans import read_feed
 from callboard.pushes import events as sending
 
 if TYPE_CHECKING:
@@ -305,7 +306,7 @@ def test_a_deposed_leader_wakes_nobody_and_the_next_one_does(days: Days):
     job_id = days.queue.push(approve.bind())
     days.work()
     days.queue.send(job_id, "approved")
-    found = days.rig.store.read_feed(days.rig.epoch, 10)
+    found = read_feed(days.rig.store, days.rig.epoch, 10)
     wake(days.rig.store, writer := RoundWriter(days.rig.store, days.rig.depose()), found)
     with pytest.raises(StaleEpoch):
         writer.flush()

@@ -17,8 +17,10 @@ from callboard.core.erasure.customer import Customer
 from callboard.core.erasure.run import Erasure
 from callboard.core.errors import StoreUnavailable, UsageError
 from callboard.core.leader.stored_retention import read_settings, set_rule
+from callboard.core.limits.stored_admission import read_key_limits, set_key_limit
 from callboard.core.monitoring.changes import API_PUSH, Changed, record
 from callboard.core.records import JobState, KeyLimit, ScheduleRow
+from callboard.core.scheduling.stored_cron import put_schedule
 from callboard.core.storage.retention import RetentionRule
 from callboard.runtime.cause_counter import CauseCounter
 
@@ -75,8 +77,8 @@ def test_raw_store_has_nothing_of_the_customer_and_others_go_on(engine, customer
     before, files = store.jobs(None, None, 100), set((tmp_path / "results").iterdir())
     add_customer(engine, "acme")
     ids = {job.id for job in store.jobs(None, None, 100)} - {job.id for job in before}
-    store.put_schedule(
-        ScheduleRow("acme", "0 0 1 1 *", "UTC", "skip", 1.0, engine.queue.prepare(chat.bind("acme"), {}), 0)
+    put_schedule(
+        store, ScheduleRow("acme", "0 0 1 1 *", "UTC", "skip", 1.0, engine.queue.prepare(chat.bind("acme"), {}), 0)
     )
     record(store, Changed(API_PUSH, "q", "token acme", number=1))
     CauseCounter(store, print).count(store.counts())
@@ -175,13 +177,13 @@ def test_misspelt_name_erases_nothing_and_says_so(engine, customer):
 
 def test_limit_stays_unless_it_names_the_customer_who_alone_uses_it(engine):
     for key in ("stripe", "user:7", "user:77", "product:7", "shop:7"):
-        engine.rig.store.set_key(key, KeyLimit(1, None, 1.0))
+        set_key_limit(engine.rig.store, key, KeyLimit(1, None, 1.0))
     engine.queue.push(echo.bind(""), tenant="7", limit=["stripe", "user:7", "user:77", "product:7"])
     engine.queue.push(echo.bind(""), tenant="77", limit="product:7")
     report = erase(engine, Customer(tenant="7"))
     assert (report.jobs, report.keys, report.shared_keys) == ({"waiting": 1}, ("user:7",), ("product:7", "shop:7"))
     erase(engine, Customer(tenant="7", keys=frozenset({"shop:7"})))
-    assert [row.key for row in engine.rig.store.key_limits()] == ["product:7", "stripe", "user:77"]
+    assert [row.key for row in read_key_limits(engine.rig.store)] == ["product:7", "stripe", "user:77"]
 
 
 def test_running_job_is_reported_until_it_has_stopped(engine):

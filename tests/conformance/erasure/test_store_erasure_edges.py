@@ -17,6 +17,7 @@ from callboard.core.erasure.customer import Customer, KeyUsers
 from callboard.core.erasure.run import Erasure
 from callboard.core.kv.kinds import STATE
 from callboard.core.kv.values import Change, Drop, Put
+from callboard.core.limits.stored_admission import read_key_limits
 from callboard.core.limits.waiter_counts import WAITER_COUNTS
 from callboard.core.messages import SetKeyLimit
 from callboard.core.monitoring.changes import read_changes
@@ -157,7 +158,7 @@ def test_limit_of_a_job_without_arguments_goes_with_it(engine, rig, monkeypatch)
     every = search._all_jobs
     monkeypatch.setattr(search, "_all_jobs", lambda store: (job._replace(body=b"") for job in every(store)))
     erase(engine, TAG)
-    assert [row.key for row in rig.store.key_limits() if row.limit] == ["api:bolt"]
+    assert [row.key for row in read_key_limits(rig.store) if row.limit] == ["api:bolt"]
 
 
 def test_index_keeps_others_who_were_pushed_in_the_same_write(engine, rig):
@@ -311,7 +312,7 @@ def test_limit_that_anothers_pruned_job_used_stays(engine, rig):
     rig.store.prune_finished()
     engine.queue.push(tagged.bind("acme"), tenant="acme")
     erase(engine)
-    assert [row.key for row in rig.store.key_limits() if row.limit] == ["api:acme"]
+    assert [row.key for row in read_key_limits(rig.store) if row.limit] == ["api:acme"]
 
 
 @pytest.mark.parametrize("gone", [0, 3, 4, 5])

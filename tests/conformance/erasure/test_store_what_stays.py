@@ -23,6 +23,7 @@ from callboard.core.errors import StaleEpoch
 from callboard.core.kv.kinds import STATE
 from callboard.core.kv.values import Change, Drop, Put
 from callboard.core.leader.unused_queues import drop_if_unused, drop_unused
+from callboard.core.limits.stored_admission import read_key_limits, set_key_limit
 from callboard.core.limits.stored_stops import stopped
 from callboard.core.messages import PurgeQueue, PurgeTenant, StopKey
 from callboard.core.records import JobState, KeyLimit, NewJob
@@ -306,13 +307,13 @@ def test_others_unique_keys_stops_limits_and_requests_stay(engine, rig):
     engine.work()
     rig.store.prune_finished()
     for name in ("acme", "bolt"):
-        rig.store.set_key(f"api:{name}:*", KeyLimit(1, None, 1.0))
+        set_key_limit(rig.store, f"api:{name}:*", KeyLimit(1, None, 1.0))
         execute(rig.store, StopKey(f"api:{name}:eu"))
     rig.store.apply_changes([Change([Put(REQUEST, "request", ids[1].encode())])])
     erase(engine)
     assert (welcome("acme") != ids[0], welcome("bolt")) == (True, ids[1])
     assert (list(stopped(rig.store)), len(entries(rig.store)[REQUEST])) == (["api:bolt:eu"], 1)
-    assert [row.key for row in rig.store.key_limits() if row.limit] == ["api:bolt:*"]
+    assert [row.key for row in read_key_limits(rig.store) if row.limit] == ["api:bolt:*"]
 
 
 def test_state_stays_while_anothers_job_waits_for_its_key(engine):

@@ -28,6 +28,7 @@ from callboard.core.records import (
     Released,
     UniqueUntil,
 )
+from callboard.core.workflows.stored_plans import read_step_results
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -318,7 +319,7 @@ def test_the_only_job_of_a_workflow_runs_at_once_and_the_workflow_ends_with_it(r
     assert [(one.job_id, one.state) for one in rig.store.read_entries([], feed_max=5).feed] == [("f", JobState.WAITING)]
     rig.succeed(session, given, result=b"7")
     settle(rig)
-    assert (rig.state("f"), rig.store.step_results("f~a")) == (JobState.COMPLETED, {-1: b"7"})
+    assert (rig.state("f"), read_step_results(rig.store, "f~a")) == (JobState.COMPLETED, {-1: b"7"})
 
 
 @pytest.mark.commit("postgresql")

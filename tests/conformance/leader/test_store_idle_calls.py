@@ -12,6 +12,7 @@ from callboard.core.errors import SessionEnded, StaleEpoch
 from callboard.core.kv.values import Change, InList, Put
 from callboard.core.leader import poll_cache
 from callboard.core.records import JobState, NewJob, NodeInfo, ScheduleRow, Term
+from callboard.core.scheduling.stored_cron import put_schedule
 
 TERM = Term(1, "boot", 5.0, "handle")
 CRON = ScheduleRow("e", "* * * * *", "UTC", "skip", 60.0, NewJob("e", "app.work", "q", b"\x80"), 1_000, 1)
@@ -77,7 +78,7 @@ def test_the_first_poll_after_a_quiet_time_sees_each_change(rig: Rig):
         "an isolated job": lambda: (rig.push("d"), rig.lose("d", 2)),
         "a delay": lambda: rig.push("e", delay_s=50.0),
         "an expiry": lambda: rig.push("f", delay_s=55.0, expires_s=40.0),
-        "a cron entry": lambda: store.put_schedule(CRON),
+        "a cron entry": lambda: put_schedule(store, CRON),
         "other pools": lambda: store.beat(session, pools("q", capacity=77)),
         "another TTL": lambda: store.open_session(node, 77.0, pools("q", capacity=77)),
         "a drain": lambda: store.set_draining(node.node, draining=True),

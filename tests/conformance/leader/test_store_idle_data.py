@@ -20,11 +20,12 @@ from callboard.core.durable.sagas import PARKED_MS, put_saga
 from callboard.core.durable.state import all_states
 from callboard.core.kv.kinds import PLAN, SAGA
 from callboard.core.kv.values import Change, InList
+from callboard.core.limits.stored_admission import set_key_limit
 from callboard.core.messages import PurgeQueue
 from callboard.core.monitoring import waits
 from callboard.core.records import JobState, KeyLimit
 from callboard.core.tags import TAGGED
-from callboard.core.workflows.stored_plans import CHECKS_MAX
+from callboard.core.workflows.stored_plans import CHECKS_MAX, read_feed
 from callboard.reads.status import status_of, with_backlogs
 
 if TYPE_CHECKING:
@@ -127,7 +128,7 @@ def test_ten_times_the_data_costs_at_most_half_as_many_statements_and_rows_more(
 
     monkeypatch.setattr(sqlite3, "connect", counting)
     cluster, costs = Cluster(rig.fresh()), {}
-    cluster.rig.store.set_key("user:*", KeyLimit(None, 10, 30.0 * DAY_S))
+    set_key_limit(cluster.rig.store, "user:*", KeyLimit(None, 10, 30.0 * DAY_S))
     for units in (range(25), range(25, 250)):
         add_units(cluster, units)
         cluster.work(DAY_S)
@@ -135,7 +136,7 @@ def test_ten_times_the_data_costs_at_most_half_as_many_statements_and_rows_more(
             "takeover": partial(take_over, cluster, units[0]),
             "idle minute": cluster.idle_minute,
             "cancel": lambda n=units[0]: (cluster.queue.cancel(f"chat-{n}"), cluster.work()),
-            "new limit": lambda: (cluster.rig.store.set_key("api", KeyLimit(2)), cluster.work()),
+            "new limit": lambda: (set_key_limit(cluster.rig.store, "api", KeyLimit(2)), cluster.work()),
             "health": cluster.backlog,
             "purge": partial(cluster.purge, "other"),
             "state list": lambda: list(all_states(cluster.rig.store, "account:7.")),
@@ -154,7 +155,7 @@ def test_sleeping_saga_is_undone_although_nothing_polls_it(rig: Rig, how: str):
     cluster = Cluster(rig)
     cluster.queue.push(saga.bind(), id="s")
     assert (cluster.work(), cluster.work(DAY_S)) == (1, 0)
-    assert rig.store.read_feed(rig.epoch, 1).saga_ms > rig.store.store_now_ms() + 28_000 * DAY_S
+    assert read_feed(rig.store, rig.epoch, 1).saga_ms > rig.store.store_now_ms() + 28_000 * DAY_S
     if how == "purge":
         cluster.purge("q")
     elif how == "cancel":

@@ -13,7 +13,7 @@ from dispatchkit import dispatches, leave
 from storekit import WAIT_S, ids, job
 
 from callboard.core.execution.prefetch import TAKE_MAX_BYTES
-from callboard.core.limits.stored_admission import admission_changes
+from callboard.core.limits.stored_admission import admission_changes, first_waiters, read_admission
 from callboard.core.records import (
     ADMITTED,
     AdmissionStep,
@@ -49,8 +49,8 @@ def test_named_jobs_go_to_their_pool_in_the_plans_order_and_the_others_by_rank(r
 def test_a_plan_names_jobs_that_it_admits_and_learns_where_all_went(rig, ready_before, expires_s):
     first, second = rig.node(), rig.node("n2")
     rig.store.push([*(job(job_id, priority=1) for job_id in ready_before), *limited(*"abc", expires_s=expires_s)])
-    steps = [AdmissionStep(row, ADMITTED) for row in rig.store.first_waiters(KEY + "k", 9)]
-    changes = admission_changes(rig.store.read_admission(rig.epoch).version, [], steps, {})
+    steps = [AdmissionStep(row, ADMITTED) for row in first_waiters(rig.store, KEY + "k", 9)]
+    changes = admission_changes(read_admission(rig.store, rig.epoch).version, [], steps, {})
     receipt = rig.store.assign(rig.epoch, Plan(by_rank(second), named=named(first, "b"), changes=changes))
     assert receipt.placed == named(first, "b") + named(second, "ac")
     assert (ids(rig.take(first)), ids(rig.take(second))) == (["b"], [*ready_before, "a", "c"])

@@ -9,6 +9,7 @@ from storekit import Rig, ids
 
 from callboard.core.errors import StaleEpoch
 from callboard.core.records import LeaderPoll, NewJob, ScheduleRow
+from callboard.core.scheduling.stored_cron import put_schedule, remove_schedule, set_schedule_paused, sync_schedules
 
 
 def poll(rig: Rig) -> LeaderPoll:
@@ -60,12 +61,12 @@ def test_poll_reports_changed_cron_entries(rig: Rig):
 
     seen = [poll(rig).entries]
     for operation in (
-        lambda: rig.store.put_schedule(entry("* * * * *", 1_000)),
-        lambda: rig.store.put_schedule(entry("*/5 * * * *", 2_000)),
-        lambda: rig.store.set_schedule_paused("e", paused=True),
-        lambda: rig.store.set_schedule_paused("e", paused=False),
-        lambda: rig.store.sync_schedules("shop", [entry("*/5 * * * *", 2_000)._replace(window_s=1.0)]),
-        lambda: rig.store.remove_schedule("e"),
+        lambda: put_schedule(rig.store, entry("* * * * *", 1_000)),
+        lambda: put_schedule(rig.store, entry("*/5 * * * *", 2_000)),
+        lambda: set_schedule_paused(rig.store, "e", paused=True),
+        lambda: set_schedule_paused(rig.store, "e", paused=False),
+        lambda: sync_schedules(rig.store, "shop", [entry("*/5 * * * *", 2_000)._replace(window_s=1.0)]),
+        lambda: remove_schedule(rig.store, "e"),
     ):
         assert poll(rig).entries == seen[-1]
         operation()

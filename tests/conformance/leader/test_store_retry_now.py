@@ -11,6 +11,7 @@ import callboard
 from callboard.actors.admin.commands import execute
 from callboard.core.commands.retry_now import waits_to_retry
 from callboard.core.errors import NotFound
+from callboard.core.limits.stored_admission import set_key_limit
 from callboard.core.messages import RetryFailed
 from callboard.core.records import JobState, KeyLimit
 
@@ -30,7 +31,7 @@ def flaky() -> int:
 @pytest.mark.parametrize("options", [{}, {"limit": "api"}], ids=["plain", "limited"])
 def test_retry_now_keeps_attempts_and_applies_only_to_the_attempt_seen(rig: Rig, options):
     days = Days(rig)
-    rig.store.set_key("api", KeyLimit(1, None, 1.0))
+    set_key_limit(rig.store, "api", KeyLimit(1, None, 1.0))
     job_id = days.queue.push(flaky.bind(), **options)
     assert (days.work(), days.work(1)) == (1, 0)
     seen = rig.record(job_id)

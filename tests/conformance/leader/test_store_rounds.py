@@ -8,24 +8,32 @@ from contextlib import closing
 import pytest
 from admissionkit import Leader, limited
 from dispatchkit import dispatches, leave
+from leaderwrites import apply_admission
 from storekit import WAIT_S, claim
 
 from callboard.core.durable.inbox import READER
 from callboard.core.errors import StaleEpoch
 from callboard.core.kv.values import Change, Put, Waiters
 from callboard.core.limits.deferred_acks import DEFER_MS, UNREAD_MAX, may_defer
-from callboard.core.limits.stored_admission import admission_changes, heads_in
+from callboard.core.limits.stored_admission import (
+    admission_changes,
+    first_waiters,
+    heads_in,
+    read_admission,
+    read_holders,
+)
 from callboard.core.records import ADMITTED, AdmissionStep, Assignment, LeaderWait, Plan
 from callboard.core.records import JobState as S
 from callboard.core.storage.key_lists import KEY
+from callboard.core.workflows.stored_plans import read_feed
 
 
 def admitting(rig, session, jobs=20) -> Plan:
     """Plan to admit all jobs of the key, and to assign up to `jobs`."""
-    steps = [AdmissionStep(row, ADMITTED) for row in rig.store.first_waiters(KEY + "k", 20)]
+    steps = [AdmissionStep(row, ADMITTED) for row in first_waiters(rig.store, KEY + "k", 20)]
     return Plan(
         (Assignment(session, "q", "q", jobs),) if jobs else (),
-        changes=admission_changes(rig.store.read_admission(rig.epoch).version, [], steps, {}),
+        changes=admission_changes(read_admission(rig.store, rig.epoch).version, [], steps, {}),
         wait=LeaderWait.KEEP,
     )
 
@@ -36,7 +44,7 @@ def test_admitted_jobs_run_in_order_up_to_the_capacity(rig, count):
     rig.store.push(limited(*ids))
     receipt = rig.store.assign(rig.epoch, admitting(rig, session), session)
     assert [job.id for job in receipt.taken] == ids[:10]
-    assert receipt.written.ready == len(rig.store.holders(ids)) == count
+    assert receipt.written.ready == len(read_holders(rig.store, ids)) == count
     assert rig.store.survey(rig.epoch, 100).ready.get("q", 0) == len(ids[10:])
     assert rig.store.sessions()[0].held == len(ids[:10])
     assert not rig.finish(session, receipt.taken[0]).stale
@@ -61,18 +69,18 @@ def test_a_repeated_round_admits_nothing(rig):
 
 def test_a_round_that_acknowledges_a_change_applies_once_without_writing_the_guard(rig):
     store = rig.store
-    store.apply_admission(rig.epoch, store.read_admission(rig.epoch).version, [], [], {})
-    version = store.read_admission(rig.epoch).version
+    apply_admission(store, rig.epoch, read_admission(store, rig.epoch).version, [], [], {})
+    version = read_admission(store, rig.epoch).version
     store.push(limited("a"))
-    (row,), acks = store.first_waiters(KEY + "k", 1), [one.n for one in store.read_feed(rig.epoch, 9).feed]
+    (row,), acks = first_waiters(store, KEY + "k", 1), [one.n for one in read_feed(store, rig.epoch, 9).feed]
     admit = rig.epoch, version, acks, [AdmissionStep(row, ADMITTED)], {}
-    assert store.apply_admission(*admit) == ({"a"}, 1, version)
-    assert store.read_admission(rig.epoch).version == version
+    assert apply_admission(store, *admit) == ({"a"}, 1, version)
+    assert read_admission(store, rig.epoch).version == version
     store.push(limited("b"))
-    acks = [one.n for one in store.read_feed(rig.epoch, 9).feed]
+    acks = [one.n for one in read_feed(store, rig.epoch, 9).feed]
     back = AdmissionStep(row._replace(list_name=ADMITTED), row.list_name, row.position)
-    assert store.apply_admission(rig.epoch, version, acks, [back], {}).moved == {"a"}
-    assert store.apply_admission(*admit) == (frozenset(), 0, None), "a late copy, though the job is where it was"
+    assert apply_admission(store, rig.epoch, version, acks, [back], {}).moved == {"a"}
+    assert apply_admission(store, *admit) == (frozenset(), 0, None), "a late copy, though the job is where it was"
 
 
 def test_a_deposed_leader_neither_admits_nor_assigns(rig):
@@ -80,7 +88,7 @@ def test_a_deposed_leader_neither_admits_nor_assigns(rig):
     plan = admitting(rig, rig.node())
     with pytest.raises(StaleEpoch):
         rig.store.assign(rig.depose(), plan)
-    assert (rig.state("a"), rig.store.holders(["a"])) == (S.WAITING, ())
+    assert (rig.state("a"), read_holders(rig.store, ["a"])) == (S.WAITING, ())
 
 
 @pytest.mark.parametrize("obstacle", ["expired", "paused", "ended", "cancelled", "unplanned"])
@@ -117,9 +125,9 @@ def test_the_heads_of_wait_lists_come_with_the_feed(rig):
     rig.store.push(limited("a", "b", "c"))
     rig.store.push(limited("d", keys=("x/y z",)))
     named, joined, empty = rig.store.read_entries([Waiters(KEY + "k", 2), Waiters("", 2), Waiters(KEY, 2)]).entries
-    assert heads_in([named, empty]) == {KEY + "k": rig.store.first_waiters(KEY + "k", 2)}
+    assert heads_in([named, empty]) == {KEY + "k": first_waiters(rig.store, KEY + "k", 2)}
     if joined or rig.place.name in {"memory", "postgresql", "redis"}:
-        assert heads_in([joined]) == {KEY + "x/y z": rig.store.first_waiters(KEY + "x/y z", 2)}
+        assert heads_in([joined]) == {KEY + "x/y z": first_waiters(rig.store, KEY + "x/y z", 2)}
 
 
 def test_a_damaged_feed_item_names_no_wait_list(rig):
@@ -135,11 +143,11 @@ def test_an_end_is_deferred_only_if_no_job_waits_for_its_key(rig, ids):
     leader.settle()
     assert leader.admission_control.needs_completions() is (ids == "ab")
     rig.finish(session, rig.run_one(session))
-    found = rig.store.read_feed(rig.epoch, 10)
+    found = read_feed(rig.store, rig.epoch, 10)
     assert may_defer(found, ())
     assert leader.admission_control.can_wait(found.feed, found.now_ms, found.now_ms + DEFER_MS) is (ids == "a")
     rig.store.push(limited("c"))
-    assert not may_defer(rig.store.read_feed(rig.epoch, 10), ())
+    assert not may_defer(read_feed(rig.store, rig.epoch, 10), ())
 
 
 @pytest.mark.parametrize("rig", ["memory"], indirect=True)

@@ -10,8 +10,10 @@ from callboard.actors.leader import wakeups, workflows
 from callboard.core.durable.events import WakeRequest, put_call
 from callboard.core.kv.kinds import AWAITS, WAKES
 from callboard.core.kv.values import ByIds, Change, InList, Put
+from callboard.core.limits.stored_admission import read_holders
 from callboard.core.records import Assignment, Plan
 from callboard.core.records import JobState as S
+from callboard.core.workflows.stored_plans import read_feed
 
 
 @callboard.job(name="mixed_rounds.plain")
@@ -48,7 +50,7 @@ def finish_ready(days):
 def one_round(days, before_write=list):
     """Return the jobs that a round's write has assigned, if it makes any ready."""
     store, epoch = days.rig.store, days.rig.epoch
-    feed = workflows.FeedRound(store, epoch, store.read_feed(epoch, 500), days.admission_control)
+    feed = workflows.FeedRound(store, epoch, read_feed(store, epoch, 500), days.admission_control)
     feed.advance_workflows(500)
     feed.update_holders(None)
     feed.admit(store.survey(epoch, 500))
@@ -87,12 +89,12 @@ def test_one_write_wakes_advances_admits_and_assigns(days, monkeypatch):
     assert one_round(days) == []
     days.rig.store.finish(days.session, others)
     request_wake_up(days, sleeper_id)
-    feed = days.rig.store.read_feed(days.rig.epoch, 500).feed
+    feed = read_feed(days.rig.store, days.rig.epoch, 500).feed
     monkeypatch.setattr(days.admission_control, "_clean_up", lambda *_: None)
     monkeypatch.setattr(workflows, "RoundWriter", lambda _store, *more, make=workflows.RoundWriter: make(None, *more))
     (assigned,) = one_round(days)
     assert {job_id.partition("~")[0] for job_id in assigned} == {parent_id, sleeper_id, flow, next_of_key}
-    assert not {one.n for one in feed} & {one.n for one in days.rig.store.read_feed(days.rig.epoch, 500).feed}
+    assert not {one.n for one in feed} & {one.n for one in read_feed(days.rig.store, days.rig.epoch, 500).feed}
     assert wake_up_calls(days) == ()
 
 
@@ -118,7 +120,7 @@ def test_job_that_its_workflow_cancels_is_not_admitted_by_the_same_round(days):
     (member,) = [job.id for job in days.rig.store.jobs(S.WAITING, None, 10) if job.id != flow]
     days.rig.store.cancel(flow)
     assert one_round(days) == [set()]
-    assert (days.rig.state(member), days.rig.store.holders([member])) == (S.CANCELLED, ())
+    assert (days.rig.state(member), read_holders(days.rig.store, [member])) == (S.CANCELLED, ())
 
 
 def test_many_wake_ups_take_several_writes(days, monkeypatch):

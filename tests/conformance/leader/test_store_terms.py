@@ -10,6 +10,7 @@ from storekit import Rig, claim, job
 
 from callboard.core.errors import StaleEpoch, TermRefused
 from callboard.core.records import Assignment, Epoch, FenceView, JobState, Plan, ScheduleRow
+from callboard.core.scheduling.stored_cron import put_schedule, read_schedules
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -99,13 +100,13 @@ def scene(rig: Rig) -> None:
     rig.push("ready")
     rig.push("due", delay_s=1.0)
     rig.clock.advance(2.0)
-    rig.store.put_schedule(ScheduleRow("nightly", "0 3 * * *", "UTC", "skip", 60.0, job("template"), 1_000))
+    put_schedule(rig.store, ScheduleRow("nightly", "0 3 * * *", "UTC", "skip", 60.0, job("template"), 1_000))
 
 
 def everything(rig: Rig):
     """All that can be read."""
     jobs = [rig.store.jobs(state, None, 100) for state in JobState]
-    return rig.store.counts(), rig.store.sessions(), rig.store.schedules(), rig.store.fence(), jobs
+    return rig.store.counts(), rig.store.sessions(), read_schedules(rig.store), rig.store.fence(), jobs
 
 
 def check_stale_epoch_is_refused(rig: Rig, operations: Iterable[str], stale: Epoch) -> None:

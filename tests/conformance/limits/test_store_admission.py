@@ -4,10 +4,18 @@ from __future__ import annotations
 
 import pytest
 from admissionkit import Leader, S, limited, line_of
+from leaderwrites import apply_admission
 from storekit import BOOM, Rig, held, job
 
 from callboard.actors.leader import workflows
 from callboard.core.errors import StaleEpoch
+from callboard.core.limits.stored_admission import (
+    first_waiters,
+    read_admission,
+    read_key_limits,
+    report_throttle,
+    set_key_limit,
+)
 from callboard.core.records import (
     ADMITTED,
     GONE,
@@ -26,6 +34,7 @@ from callboard.core.storage.key_spec import KeySpec, pack_key_spec
 from callboard.core.storage.wait_lists import ADMIT_LATER
 from callboard.core.workflows.plan import At, StepPlan
 from callboard.core.workflows.progress import pack_body
+from callboard.core.workflows.stored_plans import read_feed
 
 
 @pytest.fixture
@@ -109,7 +118,7 @@ def test_job_that_stops_waiting_leaves_its_wait_list(rig: Rig, leader: Leader, h
         rig.store.promote_due(rig.epoch, 100)
     leader.settle()
     assert line_of(rig, "b") is None
-    assert len(rig.store.read_admission(rig.epoch).admitted) == (how == "cancel")
+    assert len(read_admission(rig.store, rig.epoch).admitted) == (how == "cancel")
 
 
 def test_a_job_of_a_workflow_asks_when_its_step_begins(rig: Rig, leader: Leader):
@@ -172,22 +181,22 @@ def test_a_step_that_waits_for_its_key_again_after_a_retry_is_waited_for(rig: Ri
 def test_a_key_has_the_numbers_that_were_ordered(rig: Rig, leader: Leader):
     rig.store.push(limited("a", "b", "c"))
     leader.settle()
-    rig.store.set_key("k", KeyLimit(running=2))
-    rig.store.set_key("all*", KeyLimit(None, 5, 60.0))
+    set_key_limit(rig.store, "k", KeyLimit(running=2))
+    set_key_limit(rig.store, "all*", KeyLimit(None, 5, 60.0))
     assert leader.settle() == 1
-    assert [row[:2] for row in rig.store.key_limits()] == [
+    assert [row[:2] for row in read_key_limits(rig.store)] == [
         ("all*", KeyLimit(None, 5, 60.0)),
         ("k", KeyLimit(running=2)),
     ]
-    rig.store.set_key("k", None)
-    assert [row.key for row in rig.store.key_limits() if row.limit] == ["all*"]
+    set_key_limit(rig.store, "k", None)
+    assert [row.key for row in read_key_limits(rig.store) if row.limit] == ["all*"]
 
 
 def test_key_throttle_outlasts_a_leader_change(rig: Rig, leader: Leader):
     rig.store.push(limited("a", "b"))
     leader.settle()
     session = rig.node()
-    rig.store.throttle("a", 30.0)
+    report_throttle(rig.store, "a", 30.0)
     rig.succeed(session, rig.run_one(session))
     assert leader.settle() == 0
     other = Leader(rig)
@@ -201,7 +210,7 @@ def test_key_throttle_holds_after_its_job_returns_the_key(rig: Rig, leader: Lead
     leader.settle()
     session = rig.node()
     found = rig.run_one(session)
-    rig.store.throttle("a", 30.0)
+    report_throttle(rig.store, "a", 30.0)
     rig.succeed(session, found, OutcomeKind.SNOOZED, delay_s=30.0)
     assert leader.settle() == 0
     rig.clock.advance(31)
@@ -217,31 +226,31 @@ def step_of(rig: Rig, job_id: str, *step) -> AdmissionStep:
 
 
 def advance(rig: Rig, *steps: AdmissionStep, spent=None):
-    return rig.store.apply_admission(rig.epoch, rig.store.read_admission(rig.epoch).version, [], steps, spent or {})
+    return apply_admission(rig.store, rig.epoch, read_admission(rig.store, rig.epoch).version, [], steps, spent or {})
 
 
 def test_a_step_is_carried_out_once_and_only_on_what_it_was_decided_by(rig: Rig):
     rig.store.push(limited("a", "b"))
-    feed = rig.store.read_feed(rig.epoch, 10).feed
+    feed = read_feed(rig.store, rig.epoch, 10).feed
     assert {(one.job_id, one.state) for one in feed} == {(LIMITED, S.WAITING)}
     assert sum(unpack_joined(one.data).jobs for one in feed) == 2
     operation = (
         rig.epoch,
-        rig.store.read_admission(rig.epoch).version,
+        read_admission(rig.store, rig.epoch).version,
         [one.n for one in feed],
         [step_of(rig, "a", ADMITTED)],
         {},
     )
-    assert rig.store.apply_admission(*operation) == ({"a"}, 1, rig.store.read_admission(rig.epoch).version)
-    assert rig.store.apply_admission(*operation) == (frozenset(), 0, None)
-    assert rig.store.read_feed(rig.epoch, 10).feed == ()
+    assert apply_admission(rig.store, *operation) == ({"a"}, 1, read_admission(rig.store, rig.epoch).version)
+    assert apply_admission(rig.store, *operation) == (frozenset(), 0, None)
+    assert read_feed(rig.store, rig.epoch, 10).feed == ()
     running = rig.run_one(session := rig.node())
     assert not advance(rig, step_of(rig, "a", ADMIT_LATER, 5)).moved, "it runs"
-    there = rig.epoch, rig.store.read_admission(rig.epoch).version, [], [step_of(rig, "b", f"{KEY}x", 7)], {}
-    assert rig.store.apply_admission(*there).moved == {"b"}
+    there = rig.epoch, read_admission(rig.store, rig.epoch).version, [], [step_of(rig, "b", f"{KEY}x", 7)], {}
+    assert apply_admission(rig.store, *there).moved == {"b"}
     assert not advance(rig, *there[3]).moved, "it has left the line that this was decided by"
     assert advance(rig, step_of(rig, "b", f"{KEY}k", 7)).moved == {"b"}
-    assert not rig.store.apply_admission(*there).moved, "a late copy, though the job is where it was"
+    assert not apply_admission(rig.store, *there).moved, "a late copy, though the job is where it was"
     admitted = step_of(rig, "b", ADMITTED)
     rig.store.cancel("b")
     assert not advance(rig, admitted).moved
@@ -263,7 +272,7 @@ def test_simultaneous_jobs_are_admitted_in_push_order(rig: Rig, leader: Leader):
 
 def test_retried_job_is_not_admitted_before_its_failure_is_processed(rig: Rig, leader: Leader):
     """Else that feed item would take the key from a job that runs."""
-    rig.store.set_key("k", KeyLimit(running=2))
+    set_key_limit(rig.store, "k", KeyLimit(running=2))
     rig.store.push([*limited("a"), *limited("late", keys=("other",), delay_s=1.0)])
     leader.settle()
     session = rig.node()
@@ -307,7 +316,7 @@ def test_new_jobs_join_their_wait_list_at_once_and_share_a_feed_item(rig: Rig, l
         "later": ADMIT_LATER,
         "first": f"{KEY}k",
     }
-    reported = [unpack_joined(one.data) for one in rig.store.read_feed(rig.epoch, 10).feed]
+    reported = [unpack_joined(one.data) for one in read_feed(rig.store, rig.epoch, 10).feed]
     assert sum(one.jobs for one in reported) == 6
     assert {one.wait_list for one in reported} == set(lines.values())
     assert 0 <= next(one.position for one in reported if one.wait_list == ADMIT_LATER) - now_ms <= 30_000
@@ -359,12 +368,12 @@ def test_wait_lists_are_read_in_their_order_and_a_new_leader_knows_them(rig: Rig
     places = {"a": 3, "b": 1, "c": 2}
     steps = [step_of(rig, job_id, f"{KEY}x", place) for job_id, place in places.items()]
     advance(rig, *steps, step_of(rig, "d", ADMITTED), spent={"x": b"spent"})
-    assert [row.id for row in rig.store.first_waiters(f"{KEY}x", 2)] == ["b", "c"]
-    assert rig.store.first_waiters(f"{KEY}other", 2) == ()
-    view = rig.store.read_admission(rig.epoch)
+    assert [row.id for row in first_waiters(rig.store, f"{KEY}x", 2)] == ["b", "c"]
+    assert first_waiters(rig.store, f"{KEY}other", 2) == ()
+    view = read_admission(rig.store, rig.epoch)
     assert ([row.id for row in view.admitted], view.lines) == (["d"], {f"{KEY}x": 3})
     assert view.keys == (KeyRow("x", None, b"spent"),)
-    assert rig.store.key_limits() == view.keys
+    assert read_key_limits(rig.store) == view.keys
 
 
 def test_an_id_that_was_purged_and_is_pushed_again_stands_in_its_new_wait_list_alone(rig: Rig):
@@ -373,16 +382,19 @@ def test_an_id_that_was_purged_and_is_pushed_again_stands_in_its_new_wait_list_a
     old = step_of(rig, "a", ADMITTED)
     rig.store.purge("q")
     rig.store.push(limited("a"))
-    assert (rig.store.first_waiters(f"{KEY}old", 9), sum(rig.store.read_admission(rig.epoch).lines.values())) == ((), 1)
+    assert (first_waiters(rig.store, f"{KEY}old", 9), sum(read_admission(rig.store, rig.epoch).lines.values())) == (
+        (),
+        1,
+    )
     assert not advance(rig, old).moved
 
 
 def test_a_deposed_leader_lets_nobody_in(rig: Rig):
     old = rig.depose()
     with pytest.raises(StaleEpoch):
-        rig.store.read_admission(old)
+        read_admission(rig.store, old)
     with pytest.raises(StaleEpoch):
-        rig.store.apply_admission(old, 0, [], [], {})
+        apply_admission(rig.store, old, 0, [], [], {})
 
 
 @pytest.mark.ci

@@ -11,6 +11,7 @@ from storekit import BOOM, Rig, job
 
 from callboard.actors.leader import workflows
 from callboard.core.errors import StoreUnavailable
+from callboard.core.limits.stored_admission import set_key_limit
 from callboard.core.records import JobState, KeyLimit, OutcomeKind
 from callboard.core.storage.key_spec import KeySpec, pack_key_spec
 
@@ -119,7 +120,7 @@ def test_stale_feed_and_a_poll_do_not_admit_two(rig: Rig):
 
 def test_a_leader_that_let_a_job_in_and_could_not_read_the_time_goes_on(rig: Rig):
     leader = Leader(rig, away := Away(rig))
-    rig.store.set_key("k", KeyLimit(rate=1, per_s=2.0))
+    set_key_limit(rig.store, "k", KeyLimit(rate=1, per_s=2.0))
     rig.store.push(limited("a", "b"))
     away.timeless = True
     leader.settle()

@@ -15,6 +15,7 @@ from storekit import BOOM, Rig, ids, job
 from callboard.core.codec import encode
 from callboard.core.limits.handover import Handover
 from callboard.core.limits.start_permits import hand_over, take_permits
+from callboard.core.limits.stored_admission import first_waiters, report_throttle, set_key_limit
 from callboard.core.records import JobState, KeyLimit, NewJob, OutcomeKind
 from callboard.core.storage.key_lists import KEY
 from callboard.core.storage.key_spec import KeySpec, Tenant, pack_key_spec
@@ -112,7 +113,7 @@ def test_job_prefetched_in_vain_heads_its_wait_list_and_ends_prefetching(rig: Ri
     for one in late:
         rig.succeed(busy.session, one, OutcomeKind.SNOOZED, delay_s=AGAIN_S)
     assert busy.leader.settle() == 0
-    assert [row.id for row in rig.store.first_waiters(f"{KEY}k", 3)] == ["e", "f", "g"]
+    assert [row.id for row in first_waiters(rig.store, f"{KEY}k", 3)] == ["e", "f", "g"]
     assert rig.record("e").attempts == 0
 
 
@@ -126,16 +127,16 @@ def test_stop_holds_for_prefetched_jobs_once_the_command_returns(rig: Rig):
 def test_prefetched_jobs_are_requeued_when_their_key_forbids_prefetching(rig: Rig, what: KeyLimit | str):
     busy = Busy(rig)
     if isinstance(what, str):
-        rig.store.throttle("c", 30.0)
+        report_throttle(rig.store, "c", 30.0)
     else:
-        rig.store.set_key("k", what)
+        set_key_limit(rig.store, "k", what)
     assert busy.leader.settle() == 0
     assert [busy.leave(one) for one in "ef"] == ["goes back"] * 2
 
 
 def test_unchanged_limits_keep_prefetched_jobs(rig: Rig):
     busy = Busy(rig)
-    rig.store.set_key("k", KeyLimit(2))
+    set_key_limit(rig.store, "k", KeyLimit(2))
     busy.leader.settle()
     assert prefetched(rig) == "ef"
 
@@ -143,7 +144,7 @@ def test_unchanged_limits_keep_prefetched_jobs(rig: Rig):
 def test_a_lower_limit_is_reached_though_jobs_are_brief(rig: Rig):
     """Prefetched jobs would keep up the number that runs."""
     busy = Busy(rig, limit=KeyLimit(4), jobs=patient(*NAMES, *"klmnopqrstuvwxyz"))
-    rig.store.set_key("k", KeyLimit(2))
+    set_key_limit(rig.store, "k", KeyLimit(2))
     busy.leader.settle()
     assert {busy.leave(one) for one in "ijkl"} == {"goes back"}
     busy.complete("e")
@@ -179,7 +180,7 @@ NONE: dict[str, dict[str, Any]] = {
 
 @pytest.mark.parametrize("where", NONE)
 def test_ineligible_key_gets_no_prefetched_jobs(rig: Rig, where: str):
-    rig.store.set_key("wide", KeyLimit(10))
+    set_key_limit(rig.store, "wide", KeyLimit(10))
     busy = Busy(rig, **NONE[where])
     assert busy.runs
     assert prefetched(rig) == ""

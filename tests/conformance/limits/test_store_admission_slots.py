@@ -12,6 +12,7 @@ from slotkit import Cluster
 from callboard.core.leader import unroutable
 from callboard.core.limits.holder_checks import CHECK_MS, DEPLOY_MAX_MS, REROUTE_MAX_MS
 from callboard.core.limits.start_permits import take_permits
+from callboard.core.limits.stored_admission import read_key_limits, set_key_limit
 from callboard.core.limits.wait_reason import WaitingJob, describe_wait
 from callboard.core.monitoring.demand import demand
 from callboard.core.monitoring.waits import read_waits
@@ -68,7 +69,7 @@ def test_jobs_on_a_stopping_node_take_no_slots_of_another(rig: Rig):
 @pytest.mark.parametrize("shared", [{"tenant": "acme"}, {"key": "api"}], ids="".join)
 def test_jobs_that_no_node_defines_hold_up_no_others(rig: Rig, shared):
     cluster = Cluster(rig, q=1)
-    rig.store.set_key("api", KeyLimit(running=2))
+    set_key_limit(rig.store, "api", KeyLimit(running=2))
     cluster.push("unknown", 4, **shared)
     cluster.push("mail", **shared)
     for number in range(4):
@@ -160,17 +161,17 @@ def test_an_urgent_tenant_goes_before_a_whole_backlog(rig: Rig):
 
 
 def test_a_tenants_backlog_under_a_key_holds_up_no_other_tenant(rig: Rig):
-    rig.store.set_key("api", KeyLimit(running=0))
+    set_key_limit(rig.store, "api", KeyLimit(running=0))
     cluster = Cluster(rig, q=1)
     cluster.push("noisy", 20, tenant="noisy", key="api")
-    rig.store.set_key("api", KeyLimit(running=10))
+    set_key_limit(rig.store, "api", KeyLimit(running=10))
     cluster.push("quiet", 2, tenant="quiet")
     assert cluster.run(4).count("q") + cluster.started[0].count("q") == 2
 
 
 @pytest.mark.commit("memory")
 def test_a_keys_next_slot_goes_to_its_least_served_list(rig: Rig):
-    rig.store.set_key("api", KeyLimit(running=2))
+    set_key_limit(rig.store, "api", KeyLimit(running=2))
     cluster = Cluster(rig, q=1)
     cluster.push("noisy", 8, key="api")
     cluster.push("quiet", tenant="quiet", key="api")
@@ -201,7 +202,7 @@ def test_a_job_that_gets_its_key_ranks_by_its_push(rig: Rig, options):
 @pytest.mark.parametrize("limit", [KeyLimit(running=2), KeyLimit(rate=2, per_s=60.0)], ids=["running", "rate"])
 @pytest.mark.parametrize("tenant", [None, "acme"])
 def test_jobs_in_a_busy_queue_keep_no_key_from_an_idle_queue(rig: Rig, limit, tenant):
-    rig.store.set_key("api", limit)
+    set_key_limit(rig.store, "api", limit)
     cluster = Cluster(rig, q=1, idle=1)
     cluster.push("report")
     cluster.push("sync", 30, key="api", tenant=tenant)
@@ -222,7 +223,7 @@ def test_jobs_behind_a_backlog_keep_no_key_from_an_urgent_one(rig: Rig):
 
 def stalled(rig: Rig, limit: int = 1) -> Cluster:
     """Return a cluster whose five jobs with a key wait in a slot list, behind a running job."""
-    rig.store.set_key("api", KeyLimit(running=limit))
+    set_key_limit(rig.store, "api", KeyLimit(running=limit))
     cluster = Cluster(rig, q=1, idle=1)
     cluster.push("reminder", queue="idle", key="api", delay_s=3_600)
     cluster.push("report")
@@ -294,7 +295,7 @@ def test_a_job_that_cannot_return_to_a_wait_list_stays_ready(rig: Rig, ends, mon
         cluster.end("keyed0", kind=kind)
     cluster.scale(q=1, prefetch=-1)
     cluster.end("keyed0", kind=ends[-1])
-    monkeypatch.setattr(rig.store, "read_admission", None)  # a refused move would make the leader reload
+    monkeypatch.setattr("callboard.actors.leader.admission.read_admission", None)  # a refused move causes a reload
     cluster.wait()
     assert rig.record("keyed0").state is JobState.READY
 
@@ -302,7 +303,7 @@ def test_a_job_that_cannot_return_to_a_wait_list_stays_ready(rig: Rig, ends, mon
 def test_why_and_status_say_that_a_job_in_a_slot_list_holds_no_key(rig: Rig):
     stalled(rig, 3)
     waiting = rig.record("sync0")
-    _, sentence = describe_wait(WaitingJob(waiting.list_name, waiting.position, rig.store.key_limits(), 0), 0)
+    _, sentence = describe_wait(WaitingJob(waiting.list_name, waiting.position, read_key_limits(rig.store), 0), 0)
     assert sentence.startswith("it needs a free slot in queue q and capacity under key api (3 at once) together")
     assert read_waits(rig.store, rig.store.counts(), rig.store.store_now_ms())["q"].limits == "a slot or api"
 

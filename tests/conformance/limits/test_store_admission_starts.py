@@ -8,7 +8,7 @@ from storekit import Rig, job
 
 from callboard.core.kv.values import Change
 from callboard.core.limits.start_permits import report_started, return_permit, take_permits
-from callboard.core.limits.stored_admission import STARTED
+from callboard.core.limits.stored_admission import STARTED, report_throttle, set_key_limit
 from callboard.core.records import JobState, KeyLimit, OutcomeKind
 from callboard.core.storage.change_feed import LIMITED
 from callboard.core.storage.key_lists import KEY
@@ -20,7 +20,7 @@ S = JobState
 
 
 def rated(rig: Rig, *job_ids: str, rate: int = 1, **options: object) -> Leader:
-    rig.store.set_key("k", KeyLimit(None, rate, 10.0))
+    set_key_limit(rig.store, "k", KeyLimit(None, rate, 10.0))
     rig.store.push(limited(*job_ids, **options))
     leader = Leader(rig)
     assert leader.settle() == rate
@@ -102,7 +102,7 @@ def test_at_most_once_job_is_never_deferred(rig: Rig):
     """That would fail it."""
     leader = rated(rig, "a", at_most_once=True)
     found = rig.get_one(rig.node())
-    rig.store.throttle("a", 30.0)
+    report_throttle(rig.store, "a", 30.0)
     leader.settle()
     assert take_permits(rig.store, [found]).counted
 
@@ -111,7 +111,7 @@ def test_throttle_holds_back_admitted_jobs(rig: Rig):
     leader = rated(rig, *"abcde", rate=4)
     first, given = rig.get(session := rig.node(), 2)
     take_permits(rig.store, [first])
-    rig.store.throttle("a", 3.0)
+    report_throttle(rig.store, "a", 3.0)
     rig.succeed(session, first, OutcomeKind.SNOOZED, delay_s=3.0)
     leader.settle()
     assert [line_of(rig, one) for one in "cd"] == [f"{KEY}k"] * 2

@@ -13,6 +13,7 @@ from callboard.core.errors import InvalidArgument
 from callboard.core.kv.values import Change, InList, Put
 from callboard.core.limits import stored_admission as kv
 from callboard.core.limits.start_permits import take_permits
+from callboard.core.limits.stored_admission import read_key_limits, set_key_limit
 from callboard.core.limits.stored_stops import order_stop, stopped
 from callboard.core.messages import StopKey
 from callboard.core.records import JobState, KeyLimit, KeyRow, OutcomeKind
@@ -30,7 +31,7 @@ def start(rig: Rig, key: str = "k") -> Any:
 
 
 def numbers(rig: Rig) -> dict[str, KeyLimit | None]:
-    return {row.key: row.limit for row in rig.store.key_limits() if row.limit}
+    return {row.key: row.limit for row in read_key_limits(rig.store) if row.limit}
 
 
 def as_the_version_before(patch: pytest.MonkeyPatch) -> None:
@@ -43,7 +44,7 @@ def as_the_version_before(patch: pytest.MonkeyPatch) -> None:
 
 
 def test_nothing_of_a_stopped_key_starts_until_its_time_whoever_leads(rig: Rig):
-    rig.store.set_key("k", KeyLimit(3))
+    set_key_limit(rig.store, "k", KeyLimit(3))
     elsewhere = job("e", queue="other", gate=pack_key_spec(KeySpec("other", ("k",))))
     rig.store.push([*limited(*"abcd"), elsewhere, *limited("free", keys=("another",), priority=-1)])
     leader = Leader(rig)
@@ -65,13 +66,13 @@ def test_nothing_of_a_stopped_key_starts_until_its_time_whoever_leads(rig: Rig):
     assert leader.settle() == 3
     assert [rig.state(one) for one in "bcde"] == [S.READY, S.READY, S.READY, S.WAITING], "in the order that they had"
     assert rig.store.job("b").attempts == 0
-    assert rig.store.key_limits() == (KeyRow("k", KeyLimit(3)),)
+    assert read_key_limits(rig.store) == (KeyRow("k", KeyLimit(3)),)
 
 
 def test_a_family_is_stopped_whatever_numbers_its_keys_have(rig: Rig):
     given = {"account:1": KeyLimit(2), "account:2*": KeyLimit(2), "acc*": KeyLimit(2)}
     for key, limit in given.items():
-        rig.store.set_key(key, limit)
+        set_key_limit(rig.store, key, limit)
     stop(rig, "account:*")
     stop(rig, "account:1")
     for key in ("account:1", "account:22", "account:3", "accord"):
@@ -88,7 +89,7 @@ def test_a_family_is_stopped_whatever_numbers_its_keys_have(rig: Rig):
 def test_new_numbers_start_no_stopped_key_and_hold_afterwards(rig: Rig):
     rig.store.push(limited(*"abc"))
     stop(rig)
-    rig.store.set_key("k", KeyLimit(2))
+    set_key_limit(rig.store, "k", KeyLimit(2))
     leader = Leader(rig)
     assert leader.settle() == 0
     start(rig)
@@ -96,7 +97,7 @@ def test_new_numbers_start_no_stopped_key_and_hold_afterwards(rig: Rig):
 
 
 def test_a_stop_that_is_undone_has_cost_a_rate_nothing(rig: Rig):
-    rig.store.set_key("k", KeyLimit(None, 2, 3_600.0))
+    set_key_limit(rig.store, "k", KeyLimit(None, 2, 3_600.0))
     rig.store.push(limited(*"abc"))
     leader = Leader(rig)
     assert leader.settle() == 2
@@ -119,7 +120,7 @@ def test_at_most_once_job_is_requeued_unharmed(rig: Rig):
 
 
 def test_job_with_a_stopped_key_blocks_no_other(rig: Rig):
-    rig.store.set_key("a", KeyLimit(None, 1, 1.0))
+    set_key_limit(rig.store, "a", KeyLimit(None, 1, 1.0))
     rig.store.push([*limited("both", keys=("a", "k")), *limited("one", keys=("a",))])
     leader = Leader(rig)
     leader.settle()
@@ -144,14 +145,14 @@ def test_decision_made_before_the_stop_admits_nobody(rig: Rig, monkeypatch: pyte
 
 @pytest.mark.parametrize("name", ["account:1", "account:*", "*"])
 def test_a_leader_that_knows_no_stops_lets_nobody_in(rig: Rig, name: str, monkeypatch: pytest.MonkeyPatch):
-    rig.store.set_key("account:1*", KeyLimit(2))
+    set_key_limit(rig.store, "account:1*", KeyLimit(2))
     rig.store.push(limited(*"abc", keys=("account:1",)))
     stop(rig, name)
-    rig.store.set_key("account:1", KeyLimit(3))
+    set_key_limit(rig.store, "account:1", KeyLimit(3))
     as_the_version_before(monkeypatch)
     leader = Leader(rig)
     assert leader.settle() == 0
-    rig.store.set_key("account:1", None)
+    set_key_limit(rig.store, "account:1", None)
     assert leader.settle() == 0
     start(rig, name)
     assert leader.settle() == 2

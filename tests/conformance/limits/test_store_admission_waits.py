@@ -7,6 +7,7 @@ from admissionkit import Leader, limited, stop
 from storekit import Rig, job
 
 from callboard.actors.leader import waiter_counts
+from callboard.core.limits.stored_admission import set_key_limit
 from callboard.core.limits.wait_reason import HoldReason
 from callboard.core.monitoring import waits as keywaits
 from callboard.core.monitoring.rollups import HOUR
@@ -31,7 +32,7 @@ def held(rig: Rig) -> list[tuple[str, HoldReason, int]]:
 
 def test_each_key_has_its_count_its_reason_and_its_age(rig: Rig):
     assert held(rig) == []
-    rig.store.set_key("shut", KeyLimit(0))
+    set_key_limit(rig.store, "shut", KeyLimit(0))
     began_ms = rig.store.store_now_ms()
     rig.store.push(
         [
@@ -75,7 +76,7 @@ def test_requeued_job_has_a_waiting_age(rig: Rig):
 def test_very_many_are_counted_by_the_leader_and_by_no_reader(rig: Rig, monkeypatch: pytest.MonkeyPatch):
     for module in (keywaits, waiter_counts):
         monkeypatch.setattr(module, "WAITING_MAX", 20)
-    rig.store.set_key("account:*", KeyLimit(0))
+    set_key_limit(rig.store, "account:*", KeyLimit(0))
     stop(rig, "stripe")
     rig.store.push(
         [
@@ -110,7 +111,7 @@ def test_very_many_are_counted_by_the_leader_and_by_no_reader(rig: Rig, monkeypa
 
 
 def test_leader_records_admitted_and_waiting_counts_each_minute(rig: Rig):
-    rig.store.set_key("stripe", KeyLimit(2))
+    set_key_limit(rig.store, "stripe", KeyLimit(2))
     rig.store.push([*calling("q", "stripe", 5), *calling("q", "account:1", 2), *calling("q", "account:2", 1)])
     leader = Leader(rig)
     leader.settle()

@@ -10,6 +10,7 @@ import pytest
 from admissionkit import line_of
 from slotkit import Cluster
 
+from callboard.core.limits.stored_admission import report_throttle, set_key_limit
 from callboard.core.limits.stored_stops import order_stop
 from callboard.core.messages import StopKey
 from callboard.core.records import KeyLimit, OutcomeKind, QueueLimits
@@ -40,7 +41,7 @@ def test_later_jobs_get_every_second_slot(rig, kind):
 
 
 def test_later_jobs_get_every_second_slot_under_a_limit_above_the_slots(rig):
-    rig.store.set_key("api", KeyLimit(running=8))
+    set_key_limit(rig.store, "api", KeyLimit(running=8))
     cluster = Cluster(rig, q=2)
     cluster.push("api", 20, key="api")
     cluster.run(1)
@@ -80,7 +81,7 @@ def test_a_stream_of_new_keys_leaves_a_backlog_its_turns(rig):
 
 @pytest.mark.parametrize("shared", ["api", "stripe"])  # before and after the customers' keys
 def test_customers_take_turns_under_a_shared_key(rig, shared):
-    rig.store.set_key(shared, KeyLimit(running=3))
+    set_key_limit(rig.store, shared, KeyLimit(running=3))
     cluster = Cluster(rig, q=1)
     for name in "abcde":
         cluster.push(name, 12, key=f"{shared} customer:{name}")
@@ -196,7 +197,7 @@ def test_aging_orders_a_wait_list_like_a_queue(rig, options, aging_s, order):
 def throttled(rig, key="api:1", *, is_read_apart=False):
     cluster = Cluster(rig, q=1)
     cluster.push("call", 3, key=key)
-    rig.store.throttle("call0", 600.0)
+    report_throttle(rig.store, "call0", 600.0)
     if is_read_apart:
         cluster.round()
     cluster.end("call0", kind=OutcomeKind.SNOOZED, delay_s=600.0)
@@ -226,14 +227,14 @@ def test_a_job_that_is_always_throttled_goes_to_the_back(rig):
     cluster = Cluster(rig, q=1)
     cluster.push("call", 2, key="api")
     for _ in range(3):
-        rig.store.throttle("call0", 0.7)
+        report_throttle(rig.store, "call0", 0.7)
         cluster.end("call0", kind=OutcomeKind.SNOOZED, delay_s=0.7)
         cluster.wait()
     assert cluster.started == ["call0", "call0", "call0", "call1"]
 
 
 def test_starting_a_throttled_key_does_not_refill_its_rate(rig):
-    rig.store.set_key("api", KeyLimit(rate=1, per_s=60.0))
+    set_key_limit(rig.store, "api", KeyLimit(rate=1, per_s=60.0))
     cluster = throttled(rig, "api")
     order_stop(rig.store, StopKey("api", stopped=False))
     cluster.wait()

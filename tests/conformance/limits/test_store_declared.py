@@ -13,7 +13,7 @@ from callboard.core.kv.kinds import DECLARED
 from callboard.core.kv.values import Change, InList, Put
 from callboard.core.limits.declared import limit_of_rate
 from callboard.core.limits.start_permits import take_permits
-from callboard.core.limits.stored_admission import LIMIT, limit_in
+from callboard.core.limits.stored_admission import LIMIT, limit_in, read_key_limits, set_key_limit
 from callboard.core.limits.stored_declared import declared_keys, override_limit, read_sources, update_sources
 from callboard.core.messages import SetKeyLimit, StopKey
 from callboard.core.records import KeyLimit
@@ -24,7 +24,7 @@ def deploy(rig, running, key="k", app="shop"):
 
 
 def running(rig):
-    return {row.key: row.limit.running for row in rig.store.key_limits() if row.limit}
+    return {row.key: row.limit.running for row in read_key_limits(rig.store) if row.limit}
 
 
 def test_a_leader_admits_by_the_newest_declaration(rig):
@@ -63,13 +63,13 @@ def test_an_override_outlasts_deploys_until_its_reset(rig, override):
 
 
 def test_an_older_clients_limit_is_an_override(rig):
-    rig.store.set_key("k", KeyLimit(7))
+    set_key_limit(rig.store, "k", KeyLimit(7))
     deploy(rig, 2)
     assert running(rig) == {"k": 7}
-    rig.store.set_key("k", None)
+    set_key_limit(rig.store, "k", None)
     deploy(rig, 2)
     assert running(rig) == {"k": 2}
-    rig.store.set_key("k", KeyLimit(8))
+    set_key_limit(rig.store, "k", KeyLimit(8))
     start(rig.store, "shop")
     assert (running(rig), declared_keys(rig.store)) == ({"k": 8}, [])
 
@@ -139,12 +139,12 @@ def start_worker(rig, rate):
 
 def task_limit(rig):
     """The limit of the task's next job, or None if that gets no key."""
-    (row,) = rig.store.key_limits()
+    (row,) = read_key_limits(rig.store)
     return row.limit if catalog.read_options(rig.store, ["work"])["work"].rate else None
 
 
 def start_old_worker(rig, rate):
-    rig.store.set_key("rate:work", limit_of_rate(rate))
+    set_key_limit(rig.store, "rate:work", limit_of_rate(rate))
     rig.store.apply_changes([Change([Put(catalog.CATALOG, "work", encode(catalog.TaskOptions(rate=rate)), "tasks")])])
 
 

@@ -11,7 +11,18 @@ from callboard.actors.leader import key_loader
 from callboard.core.kv.store import scan
 from callboard.core.kv.values import Change, Put
 from callboard.core.limits import loaded_keys, stored_admission, stored_stops, waiting_jobs
-from callboard.core.limits.stored_admission import LIMIT, SPENT, STOP, TURN, hashed_list_of, job_with_turn
+from callboard.core.limits.stored_admission import (
+    LIMIT,
+    SPENT,
+    STOP,
+    TURN,
+    hashed_list_of,
+    job_with_turn,
+    read_admission,
+    read_holders,
+    report_throttle,
+    set_key_limit,
+)
 from callboard.core.records import KeyLimit, OutcomeKind, Ticket
 from callboard.core.storage.permits import FREE, PREFETCHED, USED
 
@@ -46,7 +57,7 @@ def after(cluster: Cluster, seconds: float) -> str:
 def test_rate_holds_for_a_key_that_is_not_in_memory(rig: Rig, cluster: Cluster, monkeypatch, new_leader, limits_max):
     monkeypatch.setattr(stored_admission, "LIMITS_MAX", limits_max)
     for key, limit in {"*": KeyLimit(0), "us*": KeyLimit(None, 1, 100.0), "user:2": KeyLimit(None, 2, 100.0)}.items():
-        rig.store.set_key(key, limit)
+        set_key_limit(rig.store, key, limit)
     assert run_under(cluster, a="user:1", b="user:2", z="other") == "ab"
     if new_leader:
         cluster.elect()
@@ -58,11 +69,11 @@ def test_rate_holds_for_a_key_that_is_not_in_memory(rig: Rig, cluster: Cluster, 
 @pytest.mark.ci
 @pytest.mark.parametrize("version", ["1.0", "this"])
 def test_windows_and_stops_are_deleted_when_they_end_and_not_before(rig: Rig, cluster: Cluster, version: str):
-    rig.store.set_key("*", KeyLimit(None, 1, 60.0))
+    set_key_limit(rig.store, "*", KeyLimit(None, 1, 60.0))
     assert run_under(cluster, a="short", b="lengthened") == "ab"
-    rig.store.set_key("lengthened", KeyLimit(None, 1, 3_600.0))
+    set_key_limit(rig.store, "lengthened", KeyLimit(None, 1, 3_600.0))
     rig.store.push(limited("c", keys=("throttled",)))
-    rig.store.throttle(cluster.take(), 3_600)
+    report_throttle(rig.store, cluster.take(), 3_600)
     cluster.end("c")
     stop(rig, "stopped", 60)
     cluster.leader.settle()
@@ -83,7 +94,7 @@ def test_a_deletion_that_arrives_again_spares_the_keys_new_window(rig: Rig, clus
         return deletions[-1]
 
     monkeypatch.setattr(stored_admission, "expire_windows", record)
-    rig.store.set_key("k", KeyLimit(None, 1, 60.0))
+    set_key_limit(rig.store, "k", KeyLimit(None, 1, 60.0))
     assert run_under(cluster, a="k") == "a"
     after(cluster, 70)
     assert stored(rig, SPENT) == {}
@@ -95,7 +106,7 @@ def test_a_deletion_that_arrives_again_spares_the_keys_new_window(rig: Rig, clus
 
 def test_old_windows_go_at_a_fixed_pace_and_faster_than_new_ones_come(rig: Rig, cluster: Cluster, monkeypatch):
     monkeypatch.setattr(key_loader, "WINDOWS_MAX", 2)
-    rig.store.set_key("*", KeyLimit(None, 1, 60.0))
+    set_key_limit(rig.store, "*", KeyLimit(None, 1, 60.0))
     rig.store.apply_changes([Change([Put(SPENT, f"old:{n}", b"") for n in range(10)])])
     cluster.elect()
     for seconds, left in ((0, 10), (10, 8), (10, 8), (60, 6)):
@@ -108,7 +119,7 @@ def test_old_windows_go_at_a_fixed_pace_and_faster_than_new_ones_come(rig: Rig, 
 @pytest.mark.parametrize("rig", ["memory"], indirect=True)
 def test_windows_of_a_burst_are_all_deleted_when_they_end(rig: Rig, cluster: Cluster, monkeypatch):
     monkeypatch.setattr(key_loader, "WINDOWS_MAX", 2)
-    rig.store.set_key("*", KeyLimit(None, 1, 3_600.0))
+    set_key_limit(rig.store, "*", KeyLimit(None, 1, 3_600.0))
     cluster.elect()
     run_under(cluster, **{key: key for key in "abcdefghij"})
     for _ in range(30):
@@ -125,12 +136,12 @@ def test_admitted_jobs_and_wait_lists_are_complete_when_read_in_pages(rig: Rig, 
     for n, key in enumerate(("a", "A", "a b", "b", "\u00e9")):
         rig.store.push([one for at in range(n + 2) for one in limited(f"j{n}-{at}", keys=(key,))])
     cluster.leader.settle()
-    whole = rig.store.read_admission(rig.epoch)
+    whole = read_admission(rig.store, rig.epoch)
     assert (len(whole.admitted), sorted(whole.lines.values())) == (5, [1, 2, 3, 4, 5])
     monkeypatch.setattr(stored_admission, "HOLDS_MAX", page)
     for module in ("sql.board", "redis.reads"):
         monkeypatch.setattr(f"callboard.backends.store.{module}.LENGTHS_MAX", page)
-    assert rig.store.read_admission(rig.epoch) == whole
+    assert read_admission(rig.store, rig.epoch) == whole
 
 
 @pytest.mark.parametrize("rig", ["sqlite"], indirect=True)
@@ -143,7 +154,7 @@ def test_admitted_job_is_found_although_its_flags_change_between_pages(rig: Rig,
     rig.store.apply_changes([Change([stored_admission.put_holds(job_id, b"", PREFETCHED) for job_id in "abc"])])
     monkeypatch.setattr(stored_admission, "HOLDS_MAX", 2)
     monkeypatch.setattr(stored_admission, "scan", scan_with_handover)
-    assert [row.id for row in rig.store.read_admission(rig.epoch).admitted] == ["c", "a", "b"]
+    assert [row.id for row in read_admission(rig.store, rig.epoch).admitted] == ["c", "a", "b"]
 
 
 @pytest.mark.ci
@@ -218,7 +229,7 @@ def test_stop_reads_pages_and_finds_a_job_whose_flags_change_meanwhile(rig: Rig,
     def scan_with_handover(*arguments):
         for page in scan(*arguments):
             yield page
-            if rig.store.holders(["e"])[0].position == PREFETCHED:
+            if read_holders(rig.store, ["e"])[0].position == PREFETCHED:
                 rig.store.apply_changes([Change([stored_admission.put_flags("e", FREE)])])
 
     rig.store.apply_changes(
@@ -229,7 +240,7 @@ def test_stop_reads_pages_and_finds_a_job_whose_flags_change_meanwhile(rig: Rig,
     sizes = record_reads(rig, monkeypatch, stored_admission.HOLDS)
     stop(rig)
     assert max(sizes) == 2
-    assert all(row.position & USED and row.position != PREFETCHED for row in rig.store.holders(list("abcde")))
+    assert all(row.position & USED and row.position != PREFETCHED for row in read_holders(rig.store, list("abcde")))
 
 
 def size_of(value: object, seen: set[int]) -> int:
@@ -247,7 +258,7 @@ def size_of(value: object, seen: set[int]) -> int:
 def test_leaders_memory_does_not_grow_with_former_keys_and_tenants(rig: Rig, cluster: Cluster, monkeypatch):
     monkeypatch.setattr(loaded_keys, "UNUSED_MAX", 5)
     monkeypatch.setattr(waiting_jobs, "EMPTY_MAX", 5)
-    rig.store.set_key("*", KeyLimit(None, 1, 60.0))
+    set_key_limit(rig.store, "*", KeyLimit(None, 1, 60.0))
     sizes = []
     for n in range(60):
         rig.store.push(serial(f"j{n}", key=f"s{n}", keys=(f"k{n}",), tenant=f"t{n}"))

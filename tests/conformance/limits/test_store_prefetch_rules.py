@@ -9,7 +9,7 @@ from storekit import Rig, job, pools
 
 from callboard.core.kv.values import Change
 from callboard.core.limits.start_permits import report_started, return_prefetched_permits, take_permits
-from callboard.core.limits.stored_admission import put_flags
+from callboard.core.limits.stored_admission import put_flags, read_holders, report_throttle, set_key_limit
 from callboard.core.records import ADMITTED, JobState, KeyLimit, NodeInfo, OutcomeKind, QueueLimits
 from callboard.core.storage.key_spec import KeySpec, pack_key_spec
 from callboard.core.storage.permits import AGAIN_S, promoted
@@ -44,7 +44,7 @@ def test_prefetched_jobs_count_against_the_rate_until_a_period_after_their_start
     for one in "cdef":
         busy.complete(one)
     assert leader.settle() == 0
-    rig.store.set_key("k", KeyLimit(10, rate=6, per_s=60))
+    set_key_limit(rig.store, "k", KeyLimit(10, rate=6, per_s=60))
     rig.clock.advance(35)
     assert leader.settle() == 2, "only the first two starts are over a minute old"
 
@@ -105,7 +105,7 @@ def test_a_job_that_was_prefetched_in_vain_and_returns_its_permit_uses_no_rate(r
 
 def test_a_permit_that_is_taken_while_the_leader_gives_the_key_counts(rig: Rig):
     busy = Busy(rig, limit=KeyLimit(2, rate=6, per_s=60))
-    (as_read,) = rig.store.holders(["e"])
+    (as_read,) = read_holders(rig.store, ["e"])
     assert busy.leave("e") == "waits"
     rig.store.apply_changes([Change([put_flags("e", promoted(as_read.position))])])
     busy.replace_node()
@@ -117,7 +117,7 @@ def test_a_permit_that_is_taken_while_the_leader_gives_the_key_counts(rig: Rig):
 
 
 def test_no_job_is_prefetched_beyond_the_rate_of_its_second_key(rig: Rig):
-    rig.store.set_key("tokens", KeyLimit(None, rate=59, per_s=60))
+    set_key_limit(rig.store, "tokens", KeyLimit(None, rate=59, per_s=60))
     spec = pack_key_spec(KeySpec("q", ("k", "tokens"), costs=(("tokens", 10),)))
     Busy(rig, [job(one, gate=spec) for one in NAMES])
     assert prefetched(rig) == "e"
@@ -126,7 +126,7 @@ def test_no_job_is_prefetched_beyond_the_rate_of_its_second_key(rig: Rig):
 @pytest.mark.parametrize(("rate", "action"), [(6, "waits"), (4, "goes back")])
 def test_prefetched_jobs_stay_only_if_a_new_rate_has_room_for_them(rig: Rig, rate: int, action: str):
     busy = under_a_rate(rig)
-    rig.store.set_key("k", KeyLimit(2, rate=rate, per_s=60))
+    set_key_limit(rig.store, "k", KeyLimit(2, rate=rate, per_s=60))
     busy.leader.settle()
     assert actions(busy, "ef") == [action] * 2
 
@@ -141,7 +141,7 @@ def test_a_leader_whose_first_round_found_no_node_sees_the_first_one_at_once(rig
 
 
 def with_a_second_key(rig: Rig, running: int) -> Busy:
-    rig.store.set_key("other", KeyLimit(running))
+    set_key_limit(rig.store, "other", KeyLimit(running))
     busy = Busy(rig, patient(*NAMES, keys=("k", "other")))
     assert prefetched(rig) == "ef"
     return busy
@@ -157,9 +157,9 @@ def test_a_key_that_all_jobs_share_is_handed_over_too_and_keeps_its_spare_room(r
 
 
 def test_handovers_do_not_keep_the_second_key_above_a_lowered_limit(rig: Rig):
-    rig.store.set_key("other", KeyLimit(2))
+    set_key_limit(rig.store, "other", KeyLimit(2))
     busy = Busy(rig, patient(*NAMES, keys=("k", "other")), took_s=1.5)
-    rig.store.set_key("other", KeyLimit(1))
+    set_key_limit(rig.store, "other", KeyLimit(1))
     busy.leader.settle()
     busy.leader.admission_control._admission.prefetch.want("k", 2)
     busy.leader.admission_control._admission.waiting.reopen("k")
@@ -183,16 +183,16 @@ def test_prefetched_jobs_go_back_when_their_second_key_forbids_their_start(rig: 
     if change == "stopped":
         stop(rig, "other")
     elif change == "throttled":
-        rig.store.throttle("x", 30.0)
+        report_throttle(rig.store, "x", 30.0)
     else:
-        rig.store.set_key("other", KeyLimit(1) if change == "lowered" else KeyLimit(3, rate=100))
+        set_key_limit(rig.store, "other", KeyLimit(1) if change == "lowered" else KeyLimit(3, rate=100))
     busy.leader.settle()
     assert actions(busy, "ef") == ["goes back"] * 2
 
 
 @pytest.mark.parametrize("is_new_leader", [False, True])
 def test_a_prefetched_job_holds_the_keys_that_it_cannot_take_over(rig: Rig, *, is_new_leader: bool):
-    rig.store.set_key("user:*", KeyLimit(2))
+    set_key_limit(rig.store, "user:*", KeyLimit(2))
     busy = Busy(rig, [patient(one, keys=("k", f"user:{one}"))[0] for one in NAMES])
     assert prefetched(rig) == "ef"
     rig.store.push(limited("w", "x", keys=("user:e",)))
@@ -203,7 +203,7 @@ def test_a_prefetched_job_holds_the_keys_that_it_cannot_take_over(rig: Rig, *, i
 
 
 def test_a_job_is_not_prefetched_while_other_jobs_fill_its_second_key(rig: Rig):
-    rig.store.set_key("user:*", KeyLimit(2))
+    set_key_limit(rig.store, "user:*", KeyLimit(2))
     Busy(rig, [patient(one, keys=("k", f"user:{user}"))[0] for one, user in zip(NAMES, "abceeeghij", strict=True)])
     assert prefetched(rig) == "e"
 
@@ -212,7 +212,7 @@ def test_a_job_that_leaves_its_node_as_it_gets_its_key_keeps_its_place_and_uses_
     busy = Busy(rig, limit=KeyLimit(2, rate=6, per_s=3_600))
     run = busy.runs["e"]
     assert busy.leave("e") == "waits"
-    (read_by_leader,) = rig.store.holders(["e"])
+    (read_by_leader,) = read_holders(rig.store, ["e"])
     assert take_permits(rig.store, [run], {run.token}).refused
     return_prefetched_permits(rig.store, [run.held])
     rig.store.apply_changes([Change([put_flags("e", promoted(read_by_leader.position))])])
@@ -305,7 +305,7 @@ def test_an_at_most_once_job_never_starts_without_its_key(rig: Rig, cause: str, 
     if cause == "stopped":
         stop(rig)
     elif cause == "throttled":
-        rig.store.throttle("c", 30.0)
+        report_throttle(rig.store, "c", 30.0)
     else:
         take_permits(rig.store, [busy.runs["e"]], {busy.runs["e"].token})
     busy.leader.settle()
@@ -328,7 +328,7 @@ def test_one_old_node_among_new_ones_keeps_jobs_with_costs_from_being_prefetched
 @pytest.mark.parametrize(("waited_s", "jobs"), [(0, "cd"), (5, "")])
 def test_no_job_is_prefetched_past_a_less_urgent_one_that_has_aged(rig: Rig, waited_s: int, jobs: str):
     rig.store.set_limits("q", QueueLimits(aging_s=1.0))
-    rig.store.set_key("k", KeyLimit(2))
+    set_key_limit(rig.store, "k", KeyLimit(2))
     session, leader = rig.node(capacity=2), Leader(rig)
     rig.store.push(patient("a", "b"))
     rig.run(session, leader.settle())

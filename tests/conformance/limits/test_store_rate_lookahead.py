@@ -7,6 +7,7 @@ from admissionkit import Leader, limited, stop
 from storekit import Rig, pools
 
 from callboard.core.limits.start_permits import report_started, take_permits
+from callboard.core.limits.stored_admission import report_throttle, set_key_limit
 from callboard.core.records import JobState, KeyLimit, NodeInfo
 
 pytestmark = pytest.mark.store_agnostic
@@ -18,7 +19,7 @@ class UsedRate:
     def __init__(self, rig: Rig, version: str = "1.3.0", **options) -> None:
         self.rig, self.leader = rig, Leader(rig)
         self.session = rig.store.open_session(NodeInfo("n1", "n1", version=version), 5.0, pools("q", capacity=10))
-        rig.store.set_key("k", KeyLimit(None, rate=2, per_s=10))
+        set_key_limit(rig.store, "k", KeyLimit(None, rate=2, per_s=10))
         self.free_ms = rig.store.store_now_ms() // 100 * 100 + 10_100
         self._run("a")
         rig.clock.advance(5)
@@ -64,7 +65,7 @@ def test_no_job_is_admitted_early_while_a_node_is_old(rig: Rig, other: str):
 
 
 def test_a_job_does_not_await_its_rate_with_a_key_that_others_wait_for(rig: Rig):
-    rig.store.set_key("other", KeyLimit(1))
+    set_key_limit(rig.store, "other", KeyLimit(1))
     rate = UsedRate(rig, keys=("k", "other"))
     rig.store.push(limited("x", "y", keys=("other",)))
     (holder,) = rig.run(rate.session, rate.leader.settle())
@@ -83,6 +84,6 @@ def test_a_job_that_awaits_its_rate_loses_its_permit_with_its_key(rig: Rig, caus
     if cause == "stopped":
         stop(rig)
     else:
-        rig.store.throttle("b", 30.0)
+        report_throttle(rig.store, "b", 30.0)
         rate.leader.settle()
     assert take_permits(rig.store, [run]).refused

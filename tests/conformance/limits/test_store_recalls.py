@@ -14,6 +14,7 @@ from callboard.core.execution.outcome import not_admitted
 from callboard.core.kv.kinds import DEBOUNCED
 from callboard.core.kv.values import Change, InList, Put
 from callboard.core.limits.start_permits import take_permits
+from callboard.core.limits.stored_admission import set_key_limit
 from callboard.core.limits.stored_stops import stopped
 from callboard.core.messages import Done, PurgeQueue, PurgeTenant, StopKey
 from callboard.core.monitoring.changes import read_changes
@@ -118,7 +119,7 @@ def test_a_debounced_job_whose_tenant_cannot_be_read_is_kept_and_named(rig: Rig)
 
 @pytest.mark.parametrize("once", [False, True])
 def test_a_stop_takes_back_a_job_that_waits_for_a_slot(rig: Rig, once):
-    rig.store.set_key("k", KeyLimit(2))
+    set_key_limit(rig.store, "k", KeyLimit(2))
     rig.store.push([*limited("a", at_most_once=once), *limited("other", keys=("x",))])
     (leader := Leader(rig)).settle()
     taken = rig.get(session := rig.node(), 2)

@@ -12,9 +12,10 @@ from storekit import BOOM, Rig
 from callboard.actors.leader import workflows
 from callboard.core.kv.values import Change
 from callboard.core.limits.start_permits import take_permits
-from callboard.core.limits.stored_admission import job_with_turn
+from callboard.core.limits.stored_admission import job_with_turn, read_admission
 from callboard.core.records import JobState, OutcomeKind
 from callboard.core.storage.permits import AGAIN_S
+from callboard.core.workflows.stored_plans import read_feed
 
 pytestmark = pytest.mark.store_agnostic
 
@@ -30,7 +31,7 @@ def test_the_order_is_that_of_the_pushes_within_a_millisecond_whatever_ids_and_p
     for one in "vdut":
         rig.store.push(serial(one))
     assert cluster.drain() == " ".join("zbyaqxcwvdut")
-    assert rig.store.read_admission(rig.epoch).tickets == ()
+    assert read_admission(rig.store, rig.epoch).tickets == ()
     assert cluster.leader.admission_control._admission.empty
 
 
@@ -137,7 +138,7 @@ def test_followers_that_return_keep_their_order_across_leaders(rig: Rig, cluster
 )
 def test_the_changes_of_a_batch_wait_until_one_may_start_a_job(rig: Rig, cluster: Cluster, then):
     def run_s() -> float | None:
-        return cluster.leader.admission_control.batches_run_s(rig.store.read_feed(rig.epoch, 100).feed)
+        return cluster.leader.admission_control.batches_run_s(read_feed(rig.store, rig.epoch, 100).feed)
 
     cluster.allow_batches()
     rig.store.push(serial(*"abcdefg"))

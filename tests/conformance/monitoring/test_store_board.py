@@ -11,6 +11,7 @@ from callboard.actors.leader import workflows as leader_workflows
 from callboard.core.errors import InvalidArgument
 from callboard.core.kv.values import Change, Move
 from callboard.core.lifecycle import Event
+from callboard.core.monitoring.minutes import read_minutes, record_minute
 from callboard.core.records import DueTime, JobState, MinuteEntry, NewJob, OutcomeKind, WaitingCount
 from callboard.core.storage.ids import FLOW_NAME
 from callboard.core.storage.key_spec import KeySpec, pack_key_spec
@@ -252,35 +253,35 @@ def test_store_reports_since_when_the_next_job_waits(rig: Rig):
 
 def test_minute_entries_are_kept_for_a_day(rig: Rig):
     minute = (rig.store.store_now_ms() + 30_000) // 60_000
-    rig.store.record_minute("", 0, b"leader")
-    rig.store.record_minute("1:q", 0, b"half")
-    rig.store.record_minute("1:q", 0, b"whole")
+    record_minute(rig.store, "", 0, b"leader")
+    record_minute(rig.store, "1:q", 0, b"half")
+    record_minute(rig.store, "1:q", 0, b"whole")
     rig.clock.advance(MINUTE)
-    rig.store.record_minute("1:q", 0, b"next")
-    assert rig.store.minutes(minute, minute + 1) == (
+    record_minute(rig.store, "1:q", 0, b"next")
+    assert read_minutes(rig.store, minute, minute + 1) == (
         MinuteEntry(minute, "", b"leader"),
         MinuteEntry(minute, "1:q", b"whole"),
         MinuteEntry(minute + 1, "1:q", b"next"),
     )
-    assert rig.store.minutes(minute + 1, minute + 1) == (MinuteEntry(minute + 1, "1:q", b"next"),)
-    assert rig.store.minutes(minute + 2, minute + 60) == ()
+    assert read_minutes(rig.store, minute + 1, minute + 1) == (MinuteEntry(minute + 1, "1:q", b"next"),)
+    assert read_minutes(rig.store, minute + 2, minute + 60) == ()
 
 
 def test_older_minute_entries_are_deleted(rig: Rig):
     minute = (rig.store.store_now_ms() + 30_000) // 60_000
-    rig.store.record_minute("1:q", 0, b"old")
+    record_minute(rig.store, "1:q", 0, b"old")
     rig.clock.advance(MINUTE)
-    rig.store.record_minute("1:q", 0, b"young")
+    record_minute(rig.store, "1:q", 0, b"young")
     rig.clock.advance(1_439 * MINUTE)
-    rig.store.record_minute("", 0, b"leader")
-    assert [entry.data for entry in rig.store.minutes(minute, minute + 2_000)] == [b"young", b"leader"]
+    record_minute(rig.store, "", 0, b"leader")
+    assert [entry.data for entry in read_minutes(rig.store, minute, minute + 2_000)] == [b"young", b"leader"]
 
 
 def test_entry_is_filed_under_the_minute_it_describes(rig: Rig):
     minute = (rig.store.store_now_ms() + 30_000) // 60_000
-    rig.store.record_minute("a", 60_000, b"before")
-    rig.store.record_minute("b", 5 * 60_000, b"long before")
-    assert [(entry.minute, entry.part) for entry in rig.store.minutes(minute - 10, minute)] == [
+    record_minute(rig.store, "a", 60_000, b"before")
+    record_minute(rig.store, "b", 5 * 60_000, b"long before")
+    assert [(entry.minute, entry.part) for entry in read_minutes(rig.store, minute - 10, minute)] == [
         (minute - 5, "b"),
         (minute - 1, "a"),
     ]

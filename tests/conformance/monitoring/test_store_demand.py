@@ -6,8 +6,10 @@ import pytest
 from durable_rig import Days
 
 import callboard
+from callboard.core.limits.stored_admission import set_key_limit
 from callboard.core.monitoring import demand as module
 from callboard.core.records import KeyLimit, NewJob, ScheduleRow
+from callboard.core.scheduling.stored_cron import put_schedule
 
 pytestmark = pytest.mark.slow("mariadb", "postgresql", "sqlite")
 
@@ -83,8 +85,8 @@ def test_a_workflow_s_next_step_counts_for_any_queue_until_a_node_leads(days):
 
 def test_a_cron_tick_counts(days):
     store = days.rig.store
-    store.put_schedule(
-        ScheduleRow("c", "@every 1h", "UTC", "once", 9e4, NewJob("", "j", "q", b""), store.store_now_ms())
+    put_schedule(
+        store, ScheduleRow("c", "@every 1h", "UTC", "once", 9e4, NewJob("", "j", "q", b""), store.store_now_ms())
     )
     assert demand(days) == 0
     days.rig.clock.advance(3_600)
@@ -101,7 +103,7 @@ def test_a_debounced_job_counts(days):
 def test_many_held_jobs_neither_count_nor_hide_another(days, monkeypatch):
     monkeypatch.setattr(module, "_PAGE", 2)
     monkeypatch.setattr(module, "_PAGES_MAX", 3)
-    days.rig.store.set_key("api", KeyLimit(0))
+    set_key_limit(days.rig.store, "api", KeyLimit(0))
     days.queue.push_many([plain.bind()] * 10, limit="api")
     days.queue.push_many([plain.bind()] * 10, limit="later", delay=60)
     assert demand(days) == 0

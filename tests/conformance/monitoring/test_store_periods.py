@@ -5,6 +5,7 @@ import pytest
 from storekit import Rig
 
 from callboard.core.kv.values import Change, InList, Put
+from callboard.core.monitoring.minutes import record_minute
 from callboard.core.monitoring.rollups import DAY, HOUR, SCALES, WEEK, KeyUse
 from callboard.core.monitoring.runs import all_runs
 from callboard.core.monitoring.stored_periods import PERIOD, fold, read_folded
@@ -99,7 +100,7 @@ def test_rollup_outlives_an_older_leaders_sweep_and_expires_on_time(rig: Rig):
     kept = []
     for days in (2, 5, 3, 5):
         rig.clock.advance(days * 86_400.0)
-        rig.store.record_minute("", 0, b"\x91\x80")
+        record_minute(rig.store, "", 0, b"\x91\x80")
         work(rig, [now_minute(rig) - 200])
         pasts.fold_all(rig.store)
         lines = rig.store.read_entries([InList(PERIOD, name, last=then) for name in SCALES]).entries
@@ -112,7 +113,7 @@ def test_unreadable_entries_are_reported_as_skipped(rig: Rig):
     work(rig, [now - 9, now - 8])
     pasts.fold_all(rig.store)
     rig.store.apply_changes([Change([Put(PERIOD, f"hour:{now - 9}", b"\xc1", "hour", now - 9)])])
-    rig.store.record_minute("odd", 120_000, b"\x01")
+    record_minute(rig.store, "odd", 120_000, b"\x01")
     hour = read_period(rig.store, HOUR)
     assert (all_runs(hour.total.jobs.values()).completed, hour.left_out) == (
         20,

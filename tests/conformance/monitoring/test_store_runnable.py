@@ -9,6 +9,7 @@ from storekit import Rig, job
 
 from callboard.actors.leader import waiter_counts
 from callboard.core.limits.start_permits import report_started
+from callboard.core.limits.stored_admission import set_key_limit
 from callboard.core.monitoring import runnable, waits
 from callboard.core.monitoring.demand import demand
 from callboard.core.monitoring.due_work import read_due_work
@@ -64,8 +65,8 @@ def busy_node(rig: Rig):
 )
 def test_each_key_counts_with_the_smaller_of_its_due_jobs_and_its_limit(rig: Rig, specs, could_run):
     for key, limit in {"six": KeyLimit(6), "rate": KeyLimit(None, 5, 3_600.0), "shut": KeyLimit(0)}.items():
-        rig.store.set_key(key, limit)
-    rig.store.set_key("two:*", KeyLimit(2))
+        set_key_limit(rig.store, key, limit)
+    set_key_limit(rig.store, "two:*", KeyLimit(2))
     stop(rig, "stopped")
     busy_node(rig)
     push(rig, specs)
@@ -90,7 +91,7 @@ def test_beside_idle_slots_or_in_a_paused_queue_no_job_waits_for_a_slot(rig: Rig
 
 
 def test_queues_that_share_a_key_count_its_room_once(rig: Rig):
-    rig.store.set_key("api", KeyLimit(2))
+    set_key_limit(rig.store, "api", KeyLimit(2))
     push(rig, [KeySpec("q", ("api",)), KeySpec("other", ("api",))])
     assert (scale(rig, "q"), scale(rig, "other"), scale(rig, "q", "other")) == (2, 2, 2)
 
@@ -136,7 +137,7 @@ def test_a_burst_waits_for_a_rate_that_has_room_within_ten_seconds(
             monkeypatch.setattr(module, "WAITING_MAX", 2)
     session = rig.node()
     rig.store.report(session, [PoolReport("q", (QueueShare("q"),), 4, 4)])
-    rig.store.set_key("api", KeyLimit(None, 1, per_s))
+    set_key_limit(rig.store, "api", KeyLimit(None, 1, per_s))
     push(rig, [KeySpec("q", ("api",))])
     leader = Leader(rig)
     (first,) = rig.run(session, leader.settle())

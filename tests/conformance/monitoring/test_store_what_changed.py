@@ -27,6 +27,7 @@ from callboard.core.monitoring import changes, versions
 from callboard.core.monitoring.changes import CHANGE, KEPT_MS, read_changes, record_leader, was_of, words_of
 from callboard.core.monitoring.versions import VERSION, Started, record_version, versions_of
 from callboard.core.records import ScheduleRow
+from callboard.core.scheduling.stored_cron import put_schedule
 
 if TYPE_CHECKING:
     from storekit import Rig
@@ -45,7 +46,7 @@ def give(rig: Rig, *commands, by: str = "ada") -> None:
 
 
 def test_command_is_recorded_with_its_author_and_previous_value(rig: Rig):
-    rig.store.put_schedule(ScheduleRow("hourly", "0 * * * *", "UTC", "skip", 60.0, job("tick"), 0))
+    put_schedule(rig.store, ScheduleRow("hourly", "0 * * * *", "UTC", "skip", 60.0, job("tick"), 0))
     give(
         rig,
         SetKeyLimit("stripe", None, 30, 10.0),

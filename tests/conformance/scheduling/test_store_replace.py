@@ -18,6 +18,7 @@ from callboard.core.kv.kinds import DATA, REPLACING
 from callboard.core.records import QueueLimits
 from callboard.core.scheduling import replace
 from callboard.core.scheduling.schedule import due, ticks_of
+from callboard.core.scheduling.stored_cron import fire_ticks, read_schedules
 
 MAIN = Unique("build:main", replace=True)
 UNDONE = []
@@ -182,8 +183,8 @@ def test_a_tick_replaces_the_job_of_the_last_one(engine, rig, is_workflow):
     with scheduler:
         for _ in range(2):
             rig.clock.advance(60)
-            (row,) = rig.store.schedules()
-            rig.store.fire_ticks(rig.epoch, ticks := ticks_of(row, due(row, rig.store.store_now_ms())))
+            (row,) = read_schedules(rig.store)
+            fire_ticks(rig.store, rig.epoch, ticks := ticks_of(row, due(row, rig.store.store_now_ms())))
             ids.append(ticks[-1].jobs[0].id)
     engine.work()
     assert (engine.states(*ids), UNDONE) == ("cancelled cancelled completed", [""])

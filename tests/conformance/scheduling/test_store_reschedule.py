@@ -19,7 +19,7 @@ from callboard.core.kv.compare_and_set import ask_guard
 from callboard.core.kv.values import Change, Move, Unchanged
 from callboard.core.leader.due import DUE_TOPIC
 from callboard.core.lifecycle import Event
-from callboard.core.limits.stored_admission import ADMISSION_GUARD
+from callboard.core.limits.stored_admission import ADMISSION_GUARD, read_holders, set_key_limit
 from callboard.core.records import JobState, KeyLimit, OutcomeKind
 from callboard.core.scheduling import debounce
 from callboard.core.storage.wait_lists import ADMIT_LATER
@@ -209,7 +209,7 @@ def test_moved_job_gives_up_its_key_and_needs_it_again(days: Days):
 
 
 def test_moved_job_gives_up_what_it_has_reserved(days: Days):
-    days.rig.store.set_key("api", KeyLimit(2, None, 1.0))
+    set_key_limit(days.rig.store, "api", KeyLimit(2, None, 1.0))
     days.queue.push(note.bind("holder"), limit="api")
     days.lead()
     days.take()
@@ -221,7 +221,7 @@ def test_moved_job_gives_up_what_it_has_reserved(days: Days):
 
 
 def test_run_now_waits_for_the_rate(days: Days):
-    days.rig.store.set_key("api", KeyLimit(None, 1, HOUR_S))
+    set_key_limit(days.rig.store, "api", KeyLimit(None, 1, HOUR_S))
     days.queue.push(note.bind("a"), limit="api")
     days.queue.later(DAY_S, note.bind("b"), id="b", limit="api")
     assert days.work() == 1
@@ -368,7 +368,7 @@ def test_job_that_is_admitted_after_the_read_gives_up_its_key(days: Days):
     days.queue.later(DAY_S, note.bind("a"), id="a", limit="api")
     store = Before(days.rig.store, lambda: (days.rig.clock.advance(DAY_S), days.lead()))
     assert reason(store, "a", 3 * DAY_S) is None
-    assert not days.rig.store.holders(["a"])
+    assert not read_holders(days.rig.store, ["a"])
     days.queue.push(note.bind("b"), limit="api")
     assert (days.work(), RAN) == (1, ["b"])
 

@@ -15,7 +15,16 @@ from callboard.core.kv import compare_and_set
 from callboard.core.kv.values import ByIds, Change
 from callboard.core.records import Backoff, JobState, NewJob, ScheduleRow, Tick
 from callboard.core.scheduling.job_cron import entry_name
-from callboard.core.scheduling.stored_cron import CRON, entry_put
+from callboard.core.scheduling.stored_cron import (
+    CRON,
+    entry_put,
+    fire_ticks,
+    put_schedule,
+    read_schedules,
+    remove_schedule,
+    set_schedule_paused,
+    sync_schedules,
+)
 
 TEMPLATE = NewJob(
     "nightly",
@@ -34,36 +43,36 @@ ROW = ScheduleRow("nightly", "0 3 * * *", "Europe/Berlin", "once", 3_600.0, TEMP
 
 def last_tick(rig: Rig, name: str = "nightly") -> int:
     """Return the schedule's last tick."""
-    (row,) = [row for row in rig.store.schedules() if row.name == name]
+    (row,) = [row for row in read_schedules(rig.store) if row.name == name]
     return row.last_tick_ms
 
 
 def test_an_entry_comes_back_whole(rig: Rig):
-    assert rig.store.schedules() == ()
-    rig.store.put_schedule(ROW)
-    rig.store.put_schedule(ROW._replace(name="other"))
-    assert set(rig.store.schedules()) == {ROW, ROW._replace(name="other")}
-    assert rig.store.remove_schedule("other") is True
-    assert rig.store.remove_schedule("other") is False
-    assert rig.store.schedules() == (ROW,)
+    assert read_schedules(rig.store) == ()
+    put_schedule(rig.store, ROW)
+    put_schedule(rig.store, ROW._replace(name="other"))
+    assert set(read_schedules(rig.store)) == {ROW, ROW._replace(name="other")}
+    assert remove_schedule(rig.store, "other") is True
+    assert remove_schedule(rig.store, "other") is False
+    assert read_schedules(rig.store) == (ROW,)
 
 
 def test_an_unchanged_entry_keeps_its_last_tick(rig: Rig):
-    rig.store.put_schedule(ROW)
+    put_schedule(rig.store, ROW)
     fire_tick(rig.store, rig.epoch, "nightly", 1_000, 2_000, [])
-    rig.store.put_schedule(ROW)
+    put_schedule(rig.store, ROW)
     assert last_tick(rig) == 2_000
 
 
 def test_unreadable_entry_is_reported_and_hides_no_other(rig: Rig):
     newer = ROW._replace(name="newer", job=replace(TEMPLATE, unique_until=99))  # as a later version may write it
-    rig.store.put_schedule(newer)
-    rig.store.put_schedule(ROW)
-    rows = {row.name: row for row in rig.store.schedules()}
+    put_schedule(rig.store, newer)
+    put_schedule(rig.store, ROW)
+    rows = {row.name: row for row in read_schedules(rig.store)}
     assert rows["nightly"] == ROW
     assert "99" in rows["newer"].unreadable or rows["newer"] == newer
-    rig.store.put_schedule(ROW._replace(name="newer"))
-    assert set(rig.store.schedules()) == {ROW, ROW._replace(name="newer")}
+    put_schedule(rig.store, ROW._replace(name="newer"))
+    assert set(read_schedules(rig.store)) == {ROW, ROW._replace(name="newer")}
 
 
 @pytest.mark.parametrize(
@@ -78,42 +87,42 @@ def test_unreadable_entry_is_reported_and_hides_no_other(rig: Rig):
     ids="-".join,
 )
 def test_a_change_beside_its_cron_expression_loses_no_tick(rig: Rig, change: dict[str, object]):
-    rig.store.put_schedule(ROW)
+    put_schedule(rig.store, ROW)
     changed = ROW._replace(**change)
-    rig.store.put_schedule(changed._replace(last_tick_ms=5_000))
-    assert rig.store.schedules() == (changed,), "what came due before goes on being due"
+    put_schedule(rig.store, changed._replace(last_tick_ms=5_000))
+    assert read_schedules(rig.store) == (changed,), "what came due before goes on being due"
 
 
 @pytest.mark.parametrize("change", [{"cron": "0 4 * * *"}, {"timezone": "UTC"}], ids=str)
 def test_an_entry_with_another_expression_starts_from_the_new_ones_tick(rig: Rig, change: dict[str, object]):
-    rig.store.put_schedule(ROW)
+    put_schedule(rig.store, ROW)
     fire_tick(rig.store, rig.epoch, "nightly", 1_000, 2_000, [])
     changed = ROW._replace(last_tick_ms=5_000, **change)
-    rig.store.put_schedule(changed)
-    assert rig.store.schedules() == (changed,)
+    put_schedule(rig.store, changed)
+    assert read_schedules(rig.store) == (changed,)
 
 
 def test_entries_are_read_by_name(rig: Rig):
     rows = [ROW._replace(name=name) for name in ("a", "b", "c")]
     for row in rows:
-        rig.store.put_schedule(row)
-    assert rig.store.schedules(["c", "none", "a"]) == (rows[0], rows[2])
-    assert rig.store.schedules([]) == ()
+        put_schedule(rig.store, row)
+    assert read_schedules(rig.store, ["c", "none", "a"]) == (rows[0], rows[2])
+    assert read_schedules(rig.store, []) == ()
 
 
 def test_the_newest_tick_that_fired_is_known_whatever_is_decided_later(rig: Rig):
-    rig.store.put_schedule(ROW)
-    assert rig.store.schedules()[0].fired_ms is None
+    put_schedule(rig.store, ROW)
+    assert read_schedules(rig.store)[0].fired_ms is None
     fire_tick(rig.store, rig.epoch, "nightly", 1_000, 60_000, [job("tick")])
     fire_tick(rig.store, rig.epoch, "nightly", 60_000, 120_000, [])
-    (row,) = rig.store.schedules()
+    (row,) = read_schedules(rig.store)
     assert (row.last_tick_ms, row.fired_ms) == (120_000, 60_000)
-    rig.store.put_schedule(ROW._replace(cron="0 5 * * *", last_tick_ms=180_000))
-    (row,) = rig.store.schedules()
+    put_schedule(rig.store, ROW._replace(cron="0 5 * * *", last_tick_ms=180_000))
+    (row,) = read_schedules(rig.store)
     assert (row.last_tick_ms, row.fired_ms) == (180_000, 60_000)
-    rig.store.remove_schedule("nightly")
-    rig.store.put_schedule(ROW)
-    assert rig.store.schedules() == (ROW,), "another life has fired nothing"
+    remove_schedule(rig.store, "nightly")
+    put_schedule(rig.store, ROW)
+    assert read_schedules(rig.store) == (ROW,), "another life has fired nothing"
 
 
 def of(program: str, *names: str, last_tick_ms: int = 1_000) -> list[ScheduleRow]:
@@ -122,37 +131,37 @@ def of(program: str, *names: str, last_tick_ms: int = 1_000) -> list[ScheduleRow
 
 @pytest.mark.commit("sealed")
 def test_a_sync_removes_what_its_program_names_no_more_and_nothing_else(rig: Rig):
-    rig.store.put_schedule(ROW)
-    assert rig.store.sync_schedules("mail", of("mail", "m")) == ()
-    assert rig.store.sync_schedules("shop", of("shop", "a", "b", "c")) == ()
-    assert rig.store.sync_schedules("shop", of("shop", "b", "d", last_tick_ms=5_000)) == ("a", "c")
-    assert rig.store.schedules() == (*of("shop", "b"), *of("shop", "d", last_tick_ms=5_000), *of("mail", "m"), ROW)
+    put_schedule(rig.store, ROW)
+    assert sync_schedules(rig.store, "mail", of("mail", "m")) == ()
+    assert sync_schedules(rig.store, "shop", of("shop", "a", "b", "c")) == ()
+    assert sync_schedules(rig.store, "shop", of("shop", "b", "d", last_tick_ms=5_000)) == ("a", "c")
+    assert read_schedules(rig.store) == (*of("shop", "b"), *of("shop", "d", last_tick_ms=5_000), *of("mail", "m"), ROW)
     assert fire_tick(rig.store, rig.epoch, "a", 1_000, 2_000, [job("tick")]) is False
-    assert rig.store.sync_schedules("shop", []) == ("b", "d")
-    assert rig.store.schedules() == (*of("mail", "m"), ROW)
+    assert sync_schedules(rig.store, "shop", []) == ("b", "d")
+    assert read_schedules(rig.store) == (*of("mail", "m"), ROW)
 
 
 def test_an_entry_is_whose_it_was_written_for_last(rig: Rig):
-    rig.store.put_schedule(ROW)
-    rig.store.sync_schedules("shop", [ROW._replace(program="shop")])
-    assert rig.store.sync_schedules("mail", []) == ()
-    rig.store.sync_schedules("mail", [ROW._replace(program="mail")])
-    assert rig.store.sync_schedules("shop", []) == ()
-    rig.store.put_schedule(ROW)
-    assert rig.store.sync_schedules("mail", []) == ()
-    assert rig.store.schedules() == (ROW,)
+    put_schedule(rig.store, ROW)
+    sync_schedules(rig.store, "shop", [ROW._replace(program="shop")])
+    assert sync_schedules(rig.store, "mail", []) == ()
+    sync_schedules(rig.store, "mail", [ROW._replace(program="mail")])
+    assert sync_schedules(rig.store, "shop", []) == ()
+    put_schedule(rig.store, ROW)
+    assert sync_schedules(rig.store, "mail", []) == ()
+    assert read_schedules(rig.store) == (ROW,)
 
 
 def pause(rig: Rig, *, paused: bool = True) -> ScheduleRow:
-    assert rig.store.set_schedule_paused("nightly", paused=paused) is True
-    (row,) = rig.store.schedules()
+    assert set_schedule_paused(rig.store, "nightly", paused=paused) is True
+    (row,) = read_schedules(rig.store)
     assert row.paused is paused
     return row
 
 
 def test_a_paused_entry_fires_nothing_and_keeps_what_it_knows(rig: Rig):
-    assert rig.store.set_schedule_paused("nightly", paused=True) is False, "there is none"
-    rig.store.put_schedule(ROW._replace(program="shop"))
+    assert set_schedule_paused(rig.store, "nightly", paused=True) is False, "there is none"
+    put_schedule(rig.store, ROW._replace(program="shop"))
     fire_tick(rig.store, rig.epoch, "nightly", 1_000, 60_000, [job("first")])
     row = pause(rig)
     assert (row.last_tick_ms, row.fired_ms, row.program, row.job) == (60_000, 60_000, "shop", TEMPLATE)
@@ -162,35 +171,35 @@ def test_a_paused_entry_fires_nothing_and_keeps_what_it_knows(rig: Rig):
 
 
 def test_a_paused_entry_stays_so_whatever_its_program_writes(rig: Rig):
-    rig.store.sync_schedules("shop", [ROW._replace(program="shop")])
+    sync_schedules(rig.store, "shop", [ROW._replace(program="shop")])
     row = pause(rig)
     for change in ({"cron": "0 5 * * *"}, {"timezone": "UTC"}, {"window_s": 5.0}):
         changed = ROW._replace(program="shop", last_tick_ms=9_000, **change)
-        rig.store.sync_schedules("shop", [changed])
-        assert rig.store.schedules() == (changed._replace(last_tick_ms=row.last_tick_ms, paused=True),)
-        rig.store.put_schedule(changed._replace(missed="all"))
-        assert rig.store.schedules()[0].paused
+        sync_schedules(rig.store, "shop", [changed])
+        assert read_schedules(rig.store) == (changed._replace(last_tick_ms=row.last_tick_ms, paused=True),)
+        put_schedule(rig.store, changed._replace(missed="all"))
+        assert read_schedules(rig.store)[0].paused
 
 
 def deploy(rig: Rig, *lines: str, job: str = "report") -> list[bool]:
     """Sync a job's expressions beside another job's, and return which of them are paused."""
     names = [entry_name(job, line) for line in lines]
-    rig.store.sync_schedules("shop", [ROW._replace(name=name, program="shop") for name in (*names, "other@daily")])
-    paused = {row.name: row.paused for row in rig.store.schedules()}
+    sync_schedules(rig.store, "shop", [ROW._replace(name=name, program="shop") for name in (*names, "other@daily")])
+    paused = {row.name: row.paused for row in read_schedules(rig.store)}
     assert not paused["other@daily"]
     return [paused[name] for name in names]
 
 
 def test_a_jobs_pause_outlasts_new_expressions_and_rollbacks_until_it_is_resumed(rig: Rig):
     assert deploy(rig, "0 3 * * *") == [False]
-    rig.store.set_schedule_paused(entry_name("report", "0 3 * * *"), paused=True)
+    set_schedule_paused(rig.store, entry_name("report", "0 3 * * *"), paused=True)
     for line in ("@every 30s", "@daily", "*/5 1-3,7 * * MON#2", "0 3 * * *"):
         assert deploy(rig, line) == [True], line
     assert deploy(rig, "0 3 * * *", "@hourly") == [True, True], "an added expression"
     assert deploy(rig) == [], "a release without the job"
     assert deploy(rig, "@daily", job="reports") == [False], "another job"
     assert deploy(rig, "@weekly") == [True]
-    rig.store.set_schedule_paused("report@weekly", paused=False)
+    set_schedule_paused(rig.store, "report@weekly", paused=False)
     assert deploy(rig, "@daily") == [False]
     deploy(rig)
     assert deploy(rig, "@daily") == [False]
@@ -198,20 +207,20 @@ def test_a_jobs_pause_outlasts_new_expressions_and_rollbacks_until_it_is_resumed
 
 def test_a_pause_of_one_of_a_jobs_entries_passes_only_to_the_one_that_replaces_it(rig: Rig):
     deploy(rig, "@daily", "@hourly")
-    rig.store.set_schedule_paused("report@hourly", paused=True)
+    set_schedule_paused(rig.store, "report@hourly", paused=True)
     assert deploy(rig, "@weekly", "@hourly") == [False, True]
     assert deploy(rig, "@weekly", "@every 5m") == [False, True]
 
 
 def test_an_entry_with_a_chosen_name_passes_its_pause_to_no_other(rig: Rig):
-    rig.store.sync_schedules("shop", [ROW._replace(name="report@acme", program="shop")])
-    rig.store.set_schedule_paused("report@acme", paused=True)
-    rig.store.sync_schedules("shop", [ROW._replace(name="report@globex", program="shop")])
-    assert [row.paused for row in rig.store.schedules()] == [False]
+    sync_schedules(rig.store, "shop", [ROW._replace(name="report@acme", program="shop")])
+    set_schedule_paused(rig.store, "report@acme", paused=True)
+    sync_schedules(rig.store, "shop", [ROW._replace(name="report@globex", program="shop")])
+    assert [row.paused for row in read_schedules(rig.store)] == [False]
 
 
 def test_a_resumed_entry_goes_on_from_now(rig: Rig):
-    rig.store.put_schedule(ROW)
+    put_schedule(rig.store, ROW)
     fire_tick(rig.store, rig.epoch, "nightly", 1_000, 60_000, [job("first")])
     assert pause(rig, paused=False).last_tick_ms == 60_000, "it was not paused"
     pause(rig)
@@ -225,7 +234,7 @@ def test_a_resumed_entry_goes_on_from_now(rig: Rig):
 
 
 def check_a_tick_fires_once(rig: Rig) -> None:
-    rig.store.put_schedule(ROW)
+    put_schedule(rig.store, ROW)
     assert fire_tick(rig.store, rig.epoch, "nightly", 1_000, 2_000, [job("tick-2000")]) is True
     assert (last_tick(rig), rig.state("tick-2000")) == (2_000, JobState.READY)
     assert fire_tick(rig.store, rig.epoch, "nightly", 1_000, 2_000, [job("again")]) is False
@@ -237,7 +246,7 @@ def test_a_tick_fires_once(rig: Rig):
 
 
 def test_a_tick_fires_once_over_a_change_of_leader(rig: Rig):
-    rig.store.put_schedule(ROW)
+    put_schedule(rig.store, ROW)
     fire_tick(rig.store, rig.epoch, "nightly", 1_000, 2_000, [job("tick-2000")])
     rig.depose()
     assert fire_tick(rig.store, rig.epoch, "nightly", 1_000, 2_000, [job("again")]) is False
@@ -245,26 +254,26 @@ def test_a_tick_fires_once_over_a_change_of_leader(rig: Rig):
 
 
 def test_a_tick_without_a_job_is_skipped(rig: Rig):
-    rig.store.put_schedule(ROW)
+    put_schedule(rig.store, ROW)
     assert fire_tick(rig.store, rig.epoch, "nightly", 1_000, 2_000, []) is True
     assert last_tick(rig) == 2_000
 
 
 def test_several_missed_ticks_fire_together(rig: Rig):
-    rig.store.put_schedule(ROW)
+    put_schedule(rig.store, ROW)
     assert fire_tick(rig.store, rig.epoch, "nightly", 1_000, 4_000, [job("t2"), job("t3"), job("t4")]) is True
     assert rig.counts().ready == 3
 
 
 def test_a_removed_entry_does_not_fire(rig: Rig):
-    rig.store.put_schedule(ROW)
-    rig.store.remove_schedule("nightly")
+    put_schedule(rig.store, ROW)
+    remove_schedule(rig.store, "nightly")
     assert fire_tick(rig.store, rig.epoch, "nightly", 1_000, 2_000, [job("tick")]) is False
     assert rig.state("tick") is None
 
 
 def test_a_tick_whose_unique_job_still_runs_is_fired_without_a_second_one(rig: Rig):
-    rig.store.put_schedule(ROW)
+    put_schedule(rig.store, ROW)
     rig.push("first", unique="report")
     assert fire_tick(rig.store, rig.epoch, "nightly", 1_000, 2_000, [replace(TEMPLATE, id="tick")]) is True
     assert rig.state("tick") is None
@@ -273,7 +282,7 @@ def test_a_tick_whose_unique_job_still_runs_is_fired_without_a_second_one(rig: R
 
 def test_a_tick_into_a_full_store_is_not_spent(rig: Rig):
     small = rig.fresh(max_jobs=1)
-    small.store.put_schedule(ROW)
+    put_schedule(small.store, ROW)
     small.push("a")
     with pytest.raises(QueueFull):
         fire_tick(small.store, small.epoch, "nightly", 1_000, 2_000, [job("tick")])
@@ -284,7 +293,7 @@ def test_a_tick_into_a_full_store_is_not_spent(rig: Rig):
 
 def test_ticks_of_many_entries_fire_in_one_operation(rig: Rig):
     for name in ("a", "b", "c"):
-        rig.store.put_schedule(ROW._replace(name=name))
+        put_schedule(rig.store, ROW._replace(name=name))
     ticks = [
         Tick("a", 1_000, 2_000, (job("a2"),)),
         Tick("a", 2_000, 3_000, (job("a3"),)),
@@ -294,8 +303,8 @@ def test_ticks_of_many_entries_fire_in_one_operation(rig: Rig):
         Tick("gone", 1_000, 2_000, (job("gone"),)),
         Tick("c", 1_000, 2_000),
     ]
-    assert rig.store.fire_ticks(rig.epoch, ticks) == (True, True, False, False, True, False, False)
-    assert {row.name: (row.last_tick_ms, row.fired_ms) for row in rig.store.schedules()} == {
+    assert fire_ticks(rig.store, rig.epoch, ticks) == (True, True, False, False, True, False, False)
+    assert {row.name: (row.last_tick_ms, row.fired_ms) for row in read_schedules(rig.store)} == {
         "a": (3_000, 3_000),
         "b": (1_000, None),
         "c": (2_000, None),
@@ -314,9 +323,9 @@ def test_fields_of_a_newer_version_survive_ticks_and_pauses(rig: Rig):
     def stored():
         return decode(rig.store.read_entries([ByIds(CRON, ["nightly"])]).entries[0][0].data)
 
-    rig.store.put_schedule(ROW)
+    put_schedule(rig.store, ROW)
     put_data(rig, stored() | {"colour": "red", "job": stored()["job"] | {"weight": 3}})
-    assert rig.store.schedules() == (ROW,)
+    assert read_schedules(rig.store) == (ROW,)
     assert fire_tick(rig.store, rig.epoch, "nightly", 1_000, 60_000, [job("first")])
     pause(rig)
     assert (stored()["colour"], stored()["job"]["weight"]) == ("red", 3)
@@ -333,11 +342,11 @@ def test_an_unreadable_entry_says_why_never_fires_and_can_be_removed(rig: Rig):
         DATA | {"window_s": "long"},
     ):
         put_data(rig, data)
-        (row,) = rig.store.schedules()
+        (row,) = read_schedules(rig.store)
         assert "can't be read" in row.unreadable, data
         assert not fire_tick(rig.store, rig.epoch, "nightly", row.last_tick_ms, 60_000, [job("tick")])
-        assert not rig.store.set_schedule_paused("nightly", paused=True)
-    assert rig.store.sync_schedules("shop", []) == ("nightly",), "its program can still be read"
+        assert not set_schedule_paused(rig.store, "nightly", paused=True)
+    assert sync_schedules(rig.store, "shop", []) == ("nightly",), "its program can still be read"
 
 
 def between_read_and_write(rig: Rig, patch: pytest.MonkeyPatch, operation, times: int = 1) -> None:
@@ -357,45 +366,45 @@ def between_read_and_write(rig: Rig, patch: pytest.MonkeyPatch, operation, times
 
 
 def test_a_sync_that_another_overtakes_leaves_no_mixture(rig: Rig, monkeypatch):
-    between_read_and_write(rig, monkeypatch, lambda: rig.store.sync_schedules("shop", of("shop", "a")))
-    assert rig.store.sync_schedules("shop", of("shop", "b")) == ("a",)
-    assert rig.store.schedules() == (*of("shop", "b"),)
+    between_read_and_write(rig, monkeypatch, lambda: sync_schedules(rig.store, "shop", of("shop", "a")))
+    assert sync_schedules(rig.store, "shop", of("shop", "b")) == ("a",)
+    assert read_schedules(rig.store) == (*of("shop", "b"),)
 
 
 def test_two_programs_that_name_the_same_entries_do_not_share_them(rig: Rig, monkeypatch):
-    rig.store.sync_schedules("shop", of("shop", "a"))
-    rig.store.sync_schedules("mail", of("mail", "b"))
-    between_read_and_write(rig, monkeypatch, lambda: rig.store.sync_schedules("mail", of("mail", "a", "b")))
-    rig.store.sync_schedules("shop", of("shop", "a", "b"))
-    assert rig.store.schedules() == (*of("shop", "a", "b"),)
+    sync_schedules(rig.store, "shop", of("shop", "a"))
+    sync_schedules(rig.store, "mail", of("mail", "b"))
+    between_read_and_write(rig, monkeypatch, lambda: sync_schedules(rig.store, "mail", of("mail", "a", "b")))
+    sync_schedules(rig.store, "shop", of("shop", "a", "b"))
+    assert read_schedules(rig.store) == (*of("shop", "a", "b"),)
 
 
 def test_a_write_that_a_tick_overtakes_does_not_bring_the_tick_back(rig: Rig, monkeypatch):
-    rig.store.put_schedule(ROW)
+    put_schedule(rig.store, ROW)
     between_read_and_write(rig, monkeypatch, lambda: fire_tick(rig.store, rig.epoch, "nightly", 1_000, 2_000, []))
-    rig.store.put_schedule(ROW._replace(missed="all"))
-    assert rig.store.schedules() == (ROW._replace(missed="all", last_tick_ms=2_000),)
+    put_schedule(rig.store, ROW._replace(missed="all"))
+    assert read_schedules(rig.store) == (ROW._replace(missed="all", last_tick_ms=2_000),)
 
 
 def test_a_tick_that_a_pause_overtakes_does_not_fire(rig: Rig, monkeypatch):
-    rig.store.put_schedule(ROW)
+    put_schedule(rig.store, ROW)
     between_read_and_write(rig, monkeypatch, lambda: pause(rig))
     assert not fire_tick(rig.store, rig.epoch, "nightly", 1_000, 2_000, [job("tick")])
-    assert (rig.store.schedules(), rig.state("tick")) == ((ROW._replace(paused=True),), None)
+    assert (read_schedules(rig.store), rig.state("tick")) == ((ROW._replace(paused=True),), None)
 
 
 def test_writer_that_always_conflicts_gets_an_error(rig: Rig, monkeypatch):
     monkeypatch.setattr(compare_and_set, "TRIES_MAX", 3)
     windows = iter(range(3))
-    between_read_and_write(rig, monkeypatch, lambda: rig.store.put_schedule(ROW._replace(window_s=next(windows))), 3)
+    between_read_and_write(rig, monkeypatch, lambda: put_schedule(rig.store, ROW._replace(window_s=next(windows))), 3)
     with pytest.raises(Conflict, match="others changed schedule 'nightly' 3 times"):
-        rig.store.put_schedule(ROW)
+        put_schedule(rig.store, ROW)
 
 
 @pytest.mark.slow
 def test_a_program_syncs_thousands_of_entries(rig: Rig):
     names = [f"e{number:04}" for number in range(4_100)]  # more than Lua passes to one command
-    rig.store.sync_schedules("shop", of("shop", *names))
+    sync_schedules(rig.store, "shop", of("shop", *names))
     if rig.place.name == "postgresql":  # autovacuum may have analysed the emptied table, and takes a minute to return
         edit(rig.place.address, "ANALYZE callboard_notes")
-    assert rig.store.sync_schedules("shop", of("shop", names[0])) == tuple(names[1:])
+    assert sync_schedules(rig.store, "shop", of("shop", names[0])) == tuple(names[1:])

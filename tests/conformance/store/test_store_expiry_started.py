@@ -7,6 +7,7 @@ from durable_rig import Days
 
 import callboard
 from callboard import current_job
+from callboard.core.limits.stored_admission import set_key_limit
 from callboard.core.records import JobState, KeyLimit, OutcomeKind
 from callboard.core.storage.end_errors import has_expired
 
@@ -87,7 +88,7 @@ def test_an_assignment_that_finds_it_expired_fails_it_and_takes_the_next_job(day
 
 @JOBS
 def test_it_fails_while_it_waits_for_its_key_and_others_get_the_key(days, rig, job, told):
-    rig.store.set_key("k", KeyLimit(running=1))
+    set_key_limit(rig.store, "k", KeyLimit(running=1))
     job_id = days.queue.push(job.bind(), limit="k", retry_after=2)
     days.work()
     days.queue.push(note.bind("holder"), limit="k")

@@ -8,6 +8,7 @@ from storekit import BOOM, Rig, job
 
 from callboard.core.errors import InvalidArgument, QueueFull
 from callboard.core.records import JobState, OutcomeKind, QueueLimits, ScheduleRow
+from callboard.core.scheduling.stored_cron import put_schedule, read_schedules
 
 
 def limit(rig: Rig, max_depth: int | None = None, aging_s: float | None = None, queue: str = "q") -> None:
@@ -146,10 +147,10 @@ def test_promotions_releases_and_operators_are_never_refused(rig: Rig):
 
 def test_a_tick_into_a_full_queue_is_not_spent(rig: Rig):
     limit(rig, 0)
-    rig.store.put_schedule(ScheduleRow("s", "* * * * *", "UTC", "skip", 1.0, job("t"), 1_000))
+    put_schedule(rig.store, ScheduleRow("s", "* * * * *", "UTC", "skip", 1.0, job("t"), 1_000))
     with pytest.raises(QueueFull):
         fire_tick(rig.store, rig.epoch, "s", 1_000, 2_000, [job("a")])
-    assert rig.store.schedules()[0].last_tick_ms == 1_000
+    assert read_schedules(rig.store)[0].last_tick_ms == 1_000
     limit(rig, 1)
     assert fire_tick(rig.store, rig.epoch, "s", 1_000, 2_000, [job("a")])
     assert fire_tick(rig.store, rig.epoch, "s", 2_000, 3_000, []), "a skipped tick pushes nothing"

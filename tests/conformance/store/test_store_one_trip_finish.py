@@ -10,6 +10,7 @@ from workflowkit import jobs_of, step
 from callboard.backends.store.sql.node import NodePart
 from callboard.core.records import FinishReceipt, JobState, Outcome, OutcomeKind, UniqueUntil
 from callboard.core.storage.change_feed import COMPLETIONS_TOPIC
+from callboard.core.workflows.stored_plans import read_feed
 
 pytestmark = pytest.mark.parametrize("rig", ["memory", "postgresql"], indirect=True)
 
@@ -30,7 +31,7 @@ def test_keys_are_freed_and_waiters_and_the_leader_are_notified(rig, monkeypatch
     monkeypatch.delattr(NodePart, "finish")
     assert rig.store.finish(session, completed(jobs)) == FinishReceipt(6, (), awaited=True)
     assert all(one.wait_notified() for one in subscriptions)
-    assert [one.job_id for one in rig.store.read_feed(rig.epoch, 10).feed] == ["~keyed", "flow~a"]
+    assert [one.job_id for one in read_feed(rig.store, rig.epoch, 10).feed] == ["~keyed", "flow~a"]
     assert {(job.state, job.attempts) for job in rig.store.records([job.id for job in jobs])} == {
         (JobState.COMPLETED, 1)
     }

@@ -23,6 +23,7 @@ from callboard.core.records import (
     Released,
     ScheduleRow,
 )
+from callboard.core.scheduling.stored_cron import put_schedule, read_schedules, sync_schedules
 
 
 @pytest.fixture
@@ -184,7 +185,7 @@ def test_two_assigns_share_the_capacity(rounds):
 @pytest.mark.ci
 def test_two_firings_of_one_tick(rounds):
     for number, rig, other in rounds:
-        rig.store.put_schedule(ScheduleRow(f"s{number}", "* * * * *", "UTC", "skip", 1.0, job("t"), 1_000))
+        put_schedule(rig.store, ScheduleRow(f"s{number}", "* * * * *", "UTC", "skip", 1.0, job("t"), 1_000))
         epoch = rig.epoch
         results = race(
             partial(fire_tick, rig.store, epoch, f"s{number}", 1_000, 2_000, [job(f"a{number}")]),
@@ -205,9 +206,9 @@ def test_two_releases_sync_their_entries(rounds):
             ]
             for names in ("xyz", "xab")
         )
-        results = race(partial(rig.store.sync_schedules, program, old), partial(other.sync_schedules, program, new))
+        results = race(partial(sync_schedules, rig.store, program, old), partial(sync_schedules, other, program, new))
         assert all(isinstance(gone, tuple) for gone in results)
-        stands = [row for row in rig.store.schedules() if row.program == program]
+        stands = [row for row in read_schedules(rig.store) if row.program == program]
         assert stands in (sorted(old), sorted(new)), "one of both, and no mixture"
 
 

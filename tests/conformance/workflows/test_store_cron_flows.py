@@ -14,7 +14,7 @@ from callboard.core.errors import PayloadTooLarge
 from callboard.core.kv.values import InList
 from callboard.core.messages import RunSchedule
 from callboard.core.scheduling.schedule import due, ticks_of
-from callboard.core.scheduling.stored_cron import CRON
+from callboard.core.scheduling.stored_cron import CRON, fire_ticks, read_schedules
 
 if TYPE_CHECKING:
     from storekit import Rig
@@ -45,9 +45,9 @@ def days(rig: Rig) -> Days:
 def tick(rig: Rig, after_s: float) -> list[str]:
     """The workflows that are fired."""
     rig.clock.advance(after_s)
-    (row,) = rig.store.schedules()
+    (row,) = read_schedules(rig.store)
     ticks = ticks_of(row, due(row, rig.store.store_now_ms()))
-    assert all(rig.store.fire_ticks(rig.epoch, ticks))
+    assert all(fire_ticks(rig.store, rig.epoch, ticks))
     return [one.jobs[0].id for one in ticks]
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
+from leaderwrites import advance_flows
 from storekit import BOOM, Rig, job
 from workflowkit import jobs_of, settle, step
 
@@ -12,7 +13,7 @@ from callboard.actors.leader import workflows
 from callboard.core.errors import Conflict
 from callboard.core.records import CancelResult, JobState, Outcome, OutcomeKind, Token
 from callboard.core.workflows.progress import CHECK_ENDED_S, CHECK_S, pack_addition
-from callboard.core.workflows.stored_plans import NEW_MANY
+from callboard.core.workflows.stored_plans import NEW_MANY, add_steps, read_feed, read_step_results
 
 S = JobState
 
@@ -37,9 +38,9 @@ def test_a_chord_runs_its_callback_once_all_parts_are_done(rig: Rig):
     assert rig.state("f") is S.WAITING
     assert settle(rig) == 0
     assert rig.state("f") is S.COMPLETED
-    assert rig.store.step_results("f~parts") == {0: b"x", 1: b"x", 2: b"x"}
-    assert rig.store.step_results("f~total") == {-1: b"sum"}
-    assert rig.store.step_results("f~part") == {}
+    assert read_step_results(rig.store, "f~parts") == {0: b"x", 1: b"x", 2: b"x"}
+    assert read_step_results(rig.store, "f~total") == {-1: b"sum"}
+    assert read_step_results(rig.store, "f~part") == {}
     assert (rig.counts().delayed, rig.counts().ready, rig.counts().completed) == (0, 0, 5)
 
 
@@ -149,12 +150,12 @@ def test_forgetting_it_takes_along_what_waits_and_the_results(rig: Rig):
     rig.succeed(session, second, OutcomeKind.FAILED, error=BOOM)
     settle(rig)
     step_id = first.id
-    assert rig.store.step_results(step_id) == {-1: b"1"}
+    assert read_step_results(rig.store, step_id) == {-1: b"1"}
     assert rig.store.forget_failed(["f"]) == 1
     settle(rig)
     assert rig.state("f~c") is S.CANCELLED
-    assert rig.store.step_results(step_id) == {}
-    assert rig.store.read_feed(rig.epoch, 10).flows == ()
+    assert read_step_results(rig.store, step_id) == {}
+    assert read_feed(rig.store, rig.epoch, 10).flows == ()
 
 
 def test_poll_finds_changes_missing_from_the_feed(rig: Rig):
@@ -163,16 +164,16 @@ def test_poll_finds_changes_missing_from_the_feed(rig: Rig):
     session = rig.node()
     settle(rig)
     run(rig, session, "f~a", result=b"7")
-    found = rig.store.read_feed(rig.epoch, 10)
+    found = read_feed(rig.store, rig.epoch, 10)
     (row,) = found.flows
     from callboard.core.records import FlowMove  # noqa: PLC0415
 
     without_acks = FlowMove("f", row.version, row.plan, CHECK_S, acks=tuple(one.n for one in found.feed))
-    assert rig.store.advance_flows(rig.epoch, [without_acks]).moved == 1
+    assert advance_flows(rig.store, rig.epoch, [without_acks]).moved == 1
     assert settle(rig) == 0
     rig.clock.advance(CHECK_S + 1)
     assert settle(rig) == 1
-    assert rig.store.step_results("f~a") == {-1: b"7"}
+    assert read_step_results(rig.store, "f~a") == {-1: b"7"}
 
 
 def test_results_and_plans_go_with_the_workflow_when_that_is_pruned(rig: Rig):
@@ -182,10 +183,10 @@ def test_results_and_plans_go_with_the_workflow_when_that_is_pruned(rig: Rig):
     settle(rig)
     rig.store.prune_finished()
     assert rig.store.job("f") is None
-    assert rig.store.step_results("f~a") == {-1: b"7"}
+    assert read_step_results(rig.store, "f~a") == {-1: b"7"}
     rig.clock.advance(CHECK_ENDED_S + 1)
     settle(rig)
-    assert rig.store.step_results("f~a") == {}
+    assert read_step_results(rig.store, "f~a") == {}
 
 
 def test_a_late_copy_of_a_move_changes_nothing(rig: Rig):
@@ -193,12 +194,12 @@ def test_a_late_copy_of_a_move_changes_nothing(rig: Rig):
     session = rig.node()
     settle(rig)
     run(rig, session, "f~a")
-    found = rig.store.read_feed(rig.epoch, 10)
+    found = read_feed(rig.store, rig.epoch, 10)
     from callboard.core.workflows.progress import move_of  # noqa: PLC0415
 
     move = move_of(found.flows[0], found.feed, 10)
-    assert rig.store.advance_flows(rig.epoch, [move]) == (1, 1)
-    assert rig.store.advance_flows(rig.epoch, [move]) == (0, 0)
+    assert advance_flows(rig.store, rig.epoch, [move]) == (1, 1)
+    assert advance_flows(rig.store, rig.epoch, [move]) == (0, 0)
     assert [one.id for one in rig.run(session)] == ["f~b"]
 
 
@@ -206,13 +207,13 @@ def test_nothing_rests_on_a_failure_that_was_retried_meanwhile(rig: Rig):
     rig.store.push(jobs_of("f", step("a")))
     session = rig.node()
     run(rig, session, "f~a", kind=OutcomeKind.FAILED)
-    found = rig.store.read_feed(rig.epoch, 10)
+    found = read_feed(rig.store, rig.epoch, 10)
     from callboard.core.workflows.progress import move_of  # noqa: PLC0415
 
     move = move_of(found.flows[0], found.feed, 10)
     assert move.rests
     rig.store.retry_failed("f~a", None)
-    assert rig.store.advance_flows(rig.epoch, [move]) == (0, 0)
+    assert advance_flows(rig.store, rig.epoch, [move]) == (0, 0)
     settle(rig)
     assert rig.state("f") is S.WAITING
 
@@ -237,11 +238,11 @@ def test_a_running_job_adds_steps_that_those_after_it_wait_for(rig: Rig):
         one.jobs[:] = bytes(len(one.jobs))
     waiting = [replace(job(f"f~more~{place}"), waits=True) for place in range(2)]
     wrong = Token(first.token.epoch, first.token.seq + 1)
-    assert not rig.store.add_steps("f~a", wrong, waiting, pack_addition(more))
+    assert not add_steps(rig.store, "f~a", wrong, waiting, pack_addition(more))
     assert rig.store.job("f~more~0") is None
-    assert rig.store.add_steps("f~a", first.token, waiting, pack_addition(more))
+    assert add_steps(rig.store, "f~a", first.token, waiting, pack_addition(more))
     rig.succeed(session, first)
-    assert not rig.store.add_steps("f~a", first.token, waiting, pack_addition(more))
+    assert not add_steps(rig.store, "f~a", first.token, waiting, pack_addition(more))
     assert settle(rig) == 2
     run(rig, session, "f~more~0", "f~more~1")
     assert settle(rig) == 1
@@ -255,11 +256,11 @@ def test_fresh_jobs_are_added_atomically(rig: Rig):
     waiting = [replace(job(f"f~more~{place}"), waits=True) for place in range(3)]
     more = step("more", jobs=2)
     more.jobs[:] = bytes(2)
-    assert rig.store.add_steps(first.id, first.token, waiting[:2], pack_addition([more]), fresh=True)
+    assert add_steps(rig.store, first.id, first.token, waiting[:2], pack_addition([more]), fresh=True)
     with pytest.raises(Conflict):
-        rig.store.add_steps(second.id, second.token, waiting, pack_addition([more]), fresh=True)
+        add_steps(rig.store, second.id, second.token, waiting, pack_addition([more]), fresh=True)
     assert rig.store.job("f~more~2") is None
-    assert len([one for one in rig.store.read_feed(rig.epoch, 10).feed if one.data]) == 1
+    assert len([one for one in read_feed(rig.store, rig.epoch, 10).feed if one.data]) == 1
     assert settle(rig) == 2
 
 
@@ -268,9 +269,9 @@ def test_only_jobs_that_returned_something_leave_a_result(rig: Rig):
     session = rig.node()
     for one, result in zip(rig.run(session, 3), (b"\x00large", None, b"\xc0"), strict=True):
         rig.succeed(session, one, result=result)
-    assert [len(one.data or b"") for one in rig.store.read_feed(rig.epoch, 10).feed] == [0, 1, 0, 1]
+    assert [len(one.data or b"") for one in read_feed(rig.store, rig.epoch, 10).feed] == [0, 1, 0, 1]
     assert settle(rig) == 1
-    assert rig.store.step_results("f~a") == {0: b"\x00large", 2: b"\xc0"}
+    assert read_step_results(rig.store, "f~a") == {0: b"\x00large", 2: b"\xc0"}
 
 
 @pytest.mark.ci
@@ -297,9 +298,9 @@ def test_a_deposed_leader_moves_nothing(rig: Rig):
     rig.store.push(jobs_of("f", step("a")))
     old = rig.depose()
     with pytest.raises(StaleEpoch):
-        rig.store.read_feed(old, 10)
+        read_feed(rig.store, old, 10)
     with pytest.raises(StaleEpoch):
-        rig.store.advance_flows(old, [])
+        advance_flows(rig.store, old, [])
 
 
 def test_plain_job_writes_no_feed_item(rig: Rig):
@@ -307,7 +308,7 @@ def test_plain_job_writes_no_feed_item(rig: Rig):
     session = rig.node()
     rig.succeed(session, rig.run_one(session))
     rig.store.cancel("c")
-    assert rig.store.read_feed(rig.epoch, 10)._replace(now_ms=0) == ((), (), False, frozenset(), (), 0, None, ())
+    assert read_feed(rig.store, rig.epoch, 10)._replace(now_ms=0) == ((), (), False, frozenset(), (), 0, None, ())
 
 
 def test_states_are_returned_for_existing_jobs(rig: Rig):

@@ -16,7 +16,7 @@ from kit import eventually
 
 import callboard
 from callboard.core.kv.values import InList
-from callboard.core.limits.stored_admission import HOLDS
+from callboard.core.limits.stored_admission import HOLDS, first_waiters
 from callboard.core.storage.key_lists import KEY
 from callboard.core.storage.permits import PREFETCHED
 
@@ -106,7 +106,7 @@ def test_limit_holds_during_key_handovers_whoever_dies(fleet, kind):
     ids, killed_s = [], {}
 
     def waiting():
-        return len(nodes.queue.store.first_waiters(f"{KEY}three", 10 * LIMIT))
+        return len(first_waiters(nodes.queue.store, f"{KEY}three", 10 * LIMIT))
 
     def admitted():
         return nodes.queue.store.read_entries([InList(HOLDS)]).entries[0]

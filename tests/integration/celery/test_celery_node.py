@@ -18,6 +18,7 @@ from callboard.celery.current import apps
 from callboard.celery.exceptions import WorkerLostError
 from callboard.celery.schedules import schedule
 from callboard.core.scheduling.schedule import tick_job_id
+from callboard.core.scheduling.stored_cron import put_schedule, read_schedules, remove_schedule
 
 WAIT_S = 30
 
@@ -71,11 +72,11 @@ def test_beat_entries_fire_without_a_beat_process(place, queue):
     name = job_name("each 10 s")
     with place.node(app="celery_app") as node:
         assert node.wait_event("node.schedules")["entries"] == 1
-    (row,) = queue.store.schedules()
+    (row,) = read_schedules(queue.store)
     assert (row.job.name, row.cron, row.timezone) == (name, "* * * * *", "UTC")
     tick_ms = queue.store.store_now_ms() // 60_000 * 60_000
-    queue.store.remove_schedule(row.name)
-    queue.store.put_schedule(row._replace(last_tick_ms=tick_ms - 1, missed="all", window_s=3_600.0))
+    remove_schedule(queue.store, row.name)
+    put_schedule(queue.store, row._replace(last_tick_ms=tick_ms - 1, missed="all", window_s=3_600.0))
     with place.node("--log-level", "debug", app="celery_app") as node:
         node.wait_event("job.completed", job=tick_job_id(row.name, tick_ms))
     pushed_s = queue.job(tick_job_id(row.name, tick_ms)).pushed_at.timestamp()

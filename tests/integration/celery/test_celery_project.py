@@ -15,6 +15,7 @@ from callboard.celery import Celery
 from callboard.cli.celery_apps import disagreement, speaks_of_celery, tell_if_overlooked
 from callboard.config.sources import Config
 from callboard.core.definitions.job_spec import JobSpec
+from callboard.core.scheduling.stored_cron import read_schedules
 
 WAIT_S = 60
 PROJECT = {
@@ -105,7 +106,7 @@ def test_a_django_project_moves_by_its_imports(place, more, file):
             check=False,
         )
         assert done.stdout == "asked\n", done.stderr
-        (row,) = client.store.schedules()
+        (row,) = read_schedules(client.store)
         assert (row.cron, row.timezone, row.missed) == ("0 3 * * *", "Asia/Tokyo", "once")
         client.run_entry(row.name)
         eventually(lambda: len(log_file.read_text().split()) == 3, WAIT_S, "the entry's task has run")

@@ -31,6 +31,7 @@ from callboard.celery.exceptions import (
 from callboard.celery.exceptions import TimeoutError as TaskTimeout
 from callboard.celery.jobs import bound
 from callboard.celery.rates import rate_key, rate_of
+from callboard.core.limits.stored_admission import read_key_limits, set_key_limit
 from callboard.core.records import KeyLimit
 
 _numbers = count()
@@ -101,9 +102,9 @@ def test_rates_as_they_are_written(app, task, queue):
     fast = task(print, rate_limit="100/s")
     key = rate_key(fast)
     assert key.limit == KeyLimit(None, 50, 0.5)
-    queue.store.set_key(key.name, KeyLimit(None, 1, 9.0))
+    set_key_limit(queue.store, key.name, KeyLimit(None, 1, 9.0))
     fast.delay()
-    assert [row.limit.per_s for row in queue.store.key_limits()] == [9], "an operator's numbers stay"
+    assert [row.limit.per_s for row in read_key_limits(queue.store)] == [9], "an operator's numbers stay"
     app.conf.worker_disable_rate_limits = True
     assert rate_key(fast) is None
 

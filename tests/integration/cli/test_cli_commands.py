@@ -17,6 +17,7 @@ import callboard
 from callboard.client import Client
 from callboard.core.body import read_body
 from callboard.core.records import NewJob, ScheduleRow, TermClaim
+from callboard.core.scheduling.stored_cron import put_schedule, read_schedules
 
 
 @pytest.fixture
@@ -318,7 +319,7 @@ def test_the_failed_list_is_paged_shown_retried_and_forgotten(place, node):
 def test_schedules_are_listed_with_their_next_tick(place, node):
     del node
     job = NewJob("template", "nightly", "reports", b"\x81\xa1a\x80")
-    place.client.store.put_schedule(ScheduleRow("night", "0 3 * * *", "Europe/Berlin", "skip", 60.0, job, 1))
+    put_schedule(place.client.store, ScheduleRow("night", "0 3 * * *", "Europe/Berlin", "skip", 60.0, job, 1))
     (row,) = place.run("schedule", "list", "--json").json
     assert (row["name"], row["cron"], row["timezone"], row["job"]) == ("night", "0 3 * * *", "Europe/Berlin", "nightly")
     assert row["next"].endswith(("01:00:00Z", "02:00:00Z"))
@@ -329,7 +330,7 @@ def test_last_is_when_an_entry_fired_and_nothing_else(place):
     store = place.client.store
     job = NewJob("template", "nightly", "reports", b"\x81\xa1a\x80")
     for name in ("fired", "passed", "new"):
-        store.put_schedule(ScheduleRow(name, "0 3 * * *", "UTC", "skip", 60.0, job, 1))
+        put_schedule(store, ScheduleRow(name, "0 3 * * *", "UTC", "skip", 60.0, job, 1))
     epoch = store.begin_term(TermClaim("test", "test", 1, "test"))
     assert fire_tick(store, epoch, "fired", 1, 1_800_000_000_000, [replace(job, id="tick")])
     assert fire_tick(store, epoch, "fired", 1_800_000_000_000, 1_800_086_400_000, [])
@@ -347,7 +348,7 @@ def test_last_is_when_an_entry_fired_and_nothing_else(place):
 def test_schedules_are_paused_and_resumed_by_name(place):
     job = NewJob("r", "report", "default", b"\x80")
     for name in ("night", "noon"):
-        place.client.store.put_schedule(ScheduleRow(name, "0 3 * * *", "UTC", "skip", 60.0, job, 1))
+        put_schedule(place.client.store, ScheduleRow(name, "0 3 * * *", "UTC", "skip", 60.0, job, 1))
     done = place.run("schedule", "pause", "night", "nooon")
     assert (done.code, "did you mean 'noon'" in done.err) == (1, True)
     assert place.ok("schedule", "pause", "night") == "night: paused\n"
@@ -366,13 +367,13 @@ def test_schedules_are_paused_and_resumed_by_name(place):
 def test_schedules_are_removed_by_name(place):
     job = NewJob("r", "report", "default", b"\x80")
     for name in ("night", "noon"):
-        place.client.store.put_schedule(ScheduleRow(name, "0 3 * * *", "UTC", "skip", 60.0, job, 0))
+        put_schedule(place.client.store, ScheduleRow(name, "0 3 * * *", "UTC", "skip", 60.0, job, 0))
     wrong = place.run("schedule", "remove", "noon", "nigth")
     assert (wrong.code, "did you mean 'night'" in wrong.err) == (1, True)
-    assert len(place.client.store.schedules()) == 2, "none goes when one is misspelt"
+    assert len(read_schedules(place.client.store)) == 2, "none goes when one is misspelt"
     assert place.ok("schedule", "remove", "night") == "night: removed\n"
     assert place.run("schedule", "remove", "noon", "--json").json == {"removed": ["noon"]}
-    assert place.client.store.schedules() == ()
+    assert read_schedules(place.client.store) == ()
 
 
 @pytest.mark.slow

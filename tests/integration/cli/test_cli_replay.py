@@ -195,7 +195,7 @@ def test_replay_reports_what_it_cannot_do(place):
     assert not place.status()["queues"][0]["paused"]
     asked = place.ok("push", "replayed_throttled", "--app", "bills").strip()
     output = place.run("replay", asked, "--app", "bills")
-    assert "not delayed: other jobs with this job's keys, for 30 s" in output.err
+    assert "not delayed: other jobs with this job's keys" in output.err
     assert "Throttled" in output.err
     assert "no job has the id 'nope'" in place.run("replay", "nope", "--app", "bills").err
     output = place.run("replay", waits, "--app", "shop")

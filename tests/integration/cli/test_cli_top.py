@@ -15,7 +15,7 @@ from prompt_toolkit.output import DummyOutput
 from callboard.cli.events import _text as event_text
 from callboard.cli.top_live import Place as Screen
 from callboard.cli.top_live import Top, _at, screen
-from callboard.core.monitoring.minutes import Tally, leaders_report
+from callboard.core.monitoring.minutes import Tally, leaders_report, record_minute
 from callboard.core.records import OutcomeKind
 from callboard.web.snapshot import Kept, read_snapshot
 
@@ -44,8 +44,8 @@ def test_screen_fits_the_terminal_and_shows_state_and_forecast(place):
             tally = Tally()
             tally.begin(0.0)
             tally.add("default", OutcomeKind.COMPLETED, 10 * ago)
-            client.store.record_minute("n1:default", into_ms + ago * 60_000, tally.report("n1", "default", 2, 60.0))
-            client.store.record_minute("", into_ms + ago * 60_000, leaders_report(client.store.counts(), {}, 0))
+            record_minute(client.store, "n1:default", into_ms + ago * 60_000, tally.report("n1", "default", 2, 60.0))
+            record_minute(client.store, "", into_ms + ago * 60_000, leaders_report(client.store.counts(), {}, 0))
         lines = drawn(client)
         assert (len(lines), max(map(len, lines))) == (24, 80)
         assert lines[0] == "held is blocked."

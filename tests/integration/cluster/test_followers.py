@@ -178,7 +178,9 @@ def test_an_idle_follower_holds_two_connections_and_can_lead_without_a_third(tmp
             follower.wait_event("dispatcher.term_begun")
             (won,) = entries(client, InList("term"))
             eventually(
-                lambda: any(one.data == won.data and one.place > won.place for one in entries(client, InList("term"))),
+                lambda: any(
+                    one.data == won.data and one.position > won.position for one in entries(client, InList("term"))
+                ),
                 WAIT_S,
                 "the term is renewed",
             )

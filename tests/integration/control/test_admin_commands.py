@@ -16,8 +16,10 @@ from callboard.control.commands import this_user
 from callboard.control.socket_client import SocketClient
 from callboard.core.cluster.frames import frame
 from callboard.core.errors import InvalidArgument, NotFound, QueueError
+from callboard.core.limits.stored_admission import read_key_limits
 from callboard.core.messages import ADMIN_COMMANDS, AskStatus, Done, OrderGiven, RetryJobs, encode_message
 from callboard.core.records import NewJob, ScheduleRow
+from callboard.core.scheduling.stored_cron import put_schedule, read_schedules
 from callboard.core.storage.key_spec import KeySpec, Tenant, pack_key_spec
 from callboard.messages import PushJobs, SetPaused
 
@@ -59,7 +61,7 @@ SEEN = {
     "PurgeTenant": lambda client: client.store.job("of-acme") is None,
     "DrainNode": lambda client: all(node.draining for node in client.status().nodes),
     "SetLimits": lambda client: client.store.counts(["later"])[0].max_depth == 9,
-    "SetKeyLimit": lambda client: [row.key for row in client.store.key_limits() if row.limit] == ["stripe"],
+    "SetKeyLimit": lambda client: [row.key for row in read_key_limits(client.store) if row.limit] == ["stripe"],
     "StopKey": lambda client: list(client.stopped_keys()) == ["globex"],
     "SetHours": lambda client: client.hours("later").open == "22:00-06:00",
     "SetRetention": lambda client: client.retention("later").failed_s == 172_800,
@@ -70,8 +72,8 @@ SEEN = {
     ),
     "PruneFinished": lambda client: client.store.job("waits") is None,
     "RunSchedule": lambda client: client.store.counts(["later"])[0].ready > 0,
-    "PauseSchedule": lambda client: client.store.schedules()[0].paused,
-    "RemoveSchedule": lambda client: client.store.schedules() == (),
+    "PauseSchedule": lambda client: read_schedules(client.store)[0].paused,
+    "RemoveSchedule": lambda client: read_schedules(client.store) == (),
     "AdoptCluster": lambda client: client.store.fence().backend == "store",
 }
 
@@ -88,7 +90,7 @@ def fill(client):
         ]
     )
     hourly = NewJob("hourly", "boom", "later", body)
-    store.put_schedule(ScheduleRow("hourly", "0 0 29 2 *", "UTC", "skip", 60.0, hourly, 0))
+    put_schedule(store, ScheduleRow("hourly", "0 0 29 2 *", "UTC", "skip", 60.0, hourly, 0))
     eventually(lambda: len(client.failed.list()) == 2, 20, "two jobs have failed")
 
 

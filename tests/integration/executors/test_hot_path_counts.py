@@ -24,6 +24,7 @@ from callboard.config.stores import open_cluster, open_store
 from callboard.core.config import PoolConfig
 from callboard.core.messages import AskStatus, Notified
 from callboard.core.records import QueueShare
+from callboard.core.scheduling.stored_cron import CRON
 from callboard.runtime.node import Node
 
 JOBS = 2_000
@@ -55,6 +56,8 @@ class Counted:
         def call(*args, **kwargs):
             with self.lock:
                 self.calls[name] += 1
+                if name == "read_entries" and any(ask.kind == CRON for ask in args[0]):
+                    self.calls["schedules"] += 1
             return found(*args, **kwargs)
 
         return call

@@ -10,6 +10,7 @@ import callboard
 from callboard import testing
 from callboard.cli.top_live import Place, screen
 from callboard.control import stalls
+from callboard.core.limits.stored_admission import set_key_limit
 from callboard.core.records import KeyLimit
 from callboard.web.snapshot import Kept, read_snapshot
 
@@ -79,7 +80,7 @@ def test_store_that_does_not_answer_replaces_the_headline_of_top(board):
 
 @pytest.mark.slow
 def test_stopped_key_blocks_a_queue_only_while_no_other_job_runs(board, node):
-    node.store.set_key("stripe", KeyLimit(running=0))
+    set_key_limit(node.store, "stripe", KeyLimit(running=0))
     node.push("emails", 3, key="stripe")
     assert read(board.page(), "h1") == "emails is blocked."
     node.push("emails", 1)

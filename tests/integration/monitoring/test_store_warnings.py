@@ -19,6 +19,7 @@ from callboard.cli.checks import all_checks
 from callboard.config.sources import Config
 from callboard.config.stores import open_store
 from callboard.core.monitoring import store_health
+from callboard.core.monitoring.minutes import record_minute
 from callboard.core.monitoring.store_health import read_health
 from callboard.core.records import NewJob
 from callboard.runtime.metrics import of_cluster
@@ -78,7 +79,7 @@ def test_postgresql_names_each_holder_to_a_limited_user(monkeypatch):
         store = stack.enter_context(closing(opened(as_worker(server.url))))
 
         def after_an_hour() -> str:
-            store.record_minute("pool", 3_600_000, b"")
+            record_minute(store, "pool", 3_600_000, b"")
             return warnings_of(store).get("snapshot", "")
 
         assert after_an_hour() == ""

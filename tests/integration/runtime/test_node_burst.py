@@ -14,6 +14,7 @@ from callboard.config.stores import migrate_store
 from callboard.core.celery_broker import results
 from callboard.core.kv.kinds import CELERY_RESULT
 from callboard.core.kv.values import ByIds
+from callboard.core.scheduling.stored_cron import put_schedule, read_schedules, remove_schedule
 
 WAIT_S = 90
 APP = """
@@ -152,10 +153,10 @@ def test_it_runs_a_missed_tick_once_unless_the_entry_has_its_own_window(place):
     two_hours_ago = (store.store_now_ms() // 3_600_000 - 2) % 24
     ticks = f"0,1 {two_hours_ago} * * *"
     place.burst(TICKS=ticks)
-    for row in store.schedules():
+    for row in read_schedules(store):
         if row.cron == ticks:
-            store.remove_schedule(row.name)
-            store.put_schedule(row._replace(last_tick_ms=row.last_tick_ms - 86_400_000))
+            remove_schedule(store, row.name)
+            put_schedule(store, row._replace(last_tick_ms=row.last_tick_ms - 86_400_000))
     place.burst(TICKS=ticks)
     assert place.notes() == ["plain"]
 
@@ -164,9 +165,9 @@ def test_it_runs_a_missed_tick_once_unless_the_entry_has_its_own_window(place):
 @pytest.mark.parametrize("store", ["sqlite", "postgresql", "mariadb", "mysql", "redis"])
 def test_it_runs_all_that_is_due_and_names_the_rest(place, client):
     assert place.burst().startswith("the next cron entry")
-    row = next(row for row in client.store.schedules() if row.job.name == "nightly")
-    client.store.remove_schedule(row.name)
-    client.store.put_schedule(row._replace(last_tick_ms=row.last_tick_ms - 2 * 86_400_000))
+    row = next(row for row in read_schedules(client.store) if row.job.name == "nightly")
+    remove_schedule(client.store, row.name)
+    put_schedule(client.store, row._replace(last_tick_ms=row.last_tick_ms - 2 * 86_400_000))
     for queue in ("paused", "other"):
         place.push("note", f"--arg=text={queue}", f"--queue={queue}")
     client.pause("paused")

@@ -7,6 +7,7 @@ from clikit import Place
 
 import callboard
 from callboard.core.scheduling.schedule import tick_job_id
+from callboard.core.scheduling.stored_cron import put_schedule, read_schedules, remove_schedule
 
 APP = """
 import callboard
@@ -33,7 +34,7 @@ def release(place, *, clean="", report="", module="shop_cron"):
 
 
 def names_of(place):
-    return [row.name for row in place.client.store.schedules()]
+    return [row.name for row in read_schedules(place.client.store)]
 
 
 @pytest.mark.slow
@@ -50,7 +51,7 @@ def test_each_release_has_the_lines_of_its_code(place):
             "report@0_16_any_any_any",
             "report@0_4_any_any_any",
         ]
-        assert place.client.store.schedules(["report@0_4_any_any_any"])[0].job.queue == "reports"
+        assert read_schedules(place.client.store, ["report@0_4_any_any_any"])[0].job.queue == "reports"
     release(place, clean='(cron="30 2 * * *")')
     with place.node(app="shop_cron") as node:
         assert node.wait_event("node.schedules")["removed"] == [
@@ -73,10 +74,10 @@ def test_a_tick_is_run(place):
     with place.node(app="shop_cron") as node:
         node.wait_event("node.schedules")
     store = place.client.store
-    (row,) = store.schedules()
+    (row,) = read_schedules(store)
     tick_ms = store.store_now_ms() // MINUTE_MS * MINUTE_MS
-    store.remove_schedule(row.name)
-    store.put_schedule(row._replace(last_tick_ms=tick_ms - 1))  # as if the node had been away since
+    remove_schedule(store, row.name)
+    put_schedule(store, row._replace(last_tick_ms=tick_ms - 1))  # as if the node had been away since
     with place.node("--log-level", "debug", app="shop_cron") as node:
         done = node.wait_event("job.completed", job=tick_job_id(row.name, tick_ms))
     assert done["name"] == "clean"
@@ -93,7 +94,7 @@ def test_an_entry_that_is_stored_takes_the_projects_time_zone_and_says_so(place)
     with place.node(app="shop_cron") as node:
         moved = node.wait_event("node.schedule_moved")
     assert (moved["entry"], moved["before"], moved["now"]) == ("clean@0_3_any_any_any", "UTC", "Asia/Tokyo")
-    assert [(row.timezone, row.paused) for row in place.client.store.schedules()] == [("Asia/Tokyo", True)]
+    assert [(row.timezone, row.paused) for row in read_schedules(place.client.store)] == [("Asia/Tokyo", True)]
 
 
 def test_a_pause_passes_to_a_new_expression_and_the_node_says_so(place):
@@ -104,4 +105,4 @@ def test_a_pause_passes_to_a_new_expression_and_the_node_says_so(place):
     release(place, clean='(cron="@hourly")')
     with place.node(app="shop_cron") as node:
         assert "callboard schedule resume clean@hourly" in node.wait_event("node.declaration_warning")["text"]
-    assert [(row.name, row.paused) for row in place.client.store.schedules()] == [("clean@hourly", True)]
+    assert [(row.name, row.paused) for row in read_schedules(place.client.store)] == [("clean@hourly", True)]

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 import callboard
 from callboard.core.records import JobState
 from callboard.core.scheduling.schedule import tick_job_id
+from callboard.core.scheduling.stored_cron import put_schedule, read_schedules
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -31,10 +32,10 @@ def test_the_leader_fires_what_a_program_wrote(tmp_path: Path):
     scheduler.add(sched_node_tick.bind(str(marks)), "* * * * *", name="minutely", missed="all", window=3_600)
     scheduler.start()
     # As if it had been written three minutes ago, and no node had been there since.
-    (row,) = queue.store.schedules()
+    (row,) = read_schedules(queue.store)
     now_ms = queue.store.store_now_ms()
     scheduler.remove("minutely")
-    queue.store.put_schedule(row._replace(last_tick_ms=now_ms - now_ms % MINUTE_MS - 3 * MINUTE_MS))
+    put_schedule(queue.store, row._replace(last_tick_ms=now_ms - now_ms % MINUTE_MS - 3 * MINUTE_MS))
     expected = {tick_job_id("minutely", now_ms - now_ms % MINUTE_MS - back * MINUTE_MS) for back in (0, 1, 2)}
 
     done: queues.Queue[str] = queues.Queue()

@@ -12,6 +12,7 @@ import callboard
 from callboard import InvalidSchedule, Scheduler, SchedulerConfig, testing
 from callboard.core.errors import InvalidArgument, UnknownOption, UsageError
 from callboard.core.records import Backoff, JobState
+from callboard.core.scheduling.stored_cron import put_schedule, read_schedules, remove_schedule
 
 
 @callboard.job(queue="reports", max_attempts=5)
@@ -40,7 +41,7 @@ def queue(clock: testing.FakeClock) -> callboard.Queue:
 def test_an_entry_is_written_by_start_and_then_at_once(queue: callboard.Queue):
     scheduler = Scheduler(queue)
     scheduler.add(sched_report.bind(), "0 9 * * *", name="before")
-    assert queue.store.schedules() == ()
+    assert read_schedules(queue.store) == ()
     scheduler.start()
     assert [entry.name for entry in scheduler.list()] == ["before"]
     scheduler.add(sched_report.bind(), "0 9 * * *", name="after")
@@ -65,7 +66,7 @@ def test_an_entry_in_the_store_says_everything(queue: callboard.Queue):
     assert (entry.job, entry.queue, entry.arguments) == ("SchedProcess", "default", {"data_id": 7, "extra": None})
     assert entry.last_tick == datetime(2026, 1, 1, 12, 0, 30, tzinfo=UTC)
     assert entry.next_tick == datetime(2026, 1, 2, 1, 0, tzinfo=UTC)
-    (row,) = queue.store.schedules()
+    (row,) = read_schedules(queue.store)
     assert (row.job.priority, row.job.timeout_s, row.job.backoff) == (4, 9, Backoff(1.0, 2.0))
 
 
@@ -211,9 +212,9 @@ def alone(tmp_path) -> callboard.Queue:
 
 def due_for(queue: callboard.Queue, minutes: int) -> None:
     """As if the entries had been written so long ago, and no leader had been there since."""
-    for row in queue.store.schedules():
-        queue.store.remove_schedule(row.name)
-        queue.store.put_schedule(row._replace(last_tick_ms=row.last_tick_ms - minutes * 60_000))
+    for row in read_schedules(queue.store):
+        remove_schedule(queue.store, row.name)
+        put_schedule(queue.store, row._replace(last_tick_ms=row.last_tick_ms - minutes * 60_000))
 
 
 @pytest.mark.ci
@@ -373,11 +374,11 @@ def test_a_store_that_is_gone_keeps_what_waits_for_the_next_start(
     for name in ("a", "b"):
         scheduler.add(sched_report.bind(), "0 9 * * *", name=name)
 
-    def away(_row: object) -> None:
+    def away(_store: object, _row: object) -> None:
         raise callboard.StoreUnavailable("away")
 
     with monkeypatch.context() as patch:
-        patch.setattr(queue.store, "put_schedule", away)
+        patch.setattr("callboard.queue.scheduler.put_schedule", away)
         with pytest.raises(callboard.StoreUnavailable):
             scheduler.start()
     scheduler.start()

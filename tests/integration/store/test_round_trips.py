@@ -43,6 +43,7 @@ from callboard.core.records import (
     RerouteAssignment,
     TermClaim,
 )
+from callboard.core.scheduling.stored_cron import read_schedules
 from callboard.core.storage.key_lists import KEY
 from callboard.core.storage.key_spec import KeySpec, pack_key_spec
 
@@ -206,7 +207,7 @@ def test_survey_and_poll_stay_within_their_round_trips(counted):
     assert counted.count(lambda: counted.store.survey(counted.epoch, 10)) == 1
     assert counted.count(counted.store.sessions) == 1
     assert counted.count(counted.store.counts) == 1
-    assert counted.count(counted.store.schedules) == 1
+    assert counted.count(lambda: read_schedules(counted.store)) == 1
     assert counted.count(lambda: counted.store.job("job-1")) == 1
     assert counted.count(counted.store.unroutable_jobs) == 1, "nothing waits for a node that knows it"
 

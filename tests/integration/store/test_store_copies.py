@@ -21,6 +21,7 @@ from callboard.client import Client
 from callboard.config.stores import open_store
 from callboard.core.errors import Unavailable
 from callboard.core.messages import AskStatus, PushJobs
+from callboard.core.scheduling.stored_cron import read_schedules
 
 pytestmark = pytest.mark.slow
 
@@ -113,7 +114,7 @@ def test_nothing_of_a_copy_runs_before_it_is_resumed(copied):
             eventually(lambda: completed("fresh") == 1, 30.0, "what is pushed into a queue that the copy did not have")
             eventually(lambda: client.store.counts(["default"])[0].ready == 1, 30.0, "what ran in the original is back")
             eventually(lambda: client.store.counts(["stock"])[0].ready == 3, 30.0, "what was due later is ready")
-            assert [row.paused for row in client.store.schedules()] == [True], "the app has written its entry again"
+            assert [row.paused for row in read_schedules(client.store)] == [True], "the app has written its entry again"
             ran = place.folder / "ran.txt"
             assert not ran.exists()
             place.ok("resume", "stock")
@@ -121,7 +122,7 @@ def test_nothing_of_a_copy_runs_before_it_is_resumed(copied):
             (place.folder / "go").touch()
             resumed = place.run("resume", "--all", "--json").json["resumed"]
             assert resumed == {"queues": ["default", "reports"], "schedules": paused["schedules"]}
-            assert [row.paused for row in client.store.schedules()] == [False]
+            assert [row.paused for row in read_schedules(client.store)] == [False]
 
 
 def test_through_a_cluster_backend_that_both_name_a_copy_reaches_no_node_either(tmp_path, monkeypatch):

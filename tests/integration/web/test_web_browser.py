@@ -23,7 +23,7 @@ from kit import ROOT, eventually
 
 from callboard import Workflow
 from callboard.control.commands import this_user
-from callboard.core.monitoring.minutes import Tally, leaders_report
+from callboard.core.monitoring.minutes import Tally, leaders_report, record_minute
 from callboard.core.records import NewJob, OutcomeKind, QueueCounts
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]  # a browser on a busy machine
@@ -67,9 +67,9 @@ def an_hour(store):
             tally.see(busy_slots, 0.0)
             tally.add(name, OutcomeKind.COMPLETED, int(done))
             tally.add(name, OutcomeKind.FAILED, int(failed))
-            store.record_minute(name, ago * 60_000, tally.report("app-1", name, slots, 60.0))
+            record_minute(store, name, ago * 60_000, tally.report("app-1", name, slots, 60.0))
         waits = QueueCounts("webhooks", 0, max(0, 900 - abs(24 - ago) * 39), 0, 1, 0, 0, 0, paused=False)
-        store.record_minute("", ago * 60_000, leaders_report([waits], {"webhooks": 0}, ago * 9_000))
+        record_minute(store, "", ago * 60_000, leaders_report([waits], {"webhooks": 0}, ago * 9_000))
 
 
 def fill(place):

@@ -13,6 +13,7 @@ from webkit import EVIL, Board, without_nodes
 
 from callboard.control.commands import carry_out
 from callboard.core.kv.values import Change, Put
+from callboard.core.limits.stored_admission import read_key_limits
 from callboard.core.messages import Scale, SetKeyLimit
 from callboard.core.monitoring.changes import CHANGE, read_changes
 from callboard.core.monitoring.versions import Started, record_version
@@ -122,7 +123,7 @@ def test_limit_is_undone_once_and_only_with_the_role(board, url):
     assert "<button" not in reader.page("changes").partition("<main")[2]
     assert reader.give(**sent, sure="yes").status_code == 403
     assert board.give(**sent, sure="yes").status_code == 303
-    assert [row.limit for row in board.client.store.key_limits()] == [KeyLimit(None, 30, 10.0)]
+    assert [row.limit for row in read_key_limits(board.client.store)] == [KeyLimit(None, 30, 10.0)]
     assert "ada limited the key stripe to 30 in 10 s was 60 in 10 s" in read(board.page("changes"))
     board.client.limit_key("stripe", running=1)
     late = board.give(**sent, sure="yes")

@@ -14,9 +14,11 @@ from webkit import Board, without_nodes
 import callboard
 from callboard import testing
 from callboard.core.cluster.socket_messages import KnownJobs
+from callboard.core.limits.stored_admission import set_key_limit
 from callboard.core.messages import decode_message, encode_message
 from callboard.core.records import KeyLimit
 from callboard.core.registry import registry
+from callboard.core.scheduling.stored_cron import read_schedules
 from callboard.core.storage.key_lists import spec_of
 from callboard.monitoring.why import reason_of
 from callboard.pushes.job_template import job_of_spec
@@ -74,7 +76,7 @@ def test_fork_cron_entry_and_push_by_name_keep_the_costs(queue):
     testing.drain(queue)
     with callboard.Scheduler(queue) as scheduler:
         scheduler.add(ask.bind(), "* * * * *", name="costs")
-        (entry,) = (row for row in queue.store.schedules() if row.name == "costs")
+        (entry,) = (row for row in read_schedules(queue.store) if row.name == "costs")
     (spec,) = decode_message(encode_message(KnownJobs((registry.spec("costs.ask"),)))).specs
     for job in (queue.store.job(queue.fork(job_id)), entry.job, job_of_spec(spec, {}, {})):
         assert spec_of(job.key_spec).costs == (("tokens:m", 40),)
@@ -124,7 +126,7 @@ def test_rate_counts_costs_and_why_says_when_the_next_fits():
     clock = testing.FakeClock()
     queue = testing.memory_queue(clock, cron=False)
     store = queue.store
-    store.set_key("tokens:*", KeyLimit(None, 100, 60.0))
+    set_key_limit(store, "tokens:*", KeyLimit(None, 100, 60.0))
     ids = [queue.push(ask.bind(tokens)) for tokens in (60, 60, 1)]
     testing.drain(queue)
     reason = reason_of(SimpleNamespace(store=store, living=store.sessions, _keys=None, trouble=str), store.job(ids[2]))
@@ -137,7 +139,7 @@ def test_rate_counts_costs_and_why_says_when_the_next_fits():
 def test_cheap_job_waits_for_another_tenants_costly_one_until_its_cancel():
     queue = testing.memory_queue(testing.FakeClock(), cron=False)
     store, ids = queue.store, []
-    store.set_key("tokens:*", KeyLimit(None, 100, 60.0))
+    set_key_limit(store, "tokens:*", KeyLimit(None, 100, 60.0))
     for tokens, tenant in ((50, "a"), (77, "a"), (1, "b")):
         ids.append(queue.push(ask.bind(tokens), tenant=tenant))
         testing.drain(queue)

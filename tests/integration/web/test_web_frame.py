@@ -14,6 +14,7 @@ from callboard.config.sources import SETTINGS, Config
 from callboard.core.errors import UsageError
 from callboard.core.records import NewJob, ScheduleRow
 from callboard.core.scheduling.schedule import tick_job_id
+from callboard.core.scheduling.stored_cron import put_schedule
 from callboard.web.application import COLOURS, PAGES
 from callboard.web.graph import Step, graph
 from callboard.web.standalone import site_of
@@ -30,7 +31,7 @@ def url(monkeypatch):
 def board(url):
     board = Board(url, name="ada")
     tick = NewJob(tick_job_id("books", 0), "close", "emails", body())
-    board.client.store.put_schedule(ScheduleRow("books", "0 3 1 1 *", "UTC", "skip", 60.0, tick, 0))
+    put_schedule(board.client.store, ScheduleRow("books", "0 3 1 1 *", "UTC", "skip", 60.0, tick, 0))
     return board
 
 

@@ -9,6 +9,7 @@ import pytest
 from pasts import keys_minute, write
 from webkit import EVIL, Board, body, without_nodes
 
+from callboard.core.limits.stored_admission import read_key_limits
 from callboard.core.monitoring.forecast import key_pace
 from callboard.core.monitoring.rollups import KeyUse, Rollup
 from callboard.core.records import KeyLimit, NewJob
@@ -94,17 +95,17 @@ def test_extending_and_ending_a_stop_can_be_undone(board):
     press(board, started, "Undo")
     assert stop()[:4] == first[:4]
     press(board, page, "Undo")
-    assert (stop(), board.client.store.key_limits()[0].limit) == (None, KeyLimit(3))
+    assert (stop(), read_key_limits(board.client.store)[0].limit) == (None, KeyLimit(3))
 
 
 @pytest.mark.ci
 def test_changed_limit_can_be_undone(board):
     for key, had in (("stripe", "3 at once"), ("account:*", "no limit of its own")):
-        before = board.client.store.key_limits()
+        before = read_key_limits(board.client.store)
         page = press(board, board.page("work", key=key), "Set", running="1,000", rate="9", per_s="60")
         assert f"{key} has 1,000 at once, 9 in 60 s now; it had {had}." in page
         press(board, page, "Undo")
-        assert board.client.store.key_limits() == before
+        assert read_key_limits(board.client.store) == before
 
 
 def test_a_period_that_is_too_short_to_be_used_fully_gives_a_warning(board):
@@ -113,7 +114,7 @@ def test_a_period_that_is_too_short_to_be_used_fully_gives_a_warning(board):
     assert "Warning" not in press(board, board.page("work", key="stripe"), "Set", rate="5", per_s="0.1")
     with pytest.warns(UserWarning, match=remedy):
         board.client.limit_key("stripe", rate=1, per=0.02)
-    assert board.client.store.key_limits()[0].limit == KeyLimit(None, 1, 0.02)
+    assert read_key_limits(board.client.store)[0].limit == KeyLimit(None, 1, 0.02)
 
 
 @pytest.mark.ci
@@ -145,9 +146,9 @@ def test_time_of_day_is_the_next_one_in_the_users_zone(board):
     ],
 )
 def test_invalid_input_is_refused_and_changes_nothing(board, order, fields):
-    before = board.client.store.key_limits()
+    before = read_key_limits(board.client.store)
     assert board.give(order, **fields).status_code == 400
-    assert board.client.store.key_limits() == before
+    assert read_key_limits(board.client.store) == before
 
 
 @pytest.mark.ci

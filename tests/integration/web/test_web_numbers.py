@@ -18,10 +18,11 @@ from callboard.config.settings import NodeSettings
 from callboard.core.codec import SEALED
 from callboard.core.kv.values import ByIds, Change, Move
 from callboard.core.lifecycle import Event
+from callboard.core.limits.stored_admission import set_key_limit
 from callboard.core.limits.stored_stops import order_stop
 from callboard.core.messages import MinuteDue, NodeStatus, StopKey
 from callboard.core.monitoring import stored_causes as causes
-from callboard.core.monitoring.minutes import Tally, leaders_minute
+from callboard.core.monitoring.minutes import Tally, leaders_minute, read_minutes, record_minute
 from callboard.core.records import JobState, KeyLimit, NewJob, OutcomeKind
 from callboard.core.storage.ids import FLOW_NAME
 from callboard.core.storage.payload_keys import PayloadKeys
@@ -62,7 +63,7 @@ def in_terminals(board, capsys):
 
 @pytest.mark.ci
 def test_jobs_behind_a_limit_of_0_wait_for_a_person(board, node, capsys):
-    node.store.set_key("stripe", KeyLimit(running=0))
+    set_key_limit(node.store, "stripe", KeyLimit(running=0))
     node.push("charges", 200, "stripe")
     page = board.page()
     assert read(page, "h1") == "charges is blocked."
@@ -75,7 +76,7 @@ def test_jobs_behind_a_limit_of_0_wait_for_a_person(board, node, capsys):
     assert re.search(r"200 wait for stripe 200 .* 200 wait for the limit of stripe \(stopped\) longest: \d", own)
     assert all(message in text for text in in_terminals(board, capsys))
     record_waiting(node.store)
-    (minute,) = node.store.minutes(0, 1 << 40)
+    (minute,) = read_minutes(node.store, 0, 1 << 40)
     assert leaders_minute(minute.data)["charges"].ready == 200, "and in the history"
 
 
@@ -128,7 +129,7 @@ def test_a_queue_shows_the_jobs_that_finished_in_its_last_minute(board, node):
     tally = Tally()
     tally.add("emails", OutcomeKind.COMPLETED, 58)
     tally.add("emails", OutcomeKind.FAILED, 2)
-    node.store.record_minute("pool", 60_000 + node.store.store_now_ms() % 60_000, tally.report("n", "emails", 2, 60.0))
+    record_minute(node.store, "pool", 60_000 + node.store.store_now_ms() % 60_000, tally.report("n", "emails", 2, 60.0))
     assert "Finished in the last full minute 60 " in read(board.page("queue", name="emails"))
 
 

@@ -10,6 +10,7 @@ from changekit import Earlier
 from numberskit import MadeUp, read
 from webkit import Board, without_nodes
 
+from callboard.core.monitoring.minutes import record_minute
 from callboard.core.monitoring.throughput import failing_since, minute_runs
 from callboard.core.monitoring.versions import Started, record_version
 from callboard.core.records import OutcomeKind
@@ -56,7 +57,7 @@ def test_failing_runs_need_attention_while_their_jobs_have_attempts_left(board, 
     tally = pasts.WorkTally()
     tally.count("charges", "charge", OutcomeKind.RETRY, 7)
     into_minute_ms = node.store.store_now_ms() % 60_000  # a report goes to the nearest minute, which may be the next
-    node.store.record_minute("pool", into_minute_ms, tally.report("n1", "charges", 2, 60.0))
+    record_minute(node.store, "pool", into_minute_ms, tally.report("n1", "charges", 2, 60.0))
     assert "charge keeps failing 7 of 7 recent runs failed" in read(board.page())
 
 

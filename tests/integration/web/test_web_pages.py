@@ -19,6 +19,7 @@ import callboard
 from callboard.core.error_record import encode_error
 from callboard.core.records import ErrorRecord, Held, JobState, NewJob, Outcome, OutcomeKind, ScheduleRow
 from callboard.core.scheduling.schedule import tick_job_id
+from callboard.core.scheduling.stored_cron import put_schedule, read_schedules
 from callboard.core.storage.ids import FLOW_NAME
 from callboard.core.workflows.plan import At, StepPlan
 from callboard.core.workflows.progress import pack_body
@@ -47,7 +48,7 @@ def fill(store):
     tick = NewJob(tick_job_id(EVIL, 0), body=body(), **names)
     step = StepPlan(EVIL, (), always=False, many=False, delay_s=0.0, jobs=bytearray([At.OPEN]))
     store.push([NewJob("flow", FLOW_NAME, names["queue"], pack_body([step], EVIL), waits=True)])
-    store.put_schedule(ScheduleRow(EVIL, "*/5 * * * *", "UTC", "skip", 60.0, tick, 0))
+    put_schedule(store, ScheduleRow(EVIL, "*/5 * * * *", "UTC", "skip", 60.0, tick, 0))
     return {"queue": {"name": names["queue"]}, "job": {"id": "waits"}, "workflow": {"id": "flow"}}
 
 
@@ -209,7 +210,7 @@ def test_cron_entry_stays_paused_until_resumed(board):
     page = board.page("schedule")
     assert "<b>paused</b>" in page
     assert 'value="pause-entry"' not in page
-    assert board.client.store.schedules()[0].paused
+    assert read_schedules(board.client.store)[0].paused
     assert board.give("resume-entry", entry=EVIL).status_code == 303
     assert 'value="pause-entry"' in board.page("schedule")
     assert board.give("pause-entry", entry="none", sure="yes").status_code == 404

@@ -22,6 +22,7 @@ from callboard.core.body import encode_body
 from callboard.core.error_record import encode_error
 from callboard.core.records import ErrorRecord, Held, NewJob, Outcome, OutcomeKind, ScheduleRow
 from callboard.core.scheduling.schedule import tick_job_id
+from callboard.core.scheduling.stored_cron import put_schedule
 from callboard.core.storage.key_spec import KeySpec, pack_key_spec
 from callboard.web.application import PAGES
 from callboard.web.standalone import site_of
@@ -73,7 +74,7 @@ def board_of(client, role):
 
 def enter(client, name, cron):
     tick = NewJob(tick_job_id(name, 0), "close", "emails", encode_body("close", {}, {}))
-    client.store.put_schedule(ScheduleRow(name, cron, "UTC", "skip", 60.0, tick, 0))
+    put_schedule(client.store, ScheduleRow(name, cron, "UTC", "skip", 60.0, tick, 0))
 
 
 def fill(client):

@@ -14,6 +14,7 @@ import callboard
 from callboard import Workflow
 from callboard.core.body import encode_body
 from callboard.core.commands.reschedule import can_run_now
+from callboard.core.limits.stored_admission import set_key_limit
 from callboard.core.records import KeyLimit, NewJob, Outcome, OutcomeKind
 from callboard.reads import jobs
 from callboard.web import search
@@ -125,8 +126,8 @@ def test_each_filter_that_is_offered_finds_its_job(board):
 def test_the_search_box_finds_queues_and_keys(board):
     store = board.client.store
     store.push([NewJob(f"j{n}", "any", f"tenant-{n:03}", encode_body("any", {}, {})) for n in range(230)])
-    store.set_key("stripe", KeyLimit(1, None, 1.0))
-    store.set_key("account:*", KeyLimit(1, None, 1.0))
+    set_key_limit(store, "stripe", KeyLimit(1, None, 1.0))
+    set_key_limit(store, "account:*", KeyLimit(1, None, 1.0))
     assert 'href="/queue?name=tenant-229"' in board.page("jobs", q="229")
     assert "and 218 more" in board.page("jobs", q="Tenant")
     assert 'href="/work?key=stripe"' in board.page("jobs", q="strip")

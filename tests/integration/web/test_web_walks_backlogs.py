@@ -7,6 +7,7 @@ from browser import board, browsers
 from clikit import Place
 from numberskit import MadeUp
 
+from callboard.core.limits.stored_admission import set_key_limit
 from callboard.core.records import KeyLimit
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]  # a browser on a busy machine
@@ -21,7 +22,7 @@ def walk(tmp_path_factory):
     place = Place(tmp_path_factory.mktemp("backlogs"))
     node = MadeUp(place.client.store, "charges", "emails", "imports", "refunds", LONG)
     node.fail("refunds", 120, "TimeoutError")
-    node.store.set_key("stripe", KeyLimit(running=0))
+    set_key_limit(node.store, "stripe", KeyLimit(running=0))
     node.push("charges", 200, "stripe")
     node.push("emails", 902)
     node.push("imports", 1_002, text="s3://bucket/" + "a-long-folder/" * 40)

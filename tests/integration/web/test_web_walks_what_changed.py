@@ -12,6 +12,7 @@ from kit import eventually
 
 from callboard.backends.clock import SystemClock
 from callboard.config.stores import open_store
+from callboard.core.limits.stored_admission import read_key_limits
 from callboard.core.records import KeyLimit
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]  # a browser on a busy machine
@@ -81,7 +82,7 @@ def test_minute_links_to_its_changes_and_back(window, place):
     window.click("button", "Set it back to 30")
     window.click("dialog button", "Set it back to 30")
     window.until("#rest", "was 60 in 10 s")
-    assert [row.limit for row in place.client.store.key_limits()] == [KeyLimit(None, 30, 10.0)]
+    assert [row.limit for row in read_key_limits(place.client.store)] == [KeyLimit(None, 30, 10.0)]
     window.open(window.run("return document.querySelector('a[data-copy]').href"))
     window.until("h1", "charge began to fail")
 

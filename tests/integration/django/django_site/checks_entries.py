@@ -16,6 +16,8 @@ from callboard.core.monitoring.changes import read_changes
 from callboard.core.records import ScheduleRow
 from callboard.core.registry import registry
 from callboard.core.scheduling.job_cron import program_of
+from callboard.core.scheduling.stored_cron import read_schedules
+from callboard.django import cron_admin
 from callboard.django.conf import NODE_APP
 from callboard.pushes.cron_entries import rows_of, sync_entries
 
@@ -88,7 +90,7 @@ class Entries(TestCase):
             self.store,
             program_of([NODE_APP]),
             rows_of(map(registry.spec, jobs)),
-            {row.name: row for row in self.store.schedules()},
+            {row.name: row for row in read_schedules(self.store)},
         )
 
     def ran_within(self, hours):
@@ -109,9 +111,9 @@ class Entries(TestCase):
         self.run_action("on")
         self.assertEqual(len(self.ran_within(24)), 1)
         self.assertContains(self.client.get(f"{OWN}delete/"), "admin:night")
-        self.assertEqual([row.name for row in self.store.schedules()], ["admin:night"])
+        self.assertEqual([row.name for row in read_schedules(self.store)], ["admin:night"])
         self.assertContains(self.client.post(f"{OWN}delete/", follow=True), "was deleted successfully")
-        self.assertEqual(self.store.schedules(), ())
+        self.assertEqual(read_schedules(self.store), ())
         self.assertEqual([one.action_flag for one in LogEntry.objects.order_by("pk")], [1, 2, 2, 2, 3])
         self.assertEqual(
             {(one.by, one.what) for one in read_changes(self.store).changes},
@@ -149,7 +151,7 @@ class Entries(TestCase):
         ):
             with self.subTest(values):
                 self.assertContains(self.save(**fields), values)
-                self.assertEqual(self.store.schedules(), ())
+                self.assertEqual(read_schedules(self.store), ())
         self.save()
         self.assertContains(self.save(cron="0 5 * * *"), "already exists")
 
@@ -173,15 +175,15 @@ class Entries(TestCase):
         self.deploy("entries_code")
         self.save()
         self.assertContains(self.run_action("off", OF_CODE), "stays off through deploys")
-        before = self.store.schedules(["admin:night", OF_CODE])
+        before = read_schedules(self.store, ["admin:night", OF_CODE])
         self.deploy("entries_code")
-        self.assertEqual((self.store.schedules(["admin:night", OF_CODE]), before[1].paused), (before, True))
+        self.assertEqual((read_schedules(self.store, ["admin:night", OF_CODE]), before[1].paused), (before, True))
         self.deploy()
-        self.assertEqual(self.store.schedules(), before[:1])
+        self.assertEqual(read_schedules(self.store), before[:1])
 
     def test_an_entry_whose_job_has_gone_or_changed_says_so(self):
         self.save()
-        (row,) = self.store.schedules()
+        (row,) = read_schedules(self.store)
         self.assertNotContains(self.client.get(LIST), "errorlist")
         with mock.patch.dict(registry._jobs):
             del registry._jobs["entries_note"]
@@ -191,22 +193,22 @@ class Entries(TestCase):
             del registry._jobs["entries_note"]
             callboard.job(name="entries_note", timeout=5)(lambda text: text)
             self.assertContains(self.client.get(LIST), "has other options")
-        self.assertEqual(self.store.schedules(), (row,))
+        self.assertEqual(read_schedules(self.store), (row,))
 
     def test_the_code_s_entries_are_run_and_switched_but_not_changed(self):
         self.deploy("entries_code")
-        before = self.store.schedules()
+        before = read_schedules(self.store)
         page = f"{LIST}entries_5Fcode_400_5F6_5F29_5F2_5Fany/"
         self.assertContains(self.client.get(LIST), f"{page}change/")
         self.assertContains(self.client.get(f"{page}change/"), "would undo a change")
         self.assertEqual(self.save(f"{page}change/").status_code, 403)
         self.assertContains(self.client.post(f"{page}delete/", follow=True), "switch it off")
         self.run_action("run", OF_CODE)
-        self.assertEqual((self.ran_within(1), self.store.schedules()), ([("entries_code", "default")], before))
+        self.assertEqual((self.ran_within(1), read_schedules(self.store)), ([("entries_code", "default")], before))
 
     def test_each_action_needs_its_permission(self):
         self.save()
-        before = self.store.schedules()
+        before = read_schedules(self.store)
         actions = {
             "add": [lambda: self.save(name="more")],
             "delete": [lambda: self.client.post(f"{OWN}delete/")],
@@ -225,7 +227,7 @@ class Entries(TestCase):
         careful.force_login(self.sign_in(*ALL))
         self.assertEqual(careful.post(f"{LIST}act/", {"action": "run", "entry": "admin:night"}).status_code, 403)
         self.assertEqual(self.client.get(f"{LIST}act/?action=run&entry=admin:night").status_code, 405)
-        self.assertEqual((self.store.schedules(), testing.pushed(self.queue)), (before, []))
+        self.assertEqual((read_schedules(self.store), testing.pushed(self.queue)), (before, []))
 
     @override_settings(CALLBOARD={"WEB_ARGUMENTS": "operate"})
     def test_arguments_are_hidden_without_permission(self):
@@ -253,14 +255,16 @@ class Entries(TestCase):
             self.assertNotContains(page, "s3cret")
 
     def test_a_store_that_is_away_or_damaged_is_no_error_of_the_server(self):
-        with mock.patch.object(self.store, "put_schedule", side_effect=callboard.StoreUnavailable("it is away")):
+        with mock.patch.object(cron_admin, "put_schedule", side_effect=callboard.StoreUnavailable("it is away")):
             page = self.save()
         self.assertContains(page, "is away")
         self.assertContains(page, 'value="night"')
-        with mock.patch.object(self.store, "schedules", side_effect=callboard.StoreUnavailable("it is away")):
+        with mock.patch.object(cron_admin, "read_schedules", side_effect=callboard.StoreUnavailable("it is away")):
             for page in (LIST, f"{LIST}add/", f"{OWN}change/"):
                 self.assertContains(self.client.get(page, follow=True), "is away")
-        with mock.patch.object(self.store, "schedules", return_value=[ScheduleRow.not_read("odd", "it is damaged")]):
+        with mock.patch.object(
+            cron_admin, "read_schedules", return_value=[ScheduleRow.not_read("odd", "it is damaged")]
+        ):
             for page in (LIST, f"{LIST}odd/change/"):
                 self.assertContains(self.client.get(page), "it is damaged")
 

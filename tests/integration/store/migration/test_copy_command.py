@@ -22,6 +22,7 @@ from callboard.backends.clock import SystemClock
 from callboard.config.stores import open_cluster
 from callboard.core.cluster.fencing import next_number
 from callboard.core.durable.inbox import READER
+from callboard.core.scheduling.stored_cron import read_schedules
 
 WAIT_S = 90.0
 POOLS = "--queue", "default=1,timers=1:3", "--queue", "ordered:1"
@@ -94,7 +95,7 @@ def leave_in_mid_flight(place):
                 sorted(effects(place)) == sorted(BEFORE)
                 and (place.folder / "running").exists()
                 and at_rest()
-                and queue.store.schedules()
+                and read_schedules(queue.store)
             ),
             WAIT_S,
             "all jobs are in mid-flight",
@@ -112,7 +113,7 @@ def end_all_work(place, queue):
     push(place, "after_tour")
     place.ok("resume", "timers")
     place.ok("failed", "retry", "broken")
-    place.ok("schedule", "run", queue.store.schedules()[0].name)
+    place.ok("schedule", "run", read_schedules(queue.store)[0].name)
     with place.node(*POOLS, "--session-ttl", "60", app="copy_app") as node:
         for job_id in ("streamer", "parent", "failing", "deposit-20", "flow"):
             assert queue.send(job_id, "go", "go")

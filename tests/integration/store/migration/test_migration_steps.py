@@ -44,6 +44,7 @@ from callboard.core.error_record import decode_error
 from callboard.core.errors import Conflict, QueueError, SchemaTooOld, StoreError
 from callboard.core.kv.values import InList
 from callboard.core.records import Assignment, JobState, NewJob, NodeInfo, Plan, PoolReport, QueueShare, TermClaim
+from callboard.core.scheduling.stored_cron import read_schedules, remove_schedule
 
 SQL = ("sqlite", "postgresql", "mariadb")
 KINDS = (
@@ -339,7 +340,7 @@ def test_a_slow_migration_writes_nothing_once_another_has_ended(url, monkeypatch
         monkeypatch.setattr(OldRedis, "_put", real)
         migrate(url)
         with closing(open_store(url, SystemClock())) as store:
-            assert store.remove_schedule(puts[0].id)
+            assert remove_schedule(store, puts[0].id)
         real(self, writes, before, puts)
 
     monkeypatch.setattr(OldRedis, "_put", put)
@@ -709,7 +710,7 @@ def test_damaged_rows_are_named_and_stop_no_others(expected, url):
     ]
     assert report.carried == expected[0].carried | {"cron entries": expected[0].carried["cron entries"] + 1}
     with closing(open_store(url, SystemClock())) as store:
-        assert "could not be read" in store.schedules(["broken"])[0].unreadable
+        assert "could not be read" in read_schedules(store, ["broken"])[0].unreadable
 
 
 @pytest.mark.ci

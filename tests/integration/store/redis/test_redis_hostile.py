@@ -29,6 +29,7 @@ from callboard.core.records import (
     QueueShare,
     TermClaim,
 )
+from callboard.core.scheduling.stored_cron import read_schedules
 from callboard.core.storage.wait_lists import LATER
 
 if TYPE_CHECKING:
@@ -361,7 +362,7 @@ def test_a_key_of_another_type_raises_no_other_error_than_ours(scene: Scene, key
         lambda: scene.store.cancel("a"),
         lambda: scene.store.jobs(JobState.READY, None, 10),
         lambda: scene.store.job("a"),
-        scene.store.schedules,
+        lambda: read_schedules(scene.store),
     ]
     for operation in operations:
         before = scene.everything()

@@ -27,11 +27,12 @@ from callboard.core.durable.events import WakeRequest, put_call
 from callboard.core.durable.sagas import read_due
 from callboard.core.execution.run_entries import put_saga
 from callboard.core.kv.values import Change
-from callboard.core.limits.stored_admission import heads_of
+from callboard.core.limits.stored_admission import first_waiters, heads_of
 from callboard.core.records import Assignment, JobState, Outcome, OutcomeKind, Plan
 from callboard.core.storage.key_lists import SERIAL
 from callboard.core.storage.key_spec import KeySpec, pack_key_spec
 from callboard.core.storage.wait_lists import ADMIT_LATER
+from callboard.core.workflows.stored_plans import read_feed
 
 DEAD = 2_000
 SERIAL_KEY = "Zoë / 7"
@@ -196,16 +197,16 @@ def test_a_serial_job_that_commits_late_is_first_before_the_leader_has_read_the_
         rig.clock.advance(5.0)
         rig.other.push(serial("second", delay_s=delay_s))
         for _ in range(3):
-            rig.store.first_waiters(wait_list, 9)
+            first_waiters(rig.store, wait_list, 9)
             rig.store.poll(rig.epoch)
-    assert ids(rig.store.first_waiters(wait_list, 9)) == ["late", "second"]
+    assert ids(first_waiters(rig.store, wait_list, 9)) == ["late", "second"]
 
 
 def test_a_wake_up_is_found_at_once_and_one_that_commits_late_by_the_next_poll(rig):
     rig.other.apply_changes([Change([put_call(WakeRequest("a", "go"), -5_000)])])
     assert rig.store.poll(rig.epoch).has_changes
     rig.other.apply_changes([Change([put_call(WakeRequest("b", "go"))])])
-    assert len(rig.store.read_feed(rig.epoch, 10).calls) == 2
+    assert len(read_feed(rig.store, rig.epoch, 10).calls) == 2
 
 
 def test_a_saga_beyond_the_horizon_is_not_overlooked(rig):
@@ -213,9 +214,9 @@ def test_a_saga_beyond_the_horizon_is_not_overlooked(rig):
     due_ms = rig.store.store_now_ms() + 900_000
     assert read_due(rig.store, rig.epoch)[0] == []
     rig.other.apply_changes([Change([put_saga("near", 999_000)])])
-    assert rig.store.store_now_ms() < rig.store.read_feed(rig.epoch, 10).saga_ms < due_ms
+    assert rig.store.store_now_ms() < read_feed(rig.store, rig.epoch, 10).saga_ms < due_ms
     rig.clock.advance(900.0)
-    assert rig.store.read_feed(rig.epoch, 10).saga_ms == due_ms
+    assert read_feed(rig.store, rig.epoch, 10).saga_ms == due_ms
 
 
 def test_an_expired_job_is_not_assigned(rig):

@@ -12,6 +12,7 @@ from callboard.backends.store.sql import SqlStoreOptions
 from callboard.backends.store.sql.sqlite import database as sqlite
 from callboard.core.errors import PushOutcomeUnknown, QueueError, StoreUnavailable
 from callboard.core.records import JobState, ScheduleRow
+from callboard.core.scheduling.stored_cron import put_schedule
 
 
 @pytest.fixture
@@ -242,6 +243,6 @@ def test_durably_acknowledged_writes_are_synced(store, monkeypatch):
     store.finish(session, [outcome(taken)])
     assert levels == [full, normal, full, normal, normal]
     tick = ScheduleRow("s", "* * * * *", "UTC", "skip", 60.0, job("tick"), 0)
-    store.put_schedule(tick)
+    put_schedule(store, tick)
     assert fire_tick(store, epoch, "s", 0, 60_000, [job("tick-1")])
     assert levels[5:] == [full, full]

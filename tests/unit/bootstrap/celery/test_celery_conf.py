@@ -24,6 +24,7 @@ from callboard.celery.node_settings import of_app
 from callboard.celery.rates import rate_key
 from callboard.celery.settings import DEFAULTS, SETTINGS, Settings, setting_of
 from callboard.celery.worker import start_process
+from callboard.core.limits.stored_admission import read_key_limits
 
 
 @pytest.fixture
@@ -213,7 +214,7 @@ def test_the_rate_of_a_task_that_has_one_is_changed(app):
         app.control.rate_limit(slow.name, "30/m")
         slow.delay()
         fast.delay()
-        limits = {row.key: row.limit for row in queue.store.key_limits()}
+        limits = {row.key: row.limit for row in read_key_limits(queue.store)}
         assert limits[rate_key(slow).name] == limits[rate_key(fast).name]
         for name, rate, nodes in ((free.name, "1/m", None), (slow.name, 0, None), (slow.name, "1/m", ["n1"])):
             with pytest.raises(Unsupported, match="rate_limit is not supported"):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from callboard.backends.store.memory import MemoryStore
-from callboard.core.monitoring.minutes import Tally, leaders_report
+from callboard.core.monitoring.minutes import Tally, leaders_report, record_minute
 from callboard.core.records import OutcomeKind, QueueCounts
 from callboard.reads.backlogs import backlogs_s
 
@@ -34,8 +34,8 @@ def store():
         tally = Tally()
         tally.begin(0.0)
         tally.add("emails", OutcomeKind.COMPLETED, 30)
-        made.record_minute("a", ago * 60_000, tally.report("n1", "p", 2, 60.0))
-        made.record_minute("", ago * 60_000, leaders_report([counts(100 + 20 * ago)], {}, NOW_MS))
+        record_minute(made, "a", ago * 60_000, tally.report("n1", "p", 2, 60.0))
+        record_minute(made, "", ago * 60_000, leaders_report([counts(100 + 20 * ago)], {}, NOW_MS))
     yield made
     made.close()
 

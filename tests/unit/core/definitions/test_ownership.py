@@ -6,7 +6,9 @@ import pytest
 from declaredkit import spec, start
 
 from callboard.backends.store.memory.store import MemoryStore
+from callboard.core.limits.stored_admission import read_key_limits
 from callboard.core.records import KeyLimit
+from callboard.core.scheduling.stored_cron import read_schedules, set_schedule_paused, sync_schedules
 from callboard.pushes.cron_entries import rows_of
 
 DJANGO = "callboard.django.node"
@@ -50,8 +52,8 @@ def declaring(path, period, queue="default"):
 
 
 def periods(store):
-    of_entries = {row.name.rpartition("@")[2] for row in store.schedules()}
-    assert {row.key for row in store.key_limits()} == of_entries
+    of_entries = {row.name.rpartition("@")[2] for row in read_schedules(store)}
+    assert {row.key for row in read_key_limits(store)} == of_entries
     return of_entries
 
 
@@ -83,7 +85,7 @@ def test_an_app_that_only_pushes_a_job_leaves_its_declarations(store):
 def test_entries_of_older_nodes_go_and_those_of_schedulers_stay(store):
     for program, cron in (("app:mail+shop", "@daily"), ("shop", "@weekly"), ("app:billing", "@monthly")):
         rows = rows_of([spec("shop:report", cron=cron)])
-        store.sync_schedules(program, [row._replace(program=program) for row in rows])
+        sync_schedules(store, program, [row._replace(program=program) for row in rows])
     events = start(store, "shop", spec("shop:report", cron="@hourly"))
     assert events["node.schedules"]["removed"] == ["report@daily"]
     assert "callboard schedule remove report@monthly" in events["node.declaration_warning"]["text"]
@@ -97,9 +99,9 @@ def test_taking_the_name_of_another_apps_entry_warns(store):
 
 def test_a_pause_outlasts_a_further_module(store):
     start(store, "shop", spec("shop:report", cron="@daily"))
-    store.set_schedule_paused("report@daily", paused=True)
+    set_schedule_paused(store, "report@daily", paused=True)
     start(store, "shop mail", spec("shop:report", cron="@daily"))
-    assert [row.paused for row in store.schedules()] == [True]
+    assert [row.paused for row in read_schedules(store)] == [True]
 
 
 @pytest.mark.parametrize("first_app", ["clock", "clock tasks"])
@@ -107,7 +109,7 @@ def test_a_pause_outlasts_a_further_module(store):
 def test_other_modules_never_leave_a_job_without_a_schedule(store, first_app, job, cron):
     start(store, first_app, spec("tasks:report", cron="@daily"))
     events = start(store, "tasks", spec(job, cron=cron))
-    assert "report@daily" in {row.name for row in store.schedules()}
+    assert "report@daily" in {row.name for row in read_schedules(store)}
     assert "callboard schedule remove report@daily" in events["node.declaration_warning"]["text"]
 
 

@@ -163,7 +163,7 @@ def test_waiting_job_reports_what_it_needs(pushed, here, more):
     need = form(here).lacks(read_body(job.body))
     line = unroutable_list("q", "invoice", mark("invoice", need) if need else "")
     record = JobRecord(
-        "a", "invoice", "q", JobState.DELAYED, 0, 0, 0, None, 0, 0, None, None, None, job.body, None, line=line
+        "a", "invoice", "q", JobState.DELAYED, 0, 0, 0, None, 0, 0, None, None, None, job.body, None, list_name=line
     )
     assert awaited(record) == need
     assert awaited(record._replace(body=b"\xc1")) == ""

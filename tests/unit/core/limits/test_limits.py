@@ -6,6 +6,7 @@ import pytest
 
 import callboard
 from callboard import Tenant, Workflow, testing
+from callboard.core.limits.stored_admission import set_key_limit
 from callboard.core.records import KeyLimit
 
 ran: list[str] = []
@@ -67,7 +68,7 @@ def test_throttled_job_holds_back_its_key(queue):
 
 
 def test_a_rate_spreads_jobs_over_time(queue):
-    queue.store.set_key("stripe", KeyLimit(running=None, rate=2, per_s=60.0))
+    set_key_limit(queue.store, "stripe", KeyLimit(running=None, rate=2, per_s=60.0))
     for number in range(5):
         queue.push(charge.bind(str(number)))
     testing.drain(queue)
