@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from callboard.actors.framework.base import CLUSTER, DISPATCHER, Parts
+from callboard.core.cluster.outdated import describe_outdated, outdated
 from callboard.core.leader import failure_detector
 from callboard.core.leader.sessions import Reading, Watch, observe
 from callboard.core.messages import AskMembers
@@ -34,6 +35,7 @@ class FailureDetector:
         self._sessions: tuple[SessionView, ...] = ()
         self._absent: Mapping[SessionId, int] | None = None
         self._suspected: frozenset[SessionId] = frozenset()
+        self._outdated: set[SessionId] = set()
         self.doubts = False
 
     def begin(self, interval_s: float) -> None:
@@ -50,7 +52,22 @@ class FailureDetector:
         self._watch, over = observe(self._watch, readings, started_s, ok=True, took_s=now_s - started_s)
         if not all(still.moved for still in self._watch.seen.values()):  # otherwise membership is irrelevant
             self.ask(sessions, now_s)
+        self._report_outdated(sessions)
         return over
+
+    def _report_outdated(self, sessions: tuple[SessionView, ...]) -> None:
+        """Log each outdated node once, when its heartbeat shows that it is alive."""
+        alive = [view for view in outdated(sessions) if self._watch.seen[view.session].moved]
+        for view in alive:
+            if view.session not in self._outdated:
+                self._parts.emit(
+                    DISPATCHER,
+                    "dispatcher.node_outdated",
+                    session=view.session,
+                    of_node=view.info.node,
+                    error=describe_outdated([view]),
+                )
+        self._outdated = {view.session for view in alive}
 
     def read_failed(self) -> None:
         """Record that the store was unavailable, which counts against no session."""
@@ -88,7 +105,7 @@ class FailureDetector:
         )
 
     def trusted(self, survey: Survey) -> Survey:
-        """Return the survey without suspected sessions, and log changes of suspicion."""
+        """Return the survey without suspected and outdated sessions, and log changes of suspicion."""
         suspected = failure_detector.suspects(survey.sessions, self._watch, self._absences(survey.sessions))
         if suspected != self._suspected:
             for view in survey.sessions:
@@ -98,4 +115,4 @@ class FailureDetector:
                     self._parts.emit(DISPATCHER, event, session=view.session, of_node=view.info.node)
             self._suspected = suspected
         self.doubts = bool(suspected)
-        return failure_detector.without(survey, suspected)
+        return failure_detector.without(survey, suspected | {view.session for view in outdated(survey.sessions)})

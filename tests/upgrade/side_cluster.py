@@ -80,9 +80,9 @@ class Cluster(ExitStack):
         self.producers[version] = self.enter_context(closing(Producer(version, self._env[version])))
         assert self.producers[version]("version") == version, f"the {version} producer runs the other source"
 
-    def start_worker(self, version: str) -> None:
+    def start_worker(self, version: str, *flags: str) -> None:
         # Beside the two that hold the key, there is room for one too many, and for the other work.
-        node = self._start(version, version, "--role", "worker", "--queue", f"{version}=1,shared=1:4")
+        node = self._start(version, version, "--role", "worker", "--queue", f"{version}=1,shared=1:4", *flags)
         node.wait_event("node.ready", DEADLINE_S)
         self.workers.append(version)
 
