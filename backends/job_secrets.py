@@ -50,7 +50,7 @@ def variable(name: str) -> str:
 
 def environment() -> dict[str, str]:
     """Return the whole environment, unmasked as by `variable`."""
-    return {name: variable(name) for name in (*os.environ, *_secrets)}
+    return {name: variable(name) for name in (*os.environ, *filter(variable, _secrets))}
 
 
 def whole_address(address: str) -> str:

@@ -28,6 +28,7 @@ from callboard.celery_broker import broadcasts
 from callboard.celery_broker.executor import CeleryExecutor
 from callboard.celery_broker.sidecar_catalog import CatalogWriter
 from callboard.celery_broker.sidecar_protocol import ALIVE_S, End, Receiver, WorkerSpec, pack
+from callboard.config.environment_keys import STORE_ADDRESS
 from callboard.config.sources import Config
 from callboard.core.celery_broker import catalog
 from callboard.core.celery_broker.broadcasts import Broadcast, Position, topic_of
@@ -302,7 +303,8 @@ class SidecarNode(Node):
 
 def _settings(spec: WorkerSpec, store: str) -> NodeSettings:
     """Return the settings of the variables and the settings file, with the worker's name, queues and slots."""
-    config = Config({"app": (__name__,)})
+    of_worker = {STORE_ADDRESS: store, f"{STORE_ADDRESS}_FILE": ""}  # its app may have named the store in code
+    config = Config({"app": (__name__,)}, os.environ | of_worker)
     settings = config.node_settings()
     shares = tuple(QueueShare(escape(queue)) for queue in spec.queues)
     return replace(

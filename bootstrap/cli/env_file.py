@@ -5,7 +5,8 @@ from __future__ import annotations
 import io
 import os
 import re
-from typing import TYPE_CHECKING, Final
+from importlib import import_module
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import click
 
@@ -16,6 +17,8 @@ if TYPE_CHECKING:
 
 FLAG: Final = "--env-file"
 FILE_MAX_BYTES: Final = 1 << 20
+EXPANDED_MAX_CHARS: Final = 1 << 20
+_OF_DRIVERS: Final = re.compile(r"QUEUE_(DRIVER|(MEMORY|DATABASE|REDIS)_\w+)")
 _NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]*")
 _OPTION: Final = click.Option(
     [FLAG],
@@ -25,6 +28,13 @@ _OPTION: Final = click.Option(
     callback=lambda _ctx, _option, paths: load_env_files(paths),
     help="Read variables from a file such as .env. The real environment wins.",
 )
+
+
+class _Value(NamedTuple):
+    """A variable's expanded text, and the first unset variable that it refers to, directly or through others."""
+
+    text: str
+    unset: str = ""
 
 
 def add_env_file_option(command: click.Command) -> None:
@@ -54,7 +64,8 @@ def load_env_files(paths: Sequence[str]) -> list[str]:
     """Set the files' variables that are not set yet, and return their names. A later file overrides an earlier one.
 
     Raises:
-        InvalidArgument: A file can't be read, or has a malformed line. The message shows no value.
+        InvalidArgument: A file can't be read, has a malformed line, or gives one of callboard's variables an unset
+            `${NAME}`. The message shows no value.
         UsageError: python-dotenv is not installed.
     """
     if not paths:
@@ -62,24 +73,68 @@ def load_env_files(paths: Sequence[str]) -> list[str]:
     from callboard.backends.extras import importing_extra  # noqa: PLC0415 - most commands need none of it
 
     with importing_extra(f"{FLAG} needs", "dotenv"):
-        from dotenv.main import resolve_variables  # noqa: PLC0415 - as above
+        import_module("dotenv")
 
     assignments: list[tuple[str, str]] = []
     for path in paths:
         if not (found := list(_assignments(path))):
             click.echo(f"warning: the env file {path} has no variables", err=True)
         assignments += found
-    values = resolve_variables(assignments, override=False)
-    new = {name: value for name, value in values.items() if value is not None and not _is_set(name)}
-    os.environ.update(new)
+    new = {name: value for name, value in _expanded(assignments).items() if not _is_set(name)}
+    for name, value in new.items():
+        if value.unset and _is_ours(name):
+            raise InvalidArgument(
+                f"{name} in the env file needs ${{{value.unset}}}, which is not set: set it in the environment or on "
+                f"an earlier line, or write ${{{value.unset}:-DEFAULT}}"
+            )
+    os.environ.update({name: value.text for name, value in new.items()})
     return list(new)
 
 
+def _expanded(assignments: Sequence[tuple[str, str]]) -> dict[str, _Value]:
+    """Expand references as python-dotenv does, which neither tells of unset variables nor limits the result."""
+    from dotenv.variables import Variable, parse_variables  # noqa: PLC0415 - as above
+
+    values: dict[str, _Value] = {}
+
+    def value_of(reference: Variable) -> _Value:
+        name = reference.name
+        if name in os.environ and (_is_set(name) or name not in values):
+            return _Value(os.environ[name])
+        if name in values:
+            return values[name]
+        if reference.default is not None:
+            return _Value(reference.default)
+        return _Value("", re.split(r"\W", name)[0] or "NAME")  # the rest of `${NAME-default}` may be a secret
+
+    size = 0
+    for name, text in assignments:
+        parts = [
+            value_of(one) if isinstance(one, Variable) else _Value(one.resolve({})) for one in parse_variables(text)
+        ]
+        size += sum(len(part.text) for part in parts)
+        if size > EXPANDED_MAX_CHARS:
+            raise InvalidArgument(
+                f"at {name}, the env file's variables have grown to over {EXPANDED_MAX_CHARS:,} characters: "
+                "shorten them, or repeat fewer of them by ${NAME}"
+            )
+        unset = next((part.unset for part in parts if part.unset), "")
+        values[name] = _Value("".join(part.text for part in parts), unset)
+    return values
+
+
+def _is_ours(name: str) -> bool:
+    from callboard.config.sources import VARIABLES  # noqa: PLC0415 - as above
+
+    return name in VARIABLES or _OF_DRIVERS.fullmatch(name) is not None
+
+
 def _is_set(name: str) -> bool:
-    """Return whether the environment has a variable. Ours and their `_FILE` twins stand for each other."""
-    plain = name.removesuffix("_FILE")
-    is_twin_set = plain.startswith("CALLBOARD_") and (os.environ.get(plain) or os.environ.get(f"{plain}_FILE"))
-    return name in os.environ or bool(is_twin_set)
+    """Return whether the environment has a variable. Ours need a value, which their `_FILE` twins may give."""
+    from callboard.config.variables import forms_of  # noqa: PLC0415 - as above
+    from callboard.core.text.typed import bare  # noqa: PLC0415 - as above
+
+    return any(bare(os.environ.get(form, "")) for form in forms_of(name)) if _is_ours(name) else name in os.environ
 
 
 def _assignments(path: str) -> Iterator[tuple[str, str]]:

@@ -6,14 +6,12 @@ import re
 import time
 from typing import TYPE_CHECKING, Final
 
-from callboard.backends.job_secrets import variable
-from callboard.config.environment_keys import API_KEY, API_URL, secret_of_environment
+from callboard.config.environment_keys import API_KEY, API_URL, secret_of_environment, text_of_environment
 from callboard.core.checks import flag, name_of, seconds, text
 from callboard.core.errors import InvalidArgument, UsageError
 from callboard.core.grants import LINK_MAX_S, ApiKeys, ApiToken, Link
 from callboard.core.kv.values import LIST_NAME_MAX
 from callboard.core.storage.key_spec import KEY_MAX
-from callboard.core.text.typed import bare
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -40,7 +38,7 @@ def api_keys() -> ApiKeys:
 
 def base_url() -> str | None:
     """Return the API's public address without a trailing slash, or None if it is not set. Raises InvalidArgument."""
-    if not (url := bare(variable(API_URL))):
+    if not (url := text_of_environment(API_URL)):
         return None
     if not _BASE_URL.fullmatch(url):
         raise InvalidArgument(f"{API_URL} must be a URL such as https://example.org/api, or a path such as /api")

@@ -21,12 +21,17 @@ def redis_address(environ: Mapping[str, str]) -> str:
     A host that begins with `/` is a Unix socket. For TLS or a user name, use an address (`rediss://...`) instead.
 
     Raises:
-        InvalidArgument: The port or the database is not a valid number.
+        InvalidArgument: The port or the database is not a valid number, or the password is in quotes.
     """
     host = bare(environ.get("QUEUE_REDIS_HOST", "")) or "localhost"
     port = _number(environ, "QUEUE_REDIS_PORT", 6379, 1, PORT_MAX)
     database = _number(environ, "QUEUE_REDIS_DB", 0, 0, 1 << 20)
     password = environ.get(OF_REDIS, "")
+    if password.startswith(("'", '"')) and bare(password) != password.strip():
+        raise InvalidArgument(
+            f"{OF_REDIS} is in quotes, which would count as a part of it: remove them; if they belong to the "
+            "password, connect by an address, with %22 or %27 for each"
+        )
     secret = f":{quote(password, safe='')}@" if password else ""
     if host.startswith("/"):
         return f"unix://{secret}{quote(host)}?db={database}"

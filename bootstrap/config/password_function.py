@@ -11,9 +11,8 @@ from typing import Final
 from callboard.backends.job_secrets import variable
 from callboard.backends.passwords import PasswordFunction, account_of, function_of, register
 from callboard.config.addresses import SERVICES, has_secret
-from callboard.config.environment_keys import PASSWORD_FUNCTION, STORE_ADDRESS
+from callboard.config.environment_keys import PASSWORD_FUNCTION, STORE_ADDRESS, text_of_environment
 from callboard.core.errors import InvalidArgument
-from callboard.core.text.typed import bare
 
 _NAME: Final = re.compile(r"\w{1,100}(?:\.\w{1,100})*[:.]\w{1,100}(?:\.\w{1,100})*")
 
@@ -24,7 +23,7 @@ def find_password_function(address: str, *, is_store: bool = True) -> None:
     Raises:
         InvalidArgument: The function can't be imported.
     """
-    if not (name := bare(variable(PASSWORD_FUNCTION))):
+    if not (name := text_of_environment(PASSWORD_FUNCTION)):
         return
     from callboard.config.local_defaults import named_store  # noqa: PLC0415 - loaded when used
 

@@ -22,12 +22,11 @@ from callboard.config.addresses import (
     split_prefix,
     sqlite_path,
 )
-from callboard.config.environment_keys import PAYLOAD, RESULTS, secret_of_environment
+from callboard.config.environment_keys import PAYLOAD, RESULTS, secret_of_environment, text_of_environment
 from callboard.config.password_function import find_password_function
 from callboard.config.version import VERSION
 from callboard.core.storage.payload_keys import PayloadKeys
 from callboard.core.storage.retention import ARGUMENTS_MAX_MB
-from callboard.core.text.typed import bare
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -131,7 +130,7 @@ def _through_node(url: str, open_direct: Callable[[], JobStore]) -> JobStore:
 
 
 def _result_files(url: str) -> ResultFiles | None:
-    if not (place := bare(variable(RESULTS))):
+    if not (place := text_of_environment(RESULTS)):
         return None
     from callboard.backends.result_files import result_files  # noqa: PLC0415 - loaded when used
 

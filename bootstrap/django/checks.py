@@ -11,7 +11,9 @@ from typing import Any, Final
 from django.conf import settings
 from django.core import checks
 
+from callboard.config.environment_keys import PAYLOAD, secret_of_environment
 from callboard.core.errors import StoreUnavailable, UsageError
+from callboard.core.storage.payload_keys import PayloadKeys
 from callboard.django import conf
 from callboard.django.databases import connections
 
@@ -20,10 +22,11 @@ _BACKEND: Final = "callboard.django.TaskBackend"
 
 @checks.register("callboard")
 def check_settings(**_: Any) -> list[Any]:
-    """Check that the settings are valid and name a usable store."""
+    """Check that the settings are valid, and name a usable store and payload key."""
     try:
         conf.given()
         store = conf.store()
+        PayloadKeys.of(secret_of_environment(PAYLOAD))
     except UsageError as error:
         return [] if conf.in_tests() else [checks.Error(error.message, id="callboard.E001")]
     except StoreUnavailable as error:  # commands that need no database still work

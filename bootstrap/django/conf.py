@@ -19,9 +19,18 @@ from django.db import DEFAULT_DB_ALIAS
 
 from callboard.backends.passwords import PasswordFunction
 from callboard.config.addresses import canonical_url, mask_url
-from callboard.config.environment_keys import PASSWORD_FUNCTION, STORE_ADDRESS, address_of_environment
+from callboard.config.environment_keys import (
+    CLUSTER_KEY,
+    PASSWORD_FUNCTION,
+    PAYLOAD,
+    STORE_ADDRESS,
+    address_of_environment,
+    secret_of_environment,
+    text_of_environment,
+)
 from callboard.config.password_function import password_variables, use_password_function
 from callboard.config.sources import SETTINGS, parse_value
+from callboard.config.variables import forms_of
 from callboard.core.checks import did_you_mean
 from callboard.core.config import DEFAULT_SLOTS
 from callboard.core.errors import InvalidArgument, UnknownOption, UsageError
@@ -100,12 +109,24 @@ def store() -> Store:
         UsageError: The value is neither.
         StoreUnavailable: The database's backend failed to fetch a token.
     """
+    _check_misplaced()
     found = _store()
-    if name := bare(os.environ.get(PASSWORD_FUNCTION, "")):
+    if name := text_of_environment(PASSWORD_FUNCTION):
         use_password_function(found.url, name)
     elif _may_have_token(found):
         use_password_function(found.url, f"{__name__}:password")
     return found
+
+
+def _check_misplaced() -> None:
+    """Raise UnknownOption for a store or key that is only a name in settings.py, as Celery's settings are."""
+    for variable in (STORE_ADDRESS, CLUSTER_KEY, PAYLOAD):
+        key = variable.removeprefix(f"{_NAME}_")
+        if getattr(settings, variable, None) and key.lower() not in given() and not secret_of_environment(variable):
+            other_place = f', or {_NAME} = {{"{key}": ...}}' if key in _KNOWN else ""
+            raise UnknownOption(
+                f"callboard does not read {variable} in settings.py: set the environment variable{other_place}"
+            )
 
 
 def _may_have_token(found: Store) -> bool:
@@ -145,8 +166,8 @@ def store_alias() -> str | None:
 
 
 def _named() -> str:
-    found: str = address_of_environment(STORE_ADDRESS) or given().get("store", DEFAULT_DB_ALIAS)
-    return found
+    own: str = given().get("store", DEFAULT_DB_ALIAS)
+    return address_of_environment(STORE_ADDRESS, otherwise=own) or own
 
 
 def _address(alias: str) -> str:
@@ -189,7 +210,7 @@ def variables(environ: Mapping[str, str]) -> dict[str, str]:
     return {
         name: value
         for name, value in found.items()
-        if name in (app, ENVIRONMENT_VARIABLE) or not (environ.get(name) or environ.get(f"{name}_FILE"))
+        if name in (app, ENVIRONMENT_VARIABLE) or not any(bare(environ.get(form, "")) for form in forms_of(name))
     }
 
 

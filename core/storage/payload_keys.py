@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 from callboard.core.codec import SEALED
 from callboard.core.errors import InvalidArgument
+from callboard.core.text.typed import REFERENCE, is_quoted
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -75,8 +76,21 @@ def key_bytes(texts: Sequence[str], what: str) -> list[bytes]:
     """Validate and encode up to two keys. `what` names their kind in error messages.
 
     Raises:
-        InvalidArgument: A key has under 32 characters, or there are more than two. The message shows no key.
+        InvalidArgument: A key has under 32 characters, there are more than two, or they are in quotes or are
+            references to variables. The message shows no key.
     """
+    # Beside a proper key, such a one is accepted as it stands, so that what it has sealed or signed stays valid.
+    if texts and (is_quoted(",".join(texts)) or all(map(is_quoted, texts))):
+        raise InvalidArgument(
+            f"the {what} key is in quotes, which would count as a part of it (a shell removes them, `docker run "
+            '--env-file` does not): remove them; if it has been in use with them, set "KEY",KEY everywhere, and '
+            'then KEY,"KEY"'
+        )
+    if texts and all(map(REFERENCE.fullmatch, texts)):
+        raise InvalidArgument(
+            f"the {what} key is a reference such as ${{NAME}} that nothing has expanded: supply the key itself; if "
+            "the reference has been in use as the key, set OLD,NEW everywhere, and then NEW,OLD"
+        )
     if len(texts) > KEYS_MAX:
         raise InvalidArgument(f"there are {len(texts)} {what} keys; two at most: the new one, then the old one")
     if any(len(text) < KEY_CHARS_MIN or not text.isprintable() for text in texts):

@@ -30,14 +30,24 @@ _SCHEMES: Final = {
 """Other clients' schemes. Each driver is listed, since another suffix may ask for encryption, as `pysqlcipher` does."""
 _UNITS_S: Final = {"ms": 0.001, "s": 1.0, "m": 60.0, "min": 60.0, "h": 3_600.0, "d": 86_400.0}
 _DURATION: Final = re.compile(r"\s*([0-9]+(?:\.[0-9]+)?)\s*(ms|s|min|m|h|d)", re.IGNORECASE)
+REFERENCE: Final = re.compile(
+    r"\$\{\{?\s*[A-Za-z_][^{}$]*\}\}?|\$\([A-Z_][A-Z0-9_]*\)|(?<![^/])(?:\$[A-Z_][A-Z0-9_]*\b|%[A-Z_][A-Z0-9_]{2,}%)"
+)
+"""A reference to a variable: `${NAME}`, Kubernetes' `$(NAME)`, and at the start or after a slash `$NAME` or `%NAME%`.
+
+Elsewhere, the last two are likely to be part of a password.
+"""
+
+
+def is_quoted(text: str) -> bool:
+    """Return True if a text begins and ends with the same quote."""
+    return len(text) > 1 and text[0] == text[-1] and text[0] in _QUOTES
 
 
 def bare(text: str) -> str:
     """Strip whitespace, invisible characters and one pair of surrounding quotes."""
     text = text.strip().strip(_UNSEEN).strip()
-    if len(text) > 1 and text[0] == text[-1] and text[0] in _QUOTES:
-        return text[1:-1].strip()
-    return text
+    return text[1:-1].strip() if is_quoted(text) else text
 
 
 def bare_address(text: str) -> str:

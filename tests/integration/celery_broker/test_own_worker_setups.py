@@ -24,6 +24,13 @@ def test_a_task_that_changes_its_folder_keeps_the_store(shop):
     assert not list((shop.folder / "build").iterdir())
 
 
+def test_an_app_may_name_its_store_by_a_variable_of_its_own(shop):
+    shop.env["CALLBOARD_STORE_URL"] = shop.env.pop("CALLBOARD_STORE")
+    shop.append("import callboard\ncallboard.configure(os.environ['CALLBOARD_STORE_URL'])")
+    with own_worker(shop, "-P", "solo"):
+        assert shop("outcome(add.delay(1, 2))") == 3
+
+
 def test_a_sidecar_has_the_workers_path_and_needs_no_folder_for_sockets(shop):
     (library := shop.folder / "library").mkdir()
     (library / "sitecustomize.py").write_text("from callboard.backends import runtime_dir\nruntime_dir.NAME_MAX = 100")

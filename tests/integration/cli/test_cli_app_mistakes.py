@@ -110,15 +110,6 @@ def test_a_recursive_pattern_is_refused(place):
     assert "one * for each level" in place.run("push", "mail", "--app", "store.**.jobs").err
 
 
-@pytest.mark.parametrize("variable", ["CALLBOARD_PAYLOAD_KEY", "CALLBOARD_CLUSTER_KEY"])
-def test_a_key_in_quotes_is_named_but_not_shown(place, variable):
-    write(place, {"app.py": JOB.format("mail")})
-    (warning,) = warnings_of_push(place, "--app", "app", **{variable: f'"{KEY}"'})
-    assert f"{variable} is in quotes" in warning
-    assert KEY not in warning
-    assert warnings_of_push(place, "--app", "app", **{variable: f'{"n" * 32},"{KEY}"'}) == []
-
-
 @pytest.mark.parametrize("start_method", ["fork", "spawn"])
 def test_a_node_logs_each_warning_once(place, start_method):
     hourly = "@callboard.job(cron='0/90 * * * *')\ndef rates(): pass\n"
@@ -127,7 +118,7 @@ def test_a_node_logs_each_warning_once(place, start_method):
         {
             "store/mails/jobs.py": DOTENV + DECORATED + JOB.format("mail") + hourly,
             ".env": "CALLBOARD_STORE=sqlite:///orders.db",
-            "node.env": f"CALLBOARD_PAYLOAD_KEY='\"{KEY}\"'",
+            "node.env": f"CALLBOARD_PAYLOAD_KEY='{KEY}'",
         },
     )
     args = "--app", "store.*.tasks", "--start-method", start_method, "--env-file", "node.env"
@@ -135,5 +126,5 @@ def test_a_node_logs_each_warning_once(place, start_method):
         place.ok("push", "mail", "--env-file", "node.env")
         place.until("the job has run", lambda _: place.ok("jobs", "--state", "completed").count("mail"))
     log = str(node.events + node.other)
-    texts = "orders.db", "jobs.above", "no module matches", "is in quotes", "@every 90m"
+    texts = "orders.db", "jobs.above", "no module matches", "@every 90m"
     assert {text: log.count(text) for text in texts} == dict.fromkeys(texts, 1)

@@ -73,10 +73,12 @@ def test_an_event_is_sent_once_and_shown(place):
         ):
             assert line in shown
         assert "  due  " not in shown
-        keyless = place.run("job", job_id, "--json", CALLBOARD_PAYLOAD_KEY="").json
+        del place.env["CALLBOARD_PAYLOAD_KEY"]
+        keyless = place.run("job", job_id, "--json").json
         assert (keyless["due_ms"], keyless["history"], keyless["why"]["code"]) == (None, [], "event")
         assert [("CALLBOARD_PAYLOAD_KEY" in sentence) for sentence in keyless["left_out"]] == [True, True]
-        refused = place.run("send", job_id, "payment", CALLBOARD_PAYLOAD_KEY="")
+        refused = place.run("send", job_id, "payment")
+        place.env["CALLBOARD_PAYLOAD_KEY"] = KEY
         assert (refused.code, "could not read it" in refused.err) == (2, True)
         assert place.run("send", job_id, "payment", '{"amount": 5}', "--json").json["sent"] is True
         eventually(lambda: place.run("job", job_id, "--json").json["state"] == "completed", 20, "it goes on")

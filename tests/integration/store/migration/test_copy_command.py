@@ -142,10 +142,11 @@ def test_work_in_mid_flight_ends_exactly_once_after_a_tour_of_the_stores(payload
             monkeypatch.setenv(name, value)
             place.env[name] = value
     leave_in_mid_flight(place)
-    with ExitStack() as databases:
+    with ExitStack() as databases, monkeypatch.context() as keyless:
+        keyless.delitem(place.env, "CALLBOARD_PAYLOAD_KEY", raising=False)
         servers = shared.database("postgresql", as_it_is), shared.redis_database(), shared.database("mysql", as_it_is)
         for target in (*map(databases.enter_context, servers), f"sqlite:///{place.folder}/last.db"):
-            assert "1 running" in place.ok("copy", CALLBOARD_TARGET=target, CALLBOARD_PAYLOAD_KEY="")
+            assert "1 running" in place.ok("copy", CALLBOARD_TARGET=target)
             place.env["CALLBOARD_STORE"] = target
     with closing(callboard.connect(target)) as queue:
         token = queue.store.job("killed").token

@@ -78,3 +78,49 @@ def test_every_command_takes_it():
 def test_an_empty_file_is_named(load, capsys):
     assert load("# nothing\n") == {}
     assert "has no variables" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    "content",
+    [
+        "CALLBOARD_STORE=${SHOP_DB}",
+        "CALLBOARD_STORE=${SHOP_DB}\nSHOP_DB=memory://",
+        "SHOP_URL=redis://:secret@${SHOP_DB}\nCALLBOARD_STORE=${SHOP_URL}",
+        "CALLBOARD_PAYLOAD_KEY_FILE=/run/${SHOP_DB}",
+        "CALLBOARD_CLUSTER_KEY=${SHOP_DB-secret}",
+        "CALLBOARD_QUEUES='${SHOP_DB}'",
+        "QUEUE_REDIS_HOST=${SHOP_DB}",
+    ],
+)
+def test_an_unset_reference_in_one_of_our_variables_is_named(load, content):
+    before = dict(os.environ)
+    with pytest.raises(InvalidArgument, match=r"needs \$\{SHOP_DB\}, which is not set") as caught:
+        load(content)
+    assert "secret" not in str(caught.value)
+    assert os.environ == before
+
+
+def test_a_reference_may_be_unset_where_nothing_depends_on_it(load):
+    os.environ.update(CALLBOARD_STORE="memory://", SHOP_SUFFIX="")
+    first = "CALLBOARD_STORE=${NONE}\nCALLBOARD_APP=${NONE}\nSHOP_NOTE=${NONE}\nCALLBOARD_THEME=${NONE}"
+    second = "CALLBOARD_APP=shop${SHOP_SUFFIX}\nCALLBOARD_CLUSTER=${NONE:-}\nCALLBOARD_ROLE=${NONE:-any}"
+    assert load(first, second) == {
+        "CALLBOARD_APP": "shop",
+        "SHOP_NOTE": "",
+        "CALLBOARD_THEME": "",
+        "CALLBOARD_CLUSTER": "",
+        "CALLBOARD_ROLE": "any",
+    }
+
+
+def test_the_file_fills_our_empty_variables_but_not_the_apps(load):
+    os.environ.update(CALLBOARD_STORE="", SHOP_NOTE="")
+    found = load("CALLBOARD_STORE=memory://\nSHOP_NOTE=a\nSHOP_COPY=${CALLBOARD_STORE}${SHOP_NOTE}")
+    assert found == {"CALLBOARD_STORE": "memory://", "SHOP_COPY": "memory://"}
+
+
+def test_references_cant_grow_without_limit(load):
+    doubled = "SHOP_A=${SHOP_A}${SHOP_A}\n"
+    with pytest.raises(InvalidArgument, match="at SHOP_A, the env file's variables have grown"):
+        load("SHOP_A=x\n" + doubled * 41)
+    assert load("SHOP_A=x\n" + doubled * 10) == {"SHOP_A": "x" * 1024}

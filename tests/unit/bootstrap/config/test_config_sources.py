@@ -34,9 +34,9 @@ def test_each_source_is_stronger_than_the_next(tmp_path):
 
 
 def test_empty_variable_and_empty_flag_are_ignored(tmp_path):
-    found = config(tmp_path, {"app": (), "store": None}, 'app = ["a", "b"]', store="")
+    found = config(tmp_path, {"app": (), "store": None}, 'app = ["a", "b"]', cluster="")
     assert found.get("app") == ("a", "b")
-    assert found.store == "sqlite:///callboard.db"
+    assert (found.store, found.cluster) == ("sqlite:///callboard.db", None)
 
 
 def test_pyproject_has_a_table_of_ours(tmp_path):
