@@ -64,8 +64,8 @@ def load_env_files(paths: Sequence[str]) -> list[str]:
     """Set the files' variables that are not set yet, and return their names. A later file overrides an earlier one.
 
     Raises:
-        InvalidArgument: A file can't be read, has a malformed line, or gives one of callboard's variables an unset
-            `${NAME}`. The message shows no value.
+        InvalidArgument: A file can't be read, is empty, has a malformed line, or gives one of callboard's variables an
+            unset `${NAME}`. The message shows no value.
         UsageError: python-dotenv is not installed.
     """
     if not paths:
@@ -75,11 +75,7 @@ def load_env_files(paths: Sequence[str]) -> list[str]:
     with importing_extra(f"{FLAG} needs", "dotenv"):
         import_module("dotenv")
 
-    assignments: list[tuple[str, str]] = []
-    for path in paths:
-        if not (found := list(_assignments(path))):
-            click.echo(f"warning: the env file {path} has no variables", err=True)
-        assignments += found
+    assignments = [assignment for path in paths for assignment in _assignments(path)]
     new = {name: value for name, value in _expanded(assignments).items() if not _is_set(name)}
     for name, value in new.items():
         if value.unset and _is_ours(name):
@@ -141,7 +137,12 @@ def _assignments(path: str) -> Iterator[tuple[str, str]]:
     """Yield a file's names and values. `load_dotenv` would skip a malformed line, and so lose a setting."""
     from dotenv.parser import parse_stream  # noqa: PLC0415 - as above
 
-    for binding in parse_stream(io.StringIO(_text_of(path), newline=None)):
+    content = _text_of(path)
+    if not content.strip() and path != os.devnull:
+        raise InvalidArgument(
+            f"the env file {path} is empty: fill it, or if it needs no variables, give it a # comment"
+        )
+    for binding in parse_stream(io.StringIO(content, newline=None)):
         text = binding.original.string
         if binding.error or "\0" in text or (binding.key is not None and not _NAME.fullmatch(binding.key)):
             line = binding.original.line + text[: len(text) - len(text.lstrip())].count("\n")

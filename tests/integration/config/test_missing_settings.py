@@ -82,6 +82,12 @@ def test_nothing_is_stored_without_the_setting(python, tmp_path, user):
         assert not list(tmp_path.glob("*.db"))
 
 
+@pytest.mark.parametrize("user", ["node", "celery worker"])
+def test_no_node_starts_with_an_empty_cluster_key(python, user):
+    code, said = python(*USERS[user], CALLBOARD_STORE=URL, CALLBOARD_CLUSTER_KEY="")
+    assert (code != 0, "CALLBOARD_CLUSTER_KEY arrived empty" in said) == (True, True), said
+
+
 def test_the_variables_of_a_correct_deployment_do_no_harm(python, tmp_path):
     for user in ("node", "program", "command", "django", "django check", "celery"):
         code, said = python(*USERS[user], CALLBOARD_STORE=URL, **HARMLESS)

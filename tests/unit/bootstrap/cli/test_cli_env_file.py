@@ -75,9 +75,11 @@ def test_every_command_takes_it():
         assert sum("--env-file" in option.opts for option in command.params) == 1, command.name
 
 
-def test_an_empty_file_is_named(load, capsys):
+def test_an_empty_file_is_refused_unless_it_is_meant(load):
+    with pytest.raises(InvalidArgument, match="is empty"):
+        load(CLEAN, "\r\n")
     assert load("# nothing\n") == {}
-    assert "has no variables" in capsys.readouterr().err
+    assert load_env_files([os.devnull]) == []
 
 
 @pytest.mark.parametrize(
