@@ -178,7 +178,8 @@ The same holds for `cluster` and `cluster_file`,
 and for `cluster_key`, which has no flag at all. A `callboard.toml` that contains a secret is such a file itself.
 
 **Env files.** `--env-file .env` reads variables by python-dotenv's rules, for your app too. The real environment wins,
-and then the last file. A malformed line is an error. It needs the extra `dotenv`. `callboard service` takes none.
+and then the last file. An empty file or a malformed line is an error. It needs the extra `dotenv`.
+`callboard service` takes none.
 
 **A setting that did not arrive is an error**, in programs, commands and nodes, before anything is stored:
 
@@ -187,8 +188,8 @@ and then the last file. A malformed line is an error. It needs the extra `dotenv
 | an empty variable | It has no value, so the settings file or the default applies. But an empty `CALLBOARD_STORE`, \
 `CALLBOARD_PAYLOAD_KEY` or `CALLBOARD_CLUSTER_KEY`, or its `_FILE` form, is refused unless the other form or an env \
 file has the value. For an optional key in Compose, write `CALLBOARD_PAYLOAD_KEY:` without a value |
-| an unset `${NAME}` in an env file | It is refused in callboard's variables. `${NAME:-default}` is accepted |
-| an unexpanded `${NAME}` or `$(NAME)` | It is refused. A settings file expands nothing |
+| an unset `${{NAME}}` in an env file | It is refused in callboard's variables. `${{NAME:-default}}` is accepted |
+| an unexpanded `${{NAME}}` or `$(NAME)` | It is refused. A settings file expands nothing |
 | a key in quotes | It is refused, [except beside another key](../production/security.md#a-payload-key) |
 | a misspelt name | An unknown key in a file is refused. So is a near miss such as `CALLBOARD_STOER` or \
 `CALLBOARD_STORE_URL`, unless the right variable is set too. `callboard doctor` lists other unknown variables |
