@@ -137,6 +137,7 @@ def test_reseal_moves_states_to_the_new_key_and_spares_what_it_cannot_open(url, 
         callboard.connect(url).close()
         monkeypatch.setenv("CALLBOARD_PAYLOAD_KEY", keys)
 
+    callboard.connect(url).close()
     assert "is not set" in command("state", "reseal", code=2).err
     use(OLD)
     save(url, {"account:7": {"cents": 5}})
