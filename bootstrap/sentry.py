@@ -11,14 +11,13 @@ from __future__ import annotations
 
 import sys
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 from callboard.core.definitions.hooks import around_job, failures_in, hooks, on_child_stop
 from callboard.core.errors import TimeLimitExceeded
-from callboard.core.registry import registry
 
 if TYPE_CHECKING:
-    from collections.abc import Generator, Mapping
+    from collections.abc import Generator
 
     from callboard.core.context import JobContext
 
@@ -26,8 +25,6 @@ __all__ = ["instrument"]
 
 FLUSH_S: Final = 2.0
 """Timeout for the flush when a worker process exits. Shorter than the timeout of its stop hooks."""
-reported_elsewhere: Final[list[type]] = []
-"""Job classes whose errors another integration reports by its own rules."""
 
 
 def instrument() -> None:
@@ -42,17 +39,12 @@ def instrument() -> None:
 
 @contextmanager
 def _around(job: JobContext) -> Generator[None]:
-    found = registry.find(job.name)
-    if found is not None and found.is_class and issubclass(found.target, tuple(reported_elsewhere)):
-        yield
-        return
-    with scope_of(job.name):
+    with _scope_of(job.name):
         try:
             yield
         except BaseException as error:
             if (failure := _failure(job, error)) is not None:
-                details = {"id": job.job_id, "queue": job.queue, "attempt": job.attempt}
-                report(failure, "callboard", {"job": job.name}, details)
+                _report(failure, job)
             raise
 
 
@@ -74,7 +66,7 @@ def _failure(job: JobContext, error: BaseException) -> BaseException | None:
 
 
 @contextmanager
-def scope_of(name: str) -> Generator[None]:
+def _scope_of(name: str) -> Generator[None]:
     """Isolate one run's Sentry tags, user and breadcrumbs from the next run's."""
     isolated = getattr(sys.modules.get("sentry_sdk"), "isolation_scope", None)  # since its version 2
     if isolated is None:
@@ -86,12 +78,13 @@ def scope_of(name: str) -> Generator[None]:
         yield
 
 
-def report(error: BaseException, kind: str, tags: Mapping[str, Any], about: Mapping[str, Any]) -> None:
-    """Report an unhandled exception, if the Sentry SDK is loaded. `about` is attached as the context `kind`."""
+def _report(error: BaseException, job: JobContext) -> None:
+    """Report an unhandled exception, if the Sentry SDK is loaded."""
     sdk = sys.modules.get("sentry_sdk")
     if sdk is not None:
-        event, hint = sdk.utils.event_from_exception(error, mechanism={"type": kind, "handled": False})
-        sdk.capture_event({**event, "tags": dict(tags), "contexts": {kind: dict(about)}}, hint=hint)
+        event, hint = sdk.utils.event_from_exception(error, mechanism={"type": "callboard", "handled": False})
+        details = {"id": job.job_id, "queue": job.queue, "attempt": job.attempt}
+        sdk.capture_event({**event, "tags": {"job": job.name}, "contexts": {"callboard": details}}, hint=hint)
 
 
 def flush() -> None:

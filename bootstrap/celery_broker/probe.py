@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import os
 import sys
+from contextlib import suppress
 from importlib import import_module
 from typing import Final
 
 from callboard.celery_broker.apps import check_supported, load_app
 from callboard.core.celery_broker.names import escape
+from callboard.core.errors import Unavailable
 
 _KIB_PER_MIB: Final = 1024
 
@@ -47,3 +49,14 @@ def set_up_django() -> bool:
         return False
     import_module("django").setup()
     return True
+
+
+def django_variables(*, make_tables: bool) -> dict[str, str]:
+    """Return the variables that `manage.py callboard node` would add. Empty without `callboard.django`."""
+    if not set_up_django():
+        return {}
+    if make_tables:
+        with suppress(Unavailable):  # the node will hit the same error, and exit with its code
+            import_module("callboard.django.apps").make_tables()
+    found: dict[str, str] = import_module("callboard.django.conf").variables(os.environ)
+    return {name: value for name, value in found.items() if name != "CALLBOARD_APP"}

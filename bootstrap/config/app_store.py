@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
@@ -49,8 +48,8 @@ class AppStore:
             yield address, f"it sets {STORE_ADDRESS} when it is imported", f"{remedy}, or by --env-file .env"
         if connections is None:
             return
-        is_celery = "callboard.celery" in sys.modules or variable(CELERY_NODE)  # see `cli/celery_apps.py`
-        if not is_celery and (address := connections.framework_address()):
+        # A `--celery` node takes Django's store itself.
+        if not variable(CELERY_NODE) and (address := connections.framework_address()):
             yield address, "in Django's settings", "start it by `python manage.py callboard`, without --store"
         # Beside a store that was chosen for the node, another one may be meant as a second.
         connected = [address for address in connections.connected_addresses() if not address.startswith("memory:")]

@@ -25,6 +25,7 @@ from django.views.decorators.http import require_POST
 
 import callboard
 from callboard.control.commands import carry_out, entry_saved
+from callboard.core.celery_broker.names import ADMIN_JOB
 from callboard.core.checks import name_of
 from callboard.core.errors import CodecError, InvalidArgument, InvalidSchedule, NotFound, QueueError, UsageError
 from callboard.core.messages import PauseSchedule, RemoveSchedule, RunSchedule
@@ -134,22 +135,24 @@ class EntryForm(forms.Form):
         data: Any,
         jobs: Sequence[str],
         taken: Collection[str] = (),
-        initial: dict[str, Any] | None = None,
-        unmasked: CronCall | None = None,
+        entry: Shown | None = None,
     ) -> None:
-        """Create the form for a new entry or, with `initial`, for an existing one whose name is fixed.
+        """Create the form for a new entry or for an existing one whose name is fixed.
 
         Args:
             data: The posted data, or None for an unbound form.
             jobs: The job names to choose from.
             taken: Names that a new entry can't have.
-            initial: See `initial_of`.
-            unmasked: The stored call, if `initial` shows some of its arguments as MASK.
+            entry: The existing entry.
         """
-        super().__init__(data, initial=initial)
-        self._taken, self._unmasked = taken, unmasked
+        super().__init__(data, initial=entry and initial_of(entry.row, entry.call))
+        self._taken = taken
+        self._stored = entry.row.job if entry else None
+        self._unmasked = entry.unmasked if entry else None
+        if entry and entry.row.job.name == ADMIN_JOB:
+            jobs = [entry.call.job, *jobs]
         self.fields["job"].choices = [("", "---------"), *((name, name) for name in jobs)]
-        self.fields["name"].disabled = initial is not None
+        self.fields["name"].disabled = entry is not None
 
     def clean_name(self) -> str:
         """Add the prefix to the name, and check that it is free."""
@@ -203,14 +206,14 @@ class EntryForm(forms.Form):
         """Return the entry's job, with the stored secrets where the form still has MASK."""
         stored = self._unmasked
         if stored is None:
-            return job_for(call)
+            return job_for(call, self._stored)
         # Another job could take a secret under a name that is not masked.
         shown = [self.initial["args"], self.initial["kwargs"]] if call.job == stored.job else None
         args, kwargs = _with_secrets([call.args, call.kwargs], shown, [stored.args, stored.kwargs])
         if (args, kwargs) == (call.args, call.kwargs):
-            return job_for(call)
+            return job_for(call, self._stored)
         try:
-            return job_for(call._replace(args=args, kwargs=kwargs))
+            return job_for(call._replace(args=args, kwargs=kwargs), self._stored)
         except UsageError as error:
             raise forms.ValidationError(misfit_message()) from error
 
@@ -296,6 +299,8 @@ def _shown(row: ScheduleRow, jobs: Collection[str], now_ms: int) -> Shown:
 
 def _misfit(row: ScheduleRow, call: CronCall, jobs: Collection[str], *, secret: bool) -> str:
     """Describe how an entry no longer matches its job's code after a deploy, or return ""."""
+    if row.job.name == ADMIN_JOB:  # only Celery's workers know its task
+        return ""
     if call.job not in jobs:
         return str(gettext("The project has no job %s any more.")) % call.job
     try:
@@ -426,12 +431,7 @@ class CronEntryAdmin(StoreAdmin):
         if not (shown.own and self.has_change_permission(request) and self.sees_arguments(request.user)):
             need(allowed=request.method != "POST")
             return self.answer(request, "entry", row.name, **context)
-        form = EntryForm(
-            request.POST if request.method == "POST" else None,
-            jobs,
-            initial=initial_of(row, shown.call),
-            unmasked=shown.unmasked,
-        )
+        form = EntryForm(request.POST if request.method == "POST" else None, jobs, entry=shown)
         if self._saved(request, form):
             self.log_change(request, CronEntry(row.name), self.construct_change_message(request, form, None))
             return self._back(

@@ -186,7 +186,6 @@ class JobTemplate:
         *,
         has_failed_hook: bool,
         annotations: Annotations | None = None,
-        cancels_at_expiry: bool = False,
     ) -> None:
         """Take merged, validated options, the fallback `queue`, and the `annotations` of the job's code."""
         unique = options.unique
@@ -228,7 +227,6 @@ class JobTemplate:
             False,
             options.eta_ms,
             self.replaces,
-            cancels_at_expiry and options.expires_s is not None,
         )
 
     @property

@@ -35,11 +35,9 @@ class KeyedTemplate(JobTemplate):
             queue,
             has_failed_hook=definition.has_failed_hook,
             annotations=definition.annotations,
-            cancels_at_expiry=definition.cancels_at_expiry,
         )
         self._only_tags = replace(patterns, tags=None) == JobOptions()
         self._has_failed_hook = definition.has_failed_hook
-        self._cancels_at_expiry = definition.cancels_at_expiry
         self._options = options
         self._patterns = patterns
         self._defaults = key_defaults(definition)
@@ -84,5 +82,4 @@ class KeyedTemplate(JobTemplate):
             self._queue,
             has_failed_hook=self._has_failed_hook,
             annotations=self._annotations,
-            cancels_at_expiry=self._cancels_at_expiry,
         )

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
 from callboard.core.body import carried, encode_body
 from callboard.core.celery_broker.messages import summary
+from callboard.core.celery_broker.names import ADMIN_JOB
 from callboard.core.codec import FRAME_MAX_BYTES, decode, encode
 from callboard.core.definitions.options import JobOptions
 from callboard.core.error_record import encode_error
@@ -122,7 +123,7 @@ class Masks(NamedTuple):
     def _mask_task(self, job: str, parts: dict[str, Any], arguments: Any) -> bool:
         """Mask `args` if the job is a task of Celery or Django, or the job of a cron entry that pushes one."""
         match arguments, parts:
-            case {"args": args, "task": str(task)}, _ if job == "admin:celery":
+            case {"args": args, "task": str(task)}, _ if job == ADMIN_JOB:
                 return self._mask_args(task, args)
             case {"celery": {"headers": {"task": _}, "properties": _}}, _:
                 return self._mask_message(job, arguments, parts.get("p"))

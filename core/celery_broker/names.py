@@ -10,6 +10,8 @@ from callboard.core.checks import NAME_MAX
 from callboard.core.definitions.options import TAG_MAX
 from callboard.core.storage.key_spec import KEY_MAX
 
+ADMIN_JOB: Final = "admin:celery"
+"""The job of a stored cron entry that sends a task. Its arguments are `task`, `args`, `kwargs` and `queue`."""
 _OTHER: Final = re.compile(r"\A[^A-Za-z0-9_]|[^A-Za-z0-9_.:@/+-]")
 _ESCAPED: Final = re.compile(r"(?:_\+[0-9A-F]{2})+")
 _DIGITS: Final = 16

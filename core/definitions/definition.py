@@ -53,7 +53,6 @@ class JobDefinition(NamedTuple):
         cron: The job's periodic schedules.
         calls: The function to which it forwards `args` and `kwargs`, if any.
         positional: For a Celery or Django task, the names of the parameters that receive its `args`.
-        cancels_at_expiry: For a Celery task; see `NewJob`.
         strict: A warning fails the job permanently.
         compensate_on: The errors that undo it. None means any failure.
         record_arguments: Its steps' records have a short form of their arguments.
@@ -80,7 +79,6 @@ class JobDefinition(NamedTuple):
     cron: tuple[CronEntry, ...] = ()
     calls: InnerCall | None = None
     positional: tuple[str, ...] = ()
-    cancels_at_expiry: bool = False
     strict: bool = False
     compensate_on: tuple[type[Exception], ...] | None = None
     record_arguments: bool = False

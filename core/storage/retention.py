@@ -18,7 +18,7 @@ RULES_MAX: Final = 200
 _JOBS_MAX: Final = 10**12
 _DAY_S: Final = 86_400.0
 _DEFAULT_TTLS_MS: Final = frozenset(round(ttl_s * 1000) for ttl_s in (RESULT_TTL_S, _DAY_S, 366 * _DAY_S, DELAY_MAX_S))
-"""The stored `result_ttl` of jobs that ask for none: callboard's default, and those of its Celery and Django APIs."""
+"""The stored `result_ttl` of jobs that ask for none: callboard's default, and those of Celery's and Django's tasks."""
 ARGUMENTS_MAX_MB: Final = 1024
 """The default total size, in MiB, of the arguments that a SQL store retains for completed and cancelled jobs."""
 

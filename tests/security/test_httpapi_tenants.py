@@ -10,6 +10,7 @@ import uuid
 from base64 import urlsafe_b64decode
 from types import SimpleNamespace
 from typing import Literal
+from uuid import NAMESPACE_OID, uuid5
 
 import msgspec
 import pytest
@@ -18,7 +19,6 @@ from asgikit import Http
 
 import callboard
 from callboard import testing
-from callboard.celery import beat
 from callboard.config.api_tokens import make_token
 from callboard.core.durable.sagas import undo_workflow_id
 from callboard.core.errors import Conflict
@@ -278,9 +278,9 @@ def test_ids_that_callboard_derives_are_refused(http, queue):
     derived = push(http, "a", "1", headers={"Idempotency-Key": "k"}).json()["id"]
     assert push(http, "a", "1", headers=bearer(), id=derived).status_code == 200
     callboard.Client().purge("default")
-    assert push(http, "a", "1", headers=bearer(), id=beat.task_id("bill", 0)).status_code == 201
+    assert push(http, "a", "1", headers=bearer(), id=str(uuid5(NAMESPACE_OID, "bill:0"))).status_code == 201
     scheduler = callboard.Scheduler(queue)
-    scheduler.add(callboard.job(name=beat.job_name("bill"))(lambda: None).bind(), "@daily", name="bill")
+    scheduler.add(callboard.job(name="beat:bill")(lambda: None).bind(), "@daily", name="bill")
     scheduler.sync("shop")
     for job_id in (
         tick_job_id("bill", 0),
@@ -288,7 +288,7 @@ def test_ids_that_callboard_derives_are_refused(http, queue):
         undo_workflow_id("a"),
         derived,
         children.new_id(SimpleNamespace(job_id="a", name="a")),
-        beat.task_id("bill", 1),
+        str(uuid5(NAMESPACE_OID, "bill:1")),
     ):
         assert push(http, "a", "1", headers=bearer(), id=job_id).status_code == 403, job_id
 

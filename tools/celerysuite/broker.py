@@ -11,18 +11,81 @@ from __future__ import annotations
 import os
 import re
 import shutil
+import socket
 import subprocess
 import sys
 import tempfile
-from contextlib import nullcontext
+from contextlib import contextmanager, nullcontext
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import pinned
-from run import HERE, SUITES, fetched, free_port, running
 from servers import packages, redisserver
 
+if TYPE_CHECKING:
+    from collections.abc import Generator
+
+HERE: Final = Path(__file__).resolve().parent
+VERSION: Final = "5.7.0"
+SUITES: Final = ("tasks", "canvas")
+WAIT_S: Final = 10
 _ONLY_REDIS: Final = re.compile(r"""(result_backend\.startswith\(\(?)["']redis["']""")
+
+
+def fetched() -> Path:
+    """Celery's sdist, unpacked in build/."""
+    build = HERE.parents[1] / "build"
+    source = build / f"celery-{VERSION}"
+    if not source.is_dir():
+        subprocess.run(  # noqa: S603 - no input
+            [
+                sys.executable,
+                "-m",
+                "pip",
+                "download",
+                "--quiet",
+                "--no-deps",
+                "--no-binary",
+                "celery",
+                "--dest",
+                str(build),
+                f"celery=={VERSION}",
+            ],
+            check=True,
+        )
+        # Before Python 3.11.4, tarfile can't keep an archive within its folder.
+        subprocess.run(["tar", "--no-same-owner", "-xzf", f"celery-{VERSION}.tar.gz"], cwd=build, check=True)  # noqa: S603, S607
+    return source
+
+
+@contextmanager
+def running(command: list[str], folder: Path, env: dict[str, str], log: Path) -> Generator[None]:
+    """A process, for so long."""
+    with (
+        log.open("wb") as output,
+        subprocess.Popen(  # noqa: S603 - ours
+            command,
+            cwd=folder,
+            env=env,
+            stdout=output,
+            stderr=subprocess.STDOUT,
+        ) as process,
+    ):
+        try:
+            yield
+        finally:
+            process.terminate()
+            try:
+                process.wait(WAIT_S)
+            except subprocess.TimeoutExpired:
+                process.kill()
+
+
+def free_port() -> int:
+    """One that nobody listens on."""
+    with socket.socket() as probe:
+        probe.bind(("127.0.0.1", 0))
+        return int(probe.getsockname()[1])
 
 
 def main(arguments: list[str]) -> int:

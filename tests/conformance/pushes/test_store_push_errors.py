@@ -16,7 +16,6 @@ from asgikit import Http
 import callboard
 from callboard import PushOutcomeUnknown, StoreUnavailable, Unique, testing
 from callboard.backends.store.refusals import push_unknown
-from callboard.celery.publish import push_with_retries
 from callboard.core.codec import decode
 from callboard.core.definitions.hooks import hooks
 from callboard.core.errors import WriteOutcomeUnknown
@@ -151,16 +150,6 @@ def with_hook(inner):
     return kind
 
 
-def celery_task(queue, _):
-    class Conf:
-        task_publish_retry, task_publish_retry_policy = True, {"max_retries": 1}
-
-    job_id = unused("id")
-    return lambda: {
-        "a": outcome_of(lambda: push_with_retries(note.bind("a"), {"id": job_id, "queue": queue.name}, Conf, {}))
-    }
-
-
 def by_http(queue, fixtures):
     http, headers = Http(fixtures.getfixturevalue("make_api")()), bearer(push=["*"]) | {"Idempotency-Key": unused("k")}
 
@@ -207,7 +196,6 @@ KINDS = {
     "many, a repeated id": many(own_ids=True, repeats=True),
     "hook": with_hook(single()),
     "many, hook": with_hook(many(own_ids=True)),
-    "celery": celery_task,
     "http": by_http,
 }
 

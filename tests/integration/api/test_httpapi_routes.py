@@ -20,7 +20,6 @@ import callboard
 from callboard import testing
 from callboard.api import limits
 from callboard.api.problems import Refusal
-from callboard.celery.jobs import declare
 from callboard.core.grants import ApiToken, Link
 from callboard.core.monitoring.changes import read_changes, words_of
 from callboard.core.registry import registry
@@ -271,8 +270,17 @@ def test_the_document_has_the_jobs_that_are_offered_to_the_token(make_api):
 
 def test_a_celery_task_is_not_offered_since_its_arguments_can_name_other_tasks(shop, monkeypatch):
     monkeypatch.setattr(registry, "_jobs", dict(registry._jobs))
-    declare("http.task", __name__, None, ())
-    assert "Celery" in push(shop, "task", {"args": [], "kwargs": {}, "more": {}}).json()["detail"]
+
+    class Task(callboard.Job):
+        job_name = "http.task"
+        celery: dict | None = None
+
+        def handle(self):
+            """As the job of a task on a `--celery` node."""
+
+        handle.__module__ = "callboard.celery_broker.pool"
+
+    assert "Celery" in push(shop, "task", {"celery": {}}).json()["detail"]
 
 
 def test_the_default_store_is_that_of_the_default_queue(make_api, monkeypatch, tmp_path):

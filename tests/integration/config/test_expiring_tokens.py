@@ -7,6 +7,7 @@ import sys
 from contextlib import closing
 
 import canaries
+import pinned
 import pytest
 from clikit import Place
 from hostedkit import KINDS, hosted
@@ -57,12 +58,11 @@ def parent():
 """
 CELERY = """
 import os, django
-from callboard.celery import Celery
+from celery import Celery
 
 os.environ.setdefault("DJANGO_SETTINGS_MODULE", "settings")
 django.setup()
-app = Celery("shop")
-import tokenjobs
+app = Celery("shop", broker="callboard://")
 """
 WORKER = """
 import signal, sys, django, callboard
@@ -163,10 +163,22 @@ def test_djangos_token_backends_need_no_setting(kind, start, tmp_path):
             (tmp_path / name).write_text(text)
         command = {
             "manage": ["-m", "django", "callboard", "node", "--app", "tokenjobs", "--queue", "default:1"],
-            "celery": ["-m", "callboard", "node", "--app", "celeryapp"],
+            "celery": [
+                "-m",
+                "callboard",
+                "node",
+                "--celery",
+                "celeryapp",
+                "--app",
+                "tokenjobs",
+                "--queue",
+                "default:1",
+            ],
             "worker": ["-c", WORKER],
         }[start]
-        env = Place(tmp_path).env | ({} if start == "celery" else {"DJANGO_SETTINGS_MODULE": "settings"})
+        env = Place(tmp_path).env | (
+            {"PYTHONPATH": pinned.packages("broker")} if start == "celery" else {"DJANGO_SETTINGS_MODULE": "settings"}
+        )
         with subprocess.Popen([sys.executable, *command], cwd=tmp_path, env=env) as node:
             try:
                 with closing(callboard.connect(server.url)) as queue:

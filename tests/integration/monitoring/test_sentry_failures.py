@@ -3,9 +3,13 @@
 from __future__ import annotations
 
 import pytest
+import sentry_sdk
 from clikit import Place
+from sentry_sdk.transport import Transport
 
 import callboard
+from callboard import sentry, testing
+from callboard.core.definitions.hooks import hooks
 
 APP = """
 import asyncio, sys
@@ -70,3 +74,59 @@ def test_each_failed_attempt_is_reported_once(executor, tmp_path):
     assert (tmp_path / "reports").read_text().splitlines() == [
         f"failing.{name} {kind}" for name, kind in REPORTS.items()
     ]
+
+
+@pytest.fixture
+def queue():
+    with testing.as_default(testing.memory_queue(cron=False)) as queue:
+        yield queue
+
+
+@pytest.fixture
+def events(monkeypatch):
+    """Collect Sentry's events in a list instead of sending them."""
+    reported = []
+
+    class InMemory(Transport):
+        def capture_envelope(self, envelope):
+            reported.extend(filter(None, [envelope.get_event()]))
+
+    monkeypatch.setattr(hooks, "around", [])
+    monkeypatch.setattr(hooks, "child_stop", [])
+    client = sentry_sdk.Client("http://key@127.0.0.1:9/1", transport=InMemory, default_integrations=False)
+    with sentry_sdk.isolation_scope() as scope:
+        scope.set_client(client)
+        yield reported
+    client.close()
+
+
+def test_one_line_reports_the_errors_of_jobs(events, queue):
+    sentry.instrument()
+    sentry.instrument()
+
+    @callboard.job(name="traced.job", max_attempts=2)
+    def job():
+        if callboard.current_job().attempt == 1:
+            raise callboard.RetryLater(0)
+        raise ValueError
+
+    job_id = job.push()
+    testing.drain(queue, delayed=True)
+    (event,) = events
+    assert event["contexts"]["callboard"] == {"id": job_id, "queue": "default", "attempt": 2}
+    assert (event["tags"], hooks.child_stop) == ({"job": "traced.job"}, [(sentry.flush, ())])
+
+
+@pytest.mark.parametrize(
+    ("other", "reports"), [(callboard.Snooze(9), 0), (callboard.RetryLater(9), 0), (KeyError(), 1)]
+)
+def test_a_group_is_reported_only_if_it_holds_a_failure(events, queue, other, reports):
+    sentry.instrument()
+
+    @callboard.job(name="traced.group")
+    def job():
+        raise ExceptionGroup("outer", [callboard.Snooze(9), ExceptionGroup("inner", [other])])
+
+    job.push()
+    testing.drain(queue)
+    assert len(events) == reports

@@ -12,7 +12,6 @@ from kit import eventually
 
 import callboard
 from callboard import testing
-from callboard.celery.result import AsyncResult, ResultSet
 from callboard.reads import results
 
 WAITS = {
@@ -20,8 +19,6 @@ WAITS = {
     "aresult": lambda queue, timeout: asyncio.run(queue.aresult("j", timeout)),
     "results": lambda queue, timeout: queue.results(["j"], timeout, return_exceptions=True)[0],
     "aresults": lambda queue, timeout: asyncio.run(queue.aresults(["j"], timeout, return_exceptions=True))[0],
-    "celery": lambda _, timeout: AsyncResult("j").get(timeout),
-    "celery-iter": lambda _, timeout: next(ResultSet([AsyncResult("j")]).iter_native(timeout))[1]["result"],
 }
 LARGE = "x" * 70_000
 each_wait = pytest.mark.parametrize("wait", WAITS.values(), ids=WAITS)

@@ -13,10 +13,9 @@ from webkit import Board, without_nodes
 
 import callboard
 from callboard import testing
-from callboard.celery import Celery, Task, chord, shared_task
-from callboard.celery.current import apps
 from callboard.config.settings import DEFAULT_STORE
-from callboard.core.registry import registry
+from callboard.core.body import encode_body
+from callboard.core.records import NewJob
 
 SECRET = "s3cret"  # noqa: S105 - made up
 
@@ -33,31 +32,26 @@ def board(url):
         yield board
 
 
-@pytest.fixture
-def app():
-    before = apps.current
-    yield Celery("masks")
-    apps.current = before
+def task(name, *positional):
+    """Define a job as a node does for a task."""
+    fields = {"job_name": name, "job_positional": positional, "__qualname__": name, "handle": lambda _: None}
+    return type("Task", (callboard.Job,), fields)
 
 
-def sign_up(user, password):
-    del user, password
+task("masks.sign_up", "user", "password")
+task("masks.rotate", "user", "*secrets")
+task("masks.one", "token")
 
 
-def pay(self, user, iban):
-    if not self.request.retries:
-        raise self.retry(args=(user, f"{iban}-2"), countdown=0)
+def signature(name, *args, immutable=False):
+    return {"task": name, "args": list(args), "kwargs": {}, "options": {}, "immutable": immutable}
 
 
-def rotate(user, *secrets):
-    del user, secrets
-
-
-class Login(Task):
-    name = "masks.login"
-
-    def run(self, user, token):
-        del user, token
+def store_task(queue, name, args, kwargs=None, positional=(), **more):
+    """Write a task in the form that has the argument `more`."""
+    arguments = {"args": args, "kwargs": kwargs or {}, "more": more}
+    body = encode_body(name, arguments, {"p": positional} if positional else {})
+    queue.store.push([NewJob("task", name, "default", body)])
 
 
 def all_pages(board):
@@ -68,55 +62,67 @@ def all_pages(board):
     return "".join(pages)
 
 
-CALLS = {
-    "delay": lambda _, task: task.delay("grace", SECRET),
-    "bound": lambda app, _: app.task(bind=True)(pay).delay("grace", SECRET),
-    "stars": lambda *_: shared_task(rotate).delay("grace", SECRET, SECRET),
-    "class": lambda app, _: app.register_task(Login).delay("grace", SECRET),
-    "chain": lambda _, task: (task.s("grace", "") | task.s(SECRET)).delay(),
-    "chord": lambda _, task: chord([task.s("grace", SECRET)] * 3, task.s(SECRET)).delay(),
-    "link": lambda _, task: task.apply_async(("grace", ""), link=task.s(SECRET), link_error=task.si("", SECRET)),
-    "starmap": lambda _, task: task.starmap([("grace", SECRET)]).delay(),
-    "chunks": lambda _, task: task.chunks([("grace", SECRET)] * 4, 2).delay(),
-    "map": lambda app, _: app.task(name="masks.one")(lambda token: token).map([SECRET]).apply_async(shadow="grace"),
-    "unknown": lambda app, _: app.send_task("masks.elsewhere", [SECRET], {"user": "grace"}),
+SIGN_UP = signature("masks.sign_up")
+TASKS = {
+    "plain": {"name": "masks.sign_up", "args": ["grace", SECRET]},
+    "stars": {"name": "masks.rotate", "args": ["grace", SECRET, SECRET]},
+    "in a chain": {"name": "masks.sign_up", "args": [SECRET], "takes": "first", "shadow": "grace"},
+    "links": {
+        "name": "masks.sign_up",
+        "args": ["grace", ""],
+        "callbacks": [signature("masks.sign_up", SECRET)],
+        "errbacks": [signature("masks.sign_up", "", SECRET, immutable=True)],
+    },
+    "starmap": {"name": "celery.starmap", "args": [], "kwargs": {"task": SIGN_UP, "it": [["grace", SECRET]]}},
+    "map": {
+        "name": "celery.map",
+        "args": [],
+        "kwargs": {"task": signature("masks.one"), "it": [SECRET]},
+        "shadow": "grace",
+    },
+    "unknown": {"name": "masks.elsewhere", "args": [SECRET], "kwargs": {"user": "grace"}},
 }
 
 
-@pytest.mark.ci
-@pytest.mark.parametrize("call", CALLS.values(), ids=CALLS)
-def test_positional_secrets_are_on_no_page(board, app, call):
-    call(app, app.task(sign_up))
+@pytest.mark.parametrize("fields", TASKS.values(), ids=TASKS)
+def test_positional_secrets_are_on_no_page(board, fields):
+    store_task(board.client.queue, **fields)
     assert "/job?id=" not in board.page("jobs", q=f"*{SECRET}*")
     text = all_pages(board)
     assert ("grace" in text, SECRET in text) == (True, False)
 
 
-@pytest.mark.parametrize("name", ["delay", "chord"])
-def test_the_board_needs_neither_the_code_nor_a_node(board, app, monkeypatch, name):
-    CALLS[name](app, app.task(sign_up))
-    monkeypatch.setattr(type(registry), "find", lambda *_: None)
-    text = board.page("jobs.json")
-    assert (text.count('["grace", "***"]'), SECRET in text) == (3 if name == "chord" else 1, False)
+def test_the_board_needs_neither_the_code_nor_a_node(board):
+    store_task(board.client.queue, "masks.elsewhere", ["grace", SECRET], positional=["user", "password"])
+    assert '["grace", "***"]' in board.page("jobs.json")
 
 
 @pytest.mark.slow
-def test_a_node_names_the_parameters_of_a_task_that_was_sent_by_name(tmp_path, app):
+def test_a_node_names_the_parameters_of_a_task_that_was_sent_by_name(tmp_path):
     place = Place(tmp_path)
     (tmp_path / "remote.py").write_text(
-        "from callboard.celery import Celery\napp = Celery()\n@app.task\ndef enter(user, password): ...\n"
+        "import callboard\n"
+        "class Enter(callboard.Job):\n"
+        "    job_name, job_positional = 'remote.enter', ('user', 'password')\n"
+        "    def handle(self): ...\n"
     )
-    with place.node(app="remote"), testing.as_default(place.client.queue):
-        app.send_task("remote.enter", ["grace", SECRET]).get(30)
+    with place.node(app="remote"):
+        store_task(place.client.queue, "remote.enter", ["grace", SECRET])
         assert '["grace", "***"]' in Board(place.client.url).page("jobs.json")
 
 
-def test_the_arguments_of_a_retry_are_masked(app):
+def test_the_stored_arguments_of_a_retry_are_masked():
+    class Pay(callboard.Job):
+        job_name, job_positional = "masks.pay", ("user", "iban")
+
+        def handle(self):
+            self.context.step("celery:retry:2", lambda: {"args": ["grace", SECRET]})
+
     with testing.as_default(testing.memory_queue(cron=False)) as queue:
-        job_id = app.task(bind=True)(pay).delay("grace", SECRET).id
-        testing.drain(queue, delayed=True)
+        job_id = queue.push(Pay())
+        testing.drain(queue)
         page = Board(DEFAULT_STORE, masks=["iban"]).page("job", id=job_id)
-    assert ("celery:retry" in page, SECRET in page) == (True, False)
+    assert ("celery:retry" in page, "grace" in page, SECRET in page) == (True, True, False)
 
 
 @callboard.job(name="masks.anything")

@@ -35,7 +35,7 @@ def root(tmp_path):
 
 def test_every_public_name_is_in_the_reference_once():
     public = {f"callboard.{name}" for name in dir(callboard) if not isinstance(getattr(callboard, name), ModuleType)}
-    for module in ("testing", "messages", "web", "celery", "django"):
+    for module in ("testing", "messages", "web", "django"):
         public |= {f"callboard.{module}.{name}" for name in importlib.import_module(f"callboard.{module}").__all__}
     listed = [name for names in site.subjects(ROOT).values() for name in names]
     assert (public | {"callboard.sentry.instrument", "callboard.tracing.instrument"}) - set(listed) == set()

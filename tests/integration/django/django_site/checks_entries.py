@@ -11,12 +11,12 @@ from shelf import tasks
 
 import callboard
 from callboard import testing
-from callboard.celery import Celery
+from callboard.core.body import encode_body, read_body
 from callboard.core.monitoring.changes import read_changes
-from callboard.core.records import ScheduleRow
+from callboard.core.records import NewJob, ScheduleRow
 from callboard.core.registry import registry
 from callboard.core.scheduling.job_cron import program_of
-from callboard.core.scheduling.stored_cron import read_schedules
+from callboard.core.scheduling.stored_cron import put_schedule, read_schedules
 from callboard.django import cron_admin
 from callboard.django.conf import NODE_APP
 from callboard.pushes.cron_entries import rows_of, sync_entries
@@ -161,15 +161,20 @@ class Entries(TestCase):
         self.ran_within(1)
         self.assertEqual(tasks.add.get_result(testing.pushed(self.queue)[0].id).return_value, 5)
 
-    def test_celery_entry_follows_the_current_routes(self):
-        app = Celery("entries", task_routes={"entries.*": {"queue": "before"}})
-        app.task(name="entries.add")(lambda a, b: calls.append(a + b))
-        for own in ("celery.starmap", "admin:celery"):
-            self.assertContains(self.save(job=own), "Select a valid choice")
-        self.assertContains(self.save(job="entries.add", kwargs=""), "missing a required argument")
-        self.assertContains(self.save(job="entries.add", args="[2]", kwargs='{"b": 3}'), "<td>entries.add</td>")
-        app.conf.task_routes = {"entries.*": {"queue": "after"}}
-        self.assertEqual((self.ran_within(1), calls), ([("admin:celery", "before"), ("entries.add", "after")], [5]))
+    def test_a_stored_entry_of_a_celery_task_can_be_edited_and_no_new_one_made(self):
+        self.save()
+        call = {"task": "shop.add", "args": [2], "kwargs": {"b": 3}, "queue": ""}
+        job = NewJob("admin:night", "admin:celery", "sums", encode_body("admin:celery", call, {}))
+        put_schedule(self.store, read_schedules(self.store)[0]._replace(job=job))
+        self.assertContains(self.client.get(LIST), "<td>shop.add</td>")
+        self.assertNotContains(self.client.get(LIST), "errorlist")
+        self.save(f"{OWN}change/", job="shop.add", cron="0 4 * * *", args="[5]", kwargs='{"b": 3}')
+        (row,) = read_schedules(self.store)
+        self.assertEqual(
+            (row.cron, row.job.name, row.job.queue, read_body(row.job.body).arguments),
+            ("0 4 * * *", "admin:celery", "sums", {**call, "args": [5]}),
+        )
+        self.assertContains(self.save(name="day", job="shop.add"), "Select a valid choice")
 
     def test_a_deploy_keeps_what_staff_did(self):
         self.deploy("entries_code")

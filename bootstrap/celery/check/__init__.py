@@ -1,1 +1,0 @@
-"""Static analysis of a project that uses Celery."""

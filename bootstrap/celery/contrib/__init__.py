@@ -1,1 +1,0 @@
-"""Test support for projects written for Celery."""
