@@ -14,8 +14,9 @@ from contextvars import Context
 from typing import TYPE_CHECKING, Final, Generic, TypeVar
 from weakref import WeakKeyDictionary
 
-from callboard.backends.system import at_fork
-from callboard.backends.threads import started
+from callboard.backends.forks import notice_fork, renew_in_children
+from callboard.backends.greenlets import yield_until
+from callboard.backends.threads import has_green_sockets_only, started
 
 if TYPE_CHECKING:
     from asyncio import AbstractEventLoop
@@ -48,6 +49,7 @@ class ThreadWaiter:
 
     def wait(self, timeout_s: float = math.inf) -> bool:
         """Return True once woken, or False after the timeout."""
+        timeout_s = yield_until(lambda: self.is_woken, timeout_s)
         end_s = time.monotonic() + timeout_s
         while not self._asleep.acquire(timeout=min(max(end_s - time.monotonic(), 0.0), _INTERRUPT_S)):
             if time.monotonic() >= end_s:
@@ -98,8 +100,8 @@ class OnDemandThread:
         self._running = threading.Lock()
 
     def wake(self) -> bool:
-        """Have `work` called soon. Return False if no thread can run."""
-        if sys.is_finalizing():
+        """Have `work` called soon. Return False if no thread can run, or use the store's connections."""
+        if sys.is_finalizing() or has_green_sockets_only():
             return False
         self._waiter.wake()
         if not self._running.locked():
@@ -125,9 +127,14 @@ class PerStore(Generic[T]):
     def __init__(self, create: Callable[[JobStore], T]) -> None:
         self._create = create
         self._objects: WeakKeyDictionary[JobStore, T] = WeakKeyDictionary()
-        at_fork(after_in_child=self._objects.clear)
+        renew_in_children(self)
+
+    def after_fork(self) -> None:
+        """Forget the parent's objects."""
+        self._objects.clear()
 
     def __call__(self, store: JobStore) -> T:
         """Return the store's object."""
+        notice_fork()
         found = self._objects.get(store)
         return self._objects.setdefault(store, self._create(store)) if found is None else found

@@ -10,6 +10,8 @@ import queue  # not its names: gevent may replace SimpleQueue after this import
 from contextlib import suppress
 from typing import Generic, TypeVar
 
+from callboard.backends.greenlets import yield_until
+
 C = TypeVar("C")
 
 
@@ -42,6 +44,7 @@ class Slots:
     def wait(self, owner: object, timeout_s: float) -> bool:
         """Go on waiting, in the same position, after `acquire` has returned False."""
         granted = self._waiting[owner] = queue.SimpleQueue()
+        timeout_s = yield_until(lambda: self._owners.index(owner) < self.count, timeout_s)
         if self._owners.index(owner) >= self.count:
             with suppress(queue.Empty):
                 granted.get(timeout=timeout_s)

@@ -9,10 +9,10 @@ from __future__ import annotations
 
 import logging
 import re
-import threading
 import time
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
+from callboard.backends.forks import ProcessLock, notice_fork
 from callboard.core.definitions.retry import next_pause_s
 from callboard.core.errors import QueueError
 
@@ -88,7 +88,7 @@ class Login:
         self.address = address
         self._is_refusal = is_refusal
         self._renewed = renewed
-        self._lock = threading.Lock()
+        self._lock = ProcessLock()
         self._refused: Exception | None = None
         self._rest_s = _REST_MIN_S
         self._until_s = 0.0
@@ -99,6 +99,7 @@ class Login:
 
         During the backoff after a refusal, the same error is raised again without contacting the server.
         """
+        notice_fork()
         used = self.address
         if self._refused is not None and time.monotonic() < self._until_s and not self.has_newer(used):
             raise self._refused.with_traceback(None)
@@ -125,7 +126,7 @@ class Login:
 
         An unreadable or half-written file counts as unchanged, and is read again at the next failure.
         """
-        with self._lock:
+        with self._lock():
             if self.address != used:
                 return True
             file = _files.get(_head(used))

@@ -12,7 +12,7 @@ import time
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from callboard.backends.forks import renew_in_children
+from callboard.backends.forks import notice_fork, renew_in_children
 from callboard.backends.threads import join_thread, started
 from callboard.core.definitions.retry import next_pause_s
 
@@ -65,6 +65,7 @@ class Listeners:
 
     def listen(self, topic: str, callback: Callable[[], None]) -> SubscriptionHandle:
         """Register a non-blocking callback for a topic, until the handle is closed."""
+        notice_fork()
         with self._lock:
             self._next_key += 1
             self._listeners.setdefault(topic, {})[self._next_key] = callback
@@ -72,6 +73,7 @@ class Listeners:
 
     def forget(self, topic: str, key: int) -> None:
         """Stop calling one listener."""
+        notice_fork()
         with self._lock:
             listeners = self._listeners.get(topic, {})
             listeners.pop(key, None)
@@ -122,6 +124,7 @@ class Notifier(Listeners):
 
     def listen(self, topic: str, callback: Callable[[], None]) -> SubscriptionHandle:
         """Register a non-blocking callback for a topic, until the handle is closed."""
+        notice_fork()
         with self._lock:
             if self._thread is None and not self._closed:
                 self._thread = started(self._run, self._name)
@@ -129,6 +132,7 @@ class Notifier(Listeners):
 
     def notify(self, topic: str) -> None:
         """Notify a topic's listeners. Never waits for a callback or raises."""
+        notice_fork()
         with self._lock:
             if topic in self._listeners and topic not in self._notified and not self._closed:
                 self._notified[topic] = None
@@ -136,6 +140,7 @@ class Notifier(Listeners):
 
     def close(self) -> None:
         """End the thread, and wait for it up to 5 s; called from a callback, it does not wait."""
+        notice_fork()
         with self._lock:
             self._closed = True
             self._listeners.clear()

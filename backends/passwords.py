@@ -7,7 +7,7 @@ import time
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from callboard.backends.forks import renew_in_children
+from callboard.backends.forks import notice_fork, renew_in_children
 from callboard.backends.interpreter.import_locks import waits_for_our_import
 from callboard.backends.threads import PASSWORD_CALL, started
 from callboard.core.errors import StoreUnavailable
@@ -77,6 +77,7 @@ class PasswordFunction:
 
     def __call__(self) -> str:
         """Return the secret. Raises StoreUnavailable, whose message never has it."""
+        notice_fork()
         with self._lock:
             calls = [call for call in self._calls if call.is_running]
             if not calls or (time.monotonic() >= calls[-1].end_s and len(calls) < HUNG_MAX):

@@ -21,7 +21,7 @@ from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from callboard.backends.forks import renew_in_children
+from callboard.backends.forks import notice_fork, renew_in_children
 from callboard.backends.local_sockets import local_sockets
 from callboard.backends.notifier import Listeners, SubscriptionHandle
 from callboard.backends.runtime_dir import is_private, runtime_bases, runtime_folder
@@ -64,6 +64,7 @@ class SocketNotifier:
         Raises:
             StoreUnavailable: The user has no directory for sockets that is safe.
         """
+        notice_fork()
         with self._lock:
             if self._listener is None:
                 _remove_dead_sockets()
@@ -72,6 +73,7 @@ class SocketNotifier:
 
     def notify(self, topic: str) -> None:
         """Notify a topic's listeners in this and other processes. Never blocks or raises."""
+        notice_fork()
         prefix = _file_topic(topic) + "."
         for base in runtime_bases():
             folder = base / self._key
@@ -84,6 +86,7 @@ class SocketNotifier:
 
     def close(self) -> None:
         """End all subscriptions and the thread. Idempotent."""
+        notice_fork()
         with self._lock:
             listener, self._listener = self._listener, None
             sender, self._sender = self._sender, None

@@ -12,13 +12,16 @@ import sys
 import threading
 import time
 from collections import deque
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import Future
+from contextlib import suppress
 from contextvars import copy_context
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
-from callboard.backends.forks import renew_in_children
+from callboard.backends.forks import notice_fork, renew_in_children
 from callboard.backends.handoff import PerStore
+from callboard.backends.thread_pools import ThreadPoolExecutor
+from callboard.backends.threads import started
 from callboard.core.errors import StoreUnavailable
 
 if TYPE_CHECKING:
@@ -46,6 +49,31 @@ class _Call(NamedTuple):
     operation: Callable[[], Any]
     outcome: Future[Any]
     asked_s: float
+
+
+def _submit(pool: ThreadPoolExecutor, work: Callable[[], None]) -> None:
+    """Have a thread call `work` at least once. Raises RuntimeError if none can be started.
+
+    Python shuts all pools down when the main thread ends, though other threads and `atexit` handlers still run.
+    """
+    try:
+        pool.submit(work)
+    except RuntimeError:
+        started(work, "callboard-store-late")
+
+
+def _do_once(calls: list[_Call]) -> None:
+    """Run the list's one call, unless it is cancelled or another thread has taken it."""
+    try:
+        call = calls.pop()
+    except IndexError:
+        return
+    if call.outcome.set_running_or_notify_cancel():
+        try:
+            call.outcome.set_result(call.operation())
+        except BaseException as error:  # noqa: BLE001 - it is raised where the call is awaited
+            call.outcome.set_exception(error)
+            del call  # break the reference cycle through the error's traceback
 
 
 class StoreThreads:
@@ -80,15 +108,16 @@ class StoreThreads:
         Raises:
             StoreUnavailable: The call never started, because the store is not responding.
         """
+        notice_fork()
         call = _Call(partial(copy_context().run, operation), Future(), time.monotonic())
         self._waiting.append(call)
         try:
-            self._few.submit(self._do_next)
-            if not self._watched and len(self._waiting) + self._running > self._threads:
+            _submit(self._few, self._do_next)
+        except RuntimeError:  # out of threads, or in an `atexit` handler
+            self._do_next()
+        if not self._watched and len(self._waiting) + self._running > self._threads:
+            with suppress(RuntimeError):  # likewise; no more threads could be added
                 self._begin_watch()
-        except RuntimeError:  # no thread can be started, or Python is exiting
-            if call.outcome.cancel():
-                raise
         outcome: T = await asyncio.wrap_future(call.outcome)
         return outcome
 
@@ -97,7 +126,15 @@ class StoreThreads:
 
         These threads are no more than the caller's connections.
         """
-        return await asyncio.wrap_future(self._unqueued.submit(copy_context().run, operation))
+        notice_fork()
+        call = _Call(partial(copy_context().run, operation), Future(), time.monotonic())
+        try:
+            _submit(self._unqueued, partial(_do_once, [call]))
+        except RuntimeError:  # it needs a thread, since it waits for this loop
+            if call.outcome.cancel():
+                raise
+        outcome: T = await asyncio.wrap_future(call.outcome)
+        return outcome
 
     def _begin_watch(self) -> None:
         with self._lock:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 from callboard.backends.batching.stops import describe_hung
 from callboard.backends.batching.thread_batcher import ThreadBatcher
 from callboard.backends.executors.engine_port import Execution, run_parts
-from callboard.backends.forks import renew_in_children
+from callboard.backends.forks import notice_fork, renew_in_children
 from callboard.core.job import job_here
 
 if TYPE_CHECKING:
@@ -75,6 +75,7 @@ class Batcher:
 
     def _begin_call(self, *, blocks: bool) -> Execution:
         """Return the run of the calling job, or an empty one. Warn once if no other job can share its calls."""
+        notice_fork()
         self._function.refuse_recursion()
         job = job_here()
         if job is None:

@@ -8,7 +8,7 @@ import threading
 import time
 from typing import TYPE_CHECKING, Final, Protocol
 
-from callboard.backends.forks import renew_in_children
+from callboard.backends.forks import notice_fork, renew_in_children
 from callboard.backends.threads import join_thread, started
 from callboard.core.errors import ClusterUnavailable
 
@@ -111,6 +111,7 @@ class Follower:
 
     def start_listening(self, listen: Callable[[str, Callable[[], None]], object]) -> None:
         """Subscribe to the cluster's notifications, on the first call only. Raises as `listen` does."""
+        notice_fork()
         with self._subscribe_lock:
             if not self._subscribed:
                 self._subscribed = True
@@ -118,6 +119,7 @@ class Follower:
 
     def notify(self) -> None:
         """Trigger a poll now."""
+        notice_fork()
         with self._wake:
             self._notified = True
             self._wake.notify()
@@ -128,12 +130,14 @@ class Follower:
 
     def forget(self, following: Following) -> None:
         """Remove a subscription or watch."""
+        notice_fork()
         with self._wake:
             self._subscribers = tuple(one for one in self._subscribers if one is not following)
             self._watchers = tuple(one for one in self._watchers if one is not following)
 
     def close(self) -> None:
         """End the thread, and wait for it up to 5 s; called from a callback, it does not wait."""
+        notice_fork()
         with self._wake:
             self._closed = True
             self._subscribers = self._watchers = ()
@@ -142,6 +146,7 @@ class Follower:
         join_thread(thread)
 
     def _add(self, following: Following) -> Following:
+        notice_fork()
         with self._wake:
             if self._closed:
                 raise ClusterUnavailable("this cluster backend was closed; open another")

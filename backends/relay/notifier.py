@@ -11,7 +11,7 @@ from functools import partial
 from queue import Empty, SimpleQueue
 from typing import TYPE_CHECKING, Final
 
-from callboard.backends.forks import renew_in_children
+from callboard.backends.forks import notice_fork, renew_in_children
 from callboard.backends.notifier import Listeners, SubscriptionHandle
 from callboard.backends.relay.wire import frame
 from callboard.backends.threads import started
@@ -69,6 +69,7 @@ class RelayNotifier:
 
     def close(self) -> None:
         """End the connection and its thread."""
+        notice_fork()
         with self._lock:
             connection, self._connection, self._reader = self._connection, None, None
         if connection is not None:
@@ -76,6 +77,7 @@ class RelayNotifier:
                 connection.sock.shutdown(socket.SHUT_RDWR)
 
     def _send(self, verb: str, *parts: object) -> bool:
+        notice_fork()
         with self._lock:
             try:
                 connection = self._connection = self._connection or self._connect()

@@ -13,7 +13,7 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final, Generic, Protocol, TypeVar, cast
 
-from callboard.backends.forks import renew_in_children
+from callboard.backends.forks import notice_fork, renew_in_children
 from callboard.backends.handoff import ThreadWaiter
 from callboard.backends.interpreter.import_locks import waits_for_our_import
 from callboard.backends.interrupts import Loan, Slots
@@ -190,6 +190,7 @@ class PoolBase(Generic[T]):
 
     def drop_idle(self) -> None:
         """Close the idle connections."""
+        notice_fork()
         with self._lock:
             gone, self._idle = self._idle, []
             for attempt in self._attempts:
@@ -198,6 +199,7 @@ class PoolBase(Generic[T]):
 
     def close(self) -> None:
         """Close the idle connections now, and borrowed ones when they are returned. Safe to repeat."""
+        notice_fork()
         with self._lock:
             self._closed = True
             if self._timer is not None:
@@ -227,6 +229,7 @@ class PoolBase(Generic[T]):
 
     def _acquire(self, loan: Loan[T], wait_s: float) -> bool:
         """Wait for the caller's turn, and return False if it did not come in time."""
+        notice_fork()
         if not 0 < self.cap < OVERFLOW_MAX:
             return self._slots.acquire(loan, wait_s)
         end_s = time.monotonic() + wait_s

@@ -15,6 +15,7 @@ from starlette.requests import ClientDisconnect
 
 from callboard.api.jobs import read_waits
 from callboard.api.problems import LOG, Refusal
+from callboard.backends.forks import notice_fork, renew_in_children
 from callboard.backends.store_threads import push_threads_of, threads_of
 from callboard.config.api_tokens import now_ms
 from callboard.core.errors import QueueError
@@ -45,6 +46,11 @@ class ChangeCounter:
 
     def __init__(self) -> None:
         """Start no thread until there is something to write."""
+        self.after_fork()
+        renew_in_children(self)
+
+    def after_fork(self) -> None:
+        """Leave the parent's counts to its thread."""
         self._lock = threading.Lock()
         self._counts = Counter[tuple["JobStore", str, str, str]]()
         self._writer: threading.Thread | None = None
@@ -52,6 +58,7 @@ class ChangeCounter:
 
     def count(self, store: JobStore, what: str, queue: str, by: str) -> None:
         """Count one action."""
+        notice_fork()
         with self._lock:
             self._counts[store, what, queue, by] += 1
             if self._writer is None:
@@ -62,6 +69,7 @@ class ChangeCounter:
 
     def close(self) -> None:
         """Wait until all counts are written."""
+        notice_fork()
         self._closing.set()
         if (writer := self._writer) is not None:
             writer.join()

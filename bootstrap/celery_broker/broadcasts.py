@@ -10,7 +10,7 @@ from collections import deque
 from contextvars import Context
 from typing import TYPE_CHECKING, Final
 
-from callboard.backends.forks import renew_in_children
+from callboard.backends.forks import notice_fork, renew_in_children
 from callboard.backends.threads import started
 from callboard.core.celery_broker import broadcasts
 from callboard.core.errors import QueueError, StoreUnavailable
@@ -60,6 +60,7 @@ class EventWriter:
 
     def add(self, topic: str, event: Broadcast) -> None:
         """Buffer an event. Never waits for the store."""
+        notice_fork()
         size_bytes = event.size_bytes
         with self._lock:
             if size_bytes > min(broadcasts.MESSAGE_MAX_BYTES, _BUFFER_MAX_BYTES - self._size_bytes):
@@ -73,6 +74,7 @@ class EventWriter:
 
     def flush(self) -> None:
         """Write what is buffered, before the process ends."""
+        notice_fork()
         if not self._write_all():
             _LOG.warning("dropped the last events of Celery, since the store can't be reached")
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
+from callboard.backends.thread_pools import ThreadPoolExecutor
 from callboard.client.base import ClientBase
 from callboard.client.push_messages import can_travel, send_jobs
 from callboard.control import store_requests

@@ -10,11 +10,11 @@ from __future__ import annotations
 
 import socket
 import time
-from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Final, NamedTuple
 from weakref import WeakKeyDictionary
 
 from callboard.backends.processes import Processes
+from callboard.backends.thread_pools import ThreadPoolExecutor
 from callboard.control.socket_client import ask, is_ours
 from callboard.core.errors import QueueError, Unavailable
 from callboard.core.messages import AskStatus, Done

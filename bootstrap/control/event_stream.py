@@ -7,11 +7,12 @@ import queue
 import threading
 import time
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor, wait
+from concurrent.futures import wait
 from contextlib import closing, suppress
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from callboard.backends.system import WAIT_MAX_S
+from callboard.backends.thread_pools import ThreadPoolExecutor
 from callboard.core.errors import QueueError, Unavailable
 from callboard.core.messages import KeptSent
 

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import time
-from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 from weakref import WeakKeyDictionary
 
 from callboard.backends.clock import SystemClock
+from callboard.backends.thread_pools import ThreadPoolExecutor
 from callboard.config.environment_keys import CLUSTER_KEY, secret_of_environment
 from callboard.control.discovery import ASKED_AT_ONCE, is_near, living
 from callboard.control.socket_client import ask

@@ -5,9 +5,9 @@ A read costs at most four round trips, and a number of entries that does not dep
 
 from __future__ import annotations
 
-import threading
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from callboard.backends.forks import ProcessLock
 from callboard.core.kv.values import InList
 from callboard.core.monitoring.minutes import MINUTE, minute_entry
 from callboard.core.monitoring.rollups import HOUR, Period, by_minute, in_steps
@@ -37,7 +37,7 @@ class Periods:
     """A thread-safe reader that caches rollups, which change only when the leader rolls up again."""
 
     def __init__(self) -> None:
-        self._lock = threading.Lock()
+        self._lock = ProcessLock()
         self._cache: dict[tuple[int, tuple[InList, ...]], _Read] = {}
 
     def read(self, store: KvStore, scale: Scale, last: int | None = None) -> Period:
@@ -59,7 +59,7 @@ class Periods:
         return Period(scale, last, steps, before, tuple(left_out))
 
     def _folded(self, store: KvStore, version: int, asks: tuple[InList, ...]) -> _Read:
-        with self._lock:
+        with self._lock():
             known = self._cache.get((version, asks))
         if known is None:
             known = _Read(
@@ -67,7 +67,7 @@ class Periods:
                     entry for entries in (store.read_entries(asks).entries if asks else ()) for entry in entries
                 )
             )
-            with self._lock:
+            with self._lock():
                 current = [one for one in self._cache.items() if one[0][0] == version]
                 self._cache = dict(current[-_CACHED_MAX:]) | {(version, asks): known}
         return known

@@ -12,7 +12,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 from weakref import WeakValueDictionary
 
-from callboard.backends.forks import renew_in_children
+from callboard.backends.forks import notice_fork, renew_in_children
 from callboard.backends.threads import started
 from callboard.core.durable.streams import Cursor, Piece, topic_of
 from callboard.core.errors import CodecError, ResultTimeout, StoreUnavailable, StreamReset
@@ -216,6 +216,7 @@ class _Hubs:
         self._hubs = WeakValueDictionary[int, _Hub]()
 
     def join(self, reader: Reader) -> _Hub:
+        notice_fork()
         with self._lock:
             hub = self._hubs.get(id(reader.store))
             if hub is None or not hub.join(reader):

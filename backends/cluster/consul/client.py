@@ -19,7 +19,7 @@ from urllib3.connection import HTTPConnection, HTTPSConnection
 from urllib3.connectionpool import HTTPConnectionPool, HTTPSConnectionPool
 from urllib3.exceptions import MaxRetryError, NewConnectionError
 
-from callboard.backends.forks import renew_in_children
+from callboard.backends.forks import notice_fork, renew_in_children
 from callboard.core.errors import ClusterUnavailable
 
 from .address import parse_address
@@ -312,6 +312,7 @@ class Transport(HTTPAdapter):
         Raises:
             requests.RequestException: There is none, or it is too long.
         """
+        notice_fork()
         if self._closed:
             raise NotConnected("closed", request=request)
         response = super().send(request, *arguments, **{**options, "stream": True})
@@ -326,6 +327,7 @@ class Transport(HTTPAdapter):
 
     def cut(self) -> None:
         """End every connection, also those that someone waits on; it gets an error at once. None is opened again."""
+        notice_fork()
         with self._lock:
             self._closed = True
             sockets = list(self._sockets)

@@ -8,7 +8,7 @@ import threading
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from callboard.backends.forks import renew_in_children
+from callboard.backends.forks import notice_fork, renew_in_children
 from callboard.backends.threads import join_thread, started
 from callboard.core.errors import ClusterUnavailable
 
@@ -45,6 +45,7 @@ class ConsulNotifier:
 
     def listen(self, path: str, *params: tuple[str, str | int]) -> None:
         """Notify whenever the result of this query changes. Idempotent."""
+        notice_fork()
         with self._lock:
             if path in self._threads or self._closed.is_set():
                 return
@@ -78,6 +79,7 @@ class ConsulNotifier:
 
     def close(self) -> None:
         """End the threads."""
+        notice_fork()
         with self._lock:
             self._closed.set()
             threads = list(self._threads.values())

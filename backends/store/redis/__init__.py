@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from importlib.util import find_spec
 
+import callboard.backends.thread_pools  # noqa: F401 - redis-py imports what it loads  # pyright: ignore[reportUnusedImport]
 from callboard.backends.extras import not_installed
 
 if find_spec("redis") is None:

@@ -17,7 +17,7 @@ rig = cluster_kit.rig
 @pytest.fixture(autouse=True)
 def _forks(rig: ClusterRig) -> None:
     if not rig.place.forks:
-        pytest.skip("its library's threads do not survive a fork; the backend's page says so")
+        pytest.skip("its library's threads do not survive a fork; its users open it again in the child")
 
 
 @pytest.mark.commit("postgresql")

@@ -10,6 +10,7 @@ from types import SimpleNamespace
 
 import clusterobjects
 import pytest
+from forkkit import run_forking
 from kit import eventually
 
 import callboard
@@ -221,3 +222,39 @@ def test_broadcasts_reach_every_program_and_nothing_else_does(pair):
         a.broadcast(b"x" * 65_522)
     a.broadcast(b"x" * 65_521)
     assert len(of_a.get(timeout=WAIT_S)) == 65_521
+
+
+FORKING = """
+import callboard
+
+cluster, leads = callboard.cluster_from_url(url, "parent"), threading.Event()
+cluster.register("parent")
+cluster.subscribe(lambda _: None)
+cluster.start_election(lambda term: leads.set(), ttl=30)
+assert leads.wait(20)
+
+def lock():
+    assert cluster.release_lock(cluster.acquire_lock("key", 30))
+
+def broadcast():
+    received = threading.Event()
+    cluster.subscribe(lambda _: received.set())
+    cluster.broadcast(b"child")
+    assert received.wait(20)
+
+def is_no_leader():
+    assert cluster.trust_left_s() == 0
+
+for operation in (lock, broadcast, is_no_leader, cluster.close):
+    in_child(operation)
+assert [one.node for one in cluster.nodes()] == ["parent"]
+assert cluster.trust_left_s() > 0
+cluster.close()
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.linux
+@pytest.mark.parametrize("hooks", [False, True], ids=["unreported", "reported"])
+def test_a_forked_child_connects_anew_and_leaves_its_parents_roles_alone(url, hooks):
+    run_forking(FORKING, url, hooks=hooks)

@@ -125,3 +125,14 @@ ends.set()
 """
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=WAIT_S, check=False)
     assert (done.stdout, done.stderr) == ("over\npushed\n", "")
+
+
+@pytest.mark.parametrize("method", ["run", "run_unqueued"])
+def test_calls_still_get_a_thread_after_python_has_shut_the_pools_down(method):
+    threads = StoreThreads("x")
+    for pool in (threads._few, threads._more, threads._unqueued):
+        pool.shutdown()
+    run = getattr(threads, method)
+    assert asyncio.run(run(threading.current_thread)) is not threading.current_thread()
+    with pytest.raises(ZeroDivisionError):
+        asyncio.run(run(lambda: 1 / 0))

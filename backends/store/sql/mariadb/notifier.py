@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 from pymysql.constants import ER
 from pymysql.err import MySQLError
 
-from callboard.backends.forks import renew_in_children
+from callboard.backends.forks import notice_fork, renew_in_children
 from callboard.backends.notifier import Notifier, keep_connected
 from callboard.backends.socket_notifier import SocketNotifier
 from callboard.backends.store.sql.columns import TakenRow, taken
@@ -113,7 +113,8 @@ class MariadbNotifier:
             if self._closed:
                 return
             self._unsent.add(topic)
-            self._start()
+            with suppress(RuntimeError):  # out of threads, or in an `atexit` handler; listeners also poll
+                self._start()
             self._changed.notify_all()
 
     def notify_local(self, topic: str) -> None:
@@ -132,15 +133,18 @@ class MariadbNotifier:
 
     def discard(self, topics: Sequence[str]) -> None:
         """Drop the unsent notifications on these topics, and wait for those that are being sent."""
+        notice_fork()
         with self._sending, self._lock:
             self._unsent.difference_update(topics)
 
     def is_listening(self) -> bool:
         """Return True if notifications from the server are being received."""
+        notice_fork()
         return self._listener.is_listening
 
     def close(self) -> None:
         """Stop sending and receiving notifications."""
+        notice_fork()
         self._listener.end()
         with self._lock:
             self._closed = True

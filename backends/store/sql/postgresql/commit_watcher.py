@@ -13,7 +13,7 @@ import time
 from typing import TYPE_CHECKING, Final, NamedTuple
 from weakref import WeakSet
 
-from callboard.backends.forks import renew_in_children
+from callboard.backends.forks import notice_fork, renew_in_children
 from callboard.backends.threads import started
 from callboard.core.errors import QueueError
 
@@ -62,6 +62,7 @@ class CommitWatcher:
 
     def watch(self, transaction_id: int, payloads: Collection[str], jobs: int) -> None:
         """Send these payloads once the transaction has committed. Never blocks or raises."""
+        notice_fork()
         with self._lock:
             before = self._open.get(transaction_id, _Pushed())
             self._open[transaction_id] = _Pushed(before.payloads.union(payloads), before.jobs + jobs)
@@ -76,11 +77,13 @@ class CommitWatcher:
 
     def uncommitted_jobs(self) -> int:
         """Return the number of jobs in the transactions that were open at the last check, or have pushed since."""
+        notice_fork()
         with self._lock:
             return sum(pushed.jobs for pushed in self._open.values())
 
     def close(self) -> None:
         """Check once more, so that a program that commits and ends at once still notifies."""
+        notice_fork()
         self._closed.set()
         self._changed.set()
         if (thread := self._thread) is not None:

@@ -6,6 +6,7 @@ import threading
 from pathlib import Path
 
 import pytest
+from forkkit import run_forking
 from kit import in_child
 from sqlitekit import WAIT_S, check_counters, job, opened
 
@@ -182,3 +183,55 @@ def test_child_does_not_inherit_subscriptions(path):
     in_child(notify_and_listen)
     assert notified.wait(WAIT_S)
     store.close()
+
+
+UNREPORTED = """
+import subprocess
+
+import callboard
+
+queue = callboard.connect(url)
+queue.push(callboard.job(name="mail")(lambda: None).bind(), id="parent")
+queue.jobs()
+"""
+NEWER_LOG = """
+KILLED = "import callboard, os; callboard.connect(os.environ['ADDRESS']).push(callboard.job(name='mail')(lambda: None)\\
+.bind(), id='killed'); os._exit(0)"
+wait, go = os.pipe()
+if os.fork() == 0:
+    os.read(wait, 1)
+    print("the child reads", sorted(job.id for job in queue.jobs()), file=sys.stderr, flush=True)
+    os._exit(queue.job("killed") is None)
+queue.close()
+subprocess.run([sys.executable, "-c", KILLED], check=True)
+os.write(go, b"!")
+assert os.wait()[1] == 0
+"""
+IN_A_TRANSACTION = """
+def refused():
+    try:
+        queue.jobs()
+    except callboard.StoreUnavailable as error:
+        assert "forked while its parent was at work" in str(error)
+    else:
+        raise AssertionError("it used the file")
+
+with queue.store._database.write() as (connection, _):
+    connection.execute("UPDATE callboard_store SET epoch = 77")
+    in_child(refused)
+with queue.store._database.read() as (_, row):
+    assert row.epoch == 77
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.linux
+def test_after_an_unreported_fork_inherited_connections_delete_no_newer_log(path):
+    """The parent closes the file, and another program dies with its commit only in the next log."""
+    run_forking(UNREPORTED + NEWER_LOG, f"sqlite:///{path}", hooks=False)
+
+
+@pytest.mark.slow
+@pytest.mark.linux
+def test_after_an_unreported_fork_in_a_transaction_the_child_refuses_the_file(path):
+    run_forking(UNREPORTED + IN_A_TRANSACTION, f"sqlite:///{path}", hooks=False)
