@@ -74,7 +74,8 @@ def test_a_function_that_hangs_is_tried_again_on_few_threads(monkeypatch):
 )
 def test_no_other_server_gets_the_password(monkeypatch, named, address, is_store, gets_it):
     monkeypatch.setenv("CALLBOARD_PASSWORD_FUNCTION", " 'secrets:token_hex' ")
-    monkeypatch.setenv("CALLBOARD_STORE", named)
+    if named:
+        monkeypatch.setenv("CALLBOARD_STORE", named)
     find_password_function(named)
     find_password_function(address, is_store=is_store)
     assert (function_of(address) is not None) is gets_it
