@@ -1,6 +1,6 @@
 """Job bodies: the arguments and options that only the executing node reads, as msgpack. Opaque to stores.
 
-Plain arguments are `{"a": {name: value}}`. Everything else has its own key, which older nodes ignore:
+Plain arguments are `{"a": {name: value}}`. Everything else has its own key, and unknown keys are ignored:
 
 | key | content |
 |---|---|

@@ -96,8 +96,8 @@ class Link(_Grant, frozen=True):
 Grant = ApiToken | Link
 G = TypeVar("G", ApiToken, Link)
 _PREFIXES: Final[dict[type, str]] = {ApiToken: "cbt_", Link: "cbl_"}
-_ADDED_FIELDS: Final[dict[type, int]] = {ApiToken: 2, Link: 1}
-"""The number of last fields that 1.0.0 does not know. Unused ones are left out, so older servers accept the grant."""
+_OPTIONAL_FIELDS: Final[dict[type, int]] = {ApiToken: 2, Link: 1}
+"""The number of last fields that a grant may lack. Unused ones are left out."""
 
 
 class ApiKeys:
@@ -110,7 +110,7 @@ class ApiKeys:
     def sign(self, grant: Grant) -> str:
         """Return the grant as URL-safe text, which is signed but not encrypted. Raises InvalidArgument."""
         fields = msgspec.structs.astuple(grant)
-        for _ in range(_ADDED_FIELDS[type(grant)]):
+        for _ in range(_OPTIONAL_FIELDS[type(grant)]):
             if not fields[-1]:
                 fields = fields[:-1]
         claims = _PREFIXES[type(grant)] + _base64(msgspec.msgpack.encode(fields))

@@ -124,7 +124,7 @@ def _apply(store: JobStore, epoch: Epoch, changes: Mapping[str, Change], errors:
 
 
 class InboxSweep:
-    """The search for inboxes whose job ended or was pruned under a leader of version 1.0."""
+    """The search for stored inboxes whose job has ended or was pruned, with no check left in the change feed."""
 
     def __init__(self, parts: Parts) -> None:
         self._parts = parts

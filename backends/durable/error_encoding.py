@@ -1,6 +1,6 @@
 """A step's exception as plain data. `step_failures.py` rebuilds it.
 
-An object is `["object", class name, fields, facts]`. Version 1.0 reads the first three, whatever the tag.
+An object is `["object", class name, fields, facts]`. A stored one may lack its facts.
 """
 
 from __future__ import annotations

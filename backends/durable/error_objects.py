@@ -171,7 +171,7 @@ class NotStored:
             if found := classes_named(name):
                 kind: type = found[0] if len(found) == 1 else self._refuse()
                 return kind
-        self._losses.warn(f"the class of its {type(self).__name__} is missing")  # version 1.0 stored none
+        self._losses.warn(f"the class of its {type(self).__name__} is missing")  # an object without facts names none
         return type(self)
 
     def __getattr__(self, name: str) -> Any:

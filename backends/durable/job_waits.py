@@ -96,7 +96,7 @@ class JobWaits:
                 wait.restore()
                 if self._first_calls.setdefault(wait.name, wait.call) is not wait.call:
                     wait.resume()
-                # A job that an earlier version let sleep within a step goes on as it began.
+                # A job whose history has a sleep within a step goes on as it began.
                 if wait.is_new and (outer := wait.call.outer) is not None and not self._slept_within(wait):
                     self._state.refuse(
                         f"{wait.name!r} would wait within the step {outer.name!r}, which would run "

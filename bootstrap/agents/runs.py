@@ -241,7 +241,7 @@ class AgentRun:
             return result
 
     def _store_effects(self, name: str, changes: object, usage: object) -> None:
-        """Add an entry beside the step's result, whose form older nodes rely on. It is written no later than that."""
+        """Add an entry beside the step's result, whose stored form is fixed. It is written no later than that."""
         try:
             self._steps.history.effects.put(name, json.dumps([changes, usage]).encode() if changes or usage else b"")
         except PayloadTooLarge:  # a replay reports it

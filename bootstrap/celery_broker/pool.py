@@ -52,7 +52,7 @@ class TaskStopped(BaseException):
 
 
 class Interrupted(Exception):
-    """Raised from any error that Celery has not recorded. Nodes of all versions report this name as a lost task."""
+    """Raised from any error that Celery has not recorded. Its name is stored, and marks a lost task."""
 
 
 class TaskJob(Job, abstract=True):

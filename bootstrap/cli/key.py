@@ -55,7 +55,7 @@ def list_keys(*, tenants: bool, as_json: bool, **flags: Any) -> None:
     throttled = throttled_keys(store, uses)
     if unlisted := [name for name in throttled if not any(KeyStop(one.name).covers(name) for one in uses.views)]:
         uses = key_uses(store, uses.waits, unlisted)
-    tenant_waits = uses.waits.tenants or ()
+    tenant_waits = uses.waits.tenants
     if as_json:
         keys = [_key_dict(one) | _throttled_dict(one, throttled) for one in uses.views]
         echo_json([_tenant_dict(one) for one in tenant_waits] if tenants else keys)
@@ -65,7 +65,7 @@ def list_keys(*, tenants: bool, as_json: bool, **flags: Any) -> None:
             _echo_throttled(throttled, uses.keys.now_ms)
         if tenant_waits:
             _echo_tenants(tenant_waits, apart=bool(uses.views) and not tenants)
-        elif tenants and uses.waits.tenants is not None:
+        elif tenants:
             hint("no tenant has jobs that wait for a key or for their turn")
     for sentence in uses.left_out:
         hint(sentence)

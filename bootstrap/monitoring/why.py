@@ -145,7 +145,7 @@ def _with_ending(store: JobStore, row: JobRecord, reason: Reason) -> Reason:
     elif (latest := latest_job(store, row)) is not None:
         more = f"; its task went on as job {latest.id}, which is {latest.state.name.lower()}"
     elif row.state in (JobState.FAILED, JobState.CANCELLED):
-        with suppress(CodecError):  # without the payload key, the children of version 1.0 are not known
+        with suppress(CodecError):  # without the payload key, children without a number are not known
             if child := awaited_by_end(store, row.id):
                 more = f"; its children are stopped and undone first (`callboard why {shlex.quote(child)}`)"
     return reason._replace(sentence=reason.sentence + more)

@@ -43,7 +43,7 @@ def parent_ids(store: JobStore, job_ids: Sequence[str]) -> dict[str, str]:
     """Return the parent of each of these jobs that is a child workflow or belongs to one."""
     flows = list({flow_of(job_id) for job_id in job_ids if job_id.startswith(CHILD)})
     found = {flow: link.parent for part in in_parts(flows) for flow, link in parents_of(store, part).items()}
-    for flow in set(flows).difference(found):  # earlier versions stored no link: the parent is known while it waits
+    for flow in set(flows).difference(found):  # without a stored link, the parent is known while it waits
         for job_id, awaited in awaited_at(store, flow, _BATCH).items():
             if awaited.what is WaitKind.JOB:
                 found[flow] = job_id
@@ -61,7 +61,7 @@ def read_children(store: JobStore, job_id: str, limit: int = _ALL) -> tuple[list
     with suppress(CodecError):  # without the payload key, the links have to do
         for step in read_steps(store, job_id):
             if child := step.begun.child:
-                known.pop(child, None)  # step records have the exact order, and the children of earlier versions
+                known.pop(child, None)  # step records have the exact order, and the children without a link
                 known[child] = ChildView(child, step.name, "completed" if step.done else "gone")
     for child, state in states_of(store, list(known)).items():
         if state is not JobState.FORGOTTEN:

@@ -230,7 +230,6 @@ def _left_out(waits: KeyWaits, unlisted: int, holders: int) -> tuple[str, ...]:
     others = next((one for one in waits.crowds if not one.name), None)
     caveats = (
         (waits.at_least, _UNCOUNTED),
-        (waits.tenants is None, "Tenants are not listed: the leader counts these jobs, and its version is older."),
         (others, f"{others.jobs:,} more jobs wait for {others.keys:,} other keys." if others else ""),
         (unlisted, f"{unlisted:,} more keys are used less, or not at all."),
         (holders >= PAGE_MAX, f"More than {PAGE_MAX:,} jobs were admitted: only so many count as running here."),
@@ -294,7 +293,7 @@ def one_key(store: JobStore, name: str) -> OneKey:
         _by_name(store.records(ids) if ids else ()),
         at_least,
         tuple(one for one in uses.views if one.name != name and covers(one.name)),
-        narrowed(uses.waits.tenants or (), lambda part: bool(part.key) and covers(part.key)),
+        narrowed(uses.waits.tenants, lambda part: bool(part.key) and covers(part.key)),
     )
 
 

@@ -11,7 +11,7 @@ from callboard.core.monitoring.search import typed
 from callboard.core.monitoring.throughput import scale_top, series_of
 from callboard.core.records import JobState
 from callboard.core.storage.ids import CHILD, COMPENSATIONS
-from callboard.core.text.printable import first_names, span
+from callboard.core.text.printable import span
 from callboard.reads.workflows import is_flow
 from callboard.web.axis import marks_of_minutes
 
@@ -32,7 +32,6 @@ LATEST_MAX: Final = 8
 _FURTHER_MAX: Final = 200
 _VISIBLE_PERCENT: Final = 1.5
 _TICKS: Final = 3
-_NODES_MAX: Final = 3
 _NAME_MAX: Final = 255
 
 
@@ -125,7 +124,6 @@ def _charts(context: PageContext, series: Series, chosen: Mapping[str, str]) -> 
         "longest": _span(total.longest_wait_s),
         "menus": [_menu(context, chosen, *group) for group in groups],
         "slowest": [(title, _slowest(context, chosen, key, runs)) for title, key, runs in groups],
-        "older_nodes": first_names(series.older_nodes, _NODES_MAX) if series.older_nodes else "",
         "has_others": any(OTHERS in runs for _, key, runs in groups if key in chosen),
     }
 

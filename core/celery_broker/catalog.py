@@ -110,9 +110,9 @@ def write_options(store: JobStore, tasks: Mapping[str, TaskOptions]) -> None:
         for task, options in tasks.items()
         if options.rate or stored_rates[task] or rate_key(task) in declared
     }
-    of_old_nodes = {rate_key(task): limit_of_rate(rate) for task, rate in stored_rates.items()}
+    from_code = {rate_key(task): limit_of_rate(rate) for task, rate in stored_rates.items()}
     wanted = dict(tasks)
-    for key, sources in declare_task_limits(store, limited, of_old_nodes).items():
+    for key, sources in declare_task_limits(store, limited, from_code).items():
         task = limited[key][0]
         if not tasks[task].rate and sources.in_force != sources.code:  # senders give the key only with a rate
             wanted[task] = tasks[task]._replace(rate=stored_rates[task] or float(RATE_MAX))

@@ -2,7 +2,7 @@
 
 To the store such a job is running, and its start mark comes some milliseconds after its start. So only its node knows
 that it has not started. A `recall` entry names the tokens for that node, which drops or returns those that have not.
-Nodes send no reply: the caller watches the jobs themselves, so it also sees what an older node does with them.
+Nodes send no reply: the caller watches the jobs themselves.
 """
 
 from __future__ import annotations
@@ -43,8 +43,8 @@ _PAUSES_S: Final = (0.005, 0.01, 0.02, 0.04, 0.08, 0.15, *[0.25] * 19)
 _KEEP_MS: Final = 3_600_000
 """An unconfirmed recall stays for a slow node. A later recall removes it after this time."""
 _UNCONFIRMED: Final = (
-    "prefetched job(s) may still start: their nodes have not confirmed, as they are slow, down or "
-    "of an older version; check `callboard status`, and repeat the command"
+    "prefetched job(s) may still start: their nodes have not confirmed, as they are slow or down; "
+    "check `callboard status`, and repeat the command"
 )
 _UNREADABLE: Final = (
     "debounced job(s) were kept because their tenant can't be read: repeat the command with their "

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from dataclasses import field
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import NamedTuple
 
 from callboard.core.definitions.options import JobOptions
 from callboard.core.records.admission import KeyLimit
-from callboard.core.records.jobs import UniqueUntil, record
+from callboard.core.records.jobs import record
 
 
 class CronEntry(NamedTuple):
@@ -52,34 +52,3 @@ class JobSpec:
     positional: tuple[str, ...] = ()
     module: str = ""
     limits: dict[str, KeyLimit] = field(default_factory=dict[str, KeyLimit])
-
-    if not TYPE_CHECKING:
-
-        def __getattr__(self, name: str) -> Any:
-            """Provide `spec.max_attempts` and the like for programs that predate `options`."""
-            if name in _FLAT:
-                return _flat(self.options)[name]
-            raise AttributeError(f"a JobSpec has no {name!r}")
-
-
-def _flat(options: JobOptions) -> dict[str, object]:
-    """Return the options that a spec also has as attributes, with their defaults."""
-    unique = options.unique
-    return {
-        "queue": options.queue or "default",
-        "max_attempts": options.max_attempts,
-        "timeout_s": options.timeout_s,
-        "backoff": options.backoff,
-        "priority": options.priority or 0,
-        "delay_s": options.delay_s or 0.0,
-        "at_most_once": bool(options.at_most_once),
-        "expires_s": options.expires_s,
-        "result_ttl_s": options.result_ttl_s,
-        "tags": options.tags or (),
-        "unique": None if unique is None else unique.key,
-        "unique_until": int(UniqueUntil.DONE if unique is None else unique.holds),
-        "unique_period_s": None if unique is None else unique.period_s,
-    }
-
-
-_FLAT: Final = frozenset(_flat(JobOptions()))

@@ -25,7 +25,7 @@ class Owner(NamedTuple):
     Attributes:
         job: Its name without a version.
         program: The app of the node that stored the declaration.
-        module: The job's module. Versions up to 1.3.0 stored none.
+        module: The job's module. A stored declaration may lack it.
     """
 
     job: str

@@ -13,7 +13,7 @@ requirement on that function is a *need*, written as a short string:
 | `#2` | takes this many positional arguments |
 
 A session registers a mark (a short hash) for each need that its node meets. Marks have the format of payload key
-fingerprints (`core/storage/payload_keys.py`), so leaders that predate needs also route these jobs correctly.
+fingerprints (`core/storage/payload_keys.py`), so the leader routes by both alike.
 `argument_fit.py` compares functions and arguments.
 """
 

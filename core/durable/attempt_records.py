@@ -1,6 +1,6 @@
 """The record of a step's attempt, for people: its times, its error, and details of the call. No replay depends on it.
 
-It begins like a `Begun`, so that older versions read the completion time from it.
+It begins like a `Begun`, so the completion time is read alike from both.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ class AttemptRecord(NamedTuple):
     """One call of a step's function.
 
     Attributes:
-        duration_ms: None if only the end is stored, as by version 1.0.
+        duration_ms: None if only the end is stored.
         number: That of a failed attempt among the step's, from 1.
     """
 

@@ -4,7 +4,7 @@ A run reads it before its function begins. When that returns, one fenced change 
 result, so a run that follows a crash finds the result and calls nothing. A node mostly makes that change together with
 the job's outcome.
 
-The entry's position is a checksum of the key, by which version 1.0 pages. If a tenant's name is a part of the key, it
+The entry's position is a checksum of the key. If a tenant's name is a part of the key, it
 is the state's origin: a flag, and digests of that tenant and of the key's arguments.
 """
 

@@ -1,6 +1,6 @@
 """The owners of the jobs that have saved a state. An erasure goes by this record when those jobs are long pruned.
 
-It is a second `state` entry, in a list of its own, so a job reads it with the state and version 1.0 does not list it.
+It is a second `state` entry, in a list of its own, so a job reads it with the state and no list of states has it.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ OWNERS: Final = "owners"
 SUFFIX: Final = "\nowners"
 """Follows the key in the entry's id. No key has a line break."""
 EXACT: Final = b"exact"
-"""The label of a job whose tags are also recorded as they were written. Version 1.1 has them only in lower case."""
+"""The label of a job whose tags are also recorded as they were written. Without it they are only in lower case."""
 _SEEN_MAX: Final = 80
 
 

@@ -1,7 +1,7 @@
 """Durable steps: their interface, and the encoding of their results for later attempts.
 
 The format is that of `result.py`. A value that is not plain data carries its type's name, which restores it together
-with the annotation of the step's function. Nodes that predate typed results get the plain data.
+with the annotation of the step's function.
 """
 
 from __future__ import annotations
@@ -23,9 +23,8 @@ OURS: Final = "\0"
 """The prefix of history entries that are not step results."""
 ADDED: Final = f"{OURS}added "
 """The prefix of entries that record a job's additions to its workflow."""
-SMALL_PAGES: Final = f"{OURS}small pages"
-"""Marks the first page that was closed below 64 KiB. Version 0.2 would take that for the last one and repeat the later
-steps, so this entry is stored as True, for which that version refuses the page."""
+_SMALL_PAGES: Final = f"{OURS}small pages"
+"""An entry without meaning that a stored page may have. It is the only one whose value may be True, and not bytes."""
 _NAME_MAX: Final = 200
 _NAMES_SHOWN: Final = 5
 
@@ -52,7 +51,7 @@ class WaitKind(IntEnum):
 
 
 AS_EVENTS: Final = {WaitKind.MESSAGE: f"{OURS}take "}
-"""The kinds that are stored as an EVENT with this prefix to its name, so that a leader of any version wakes the job."""
+"""The kinds that are stored as an EVENT with this prefix to its name, so that the leader wakes the job as for one."""
 
 
 class FlowOfRun(Protocol):
@@ -169,10 +168,7 @@ def decode_step(name: str, function: Callable[..., Any], data: bytes) -> Any:
 
 def pack_steps(done: Mapping[str, bytes], newest: str) -> bytes:
     """Encode a page of step results. Raises PayloadTooLarge, which names the newest step."""
-    stored: Mapping[str, object] = {**done, SMALL_PAGES: True} if SMALL_PAGES in done else done
-    return encode(
-        stored, max_bytes=HISTORY_MAX_BYTES, flat=True, what=f"what the job's steps returned, with {newest!r},"
-    )
+    return encode(done, max_bytes=HISTORY_MAX_BYTES, flat=True, what=f"what the job's steps returned, with {newest!r},")
 
 
 def steps_of(data: bytes | None) -> dict[str, bytes]:
@@ -180,8 +176,8 @@ def steps_of(data: bytes | None) -> dict[str, bytes]:
     if data is None:
         return {}
     found: Any = decode(data, max_bytes=HISTORY_MAX_BYTES)
-    if found.__class__ is dict and SMALL_PAGES in found:
-        found[SMALL_PAGES] = b""
+    if found.__class__ is dict and _SMALL_PAGES in found:
+        found[_SMALL_PAGES] = b""
     if isinstance(found, dict) and all(
         isinstance(name, str) and isinstance(value, bytes) for name, value in found.items()
     ):

@@ -86,7 +86,7 @@ class KeySearch:
                 records[entry.id.removesuffix(SUFFIX)] = owners_in(entry.data)
             else:
                 positions[entry.id] = entry.position
-        for key in {*positions, *records}:  # version 1.0 leaves the record when it deletes a state
+        for key in {*positions, *records}:  # a record may have outlasted its state
             owners = records.get(key)
             if owners is None and tenant and state.has_origin(positions[key], tenant):
                 owners = Owners(is_complete=False, common=users.customer.labels, seen=frozenset())

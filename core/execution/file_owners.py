@@ -35,7 +35,7 @@ _QUERY: Final = ByIds(FILE_OWNERS, (_ID,))
 _ADOPTED: Final = 1
 """The position of a marker's entry if its file may be missing."""
 _HAS_OWNER: Final = "f11e01"
-"""The start of each owner. The files of 1.0.0 have wholly random names."""
+"""The start of each owner. A file without it has a wholly random name, and no owner."""
 
 
 class ResultFiles(Protocol):

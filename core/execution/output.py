@@ -1,6 +1,6 @@
 """Storage of a job's printed output: its last lines, over all attempts, in one key-value entry with its runs' usage.
 
-The entry has the kind `data`, which every version encrypts and deletes with its job.
+The entry has the kind `data`, which is encrypted, and deleted with its job.
 """
 
 from __future__ import annotations

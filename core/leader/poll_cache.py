@@ -1,6 +1,6 @@
 """The leader's poll while nothing changes: a server is asked only for a digest and the heartbeat counters.
 
-The poll is the safety net for lost notifications and for clients of older releases. So no writer has to announce
+The poll is the safety net for lost notifications. So no writer has to announce
 anything for this: the server derives the digest from what it holds. It also covers the fence, so a deposed leader runs
 a full poll, which is refused. The counters and the time are never cached, so sessions expire and jobs fall due as ever.
 """

@@ -216,11 +216,11 @@ class Admitter:
         awaited = self._claims.keys_to_await(row, spec, full_key, position, now_ms)
         if not awaited:
             return None
-        if not prefetch.rules.needs_new_nodes(spec):
+        if not prefetch.rules.needs_details(spec):
             return self._admit_job(row, PREFETCHED, position, now_ms)
         spec = spec._replace(awaited_keys=awaited, not_before_ms=prefetch.rules.not_before_ms(spec, now_ms))
         row = row._replace(key_spec=pack_key_spec(spec))
-        # Without UNTOUCHED, an at_most_once job would start when its permit is revoked, or on an older node.
+        # Without UNTOUCHED, an at_most_once job would start when its permit is revoked.
         return self._admit_job(row, PREFETCHED | UNTOUCHED | self._claims.permit_for(spec), position, now_ms)
 
     def _admit_job(self, row: LimitedRow, flags: int, position: int, now_ms: int) -> AdmissionStep:

@@ -224,7 +224,7 @@ class _CostTotals:
 class KeyCapacity:
     """One leader's account of each key's free capacity, in units of cost. A job costs 1 unless it says otherwise."""
 
-    def __init__(self, view: AdmissionView, *, exact_rates: bool = False) -> None:
+    def __init__(self, view: AdmissionView, *, exact_rates: bool = False, looks_ahead: bool = False) -> None:
         """Load the stored limits, rate windows and stops. No key has holders yet.
 
         With `exact_rates` a start counts for exactly one period. That is for a test's clock, on which it takes no time.
@@ -241,7 +241,7 @@ class KeyCapacity:
         self._holders = _CostTotals()
         self.held: Mapping[str, Collection[str]] = self._holders.jobs
         self._pending = _CostTotals()  # jobs admitted under a rate, with start unconfirmed
-        self.looks_ahead = False
+        self.looks_ahead = looks_ahead
         """True if capacity that a rate frees within `LOOKAHEAD_MS` counts as free. See `not_before_ms`."""
 
     @property

@@ -65,12 +65,12 @@ PREFETCH_TOPIC: Final = "successors"
 STARTED: Final = JobState.ASSIGNED
 """The change feed's state for the start of a rate-limited job. RUNNING means that a job raised `Throttled`.
 
-The item's data is a time by which the job had started. Versions up to 1.2.0 neither write nor read it.
+The item's data is a time by which the job had started. A stored item may have none.
 """
 LIMIT: Final = "limit"
 """The limits of a key or key prefix."""
 SPENT: Final = "spent"
-"""The leader's record of a key's usage: `KeyRow.spent`. The position is when it ends; version 1.0 wrote 0."""
+"""The leader's record of a key's usage: `KeyRow.spent`. The position is when it ends, or 0 if not known."""
 STOP: Final = "stop"
 """A stopped key or key prefix (`stops.py`). The position is the time when the stop ends, or 0."""
 ADMISSION_GUARD: Final = "gates"
@@ -90,11 +90,11 @@ LIMITS_MAX: Final = 1_000
 HOLDS_MAX: Final = 5_000
 """The size of a page of admitted jobs."""
 _SHUT: Final = (0, None, 1.0)
-"""The limits of a stopped key for leaders that predate stops. The real limits follow as a fourth field."""
+"""The limits with which the entry of a stopped key begins. The real limits follow as a fourth field."""
 TURN: Final = "turn"
 """The entry kind of a ticket. Its id is the job's, its data is the key, and its position is its number."""
 _LISTS: Final = 256
-"""The number of lists into which version 1.0 hashes tickets. Its leaders also read our lists, one per key."""
+"""A stored ticket is in the list of its key, or in one of this many, by a hash of the key. Those are only read."""
 
 
 def read_admission(store: JobStore, epoch: Epoch) -> AdmissionView:
@@ -464,5 +464,5 @@ def _list_of(key: str) -> str:
 
 
 def hashed_list_of(key: str) -> str:
-    """Return the list in which version 1.0 stores a key's tickets."""
+    """Return the shared list in which a key may have further tickets."""
     return str(crc32(key.encode()) % _LISTS)

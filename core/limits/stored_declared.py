@@ -1,8 +1,8 @@
 """The storage of limits that code declares.
 
-A key's `limit` entry has the limit in force, which leaders of every version read. Its `declared` entry has the sources,
-and is written in the same change. Versions up to 1.3.0 write only the former: a value there that the sources don't
-explain is an operator's.
+A key's `limit` entry has the limit in force, which the leader reads. Its `declared` entry has the sources, and is
+written in the same change. A stored limit may have no such entry: a value that the sources don't explain is an
+operator's.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ def override_limit(store: KvStore, key: str, limit: KeyLimit | None) -> None:
 
 
 def declare_task_limits(
-    store: KvStore, tasks: Mapping[str, tuple[str, KeyLimit]], of_old_nodes: Mapping[str, KeyLimit]
+    store: KvStore, tasks: Mapping[str, tuple[str, KeyLimit]], from_code: Mapping[str, KeyLimit]
 ) -> dict[str, LimitSources]:
     """Declare Celery's rate limits, given by key with their tasks' names. See `update_sources`."""
 
@@ -65,26 +65,26 @@ def declare_task_limits(
         task, limit = tasks[key]
         return LimitSources(limit, sources.override, (Declaration(Owner(task, program=_CELERY), limit),))
 
-    return update_sources(store, tasks, declare, of_old_nodes)
+    return update_sources(store, tasks, declare, from_code)
 
 
 def update_sources(
-    store: KvStore, keys: Iterable[str], update: Update, of_old_nodes: Mapping[str, KeyLimit] | None = None
+    store: KvStore, keys: Iterable[str], update: Update, from_code: Mapping[str, KeyLimit] | None = None
 ) -> dict[str, LimitSources]:
     """Update each key's sources and limit atomically, and return the new sources. A stopped key stays stopped.
 
-    `of_old_nodes` has the limits that code on version 1.3.0 or older would have stored. Those are no overrides.
+    `from_code` has the limits that code may have stored without a `declared` entry. Those are no overrides.
     """
     updated: dict[str, LimitSources] = {}
     for part in in_parts(sorted(keys), _PAGE):
         asks = (ask_guard(STOPS), InList(STOP), ByIds(DECLARED, part), ByIds(LIMIT, part))
-        decide = partial(_decide, part, update, of_old_nodes or {})
+        decide = partial(_decide, part, update, from_code or {})
         updated |= decide_and_write(store, asks, decide, "the limits of keys", durable=True)
     return updated
 
 
 def _decide(
-    keys: Sequence[str], update: Update, of_old_nodes: Mapping[str, KeyLimit], found: Found
+    keys: Sequence[str], update: Update, from_code: Mapping[str, KeyLimit], found: Found
 ) -> tuple[Change | None, dict[str, LimitSources]]:
     guard = found.entries[0]
     stops = [stop_in(entry) for entry in found.entries[1]]
@@ -94,8 +94,8 @@ def _decide(
     for key in keys:
         recorded = _sources_in(declared.get(key))
         stored = _limit_in(limits.get(key))
-        is_of_old_node = stored is not None and stored == of_old_nodes.get(key)
-        after = update(key, recorded if is_of_old_node else _with_stored(recorded, stored))
+        is_from_code = stored is not None and stored == from_code.get(key)
+        after = update(key, recorded if is_from_code else _with_stored(recorded, stored))
         updated[key] = after
         if after.code is not None and after != recorded:
             writes.append(Put(DECLARED, key, encode(after, max_bytes=_MAX_BYTES, what="a key's declarations")))

@@ -1,7 +1,7 @@
 """Keys that an operator has stopped. Each has an entry beside that of its limits.
 
-A leader that predates stops must not admit their jobs. So a stop masks each limit entry that it covers: such a leader
-reads a concurrency of 0, and the real limits follow in a field that it ignores.
+A stop also masks each limit entry that it covers: the entry begins with a concurrency of 0, and the real limits follow
+in a further field.
 """
 
 from __future__ import annotations
@@ -83,7 +83,7 @@ def order_stop(store: KvStore, command: StopKey) -> Done:
 
 
 def tidy_stops(store: KvStore) -> None:
-    """Delete expired stops, and mask again any limits that an older version has overwritten."""
+    """Delete expired stops, and mask the limits of exactly those keys that stay stopped."""
     _rewrite(store, lambda found: (_change(found, _active(found.entries[1], found.now_ms)), Done()))
 
 
@@ -192,7 +192,7 @@ def _change(found: Found, stops: Mapping[str, KeyStop], *puts: Put) -> Change | 
 
 
 def revoke_permits(store: KvStore, stop: KeyStop) -> None:
-    """Revoke the start permits under a key, so that on any version its jobs start only after a new admission.
+    """Revoke the start permits under a key, so that its jobs start only after a new admission.
 
     A concurrent write to an entry means that a node or the leader has already taken that permit.
     """

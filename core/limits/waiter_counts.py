@@ -172,8 +172,8 @@ def put_counts(
     )
 
 
-def tenants_in(entry: KvEntry) -> tuple[TenantWait, ...] | None:
-    """Return the counts by tenant; None if they can't be read, or the leader's version writes none."""
+def tenants_in(entry: KvEntry) -> tuple[TenantWait, ...]:
+    """Return the counts by tenant; none if they can't be read."""
     match decode_or_none(entry.data, max_bytes=_MAX_BYTES):
         case [_, rows, *_]:
             with suppress(msgspec.ValidationError):
@@ -181,11 +181,11 @@ def tenants_in(entry: KvEntry) -> tuple[TenantWait, ...] | None:
                 return tuple(one._replace(parts=one.parts[:PARTS_MAX]) for one in found[: TENANTS_MAX + 1])
         case _:
             pass
-    return None
+    return ()
 
 
 def runnable_in(entry: KvEntry) -> tuple[RunnableCount, ...] | None:
-    """Return the counts of runnable jobs; None if they can't be read, or the leader's version writes none."""
+    """Return the counts of runnable jobs; None if they can't be read."""
     match decode_or_none(entry.data, max_bytes=_MAX_BYTES):
         case [_, _, rows, *_]:
             with suppress(msgspec.ValidationError):

@@ -93,7 +93,7 @@ class Withdrawals:
         if row.id not in self._admitted.positions:
             has_woken = job.position < self._free_slots.rank_of(spec, position_of(spec, job.due_ms))
             by_due_time = position_of(spec, job.due_ms, woken=has_woken)
-            # Leaders up to 1.2.0 made a job due when they admitted it, which may be after the pushes of later ones.
+            # A stored job may be due since its admission, which may be after the pushes of later ones.
             self._admitted.positions[row.id] = min((by_due_time, *(one.position for one in behind)))
         turn = self._waiting.backlogs.admitted.get(row.id, Turn(now_ms, is_first=True))
         if row.id in self._waiting.backlogs.admitted:

@@ -59,7 +59,7 @@ class NodeStatus(Message, frozen=True):
         scraped: A monitoring system reads its metrics.
         unready: The pools whose worker processes fail to start, or are slow to, by name.
         usage: Its recent CPU and memory. None on macOS and Windows, and until its first reading.
-        mailboxes: The number of messages that wait for each actor, by name. None from nodes up to 1.2.0.
+        mailboxes: The number of messages that wait for each actor, by name.
     """
 
     node: str

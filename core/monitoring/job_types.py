@@ -25,8 +25,7 @@ _DEVIATIONS: Final = 3
 """Random arrivals vary by the square root of their number, and rarely by this multiple of it."""
 _DECIMAL_BELOW: Final = 10
 WHAT_OTHERS_ARE: Final = (
-    f"The others are job types beyond the {NAMES_MAX} that took most time, ran most or failed "
-    "most at a time, and all jobs on nodes of an older version, whose times are not known."
+    f"The others are job types beyond the {NAMES_MAX} that took most time, ran most or failed most at a time."
 )
 
 

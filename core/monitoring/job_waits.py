@@ -26,7 +26,7 @@ class RunWait(NamedTuple):
     """The wait before one run, on the store's clock.
 
     Attributes:
-        due_ms: None if a version up to 1.2 ended the run, and did not store it.
+        due_ms: None if the stored run lacks it.
         started_ms: The run's end, if it was too short for its start to be stored.
     """
 

@@ -31,11 +31,9 @@ NAMES_MAX: Final = 100
 """The most job types, queues, keys and nodes, each, that one entry lists. Fewer if their names are very long."""
 _LOOSE_BYTES: Final = 1 << 30
 _POOLS_JOBS: Final = 5
-"""The index of the job types in a pool's report, after all fields that older versions read."""
-_JOBS_WAITS: Final = 6
-"""The index of the waits in a job type's row. Versions up to 1.2 neither write nor read them."""
+"""The index of the job types in a pool's report. A stored report may end before it."""
 KEYS_PART: Final = "keys"
-"""The reporter name for key usage. Older versions take it for a pool with an unreadable report, and skip it."""
+"""The reporter name for key usage."""
 
 
 class KeyUse(NamedTuple):
@@ -158,18 +156,6 @@ def _add_pools(minute: Rollup, data: bytes) -> None:
         pool.node,
         NodeRuns(sum(runs.ended for runs in jobs.values()), sum(runs.raised for runs in jobs.values())),
     )
-
-
-def node_without_waits(data: bytes) -> str | None:
-    """Return the node of a pool's report if its version measures no waits. Raises CodecError."""
-    node = pool_minute(data).node
-    match decode(data, max_bytes=REPORT_MAX_BYTES)[_POOLS_JOBS:]:
-        case [[], *_]:
-            return None
-        case [[[*row], *_], *_] if len(row) > _JOBS_WAITS:
-            return None
-        case _:
-            return node
 
 
 def keys_in(data: bytes) -> dict[str, KeyUse]:

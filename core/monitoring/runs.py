@@ -50,7 +50,7 @@ class Runs:
         failed: Executions that failed permanently.
         retried: Executions that failed and will be retried.
         took_s: The total time for which they held slots. A long one counts in each minute that it spans.
-        buckets: A histogram by `bucket_of` their whole duration. Nodes of older versions report no durations.
+        buckets: A histogram by `bucket_of` their whole duration. A stored report may have none.
         errors: Failed and retried executions by error type. With a payload key, all count as OTHERS.
         failures: The same for permanent failures only.
         waits: A histogram by `bucket_of` the time from due to start. An execution counts in the minute of its start.

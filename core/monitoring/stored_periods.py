@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from callboard.core.monitoring.rollups import KeyUse, Rollup, Scale
 
 PERIOD: Final = "period"
-"""A separate kind, because leaders of older versions delete `minute` entries after a day but ignore this one."""
+"""A separate kind, because its entries are kept longer than those of the kind `minute`."""
 LATE_MINUTES: Final = 3
 """The age at which a minute is rolled up. The pools' reports have arrived by then."""
 FOLD_ENTRIES_MAX: Final = 1_000

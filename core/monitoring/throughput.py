@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from itertools import count
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from callboard.core.errors import CodecError
 from callboard.core.monitoring.anomalies import FAILED_MIN, SHARE_MIN
 from callboard.core.monitoring.attention import BURST_MINUTES
 from callboard.core.monitoring.minutes import OTHERS
-from callboard.core.monitoring.rollups import KEYS_PART, by_minute, node_without_waits
+from callboard.core.monitoring.rollups import KEYS_PART, by_minute
 from callboard.core.monitoring.runs import all_runs, grouped, weightiest
 
 if TYPE_CHECKING:
@@ -25,14 +23,9 @@ JOB_TYPES_MAX: Final = 200
 
 
 class MinuteRuns(NamedTuple):
-    """One minute's executions on all nodes.
-
-    Attributes:
-        older_nodes: The nodes that ran jobs in it, and whose version measures no waits.
-    """
+    """One minute's executions on all nodes."""
 
     jobs: Mapping[JobKey, Runs]
-    older_nodes: frozenset[str]
 
 
 class Series(NamedTuple):
@@ -48,19 +41,13 @@ class Series(NamedTuple):
     total: Runs
     by_queue: Mapping[str, Runs]
     by_name: Mapping[str, Runs]
-    older_nodes: Sequence[str]
 
 
 def minute_runs(entries: Sequence[MinuteEntry]) -> MinuteRuns:
     """Sum the reports of one minute, skipping unreadable ones."""
     pools = [entry for entry in entries if entry.part not in {"", KEYS_PART}]
-    older: set[str] = set()
-    for entry in pools:
-        with suppress(CodecError):
-            if (node := node_without_waits(entry.data)) is not None:
-                older.add(node)
     jobs = {key: runs for rollup in by_minute(pools)[0].values() for key, runs in rollup.jobs.items()}
-    return MinuteRuns(weightiest(jobs, JOB_TYPES_MAX), frozenset(older))
+    return MinuteRuns(weightiest(jobs, JOB_TYPES_MAX))
 
 
 def series_of(
@@ -70,7 +57,7 @@ def series_of(
     if not any(runs.ended or runs.waits for one in minutes.values() for runs in one.jobs.values()):
         return None
     first = last - length + 1
-    shown = [minutes.get(minute) or MinuteRuns({}, frozenset()) for minute in range(first, last + 1)]
+    shown = [minutes.get(minute) or MinuteRuns({}) for minute in range(first, last + 1)]
     bars = [
         all_runs(runs for key, runs in one.jobs.items() if queue in {"", key[0]} and name in {"", key[1]})
         for one in shown
@@ -82,7 +69,6 @@ def series_of(
         all_runs(bars),
         grouped((key[0], runs) for key, runs in totals.items() if name in {"", key[1]}),
         grouped((key[1], runs) for key, runs in totals.items() if queue in {"", key[0]}),
-        sorted({node for one in shown for node in one.older_nodes}),
     )
 
 

@@ -89,7 +89,7 @@ class KeyWaits(NamedTuple):
         own: The argument of `key_waits`.
         counted_ms: The time of the leader's count, or None if they were counted now.
         at_least: The counts are lower bounds: there are too many jobs, and no leader of this version has counted them.
-        tenants: The tenants whose jobs wait for a key or their turn. None if the leader's version does not count them.
+        tenants: The tenants whose jobs wait for a key or their turn.
     """
 
     keys: Keys
@@ -99,7 +99,7 @@ class KeyWaits(NamedTuple):
     own: str
     counted_ms: int | None
     at_least: bool
-    tenants: tuple[TenantWait, ...] | None = ()
+    tenants: tuple[TenantWait, ...] = ()
 
 
 def key_waits(store: JobStore, own: str = "") -> KeyWaits:

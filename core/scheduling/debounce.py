@@ -7,7 +7,7 @@
 | `debounce_request` | a digest of an idempotency key | | its expiry | the id that its push returned |
 
 A key is scoped to a job name. The first job to use a key gets the entries above. Meanwhile, jobs of other names use the
-key plus a digest of their name. This stays compatible with programs that know only the plain key.
+key plus a digest of their name.
 
 Every write or delete is conditional on the first entry's version, and the transaction that deletes them pushes the job.
 So a push either joins that job or starts the next one, whichever node leads.

@@ -81,7 +81,7 @@ def wait_list_of(spec: KeySpec, key: str | None) -> str:
 
 
 def slot_list_of(spec: KeySpec, key: str) -> str:
-    """Return the list in which a job waits for both a key and a slot. Older leaders take it for a tenant's list."""
+    """Return the list in which a job waits for both a key and a slot. Its name begins like a tenant's list's."""
     tenant = spec.tenant.name if spec.tenant else ""
     return f"{SHARE}{len(key)} {key}{tenant}{_SLOT_MARK}{spec.queue}"[:LIST_NAME_MAX]
 

@@ -24,10 +24,7 @@ UNTOUCHED: Final = 8
 """With USED: no node has taken the permit, because a stop revoked it first or the job is prefetched."""
 _FOLLOWS: Final = 16
 PREFETCHED: Final = USED | _FOLLOWS
-"""The flags of a job that does not hold its key yet (`prefetch.py`), alone or with PENDING or UNTOUCHED.
-
-A version that does not know them reads a holder without a permit, so it admits fewer jobs and defers this one.
-"""
+"""The flags of a job that does not hold its key yet (`prefetch.py`), alone or with PENDING or UNTOUCHED."""
 GAVE: Final = 32
 """With USED: a run of the job has ended, and passed its key to a prefetched job."""
 KEYLESS: Final = 64

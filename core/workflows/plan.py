@@ -161,9 +161,9 @@ def pack_steps(steps: Sequence[StepPlan]) -> list[list[object]]:
 
 
 def _pack_optional(step: StepPlan) -> list[object]:
-    """Return a step's optional fields. They are omitted if unused, so that every version can read most plans."""
+    """Return a step's optional fields. They are omitted if unused."""
     more: list[object] = [step.each, step.may_fail, step.start_s, step.rerun and not step.cancelled_only]
-    if step.rerun and step.cancelled_only:  # apart, since version 1.0 would rerun the completed jobs, too
+    if step.rerun and step.cancelled_only:  # the fourth field alone reruns the completed jobs, too
         more += [step.eta_ms, True]
     elif step.eta_ms is not None:
         more.append(step.eta_ms)

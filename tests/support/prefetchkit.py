@@ -39,9 +39,8 @@ class Busy:
         jobs: list[NewJob] | None = None,
         limit: KeyLimit | None = None,
         took_s: float = 0.1,
-        version: str = "1.3.0",
     ) -> None:
-        self.rig, self.leader, self._version = rig, Leader(rig), version
+        self.rig, self.leader = rig, Leader(rig)
         self.session = self._join("n1")
         set_key_limit(rig.store, "k", limit or KeyLimit(2))
         rig.store.push(jobs or patient(*NAMES))
@@ -53,7 +52,7 @@ class Busy:
         self.take(self.leader.settle())
 
     def _join(self, node: str) -> int:
-        return self.rig.store.open_session(NodeInfo(node, node, version=self._version), 5.0, pools("q", capacity=10))
+        return self.rig.store.open_session(NodeInfo(node, node), 5.0, pools("q", capacity=10))
 
     def replace_node(self) -> None:
         """Let the node die, and another one take its four jobs."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
+from callboard.config.version import VERSION
 from callboard.core.error_record import decode_error, encode_error
 from callboard.core.leader.unroutable import unroutable_list
 from callboard.core.records import (
@@ -295,7 +296,7 @@ def claim(number: int = 1, owner: str = "boot-1", cluster_id: str = "c1", backen
 
 def info(name: str, boot_id: str | None = None) -> NodeInfo:
     """A node."""
-    return NodeInfo(name, boot_id or f"boot-of-{name}", "host-1", 4711, "0.1.0")
+    return NodeInfo(name, boot_id or f"boot-of-{name}", "host-1", 4711, VERSION)
 
 
 def pools(*queues: str, capacity: int = 10) -> tuple[PoolReport, ...]:

@@ -278,7 +278,7 @@ def _with_life(one: StoredRange, rows: Mapping[int, Row]) -> StoredRange:
         JobFlags.unpacked(flags, _FLAG_BITS),
         _exact_in_lua(due_ms),
         error or b"",
-        encode_history(runs_in(history)),  # older versions wrote fewer fields, and a copy compares bytes
+        encode_history(runs_in(history)),  # stored runs may have fewer fields, and a copy compares bytes
     )
     return one._replace(life=life, run=_run(one.first, run) if isinstance(one.where, Spot) else one.run)
 

@@ -318,7 +318,7 @@ def read_history(data: bytes) -> tuple[RunRecord, ...]:
 
 def _run(fields: Any) -> RunRecord:
     epoch, seq, node, assigned_ms, taken_ms, started_ms, ended_ms, end, error, *added = fields
-    offset, due_ms = [*added, 0, 0][:2]  # earlier versions wrote fewer fields
+    offset, due_ms = [*added, 0, 0][:2]  # a stored run may lack these
     return RunRecord(
         Token(int(epoch), int(seq) + int(offset)),
         node.decode()[:_TEXT_MAX],

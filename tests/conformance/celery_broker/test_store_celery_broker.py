@@ -227,22 +227,14 @@ class Turns:
         return [future.result() for future in futures]
 
 
-def add_part_as_1_2(store, group, task, data):
-    """Count as nodes of 1.2.0 do: without a marker, and without a look at those of others."""
-    store.apply_changes([Change([Put(CELERY_CHORD, f"{group} {task}", data, group)])])
-    chord = results.update_chord(store, group, lambda chord: chord._replace(ended=chord.ended + 1))
-    return chord if chord.is_complete else None
-
-
 @pytest.mark.ci
-@pytest.mark.parametrize(("old_tasks", "uncounted_max"), [(1, 64), (0, 64), (0, 2)])
-def test_of_tasks_that_end_together_exactly_one_finishes_the_chord(rig, monkeypatch, old_tasks, uncounted_max):
+@pytest.mark.parametrize("uncounted_max", [64, 2])
+def test_of_tasks_that_end_together_exactly_one_finishes_the_chord(rig, monkeypatch, uncounted_max):
     monkeypatch.setattr(results, "_UNCOUNTED_MAX", uncounted_max)
-    adders = [add_part_as_1_2] * old_tasks + [results.add_part] * (4 - old_tasks)
     for seed in range(20):
         group, turns = f"g{seed}", Turns(rig.store, seed)
         results.update_chord(rig.store, group, lambda chord: chord._replace(size=4))
-        chords = turns.run([partial(add, turns, group, str(number), b"") for number, add in enumerate(adders)])
+        chords = turns.run([partial(results.add_part, turns, group, str(number), b"") for number in range(4)])
         assert [chord.ended for chord in chords if chord is not None] == [4], seed
 
 

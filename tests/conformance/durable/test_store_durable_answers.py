@@ -15,11 +15,10 @@ from callboard import current_job, event, group
 from callboard.backends.durable.event_waits import Receive
 from callboard.core.codec import encode
 from callboard.core.durable.events import event_id
-from callboard.core.errors import Conflict
 from callboard.core.execution.result import encode_result
 from callboard.core.kv.kinds import AWAITS, EVENT
 from callboard.core.kv.values import Change, Put, Sweep
-from callboard.core.records import NodeInfo, OutcomeKind
+from callboard.core.records import OutcomeKind
 from callboard.fakes.read_only_store import Left, unwritten
 from callboard.pushes import events as sending
 
@@ -296,11 +295,3 @@ def test_exclusive_event_wakes_a_job_that_version_1_0_put_to_sleep(days):
     days.rig.store.apply_changes([Change([Sweep(AWAITS, "f"), old], owner="f")])
     assert by_link(days, BUYER, 5)
     assert answers(days) == [5]
-
-
-def test_exclusive_event_is_refused_while_an_old_node_runs(days):
-    signers(days, lenient.bind())
-    days.rig.store.open_session(NodeInfo("old", "old", version="1.0.0"), 60, ())
-    with pytest.raises(Conflict, match="upgrade all nodes"):
-        days.queue.send(BUYER, "ok", exclusive=True)
-    assert by_link(days, BUYER, 5)

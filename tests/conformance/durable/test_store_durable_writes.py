@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from dataclasses import replace
 
 import pytest
 from durable_rig import Days
@@ -45,16 +44,12 @@ async def parent():
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize(("version", "count"), [("0.3.0", 3), ("0.2.0.dev0", 1)])
-def test_pages_are_small_once_all_nodes_are_new(days, monkeypatch, version, count):
+def test_a_long_history_has_small_pages(days):
     store = days.rig.store
-    views = [view._replace(info=replace(view.info, version=version)) for view in store.sessions()]
-    monkeypatch.setattr(store, "sessions", lambda: views)
     job_id = days.queue.push(export.bind(10))
     days.work()
     pages = {entry.id: decode(entry.data) for entry in store.read_entries([InList(STEP, job_id)]).entries[0]}
-    assert len(pages) == count
-    assert all(isinstance(data, bytes) for data in pages[job_id].values()) == (count == 1), "0.2 reads all, or refuses"
+    assert len(pages) == 3
     days.queue.send(job_id, "go", 7)
     days.work()
     assert (days.result(job_id), DONE) == (7, list(range(10)))

@@ -12,7 +12,6 @@ from kit import ROOT
 from prefetchkit import NAMES, Busy, patient, prefetched, with_leave
 from storekit import BOOM, Rig, ids, job
 
-from callboard.core.codec import encode
 from callboard.core.limits.handover import Handover
 from callboard.core.limits.start_permits import hand_over, take_permits
 from callboard.core.limits.stored_admission import first_waiters, report_throttle, set_key_limit
@@ -151,7 +150,7 @@ def test_a_lower_limit_is_reached_though_jobs_are_brief(rig: Rig):
     assert busy.leader.settle() == 0
 
 
-def test_a_new_leader_sends_back_what_1_3_0_has_prefetched_under_a_limit_of_one(rig: Rig, monkeypatch):
+def test_a_new_leader_sends_back_what_is_stored_as_prefetched_under_a_limit_of_one(rig: Rig, monkeypatch):
     with monkeypatch.context() as as_before:
         as_before.setattr("callboard.core.limits.prefetch_rules.PrefetchRules.is_exclusive", lambda *_: False)
         busy = Busy(rig, limit=KeyLimit(1))
@@ -166,15 +165,11 @@ def test_a_new_leader_sends_back_what_1_3_0_has_prefetched_under_a_limit_of_one(
     assert with_leave(rig) == "c"
 
 
-OLD = encode(["q", ["k"], None, 0])
 NONE: dict[str, dict[str, Any]] = {
     "jobs are not brief": {"took_s": 1.5},
     "one runs at a time": {"limit": KeyLimit(1)},
     "each has a lock of its own too": {"jobs": [patient(one, keys=("k", f"user:{one}"))[0] for one in NAMES]},
     "its rate is used up": {"limit": KeyLimit(2, rate=4, per_s=60)},
-    "a node is old, and it has a rate": {"version": "1.2.0", "limit": KeyLimit(2, rate=100)},
-    "a node is old, and they have two keys": {"version": "1.2.0", "jobs": patient(*NAMES, keys=("k", "wide"))},
-    "a node is old, and they may be at_most_once": {"version": "1.2.0", "jobs": [job(one, gate=OLD) for one in NAMES]},
 }
 
 
@@ -198,10 +193,9 @@ def test_ineligible_key_gets_no_prefetched_jobs(rig: Rig, where: str):
     ],
     ids=["in their line", "of a tenant", "with two keys", "with a cost"],
 )
-@pytest.mark.parametrize("version", ["1.2.0", "1.3.0"])
-def test_job_of_another_kind_is_not_starved(rig: Rig, other: NewJob, version: str):
+def test_job_of_another_kind_is_not_starved(rig: Rig, other: NewJob):
     many = [f"j{number:02}" for number in range(30)]
-    busy = Busy(rig, [*patient(*many[:8]), other, *patient(*many[8:])], version=version)
+    busy = Busy(rig, [*patient(*many[:8]), other, *patient(*many[8:])])
     running, waiting = many[2:4], many[4:6]
     while rig.state("x") is S.WAITING:
         giver = running.pop(0)

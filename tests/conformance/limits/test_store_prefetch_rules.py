@@ -134,10 +134,10 @@ def test_prefetched_jobs_stay_only_if_a_new_rate_has_room_for_them(rig: Rig, rat
 def test_a_leader_whose_first_round_found_no_node_sees_the_first_one_at_once(rig: Rig):
     leader = Leader(rig)
     leader.settle()
-    rig.store.open_session(NodeInfo("n1", "n1", version="1.3.0"), 5.0, pools("q", capacity=10))
+    rig.store.open_session(NodeInfo("n1", "n1"), 5.0, pools("q", capacity=10))
     rig.store.push(patient("a"))
     leader.settle()
-    assert not leader.admission_control._admission.prefetch.rules.has_old_nodes
+    assert list(leader.admission_control._queues.slots) == ["q"]
 
 
 def with_a_second_key(rig: Rig, running: int) -> Busy:
@@ -317,12 +317,6 @@ def test_a_prefetched_at_most_once_job_survives_its_node(rig: Rig):
     assert busy.leave("e") == "waits"
     busy.replace_node()
     assert actions(busy, "ce") == ["starts", "waits"]
-
-
-def test_one_old_node_among_new_ones_keeps_jobs_with_costs_from_being_prefetched(rig: Rig):
-    rig.store.open_session(NodeInfo("old", "old", version="1.2.0"), 5.0, pools("q"))
-    Busy(rig, with_costs(NAMES, 3), KeyLimit(8))
-    assert prefetched(rig) == ""
 
 
 @pytest.mark.parametrize(("waited_s", "jobs"), [(0, "cd"), (5, "")])

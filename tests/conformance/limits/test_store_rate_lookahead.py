@@ -16,9 +16,9 @@ pytestmark = pytest.mark.store_agnostic
 class UsedRate:
     """A rate of two in ten seconds. Its jobs started at 0 s and 5 s, and the first counts until `free_ms`."""
 
-    def __init__(self, rig: Rig, version: str = "1.3.0", **options) -> None:
+    def __init__(self, rig: Rig, **options) -> None:
         self.rig, self.leader = rig, Leader(rig)
-        self.session = rig.store.open_session(NodeInfo("n1", "n1", version=version), 5.0, pools("q", capacity=10))
+        self.session = rig.store.open_session(NodeInfo("n1", "n1"), 5.0, pools("q", capacity=10))
         set_key_limit(rig.store, "k", KeyLimit(None, rate=2, per_s=10))
         self.free_ms = rig.store.store_now_ms() // 100 * 100 + 10_100
         self._run("a")
@@ -55,13 +55,6 @@ def test_the_leader_wakes_before_the_rate_has_room(rig: Rig):
     rate = UsedRate(rig)
     rate.admitted_at(1_000)
     assert rate.leader.admission_control._admission.next_ms(rig.store.store_now_ms()) == rate.free_ms - 150
-
-
-@pytest.mark.parametrize("other", ["1.2.0", "1.3.0"])
-def test_no_job_is_admitted_early_while_a_node_is_old(rig: Rig, other: str):
-    rig.store.open_session(NodeInfo("n2", "n2", version=other), 5.0, pools("q", capacity=10))
-    rate = UsedRate(rig, version="1.2.0")
-    assert (rate.admitted_at(150), rate.admitted_at(0)) == (0, 1)
 
 
 def test_a_job_does_not_await_its_rate_with_a_key_that_others_wait_for(rig: Rig):

@@ -1,4 +1,4 @@
-"""No task is lost to an outage, its size, lost nodes or an older node."""
+"""No task is lost to an outage, its size, lost nodes or an upgrade."""
 
 from __future__ import annotations
 
@@ -63,23 +63,27 @@ def test_a_task_that_has_lost_three_nodes_does_not_stay_pending(tmp_path):
             assert shop.outcome(task_id) == "WorkerLostError"
 
 
-def test_a_node_of_1_2_shares_chords_and_leaves_large_messages_alone(tmp_path):
-    if (files := old_version.from_history(old_version.V1_2)) is None:
+@pytest.mark.parametrize("release", [old_version.V1_2, old_version.LAST])
+def test_a_chord_that_a_release_has_begun_is_finished(tmp_path, release):
+    """A node of the last release works on beside today's. An earlier one stops first, and leaves only its data."""
+    if (files := old_version.from_history(release)) is None:
         pytest.skip("this clone lacks the release's commit")
     old_version.lay_out(tmp_path / "old", files)
     with Project(tmp_path) as shop, ExitStack() as nodes:
         path = shop.env["PYTHONPATH"]
         shop.env["PYTHONPATH"] = f"{tmp_path / 'old'}{os.pathsep}{path}"
         nodes.enter_context(shop.worker("--queue", "celery=1,old=1:3"))
-        shop.env["PYTHONPATH"] = path
         header = "[add.si(n, 0).set(queue=['old', 'new'][n % 2]) for n in range(40)]"
         in_flight = shop(f"chord({header}, note.s())()")
         shop("outcome(now.apply_async(queue='old'))")
-        nodes.enter_context(shop.worker("--queue", "celery=1,new=1:3"))
-        assert len({view.info.version for view in shop.queue.store.sessions()}) == 2
+        shop.env["PYTHONPATH"] = path
+        if release == old_version.LAST:
+            nodes.enter_context(shop.worker("--queue", "celery=1,new=1:3"))
+            assert len({view.info.version for view in shop.queue.store.sessions()}) == 2
+        else:
+            nodes.close()
+            nodes.enter_context(shop.worker("--queue", "celery=1,old=1,new=1:3"))
         assert shop.outcome(in_flight) == shop(f"outcome(chord({header}, note.s())())") == list(range(40))
 
         large = shop("add.apply_async([os.urandom(2 << 20).hex(), ''], queue='old')")
-        shop("outcome(now.apply_async(queue='old'))")
-        with shop.worker("--queue", "old:1"):
-            assert shop(f"len(outcome({large!r}))") == 4 << 20
+        assert shop(f"len(outcome({large!r}))") == 4 << 20

@@ -105,7 +105,7 @@ def test_chart_follows_a_minute_that_is_reported_again(queue):
         assert f"minute {completed} completed" in chart(board.page(), "throughput")
 
 
-def test_chart_names_a_node_that_measures_no_waits(queue):
+def test_chart_counts_a_report_without_waits(queue):
     entry = report(queue, [("emails", "send", 4, 1.0)], node="old-1")
     *head, rows = decode(entry.data)
     pasts.write(
@@ -114,7 +114,6 @@ def test_chart_names_a_node_that_measures_no_waits(queue):
     )
     report(queue, [("emails", "send", 1, 1.0)], waits_s=[2.0])
     page = Board(DEFAULT_STORE).page()
-    assert "Waits on old-1 are missing" in page
     assert "minute 5 completed" in chart(page, "throughput")
 
 

@@ -157,7 +157,9 @@ def test_jobs_that_wait_on_a_node_keep_no_slot_busy(board, node, monkeypatch):
     assert "CPU and memory come from nodes on Linux" in page
 
 
-@pytest.mark.parametrize(("mailboxes", "shown"), [({"dispatcher": 1200}, "1,200"), (None, "-")], ids=["new", "1.2.0"])
+@pytest.mark.parametrize(
+    ("mailboxes", "shown"), [({"dispatcher": 1200}, "1,200"), (None, "-")], ids=["known", "unknown"]
+)
 @pytest.mark.slow
 def test_a_node_s_page_has_the_mailboxes_and_restarts_of_its_actors(board, node, monkeypatch, mailboxes, shown):
     info = node.store.sessions()[0].info

@@ -1,5 +1,5 @@
 -- Renewals and most heartbeats change nothing that the leader's poll caches, and are counted apart. Every other write
--- counts as a change, also each one by an older release, which knows nothing of this.
+-- counts as a change, without having to say so.
 local QUIET_WRITES = tonumber(STORE[Store.quiet_writes]) or 0
 
 local function poll_digest()

@@ -1,4 +1,4 @@
-r"""The payloads of notifications. Most are built in SQL, and nodes of other releases read them, so they can't change.
+r"""The payloads of notifications. Most are built in SQL, and nodes of the last release read them, so they can't change.
 
 Each is `HEADER:BODY`. By the sender's id in the header, a process skips what it has already delivered to itself.
 
@@ -45,15 +45,12 @@ def split_payload(text: str) -> Payload:
 
 
 def encode_topic(sender: str, topic: str) -> str:
-    """Return the payload that only wakes a topic's listeners. Up to 1.4, completions are just "flows"."""
+    """Return the payload that only wakes a topic's listeners. Completions are a detail of the topic "flows"."""
     return f"{sender} {topic}:flows" if topic == COMPLETIONS_TOPIC else f"{sender}:{topic}"
 
 
 def encode_arrival(arrival: Arrival) -> str:
-    """Return the payload that announces new jobs, without a sender.
-
-    The arrival stands before the first colon, where a leader of 1.2.0 takes it for a part of the sender.
-    """
+    """Return the payload that announces new jobs, without a sender. The arrival is the detail of its header."""
     return f" {arrival.queue.replace(':', '|')} {arrival.first_rank} {arrival.last_rank}:leader"
 
 
@@ -77,9 +74,7 @@ def decode_dispatch(text: str) -> TakenJob | None:
     Return None if its options are damaged. The node's next reconciliation then fails it with that reason.
     """
     batch, epoch, assignment, encoded = text.split(" ", 3)
-    job_id, name, queue, body, options, pushed_ms, due_ms, *later = json.loads(encoded)
-    expires_ms = later[0] if later else None  # older producers omit these
-    priority = later[1] if len(later) > 1 else None
+    job_id, name, queue, body, options, pushed_ms, due_ms, expires_ms, priority, *_ = json.loads(encoded)
     if unpack_options(b64decode(options)) is None:
         return None
     row = TakenRow(

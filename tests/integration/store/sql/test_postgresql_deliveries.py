@@ -22,9 +22,9 @@ from callboard.core.records import Assignment, DirectDispatch, JobState, Outcome
 class Remote:
     """A node with its own client, which listens like a Worker."""
 
-    def __init__(self, rig, cleanup, version="1.3.0", name="n2"):
+    def __init__(self, rig, cleanup, name="n2"):
         self.rig, self.store = rig, rig.another()
-        self.session = self.store.open_session(replace(info(name), version=version), 5.0, pools("q", capacity=50))
+        self.session = self.store.open_session(info(name), 5.0, pools("q", capacity=50))
         self.notified = queue.Queue()
         cleanup.callback(self.store.listen(f"session-{self.session}", lambda: self.notified.put(None)).close)
         cleanup.callback(self.store.subscribe_dispatch(self.session, "q", lambda _job: None).close)
@@ -95,9 +95,9 @@ def test_a_key_that_is_held_until_the_start_is_freed(rig, remote):
     assert rig.push("b", unique="k").new == 1
 
 
-@pytest.mark.parametrize("why", ["many", "large", "older node", "silent node"])
+@pytest.mark.parametrize("why", ["many", "large", "silent node"])
 def test_other_jobs_are_fetched(rig, cleanup, why):
-    remote = Remote(rig, cleanup, "1.2.0" if why == "older node" else "1.10.0")
+    remote = Remote(rig, cleanup)
     body = bytes(BODY_MAX_BYTES + 1 if why == "large" else 1)
     jobs = [replace(job(f"j{n}"), body=body) for n in range(DELIVERED_MAX + 1 if why == "many" else 1)]
     rig.store.push(jobs)

@@ -14,8 +14,9 @@ import pytest
 
 import callboard
 from callboard import testing
+from callboard.core.codec import encode
 from callboard.core.durable.history_format import read_pages, with_entries
-from callboard.core.durable.steps import decode_step, encode_step, pack_steps
+from callboard.core.durable.steps import OURS, decode_step, encode_step, pack_steps
 from callboard.core.errors import InvalidArgument, PermanentError
 from callboard.core.execution.result import LARGE_MAX_BYTES
 
@@ -239,9 +240,14 @@ def test_a_function_that_says_something_else_by_now_ends_the_job():
         decode_step("charge", unannotated, kept)
 
 
-def test_a_page_is_closed_as_soon_as_earlier_versions_read_beyond_it():
+def test_a_page_is_closed_once_it_is_no_longer_small():
     pages = [{}]
     for number in range(100):
-        pages[-1:] = with_entries(pages, {f"step {number}": bytes(2_000)})
+        pages[-1:] = with_entries(pages, {f"step {number}": bytes(40)})
     stored = dict(enumerate(pack_steps(page, "") for page in pages))
-    assert [len(page) for page in read_pages(stored.get)] == [33, 33, 33, 1]
+    assert [len(page) for page in read_pages(stored.get)] == [32, 31, 31, 6]
+
+
+def test_a_stored_page_with_the_mark_for_small_pages_is_read():
+    stored = {0: encode({"one": b"1", f"{OURS}small pages": True}), 1: pack_steps({"two": b"2"}, "")}
+    assert read_pages(stored.get) == [{"one": b"1", f"{OURS}small pages": b""}, {"two": b"2"}]

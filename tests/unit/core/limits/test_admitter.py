@@ -49,22 +49,10 @@ def test_a_tenants_job_that_lacks_a_key_holds_up_none_of_its_others():
     assert rig.began == ["a", "c"]
 
 
-@pytest.mark.parametrize(
-    ("has_old_nodes", "keys", "is_prefetched"),
-    [
-        (False, {"api": 1}, True),
-        (False, {"api": 2}, True),
-        (False, {"api": 1, "db": 1}, True),
-        (True, {"api": 1}, True),
-        (True, {"api": 2}, False),
-        (True, {"api": 1, "db": 1}, False),
-    ],
-)
-def test_brief_jobs_are_prefetched_but_beside_old_nodes_only_with_one_key_and_no_cost(
-    has_old_nodes, keys, is_prefetched
-):
-    rig = AdmissionRig(has_old_nodes=has_old_nodes, api=KeyLimit(running=2 * keys["api"]), db=KeyLimit(running=10))
+@pytest.mark.parametrize("keys", [{"api": 1}, {"api": 2}, {"api": 1, "db": 1}])
+def test_brief_jobs_are_prefetched(keys):
+    rig = AdmissionRig(api=KeyLimit(running=2 * keys["api"]), db=KeyLimit(running=10))
     rig.push(*"abcdef", keys=keys)
     rig.end("a")
     assert rig.running() == ["b", "c"]
-    assert rig.on_node() == (["d"] if is_prefetched else [])
+    assert rig.on_node() == ["d"]

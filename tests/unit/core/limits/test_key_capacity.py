@@ -69,18 +69,6 @@ def test_a_job_goes_to_its_node_shortly_before_its_rate_has_room():
     assert 0 < rig.now_ms - admitted_ms <= LOOKAHEAD_MS
 
 
-@pytest.mark.parametrize("period_ms", [10, 250, 1_000])
-def test_beside_old_nodes_a_job_is_admitted_only_when_its_rate_has_room(period_ms):
-    rig = AdmissionRig(has_old_nodes=True, api=KeyLimit(rate=1, per_s=period_ms / 1000))
-    rig.push("first", "second", keys={"api": 1})
-    rig.end("first")
-    due_ms = rig.admission.next_ms(rig.now_ms)
-    assert period_ms < due_ms - rig.now_ms <= 1.02 * period_ms + 2
-    for rig.now_ms, running in ((due_ms - 1, []), (due_ms, ["second"])):
-        rig.settle()
-        assert (rig.on_node(), rig.running()) == ([], running)
-
-
 def test_round_is_due_when_the_first_cost_fits_the_rate():
     rig = AdmissionRig(tokens=KeyLimit(rate=1_000, per_s=100.0))
     for job_id in "abc":

@@ -44,9 +44,9 @@ def test_tenants_share_a_key_by_their_weights(limit):
     assert Counter(job_id[0] for job_id in rig.began[2:102]) == {"a": 60, "b": 20, "c": 20}
 
 
-def leads(costs, *, total, job_ms, has_old_nodes=False):
+def leads(costs, *, total, job_ms):
     """Yield by how much cost one of two tenants is ahead under a key, until jobs of `total` cost have started."""
-    rig = AdmissionRig(has_old_nodes=has_old_nodes, gpu=KeyLimit(running=200))
+    rig = AdmissionRig(gpu=KeyLimit(running=200))
     rig.slots = {"q": 200}
     rig.push("first", keys={"gpu": 200})
     for cost in costs:
@@ -68,7 +68,3 @@ def test_tenants_share_a_key_by_cost(costs):
 def test_tenants_shares_even_out_although_cheap_jobs_pass_prefetched_ones(costs):
     *_, last = leads(costs, total=6_000, job_ms=100)
     assert last <= 100
-
-
-def test_beside_old_nodes_brief_jobs_with_costs_keep_the_shares_throughout():
-    assert max(leads((100, 10), total=800, job_ms=0, has_old_nodes=True)) <= 100
