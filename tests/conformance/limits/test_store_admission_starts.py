@@ -49,7 +49,7 @@ def test_a_rate_counts_from_the_start_also_for_the_next_leader(rig: Rig):
     assert Leader(rig).settle() == 1, "though the first one still runs"
 
 
-@pytest.mark.parametrize(("has_time", "left_s"), [(True, 5), (False, 10)], ids=["with its time", "from 1.2.0"])
+@pytest.mark.parametrize(("has_time", "left_s"), [(True, 5), (False, 10)], ids=["with its time", "without it"])
 def test_a_late_report_of_a_start_does_not_lengthen_the_period(rig: Rig, has_time, left_s):
     leader = rated(rig, "a", "b")
     found = rig.get_one(rig.node())
@@ -61,7 +61,7 @@ def test_a_late_report_of_a_start_does_not_lengthen_the_period(rig: Rig, has_tim
         rig.store.apply_changes([Change(feed_items=[(LIMITED + "a", STARTED, None)])])
     rig.clock.advance(3)
     assert leader.settle() == 0
-    rig.clock.advance(left_s)
+    rig.clock.advance(left_s - 0.2)  # a job goes to its node that long before its rate has room
     assert leader.settle() == 0
     rig.clock.advance(0.2)
     assert leader.settle() == 1

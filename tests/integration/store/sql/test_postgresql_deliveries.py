@@ -139,9 +139,9 @@ def test_a_malformed_delivery_is_refused(jobs):
 def test_under_a_backlog_no_job_rewrites_a_shared_row(rig, db, cleanup):
     session, notified = rig.node(capacity=1), queue.Queue()
     cleanup.callback(rig.store.listen("leader", lambda: notified.put(None)).close)
-    cleanup.enter_context(dispatches(rig, session))
     rig.push("a", "b", "c", "d")
     running, backlog = rig.get_one(session), frozenset({"q"})
+    cleanup.enter_context(dispatches(rig, session))
     waiting = Plan(dispatch_rules=(DirectDispatch(session, "q", "q", 1),), backlogged=backlog)
     rig.store.assign(rig.epoch, waiting)
     notified.get(timeout=WAIT_S)  # the backlog has begun

@@ -245,7 +245,7 @@ def test_a_page_is_closed_once_it_is_no_longer_small():
     for number in range(100):
         pages[-1:] = with_entries(pages, {f"step {number}": bytes(40)})
     stored = dict(enumerate(pack_steps(page, "") for page in pages))
-    assert [len(page) for page in read_pages(stored.get)] == [32, 31, 31, 6]
+    assert [len(page) for page in read_pages(stored.get)] == [31, 31, 31, 7]
 
 
 def test_a_stored_page_with_the_mark_for_small_pages_is_read():

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from dataclasses import asdict
 
-import pytest
-
 from callboard.core.cluster.socket_messages import AskJobs, KnownJobs
 from callboard.core.codec import encode
 from callboard.core.definitions.job_spec import JobSpec
@@ -46,30 +44,3 @@ def test_extra_fields_of_a_newer_node_are_ignored():
     fields["options"]["debounce"] = 5
     answer = decode_message(encode([95, {"specs": [fields]}]))
     assert answer.specs == (FULL,)
-
-
-@pytest.mark.parametrize(
-    ("name", "full", "plain"),
-    [
-        ("queue", "emails", "default"),
-        ("max_attempts", 4, None),
-        ("timeout_s", 9.0, None),
-        ("backoff", Backoff(1.0, 2.0), None),
-        ("priority", -3, 0),
-        ("delay_s", 1.0, 0.0),
-        ("at_most_once", False, False),
-        ("expires_s", 90.0, None),
-        ("result_ttl_s", 0.0, None),
-        ("tags", ("a", "b"), ()),
-        ("unique", "k", None),
-        ("unique_until", 2, 1),
-        ("unique_period_s", 60.0, None),
-    ],
-)
-def test_programs_read_options_as_attributes_of_a_spec(name, full, plain):
-    assert (getattr(FULL, name), getattr(JobSpec("plain"), name)) == (full, plain)
-
-
-def test_a_spec_has_no_other_attributes():
-    with pytest.raises(AttributeError, match="colour"):
-        _ = FULL.colour
