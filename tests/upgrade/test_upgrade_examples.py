@@ -11,6 +11,8 @@ from pathlib import PurePosixPath
 import pytest
 from last_examples import DIFFERENCES, TESTS, complaints, lay_out, run
 
+pytestmark = pytest.mark.slow
+
 FILES = {PurePosixPath(path).name: path for path in TESTS}
 
 

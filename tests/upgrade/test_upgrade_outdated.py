@@ -17,6 +17,8 @@ from upgradekit import reports
 
 import callboard
 
+pytestmark = pytest.mark.slow
+
 ON_EACH_STORE = pytest.mark.parametrize("kind", ["sqlite", "postgresql", "mariadb", "redis"])
 REMEDY = "Stop them, or upgrade them to 1.5.0 first"
 APP = """

@@ -113,6 +113,13 @@ def test_another_program_s_job_comes_as_whole(rig: Rig):
 
 
 @pytest.mark.commit("redis")
+def run_next(rig: Rig, session):
+    """Begin a job as the leader's own node does. One that listens elsewhere may get it only by a notification."""
+    (taken,) = rig.store.assign(rig.epoch, Plan((Assignment(session, "q", "q", 1),)), session).taken
+    rig.begin(session, taken)
+    return taken
+
+
 def test_tokens_continue_after_direct_dispatch(rig: Rig):
     session = rig.node()
     with dispatches(rig, session) as dispatched:
@@ -120,7 +127,7 @@ def test_tokens_continue_after_direct_dispatch(rig: Rig):
         rig.push("a")
         given = dispatched.get(timeout=WAIT_S)
         rig.push("b")
-        assert rig.run_one(session).token > given.token
+        assert run_next(rig, session).token > given.token
 
 
 def test_a_job_that_was_given_so_runs_alone_after_two_losses(rig: Rig):
@@ -401,6 +408,6 @@ def test_dispatched_job_finishes_like_any_other(rig: Rig):
         assert rig.finish(session, given, OutcomeKind.RETRY, error=BOOM) == FinishReceipt(1, ())
         assert (rig.state("a"), rig.record("a").attempts) == (READY, 1)
         assert rig.finish(session, held(given)).stale == (held(given),)
-        assert rig.run_one(session).id == "a"
+        assert run_next(rig, session).id == "a"
         rig.clock.advance(60.0)
         assert rig.store.promote_due(rig.epoch, 10).expired == 0
