@@ -147,6 +147,8 @@ def obey(
 
 def push_jobs(store: JobStore, jobs: Sequence[NewJob]) -> PushReceipt:
     """Write validated jobs, and notify the leader of those that are due soon."""
+    if (check_pushes := getattr(store, "check_pushes", None)) is not None:  # a node's own store refuses none
+        check_pushes()
     receipt = _push(store, jobs)
     if due_soon(job.delay_s for job in jobs):
         store.notify(DUE_TOPIC)

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final, Self
 from callboard.backends.store.redis.address import parse_address
 from callboard.backends.store.redis.client import RedisClient
 from callboard.backends.store.redis.options import RedisStoreOptions
-from callboard.backends.store.redis.server_check import inspect
+from callboard.backends.store.redis.server_check import ServerCheck
 from callboard.backends.store.redis.store import RedisStore
 from callboard.core.records import Characteristics
 
@@ -31,6 +31,11 @@ _OPTIONS: Final = RedisStoreOptions(goes_on=True)
 
 class _Kv(RedisStore):
     """The server's key-value entries."""
+
+    def __init__(self, client: RedisClient, renewals: RedisClient, check: ServerCheck) -> None:
+        """Need neither persistence nor replicas: the job store's epochs fence, whatever this server forgets."""
+        super().__init__(client, renewals, _OPTIONS, client.address.store_key, check)
+        self._replicas = None
 
     def apart(self) -> Self:
         """Return a copy that uses the connection reserved for heartbeats."""
@@ -75,12 +80,13 @@ class RedisCluster(KvCluster):
         self._store.close()
 
 
-def open_redis_cluster(url: str, timeout_s: float = TIMEOUT_S) -> RedisCluster:
+def open_redis_cluster(url: str, timeout_s: float = TIMEOUT_S, *, holds_leases: bool = True) -> RedisCluster:
     """Open the cluster on a Redis server, creating it if necessary.
 
     Args:
         url: See `callboard.backends.store.redis.address.parse_address`.
         timeout_s: How long connecting, and each answer, may take.
+        holds_leases: Refuse a server that may evict them. Commands to nodes need none.
 
     Raises:
         InvalidArgument: The address is not a valid Redis address.
@@ -91,7 +97,10 @@ def open_redis_cluster(url: str, timeout_s: float = TIMEOUT_S) -> RedisCluster:
     renewals = RedisClient(address, connect_s=timeout_s, answer_s=timeout_s, most=1)
     try:
         with guarded("on"):
-            store = _Kv(client, renewals, _OPTIONS, address.store_key, inspect(client))
+            check = ServerCheck(client)
+            if holds_leases:
+                check.require_no_eviction()
+            store = _Kv(client, renewals, check)
         return RedisCluster(address.shown, store, store.apart())
     except BaseException:
         client.close()

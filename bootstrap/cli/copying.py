@@ -114,7 +114,7 @@ def _target(argument: str | None) -> str:
 
 def _audit(url: str, what: str, subject: str) -> None:
     try:
-        with closing(open_store(url, SystemClock())) as store:
+        with closing(open_store(url, SystemClock(), goes_on=True)) as store:
             record(store, Changed(what, subject, printable(this_user())))
     except QueueError as error:
         hint(printable(f"it is done, but that is missing in the list of changes: {error.message}"))

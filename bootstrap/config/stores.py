@@ -81,7 +81,8 @@ def open_store(
         url: The address.
         clock: The clock for stores that have none of their own.
         max_jobs: The capacity of a memory store that this call creates.
-        goes_on: Report once that Redis lost writes, and then keep using it. For programs, not for nodes.
+        goes_on: Report once that Redis lost writes, and then keep using it; open one that would lose jobs, and refuse
+            its pushes. For programs, not for nodes.
         spare_max_bytes: On SQL, the size of finished jobs' arguments that the leader retains.
 
     Raises:
@@ -146,7 +147,10 @@ def _open_plain(url: str, clock: Clock, max_jobs: int, *, goes_on: bool, spare_m
     if service == "redis":
         from callboard.backends.store.redis import RedisStoreOptions, open_redis  # noqa: PLC0415 - loaded when used
 
-        return open_redis(url, RedisStoreOptions(goes_on=goes_on))
+        if not goes_on:
+            return open_redis(url)
+        is_of_job = url == variable(NODE_STORE)
+        return open_redis(url, RedisStoreOptions(goes_on=True, on_loss="nothing" if is_of_job else "pushes"))
     from callboard.backends.store import sql  # noqa: PLC0415 - loaded when used
 
     address, prefix = split_prefix(url)
@@ -191,8 +195,10 @@ def kind_and_place(url: str) -> tuple[str, str]:
     return service, sqlite_path(url) if service == "sqlite" else split_prefix(url)[0]
 
 
-def open_cluster(url: str, clock: Clock) -> ClusterBackend:
+def open_cluster(url: str, clock: Clock, *, holds_leases: bool = True) -> ClusterBackend:
     """Open the cluster backend at the address of a coordination service or a store.
+
+    Without `holds_leases`, as for commands to nodes, a Redis that evicts keys is accepted.
 
     Raises:
         UnknownOption: The address is not that of a supported backend.
@@ -208,7 +214,7 @@ def open_cluster(url: str, clock: Clock) -> ClusterBackend:
     if service == "redis":
         from callboard.backends.cluster.redis import open_redis_cluster  # noqa: PLC0415 - loaded when used
 
-        return open_redis_cluster(url)
+        return open_redis_cluster(url, holds_leases=holds_leases)
     if service == "consul":
         from callboard.backends.cluster.consul import open_consul_cluster  # noqa: PLC0415 - loaded when used
 

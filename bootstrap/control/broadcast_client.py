@@ -168,7 +168,7 @@ class BroadcastClient:
     def _open(self) -> tuple[ClusterBackend, Sender]:
         """Open the backend if needed. Call with `_sending` held."""
         if self._backend is None or self._sender is None:
-            backend = open_cluster(self._url, self._clock)
+            backend = open_cluster(self._url, self._clock, holds_leases=False)
             self._filter = BroadcastFilter(backend.cluster_id, self._keys)
             self._sender = Sender(backend.cluster_id, self._me, self._keys)
             try:

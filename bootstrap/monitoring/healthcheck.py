@@ -101,7 +101,7 @@ class HealthChecker:
                 if queue.store not in stores:  # a store's alerts come once, with its first queue
                     stores.append(queue.store)
                     found += [
-                        (name, Alert(one.kind, one.value, one.threshold, "warning", one.text))
+                        (name, Alert(one.kind, one.value, one.threshold, one.status, one.text))
                         for one in read_health(queue.store).warnings()
                     ]
             except QueueError as error:

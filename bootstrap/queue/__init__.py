@@ -15,6 +15,7 @@ from callboard.core.monitoring.health import (
     judge,
     stats_of,
     wait_alerts,
+    with_store,
 )
 from callboard.queue.control import QueueControl
 from callboard.queue.messages import QueueMessages
@@ -164,8 +165,8 @@ class Queue(QueueMessages, QueueControl, QueueResults, QueueViews):
         stats, warnings = self.stats(), tuple(read_health(self.store).warnings())
         waited_s = longest_wait_s(self.store, self.only) if stats.pending_jobs or stats.processing_jobs else 0.0
         stalls = read_stalls(self.store, self.only)
-        is_stuck = bool(warnings or wait_alerts(waited_s, thresholds))
-        status = judge(stats, thresholds, stuck=is_stuck, stalled=bool(stalls))
+        is_stuck = bool(wait_alerts(waited_s, thresholds))
+        status = with_store(judge(stats, thresholds, stuck=is_stuck, stalled=bool(stalls)), warnings)
         return QueueHealth(status, stats, warnings, waited_s, stalls)
 
     def close(self) -> None:

@@ -11,7 +11,7 @@ from callboard.core.execution.readiness import UnreadyPool
 from callboard.core.leader.stored_outliers import Outlier, read_outliers
 from callboard.core.leader.unroutable import missing, serves, takes
 from callboard.core.monitoring.attention import Stuck, held_up, stuck
-from callboard.core.monitoring.health import judge, stats_of, unserved
+from callboard.core.monitoring.health import judge, stats_of, unserved, with_store
 from callboard.core.monitoring.overview import BEHIND_MS, Situation, Total, is_failing, summary
 from callboard.core.monitoring.stall_reads import read_active_queues
 from callboard.core.monitoring.store_health import StoreWarning, read_health
@@ -30,6 +30,7 @@ if TYPE_CHECKING:
     from callboard.core.cluster.node_usage import NodeUsage
     from callboard.core.messages import NodeStatus
     from callboard.core.monitoring.health import QueueStats
+    from callboard.core.monitoring.health import Status as Health
     from callboard.core.monitoring.minutes import History
     from callboard.core.monitoring.stalls import Stall
     from callboard.core.ports import JobStore
@@ -238,7 +239,8 @@ class Status:
         store: The store's address, without its password.
         leader: The leader's name, or None between two terms.
         epoch: The store's number for the leader's term. It only grows.
-        health: "healthy", "warning" or "critical", by the number of failed jobs. "critical" if a queue is stalled.
+        health: "healthy", "warning" or "critical", by the number of failed jobs. "critical" if a queue is stalled,
+            or the store takes no pushes.
             "warning" if no live node can run some jobs, live nodes have no leader, or opening hours can't be read.
         slots: The total slots of all live nodes.
         paused: The names of paused queues.
@@ -264,7 +266,7 @@ class Status:
     store: str
     leader: str | None
     epoch: int
-    health: str
+    health: Health
     slots: int
     paused: tuple[str, ...]
     jobs: QueueStats
@@ -430,12 +432,12 @@ def with_warnings(status: Status, store: JobStore) -> Status:
     """Return the status with the store's warnings and the leader's outliers. Raises StoreUnavailable."""
     warnings = tuple(read_health(store).warnings())
     outliers = read_outliers(store, status.epoch, (node.session for node in status.nodes))
-    warns = bool(warnings) or any(one.ejected for one in outliers)
+    warns = any(one.ejected for one in outliers)
     return replace(
         status,
         warnings=warnings,
         outliers=outliers,
-        health="warning" if warns and status.health == "healthy" else status.health,
+        health=with_store("warning" if warns and status.health == "healthy" else status.health, warnings),
     )
 
 

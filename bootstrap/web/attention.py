@@ -147,7 +147,8 @@ def _warnings(context: PageContext) -> Iterator[Problem]:
     status, nodes = context.now.status, context.to.page("nodes")
     for warning in status.warnings:
         if warning.kind != "refused":
-            yield Problem("The store needs attention", warning.text, "", headline="The store needs attention")
+            what = "The store needs attention"
+            yield Problem(what, warning.text, "", tone=warning.status, headline=what)
     for pool in status.unready[:_ALIKE_MAX]:
         text = pool.describe(details=context.person.sees)
         row = Problem("Not ready:", text, nodes, headline=f"{pool.node} lacks worker processes")

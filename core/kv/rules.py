@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.errors import InvalidArgument
-from callboard.core.kv.kinds import EVENT, INBOX, MAIL, OF_A_JOB, WAKES
+from callboard.core.kv.kinds import DEBOUNCED, EVENT, INBOX, MAIL, OF_A_JOB, WAKES
 from callboard.core.kv.values import (
     ABSENT,
     ID_MAX,
@@ -140,6 +140,12 @@ def _check_put(put: Put, change: Change) -> None:
 
 def _named(change: Change) -> list[str]:
     return [job_id for job_id in (change.run and change.run[0], change.owner) if job_id]
+
+
+def is_push(change: Change) -> bool:
+    """Return True if a change brings a new job. A debounced job is new when it is put aside, not when taken out."""
+    debounced = [one for one in change.writes if one.kind == DEBOUNCED]
+    return any(isinstance(one, Put) for one in debounced) if debounced else bool(change.jobs)
 
 
 def jobs_with_entries(changes: Iterable[Change]) -> list[str]:

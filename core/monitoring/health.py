@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final, Literal
+from typing import TYPE_CHECKING, Final, Literal, get_args
 
 from callboard.core.errors import InvalidArgument
 
@@ -44,7 +44,7 @@ class QueueHealth:
         status: "healthy", "warning" or "critical". It depends on stalls and on the number of failed jobs, and on
             other waits only if `Thresholds.wait_s` is set.
         stats: The queue's job counts.
-        warnings: Problems of the store, each with `kind` and `text`. They make the status at least "warning".
+        warnings: Problems of the store, each with `kind`, `text` and the least `status` that it causes.
         longest_wait_s: How long the oldest due job has waited to start: for a slot, for a limit, or on a node.
         stalls: The queues whose due jobs have not started for 30 seconds, though they may and slots are idle. Each has
             `queue`, `seconds` and `cause`. They make the status "critical".
@@ -97,7 +97,7 @@ class Alert:
     Attributes:
         kind: "stalled", "failed", "backlog", "processing", "waiting" for a long wait, or "unknown" for jobs that no
             live node defines or can decrypt. For its store: "unavailable" if it does not answer, "snapshot",
-            "pruning", "connections", "memory" or "refused".
+            "pruning", "connections", "memory", "refused" or "durability".
         count: The number of jobs, the seconds of the stall or the longest wait, or the store's measured value.
         threshold: The exceeded threshold.
         status: "warning" or "critical".
@@ -114,6 +114,7 @@ class Alert:
         "connections",
         "memory",
         "refused",
+        "durability",
         "waiting",
         "stalled",
         "unavailable",
@@ -179,6 +180,12 @@ def judge(
         if alert.kind == "failed":
             return alert.status
     return "warning" if stuck else "healthy"
+
+
+def with_store(status: Status, warnings: Iterable[StoreWarning]) -> Status:
+    """Return the worst of a status and those of the store's warnings."""
+    found: list[Status] = [status, *(one.status for one in warnings)]
+    return max(found, key=get_args(Status).index)
 
 
 def wait_alerts(longest_wait_s: float, thresholds: Thresholds) -> tuple[Alert, ...]:

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from callboard.core.kv.values import KvEntry
     from callboard.core.ports import JobStore
 
-WarningKind = Literal["snapshot", "pruning", "connections", "memory", "refused"]
+WarningKind = Literal["snapshot", "pruning", "connections", "memory", "refused", "durability"]
 SNAPSHOT_MAX_S: Final = 300
 LAG_MAX_S: Final = 300
 SHARE_MAX: Final = 0.85
@@ -33,16 +33,19 @@ class StoreWarning:
     """A condition that will slow the store down or stop it, or refused jobs that wait for an operator.
 
     Attributes:
-        kind: "snapshot" (deleted rows can't be cleaned up), "pruning", "connections", "memory" or "refused".
-        value: The measured seconds, rows, connections, bytes or jobs.
+        kind: "snapshot" (deleted rows can't be cleaned up), "pruning", "connections", "memory", "refused" or
+            "durability" (the server would lose jobs).
+        value: The measured seconds, rows, connections, bytes or jobs; 1 for "durability".
         threshold: The value from which it is reported.
         text: The cause and the remedy.
+        status: "warning", or "critical" while pushes are refused.
     """
 
     kind: WarningKind
     value: int
     threshold: int
     text: str
+    status: Literal["warning", "critical"] = "warning"
 
 
 class StoreHealth(NamedTuple):
@@ -56,6 +59,10 @@ class StoreHealth(NamedTuple):
     def warnings(self) -> Iterator[StoreWarning]:
         """Yield at most one warning of each kind."""
         load = self.load
+        if load.loss:
+            yield StoreWarning("durability", 1, 1, f"the store takes no pushes: {load.loss}", "critical")
+        elif load.exposure:
+            yield StoreWarning("durability", 1, 1, load.exposure)
         if self.refused.jobs.number:
             yield StoreWarning("refused", self.refused.jobs.number, 1, self.refused.describe())
         if load.snapshot_holder and load.snapshot_s >= SNAPSHOT_MAX_S:

@@ -17,6 +17,8 @@ class ServerLoad(NamedTuple):
         garbage_text: The warning for that.
         unchecked: What could not be read, and why.
         evicts_cache: The server makes room by itself, so its memory may be full without harm.
+        loss: How the server would lose jobs, and the remedy. Pushes are refused meanwhile.
+        exposure: The same for a risk that is tolerated for now.
     """
 
     connections: int = 0
@@ -31,6 +33,8 @@ class ServerLoad(NamedTuple):
     garbage_text: str = ""
     unchecked: str = ""
     evicts_cache: bool = False
+    loss: str = ""
+    exposure: str = ""
 
 
 class UpkeepStore(Protocol):

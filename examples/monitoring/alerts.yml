@@ -112,6 +112,13 @@ groups:
         annotations:
           summary: "Refused jobs wait for a retry or a cancel."
           remedy: "callboard doctor names the cause"
+      - alert: CallboardStoreMayLoseJobs
+        expr: max(last_over_time(callboard_store_warning{kind="durability"}[3m])) == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "Redis would lose jobs, so pushes are refused, or soon will be."
+          remedy: "callboard doctor names the cause"
       - alert: CallboardSnapshotHeld
         expr: max(last_over_time(callboard_store_warning{kind="snapshot"}[3m])) == 1
         for: 5m

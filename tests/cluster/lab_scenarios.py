@@ -119,7 +119,7 @@ def sentinel(cluster, *, is_planned):
         else:
             network.drop("db1")
             network.drop("s1")
-        may_lose = range(first, cluster.load.rounds + 1)
+        may_lose = () if is_planned else range(first, cluster.load.rounds + 1)
         allow_lost_writes(cluster, from_s)
         if is_planned:
             replicates("db1")
@@ -127,7 +127,7 @@ def sentinel(cluster, *, is_planned):
 
 
 def allow_lost_writes(cluster, from_s):
-    """Redis replicates asynchronously. A node that notices a lost write exits, and its jobs run again."""
+    """Starts and ends of jobs wait for no replica. A node that notices a lost write exits, and its jobs run again."""
     cluster.may_exit = True
     cluster.excuses.append(Excuse(None, from_s - IN_FLIGHT_S, time.time() + app.LONG_S))
 

@@ -60,7 +60,8 @@ class Sentinel(Server):
 class _Group:
     """Several servers with one password, ended together."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, appendonly: bool = True) -> None:
+        self._appendonly = appendonly
         self._ending = ExitStack()
         self.servers: list[RedisServer] = []
 
@@ -81,7 +82,7 @@ class _Group:
 
     def add(self, settings: str) -> RedisServer:
         """Start one more server."""
-        server = RedisServer(RedisOptions(settings=settings))
+        server = RedisServer(RedisOptions(appendonly=self._appendonly, settings=settings))
         if self.servers:
             server.password = self.servers[0].password
         self.servers.append(self._ending.enter_context(server))
@@ -95,15 +96,23 @@ class _Group:
             return client.execute_command(*command)
 
 
-class Watched(_Group):
+class Replicated(_Group):
+    """A primary with a replica."""
+
+    def start(self) -> None:
+        """Start both."""
+        primary = self.add("repl-diskless-sync-delay 0\n")
+        login = f"masteruser {primary.user}\nmasterauth {primary.password}\n"
+        self.add(f"replicaof {HOST} {primary.port}\n{login}")
+
+
+class Watched(Replicated):
     """A primary with a replica, and a Sentinel that makes that one the primary when the other is down for 0.5 s."""
 
     def start(self) -> None:
         """Start all of them."""
-        primary = self.add("")
-        login = f"masteruser {primary.user}\nmasterauth {primary.password}\n"
-        self.add(f"replicaof {HOST} {primary.port}\n{login}")
-        self.sentinel = self._ending.enter_context(Sentinel(primary))
+        super().start()
+        self.sentinel = self._ending.enter_context(Sentinel(self.servers[0]))
 
     @property
     def url(self) -> str:

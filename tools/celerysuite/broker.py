@@ -103,7 +103,11 @@ def main(arguments: list[str]) -> int:
         (folder / "pytest.ini").write_text(
             "[pytest]\npython_classes = test_*\ntimeout = 300\nmarkers =\n flaky\n amqp\n"
         )
-        store = f"redis://127.0.0.1:{port}/1" if "--on-redis" in arguments else f"sqlite:///{folder}/callboard.db"
+        store = (
+            f"redis://127.0.0.1:{port}/1?durable=no"
+            if "--on-redis" in arguments
+            else f"sqlite:///{folder}/callboard.db"
+        )
         env = {key: value for key, value in os.environ.items() if not key.startswith(("CALLBOARD_", "CELERY_"))} | {
             "CALLBOARD_STORE": store,
             "REDIS_HOST": "127.0.0.1",

@@ -60,6 +60,7 @@ class RedisAddress:
         service: The Sentinel service name, or "" without Sentinel.
         login: The object that keeps the credentials in `arguments` current.
         connection_limit: The size of a process's pool, or 0 for the default.
+        durable: False if the user accepts that a restart of the server loses jobs.
     """
 
     shown: str
@@ -70,6 +71,7 @@ class RedisAddress:
     servers: tuple[tuple[str, int], ...] = ()
     service: str = ""
     connection_limit: int = 0
+    durable: bool = True
 
     @property
     def store_key(self) -> bytes:
@@ -84,8 +86,8 @@ def parse_address(url: str) -> RedisAddress:
     redis+sentinel://[USER:PASSWORD@]HOST[:PORT][,...][/SERVICE[/DB]], rediss+sentinel:// likewise,
     redis+unix://[USER:PASSWORD@]/PATH?db=DB.
 
-    The query options are the installation's `name` and `db`. rediss:// also takes the PEM files `ca`, `cert` and `key`.
-    The server's certificate is verified, unless redis-py's `ssl_cert_reqs=none` is given.
+    The query options are the installation's `name`, `db` and `durable`. rediss:// also takes the PEM files `ca`, `cert`
+    and `key`. The server's certificate is verified, unless redis-py's `ssl_cert_reqs=none` is given.
 
     Raises:
         InvalidArgument: The address is malformed or has an unknown option.
@@ -121,8 +123,9 @@ def parse_address(url: str) -> RedisAddress:
         shown = f"{parts.scheme}://{place}/{f'{service}/' if service else ''}{arguments['db']}"
     arguments |= _take_tls(options, encrypted=scheme == "rediss")
     connection_limit = connection_limit_of(options.pop("connection_limit", ""))
+    durable = flag_of("durable", options.pop("durable", "yes"))
     if options:
-        known = ("name", "db", "connection_limit", *(_TLS_FILES if scheme == "rediss" else ()))
+        known = ("name", "db", "durable", "connection_limit", *(_TLS_FILES if scheme == "rediss" else ()))
         raise InvalidArgument(
             f"a Redis address has no option {min(options)!r}{did_you_mean(min(options), known)}; "
             f"{parts.scheme}:// has {', '.join(known)}"
@@ -136,6 +139,7 @@ def parse_address(url: str) -> RedisAddress:
         () if socket else servers,
         service,
         connection_limit,
+        durable,
     )
 
 

@@ -6,7 +6,7 @@ import logging
 import threading
 import time
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.backends.store.primaries import order_of
 from callboard.core.errors import StoreUnavailable
@@ -26,6 +26,14 @@ _SILENT_S: Final = 5.0
 """The pause after no Sentinel has answered it. The primary works without them."""
 
 
+class _View(NamedTuple):
+    """What one Sentinel knows. The one that leads a failover shows the old primary until the end of it."""
+
+    epoch: int
+    is_failing_over: bool
+    primary: Server
+
+
 class PrimaryFinder:
     """The candidates for the primary. A Sentinel or a cluster redirect names it; otherwise each server is tried.
 
@@ -33,12 +41,12 @@ class PrimaryFinder:
         on_moved: Called when the Sentinels name another primary.
     """
 
-    def __init__(self, address: RedisAddress, ask: Callable[[Server, float | None], Server | None]) -> None:
+    def __init__(self, address: RedisAddress, ask: Callable[[Server, bytes, float | None], Any]) -> None:
         """Start with the servers in the address.
 
         Args:
             address: The address of the servers or their Sentinels.
-            ask: Asks one Sentinel, within the given seconds or the usual ones. It raises StoreUnavailable.
+            ask: Sends a Sentinel a subcommand, with the given timeout or the usual one. It raises StoreUnavailable.
         """
         self._address = address
         self._ask = ask
@@ -81,6 +89,26 @@ class PrimaryFinder:
                     self._is_silent = True
             return self._named
 
+    def is_deposed(self, server: Server | None) -> bool:
+        """See `RedisClient.is_deposed`. All Sentinels are asked, since at first only one knows of a failover."""
+        server = server or self._named
+        views = list(self._views()) if self._address.service else []
+        if any(view.is_failing_over and view.primary == server for view in views):
+            return True
+        newest = max(views, default=None)
+        return newest is not None and not newest.is_failing_over and newest.primary != server
+
+    def _views(self) -> Iterator[_View]:
+        for sentinel in self._order.servers:
+            try:
+                reply = self._ask(sentinel, b"MASTER", _ANSWER_S + 2 * self._took_s)
+            except StoreUnavailable as error:  # the primary works without it
+                _LOG.debug("a Sentinel does not say whether a failover is under way: %s", error)
+                continue
+            fields = dict(zip(reply[::2], reply[1::2], strict=False))
+            primary = bytes(fields[b"ip"]).decode(), int(fields[b"port"])
+            yield _View(int(fields[b"config-epoch"]), b"failover_in_progress" in fields[b"flags"], primary)
+
     def _from_sentinels(self) -> Iterator[Server]:
         """Ask each Sentinel briefly first, so that a silent one does not hold up the others."""
         if len(self._order.servers) > 1:
@@ -95,15 +123,15 @@ class PrimaryFinder:
         for sentinel in self._order.servers:
             asked_s = time.monotonic()
             try:
-                found = self._ask(sentinel, timeout_s)
+                found = self._ask(sentinel, b"GET-MASTER-ADDR-BY-NAME", timeout_s)
             except StoreUnavailable as error:
                 last = error
                 continue
-            if found is not None:
-                answered = True
+            if found:
+                answered, primary = True, (bytes(found[0]).decode(), int(found[1]))
                 self._order.prefer(sentinel)
-                self._record(found, time.monotonic() - asked_s)
-                yield found
+                self._record(primary, time.monotonic() - asked_s)
+                yield primary
         if not answered:
             raise last or StoreUnavailable(
                 f"job store {self._address.shown}: its Sentinels know no primary "

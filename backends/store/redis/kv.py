@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.store import refusals
 from callboard.core.cluster.leases import renewal_in
-from callboard.core.kv.rules import check, jobs_with_entries
+from callboard.core.kv.rules import check, is_push, jobs_with_entries
 from callboard.core.kv.values import AckChanges, ByIds, Drop, Found, KvEntry, Scan, Sweep, Waiters, WriteResult
 from callboard.core.leader.direct_dispatch import may_dispatch_child
 from callboard.core.records import JobChange, JobState, Token
 from callboard.core.storage.assignments import parts_of
 
-from .part import Part, Refusal
+from .part import Part, Refusal, pack_arguments
 from .scripts import EVENT_NUMBERS
 from .values import encode_jobs, shown_text
 
@@ -53,21 +53,22 @@ class KvPart(Part):
     def apply_changes(
         self, changes: Sequence[Change], epoch: Epoch | None = None, *, durable: bool = False
     ) -> WriteResult:
-        """Apply the changes whose conditions hold."""
-        del durable  # the server's appendfsync decides
+        """Apply the changes whose conditions hold. Durable ones wait for the replicas, unless they are the leader's."""
         check(changes)
+        if self._options.on_loss == "pushes" and any(map(is_push, changes)):
+            self.check_pushes()
         if epoch is None and (renewal := renewal_in(changes)) is not None:
             return write_result(self._call("renew_term", *renewal))
         script_name = "kv_write_moves" if any(change.moves for change in changes) else "kv_write"
+        packed = pack_arguments(
+            epoch is not None and self._fence(epoch),
+            pack_changes(changes),
+            self._options.queue_max_jobs,
+            False,  # noqa: FBT003 - `in_round`
+            may_dispatch_child(changes),
+        )
         try:
-            answer = self._call(
-                script_name,
-                epoch is not None and self._fence(epoch),
-                pack_changes(changes),
-                self._options.queue_max_jobs,
-                False,  # noqa: FBT003 - `in_round`
-                may_dispatch_child(changes),
-            )
+            answer = self._run(script_name, packed, replicated=durable and epoch is None)
         except Refusal as refusal:
             raise refusals.not_fresh() from refusal
         return write_result(answer)

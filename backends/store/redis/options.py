@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Literal
 
 from callboard.core.storage.placement import AGING_STRICT_S
 from callboard.core.storage.retention import REDIS_RETENTION, Retention
@@ -29,6 +29,8 @@ class RedisStoreOptions:
         queue_max_jobs: The most jobs of one queue that may wait or run. A push beyond it raises QueueFull.
         aging_s: Seconds of waiting that equal one step of priority, unless a queue sets its own.
         goes_on: Keep using the store after raising StoreReset. This suits producers; a node holds jobs and must stop.
+        on_loss: What is refused if the server would lose jobs: the "start" for a node, whose stored jobs go on if that
+            changes later; "pushes" for a program, which can still read; or "nothing" for a job that is running.
         clock_ms: A replacement for the server's clock, for tests only.
     """
 
@@ -41,4 +43,5 @@ class RedisStoreOptions:
     queue_max_jobs: int = 10_000_000
     aging_s: float = AGING_STRICT_S
     goes_on: bool = False
+    on_loss: Literal["start", "pushes", "nothing"] = "start"
     clock_ms: Callable[[], int] | None = None

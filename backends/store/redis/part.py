@@ -23,9 +23,11 @@ if TYPE_CHECKING:
 
     from callboard.core.records import Epoch
 
-    from .client import RedisClient
+    from .client import RedisClient, ReplicaWait
     from .options import RedisStoreOptions
+    from .replicas import Replicas
     from .scripts import Script
+    from .server_check import ServerCheck
 
 ROOM_BYTES: Final = 8 << 20
 """The least that a push frees when the server's memory is full, so that the next pushes need not."""
@@ -58,6 +60,9 @@ class Part:
     _key: bytes
     _store_id: bytes
     _seen: int
+    _check: ServerCheck
+    _replicas: Replicas | None
+    """None for the cluster's entries, which wait for no replica."""
 
     def _open(self) -> bytes:
         """Return the id of the server's current store, and track that store's write count from now on."""
@@ -66,6 +71,18 @@ class Part:
     def _evict(self) -> bool:
         """Prune some finished jobs early. Return False if there are none."""
         raise NotImplementedError
+
+    def check_pushes(self) -> None:
+        """Raise StoreError if the server would lose jobs. A node asks before it pushes for a program."""
+        if self._options.on_loss != "nothing":
+            self._check.require_safe()
+
+    def _admit_push(self) -> None:
+        if self._options.on_loss == "pushes":
+            self._check.require_safe()
+
+    def _replica_wait(self, size_bytes: int) -> ReplicaWait | None:
+        return None if self._replicas is None else self._replicas.wait_for(size_bytes)
 
     def _call(
         self, name: str, *arguments: object, client: RedisClient | None = None, answer_s: float | None = None
@@ -87,8 +104,13 @@ class Part:
         meanwhile: Callable[[], None] | None = None,
         whole: bool = False,
         answer_s: float | None = None,
+        replicated: bool = False,
     ) -> Any:
-        """Run a script like `_call`, with encoded arguments and any large bodies. See `run_script` for the options."""
+        """Run a script like `_call`, with encoded arguments and any large bodies. See `run_script` for the options.
+
+        With `replicated`, wait until the server's replicas have its writes.
+        """
+        wait = self._replica_wait(sum(map(len, packed))) if replicated else None
         clock = self._options.clock_ms
         head = pack_arguments(
             self._store_id, 0 if clock is None else clock(), self._seen, round(self._options.aging_s * 1000)
@@ -104,6 +126,7 @@ class Part:
                     meanwhile=meanwhile,
                     whole=whole,
                     answer_s=answer_s,
+                    wait=wait,
                 )
                 break
             except StoreUnavailable as error:
@@ -187,6 +210,7 @@ def run_script(
     meanwhile: Callable[[], None] | None = None,
     whole: bool = False,
     answer_s: float | None = None,
+    wait: ReplicaWait | None = None,
 ) -> Any:
     """Run a script, loading it if needed. Return its decoded reply, followed by any large bodies.
 
@@ -198,13 +222,14 @@ def run_script(
         meanwhile: See `RedisClient.call`.
         whole: Send the script's text, so that the server never needs a second request.
         answer_s: A reply timeout that overrides the client's.
+        wait: See `RedisClient.call`.
 
     Raises:
         StoreUnavailable: The server can't be reached, or does not reply in time.
         StoreError: The script failed.
     """
     how = (b"EVAL", lua_script.text.encode()) if whole else (b"EVALSHA", lua_script.sha.encode())
-    answer = call_script(client, lua_script, pack(*how, *keys_of(key), *arguments), meanwhile, answer_s)
+    answer = call_script(client, lua_script, pack(*how, *keys_of(key), *arguments), meanwhile, answer_s, wait)
     parts: list[Any] = answer if isinstance(answer, list) and answer else [answer]
     try:
         found = unpackb(parts[0], raw=True, strict_map_key=False)
@@ -229,6 +254,7 @@ def call_script(
     packed: bytes,
     meanwhile: Callable[[], None] | None = None,
     answer_s: float | None = None,
+    wait: ReplicaWait | None = None,
 ) -> Any:
     """Send an encoded script call, loading the script if needed, and return the raw reply.
 
@@ -236,12 +262,12 @@ def call_script(
     """
     try:
         try:
-            return client.call(packed, answer_s=answer_s, meanwhile=meanwhile)
+            return client.call(packed, answer_s=answer_s, meanwhile=meanwhile, wait=wait)
         except Refused as error:
             if error.code != "NOSCRIPT":
                 raise
             # EVAL loads and runs in one step. After SCRIPT LOAD, a restart could lose the script again.
-            return client.call(_with_text(packed, lua_script), answer_s=answer_s)
+            return client.call(_with_text(packed, lua_script), answer_s=answer_s, wait=wait)
     except Refused as error:
         raise StoreError(
             f"job store {client.address.shown}: {lua_script.name}: {str(error)[:300]}; another "

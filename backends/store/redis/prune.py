@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import math
 import re
 from collections import Counter
 from typing import TYPE_CHECKING, Any, Final, cast
@@ -63,6 +64,8 @@ class PrunePart(Part):
 
     _tally: _QueueTally | None = None
     _evicted_until = START
+    _unpinned_ms = math.inf
+    """The earliest end of a `result_ttl` for which a job before `_evicted_until` was spared."""
     _warned_ms = 0
 
     def prune(self, epoch: Epoch, limit: int, scan: PruneScan | None = None) -> int:
@@ -152,10 +155,10 @@ class PrunePart(Part):
 
     def server_load(self) -> ServerLoad:
         try:
-            info = info_of(self._client, (b"clients", b"memory"))
-            evicts = self._evicts_cache(info)
+            info = info_of(self._client)
         except Refused as error:
             return ServerLoad(unchecked=f"connections and memory: the user needs the right +info ({error})")
+        self._check.update(info)
         clients, clients_max, used, most = (
             int(info.get(name, "0")) for name in ("connected_clients", "maxclients", "used_memory", "maxmemory")
         )
@@ -165,19 +168,21 @@ class PrunePart(Part):
             "maxclients",
             used,
             most,
-            evicts_cache=evicts,
+            evicts_cache=self._evicts_cache(info),
+            loss=self._check.loss,
+            exposure=self._check.state.exposure(durable=self._client.address.durable),
             unchecked="" if clients_max else "connections: the server does not report their limit",
         )
 
     def _evicts_cache(self, memory: Mapping[str, str]) -> bool:
         """Return True while the server has other programs' keys that it evicts to make room."""
         return memory.get("maxmemory_policy", "").startswith("volatile-") and any(
-            re.search(r"\bexpires=[1-9]", one) for one in info_of(self._client, (b"keyspace",)).values()
+            re.search(r"\bexpires=[1-9]", one) for one in info_of(self._client, b"keyspace").values()
         )
 
     def _keep_within_memory(self) -> None:
         try:
-            memory = info_of(self._client, (b"memory",))
+            memory = info_of(self._client, b"memory")
             if self._evicts_cache(memory):
                 return
         except (StoreUnavailable, Refused) as error:  # INFO may be denied; a push frees memory if it is full
@@ -189,23 +194,28 @@ class PrunePart(Part):
             self.make_room(round(excess))
 
     def _evict(self) -> bool:
-        """Prune the oldest finished jobs early, those with a `result_ttl` last. Return False if none is left."""
-        store, after, chosen = cast("KvStore", self), self._evicted_until, list[Ended]()
+        """Prune the oldest finished jobs early, but none within its `result_ttl`. Return False if none is left."""
         now_ms, finished, _, _ = self._call("ended_counts", False)  # noqa: FBT003 - for the script
+        if now_ms >= self._unpinned_ms:
+            self._evicted_until, self._unpinned_ms = START, math.inf
+        store, after, chosen = cast("KvStore", self), self._evicted_until, list[Ended]()
         limit = min(_SCAN_MAX, 1 + int(finished * _EVICTED_SHARE))
         while not chosen and (rows := self._read_ended(EndedQuery(FINISHED_STATES, after, now_ms, limit))[0]):
             if rows[-1].position <= after:  # a malformed name
                 break
-            chosen = [row for row in rows if row.position[0] + pinned_ms(row.result_ttl_ms) <= now_ms]
+            for row in rows:
+                if (pinned_until_ms := row.position[0] + pinned_ms(row.result_ttl_ms)) <= now_ms:
+                    chosen.append(row)
+                else:
+                    self._unpinned_ms = min(self._unpinned_ms, pinned_until_ms)
             after = self._evicted_until = rows[-1].position
-        chosen = chosen or self._read_ended(EndedQuery(FINISHED_STATES, START, now_ms, limit))[0]
         removed = self._remove(chosen, _SCAN_MAX, read_settings(store).of(self._options.retention).ids_age_s)
         check_pruned(store, chosen)
         if chosen and abs(now_ms - self._warned_ms) >= _WARN_MS:
             self._warned_ms = now_ms
             _LOG.warning(
-                "job store %s is full: completed jobs are pruned early, with their results; raise maxmemory, "
-                "or retain fewer (`callboard retention`)",
+                "job store %s is full: completed jobs are pruned early, unless they have a result_ttl; raise "
+                "maxmemory, or retain fewer (`callboard retention`)",
                 self._client.address.shown,
             )
         return bool(removed or chosen)

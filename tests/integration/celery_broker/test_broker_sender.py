@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+import servers
 from brokerkit import Project
 
 pytestmark = [pytest.mark.slow, pytest.mark.linux]
@@ -38,3 +39,14 @@ def test_an_alarm_waits_for_the_end_of_the_drivers_import(tmp_path):
     with Project(tmp_path) as shop:
         assert shop.python("-c", INTERRUPTED).stdout.split() == ["interrupted", "second"]
         assert [job.id for job in shop.queue.jobs()] == ["second"]
+
+
+def test_a_redis_that_would_lose_tasks_is_refused_unless_its_address_accepts_that(tmp_path):
+    program = "import celery; celery.Celery().send_task('add', task_id='sent')"
+    with servers.redis(appendonly=False) as server, Project(tmp_path, f"{server.url}?durable=no") as shop:
+        shop.env["CALLBOARD_STORE"], accepting = server.url, shop.env["CALLBOARD_STORE"]
+        assert "CONFIG SET appendonly yes" in shop.python("-c", program).stderr
+        assert not shop.queue.stats().total_jobs
+        shop.env["CALLBOARD_STORE"] = accepting
+        shop.python("-c", program)
+        assert [job.id for job in shop.queue.jobs()] == ["sent"]

@@ -118,6 +118,7 @@ STORIES = {
             ("snapshot", "SnapshotHeld"),
             ("pruning", "PruningLags"),
             ("refused", "JobsRefused"),
+            ("durability", "StoreMayLoseJobs"),
             ("connections", "StoreNearLimit"),
             ("memory", "StoreNearLimit"),
         )

@@ -83,7 +83,7 @@ def test_a_managed_redis_does_as_well(program: str, appendonly: bool):  # noqa: 
     release = "trixie" if program == "valkey-server" else ""
     with (
         servers.redis(program=program, release=release, appendonly=appendonly, settings=MANAGED) as server,
-        closing(open_store(server.url, SystemClock())) as store,
+        closing(open_store(server.url + ("" if appendonly else "?durable=no"), SystemClock())) as store,
         closing(open_cluster(server.url, SystemClock())) as cluster,
     ):
         a_job_runs(store)

@@ -8,6 +8,7 @@ import pytest
 import rediskit
 from rediskit import POOL, client, opened
 
+from callboard.backends.store.redis import RedisStoreOptions
 from callboard.core.errors import StoreUnavailable
 from callboard.core.kv.values import Change, Put
 from callboard.core.monitoring.store_health import read_health
@@ -127,7 +128,21 @@ def test_completed_jobs_with_steps_give_way_to_a_push(server: RedisServer, caplo
         assert store.push([NewJob(names[0], "app.work", "q", b"")]).new == 0, "its id is still known"
         with pytest.raises(StoreUnavailable, match="memory is full"):
             push(store, *[f"more{number}" for number in range(COUNT)])
-        assert not store.jobs(JobState.COMPLETED, None, 1)
+        assert [job.id for job in store.jobs(JobState.COMPLETED, None, 10)] == ["pinned"]
+
+
+def test_a_full_server_keeps_a_job_for_its_result_ttl_and_no_longer(server: RedisServer):
+    now_ms = [1_800_000_000_000]
+    with opened(server.url, RedisStoreOptions(clock_ms=lambda: now_ms[0])) as store:
+        store.push([NewJob("pinned", "app.work", "q", b"", result_ttl_s=60)])
+        finish(store, store.begin_term(TermClaim("c", "redis", 1, "boot")))
+        with client(server) as admin:
+            admin.config_set("maxmemory", 1)
+        for passed_ms, is_kept in ((59_000, True), (2_000, False)):
+            now_ms[0] += passed_ms
+            with pytest.raises(StoreUnavailable, match="memory is full"):
+                push(store, "new")
+            assert (store.job("pinned") is not None) is is_kept
 
 
 def test_warm_cache_costs_no_arguments_and_no_warning(server: RedisServer):

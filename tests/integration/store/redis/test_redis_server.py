@@ -346,12 +346,6 @@ def test_a_full_server_takes_no_push_says_so_and_works_off_what_it_has(server: R
         assert store.push([job("b"), job("c", unique="k")]).new == 2
 
 
-def test_server_without_persistence_is_reported(caplog: pytest.LogCaptureFixture):
-    with caplog.at_level(logging.WARNING), servers.redis(appendonly=False) as server, opened(server.url) as store:
-        assert store.characteristics.durable.startswith("no: appendonly is off")
-        assert "appendonly is off" in caplog.text
-
-
 def test_server_that_syncs_each_second_is_reported(caplog: pytest.LogCaptureFixture):
     with caplog.at_level(logging.WARNING), servers.redis() as server, opened(server.url) as store:
         assert "appendfsync is everysec" in store.characteristics.durable
