@@ -200,12 +200,12 @@ KILLED = "import callboard, os; callboard.connect(os.environ['ADDRESS']).push(ca
 wait, go = os.pipe()
 if os.fork() == 0:
     os.read(wait, 1)
-    print("the child reads", sorted(job.id for job in queue.jobs()), file=sys.stderr, flush=True)
-    os._exit(queue.job("killed") is None)
+    sys.exit(int(child_reads and queue.job("killed") is None))
 queue.close()
 subprocess.run([sys.executable, "-c", KILLED], check=True)
 os.write(go, b"!")
 assert os.wait()[1] == 0
+assert callboard.connect(url).job("killed") is not None
 """
 IN_A_TRANSACTION = """
 def refused():
@@ -226,9 +226,10 @@ with queue.store._database.read() as (_, row):
 
 @pytest.mark.slow
 @pytest.mark.linux
-def test_after_an_unreported_fork_inherited_connections_delete_no_newer_log(path):
+@pytest.mark.parametrize("child_reads", [True, False])
+def test_after_an_unreported_fork_inherited_connections_delete_no_newer_log(path, child_reads):
     """The parent closes the file, and another program dies with its commit only in the next log."""
-    run_forking(UNREPORTED + NEWER_LOG, f"sqlite:///{path}", hooks=False)
+    run_forking(f"child_reads = {child_reads}{UNREPORTED}{NEWER_LOG}", f"sqlite:///{path}", hooks=False)
 
 
 @pytest.mark.slow
