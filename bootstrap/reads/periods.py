@@ -20,10 +20,7 @@ if TYPE_CHECKING:
 UNFOLDED_MAX: Final = 2_000
 """The maximum per-pool entries read for a period's last hour, and likewise for the time before."""
 _CACHED_MAX: Final = 6
-_BEHIND: Final = (
-    "Some minutes are missing: no leader has summed them up yet. One of an older version does not; a new "
-    "one catches up."
-)
+_BEHIND: Final = "Some minutes are missing: no leader has summed them up yet."
 
 
 class _Read(NamedTuple):

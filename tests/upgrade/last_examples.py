@@ -82,10 +82,16 @@ def run(folder: Path, *arguments: str) -> dict[str, str | None]:
     errors: dict[str, str | None] = {}
     for case in ET.parse(report).iter("testcase"):  # noqa: S314 - pytest has just written it
         problems = [*case.iter("failure"), *case.iter("error")]
-        error = (errors.get(case.attrib["name"]) or "") + "".join(one.attrib["message"] for one in problems)
+        error = (errors.get(case.attrib["name"]) or "") + "".join(map(_error_of, problems))
         errors[case.attrib["name"]] = error or (None if case.find("skipped") is not None else "")
     assert code in {0, 1, 5}, "pytest could not run the release's tests: they may need a repair in last_examples.toml"
     return errors
+
+
+def _error_of(problem: ET.Element) -> str:
+    """Return the whole error, which the message may cut short, but not the source lines around it."""
+    lines = [line[1:].strip() for line in (problem.text or "").splitlines() if line.startswith("E ")]
+    return "\n".join(lines) or problem.attrib["message"]
 
 
 def complaints(errors: dict[str, str | None], intended: list[Difference]) -> list[str]:

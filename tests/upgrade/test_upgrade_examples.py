@@ -26,7 +26,8 @@ def test_the_last_release_s_examples_run(file, tmp_path):
 
     errors = run(folder, path, "-k", f"({TESTS[path]}) and ({chosen or 'test'})")
 
-    assert complaints(errors, intended) == []
+    if found := complaints(errors, intended):
+        pytest.fail("\n\n".join(found), pytrace=False)
     if not chosen:
         assert errors, "its expression chooses no test"
         assert [one.test for one in intended if one.test not in errors] == [], "entries for tests that it lacks"
