@@ -76,9 +76,8 @@ class NodeView:
         scraped: True if its metrics are scraped. While it leads, they include the cluster's.
         busy: The number of slots that run a job, without the jobs that wait on the node. None if it did not answer.
         usage: Its `cpu_percent` (100 is one core), `cores` and `memory_bytes`, with its worker processes. None if it
-            did not answer, has just started, runs on macOS or Windows, or has version 1.2.0 or earlier.
-        mailboxes: The number of messages that wait for each of its actors. None if it did not answer, or has version
-            1.2.0 or earlier.
+            did not answer, has just started, or runs on macOS or Windows.
+        mailboxes: The number of messages that wait for each of its actors. None if it did not answer.
     """
 
     node: str
