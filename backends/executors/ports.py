@@ -1,12 +1,14 @@
 """The interfaces through which a running job reaches the layer above the executors.
 
-The package `callboard` fills in `providers` when it is imported. This module imports nothing else of it at run time,
+The package `callboard` fills in `providers` when it is imported. This module imports only its errors at run time,
 so that a worker process loads the workflow API only if a job uses it.
 """
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+
+from callboard.core.errors import UsageError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -84,13 +86,26 @@ class Additions(Protocol):
         ...
 
 
+class AppNamesStore(UsageError):
+    """Raised after an app's import if it uses a store of its own, and the node or command has none named.
+
+    Attributes:
+        variables: The environment with which to begin again on the app's store. Empty if it is unclear which that is.
+    """
+
+    def __init__(self, message: str, variables: Mapping[str, str]) -> None:
+        """Keep the variables out of the error's arguments: they may hold secrets."""
+        super().__init__(message)
+        self.variables = dict(variables)
+
+
 class Providers:
     """The factories of these interfaces."""
 
     engine: Callable[[], Engine]
     default_store: Callable[[], JobStore]
     watch_app_store: Callable[[], Callable[[], list[str]]]
-    """Called before the app's import. Its result is called after that, and warns if the app names another store."""
+    """Called before the app's import. Its result, called after that, returns warnings or raises AppNamesStore."""
     preload: Callable[[], None]
     child_workflows: Callable[[], ChildWorkflows]
     running_workflow: Callable[[JobStore, JobContext, Additions], FlowOfRun]

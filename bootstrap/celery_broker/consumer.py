@@ -26,7 +26,8 @@ from callboard.celery_broker.sigterm import pool_signals
 from callboard.celery_broker.task_runs import Process, fence_tasks
 from callboard.celery_broker.worker_spec import check_supported, concurrency_of, ignored_options, spec_of
 from callboard.config.sources import Config
-from callboard.connections import default_queue, pin_default_address
+from callboard.connections import default_queue
+from callboard.connections.state import process
 from callboard.core.celery_broker.broadcasts import Broadcast, Position
 from callboard.core.celery_broker.names import escape
 from callboard.core.errors import InvalidArgument, QueueError, StoreUnavailable
@@ -52,7 +53,7 @@ def install(worker: Any) -> None:
     fence_tasks(worker.app)
     if not isinstance(worker, Worker):  # a test's
         return
-    pin_default_address()
+    process.pin_address()
     if worker.use_eventloop:  # not that of a `--celery` node
         pool_signals().install()
         gc.freeze()  # the pool collects before each fork, which would give each process its own copy of all modules
@@ -60,7 +61,7 @@ def install(worker: Any) -> None:
 
 def install_in_spawned(app: Any, hostname: str) -> None:
     """Prepare a process of the pool that is no fork of the worker."""
-    pin_default_address()
+    process.pin_address()
     fence_tasks(app)
     for task in app.tasks.values():
         internals.install_tracer(task, hostname)

@@ -10,6 +10,7 @@ import re
 import threading
 import time
 from contextlib import suppress
+from functools import cached_property
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 import kombu
@@ -33,6 +34,7 @@ from callboard.core.celery_broker.catalog import Binding, read_bindings, remove_
 from callboard.core.celery_broker.messages import Message
 from callboard.core.codec import SMALL
 from callboard.core.errors import InvalidArgument, StoreUnavailable
+from callboard.queue.unnamed_store import check_push, is_missing
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -111,19 +113,27 @@ class Channel(virtual.Channel):
     """Set on a worker's channel for tasks, which come from its sidecar."""
 
     def __init__(self, connection: Any, **options: Any) -> None:
-        """Open the default store."""
+        """Take the default queue."""
         super().__init__(connection, **options)
         self.queue = wait_in_task(default_queue)
-        self.client = QueueLists(self.queue.store)
-        self._publisher = Publisher(self.queue.store)
         self._bindings: list[Binding] = []
         self._bindings_until_s = 0.0
         self.subscriptions: dict[str, subscriptions.Subscription] = {}
 
+    @cached_property
+    def client(self) -> QueueLists:
+        """The queues' lengths, under the name that kombu's Redis transport has for its client."""
+        return QueueLists(self.queue.store)
+
+    @cached_property
+    def _publisher(self) -> Publisher:
+        return Publisher(self.queue.store)
+
     def basic_publish(self, message: dict[str, Any], exchange: str, routing_key: str, **_: Any) -> None:
-        """Send a task, event, command or reply. Raises InvalidArgument for others, and as `Publisher.publish`."""
+        """Send a task, event, command or reply. Raises InvalidArgument for others, and as `Queue.push`."""
         headers, properties = message["headers"], message["properties"]
         if "task" in headers and "id" in headers:
+            check_push(self.queue)
             if "delivery_tag" not in properties:  # kombu retries with the same dict
                 properties["delivery_tag"] = new_delivery_tag(str(headers["id"]))
             properties["delivery_info"] = {"exchange": exchange, "routing_key": routing_key}
@@ -249,7 +259,7 @@ class Channel(virtual.Channel):
         )
 
     def _size(self, queue: str) -> int:
-        return self.client.llen(queue) if self._has_tasks(queue) else 0
+        return self.client.llen(queue) if self._has_tasks(queue) and not is_missing(self.queue) else 0
 
     def _purge(self, queue: str) -> int:
         from callboard.celery_broker.control import purge  # noqa: PLC0415 - as above
@@ -277,8 +287,9 @@ class Transport(virtual.Transport):
     def establish_connection(self) -> Any:
         """Check that the store answers, since health checks do no more than connect."""
         check_url(self.client.hostname)
-        store = wait_in_task(default_queue).store
-        wait_in_task(store.store_now_ms)
+        queue = wait_in_task(default_queue)
+        if not is_missing(queue):
+            wait_in_task(queue.store.store_now_ms)
         return super().establish_connection()
 
     def drain_events(self, connection: object, timeout: float | None = None) -> None:

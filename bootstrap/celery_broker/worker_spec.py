@@ -14,7 +14,7 @@ from kombu.common import Broadcast
 from callboard.celery_broker import apps, internals
 from callboard.celery_broker.sidecar_protocol import WorkerSpec
 from callboard.config.addresses import service_of
-from callboard.connections import default_address
+from callboard.connections.state import process
 from callboard.core.celery_broker.names import escape
 from callboard.core.errors import InvalidArgument
 from callboard.core.execution.prefetch import PREFETCH_MAX
@@ -30,7 +30,7 @@ def check_supported(app: Any) -> None:
     """Raise InvalidArgument if the worker can't run on callboard."""
     if app.IS_WINDOWS:
         raise InvalidArgument(f"Celery's worker can't consume from {apps.URL} on Windows: use callboard node --celery")
-    if service_of(default_address(), "store") == "memory":
+    if service_of(process.address(), "store") == "memory":
         raise InvalidArgument("a worker's node can't share a store in memory: set CALLBOARD_STORE=sqlite:///FILE")
     if str(app.backend_cls or app.conf.result_backend).partition(":")[0] == "rpc":
         raise InvalidArgument(f"the result backend rpc:// is not supported: set CELERY_RESULT_BACKEND={apps.URL}")

@@ -58,7 +58,7 @@ def _serve(config: Config) -> None:
         from callboard.api.limits import RATE_PER_S, STREAMS_MAX  # noqa: PLC0415 - as above
         from callboard.web.server import WebServer  # noqa: PLC0415 - as above
 
-    import_jobs(config.get("app") or (), config.store)
+    config = import_jobs(config, pushes=True)
     logging.basicConfig(format="%(asctime)s %(levelname)s %(name)s: %(message)s")
     logging.getLogger("callboard.api").setLevel(logging.INFO)
     client, rate, streams = client_of(config, create=True), config.get("api_rate"), config.get("api_streams_max")

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import os
 import sys
 import traceback
 from contextlib import redirect_stdout
 from typing import Final
 
 from callboard.backends.executors.app import import_app, import_django_urls
+from callboard.backends.executors.ports import AppNamesStore
 from callboard.backends.interpreter.skipped_decorators import skipped_decorators
 from callboard.cli.output import hint
+from callboard.config.sources import SETTINGS, Config
 from callboard.core.error_record import shorten_traceback
 from callboard.core.errors import AppImportFailed
 from callboard.core.registry import registry
@@ -19,30 +22,43 @@ TRACE_CHARS: Final = 4_000
 """The maximum length of a traceback that is shown."""
 
 
-def import_jobs(app: tuple[str, ...], store: str) -> None:
-    """Import the app as `import_checked` does, and print its warnings."""
-    for warning in import_checked(app, store):
+def import_jobs(config: Config, *, pushes: bool = False) -> Config:
+    """Import the app as `import_checked` does, print its warnings, and return the settings."""
+    config, warnings = import_checked(config, pushes=pushes)
+    for warning in warnings:
         hint(printable(f"warning: {warning}"))
+    return config
 
 
-def import_checked(app: tuple[str, ...], store: str) -> list[str]:
+def import_checked(config: Config, *, pushes: bool = False) -> tuple[Config, list[str]]:
     """Import the modules that define the jobs, with their output sent to standard error.
 
     Args:
-        app: The modules.
-        store: The address of the command's store.
+        config: The command's settings.
+        pushes: The command would create the default store, which must then be the app's for sure.
 
     Returns:
-        The warnings that a node would log.
+        The settings, with the app's store if they name none, and the warnings that a node would log.
 
     Raises:
         AppImportFailed: The import has raised an exception.
+        UsageError: It is unclear which store is meant.
     """
-    from callboard.config.app_store import AppStore  # noqa: PLC0415 - `--help` needs none of it
+    from callboard.config.app_store import AppStore, origin_of  # noqa: PLC0415 - `--help` needs none of it
 
-    app_store = AppStore(store, "command")
-    unmatched = import_modules(app)
-    return [*unmatched, *app_store.warnings(), *skipped_decorators(registry)] if app else []
+    origin, app = origin_of(config), config.get("app") or ()
+    app_store = AppStore(config.store, "default" if origin == "new" and not pushes else origin, "command")
+    warnings = import_modules(app)
+    if not app:
+        return config, []
+    try:
+        warnings += app_store.check()
+    except AppNamesStore as named:
+        if not named.variables:
+            raise
+        os.environ.update(named.variables)
+        config = Config({name: config.get(name) for name, one in SETTINGS.items() if config.source(name) == one.flag})
+    return config, [*warnings, *skipped_decorators(registry)]
 
 
 def import_modules(app: tuple[str, ...]) -> list[str]:

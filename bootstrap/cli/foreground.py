@@ -16,11 +16,13 @@ from callboard.backends.executors.stop_signal import NodeStopSignal
 from callboard.backends.job_secrets import hide, keep
 from callboard.cli.app_import import import_jobs
 from callboard.cli.output import hint
-from callboard.config.addresses import NODE_STORE, canonical_url
+from callboard.config.addresses import NODE_STORE, Unnamed, canonical_url
 from callboard.config.environment_keys import job_secrets
+from callboard.connections.state import process
 from callboard.core.errors import UsageError
 from callboard.core.execution.stop_signal import put_up
 from callboard.core.text.printable import printable_lines
+from callboard.queue.unnamed_store import expect_node
 from callboard.testing.event_loops import wait_for
 
 if TYPE_CHECKING:
@@ -37,21 +39,24 @@ def debug_options(function: F) -> F:
     return click.option("--pdb", "debug", is_flag=True, help="Open the debugger where the job raised.")(function)
 
 
-def app_of(config: Config, command: str) -> tuple[str, ...]:
-    """Return the modules that define the jobs. Raises UsageError if none is configured."""
-    app: tuple[str, ...] = config.get("app") or ()
-    if not app:
+def check_app(config: Config, command: str) -> None:
+    """Raise UsageError unless the settings name the modules that define the jobs."""
+    if not config.get("app"):
         raise UsageError(f"{command} needs the module that defines the job: --app MODULE")
-    return app
 
 
-def load(config: Config, app: tuple[str, ...]) -> None:
-    """Import the app as a node does: its jobs find the node's store, and no secrets. Raises AppImportFailed."""
-    os.environ[NODE_STORE] = canonical_url(config.store)
+def load(config: Config) -> Config:
+    """Import the app as a node does: its jobs find the node's store, and no secrets. Returns as `import_jobs`."""
+    if config.get("store") is not None:  # else the import may name one
+        os.environ[NODE_STORE] = canonical_url(config.store)
     secrets = job_secrets(os.environ, config.get("job_secrets") or ())
     hide(os.environ, secrets)
     keep(secrets)
-    import_jobs(app, config.store)
+    config = import_jobs(config)
+    if config.get("store") is None:
+        os.environ[NODE_STORE] = url = canonical_url(config.store)
+        expect_node(process.default_queue_at(Unnamed(url)))  # for the queues that the import has opened
+    return config
 
 
 @contextmanager

@@ -12,12 +12,12 @@ from callboard.backends.clock import SystemClock
 from callboard.backends.durable.step_history import store_of_jobs
 from callboard.backends.executors.runs.job_runner import Runs, describe
 from callboard.cli import replay_check
-from callboard.cli.foreground import app_of, as_on_a_node, debug_options, echo_raised, load
+from callboard.cli.foreground import as_on_a_node, check_app, debug_options, echo_raised, load
 from callboard.cli.options import EXIT_CODES, client_of, common_options, setting_options
 from callboard.cli.output import echo_json, hint
 from callboard.cli.selection import check_selection, filter_options, pop_conditions
 from callboard.config.sources import Config
-from callboard.connections import put_between
+from callboard.connections.state import process
 from callboard.core.body import decode_body
 from callboard.core.errors import CodecError, NotFound, ResultLost, Unsealed, UsageError
 from callboard.core.execution.error_groups import parts_of
@@ -100,23 +100,22 @@ def replay(
     if check and (debug or trace):
         raise click.UsageError("--check opens no debugger: leave out --pdb and --trace")
     config = Config(flags)
-    app = app_of(config, f"callboard replay {job_id or '--all'}")
+    check_app(config, f"callboard replay {job_id or '--all'}")
     log = logging.getLogger("callboard.scheduler")  # it would log entries that are not really written
     click.get_current_context().call_on_close(partial(log.setLevel, log.level))
     log.setLevel(logging.ERROR)
     if job_id is not None and not check:
-        return _replay_one(config, app, job_id, debug=debug, trace=trace, as_json=as_json)
+        return _replay_one(config, job_id, debug=debug, trace=trace, as_json=as_json)
     return replay_check.check(
-        config, app, conditions if every else {"ids": [job_id]}, is_strict=is_strict, accepted=accepted, as_json=as_json
+        config, conditions if every else {"ids": [job_id]}, is_strict=is_strict, accepted=accepted, as_json=as_json
     )
 
 
-def _replay_one(config: Config, app: tuple[str, ...], job_id: str, *, debug: bool, trace: bool, as_json: bool) -> int:
+def _replay_one(config: Config, job_id: str, *, debug: bool, trace: bool, as_json: bool) -> int:
     left = Left(lambda line: hint(printable(line)))
-    with put_between(lambda store: unwritten(store, left)):
-        store = client_of(config).store
+    with process.stores.wrapped_by(lambda store: unwritten(store, left)):
+        store = client_of(load(config)).store
         row = _row(store, job_id)
-        load(config, app)
         definition = registry.get(row.name)
         _warn_if_active(row)
         with as_on_a_node(definition, row.queue, trace=trace, as_json=as_json):

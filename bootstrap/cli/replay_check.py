@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 from callboard.cli.foreground import as_on_a_node, load
 from callboard.cli.options import client_of
 from callboard.cli.output import echo, echo_json, progress
-from callboard.connections import put_between
+from callboard.connections.state import process
 from callboard.core.durable.restarts import job_of
 from callboard.core.errors import UsageError
 from callboard.core.monitoring.job_filter import filter_of
@@ -44,7 +44,6 @@ _MESSAGE_MAX: Final = 600
 
 def check(
     config: Config,
-    app: tuple[str, ...],
     conditions: Mapping[str, Any],
     *,
     is_strict: bool,
@@ -53,14 +52,14 @@ def check(
 ) -> int:
     """Check the matching jobs against the app, print the causes, and return the exit code."""
     left = Left(lambda _line: None)
-    with put_between(lambda store: unwritten(store, left)):
+    with process.stores.wrapped_by(lambda store: unwritten(store, left)):
+        with redirect_stdout(sys.stderr):
+            config = load(config)
         store = client_of(config).store
         wanted = filter_of(conditions, store.store_now_ms)
         for job_id in wanted.ids or ():
             if job_of(store, job_id).name == FLOW_NAME:
                 raise UsageError(f"job {job_id} is a workflow, which runs nothing itself: check one of its jobs")
-        with redirect_stdout(sys.stderr):
-            load(config, app)
         ids = jobs_to_check(store, wanted)
         checker = DeployCheck(store, left, queue=wanted.queue, is_strict=is_strict, accepted=accepted)
         with as_on_a_node(None, wanted.queue, trace=False, as_json=True), progress("check", len(ids)) as advance:

@@ -8,7 +8,7 @@ import click
 
 from callboard import testing
 from callboard.backends.durable.step_history import jobs_come_from
-from callboard.cli.foreground import app_of, as_on_a_node, debug_options, echo_raised, load
+from callboard.cli.foreground import as_on_a_node, check_app, debug_options, echo_raised, load
 from callboard.cli.options import EXIT_CODES, common_options, setting_options
 from callboard.cli.output import echo_json, hint
 from callboard.cli.push import json_arguments, pairs
@@ -58,7 +58,8 @@ def run(
     breakpoint() works. What it pushes goes to the store.
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
     config = Config(flags)
-    load(config, app_of(config, f"callboard run {name}"))
+    check_app(config, f"callboard run {name}")
+    load(config)
     definition, given = registry.get(name), pairs(texts, "--arg")
     options: dict[str, Any] = {"max_attempts": 1}
     if queue_name is not None:

@@ -15,7 +15,7 @@ from callboard.config.addresses import mask_url
 from callboard.config.environment_keys import CLUSTER_KEY, secret_of_environment
 from callboard.config.local_defaults import checked_addresses
 from callboard.config.settings import DEFAULT_STORE, Unnamed
-from callboard.connections import default_source
+from callboard.connections.state import process
 from callboard.control.broadcast_client import BroadcastClient
 from callboard.control.commands import AdminCommands, this_user
 from callboard.control.socket_client import ASK_S, SocketClient
@@ -32,6 +32,7 @@ from callboard.core.messages import (
 from callboard.core.storage.ids import flow_of
 from callboard.core.storage.payload_keys import sealing_of
 from callboard.core.storage.push_errors import may_be_pushed
+from callboard.queue.unnamed_store import check_push
 
 if TYPE_CHECKING:
     from types import TracebackType
@@ -98,7 +99,7 @@ class Client(ClientPushes, ClientCommands, ClientMonitoring):
         self.dispatcher = DispatcherHandle(self)
         self._lock = threading.Lock()
         # A framework's settings may not be ready while modules are imported, and a test needs no address.
-        deferred = self._follows_default and (default_source() is not None or self._tested is not None)
+        deferred = self._follows_default and (process.source() is not None or self._tested is not None)
         self._resolved = None if deferred else self._resolve(None)
 
     def close(self) -> None:
@@ -194,6 +195,8 @@ class DispatcherHandle:
                 f"{', '.join(kind.__name__ for kind in CLIENT_MESSAGES)}"
             )
         check_command(message)
+        if isinstance(message, PushJobs):
+            check_push(self._client.queue)
         if (target := target_of(message)) is not None:
             live = self._client.store.sessions()
             if live and (note := missing_target(live, *target)):

@@ -6,9 +6,9 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from callboard.config.local_defaults import checked_addresses, named_cluster
-from callboard.connections import connect, default_address, default_source, open_unnamed, queue_of_test
+from callboard.connections import connect
+from callboard.connections.state import process
 from callboard.control.broadcast_client import BroadcastClient
-from callboard.queue.redirects import at_own_address
 
 if TYPE_CHECKING:
     import threading
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 @dataclass(slots=True, repr=False)
 class Target:
-    """A client's store and cluster backend. `source` is the `default_source` that an unnamed store came from."""
+    """A client's store and cluster backend. `source` is the `Connections.source` that an unnamed store came from."""
 
     url: str
     cluster: str | None
@@ -44,14 +44,14 @@ class ClientBase:
     def _resolve(self, source: object) -> Target:
         url, cluster = self._given
         if self._follows_default:
-            url = default_address()
-            url, cluster = checked_addresses(url, cluster or named_cluster(url) or None)
+            url = process.address()
+            _, cluster = checked_addresses(url, cluster or named_cluster(url) or None)
         return Target(url, cluster, BroadcastClient(cluster or url, self._keys, url), source)
 
     @property
     def _target(self) -> Target:
         """The current addresses: a module may create its client before the program calls `configure`."""
-        source = default_source() if self._follows_default else None
+        source = process.source() if self._follows_default else None
         with self._lock:
             if self._resolved is None or self._resolved.source != source:
                 if self._resolved is not None:
@@ -62,7 +62,7 @@ class ClientBase:
     @property
     def url(self) -> str:
         """The store's address."""
-        return self._target.url
+        return str(self._target.url)  # a plain string: whoever passes it on has named that store
 
     @url.setter
     def url(self, url: str) -> None:
@@ -97,7 +97,7 @@ class ClientBase:
     @property
     def _tested(self) -> Queue | None:
         """The test's queue, if it replaces this client's store. Not cached: modules create clients at import."""
-        return queue_of_test() if self._follows_default else None
+        return process.queue_of_test() if self._follows_default else None
 
     @property
     def _broadcasts(self) -> BroadcastClient:
@@ -110,8 +110,8 @@ class ClientBase:
             return tested
         target = self._target
         if (queue := target.queue) is None:
-            queue = target.queue = open_unnamed(target.url) if self._follows_default else connect(target.url)
-        return at_own_address(queue)
+            queue = target.queue = (process.default_queue_at if self._follows_default else connect)(target.url)
+        return queue
 
     @property
     def store(self) -> JobStore:

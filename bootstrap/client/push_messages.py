@@ -24,6 +24,7 @@ from callboard.pushes.hooks import within_hooks
 from callboard.pushes.job_template import Debounced, JobsTogether, push_debounced
 from callboard.pushes.taken_ids import chosen_ids, report_cancelled, report_duplicates
 from callboard.queue import bound_job
+from callboard.queue.unnamed_store import check_push
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -55,6 +56,7 @@ def send_jobs(queue: Queue, jobs: object, send: Callable[[PushJobs], Message | N
         jobs: What the caller has put into a `PushJobs`.
         send: Delivers a message of records, and returns the reply if it waits for one.
     """
+    check_push(queue)
     is_many = isinstance(jobs, Iterable) and not isinstance(jobs, (Job, BoundJob, JobsTogether))
     given = list(cast("Iterable[object]", jobs)) if is_many else [jobs]
     whole(len(given), "the number of jobs", 1, PUSH_MAX)

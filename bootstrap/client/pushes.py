@@ -24,6 +24,7 @@ from callboard.pushes.job_template import Debounced, job_of_spec, push_debounced
 from callboard.pushes.shared_writes import push_one
 from callboard.pushes.taken_ids import possible_repeats, report_cancelled, report_duplicates
 from callboard.queue import DEFAULT_QUEUE, bound_job
+from callboard.queue.unnamed_store import check_push
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -50,6 +51,7 @@ class ClientPushes(ClientNodes):
         queue = self.queue
         if not isinstance(job, (BoundJob, Job)):
             return queue.push(job, **options)
+        check_push(queue)
         return within_hooks(
             lambda: [bound_job(job).definition],
             queue.name,
@@ -86,6 +88,7 @@ class ClientPushes(ClientNodes):
             >>> client.push_named("send_receipt", {"order_id": 17}, id="receipt:17")
             'receipt:17'
         """
+        check_push(self.queue)
         definition = registry.find(name)
         spec = self.job_spec(name) if definition is None else definition.spec()
 

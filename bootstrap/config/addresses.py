@@ -54,6 +54,8 @@ STORE_SCHEMES: Final = tuple(scheme for scheme, service in SERVICES.items() if s
 SQL_SERVICES: Final = ("sqlite", "postgresql", "mariadb")
 NODE_SOCKET: Final = "callboard node socket"
 """The name under which worker processes get the path of their node's socket. It is in no environment."""
+NODE_STORE_ORIGIN: Final = "callboard node store origin"
+"""Likewise for `NodeSettings.store_origin`."""
 NODE_STORE: Final = "CALLBOARD_NODE_STORE"
 """The environment variable that gives worker processes their node's store address."""
 

@@ -2,17 +2,56 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 from urllib.parse import quote
 
-from callboard.config.environment_keys import OF_REDIS
-from callboard.core.errors import InvalidArgument
-from callboard.core.text.typed import bare
+from callboard.backends.job_secrets import variable
+from callboard.config.addresses import TABLE, Unnamed, canonical_url, with_table
+from callboard.config.environment_keys import DATABASE_CONNECTION, OF_REDIS
+from callboard.config.stores import MEMORY_MAX_JOBS
+from callboard.core.checks import did_you_mean
+from callboard.core.errors import InvalidArgument, UnknownOption
+from callboard.core.text.typed import bare, bare_address
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Callable, Mapping
 
+DRIVERS: Final = ("default", "memory", "database", "redis")
 PORT_MAX = 65_535
+
+
+def check_driver(name: str) -> None:
+    """Raise UnknownOption if no driver has this name."""
+    if name not in DRIVERS:
+        raise UnknownOption(
+            f"no driver is named {name!r}{did_you_mean(name, DRIVERS)}; the drivers are "
+            f"{', '.join(DRIVERS)}; for another queue use driver(queue={name!r})"
+        )
+
+
+def queue_name(driver: str) -> str:
+    """Return the queue for jobs that name none, for the driver "redis" or "database". Empty if it is not set."""
+    return bare(variable("QUEUE_REDIS_QUEUE" if driver == "redis" else "QUEUE_DATABASE_QUEUE"))
+
+
+def memory_max_jobs() -> int:
+    """Return the capacity of the memory driver's store. Raises InvalidArgument."""
+    text = bare(variable("QUEUE_MEMORY_MAX_JOBS")) or str(MEMORY_MAX_JOBS)
+    if not text.isdecimal() or int(text) < 1:
+        raise InvalidArgument(f"QUEUE_MEMORY_MAX_JOBS must be a whole number above 0, not {text!r}")
+    return int(text)
+
+
+def database_address(default_address: Callable[[], str]) -> str:
+    """Return the address from QUEUE_DATABASE_CONNECTION and _TABLE. It is an `Unnamed` if its file is unnamed.
+
+    Raises:
+        UsageError: A variable is invalid.
+    """
+    given = bare(variable(DATABASE_CONNECTION)) or "default"
+    url = default_address() if given == "default" else bare_address(given)
+    found = canonical_url(with_table(url, bare(variable("QUEUE_DATABASE_TABLE")) or TABLE))
+    return Unnamed(found) if isinstance(url, Unnamed) else found
 
 
 def redis_address(environ: Mapping[str, str]) -> str:

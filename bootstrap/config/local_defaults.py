@@ -1,41 +1,20 @@
-"""Default addresses for programs that name no store: those that nodes started in this folder use."""
+"""The addresses that variables and this folder's settings file name, for programs."""
 
 from __future__ import annotations
 
-import logging
 from functools import cache
 from pathlib import Path
 from typing import Final
 
-from callboard.config.addresses import DEFAULT_STORE, canonical_url, check_memory, meant_address, service_of
+from callboard.config.addresses import canonical_url, check_memory, meant_address, service_of
 from callboard.config.environment_keys import CLUSTER_ADDRESS, STORE_ADDRESS, address_of_environment
 
-_LOG: Final = logging.getLogger(__name__)
 _ADDRESSES: Final = frozenset({"store", "store_file", "cluster", "cluster_file"})
 
 
 def named_store() -> str:
     """Return the store address from the environment, else from the settings file, or "". Raises UsageError."""
     return address_of_environment(STORE_ADDRESS) or _of_folder(Path.cwd())[0]
-
-
-def default_store() -> str:
-    """Return the store address from the environment, else from the settings file, else the SQLite default.
-
-    Raises:
-        UsageError: The variable or the file can't be read.
-    """
-    if found := named_store():
-        return found
-    file = Path(DEFAULT_STORE.removeprefix("sqlite:///")).absolute()
-    if not file.exists():
-        _LOG.warning(
-            "no store is named, so jobs are kept in the new file %s, which nodes and programs in other "
-            "folders do not see; to name another, set %s, or `store` in callboard.toml",
-            file,
-            STORE_ADDRESS,
-        )
-    return DEFAULT_STORE
 
 
 def named_cluster(store: str) -> str:

@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import logging
+import os
 from copy import deepcopy
 from functools import cache, lru_cache, partial
 from typing import TYPE_CHECKING, Any, Final
@@ -14,7 +15,7 @@ from asgiref.sync import sync_to_async
 from django.db import transaction
 
 from callboard import testing
-from callboard.connections import connect, node_store
+from callboard.connections.state import Framework
 from callboard.core.checks import lookup_id
 from callboard.core.definitions.hooks import hooks
 from callboard.core.durable.events import checked_reply, new_event
@@ -25,7 +26,7 @@ from callboard.django import conf
 from callboard.django.databases import connections
 from callboard.pushes.posts import check_post
 from callboard.queue import Queue
-from callboard.queue.redirects import at_own_address, redirect_like, target_of
+from callboard.queue.redirects import own, redirect_like, target_of
 from callboard.reads.approvals import is_open
 
 if TYPE_CHECKING:
@@ -81,13 +82,14 @@ class DjangoQueue(Queue):
 
     def __init__(self, plain: Queue, joins: dict[tuple[str, str], bool] | None = None, *, whole: bool = True) -> None:
         """Wrap `plain`, a queue from `callboard.connect`. `joins` is the cache of `_can_join`, which views share."""
-        super().__init__(plain.store, plain.url, plain.name, whole=whole)
-        self._forget, self._order = plain._forget, plain._order  # noqa: SLF001 - of its own base class
+        super().__init__(own(plain, "store"), own(plain, "url"), plain.name, whole=whole, order=own(plain, "_order"))
+        self._forget = plain._forget  # noqa: SLF001 - of its own base class
+        redirect_like(self, plain)
         self._joins = {} if joins is None else joins
 
     def named(self, name: str) -> DjangoQueue:
         """See Queue."""
-        return redirect_like(DjangoQueue(at_own_address(super().named(name)), self._joins, whole=False), self)
+        return DjangoQueue(super().named(name), self._joins, whole=False)
 
     def push(self, job: Job | BoundJob | JobsTogether, *, connection: object = None, **options: Any) -> str:
         """See Queue."""
@@ -272,17 +274,11 @@ async def _in_transaction() -> bool:
     return bool(hooks.around_push or await sync_to_async(_open)())
 
 
-_wrapped: Final = lru_cache(maxsize=1)(DjangoQueue)
+def _test_queue() -> Queue | None:
+    return _of_tests() if conf.in_tests() else None
 
 
-def default_queue() -> Queue:
-    """Return the queue of the configured store or, in a job, of that job's store. Raises as `connect`."""
-    if conf.in_tests():
-        return _of_tests()
-    return _wrapped(connect(node_store() or _address()))
-
-
-def default_address() -> str:
+def _default_address() -> str:
     """Return the address of the configured store or, in tests, of their queue."""
     return _of_tests().url if conf.in_tests() else _address()
 
@@ -297,3 +293,11 @@ def _address() -> str:
 def _of_tests() -> Queue:
     """Return the memory queue for tests, which must never reach the configured store."""
     return testing.memory_queue()
+
+
+def _variables() -> dict[str, str]:
+    """Return the settings for a node whose own app has set Django up."""
+    return {name: value for name, value in conf.variables(os.environ).items() if name != "CALLBOARD_APP"}
+
+
+DJANGO: Final = Framework(_default_address, lru_cache(maxsize=1)(DjangoQueue), _test_queue, _variables)

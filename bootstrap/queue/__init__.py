@@ -20,8 +20,9 @@ from callboard.core.monitoring.health import (
 from callboard.queue.control import QueueControl
 from callboard.queue.messages import QueueMessages
 from callboard.queue.pushes import bound_job, template_of
-from callboard.queue.redirects import at_own_address, own_store, redirect_like
+from callboard.queue.redirects import own, redirect_like
 from callboard.queue.results import QueueResults
+from callboard.queue.unnamed_store import guard_of, guarded
 from callboard.queue.views import QueueViews
 
 if TYPE_CHECKING:
@@ -34,6 +35,7 @@ if TYPE_CHECKING:
     from callboard.pushes.job_template import (
         JobTemplate,
     )
+    from callboard.queue.redirects import LazyStore
 
 __all__ = ["DEFAULT_QUEUE", "Queue", "bound_job", "template_of"]
 
@@ -88,7 +90,7 @@ class Queue(QueueMessages, QueueControl, QueueResults, QueueViews):
 
     def __init__(
         self,
-        store: JobStore,
+        store: JobStore | LazyStore,
         url: str,
         name: str = DEFAULT_QUEUE,
         *,
@@ -127,10 +129,9 @@ class Queue(QueueMessages, QueueControl, QueueResults, QueueViews):
             >>> queue.job(queue.named("emails").push(send_receipt.bind(17))).queue
             'emails'
         """
-        own = at_own_address(self)
-        order = own._order  # noqa: SLF001 - of the same class
-        view = Queue(own.store, own.url, name, whole=False, forget=self._forget, order=order, release=self._release)
-        return redirect_like(view, self)
+        store, url, order = own(self, "store"), own(self, "url"), own(self, "_order")
+        view = Queue(store, url, name, whole=False, forget=self._forget, order=order, release=self._release)
+        return guarded(redirect_like(view, self), guard_of(self))
 
     @property
     def failed(self) -> FailedList:
@@ -171,7 +172,7 @@ class Queue(QueueMessages, QueueControl, QueueResults, QueueViews):
 
     def close(self) -> None:
         """Close the store's connections, also for other queues on it; `connect` makes new ones."""
-        store = own_store(self)
+        store = own(self, "store")
         self._forget(store)
         store.close()
 
@@ -183,7 +184,7 @@ class Queue(QueueMessages, QueueControl, QueueResults, QueueViews):
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         """Close the connections that `connect` opened, unless another caller of `connect` still shares them."""
-        if self._release(own_store(self)):
+        if self._release(own(self, "store")):
             self.close()
 
     async def __aenter__(self) -> Self:

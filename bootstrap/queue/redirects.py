@@ -1,11 +1,10 @@
-"""The redirection of a queue that was opened without an address to the queue of a test.
+"""How a queue gets its store: from a test's queue if it was opened without an address, else its own.
 
 Modules open their queues at import, before any test begins, so such a queue looks for the test's at each use.
 """
 
 from __future__ import annotations
 
-from copy import copy
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
 if TYPE_CHECKING:
@@ -15,6 +14,24 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 _FIND_TEST_QUEUE: Final = "_find_test_queue"
+
+
+class LazyStore:
+    """A store that its queues open at their first use of it."""
+
+    def __init__(self, open_store: Callable[[], JobStore]) -> None:
+        """Take the function that opens the store, and sets `opened`."""
+        self._open_store = open_store
+        self.opened: JobStore | None = None
+
+    def get(self) -> JobStore:
+        """Return the open store. Raises what opening it raises."""
+        return self._open_store() if self.opened is None else self.opened
+
+    def close(self) -> None:
+        """Close the store if it was opened."""
+        if self.opened is not None:
+            self.opened.close()
 
 
 class Redirected(Generic[T]):
@@ -32,10 +49,12 @@ class Redirected(Generic[T]):
                 found = vars(target_of(queue))[self._name]
             except KeyError:
                 raise AttributeError(self._name) from None
+            if type(found) is LazyStore:
+                found = found.get()
         value: T = found
         return value
 
-    def __set__(self, queue: object, value: T) -> None:
+    def __set__(self, queue: object, value: T | LazyStore) -> None:
         vars(queue)[self._name] = value
 
 
@@ -50,23 +69,12 @@ def redirect_like(queue: T, other: object) -> T:
     return redirect(queue, vars(other).get(_FIND_TEST_QUEUE))
 
 
-def without_redirect(queue: T) -> T:
-    """Return the queue or, if a test would redirect it, a copy that no test does."""
-    return queue if vars(queue).get(_FIND_TEST_QUEUE) is None else redirect(copy(queue), None)
-
-
 def target_of(queue: object) -> object:
     """Return the test's queue if this one is redirected to it now, else the queue itself."""
     find = queue.__dict__.get(_FIND_TEST_QUEUE)
     return queue if find is None else find() or queue
 
 
-def at_own_address(queue: T) -> T:
-    """Return the queue or, while it is redirected, a copy that is not."""
-    return queue if target_of(queue) is queue else without_redirect(queue)
-
-
-def own_store(queue: object) -> JobStore:
-    """Return the store that a queue was opened on, also during a test."""
-    store: JobStore = vars(queue)["store"]
-    return store
+def own(queue: object, name: str) -> Any:
+    """Return a `Redirected` attribute as it was set: also during a test, and without opening a store."""
+    return vars(queue)[name]

@@ -31,6 +31,7 @@ from callboard.core.execution.runs import SLOTS_MAX
 from callboard.core.records import QueueShare
 from callboard.core.registry import registry
 from callboard.queue.redirects import target_of
+from callboard.queue.unnamed_store import expect_node
 from callboard.runtime.background_thread import BackgroundThread
 from callboard.runtime.handle import InProcessNode, NodeHandle, ProcessNode
 
@@ -336,6 +337,7 @@ class Worker:
         self._queue_executors = _queue_executors(self.config, self._pools)
         self.pool = WorkerPool(queue, self.node_id)
         self._started_by = 0
+        expect_node(queue)
 
     def start(self) -> None:
         """Start the node and wait until it is ready.

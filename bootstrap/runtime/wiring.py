@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import sys
 from importlib import import_module
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, cast
 
 from callboard.backends.executors.ports import providers
 
@@ -14,6 +14,7 @@ if TYPE_CHECKING:
 
     from callboard.backends.executors.engine_port import Engine
     from callboard.backends.executors.ports import Additions, ChildWorkflows
+    from callboard.config.app_store import Origin
     from callboard.core.context import JobContext
     from callboard.core.durable.steps import FlowOfRun
     from callboard.core.ports import JobStore
@@ -62,10 +63,11 @@ def _default_store() -> JobStore:
 
 def _watch_app_store() -> Callable[[], list[str]]:
     from callboard.backends.job_secrets import variable
-    from callboard.config.addresses import NODE_STORE
+    from callboard.config.addresses import NODE_STORE, NODE_STORE_ORIGIN
     from callboard.config.app_store import AppStore
 
-    return AppStore(own, "node").warnings if (own := variable(NODE_STORE)) else list
+    origin = cast("Origin", variable(NODE_STORE_ORIGIN) or "named")
+    return AppStore(own, origin, "node").check if (own := variable(NODE_STORE)) else list
 
 
 def _preload() -> None:

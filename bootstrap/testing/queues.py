@@ -8,7 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from callboard.backends.executors.runs.django_db import uses_django
-from callboard.connections import stand_in
+from callboard.connections.state import process
 from callboard.core.checks import whole
 from callboard.core.errors import InvalidArgument, QueueError
 from callboard.core.execution.stop_signal import put_up, stop_sign, take_down
@@ -63,11 +63,11 @@ def as_default(queue: Queue) -> Generator[Queue]:
     Yields:
         The same queue.
     """
-    before = stand_in(queue)
+    before, process.test_queue = process.test_queue, queue
     try:
         yield queue
     finally:
-        stand_in(before)
+        process.test_queue = before
 
 
 def drain(queue: Queue, *, max_jobs: int | None = None, delayed: bool = False, check_replay: bool = False) -> Report:

@@ -82,11 +82,11 @@ def redis_database() -> Iterator[str]:
 
 def _close_queue(address: str) -> None:
     """One that a test has left open would tell the next test with this database that its store was emptied."""
-    from callboard import connections  # noqa: PLC0415 - as above
+    from callboard.connections.state import process  # noqa: PLC0415 - as above
 
-    for (_, opened), queue in tuple(connections._open.items()):
-        if opened == address:
-            queue.close()
+    for shared in process.stores.in_use():
+        if shared.url == address:
+            shared.queue.close()
 
 
 def _count(first) -> int:

@@ -12,13 +12,14 @@ from callboard.backends.executors.hosts.io_loop import IoLoop
 from callboard.backends.executors.options import KINDS, PoolOptions
 from callboard.backends.executors.pools.pool import ProcessPool
 from callboard.backends.executors.pools.process_memory import TICK_S
+from callboard.backends.executors.ports import AppNamesStore
 from callboard.backends.executors.shared_memory import Barrier
 from callboard.core.checks import did_you_mean
-from callboard.core.errors import AppImportFailed, UnknownOption
+from callboard.core.errors import AppImportFailed, UnknownOption, UsageError
 from callboard.core.execution.readiness import PROGRESS_S
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Mapping
 
     from callboard.backends.executors.options import ExecutorOptions, Kind
     from callboard.core.definitions.job_spec import JobSpec
@@ -65,7 +66,7 @@ class HostBase:
         self._pending_events: deque[tuple[str, dict[str, str | float]]] = deque(maxlen=_PENDING_EVENTS_MAX)
         self._imported = threading.Event()
         self._specs: tuple[JobSpec, ...] = ()
-        self._error: AppImportFailed | None = None
+        self._error: UsageError | None = None
         self._stopping = False
 
     def start(self, on_progress: Callable[[float, str], None] | None = None) -> tuple[JobSpec, ...]:
@@ -149,6 +150,14 @@ class HostBase:
             error_class = _Transient if crowded else AppImportFailed
             self._error = error_class(f"{', '.join(self.app)} can't be imported: {why[:WHY_MAX]}", kind=kind)
             self._imported.set()
+
+    def _app_names_store(self, text: str, variables: Mapping[object, object]) -> None:
+        """End the start, since the app has a store of its own. Once the node runs, it keeps its store."""
+        if self._imported.is_set():
+            self._log_event("template.warning", text=f"{text[:WHY_MAX]}: start this node again")
+            return
+        self._error = AppNamesStore(text[:WHY_MAX], {str(name): str(value) for name, value in variables.items()})
+        self._imported.set()
 
     def _log_event(self, event: str, **fields: str | float) -> None:
         """Log a host-wide event through the first started pool."""

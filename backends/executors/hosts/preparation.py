@@ -50,7 +50,7 @@ class PreparedApp(NamedTuple):
 
 
 def prepare_app(source: AppSource, output: Output, *, is_first: bool) -> PreparedApp:
-    """Import the app and run its on_node_start hooks. Raises what the import raises, or HookFailed.
+    """Import the app and run its on_node_start hooks. Raises what the import raises, AppNamesStore or HookFailed.
 
     `is_first` says that no other process of this node has done so.
     """
@@ -59,9 +59,10 @@ def prepare_app(source: AppSource, output: Output, *, is_first: bool) -> Prepare
     surroundings.watch()
     watch_sleep()
     output.install()
-    store_warnings = providers.watch_app_store() if is_first else list[str]
+    check_store = providers.watch_app_store() if is_first else list[str]
     with nullcontext() if is_first else _without_repeated_warnings():
         unmatched = import_app(source.modules, source.path)
+    store_warnings = check_store()  # before the hooks, which must not run for a node that begins again
     surroundings.watch_loaded()
     warnings, unmarked_hooks = start_node(AsyncRunner().run, is_first=is_first, skipped=source.skipped_hooks)
     error = import_django_urls()  # after the hooks, one of which may set Django up
@@ -73,7 +74,7 @@ def prepare_app(source: AppSource, output: Output, *, is_first: bool) -> Prepare
     surroundings.watch_loaded()
     specs = registry.specs()
     if is_first:
-        warnings += [*unmatched, *store_warnings(), *skipped_decorators(registry)]
+        warnings += [*unmatched, *store_warnings, *skipped_decorators(registry)]
         warnings += misspelt_queues(source.queues, {spec.options.queue for spec in specs})
     event_job()  # after the specs, as it is not one of the app's jobs
     if any(has_own_type(kind) for spec in specs for kind in spec.types.values()):

@@ -81,6 +81,7 @@ def test_the_commands_of_the_manual_print_what_it_shows(place):
 def test_mounted_in_fastapi_links_stay_out_of_the_access_log(place):
     port, log = free_port(), place.folder / "uvicorn.log"
     env = place.env | {"CALLBOARD_API_KEY": KEY, "CALLBOARD_API_URL": f"http://127.0.0.1:{port}/api"}
+    env["CALLBOARD_STORE"] = "sqlite:///callboard.db"  # no node runs
     with (
         log.open("w") as file,
         subprocess.Popen(

@@ -285,7 +285,7 @@ def test_a_celery_task_is_not_offered_since_its_arguments_can_name_other_tasks(s
 
 def test_the_default_store_is_that_of_the_default_queue(make_api, monkeypatch, tmp_path):
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr("callboard.connections._default", None)
+    monkeypatch.setattr("callboard.connections.state.process.configured", None)
     api = make_api()
     with closing(callboard.configure("sqlite:///configured.db")) as queue:
         assert Http(api).get(queue.link(apijobs.add.push(1))).status_code == 200

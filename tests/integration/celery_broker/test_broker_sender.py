@@ -7,6 +7,7 @@ import servers
 from brokerkit import Project
 
 pytestmark = [pytest.mark.slow, pytest.mark.linux]
+BURST = ("-m", "callboard", "node", "--celery", "broker_app", "--burst")
 INTERRUPTED = """
 import celery, signal, sys
 
@@ -50,3 +51,25 @@ def test_a_redis_that_would_lose_tasks_is_refused_unless_its_address_accepts_tha
         shop.env["CALLBOARD_STORE"] = accepting
         shop.python("-c", program)
         assert [job.id for job in shop.queue.jobs()] == ["sent"]
+
+
+@pytest.mark.parametrize("send", ["add.delay(1, 2)", "group(add.s(1, 2), add.s(3, 4)).delay()"])
+def test_a_send_to_an_unnamed_store_is_refused_until_a_node_has_run_there(tmp_path, send):
+    program = f"from celery import group; from broker_app import add; {send}"
+    with Project(tmp_path) as shop:
+        del shop.env["CALLBOARD_STORE"]
+        assert "UsageError: no store is named, and no node has run" in shop.python("-c", program).stderr
+        assert not list(tmp_path.glob("callboard.db*"))
+        assert shop.python(*BURST).returncode == 0
+        assert shop.python("-c", program).returncode == 0
+        assert "add" in shop.ok("jobs")
+
+
+def test_a_celery_node_takes_the_store_that_its_app_names(tmp_path):
+    with Project(tmp_path) as shop:
+        del shop.env["CALLBOARD_STORE"]
+        shop.append("import callboard; callboard.configure('sqlite:///orders.db')")
+        task_id = shop("add.delay(1, 2)")
+        assert shop.python(*BURST).returncode == 0
+        assert shop(f"app.AsyncResult({task_id!r}).get(timeout=10)") == 3
+        assert not list(tmp_path.glob("callboard.db*"))

@@ -65,12 +65,11 @@ def warnings_of_push(place, *args, **env):
     [
         (DOTENV, "it sets CALLBOARD_STORE"),
         ("callboard.configure('sqlite:///orders.db')", "callboard.configure"),
-        ("queue = callboard.connect('sqlite:///orders.db')", "callboard.connect"),
     ],
 )
 def test_a_store_named_at_import_is_compared_with_the_commands(place, code, how):
     write(place, {"app.py": JOB.format("mail") + code, ".env": "CALLBOARD_STORE=sqlite:///orders.db"})
-    (warning,) = warnings_of_push(place, "--app", "app")
+    (warning,) = warnings_of_push(place, "--app", "app", "--store", "sqlite:///callboard.db")
     assert how in warning
     assert "orders.db" in warning
     assert "callboard.db" in warning
@@ -122,6 +121,7 @@ def test_a_node_logs_each_warning_once(place, start_method):
         },
     )
     args = "--app", "store.*.tasks", "--start-method", start_method, "--env-file", "node.env"
+    args += "--store", "sqlite:///callboard.db"
     with place.node(*args, app="store.*.jobs") as node:
         place.ok("push", "mail", "--env-file", "node.env")
         place.until("the job has run", lambda _: place.ok("jobs", "--state", "completed").count("mail"))

@@ -450,14 +450,6 @@ def test_doctor_says_in_a_sentence_why_an_app_can_not_be_imported(place):
         assert "Traceback" not in message
 
 
-def test_doctor_names_the_variables_that_nodes_do_not_read(place):
-    done = place.ok("doctor", QUEUE_DATABASE_TABLE="foo", QUEUE_REDIS_PASSWORD="not to be shown")  # noqa: S106 - as said
-    assert "QUEUE_DATABASE_TABLE" in done
-    assert "QUEUE_REDIS_PASSWORD" in done
-    assert "not to be shown" not in done
-    assert "callboard.driver" not in place.ok("doctor")
-
-
 @pytest.mark.ci
 def test_the_client_answers_for_the_package(place, node):
     del node

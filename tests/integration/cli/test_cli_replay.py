@@ -13,7 +13,7 @@ from servers import shared
 
 import callboard
 from callboard.config.stores import migrate_store
-from callboard.connections import put_between
+from callboard.connections.state import process
 
 APP = r"""
 import os
@@ -238,7 +238,7 @@ def test_encrypted_job_needs_its_key_and_a_plain_job_is_refused_with_one(place):
 def test_a_program_s_own_queues_are_as_before_when_it_is_over(tmp_path):
     url = f"sqlite:///{tmp_path}/own.db"
     queue = callboard.connect(url)
-    with put_between(lambda store: store):
+    with process.stores.wrapped_by(lambda store: store):
         assert callboard.connect(url) is not queue
     assert callboard.connect(url) is queue
     queue.close()

@@ -134,7 +134,7 @@ def test_a_store_that_is_not_there_is_exit_code_3(folder):
         done = called(*args)
         assert done.returncode == 3, done
         assert len(done.stderr.splitlines()) == 1
-        assert "start a node or push a job first" in done.stderr
+        assert "start a node or run `callboard push` first" in done.stderr
     assert not list(folder.glob("*.db"))
 
 

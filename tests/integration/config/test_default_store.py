@@ -10,8 +10,8 @@ import pytest
 from kit import eventually, in_child
 
 import callboard
-from callboard import connections
 from callboard.config.local_defaults import cluster_beside
+from callboard.connections.state import Framework, process
 
 WAIT_S = 20.0
 
@@ -25,7 +25,7 @@ def told_to(name: str) -> None:
 def folder(tmp_path, monkeypatch):
     """The working directory of a program that has configured nothing yet."""
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(connections, "_default", None)
+    monkeypatch.setattr(process, "configured", None)
     return tmp_path
 
 
@@ -62,15 +62,6 @@ def test_a_program_finds_the_store_that_nodes_of_its_folder_serve(folder):
     assert cluster_beside(f"sqlite:///{folder}/other.db", None) == f"sqlite:///{folder}/other.db"
     callboard.connect(url).close()
     assert not (folder / "callboard.db").exists()
-
-
-def test_a_program_without_any_says_which_store_it_took(folder, caplog):
-    told_to.push("Ada")
-    told_to.push("Grace")
-    (message,) = [record.getMessage() for record in caplog.records if record.name.startswith("callboard.config")]
-    assert str(folder / "callboard.db") in message
-    assert message.endswith("set CALLBOARD_STORE, or `store` in callboard.toml")
-    callboard.driver().close()
 
 
 @pytest.mark.parametrize("address", ["{}\r", '"{}"', " {}\n"])
@@ -167,18 +158,39 @@ def test_clients_follow_configure_even_if_made_before_it(folder, url):
     assert not (folder / "callboard.db").exists()
 
 
-def test_client_follows_the_driver_variables(url, monkeypatch):
-    monkeypatch.setenv("QUEUE_DATABASE_CONNECTION", url)
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        ("QUEUE_DRIVER", "memory"),
+        ("QUEUE_DRIVER", "sync"),
+        ("QUEUE_DATABASE_CONNECTION", "sqlite:///other.db"),
+        ("QUEUE_DATABASE_TABLE", "other"),
+    ],
+)
+def test_the_drivers_variables_do_not_divert_the_default_queue(url, monkeypatch, name, value):
+    monkeypatch.setenv("CALLBOARD_STORE", url)
+    monkeypatch.setenv(name, value)
     told_to.push("Ada")
+    callboard.driver().push(told_to.bind("Grace"))
+    assert callboard.connect(url).stats().total_jobs == 2
     with callboard.Client() as client:
-        assert client.purge("default") == 1
+        assert client.purge("default") == 2
+
+
+def test_the_database_driver_is_on_the_default_store_unless_its_variable_names_one(folder, url, monkeypatch):
+    callboard.configure(url)
+    assert callboard.driver("database").url == url
+    monkeypatch.setenv("QUEUE_DATABASE_CONNECTION", "sqlite:///other.db")
+    with callboard.driver("database") as queue:
+        assert queue.job(queue.push(told_to.bind("Ada"))).state == "ready"
+        assert queue.url == f"sqlite:///{folder}/other.db"
 
 
 def test_client_reads_a_frameworks_settings_at_first_use(url, monkeypatch):
-    monkeypatch.setattr(connections, "_of_framework", lambda: callboard.connect(url))
-    monkeypatch.setattr(connections, "_framework_address", pytest.fail)
+    framework = Framework(pytest.fail, lambda queue: queue, lambda: None, dict)
+    monkeypatch.setattr(process, "framework", framework)
     with callboard.Client() as client:
-        monkeypatch.setattr(connections, "_framework_address", lambda: url)
+        monkeypatch.setattr(process, "framework", framework._replace(address=lambda: url))
         told_to.push("Ada")
         assert client.purge("default") == 1
 

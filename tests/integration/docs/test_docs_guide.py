@@ -115,8 +115,10 @@ def prepare_nothing(_url: str) -> None:
 
 @pytest.mark.parametrize("name", PAGES)
 @pytest.mark.usefixtures("database")
-def test_the_page_s_code_runs(name: str, folder: Path, background: list[subprocess.Popen[bytes]]):
+def test_the_page_s_code_runs(name: str, folder: Path, background: list[subprocess.Popen[bytes]], monkeypatch):
     page = read(name)
+    if not page.background:  # the reader has run a node before, or has named a store
+        monkeypatch.setenv("CALLBOARD_STORE", "sqlite:///callboard.db")
     lay_out(page, folder)
     for command in page.background:
         with (folder / "node.log").open("wb") as log:
@@ -142,6 +144,6 @@ def test_the_tables_name_what_there_is():
         for name in ("connections/__init__.py", "config/drivers.py", "config/environment_keys.py")
     )
     variables = set(re.findall(r'"(QUEUE_\w+)"', source))
-    assert len(variables) >= 10
+    assert len(variables) >= 9
     for variable in variables:
         assert f"`{variable}`" in reference, variable

@@ -38,7 +38,7 @@ def test_the_guide_s_code_works(tmp_path):
         capture_output=True,
         text=True,
         timeout=700,
-        env=Place(tmp_path).env | nativekit.variables(),
+        env=Place(tmp_path).env | nativekit.variables() | {"CALLBOARD_STORE": "sqlite:///callboard.db"},
         check=False,
     )
     assert done.returncode == 0, done.stderr[-3000:]

@@ -75,7 +75,8 @@ def test_waiting_orders_get_the_new_step_unless_it_has_a_version(tmp_path):
 
     def push(*numbers):
         program = f"import shop\nfor n in {numbers}: shop.order.using(id=f'order:{{n}}').push(n)"
-        subprocess.run([sys.executable, "-c", program], cwd=tmp_path, env=place.env, check=True)
+        env = place.env | {"CALLBOARD_STORE": queue.url}
+        subprocess.run([sys.executable, "-c", program], cwd=tmp_path, env=env, check=True)
 
     def approve(*numbers):
         for number in numbers:

@@ -45,7 +45,8 @@ PRINTED = {
 
 def program(name, folder, *args, **variables):
     folder.mkdir(exist_ok=True)
-    return running("-u", FOLDER / f"{name}.py", *args, folder=folder, env=os.environ | variables)
+    store = {} if name == "quick_start" else {"CALLBOARD_STORE": "sqlite:///callboard.db"}  # that one needs none
+    return running("-u", FOLDER / f"{name}.py", *args, folder=folder, env=os.environ | store | variables)
 
 
 def assert_prints(started, *lines):

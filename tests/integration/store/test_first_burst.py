@@ -105,6 +105,17 @@ def call(_):
 
 print(list(greenlets.imap(call, range(5))).count(b"PONG"))
 """
+FIRST_PUSHES = (
+    GREENLETS.partition("from callboard.backends")[0]
+    + """
+
+@callboard.job(name="mail")
+def mail(n): ...
+
+
+print(len(set(greenlets.imap(mail.push, range(5)))), callboard.connect().stats().total_jobs)
+"""
+)
 
 
 @pytest.mark.parametrize("way", ["threads", "asyncio", "gevent", "fork"])
@@ -129,3 +140,13 @@ def test_greenlets_grow_a_pool_whether_threads_are_patched_or_not(library, threa
         command = [sys.executable, "-c", GREENLETS, library, threads]
         done = subprocess.run(command, env=env, capture_output=True, text=True, timeout=WAIT_S, check=False)
     assert (done.returncode, done.stdout) == (0, "5\n"), done.stderr
+
+
+@pytest.mark.parametrize("library", ["gevent", "eventlet"])
+@pytest.mark.parametrize("kind", KINDS)
+def test_greenlets_make_their_first_pushes_at_once_while_threads_are_not_patched(kind, library):
+    with hosted(kind) as server:
+        env = os.environ | {"CALLBOARD_STORE": server.url, "PYTHONPATH": pinned.packages("broker-addons")}
+        command = [sys.executable, "-c", FIRST_PUSHES, library, "native"]
+        done = subprocess.run(command, env=env, capture_output=True, text=True, timeout=WAIT_S, check=False)
+    assert (done.returncode, done.stdout) == (0, "5 5\n"), done.stderr

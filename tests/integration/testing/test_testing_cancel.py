@@ -7,7 +7,8 @@ import asyncio
 import pytest
 
 import callboard
-from callboard import CancelResult, connections, testing
+from callboard import CancelResult, testing
+from callboard.connections.state import Framework, process
 from callboard.core.soft_warnings import log_once
 
 
@@ -58,8 +59,7 @@ def test_a_client_without_an_address_follows_the_test(real):
 
 def test_a_client_follows_the_tests_of_a_framework(real, monkeypatch):
     tested = testing.memory_queue()
-    monkeypatch.setattr(connections, "_of_framework", lambda: tested)
-    monkeypatch.setattr(connections, "_framework_tests", lambda: True)
+    monkeypatch.setattr(process, "framework", Framework(lambda: tested.url, pytest.fail, lambda: tested, dict))
     with callboard.Client() as client, pytest.raises(callboard.NotFound):
         client.cancel("doc")
     assert real.job("doc").state == "waiting"

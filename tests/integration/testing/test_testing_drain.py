@@ -369,7 +369,6 @@ def test_a_full_queue_says_so():
 
 def test_as_default_applies_only_within_its_block(queue: callboard.Queue, monkeypatch: pytest.MonkeyPatch, tmp_path):
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setenv("QUEUE_DRIVER", "memory")
     with testing.as_default(queue):
         drain_record.push("a")
         drain_record.later(5, "b")

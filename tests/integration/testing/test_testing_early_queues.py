@@ -7,7 +7,8 @@ import asyncio
 import pytest
 
 import callboard
-from callboard import connections, testing
+from callboard import testing
+from callboard.connections.state import process
 
 
 @callboard.job
@@ -19,7 +20,7 @@ def early_double(number: int) -> int:
 def url(tmp_path, monkeypatch):
     address = f"sqlite:///{tmp_path}/real.db"
     monkeypatch.setenv("CALLBOARD_STORE", address)
-    monkeypatch.setattr(connections, "_default", None)
+    monkeypatch.setattr(process, "configured", None)
     yield address
     callboard.connect(address).close()
 
@@ -110,8 +111,12 @@ def test_a_queue_with_the_configured_address_stays_there(url, order):
     assert early is callboard.connect()
 
 
-def test_the_configured_queue_is_the_default_one(url):
-    assert callboard.configure(url) is callboard.connect() is callboard.driver()
+def test_asking_for_the_default_queue_leaves_the_configured_one_at_its_address(url):
+    real = callboard.configure(url)
+    assert callboard.connect().store is callboard.driver().store is real.store
+    with testing.as_default(testing.memory_queue()) as queue:
+        real.push(early_double.bind(1))
+    assert (real.stats().total_jobs, queue.stats().total_jobs) == (1, 0)
 
 
 @pytest.mark.usefixtures("url")

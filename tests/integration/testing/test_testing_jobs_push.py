@@ -53,7 +53,7 @@ def _production(request, tmp_path, monkeypatch):
     if request.param == "environment":
         monkeypatch.setenv("CALLBOARD_STORE", "sqlite:///production.db")
     else:
-        monkeypatch.setattr("callboard.connections._default", None)
+        monkeypatch.setattr("callboard.connections.state.process.configured", None)
         callboard.configure("sqlite:///production.db")
     yield
     real = callboard.connect("sqlite:///production.db")

@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 
 from callboard import Queue, connections, testing
 from callboard.config.drivers import redis_address
+from callboard.connections.state import process
 from callboard.core.errors import InvalidArgument
 
 TEXT = st.text(st.characters(codec="utf-8", exclude_characters="\0"), min_size=1, max_size=40)
@@ -56,7 +57,7 @@ def test_each_driver_takes_its_own_default_queue(monkeypatch, name, start):
     monkeypatch.setenv("QUEUE_DATABASE_CONNECTION", "sqlite:///jobs.db")
     monkeypatch.setenv("QUEUE_REDIS_QUEUE", "of-redis")
     monkeypatch.setenv("QUEUE_DATABASE_QUEUE", "of-database")
-    monkeypatch.setattr(connections, "open_unnamed", lambda url: Queue(testing.memory_queue().store, url))
+    monkeypatch.setattr(process, "default_queue_at", lambda url: Queue(testing.memory_queue().store, url))
     assert connections.driver(name).url.startswith(start)
     assert connections.driver(name).name == f"of-{name}"
     assert connections.driver(name, queue="given").name == "given"
