@@ -14,11 +14,11 @@ _MODULE = "concurrent.futures.thread"
 try:
     import_module(_MODULE)
 except RuntimeError:
-    vars(threading)["_SHUTTING_DOWN"] = False
+    threading.__dict__["_SHUTTING_DOWN"] = False
     try:
         vars(import_module(_MODULE))["_python_exit"]()  # the exit function, whose turn has passed
     finally:
-        vars(threading)["_SHUTTING_DOWN"] = True
+        threading.__dict__["_SHUTTING_DOWN"] = True
 
 from concurrent.futures import ThreadPoolExecutor  # noqa: E402 - possible only now
 

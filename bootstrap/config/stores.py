@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import threading
 from contextlib import suppress
 from functools import partial
 from importlib import import_module
@@ -10,6 +9,7 @@ from importlib.util import find_spec
 from typing import TYPE_CHECKING, Final, Literal, cast
 
 from callboard.backends.extras import not_installed
+from callboard.backends.forks import ProcessLock
 from callboard.backends.job_secrets import variable
 from callboard.config.address_files import remember_file_of
 from callboard.config.addresses import (
@@ -52,7 +52,7 @@ RELAY_GREETING: Final = f"store relay {VERSION}".encode()
 """The first frame by which a worker process turns a connection to its node's socket into one for store calls."""
 
 _memory: dict[str, tuple[MemoryStore, ClusterBackend]] = {}
-_memory_lock = threading.Lock()
+_memory_lock = ProcessLock()
 
 
 def _service(url: str, what: Literal["store", "cluster"]) -> Service:
@@ -259,7 +259,7 @@ def _memory_parts(url: str, clock: Clock, max_jobs: int) -> tuple[JobStore, Clus
     from callboard.backends.cluster.memory import MemoryCluster  # noqa: PLC0415 - loaded when used
     from callboard.backends.store.memory import MemoryStore  # noqa: PLC0415 - loaded when used
 
-    with _memory_lock:
+    with _memory_lock():
         if url not in _memory or _memory[url][0].closed:
             _memory[url] = (MemoryStore(max_jobs=max_jobs, clock=clock), MemoryCluster(clock=clock))
         return _memory[url]

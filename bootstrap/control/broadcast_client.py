@@ -8,7 +8,7 @@ import time
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.clock import SystemClock
-from callboard.backends.forks import renew_in_children
+from callboard.backends.forks import ProcessLock, notice_fork, renew_in_children
 from callboard.config.addresses import mask_url, service_of
 from callboard.config.stores import open_cluster
 from callboard.control.socket_client import ASK_S, error_of
@@ -72,13 +72,13 @@ class BroadcastClient:
         self._keys = keys
         self._clock = SystemClock()
         self._parents: list[ClusterBackend] = []
+        self._sending = ProcessLock()
         self._begin()
         renew_in_children(self)
 
     def _begin(self) -> None:
         self._me = f"{CLIENT}{secrets.token_hex(8)}"
         self._changed = threading.Condition()
-        self._sending = threading.Lock()
         self._asked: dict[str, _Request] = {}
         self._backend: ClusterBackend | None = None
         self._sender: Sender | None = None
@@ -118,13 +118,13 @@ class BroadcastClient:
 
     def is_leaderless(self, cluster_id: str) -> bool:
         """Return True if the backend holds this cluster and it has no leader. Raises Unavailable."""
-        with self._sending:
+        with self._sending():
             backend, _ = self._open()
             return backend.cluster_id == cluster_id and backend.leader() is None
 
     def leader(self) -> tuple[Term, NodeInfo | None] | None:
         """Return the backend's current term, for any store, and its node if registered. Raises Unavailable."""
-        with self._sending:
+        with self._sending():
             backend, _ = self._open()
             term = backend.leader()
             return (
@@ -135,12 +135,13 @@ class BroadcastClient:
 
     def close(self) -> None:
         """Close the backend, except the memory backend, which is shared. Idempotent."""
-        with self._sending:
+        with self._sending():
             backend, self._backend = self._backend, None
         if backend is not None and service_of(self._url, "cluster") != "memory":
             backend.close()
 
     def _ask(self, boot_ids: Sequence[str], target: str, message: Message, timeout_s: float) -> dict[str, Message]:
+        notice_fork()
         body = encode_message(message)
         correlation = secrets.token_hex(8)
         asked = _Request(frozenset(boot_ids))
@@ -161,7 +162,7 @@ class BroadcastClient:
                 del self._asked[correlation]
 
     def _send(self, kind: Kind, body: bytes, **fields: Any) -> None:
-        with self._sending:
+        with self._sending():
             backend, sender = self._open()
             backend.broadcast(sender.seal(kind, body, self._clock.wall_s(), **fields))
 

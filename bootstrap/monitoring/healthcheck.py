@@ -7,6 +7,7 @@ import threading
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final, Self, cast
 
+from callboard.backends.forks import OnFork, notice_fork
 from callboard.control.stalls import read_stalls
 from callboard.core.checks import seconds
 from callboard.core.errors import InvalidArgument, QueueError
@@ -64,12 +65,18 @@ class HealthChecker:
         self._on_alert = on_alert
         self._interval_s = seconds(interval, "interval", above_zero=True)
         self._thresholds = thresholds
+        self._after_fork()
+        self._on_fork = OnFork(self._after_fork)
+
+    def _after_fork(self) -> None:
+        """Be stopped in a forked child, which lacks the parent's thread."""
         self._lock = threading.Lock()
         self._thread: threading.Thread | None = None
         self._stop = threading.Event()
 
     def start(self) -> None:
         """Start the thread, which checks now and then at each interval. Idempotent."""
+        notice_fork()
         with self._lock:
             if self._thread is not None:
                 return
@@ -81,6 +88,7 @@ class HealthChecker:
 
     def stop(self) -> None:
         """Stop checking, and wait up to 10 seconds for a check in progress. Idempotent."""
+        notice_fork()
         with self._lock:
             thread, self._thread = self._thread, None
             self._stop.set()

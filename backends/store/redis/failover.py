@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import logging
-import threading
 import time
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from callboard.backends.forks import ProcessLock
 from callboard.backends.store.primaries import order_of
 from callboard.core.errors import StoreUnavailable
 
@@ -55,11 +55,7 @@ class PrimaryFinder:
         self._trusted_until_s = self._took_s = 0.0
         self._is_silent = False
         self.on_moved: Callable[[], None] = lambda: None
-        self.after_fork()
-
-    def after_fork(self) -> None:
-        """Replace the lock, which a thread of the parent may hold."""
-        self._asking = threading.Lock()
+        self._asking = ProcessLock()
 
     @property
     def several(self) -> bool:
@@ -77,7 +73,7 @@ class PrimaryFinder:
 
     def named(self) -> Server | None:
         """Return the primary by a Sentinel's recent answer or, while none answers, by the last one."""
-        with self._asking:
+        with self._asking():
             if time.monotonic() >= self._trusted_until_s:
                 try:
                     next(self._primaries(_ANSWER_S + 2 * self._took_s))

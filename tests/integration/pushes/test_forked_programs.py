@@ -75,16 +75,26 @@ def ask_the_client():
 def unsubscribe():
     subscription.close()
 
+def check_health():
+    checker.start()
+    assert "callboard-healthcheck" in {thread.name for thread in threading.enumerate()}
+    checker.stop()
+
 def fork_again():
     in_child(read)
 
 for use in (push_later, push_from_threads, push_from_a_task, wait, wait_in_a_task, stream, notify, ask_the_client):
     use()
+checked = threading.Event()
+few = callboard.Thresholds(pending=1)
+checker = callboard.HealthChecker(queue, on_alert=lambda *_: checked.set(), interval=3600, thresholds=few)
+checker.start()
+assert checked.wait(20)
 for operation in (
     push, push_later, push_to_the_store, push_from_threads, push_from_a_task, connect, read, wait, wait_in_a_task,
-    stream, listen, notify, fork_again, unsubscribe, queue.close,
+    stream, listen, notify, ask_the_client, check_health, fork_again, unsubscribe, queue.close, client.close,
 ):
-    in_child(operation)
+    in_child(operation, checker)
 store.notify("parent")
 assert notified.wait(20)
 assert len(list(queue.jobs(limit=100))) == 15 + 17  # the parent's, and the children's: no id was made twice
