@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 @click.command("reschedule", epilog=f"{EXIT_CODES} 1 also: a job can't be rescheduled.")
 @click.argument("job_ids", metavar="[ID...]", nargs=-1)
 @click.option("--in", "--delay", "delay_s", type=Seconds(0), metavar="SECONDS", help="The time from now. 0 is now.")
-@click.option("--at", "--eta", "eta", type=time_of, metavar="TIME", help="The new time, with its time zone.")
+@click.option("--eta", type=time_of, metavar="TIME", help="The new time, with its time zone.")
 @bulk_options
 @common_options
 def reschedule(
@@ -31,7 +31,7 @@ def reschedule(
     \b
       callboard reschedule remind:17 --in 0
       callboard reschedule remind:17 --in 2h
-      callboard reschedule remind:17 --at 2026-07-01T08:00+02:00
+      callboard reschedule remind:17 --eta 2026-07-01T08:00+02:00
       callboard reschedule --all --name remind --tenant acme --in 1d --dry-run
 
     This moves a job that has not started, or waits for a retry. It keeps its id, attempts and options, and its limits
@@ -60,4 +60,4 @@ def _new_time(delay_s: float | None, eta: datetime | None) -> float | datetime:
         return delay_s
     if eta is not None and delay_s is None:
         return eta
-    raise click.UsageError("give the new time, with either --in or --at; --in 0 is now")
+    raise click.UsageError("give the new time, with either --in or --eta; --in 0 is now")

@@ -157,7 +157,7 @@ class Scheduler:
             missed: The policy for ticks missed while there was no leader. "skip" (the default) and "all" fire every
                 tick within `window`; "once" fires only the latest.
             window: Seconds or a timedelta by which a tick may be late. Defaults to 60 seconds for "skip", else a day.
-            **options: Job options, as for `Queue.push`, except `id`, `eta` and `at`.
+            **options: Job options, as for `Queue.push`, except `id` and `eta`.
 
         Returns:
             The entry's name.

@@ -87,7 +87,7 @@ class Workflow:
             always: Start even if those steps failed or were cancelled. Their results are then None.
             may_fail: The jobs or chains that may fail without failing the step: a number, a fraction such as 0.01, or
                 True for all. Their results are None. Defaults to 0.
-            **options: Options for each job, as for `Queue.push`, except `unique`, `id`, `eta` and `at`. `delay` and
+            **options: Options for each job, as for `Queue.push`, except `unique`, `id` and `eta`. `delay` and
                 `expires` count from when the step may start.
 
         Returns:

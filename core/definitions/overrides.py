@@ -10,10 +10,10 @@ from callboard.core.definitions.options import (
     OPTIONS,
     PUSH_OPTIONS,
     JobOptions,
+    check_start,
     has_patterns,
     keys_in,
     parse_options,
-    start_option,
 )
 from callboard.core.errors import InvalidArgument
 
@@ -28,7 +28,7 @@ class Overrides(NamedTuple):
 
     Attributes:
         options: Those that hold wherever the job is pushed.
-        single: `id`, `eta` and `at` by name, which only a push of the job by itself can take.
+        single: `id` and `eta` by name, which only a push of the job by itself can take.
     """
 
     options: JobOptions
@@ -49,7 +49,7 @@ class Overrides(NamedTuple):
 
     def with_single(self, push: Mapping[str, Any]) -> dict[str, Any]:
         """Return a push's options with the job's id and eta, unless the push has its own."""
-        has_start = start_option(push) is not None
+        has_start = push.get("delay") is not None or push.get("eta") is not None
         own = {name: value for name, value in self.single.items() if name == "id" or not has_start}
         return {**push, **{name: value for name, value in own.items() if push.get(name) is None}}
 
@@ -80,7 +80,7 @@ def overrides_of(
     options = parse_options(given, what=what)
     if has_patterns(options):
         _refuse_placeholders(options, arguments, what)
-    start_option(given)
+    check_start(given)
     if earlier is not None:
         options = earlier.under(options)
         given = earlier.with_single(given)

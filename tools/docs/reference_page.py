@@ -245,7 +245,7 @@ variables and files say. If the server can't be reached, it raises an error, but
 pushes try again |
 | `callboard.driver()`, `driver(queue="emails")` | the same as `connect()`, `connect(queue="emails")` |
 | `callboard.driver("database")`, `"redis"`, `"memory"` | the queue that the `QUEUE_*` variables above describe |
-| the [options](jobs.md#options) `delay`, `eta` and `at`; `--in`, `--eta` and `--at` of \
+| the [options](jobs.md#options) `delay` and `eta`; `--in` and `--eta` of \
 `callboard push` | `later` |
 
 `Client.queue` is the queue of a client's store. `Client.push`, `push_named` and the message `PushJobs` also push.

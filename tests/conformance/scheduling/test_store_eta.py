@@ -33,7 +33,7 @@ def test_pushes_with_one_eta_run_then_and_in_order(rig: Rig, monkeypatch, option
         for first in (0, 4):
             patch.setattr(rig.store, "store_now_ms", lambda lag_ms=9_000 - 1_000 * first: clock_ms() - lag_ms)
             queue.push(post.bind(first), eta=eta, **options)
-            queue.push_many([post.bind(first + 1), post.bind(first + 2)], at=eta, **options)
+            queue.push_many([post.bind(first + 1), post.bind(first + 2)], eta=eta, **options)
             queue.later(eta, callboard.Workflow("one").add("post", post.bind(first + 3), **options))
     assert cluster.work(50) == 0  # the leader sees the workflows late
     assert cluster.work(49.5) == 0

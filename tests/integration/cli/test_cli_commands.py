@@ -258,8 +258,8 @@ def test_push_warns_of_what_may_happen_to_the_job(place, node):
 def test_a_push_says_at_what_time_its_job_is_due(place, node):
     del node
     when = datetime.now(ZoneInfo("Asia/Tokyo")).replace(microsecond=0) + timedelta(hours=1)
-    for flag, text in (("--eta", when.isoformat()), ("--at", f" {when.isoformat(' ')}")):
-        row = place.client.store.job(place.push("send_email", "--arg", "to=x", flag, text))
+    for text in (when.isoformat(), f" {when.isoformat(' ')}"):
+        row = place.client.store.job(place.push("send_email", "--arg", "to=x", "--eta", text))
         assert abs(row.due_ms - when.timestamp() * 1000) < 2_000
     done = place.run("push", "send_email", "--arg", "to=x", "--eta", "2026-07-01T08:00")
     assert (done.code, "no time zone; for this machine's, write 2026-07-01T08:00" in done.err) == (2, True)
@@ -408,7 +408,7 @@ def test_stalled_node_is_shown_and_blocks_no_command(place, node):
 @pytest.mark.slow
 def test_doctor_checks_everything_and_says_what_holds(place, node):
     del node
-    done = place.run("doctor", "--app", "shop", "--json", CALLBOARD_STOER="x")
+    done = place.run("doctor", "--app", "shop", "--json", CALLBOARD_THEME="x")
     assert done.code == 0, done
     found = {(check["subject"], check["result"]) for check in done.json}
     assert {
@@ -424,7 +424,7 @@ def test_doctor_checks_everything_and_says_what_holds(place, node):
     assert "a round trip takes" in text
     assert "n1 answers at" in text
     assert "durable: " in text
-    assert "CALLBOARD_STOER (did you mean 'CALLBOARD_STORE'?)" in place.ok("doctor", CALLBOARD_STOER="x")
+    assert "'CALLBOARD_STOER' (did you mean CALLBOARD_STORE " in place.run("doctor", CALLBOARD_STOER="x").err
 
 
 @pytest.mark.ci

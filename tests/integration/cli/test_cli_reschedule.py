@@ -29,7 +29,7 @@ def test_command_moves_what_it_can_and_says_why_not_the_rest(place):
         place.push("send_email", "--arg", "to=x", "--id", job_id, "--in", "1d")
     place.ok("cancel", "b")
     at = (datetime.now(UTC) + timedelta(hours=1)).replace(microsecond=0)
-    done = place.run("reschedule", "b", "a", "--at", at.isoformat())
+    done = place.run("reschedule", "b", "a", "--eta", at.isoformat())
     assert (done.code, done.out) == (1, f"a: due at {at:%Y-%m-%dT%H:%M:%SZ}\n")
     assert "job b can't be rescheduled: it has ended; push a new job" in done.err
     assert place.run("reschedule", "a", "--in", "0", "--json").json == {
@@ -59,10 +59,10 @@ def test_push_message_with_the_id_of_a_cancelled_job_warns(place, caplog):
 @pytest.mark.parametrize(
     ("flags", "message"),
     [
-        ("", "either --in or --at"),
-        ("--in 5 --at 2030-01-01T08:00Z", "either --in or --at"),
+        ("", "either --in or --eta"),
+        ("--in 5 --eta 2030-01-01T08:00Z", "either --in or --eta"),
         ("--in soon", "not a duration"),
-        ("--at 2030-01-01T08:00", "no time zone"),
+        ("--eta 2030-01-01T08:00", "no time zone"),
     ],
 )
 def test_command_needs_one_clear_time(place, flags, message):

@@ -309,10 +309,8 @@ def test_prometheus_reads_two_nodes_and_every_rule_and_panel_finds_its_numbers(p
             assert " jobs boom failed permanently" in alerts()["CallboardJobsFail"]["annotations"]["summary"]
             assert {rule["health"] for rule in prometheus.ask("rules")["groups"][0]["rules"]} == {"ok"}
             assert set(re.findall(r"callboard_\w+", rules.read_text())) <= set(prometheus.ask("label/__name__/values"))
-            (failed,) = prometheus.query(
-                'sum by (job, name, exported_job) (callboard_jobs_ended_total{outcome="failed"}) > 0'
-            )
-            assert failed["metric"] == {"job": "callboard", "name": "boom", "exported_job": "boom"}
+            (failed,) = prometheus.query('sum by (job, name) (callboard_jobs_ended_total{outcome="failed"}) > 0')
+            assert failed["metric"] == {"job": "callboard", "name": "boom"}
 
 
 @pytest.mark.slow

@@ -63,7 +63,7 @@ def queue(leader="n1", first=0, last=END, *, name="mail", **metrics):
 
 
 def ended(values, outcome="failed", by="n1", name="charge"):
-    return [series("jobs_ended_total", values, by, queue="mail", name=name, exported_job=name, outcome=outcome)]
+    return [series("jobs_ended_total", values, by, queue="mail", name=name, outcome=outcome)]
 
 
 def deploys(every, until, **metrics):

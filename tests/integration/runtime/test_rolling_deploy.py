@@ -112,9 +112,9 @@ def test_jobs_run_where_their_code_is_at_their_first_attempt(place, run_command)
             assert place.status()["unknown"] == []
             more = push_again(place)
             place.until("the next ones, too", lambda s: queue_of(s, "default")["completed"] == 2 * COUNT + 1)
-            assert run_command("node", "drain", "old") == "old: draining\n"
+            assert run_command("drain", "old") == "old: draining\n"
             eventually(lambda: draining(place) == {"old": True, "new": False}, 20.0, "the old node drains")
-            assert run_command("node", "drain", "old", "--off") == "old: gets jobs again\n"
+            assert run_command("drain", "old", "--off") == "old: gets jobs again\n"
         given = [event for event in old.events if event.get("event") == "job.not_known"]
     records = [place.client.store.job(job_id) for job_id in [*ids, *more]]
     assert {(record.state, record.node, record.attempts, record.losses, record.doubts) for record in records} == {

@@ -67,8 +67,3 @@ def test_failing_runs_need_attention_while_their_jobs_have_attempts_left(board, 
 def test_a_series_of_failures_begins_after_the_last_good_minute(minutes, first):
     entries = {at: [] if one == " " else [runs(at, fails=one == "x")] for at, one in enumerate(minutes)}
     assert failing_since({at: minute_runs(some) for at, some in entries.items()}, "charge", len(minutes) - 1) == first
-
-
-def test_former_address_of_all_job_types_leads_to_them(board):
-    answer = board.http.get("/work", params={"span": "day", "types": "all"})
-    assert (answer.status_code, answer.headers["location"].lstrip(".")) == (303, "/job-types?span=day&types=all")

@@ -145,7 +145,7 @@ def test_the_list_has_those_under_way_failed_and_done(board, jobs):
         older = re.search(r'class="more"><a href="([^"]*)"', page)
         link = older and older[1]
     assert sorted(seen) == sorted(ended)
-    for query, code in (({"state": "odd"}, 404), ({"state": "done", "after": "x"}, 400)):
+    for query, code in (({"state": "odd"}, 404), ({"state": "completed", "after": "x"}, 400)):
         assert board.http.get("/workflows", params=query).status_code == code
 
 

@@ -55,14 +55,6 @@ def test_the_manual_stays_short(prefixes, words_max):
     assert 0 < sum(len(site.read(ROOT / "docs" / page).split()) for page in pages) <= words_max
 
 
-def test_former_addresses_lead_to_pages_and_replace_none():
-    pages = {page.replace(".md", ".html") for page in site.manual_pages(ROOT)}
-    targets = {old: re.search(r'href="(.*?)"', text.decode())[1] for old, text in site.redirects(ROOT).items()}
-    assert targets["board.html"] == "production/dashboard.html"
-    assert set(targets.values()) <= pages
-    assert not targets.keys() & pages
-
-
 def test_a_page_or_name_that_nobody_listed_is_in_the_site(root):
     assert site.subjects(root) == {"Queues": ["callboard.Old"], "Other names": ["callboard.New"]}
     assert {"A new page": "new.md"} in site.navigation(site.contents(root), {})[-1]["More"]

@@ -120,7 +120,7 @@ def test_help_names_each_option_of_a_push():
     queue = testing.memory_queue(cron=False)
     for push in (queue.push, queue.apush):
         assert set(PUSH_OPTIONS) < set(inspect.signature(push).parameters)
-    assert {*re.findall(r"(?m)^ +(\w+): ", inspect.getdoc(queue.push)), "at"} > set(PUSH_OPTIONS)
+    assert {*re.findall(r"(?m)^ +(\w+): ", inspect.getdoc(queue.push))} > set(PUSH_OPTIONS)
 
 
 def test_the_last_with_block_closes_the_connections():

@@ -89,11 +89,10 @@ def test_unknown_setting_gets_a_suggestion():
         callboard.job(name="unit.typo", max_atempts=3)(print)
 
 
-@pytest.mark.parametrize("option", ["eta", "at"])
-def test_a_push_says_when_its_job_is_due(option):
+def test_a_push_says_when_its_job_is_due():
     clock = FakeClock(dt.datetime(2026, 7, 1, 6, tzinfo=dt.UTC))
     queue = memory_queue(clock)
-    queue.push(log_call.bind("x"), **{option: dt.datetime(2026, 7, 1, 9, tzinfo=BERLIN)})  # 7:00 in UTC
+    queue.push(log_call.bind("x"), eta=dt.datetime(2026, 7, 1, 9, tzinfo=BERLIN))  # 7:00 in UTC
     clock.advance(3599)
     assert not drain(queue).runs
     clock.advance(1)
@@ -150,14 +149,10 @@ def test_a_push_s_instant_goes_before_the_class_s_delay():
     ("given", "says"),
     [
         ({"eta": dt.datetime(2026, 7, 1, 8)}, r"eta must say its time zone.*ZoneInfo.*astimezone"),  # noqa: DTZ001 - that is the case
-        ({"at": 60}, r"at must be a datetime.*delay"),
+        ({"eta": 60}, r"eta must be a datetime.*delay"),
         ({"eta": dt.date(2026, 7, 1)}, "eta must be a datetime"),
         ({"eta": dt.datetime(2400, 1, 1, tzinfo=dt.UTC)}, "within ten years"),
         ({"eta": dt.datetime(2026, 1, 1, tzinfo=dt.UTC), "delay": 5}, "delay and eta both say"),
-        (
-            {"eta": dt.datetime(2026, 1, 1, tzinfo=dt.UTC), "at": dt.datetime(2026, 1, 1, tzinfo=dt.UTC)},
-            "eta and at both",
-        ),
     ],
 )
 def test_invalid_instant_is_refused_with_the_remedy(given, says):
@@ -170,7 +165,7 @@ def test_the_clock_is_asked_only_where_it_is_needed():
     assert due_in({"eta": None, "priority": 1}, now_ms=pytest.fail)["priority"] == 1
 
 
-@pytest.mark.parametrize("option", ["eta", "at", "id"])
+@pytest.mark.parametrize("option", ["eta", "id"])
 def test_a_cron_entry_has_no_single_instant_and_no_single_id(option):
     with pytest.raises(UnknownOption, match=f"no option '{option}'"):
         callboard.Scheduler(memory_queue()).add(log_call.bind("x"), "@daily", **{option: "x"})
