@@ -229,10 +229,10 @@ class JobTemplate:
             self.replaces,
         )
 
-    @property
+    @cached_property
     def limited(self) -> bool:
         """True if the jobs need admission, because they have a limit key or a tenant."""
-        return self._rest[-5] is not None
+        return self.job("", b"").gate is not None
 
     @cached_property
     def batchable(self) -> bool:
