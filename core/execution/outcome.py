@@ -129,7 +129,7 @@ def frees_keys(outcome: Outcome, end: RunEnd, job: TakenJob) -> bool:
 
 def not_admitted(job: TakenJob) -> Outcome:
     """Return the outcome of a job without a start permit: it waits, uncharged, to be admitted again."""
-    return Outcome(job.held, OutcomeKind.PUT_OFF if job.at_most_once else OutcomeKind.SNOOZED, AGAIN_S)
+    return Outcome(job.held, OutcomeKind.PUT_OFF, AGAIN_S)
 
 
 def not_opened(held: Held, job: TakenJob) -> Outcome:
@@ -138,8 +138,8 @@ def not_opened(held: Held, job: TakenJob) -> Outcome:
 
 
 def _not_known(held: Held, job: TakenJob, mark: str = "") -> Outcome:
-    if isolated(job.losses):  # if at_most_once, this is failed(): the first loss ends handle()
-        return Outcome(held, OutcomeKind.SNOOZED, UNKNOWN_JOB_DELAY_S)
+    if isolated(job.losses):
+        return Outcome(held, OutcomeKind.PUT_OFF, UNKNOWN_JOB_DELAY_S)
     return Outcome(held, OutcomeKind.NOT_KNOWN, shelf=unroutable_list(job.queue, job.name, mark))
 
 

@@ -18,6 +18,7 @@ from callboard.core.monitoring.family import Remedy, describe_remedy
 from callboard.core.monitoring.job_waits import waiting_since_ms
 from callboard.core.records import JobState, SessionId, Survey, UnroutableGroup, UnroutableJobs
 from callboard.core.scheduling import debounce
+from callboard.core.storage.history import may_have_run
 from callboard.core.storage.ids import FLOW_NAME, flow_of
 from callboard.core.storage.key_lists import resting_queue
 from callboard.core.storage.wait_lists import is_unfinished_fork
@@ -30,7 +31,7 @@ if TYPE_CHECKING:
     from callboard.core.leader.unroutable import Missing
     from callboard.core.limits.wait_reason import WaitingJob
     from callboard.core.monitoring.stalls import Stall
-    from callboard.core.records import FenceView, JobRecord, QueueCounts, SessionView
+    from callboard.core.records import FenceView, JobRecord, QueueCounts, RunRecord, SessionView
     from callboard.core.scheduling.opening_hours import Opening
     from callboard.core.workflows.plan import FlowPlan
 
@@ -186,13 +187,22 @@ def _ended(job: JobRecord, context: WaitContext) -> Reason:
     return Reason(job.state.name.lower(), f"{start}{how}{advice}" if context.hints else how)
 
 
+def _returned(run: RunRecord, left_ms: int) -> Reason | None:
+    """Return the reason for a delay after a run that has not failed, or None."""
+    if run.end == Event.SNOOZE.value:
+        return Reason("snoozed", f"it snoozed, and runs again in {span(left_ms)}")
+    if not may_have_run([run]):
+        return Reason("delayed", f"a node handed it back unstarted, and it is due again in {span(left_ms)}")
+    return None
+
+
 def _delayed(job: JobRecord, context: WaitContext) -> Reason:
     if is_unroutable(job.list_name):
         return _unroutable(job, context)
     left_ms = job.due_ms - context.now_ms
     if left_ms > 0:
-        if job.history and job.history[-1].end == Event.SNOOZE.value:
-            return Reason("snoozed", f"it snoozed, and runs again in {span(left_ms)}")
+        if job.history and (reason := _returned(job.history[-1], left_ms)):
+            return reason
         if job.attempts:
             return Reason("retry", f"attempt {job.attempts} failed{_because(job)}; the next one is in {span(left_ms)}")
         return Reason(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from callboard.core.error_record import encode_error
-from callboard.core.lifecycle import Event
+from callboard.core.lifecycle import Event, Holding
 from callboard.core.records import ErrorRecord, JobRecord, OutcomeKind
 from callboard.core.storage.history import may_have_run, runs_in
 
@@ -55,6 +55,11 @@ def node_lost(node: str, reason: str) -> bytes:
 def node_stopped(node: str) -> bytes:
     """Return the error of an execution whose node was shutting down."""
     return encode_error(ErrorRecord("Interrupted", f"node {node} stopped before the job was done"))
+
+
+def release_error(job: Holding, event: Event, error: bytes) -> bytes | None:
+    """Return the error to record for a job whose session has ended: none if it is known not to have started."""
+    return None if event is Event.RELEASE and job.careful and not job.started else error
 
 
 def error_at_end(event: Event, kind: OutcomeKind, error: bytes | None) -> bytes | None:

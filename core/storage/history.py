@@ -83,11 +83,21 @@ def decode_run(data: bytes) -> RunRecord:
 
 
 def add_run(history: bytes | None, run: RunRecord) -> bytes:
-    """Append an execution to a history that is stored as one value. An unreadable history is discarded."""
+    """Append an execution to a history that is stored as one value. An unreadable history is discarded.
+
+    If its node has returned the job unstarted, it is stored as a release without a start mark, which may have been
+    written in advance. Such executions never displace the only one that may have run.
+    """
+    if run.end == Event.PUT_OFF.value or (run.end == Event.RELEASE.value and not run.error):
+        run = run._replace(end=Event.RELEASE.value, started_ms=None, error=None)
     try:
         runs = _split(history)
     except CodecError:
         runs = []
+    if len(runs) == HISTORY_MAX and not may_have_run([run]):
+        earlier = runs_in(history)
+        if may_have_run(earlier[:1]) and not may_have_run(earlier[1:]):
+            del runs[1]
     return _join([*runs, encode_run(run)])
 
 

@@ -40,6 +40,7 @@ _MEANINGS = {
     Event.EXPIRE_STARTED: "a job that has run expires before its next start; a Celery task is cancelled instead",
     Event.TAKE: "a node accepts an assigned job",
     Event.RELEASE: "the job returns from its node, at no cost of an attempt",
+    Event.PUT_OFF: "the job returns unstarted and with a delay, as without a permit; its history shows a release",
     Event.SET_ASIDE: "its node can't run the job, so it waits for another",
     Event.REROUTE: "a node that can run it is there",
     Event.LOSE_ONCE: "a job that may run at most once is lost",

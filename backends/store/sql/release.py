@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.core.lifecycle import Event, Holding, release_event, stops
 from callboard.core.records import JobState, Released, Step
-from callboard.core.storage.end_errors import node_lost, node_stopped
+from callboard.core.storage.end_errors import node_lost, node_stopped, release_error
 
 from .changes import Changes
 from .expiries import EXPIRES
@@ -76,24 +76,23 @@ def release(tx: Tx, session: SessionId, reason: str, why: str, counter: int | No
     rows = [one for row in held_by(session).rows(tx) for one in row.each()]
     for row in rows:
         state, once = row.state, row.options.at_most_once
-        event = release_event(
-            Holding(
-                state,
-                Step(row.step),
-                row.losses,
-                started=row.started_ms is not None,
-                careful=row.doubts > 0 or once,
-                once=once,
-                has_hook=row.options.has_failed_hook,
-                cancel_asked=bool(row.flags & STOP),
-                planned=planned,
-            )
+        job = Holding(
+            state,
+            Step(row.step),
+            row.losses,
+            started=row.started_ms is not None,
+            careful=row.doubts > 0 or once,
+            once=once,
+            has_hook=row.options.has_failed_hook,
+            cancel_asked=bool(row.flags & STOP),
+            planned=planned,
         )
+        event = release_event(job)
         lost += state is JobState.RUNNING and row.started_ms is not None and event is not Event.RELEASE
         doubted += event is Event.DOUBT
         if event is Event.QUARANTINE:
             quarantined.append(row.id)
-        changes.apply(row, event, error=error)
+        changes.apply(row, event, error=release_error(job, event, error))
     changes.flush()
     tx.topics.add(f"session-{session}")
     tx.do("node.drop_pools", session)

@@ -548,7 +548,7 @@ def _finished(
     attempt = attempt and not (cancelled and kind in {OutcomeKind.RETRY, OutcomeKind.SNOOZED})
     loss = kind is OutcomeKind.LOST and not cancelled
     charged = (new.attempts, new.losses, new.doubts) == (old.attempts + attempt, old.losses + loss, old.doubts)
-    refused = old.limited and kind is (OutcomeKind.PUT_OFF if old.once else OutcomeKind.SNOOZED)  # it had no permit
+    refused = kind is OutcomeKind.PUT_OFF and old.token not in checks.starts
     ran = old.token in checks.starts or kind is OutcomeKind.CANCELLED or refused
     lands = {
         OutcomeKind.COMPLETED: {S.COMPLETED},

@@ -125,6 +125,15 @@ def test_woken_job_keeps_its_position_until_a_run_ends_by_itself(rig: Rig, how, 
     assert rig.get_one(rig.node("n2")).id == first
 
 
+def test_woken_job_keeps_its_position_if_it_is_put_off(rig: Rig):
+    rig.push("a", "backlog")
+    rig.succeed(session := rig.node(), rig.get_one(session), ASLEEP, delay_s=60.0)
+    later(rig, 60)
+    rig.succeed(session, rig.get_one(session), OutcomeKind.PUT_OFF, delay_s=1.0)
+    later(rig, 1)
+    assert order(rig, session) == ["a", "backlog"]
+
+
 def test_with_aging_it_ranks_by_its_push(rig: Rig):
     rig.store.set_limits("q", QueueLimits(aging_s=60.0))
     rig.push("a", "backlog")
@@ -217,12 +226,14 @@ def test_progress_that_cannot_be_read_is_replaced(rig: Rig):
         (OutcomeKind.HANDED_BACK, True),
         (OutcomeKind.HANDED_BACK, False),
         (OutcomeKind.NOT_KNOWN, False),
+        (OutcomeKind.PUT_OFF, False),
     ],
 )
 def test_an_expired_job_says_whether_it_had_run(rig: Rig, kind, ran):
     rig.push("a", expires_s=10.0)
     session = rig.node()
-    rig.finish(session, rig.run_one(session) if ran else rig.get_one(session), kind, delay_s=60.0)
+    run, error = (rig.run_one(session), BOOM) if ran else (rig.get_one(session), None)
+    rig.finish(session, run, kind, delay_s=60.0, error=error)
     later(rig, 11)
     record = rig.record("a")
     error = decode_error(record.error)

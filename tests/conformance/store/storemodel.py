@@ -341,15 +341,25 @@ class Model:
             return "stale"
         if job.state is JobState.RUNNING or (job.state is JobState.ASSIGNED and kind is OutcomeKind.HANDED_BACK):
             job.done = kind
-            return self.end_run(job, kind, outcome.delay_s, outcome.result)
+            is_unstarted = kind is OutcomeKind.HANDED_BACK and outcome.error is None
+            return self.end_run(job, kind, outcome.delay_s, outcome.result, is_unstarted=is_unstarted)
         if job.done is not kind:
             return "stale"
         return "either" if job.touched else "again"
 
-    def end_run(self, job: ModelJob, kind: OutcomeKind, delay_s: float = 0.0, result: bytes | None = None) -> str:
+    def end_run(
+        self,
+        job: ModelJob,
+        kind: OutcomeKind,
+        delay_s: float = 0.0,
+        result: bytes | None = None,
+        *,
+        is_unstarted: bool = False,
+    ) -> str:
         """A run has ended so."""
         ran, what = job.state is JobState.RUNNING, "applied"
-        job.may_have_run |= ran and kind is not OutcomeKind.NOT_KNOWN  # a job that is handed back has an error here
+        is_unstarted = is_unstarted or kind in {OutcomeKind.NOT_KNOWN, OutcomeKind.PUT_OFF}
+        job.may_have_run |= ran and not is_unstarted
         if kind is OutcomeKind.PURGED:
             self.forget([job])
         elif kind is OutcomeKind.LOST and job.losses == 2:
@@ -364,7 +374,8 @@ class Model:
         else:
             self.settle(job, kind, result)
         if ran and job.state is not JobState.COMPLETED:
-            job.history.append((job.token, job.started_ms, self.now_ms))
+            loses_mark = is_unstarted and kind is not OutcomeKind.NOT_KNOWN and job.state in WAITING
+            job.history.append((job.token, None if loses_mark else job.started_ms, self.now_ms))
         return what
 
     def run_again(self, job: ModelJob, kind: OutcomeKind, delay_s: float) -> None:
@@ -427,7 +438,7 @@ class Model:
         what = "back"
         if job.state is JobState.RUNNING and not job.cancel_asked and not job.doubts and not job.new.at_most_once:
             job.doubts, what = 1, "doubt"
-        self.end_run(job, OutcomeKind.HANDED_BACK)
+        self.end_run(job, OutcomeKind.HANDED_BACK, is_unstarted=what == "back")
         return what
 
     def cancel(self, job: ModelJob) -> CancelResult:

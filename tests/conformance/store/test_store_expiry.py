@@ -5,6 +5,8 @@ from __future__ import annotations
 import pytest
 from storekit import BOOM, Rig, ids
 
+from callboard.core.execution.outcome import not_admitted
+from callboard.core.lifecycle import Event
 from callboard.core.records import (
     Assignment,
     CancelResult,
@@ -15,6 +17,7 @@ from callboard.core.records import (
     SessionId,
     Step,
 )
+from callboard.core.storage.history import HISTORY_MAX
 from callboard.core.storage.retention import Retention
 
 
@@ -208,6 +211,61 @@ def test_jobs_of_a_lost_node_expire(rig: Rig, begun: bool):  # noqa: FBT001 - a 
     assert rig.state("a") is JobState.READY
     assert rig.store.promote_due(rig.epoch, 10).expired == 1
     assert expired(rig, may_have_run=True)
+
+
+def expires_as(rig: Rig) -> JobState:
+    """Let job a expire, and return its state."""
+    rig.clock.advance(500.0)
+    assert rig.store.promote_due(rig.epoch, 10).expired == 1
+    return rig.state("a")
+
+
+@pytest.mark.parametrize("at_most_once", [False, True])
+def test_job_that_got_no_permit_has_not_run(rig: Rig, *, at_most_once: bool):
+    rig.push("a", expires_s=5.0, has_failed_hook=True, at_most_once=at_most_once)
+    session = rig.node()
+    rig.store.finish(session, [not_admitted(rig.get_one(session))])
+    assert rig.state("a") is JobState.DELAYED
+    (run,) = rig.record("a").history
+    assert (run.end, run.started_ms, run.error) == (Event.RELEASE.value, None, None), "any leader reads this form"
+    assert expires_as(rig) is JobState.CANCELLED
+
+
+@pytest.mark.parametrize("kind", [OutcomeKind.HANDED_BACK, OutcomeKind.PUT_OFF, OutcomeKind.NOT_KNOWN])
+def test_job_that_is_returned_after_its_start_mark_has_not_run(rig: Rig, kind: OutcomeKind):
+    rig.push("a", expires_s=5.0, at_most_once=True)
+    session = rig.node()
+    rig.succeed(session, rig.run_one(session), kind)
+    assert expires_as(rig) is JobState.CANCELLED
+
+
+@pytest.mark.parametrize(("kind", "error"), [(OutcomeKind.SNOOZED, None), (OutcomeKind.HANDED_BACK, BOOM)])
+def test_job_that_ends_before_its_start_mark_has_run(rig: Rig, kind: OutcomeKind, error: bytes | None):
+    rig.push("a", expires_s=5.0)
+    session = rig.node()
+    rig.succeed(session, rig.get_one(session), kind, error=error)
+    assert expires_as(rig) is JobState.FAILED
+
+
+def test_unmarked_at_most_once_job_of_a_lost_node_has_not_run(rig: Rig):
+    rig.push("a", expires_s=5.0, at_most_once=True)
+    session = rig.node()
+    rig.get_one(session)
+    rig.end(session)
+    assert expires_as(rig) is JobState.CANCELLED
+
+
+@pytest.mark.parametrize("has_run", [True, False])
+def test_a_full_history_still_tells_whether_the_job_has_run(rig: Rig, *, has_run: bool):
+    rig.push("a", expires_s=5.0)
+    session = rig.node()
+    first = rig.get_one(session)
+    rig.succeed(session, first, OutcomeKind.SNOOZED if has_run else OutcomeKind.PUT_OFF)
+    for _ in range(HISTORY_MAX + 1):
+        rig.succeed(session, rig.get_one(session), OutcomeKind.PUT_OFF)
+    history = rig.record("a").history
+    assert (len(history), history[0].token == first.token) == (HISTORY_MAX, has_run)
+    assert expires_as(rig) is (JobState.FAILED if has_run else JobState.CANCELLED)
 
 
 @pytest.mark.parametrize("snoozed_s", [0.0, 5.0])

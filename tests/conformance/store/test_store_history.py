@@ -190,7 +190,9 @@ def test_run_of_an_ended_session_is_recorded(
     assert (run.token, run.node, run.assigned_ms, run.taken_ms, run.started_ms) == before
     assert run.token == taken.token
     assert (run.ended_ms, run.end) == (rig.store.store_now_ms(), RELEASED[mark, once, cancelled].value)
-    assert run.error is not None
+    if once and not (mark or cancelled):  # it is known not to have started
+        assert run.error is None
+        return
     error = decode_error(run.error)
     assert (error.kind, "n1" in error.message) == ("NodeLost", True)
     assert own or "no heartbeat" in error.message

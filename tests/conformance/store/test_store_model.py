@@ -359,9 +359,10 @@ class Operations(OperatorOperations, RuleBasedStateMachine):
         run, kind, delay_s = self.run_of(draw), draw(KINDS), draw(DELAYS)
         one = self.model.jobs.get(run.id)
         if kind is OutcomeKind.NOT_KNOWN and one is not None:
-            kind = OutcomeKind.SNOOZED if one.losses >= 2 else kind
+            kind = OutcomeKind.PUT_OFF if one.losses >= 2 else kind
         wait_list = unroutable_list("q" if one is None else one.new.queue, "app.work")
-        return Outcome(run, kind, delay_s, BOOM, draw(RESULTS), shelf=wait_list)
+        error = None if kind is OutcomeKind.HANDED_BACK and delay_s else BOOM  # a release has no delay
+        return Outcome(run, kind, delay_s, error, draw(RESULTS), shelf=wait_list)
 
     def finish_all(self, session: int, ends: Sequence[Outcome | Completed]) -> None:
         """Send a batch of outcomes."""

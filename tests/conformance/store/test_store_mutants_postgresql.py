@@ -34,6 +34,7 @@ races = suite("test_store_races")
 moving = suite("test_store_races_moving")
 unique = suite("test_store_unique")
 unroutable = suite("test_store_unroutable")
+woken = suite("test_store_durable_woken")
 
 
 edited = partial(edit, postgresql_dialect())
@@ -42,6 +43,11 @@ edited = partial(edit, postgresql_dialect())
 def wait_list_not_compared(patch: Patch) -> None:
     """Any job that waits for a node that knows it is given."""
     edited("leader.choose", "line = $1", "left(line, 7) = left($1::text, 7)", patch)
+
+
+def put_off_job_not_woken(patch: Patch) -> None:
+    """A promotion reads only the history of a job whose last run has slept."""
+    edited("leader.due", "IN (8, 10)", "= 8", patch)
 
 
 def expired_term_renewed(patch: Patch) -> None:
@@ -167,6 +173,7 @@ CAUGHT: list[tuple[Mutant, Check]] = [
     (keys_checked_before, concurrent.check_a_push_waits_for_the_key_that_another_is_taking),
     (keys_checked_before, unique.check_it_is_held_for_its_period),
     (wait_list_not_compared, unroutable.check_unroutable_list_per_queue_and_name),
+    (put_off_job_not_woken, woken.test_woken_job_keeps_its_position_if_it_is_put_off),
     (expired_term_renewed, idle.test_a_renewal_needs_the_terms_version_and_comes_before_its_end),
     (digest_without_the_fence, idle.test_a_quiet_leader_is_fenced_at_its_next_poll),
 ]

@@ -17,7 +17,7 @@ from suites import suite
 
 from callboard.backends.store.redis import RedisStore
 from callboard.core.errors import StaleEpoch
-from callboard.core.records import PushReceipt, UniqueUntil
+from callboard.core.records import OutcomeKind, PushReceipt, UniqueUntil
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -27,6 +27,7 @@ pytestmark = pytest.mark.weekly
 assigning = suite("test_store_assign")
 awaiting = suite("test_store_await")
 changes = suite("test_store_changes")
+expiry = suite("test_store_expiry")
 finishing = suite("test_store_finish")
 idle = suite("test_store_idle_calls")
 losses = suite("test_store_losses")
@@ -39,6 +40,7 @@ taking = suite("test_store_take")
 terms = suite("test_store_terms")
 unique = suite("test_store_unique")
 unroutable = suite("test_store_unroutable")
+woken = suite("test_store_durable_woken")
 lines = suite("test_store_wait_lists")
 
 GAP_S = 0.02
@@ -205,6 +207,26 @@ MUTANTS: dict[str, tuple[Callable[[Patch], None], Check]] = {
         sees("a job ends"),
     ),
     "another pool is not noted": (in_lua("pools", "  mark_changed(session)", ""), sees("a beat tells of another pool")),
+    "a job that is put off has run": (
+        in_lua("change", "event == E_PUT_OFF or ", ""),
+        partial(expiry.test_job_that_got_no_permit_has_not_run, at_most_once=False),
+    ),
+    "a job that is handed back keeps its start mark": (
+        in_lua("change", " or (event == E_RELEASE and err == '')", ""),
+        partial(expiry.test_job_that_is_returned_after_its_start_mark_has_not_run, kind=OutcomeKind.HANDED_BACK),
+    ),
+    "an unmarked job of a lost node has run": (
+        in_lua("release", "is_unstarted and '' or err", "err"),
+        expiry.test_unmarked_at_most_once_job_of_a_lost_node_has_not_run,
+    ),
+    "releases displace the only run": (
+        in_lua("change", "is_only_run and 2 or 1", "1"),
+        partial(expiry.test_a_full_history_still_tells_whether_the_job_has_run, has_run=True),
+    ),
+    "a woken job that is put off loses its position": (
+        in_lua("change", " and r.done ~= DONE_PUT_OFF", ""),
+        woken.test_woken_job_keeps_its_position_if_it_is_put_off,
+    ),
     "an expired term is renewed": (
         in_lua("renew_term", " or term[Entry.position] <= NOW", ""),
         idle.test_a_renewal_needs_the_terms_version_and_comes_before_its_end,

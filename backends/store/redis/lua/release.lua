@@ -25,7 +25,9 @@ local released, lost, doubted, quarantined = 0, 0, 0, {}
 local function release(r)
   local event = release_event(r, planned)
   local ran = r.state == RUNNING and r.started > 0 and event ~= E_RELEASE
-  if not move(r, event, 0, err) then return end
+  -- As `release_error` in core/storage/end_errors.py.
+  local is_unstarted = event == E_RELEASE and (r.doubts > 0 or r.options.once) and r.started == 0
+  if not move(r, event, 0, is_unstarted and '' or err) then return end
   if event == E_QUARANTINE then quarantined[#quarantined + 1] = r.id end
   if event == E_DOUBT then
     doubted = doubted + 1

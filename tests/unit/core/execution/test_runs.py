@@ -245,7 +245,7 @@ def test_undefined_job_becomes_unroutable_uncharged(step, once):
 
 
 def test_undefined_isolated_job_returns_after_a_delay():
-    assert verdict(EndKind.UNKNOWN_JOB, job(1)._replace(losses=2)) == Outcome(HELD, OutcomeKind.SNOOZED, 5.0)
+    assert verdict(EndKind.UNKNOWN_JOB, job(1)._replace(losses=2)) == Outcome(HELD, OutcomeKind.PUT_OFF, 5.0)
 
 
 def test_a_result_goes_with_a_completion_alone():

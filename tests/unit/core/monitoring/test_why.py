@@ -160,6 +160,11 @@ def test_one_node_of_two_is_enough():
             "snoozed",
             "in 1.5 s",
         ),
+        (
+            {"due_ms": NOW + 1_500, "history": (RunRecord(Token(1, 1), "n1", 1, 1, None, 1, "hand back"),)},
+            "delayed",
+            "a node handed it back unstarted, and it is due again in 1.5 s",
+        ),
         ({"due_ms": NOW - 100}, "due", "just now"),
         ({"due_ms": NOW - 60_000}, "due", "it has been due for 60 s"),
         ({"due_ms": NOW + 5_000, "attempts": 1, "error": b"\xc1"}, "retry", "can't be read"),
