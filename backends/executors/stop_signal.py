@@ -86,6 +86,12 @@ def node_signal() -> NodeStopSignal | None:
     return stop_signal if isinstance(stop_signal, NodeStopSignal) and stop_signal.in_worker_process else None
 
 
+def has_sigterm() -> bool:
+    """Return True if this is a worker process that has got SIGTERM."""
+    stop_signal = node_signal()
+    return stop_signal is not None and stop_signal.has_sigterm
+
+
 def _resolve(shown: asyncio.Future[None]) -> None:
     """Resolve the future once. The loop keeps calling this until the reader is removed."""
     if not shown.done():

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import mmap
 import os
+import resource
 import select
 import socket
 import sys
@@ -49,6 +50,21 @@ def has_process(pid: int) -> bool:
     return True
 
 
+def children_usage() -> object:
+    """Return a value that changes whenever this process collects the exit status of a child."""
+    return resource.getrusage(resource.RUSAGE_CHILDREN)
+
+
+def may_have_children() -> bool:
+    """Return False if this process is known to have no child, not even one whose exit status is still to collect."""
+    if (waitid := getattr(os, "waitid", None)) is not None:  # macOS has it since Python 3.13
+        try:
+            waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+        except ChildProcessError:
+            return False
+    return True
+
+
 def signal_self(number: int) -> None:
     """Send this process a signal as if from outside. Any thread may call this."""
     os.kill(os.getpid(), number)
@@ -66,8 +82,6 @@ def raise_file_limit() -> int:
 
     Worker processes get the previous limit, as jobs may call select(), which fails on descriptors from 1,024 on.
     """
-    import resource  # noqa: PLC0415 - only needed for nodes
-
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     for enough in _FILES_ENOUGH:
         wanted = enough if hard == resource.RLIM_INFINITY else min(enough, hard)

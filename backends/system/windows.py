@@ -138,6 +138,16 @@ def used_bytes(pid: int) -> int:
     return int(counters.resident)
 
 
+def children_usage() -> object:
+    """Return None: Windows keeps no account of a process's children."""
+    return None
+
+
+def may_have_children() -> bool:
+    """Return True, for the same reason."""
+    return True
+
+
 def signal_self(number: int) -> None:
     """Raise a signal as if from outside, from any thread. os.kill would end the process at once."""
     signal.raise_signal(number)

@@ -17,7 +17,8 @@ from billiard import pool, popen_fork
 from celery import signals
 from celery.worker import state
 
-from callboard.backends.executors.runs.interruption import sigterm_wait_s, wait_until
+from callboard.backends.executors.runs.interruption import SeenPrograms, may_be_of_sigterm, sigterm_wait_s, wait_until
+from callboard.backends.system import children_usage
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -39,6 +40,7 @@ class PoolSignals:
         self._worker_pid = os.getpid()
         self._pool_pid = 0
         self._has_sigterm = False
+        self._usage_before: object = None
         self._exit: Callable[[int, FrameType | None], object] | None = None
 
     def install(self) -> None:
@@ -73,16 +75,19 @@ class PoolSignals:
 
     def before_task(self) -> None:
         """Take over SIGTERM in a process of the pool. billiard sets its handler only after `worker_process_init`."""
+        self._usage_before = children_usage()
         if self._pool_pid and self._exit is None and callable(handler := signal.getsignal(signal.SIGTERM)):
             self._exit = handler
             signal.signal(signal.SIGTERM, self._on_sigterm)
 
     def interrupts(self, error: Exception) -> bool:
-        """Return True if a task's error comes after SIGTERM to all processes."""
-        wait_s = sigterm_wait_s(error)
+        """Return True if SIGTERM to all processes can have caused a task's error."""
         if self._pool_pid:
-            return wait_until(lambda: self._has_sigterm, wait_s)
+            programs = SeenPrograms(self._usage_before)
+            has_sigterm = wait_until(lambda: self._has_sigterm, programs.wait_s(error))
+            return has_sigterm and may_be_of_sigterm(error, programs, is_verdict=False)
         # Any other pool runs in the worker, which gets the signal at each shutdown. Only a failed program shows more.
+        wait_s = sigterm_wait_s(error)
         return wait_s > 0 and wait_until(
             lambda: state.should_stop is not None and state.should_stop is not False, wait_s
         )

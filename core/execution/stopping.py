@@ -23,7 +23,7 @@ class StepTimeout(TimeLimitExceeded):
 
 
 class Interrupted(Snooze):
-    """Takes the place of an error that came after SIGTERM to all processes. The run ends as if it had been killed."""
+    """Takes the place of an error that SIGTERM to all processes can have caused. The run ends as if killed."""
 
     def __init__(self, error: ErrorRecord) -> None:
         """Name the error in the message."""

@@ -8,6 +8,7 @@ import weakref
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
+from callboard.backends.executors.stop_signal import has_sigterm
 from callboard.backends.system import LINUX, process_start
 
 if TYPE_CHECKING:
@@ -25,9 +26,12 @@ class Programs:
         self._started: dict[Popen[Any], bool] = {}  # True once its exit was awaited
         self._descendants: dict[Popen[Any], dict[int, int | None]] = {}  # their start times, by pid
         self._killed: set[Popen[Any]] = set()
+        self._before_sigterm: list[Popen[Any]] | None = None  # set at the first start after it
 
     def add(self, process: Popen[Any]) -> None:
         """Add a new subprocess, and forget those that have exited."""
+        if self._before_sigterm is None and has_sigterm():
+            self._before_sigterm = list(self._started)
         for one in list(self._started):
             if one.returncode is not None and one not in self._descendants:
                 self._started.pop(one, None)
@@ -75,6 +79,12 @@ class Programs:
     def exit_statuses(self) -> list[int]:
         """The statuses of those that have exited since the last one was started."""
         return [one.returncode for one in list(self._started) if one.returncode is not None]
+
+    @property
+    def statuses_before_sigterm(self) -> list[int | None]:
+        """The statuses of the last ones that were started before SIGTERM; None for one that may still run."""
+        started = list(self._started) if self._before_sigterm is None else self._before_sigterm
+        return [one.returncode for one in started]
 
     @property
     def are_dying(self) -> bool:

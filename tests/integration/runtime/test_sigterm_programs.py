@@ -1,4 +1,4 @@
-"""G13: SIGTERM to every process ends the programs of jobs. The runs that fail of it cost nothing."""
+"""G13: SIGTERM to every process ends the programs of jobs. Runs that fail of it cost nothing; others count."""
 
 import os
 import signal
@@ -13,7 +13,7 @@ from callboard.core.registry import registry
 pytestmark = pytest.mark.slow
 WAIT_S = 60
 APP = """
-import asyncio, multiprocessing, os, pathlib, subprocess, time
+import asyncio, multiprocessing, os, pathlib, shlex, subprocess, time
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 import callboard
 
@@ -161,6 +161,66 @@ def own_error():
     while not callboard.current_job().stopping:
         time.sleep(0.01)
     subprocess.run(["false"], check=True)
+
+
+@job
+def cleaned_up():
+    status = subprocess.run(command("cleaned_up")).returncode
+    time.sleep(1.5)
+    subprocess.run(["true"])
+    if status:
+        raise callboard.PermanentError("no video")
+
+
+@job
+def shell():
+    if os.system(shlex.join(command("shell"))):
+        raise RuntimeError("no video")
+
+
+def answer(name, error):
+    record(name)
+    while not os.path.exists("answered"):
+        time.sleep(0.01)
+    raise error
+
+
+@job
+def bug():
+    answer("bug", ValueError())
+
+
+@job(max_attempts=3)
+def declined():
+    subprocess.run(["true"])
+    answer("declined", callboard.PermanentError("declined"))
+
+
+@job(max_attempts=3, permanent=LookupError)
+async def named():
+    await asyncio.to_thread(answer, "named", KeyError())
+
+
+@job(max_attempts=3)
+def later():
+    answer("later", callboard.RetryLater(600))
+
+
+@callboard.step(permanent=LookupError)
+def look_up():
+    answer("in_step", KeyError())
+
+
+@job(max_attempts=3)
+def in_step():
+    run = callboard.current_job()
+    run.compensate("refund", refund.bind())
+    run.step("look up", look_up)
+
+
+@job
+def disconnected():
+    answer("disconnected", ConnectionResetError())
 """
 INTERRUPTED = [
     "plain",
@@ -173,6 +233,7 @@ INTERRUPTED = [
     "async_steps",
     "own_saga",
     "batched",
+    "cleaned_up",
 ]
 
 
@@ -203,9 +264,10 @@ def place(tmp_path):
 @pytest.mark.parametrize("executor", ["process", "thread", "asyncio"])
 def test_a_run_whose_program_got_sigterm_too_costs_no_attempt(place, tmp_path, executor, programs_first):
     ledger, programs = tmp_path / "ledger", tmp_path / "programs"
-    flags = "--executor", executor, "--queue=default:11"
+    flags = "--executor", executor, "--queue=default:13"
+    names = INTERRUPTED if programs_first else [*INTERRUPTED, "shell"]  # that one waits only briefly for the signal
     with place.node(*flags) as node:
-        ids = {name: place.client.push_named(name, {}) for name in INTERRUPTED}
+        ids = {name: place.client.push_named(name, {}) for name in names}
         once = place.client.push_named("once", {}, at_most_once=True)
         eventually(lambda: len(lines(programs)) == len(ids) + 1, WAIT_S, "the programs run")
         (tmp_path / "deployed").touch()
@@ -225,6 +287,26 @@ def test_a_run_whose_program_got_sigterm_too_costs_no_attempt(place, tmp_path, e
         for job_id in ids.values():
             queue.result(job_id, timeout=WAIT_S)
     assert sorted(line for line in lines(ledger) if not line.endswith(" failed")) == ["charge", "declined", "unlock"]
+
+
+@pytest.mark.parametrize("executor", ["process", "thread", "asyncio"])
+@pytest.mark.parametrize("beside_program", [False, True])
+def test_a_failure_that_sigterm_has_not_caused_counts(place, tmp_path, executor, beside_program):
+    expected = {"named": "failed", "later": "delayed", "in_step": "failed", "disconnected": "ready"}
+    if beside_program:  # in a shared process, an error that says nothing may be that program's doing
+        expected |= {"plain": "ready", "declined": "failed", "bug": "failed" if executor == "process" else "ready"}
+    else:
+        expected |= {"bug": "failed"}
+    with place.node("--executor", executor, "--queue=default:7") as node:
+        ids = {name: place.client.push_named(name, {}) for name in expected}
+        waiting = len(ids) - beside_program
+        eventually(lambda: len(lines(tmp_path / "ledger")) == waiting, WAIT_S, "the jobs wait for their answers")
+        eventually(lambda: len(lines(tmp_path / "programs")) == beside_program, WAIT_S, "the program runs")
+        terminate(family(node.process.pid))
+        node.wait_event("node.signal")
+        (tmp_path / "answered").touch()
+        node.wait()
+    assert {name: place.client.queue.job(one).state for name, one in ids.items()} == expected
 
 
 def test_a_failure_counts_if_the_jobs_process_got_no_sigterm(place, tmp_path):
