@@ -7,12 +7,26 @@ import sys
 import time
 from typing import TYPE_CHECKING, Final
 
-from callboard.backends.threads import has_green_sockets_only
-
 if TYPE_CHECKING:
     from collections.abc import Callable
 
 _POLL_S: Final = 0.002
+
+
+def has_green_sockets_only() -> bool:
+    """Return True if gevent or eventlet has patched sockets, but not threads.
+
+    A greenlet that waits for a lock then stops all others, and a socket works only in the thread that opened it.
+    """
+    if _is_gevents("socket"):
+        return not _is_gevents("threading")
+    if (eventlet := sys.modules.get("eventlet.patcher")) is not None and eventlet.is_monkey_patched("socket"):
+        return not eventlet.is_monkey_patched("thread")
+    return False
+
+
+def _is_gevents(module: str) -> bool:
+    return (monkey := sys.modules.get("gevent.monkey")) is not None and bool(monkey.is_module_patched(module))
 
 
 def yield_until(is_ready: Callable[[], bool], timeout_s: float = math.inf) -> float:
@@ -22,8 +36,7 @@ def yield_until(is_ready: Callable[[], bool], timeout_s: float = math.inf) -> fl
     """
     if is_ready() or not has_green_sockets_only():
         return timeout_s
-    gevent = sys.modules.get("gevent.monkey")
-    library = sys.modules["gevent" if gevent is not None and gevent.is_module_patched("socket") else "eventlet"]
+    library = sys.modules["gevent" if _is_gevents("socket") else "eventlet"]
     end_s = time.monotonic() + timeout_s
     while not is_ready() and time.monotonic() < end_s:
         library.sleep(_POLL_S)

@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Final, Generic, TypeVar
 from weakref import WeakKeyDictionary
 
 from callboard.backends.forks import notice_fork, renew_in_children
-from callboard.backends.greenlets import yield_until
-from callboard.backends.threads import has_green_sockets_only, started
+from callboard.backends.greenlets import has_green_sockets_only, yield_until
+from callboard.backends.threads import started
 
 if TYPE_CHECKING:
     from asyncio import AbstractEventLoop

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 import threading
 import time
 from typing import TYPE_CHECKING, Final
@@ -17,7 +16,6 @@ POOL_CONNECT: Final = "callboard-pool-connect"
 POOL_TIMER: Final = "callboard-pool-timer"
 """The name of the thread that shrinks a connection pool. A forked child starts its own."""
 _JOIN_S: Final = 5.0
-_GREEN_POLL_S: Final = 0.005
 
 
 def started(target: Callable[[], None], name: str) -> threading.Thread:
@@ -29,32 +27,6 @@ def started(target: Callable[[], None], name: str) -> threading.Thread:
     thread = threading.Thread(target=target, name=name, daemon=True)
     thread.start()
     return thread
-
-
-def has_green_sockets_only() -> bool:
-    """Return True if gevent or eventlet has patched sockets, but not threads.
-
-    A greenlet that waits for a lock then stops all others, and a socket works only in the thread that opened it.
-    """
-    if _is_gevents("socket"):
-        return not _is_gevents("threading")
-    if (eventlet := sys.modules.get("eventlet.patcher")) is not None and eventlet.is_monkey_patched("socket"):
-        return not eventlet.is_monkey_patched("thread")
-    return False
-
-
-def _is_gevents(module: str) -> bool:
-    return (monkey := sys.modules.get("gevent.monkey")) is not None and bool(monkey.is_module_patched(module))
-
-
-def wait_cooperatively(event: threading.Event) -> None:
-    """Wait for an event that another greenlet of this thread may have to set."""
-    if not has_green_sockets_only():
-        event.wait()
-        return
-    hub = sys.modules["gevent" if _is_gevents("socket") else "eventlet"]
-    while not event.is_set():
-        hub.sleep(_GREEN_POLL_S)
 
 
 def join_thread(thread: threading.Thread | None) -> None:

@@ -14,12 +14,13 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, Generic, Protocol, TypeVar, cast
 
 from callboard.backends.forks import notice_fork, renew_in_children
+from callboard.backends.greenlets import has_green_sockets_only
 from callboard.backends.handoff import ThreadWaiter
 from callboard.backends.interpreter.import_locks import waits_for_our_import
 from callboard.backends.interrupts import Loan, Slots
 from callboard.backends.store.refusals import StoreClosed
 from callboard.backends.system import at_fork
-from callboard.backends.threads import POOL_CONNECT, POOL_TIMER, has_green_sockets_only, join_pool_connects, started
+from callboard.backends.threads import POOL_CONNECT, POOL_TIMER, join_pool_connects, started
 from callboard.core.errors import StoreUnavailable
 
 if TYPE_CHECKING:

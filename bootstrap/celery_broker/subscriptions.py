@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from kombu.utils import json
 from kombu.utils.encoding import str_to_bytes
 
-from callboard.backends.system import at_fork
+from callboard.backends.forks import call_in_children
 from callboard.celery_broker import broadcasts
 from callboard.connections import default_queue
 from callboard.core.celery_broker.broadcasts import Broadcast, topic_of
@@ -48,7 +48,7 @@ sidecars: Final[dict[object, Sidecar]] = {}
 """That of each of this process's workers; only tests have several. It writes, so that a fork finds no thread."""
 events: Final = broadcasts.EventWriter(lambda: default_queue().store)
 atexit.register(events.flush)
-at_fork(after_in_child=sidecars.clear)
+call_in_children(sidecars.clear)
 
 
 def broadcast_of(message: dict[str, Any], routing_key: str) -> Broadcast:

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import logging
-import threading
 from typing import TYPE_CHECKING, Final, Self
 
 from callboard.actors.admin.commands import execute
+from callboard.backends.forks import ProcessLock
 from callboard.client.commands import ClientCommands
 from callboard.client.monitoring import ClientMonitoring
 from callboard.client.push_messages import can_travel, send_jobs
@@ -97,7 +97,7 @@ class Client(ClientPushes, ClientCommands, ClientMonitoring):
         self._commands = AdminCommands(lambda: self.store, lambda: self._broadcasts)
         self._by = by
         self.dispatcher = DispatcherHandle(self)
-        self._lock = threading.Lock()
+        self._lock = ProcessLock()
         # A framework's settings may not be ready while modules are imported, and a test needs no address.
         deferred = self._follows_default and (process.source() is not None or self._tested is not None)
         self._resolved = None if deferred else self._resolve(None)

@@ -11,8 +11,7 @@ from callboard.connections.state import process
 from callboard.control.broadcast_client import BroadcastClient
 
 if TYPE_CHECKING:
-    import threading
-
+    from callboard.backends.forks import ProcessLock
     from callboard.core.cluster.envelope import ClusterKeys
     from callboard.core.ports import JobStore
     from callboard.queue import Queue
@@ -38,7 +37,7 @@ class ClientBase:
     _follows_default: bool
     _is_unnamed: bool
     _to_nobody: BroadcastClient
-    _lock: threading.Lock
+    _lock: ProcessLock
     _resolved: Target | None
 
     def _resolve(self, source: object) -> Target:
@@ -52,7 +51,7 @@ class ClientBase:
     def _target(self) -> Target:
         """The current addresses: a module may create its client before the program calls `configure`."""
         source = process.source() if self._follows_default else None
-        with self._lock:
+        with self._lock():
             if self._resolved is None or self._resolved.source != source:
                 if self._resolved is not None:
                     self._resolved.broadcasts.close()
@@ -89,7 +88,7 @@ class ClientBase:
         self.cluster = self._initial[1]
 
     def _forget_target(self) -> None:
-        with self._lock:
+        with self._lock():
             target, self._resolved = self._resolved, None
         if target is not None:
             target.broadcasts.close()

@@ -10,7 +10,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from callboard.backends.clock import SystemClock
-from callboard.backends.threads import wait_cooperatively
+from callboard.backends.forks import ProcessLock
+from callboard.backends.greenlets import yield_until
 from callboard.config.local_defaults import cluster_beside
 from callboard.config.password_function import find_password_function
 from callboard.config.stores import MEMORY_MAX_JOBS, open_store
@@ -72,7 +73,7 @@ class SharedStores:
     def __init__(self, find_test_queue: Callable[[], Queue | None]) -> None:
         """Take the function by which default queues find a test's queue."""
         self.find_test_queue = find_test_queue
-        self._lock = threading.Lock()  # never held while waiting for a store
+        self._lock = ProcessLock()  # never held while waiting for a store
         self._shared: dict[tuple[int, str], SharedStore] = {}
         self._openings: dict[SharedStore, _Opening] = {}
         self._wrap: Callable[[JobStore], JobStore] | None = None
@@ -86,7 +87,7 @@ class SharedStores:
             opens: If False, the store is opened only when a queue needs it.
         """
         key = os.getpid(), url
-        with self._lock:
+        with self._lock():
             if key not in self._shared:
                 inherited = self._shared.pop((_FORKS, url), None)
                 self._shared[key] = inherited or SharedStore(self, url, max_jobs)
@@ -105,13 +106,14 @@ class SharedStores:
         find_password_function(shared.url)  # before the opening begins: its module may connect when it is imported
         opening = _Opening()
         while True:
-            with self._lock:
+            with self._lock():
                 if shared.store.opened is not None:
                     return shared.store.opened
                 first = self._openings.setdefault(shared, opening)
             if first is opening:
                 break
-            wait_cooperatively(first.ended)
+            yield_until(first.ended.is_set)
+            first.ended.wait()
             if first.error is not None:
                 raise first.error
         try:
@@ -121,20 +123,20 @@ class SharedStores:
             opening.error = error
             raise
         finally:
-            with self._lock:
+            with self._lock():
                 self._openings.pop(shared, None)
             opening.ended.set()
         return shared.store.opened
 
     def release(self, shared: SharedStore) -> bool:
         """Count a user less. If it was the last, drop the store from the cache and return True."""
-        with self._lock:
+        with self._lock():
             shared.users -= 1
             return shared.users == 0 and self._drop(shared)
 
     def forget(self, shared: SharedStore) -> None:
         """Drop a closing store from the cache, so that its address is opened again."""
-        with self._lock:
+        with self._lock():
             self._drop(shared)
             broadcasts, shared.broadcasts = shared.broadcasts, None
         if broadcasts is not None:
@@ -152,7 +154,7 @@ class SharedStores:
         from callboard.control.commands import AdminCommands, broadcasts_to  # noqa: PLC0415 - producers need neither
 
         def broadcasts() -> BroadcastClient:
-            with self._lock:
+            with self._lock():
                 if shared.broadcasts is None:
                     shared.broadcasts = broadcasts_to(cluster_beside(shared.url, None), shared.url)
                 return shared.broadcasts
@@ -168,26 +170,31 @@ class SharedStores:
         for shared in self.in_use():
             shared.queue.close()
 
+    def close_at_exit(self) -> None:
+        """Close this process's stores. A later exit handler that uses one of their queues opens it again."""
+        for shared in self.in_use():
+            shared.queue.close()
+            shared.store.opened = None
+
     def leave_to_forks(self, url: str) -> None:
         """Open a store that each fork of this process takes as its own. Raises as `open_store`."""
         self.use(url)
-        with self._lock:
+        with self._lock():
             self._shared[_FORKS, url] = self._shared.pop((os.getpid(), url))
 
     def reset_after_fork(self) -> None:
-        """Forget the lock's holder and pending openings: their threads exist only in the parent."""
-        self._lock = threading.Lock()
+        """Forget pending openings: their threads exist only in the parent."""
         self._openings.clear()
 
     @contextmanager
     def wrapped_by(self, wrap: Callable[[JobStore], JobStore]) -> Generator[None]:
         """Open stores anew within the block, and wrap each. They are closed at its end."""
-        with self._lock:
+        with self._lock():
             before, self._shared, self._wrap = self._shared, {}, wrap
         try:
             yield
         finally:
             self._wrap = None
             self.close()
-            with self._lock:
+            with self._lock():
                 self._shared = before

@@ -5,8 +5,8 @@ from __future__ import annotations
 import atexit
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from callboard.backends.forks import call_in_children
 from callboard.backends.job_secrets import variable
-from callboard.backends.system import at_fork
 from callboard.config.addresses import DEFAULT_STORE, NODE_STORE, Unnamed, canonical_url, service_of
 from callboard.config.local_defaults import named_store
 from callboard.connections.shared_stores import SharedStores
@@ -111,5 +111,5 @@ def node_store() -> str:
 
 
 process: Final = Connections()
-at_fork(after_in_child=process.stores.reset_after_fork)
-atexit.register(process.stores.close)  # drivers fail if that is left to garbage collection during shutdown
+call_in_children(process.stores.reset_after_fork)
+atexit.register(process.stores.close_at_exit)  # drivers fail if that is left to garbage collection during shutdown

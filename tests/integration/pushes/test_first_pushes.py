@@ -39,6 +39,15 @@ if when == "at exit":
 else:
     threading.Thread(target=lambda: (threading.main_thread().join(), push())).start()
 """
+HELD = """
+import atexit, os
+
+atexit.register(lambda: queue.push(mail.bind()))  # it runs after callboard's own handler, which closes the store
+
+import callboard
+
+mail, queue = callboard.job(name="mail")(lambda: None), callboard.connect(os.environ["STORE"])
+"""
 GREENLETS = """
 import os, sys, warnings
 
@@ -59,9 +68,8 @@ import callboard
 @callboard.job(name="mail")
 def mail(): ...
 
-queue = callboard.connect(os.environ["STORE"])
-
 def push(number):
+    queue = callboard.connect(os.environ["STORE"])
     for delay in (0.5, None):  # a delayed push notifies the leader
         queue.push(mail.bind(), delay=delay)
 
@@ -85,6 +93,12 @@ def stored_by(program, url, *arguments, **variables):
 def test_a_first_push_while_python_shuts_down(kind, when, tmp_path):
     with store_url(kind, tmp_path) as url:
         assert stored_by(LATE, url, when) == 4
+
+
+@pytest.mark.parametrize("kind", STORES)
+def test_an_exit_handler_pushes_to_a_queue_that_was_opened_after_its_registration(kind, tmp_path):
+    with store_url(kind, tmp_path) as url:
+        assert stored_by(HELD, url) == 1
 
 
 @pytest.mark.linux

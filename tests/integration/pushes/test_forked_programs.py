@@ -13,6 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
 import callboard
+from callboard.connections.state import process
 from callboard.core.records import NewJob
 
 @callboard.job(name="mail")
@@ -94,7 +95,7 @@ for operation in (
     push, push_later, push_to_the_store, push_from_threads, push_from_a_task, connect, read, wait, wait_in_a_task,
     stream, listen, notify, ask_the_client, check_health, fork_again, unsubscribe, queue.close, client.close,
 ):
-    in_child(operation, checker)
+    in_child(operation, client, checker, process.stores)
 store.notify("parent")
 assert notified.wait(20)
 assert len(list(queue.jobs(limit=100))) == 15 + 17  # the parent's, and the children's: no id was made twice
