@@ -25,6 +25,7 @@ from callboard.core.storage.store_clock import instant
 from callboard.pushes.cron_entries import push_due, sync_entries
 from callboard.pushes.job_template import Debounced, JobsTogether, refuse_debounced
 from callboard.queue import bound_job
+from callboard.queue.unnamed_store import check_push
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -228,6 +229,7 @@ class Scheduler:
             StoreUnavailable: The store can't be reached. Nothing is changed.
         """
         name_of(program, "program")
+        check_push(self.queue)
         store = self.queue.store
         with self._lock:
             stored = {row.name: row for row in read_schedules(store)}
@@ -261,6 +263,7 @@ class Scheduler:
             QueueFull: A replaced entry has a tick due, and its queue is full.
             StoreUnavailable: The store can't be reached. The next `start` writes the remaining entries.
         """
+        check_push(self.queue)
         with self._lock:
             for name in [name for name in self._added if name in self._unsaved]:
                 self._put(name)

@@ -198,12 +198,30 @@ Only the variables that a process reads are checked. With `--store` or `connect(
 
 **Debugging.** `CALLBOARD_DEBUG=1` shows a traceback where a command would print one line.
 
+## How the store is found
+
+Programs, Celery's senders, commands and nodes take the first of these:
+
+1. the address that they are given: `--store`, `connect(address)`, or for the whole process `configure(address)`
+2. in a job, the store of its node
+3. `CALLBOARD_STORE` or `CALLBOARD_STORE_FILE`
+4. [Django's settings](../integrations/django.md)
+5. the settings file
+6. the file `callboard.db` in the working directory, which is *unnamed*
+
+**A program's push to the unnamed store is refused** with `UsageError` until a node has run on it, since a program in
+the wrong folder would fill a file that no node reads. So are a `Scheduler`'s entries. Start a node there once, or name
+the store, even as `sqlite:///callboard.db`. `callboard push` needs no node, nor does a program with a `Worker` for it.
+
+**A node without a named store takes its app's**, if the import calls `configure`, sets `CALLBOARD_STORE` or sets up
+Django. It then imports the app twice. Commands that import the app take its store too, and the others can't see it.
+If the app only calls `connect(address)` and there is no `callboard.db`, the node exits and asks which is
+meant. A store that is named for the node wins, with a warning if the app has another.
+
 ## Variables of programs
 
-`callboard.connect()` and `function.push` use the same store as nodes in the same working directory:
-from `CALLBOARD_STORE` or `CALLBOARD_STORE_FILE`, else from the settings file. A node that a program starts
-(`callboard.Worker`, `callboard.DistributedQueue`) finds its cluster the same way, and takes all other settings from the
-code.
+A node that a program starts (`callboard.Worker`, `callboard.DistributedQueue`) finds its cluster in `CALLBOARD_CLUSTER`
+or the settings file, and takes all other settings from the code.
 
 Nodes, their jobs and programs all read `CALLBOARD_PAYLOAD_KEY`, or the file of mode 0600 that
 `CALLBOARD_PAYLOAD_KEY_FILE` names. It [encrypts what jobs carry](../production/security.md#a-payload-key), and \
@@ -214,23 +232,22 @@ results](jobs.md#large-results).
 API](../integrations/http.md), are likewise
 read only from the environment, as is [`CALLBOARD_PASSWORD_FUNCTION`](../production/hosted.md#tokens-as-passwords).
 
-Programs can also name their store by these variables, which a [driver](#other-names) reads:
+These variables describe the [drivers](#other-names) `memory`, `database` and `redis`. They never change the default
+store:
 
 | variable | default | |
 |---|---|---|
-| `QUEUE_DRIVER` | `database` | the driver of `connect()` and `function.push`: `memory`, `database` or `redis` |
 | `QUEUE_MEMORY_MAX_JOBS` | 1000 | how many jobs may wait or run at once; a push beyond that raises `QueueFull` |
-| `QUEUE_DATABASE_CONNECTION` | `default` | an address; `default` means the store that nodes here use |
-| `QUEUE_DATABASE_QUEUE` | `default` | the default queue; if set, stats and health count that queue alone |
+| `QUEUE_DATABASE_CONNECTION` | `default` | an address; `default` means the default store |
+| `QUEUE_DATABASE_QUEUE` | `default` | the queue for jobs that name none, also for `connect()` and `function.push` \
+unless code, a node or Django names the store. If set, stats and health count that queue alone |
 | `QUEUE_DATABASE_TABLE` | `jobs` | prefix of the tables: `foo` makes `foo_packs`, `foo_queues` and so on; \
 `jobs` makes `callboard_packs` and so on. Up to 31 of a-z, 0-9 and `_` |
 | `QUEUE_REDIS_HOST` | `localhost` | a host, or the path of a Unix socket |
 | `QUEUE_REDIS_PORT`, `QUEUE_REDIS_DB`, `QUEUE_REDIS_PASSWORD` | 6379, 0, none | |
-| `QUEUE_REDIS_QUEUE` | `default` | as `QUEUE_DATABASE_QUEUE` |
+| `QUEUE_REDIS_QUEUE` | `default` | the queue for jobs that name none |
 
-**Nodes and commands ignore the `QUEUE_*` variables.** Give them the same store by its address, with the table in it:
-`callboard node --app myapp.jobs --store 'sqlite:///jobs.db?table=foo'`. `callboard doctor` points out variables that
-are set and ignored.
+Give a driver's nodes the same store by its address, with the table in it: `--store 'sqlite:///jobs.db?table=foo'`.
 
 ## Other names
 

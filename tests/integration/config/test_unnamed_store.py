@@ -42,6 +42,12 @@ def with_client(push):
     return through_client
 
 
+def schedule(store):
+    scheduler = callboard.Scheduler(callboard.connect())
+    scheduler.add(unnamed_mail.bind(), "0 9 * * *")
+    store(scheduler)
+
+
 JOB = unnamed_mail.bind()
 WAYS = {
     "function": unnamed_mail.push,
@@ -61,6 +67,8 @@ WAYS = {
     "client": with_client(lambda client: client.push(JOB)),
     "client by name": with_client(lambda client: client.push_named("unnamed_mail", {})),
     "message": with_client(lambda client: client.dispatcher.tell(PushJobs(JOB))),
+    "cron": lambda: schedule(callboard.Scheduler.start),
+    "cron sync": lambda: schedule(lambda scheduler: scheduler.sync("shop")),
 }
 each_way = pytest.mark.parametrize("push", WAYS.values(), ids=WAYS)
 
