@@ -180,7 +180,7 @@ def test_commands_read_and_copy_but_start_no_node_and_push_nothing(forgetful, tm
     assert place.run("status", "--json").json["health"] == "critical"
     assert "appendonly" not in place.run("failed", "list").err
     checks = place.run("doctor", "--json").json
-    assert [check["result"] for check in checks if check["subject"] == "durability"] == ["warn"]
+    assert [check["result"] for check in checks if check["subject"] == "durability"] == ["failed"]
     assert "nodes" in [check["subject"] for check in checks], "what comes after it is looked at"
     assert "missing" not in place.run("copy", "sqlite:///copy.db").err
     with callboard.connect(f"sqlite:///{tmp_path}/copy.db") as copied:
