@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import logging
-import threading
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, Final, Self
 
+from callboard.backends.forks import ProcessLock
 from callboard.core.body import decode_body
 from callboard.core.checks import did_you_mean, name_of, seconds
 from callboard.core.definitions.definition import BoundJob
@@ -124,7 +124,7 @@ class Scheduler:
                 f"{did_you_mean(self.config.log_level, LEVELS)}; use {', '.join(LEVELS)}"
             )
         parse("* * * * *", self.config.timezone)
-        self._lock = threading.Lock()
+        self._lock = ProcessLock()
         self._started = False
         self._warned_no_node = False
         self._warned_leftovers = False
@@ -175,7 +175,7 @@ class Scheduler:
         window_s = DEFAULT_WINDOW_S[check_policy(missed)]
         if window is not None:
             window_s = seconds(window, "window", above_zero=True)
-        with self._lock:
+        with self._lock():
             entry = name_of(name, "name") if name is not None else self._name_for(new, steps, cron)
             own = new if new.name == FLOW_NAME else replace(new, id=entry)
             self._added[entry] = ScheduleRow(
@@ -198,7 +198,7 @@ class Scheduler:
         Raises:
             StoreUnavailable: The store can't be reached.
         """
-        with self._lock:
+        with self._lock():
             was_unsaved = name in self._unsaved
             self._unsaved.discard(name)
             self._added.pop(name, None)
@@ -231,7 +231,7 @@ class Scheduler:
         name_of(program, "program")
         check_push(self.queue)
         store = self.queue.store
-        with self._lock:
+        with self._lock():
             stored = {row.name: row for row in read_schedules(store)}
             rows = [row._replace(program=program) for row in self._added.values()]
             gone = sync_entries(store, program, rows, stored)
@@ -264,7 +264,7 @@ class Scheduler:
             StoreUnavailable: The store can't be reached. The next `start` writes the remaining entries.
         """
         check_push(self.queue)
-        with self._lock:
+        with self._lock():
             for name in [name for name in self._added if name in self._unsaved]:
                 self._put(name)
             self._started = True
@@ -272,7 +272,7 @@ class Scheduler:
 
     def stop(self) -> None:
         """Stop storing new entries until the next `start`. Stored entries keep firing."""
-        with self._lock:
+        with self._lock():
             self._started = False
 
     def __enter__(self) -> Self:
