@@ -11,11 +11,12 @@ FILE = HERE / "intended_differences.txt"
 
 
 class Intended(NamedTuple):
-    """A line of the file. `rows` and `record` are regular expressions."""
+    """A line of the file. Only `rows` is a regular expression."""
 
     rows: str
-    record: str
-    reason: str
+    old: str
+    new: str
+    changelog: str
 
     def names(self, row: str) -> bool:
         return re.fullmatch(self.rows, row) is not None
@@ -23,7 +24,13 @@ class Intended(NamedTuple):
 
 def parse(text: str) -> list[Intended]:
     lines = [line for line in text.splitlines() if line.strip() and not line.startswith("#")]
-    return [Intended(*map(str.strip, line.split(" | ", 2))) for line in lines]
+    return [Intended(*map(str.strip, line.split(" | ", 3))) for line in lines]
+
+
+def unannounced(intended: list[Intended], changelog: str) -> list[Intended]:
+    """Return the lines whose words do not begin exactly one entry of the newest version in the changelog."""
+    entries = [entry.replace("**", "") for entry in re.findall(r"^- (.*)", changelog.split("\n## ")[1], re.MULTILINE)]
+    return [line for line in intended if sum(entry.startswith(line.changelog) for entry in entries) != 1]
 
 
 def complaints(old: dict[str, str], new: dict[str, str], intended: list[Intended]) -> list[str]:
@@ -32,9 +39,9 @@ def complaints(old: dict[str, str], new: dict[str, str], intended: list[Intended
     for row, record in new.items():
         lines = [line for line in intended if line.names(row)]
         if record == old[row]:
-            found += [f"{row} does not differ, so take it out of {FILE.name}: {line.reason}" for line in lines]
-        elif not lines or not all(re.search(line.record, record) for line in lines):
-            expected = "".join(f"\n    intended: {line.record}" for line in lines)
+            found += [f"{row} does not differ, so take it out of {FILE.name}: {line.changelog}" for line in lines]
+        elif not lines or any((line.old, line.new) != (old[row], record) for line in lines):
+            expected = "".join(f"\n    intended: {line.old} | {line.new}" for line in lines)
             found.append(f"{row}\n    old: {old[row]}\n    new: {record}{expected}")
     return found
 

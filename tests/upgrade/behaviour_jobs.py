@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import multiprocessing
 import subprocess
+import uuid
 from collections import deque
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from dataclasses import dataclass
@@ -16,6 +17,11 @@ from behaviour_ledger import record, recording_stop, wait
 import callboard
 
 TWO_ATTEMPTS = {"max_attempts": 2, "retry_after": 0}
+EXPIRES_S = 8
+HOUR_S = 3600
+KEY_HOLDERS = 2
+"""A key with a limit of 1 is a lock, and its jobs are never prefetched."""
+BRIEF_JOBS = 30
 
 
 def counts():
@@ -160,6 +166,94 @@ def crash(row):
     ledger.crash(row, counts())
 
 
+def raise_after(row, gate, error):
+    wait(row, gate)
+    raise error
+
+
+@callboard.job(**TWO_ATTEMPTS)
+def raises(row):
+    with running(row) as gate:
+        raise_after(row, gate, ValueError("a bug"))
+
+
+@callboard.job(**TWO_ATTEMPTS)
+def permanent(row):
+    with running(row) as gate:
+        raise_after(row, gate, callboard.PermanentError("declined"))
+
+
+@callboard.job(permanent=LookupError, **TWO_ATTEMPTS)
+def named_permanent(row):
+    with running(row) as gate:
+        raise_after(row, gate, KeyError("no such card"))
+
+
+@callboard.job(**TWO_ATTEMPTS)
+def retry_later(row):
+    with running(row) as gate:
+        raise_after(row, gate, callboard.RetryLater(0.1))
+
+
+@callboard.job(**TWO_ATTEMPTS)
+def declined_saga(row):
+    job = callboard.current_job()
+    with running(row) as gate:
+        job.compensate("refund", refund.bind(row))
+        job.step("charge", record, row, "charged")
+        job.step("ship", lambda: raise_after(row, gate, callboard.PermanentError("sold out")))
+
+
+@callboard.job(max_attempts=1)
+def sleeps(row):
+    job = callboard.current_job()
+    with running(row) as gate:
+        job.step("wait", lambda: wait(row, gate))
+        job.sleep("nap", 2)
+        return "done"
+
+
+def tell_support(error, row):
+    record(row, f"on_failure with {error.kind}")
+
+
+@callboard.job(expires=EXPIRES_S, on_failure=tell_support)
+def expires_asleep(row):
+    with running(row):
+        callboard.current_job().sleep("nap", HOUR_S)
+
+
+@callboard.job(expires=EXPIRES_S, on_failure=tell_support)
+def expires_retrying(row):
+    with running(row):
+        raise callboard.RetryLater(HOUR_S)
+
+
+@callboard.job(expires=EXPIRES_S, on_failure=tell_support)
+def expires_unstarted(row):
+    record(row, "start")
+
+
+@callboard.job
+def expires_prefetched(row, gate=""):
+    """Brief without a gate. So the leader prefetches those with one, and all but the key's holders then expire."""
+    if gate:
+        wait(row, gate)
+
+
+def push_behind_brief_jobs(row, options):
+    """Return the ids of jobs that wait at one gate, which has the name of the first."""
+    queue, key, job_ids = callboard.connect(), options["queue"], [uuid.uuid4().hex for _ in range(KEY_HOLDERS + 2)]
+    client = callboard.Client()
+    client.limit_key(key, running=KEY_HOLDERS)
+    client.pause(key)  # the jobs are to form a backlog
+    queue.push_many([expires_prefetched.bind(row)] * BRIEF_JOBS, limit=key, **options)
+    for job_id in job_ids:
+        queue.push(expires_prefetched.bind(row, job_ids[0]), id=job_id, limit=key, expires=EXPIRES_S, **options)
+    client.resume(key)
+    return job_ids
+
+
 def push(executor, kind, timeout_s):
     """Push a row's jobs, and return their ids."""
     queue, row = callboard.connect(), f"{executor} {kind}"
@@ -167,6 +261,10 @@ def push(executor, kind, timeout_s):
     if kind == "limit_of_one":
         callboard.Client().limit_key(executor, running=1)
         return [queue.push(limit_of_one.bind(row, number), limit=executor, **options) for number in (1, 2, 3)]
+    if kind == "expires_prefetched":
+        return push_behind_brief_jobs(row, options)
+    if kind == "expires_unstarted":
+        options["queue"] = "unserved"
     job = awaiting if kind == "async" else globals()[kind]
     return [queue.push(job.bind(row), **options)]
 

@@ -19,12 +19,18 @@ def started(job_ids):
     return all(callboard.connect().job(job_id).started_at for job_id in job_ids)
 
 
+def returned(job_ids):
+    """Return those of the jobs that a node has fetched, and given back."""
+    return [job_id for job_id in job_ids if callboard.connect().store.job(job_id).history]
+
+
 CALLS = {
     "source": lambda: callboard.__file__,
     "push": app.push,
     "cancel": app.cancel,
     "outcomes": lambda job_ids: [app.outcome(job_id) for job_id in job_ids],
     "started": started,
+    "returned": returned,
     "pause": client.pause,
     "resume": client.resume,
 }

@@ -8,8 +8,7 @@ import signal
 import subprocess
 import sys
 from contextlib import ExitStack, closing, suppress
-from dataclasses import dataclass
-from itertools import product
+from dataclasses import dataclass, replace
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -37,7 +36,8 @@ class Worker:
 
     Attributes:
         executors: Each has a queue of its name.
-        kinds: The jobs that each executor gets. `waiting` finds no free slot.
+        kinds: The jobs that each executor gets.
+        disruptions: Each is a case of the comparison.
         stopping: What the command logs when it begins to stop.
     """
 
@@ -45,6 +45,7 @@ class Worker:
     command: str
     executors: tuple[str, ...]
     kinds: tuple[str, ...]
+    disruptions: tuple[str, ...]
     stopping: str = "node.signal"
 
 
@@ -52,21 +53,34 @@ JOBS = (
     *("process_pool", "plain", "async", "program", "unchecked_program", "threads", "saga", "limit_of_one"),
     *("at_most_once", "batched", "batched_classes"),
 )
-TASKS = ("plain", "program", "acks_late", "acks_late_program", "waiting")
+OWN_ENDS = ("raises", "permanent", "named_permanent", "retry_later", "declined_saga", "sleeps")
+EXPIRING = ("expires_asleep", "expires_retrying", "expires_unstarted", "expires_prefetched")
+TASKS = ("plain", "program", "acks_late", "acks_late_program", "acks_late_raises", "waiting")
+UNHELD = ("waiting", *EXPIRING)
+"""These are pushed once the others are at their gates. `waiting` then finds no free slot."""
+COMMON = ("sigterm", "sigterm_all", "kill", "crash", "timeout", "cancel", "pause", "cut")
+"""Both workers for Celery ignore a second SIGTERM."""
+NODE = Worker(
+    "behaviour_jobs",
+    "callboard node --app behaviour_jobs --stop-grace 600 --queue compensations:1"
+    " --queue process:{slots} --queue thread:30 --queue asyncio:30"
+    " --executor thread=thread --executor asyncio=asyncio",
+    ("process", "thread", "asyncio"),
+    JOBS,
+    (*COMMON, "sigterm_twice"),
+)
 WORKERS = {
-    "node": Worker(
-        "behaviour_jobs",
-        "callboard node --app behaviour_jobs --stop-grace 600 --queue compensations:1"
-        " --queue process:{slots} --queue thread:30 --queue asyncio:30"
-        " --executor thread=thread --executor asyncio=asyncio",
-        ("process", "thread", "asyncio"),
-        JOBS,
+    "node": NODE,
+    "own_ends": replace(NODE, kinds=OWN_ENDS, disruptions=("sigterm_all", "kill")),
+    "expiring": replace(
+        NODE, command=NODE.command.replace("{slots}", "4"), kinds=("plain", *EXPIRING), disruptions=("expiry",)
     ),
     "celery_worker": Worker(
         "behaviour_tasks",
         "celery -A behaviour_tasks worker --queues celery_worker --concurrency {slots}",
         ("celery_worker",),
         TASKS,
+        COMMON,
         stopping="Warm shutdown",
     ),
     "celery_node": Worker(
@@ -74,6 +88,7 @@ WORKERS = {
         "callboard node --celery behaviour_tasks --queue celery_node:{slots}",
         ("celery_node",),
         TASKS,
+        COMMON,
     ),
 }
 
@@ -92,7 +107,7 @@ class Run(ExitStack):
         super().__init__()
         self.worker, self.disruption, self.folder = worker, disruption, folder
         self.rows = rows_of(worker, disruption)
-        self.held = [row for row in self.rows if not row.endswith(" waiting")]
+        self.held = [row for row in self.rows if row.split()[1] not in UNHELD]
         self.ids: dict[str, list[str]] = {}
         self.processes: list[subprocess.Popen[bytes]] = []
         self._source, self._url = source, url
@@ -129,14 +144,12 @@ class Run(ExitStack):
         DISRUPTIONS[self.disruption](self)
         outcomes = {row: self.wait_ended(row) for row in self.rows}
         for row, (outcome, *_) in outcomes.items():
-            if row.endswith(" saga") and not outcome.startswith("completed"):
+            if row.endswith("saga") and not outcome.startswith("completed"):
                 self.wait(lambda row=row: "refunded" in self.events(row), f"{row} is compensated")
         self.processes[-1].terminate()  # a task is reported as revoked before it has stopped
         self.processes[-1].wait(DEADLINE_S)
-        return {
-            row: ", ".join(event for event in self.events(row) if event != WAITING) + " => " + ", ".join(outcomes[row])
-            for row in self.rows
-        }
+        events = {row: ", ".join(event for event in self.events(row) if event != WAITING) for row in self.rows}
+        return {row: f"{events[row] or 'no start'} => {', '.join(outcomes[row])}" for row in self.rows}
 
     def _push(self) -> None:
         for row in self.rows:
@@ -299,8 +312,30 @@ def cut(run: Run) -> None:
     run.proxy.heal(late=False)
 
 
+def expiry(run: Run) -> None:
+    """The jobs' time runs out. The row `expires_prefetched` shows one that has waited on the node for its key."""
+    run.touch(FIRST_RUN)
+    for executor in run.worker.executors:
+        row = f"{executor} expires_prefetched"
+        run.ids[row] = run.wait(lambda row=row: _expired_after_prefetch(run, row), f"{row} is prefetched")[:1]
+
+
+def _expired_after_prefetch(run: Run, row: str) -> list[str]:
+    """Return those of the row's jobs. On a busy machine no job may count as brief, and then the row is pushed again."""
+    job_ids = run.ids[row]
+
+    def expired() -> list[str]:
+        ended = [job_id for job_id, outcome in zip(job_ids, run.call("outcomes", job_ids), strict=True) if outcome]
+        return ended if len(ended) >= len(job_ids) // 2 else []
+
+    found = run.call("returned", run.wait(expired, f"the jobs of {row} without a key have expired"))
+    run.touch(job_ids[0])
+    if not found:
+        run.ids[row] = run.call("push", *row.split(), 3600)
+    return found
+
+
 DISRUPTIONS = {
-    one.__name__: one for one in (sigterm, sigterm_all, sigterm_twice, kill, crash, timeout, cancel, pause, cut)
+    one.__name__: one for one in (sigterm, sigterm_all, sigterm_twice, kill, crash, timeout, cancel, pause, cut, expiry)
 }
-CASES = [(worker, one) for worker, one in product(WORKERS, DISRUPTIONS) if worker == "node" or one != "sigterm_twice"]
-"""Both workers for Celery ignore a second SIGTERM."""
+CASES = [(name, disruption) for name, worker in WORKERS.items() for disruption in worker.disruptions]

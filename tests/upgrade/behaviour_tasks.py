@@ -22,6 +22,12 @@ def program(row):
         return subprocess.run(ledger.program(row, gate), check=True).returncode
 
 
+def raises(row):
+    with running(row) as gate:
+        wait(row, gate)
+        raise ValueError("declined")
+
+
 def waiting(row):
     with running(row):
         return "done"
@@ -32,6 +38,7 @@ TASKS = {
     "program": app.task(program, name="program"),
     "acks_late": app.task(plain, name="acks_late", **LATE),
     "acks_late_program": app.task(program, name="acks_late_program", **LATE),
+    "acks_late_raises": app.task(raises, name="acks_late_raises", **LATE),
     "waiting": app.task(waiting, name="waiting"),
     "crash": app.task(ledger.crash, name="crash"),
 }

@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import old_version
 import pytest
-from behaviour_differences import INTENDED, complaints, parse
+from behaviour_differences import INTENDED, complaints, parse, unannounced
 from behaviour_run import CASES, WORKERS, Run, rows_of
 from servers import shared
 
@@ -52,15 +52,32 @@ def test_each_intended_difference_names_a_row():
 
 
 @pytest.mark.commit
+def test_each_intended_difference_is_in_the_changelog():
+    assert unannounced(INTENDED, (old_version.HERE.parent.parent / "CHANGELOG.md").read_text()) == []
+
+
+@pytest.mark.commit
+@pytest.mark.parametrize(
+    ("words", "is_announced"),
+    [("If you nap", True), ("A saga ends", True), ("A", False), ("ends well", False), ("It was", False)],
+)
+def test_a_line_names_one_entry_of_the_newest_version(words, is_announced):
+    changelog = "# Changelog\n## 2\n### Fixed\n- **If you nap**, wake.\n- A saga ends well.\n- A job.\n## 1\n- It was."
+    assert (unannounced(parse(f"kill .* | failed | completed | {words}"), changelog) == []) is is_announced
+
+
+@pytest.mark.commit
 @pytest.mark.parametrize(
     ("record", "line", "complaint"),
     [
         ("failed", "", None),
         ("completed", "", "new: completed"),
-        ("completed", "kill (thread|asyncio) saga | completed | It failed.", None),
-        ("completed", "kill thread | completed | It failed.", "new: completed"),
-        ("cancelled", "kill .* | completed | It failed.", "intended: completed"),
-        ("failed", "kill .* | completed | It failed.", "does not differ"),
+        ("completed", "kill (thread|asyncio) saga | failed | completed | A saga", None),
+        ("completed", "kill thread | failed | completed | A saga", "new: completed"),
+        ("cancelled", "kill .* | failed | completed | A saga", "intended: failed | completed"),
+        ("charged, completed", "kill .* | failed | completed | A saga", "intended: failed | completed"),
+        ("completed", "kill .* | fail | completed | A saga", "intended: fail | completed"),
+        ("failed", "kill .* | failed | completed | A saga", "does not differ"),
     ],
 )
 def test_a_difference_needs_a_line_and_a_line_its_difference(record, line, complaint):
