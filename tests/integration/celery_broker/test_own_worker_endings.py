@@ -34,6 +34,16 @@ convert_early = app.task(convert, name="convert_early")
 convert_retried = app.task(
     convert, name="convert_retried", acks_late=True, autoretry_for=[Exception], default_retry_delay=0
 )
+
+@app.task(name="own_error", acks_late=True)
+def own_error():
+    raise ValueError(hold("own_error"))
+
+@app.task(name="in_shell", acks_late=True)
+def in_shell():
+    if not os.path.exists("deployed") and os.system("echo $$ >> programs; exec sleep 100"):
+        raise RuntimeError("no video")
+    return "video"
 """
 ENDINGS = """
 class InContext(app.Task):
@@ -189,6 +199,25 @@ def test_an_acks_late_task_whose_program_got_sigterm_too_runs_again(shop, pool, 
         assert [shop.outcome(one) for one in (late, early, retried)] == ["video", "CalledProcessError", "video"]
         shop.wait_line("ship")
     assert [line for line in shop.ledger if line in ("converted", "refund")] == ["converted"] * 2
+
+
+@pytest.mark.parametrize("pool", ["prefork", "node"])
+def test_an_acks_late_task_fails_of_an_error_that_sigterm_has_not_caused(shop, pool):
+    shop.append(PROGRAMS)
+    (programs := shop.folder / "programs").touch()
+    node = shop.worker("--queue=celery:3", "--stop-grace", "60")
+    with node if pool == "node" else own_worker(shop, "-P", pool, "-c", "3") as worker:
+        process = worker.process if pool == "node" else worker
+        ids = shop("[own_error.delay(), in_shell.delay()]")
+        shop.wait_line("own_error")
+        eventually(programs.read_text, WAIT_S, "the program runs")
+        (shop.folder / "deployed").touch()
+        terminate(family(process.pid))
+        shop.release("own_error")
+        assert process.wait(WAIT_S) == 0
+    with own_worker(shop, "-P", "solo"):
+        assert [shop.outcome(one) for one in ids] == ["ValueError", "video"]
+    assert shop.ledger.count("own_error") == 1
 
 
 def terminate(pids):
