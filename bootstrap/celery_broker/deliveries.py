@@ -16,7 +16,7 @@ from celery.worker import state
 from kombu.exceptions import ContentDisallowed
 from kombu.utils.encoding import safe_str
 
-from callboard.celery_broker import internals
+from callboard.celery_broker import internals, native_tasks
 from callboard.celery_broker.fencing import Fence, TaskInterrupted, TaskLost
 from callboard.celery_broker.publisher import new_delivery_tag, sending_as
 from callboard.celery_broker.sidecar_protocol import End
@@ -31,14 +31,17 @@ from callboard.celery_broker.task_runs import (
 )
 from callboard.celery_broker.transport import to_kombu
 from callboard.core.body import read_body
+from callboard.core.celery_broker import native
 from callboard.core.celery_broker.catalog import TaskOptions
 from callboard.core.celery_broker.large_messages import with_body
 from callboard.core.celery_broker.names import unescape
+from callboard.core.checks import seconds
 from callboard.core.error_record import error_record
-from callboard.core.errors import StoreUnavailable
-from callboard.core.execution.result import encode_result
+from callboard.core.errors import PermanentError, Snooze, StoreUnavailable
+from callboard.core.execution.result import RESULT_MAX_BYTES, encode_result, encode_returned
 from callboard.core.execution.runs import EndKind
 from callboard.core.records import Token
+from callboard.core.results.large_results import store_large
 from callboard.core.text.printable import storable
 
 if TYPE_CHECKING:
@@ -92,7 +95,7 @@ class Delivery:
         self.is_buffered = run.name in sidecar.spec.buffered
         self._process, self._consumer, self._on_end = process, process.worker.consumer, on_end
         name, options = sidecar.spec.tasks[run.name]
-        self._task, self._options = self._consumer.app.tasks[name], TaskOptions(*options)
+        self._task, self._options = self._consumer.app.tasks.get(name), TaskOptions(*options)
         self._has_ended = self._is_cancelled = self._is_waiting = False
         self._requeued_id = ""
         self._retry: Any = None
@@ -114,6 +117,9 @@ class Delivery:
     def _start(self) -> None:
         run = self.run
         body = read_body(run.body)
+        if run.name in native.HELPERS or "more" in body.arguments:
+            self.end(self._run_native())
+            return
         message = message_for(self._task, run.job_id, run.queue, body.arguments)
         try:
             message = with_body(self._process.publisher.store, message)
@@ -124,6 +130,21 @@ class Delivery:
         except Exception as error:
             self._task.backend.mark_as_failure(message.task_id, error)
             raise
+
+    def _run_native(self) -> End:
+        run, app, store = self.run, self._consumer.app, self._process.publisher.store
+        if run.failure:
+            native_tasks.report_lost(app, store, run.job_id)
+            return End(EndKind.COMPLETED)
+        try:
+            result = encode_returned(native_tasks.run_native(app, store, run.job_id), None)
+        except Snooze as snooze:
+            return End(EndKind.RAISED, _record(snooze, ""), snooze_s=seconds(snooze.after, "a pause"))
+        except PermanentError as error:
+            return End(EndKind.RAISED, _record(error, traceback.format_exc()), permanent=True)
+        if len(result) > RESULT_MAX_BYTES:
+            result = store_large(store, (run.job_id, Token(*run.token)), result)
+        return End(EndKind.COMPLETED, result=result)
 
     def _dispatch(self, headers: dict[str, str]) -> None:
         run, message = self.run, self._message

@@ -19,7 +19,7 @@ from callboard.backends.executors.engine_port import run_parts
 from callboard.backends.executors.runs.job_runner import in_a_line
 from callboard.backends.executors.runs.time_limit import raising
 from callboard.backends.system import NS, boot_ns
-from callboard.celery_broker import internals
+from callboard.celery_broker import internals, native_tasks
 from callboard.celery_broker.fencing import RECHECK_S, Fence, TaskInterrupted, TaskLost
 from callboard.celery_broker.publisher import new_delivery_tag, sending_as, wait_in_task
 from callboard.celery_broker.task_runs import (
@@ -37,7 +37,7 @@ from callboard.core.celery_broker.names import escape, unescape
 from callboard.core.checks import DELAY_MAX_S
 from callboard.core.errors import TimeLimitExceeded
 from callboard.core.execution.runs import Discard
-from callboard.core.job import Job
+from callboard.core.job import Job, current_job
 
 if TYPE_CHECKING:
     from callboard.core.celery_broker.catalog import TaskOptions
@@ -63,6 +63,8 @@ class TaskJob(Job, abstract=True):
     preview: Any = None
     celery: Any = None
     large_body: Any = None
+    more: Any = None  # this and the next are those of a native task
+    before: Any = None
 
     max_attempts = 1  # Celery sends a retry as a new message
     job_stop_error = TaskStopped
@@ -71,9 +73,11 @@ class TaskJob(Job, abstract=True):
     task_options: ClassVar[TaskOptions]
     request_class: ClassVar[Any]
 
-    def handle(self) -> str | None:
+    def handle(self) -> Any:
         """Run the task. Return a remark if it has ended with neither a result nor an unexpected error."""
         context = self.context
+        if self.more is not None:
+            return run_native_job()
         message = self._message(context)
         fence = Fence(context.job_id, context.token, context.at_most_once, boot_ns() / NS + RECHECK_S)
         run = run_parts(context).run
@@ -123,6 +127,9 @@ class TaskJob(Job, abstract=True):
         """Notify Celery of an end that the task's own process could not report."""
         kind = getattr(error, "kind", "")
         if kind not in UNRECORDED:
+            return
+        if self.more is not None:
+            native_tasks.report_lost(self.task.app, self.process.publisher.store, self.context.job_id)
             return
         message = self._message(self.context)
         with sending_as(f"{self.context.job_id} {message.delivery_tag} failed"):
@@ -281,6 +288,12 @@ def _send_received(request: Any) -> None:
         eta=request.eta and request.eta.isoformat(),
         expires=request.expires and request.expires.isoformat(),
     )
+
+
+def run_native_job(**_: Any) -> Any:
+    """Run a stored task that has no message, or a job around such tasks."""
+    process = TaskJob.process
+    return native_tasks.run_native(process.worker.app, process.publisher.store, current_job().job_id)
 
 
 def define_job(name: str, task: Any, options: TaskOptions) -> None:

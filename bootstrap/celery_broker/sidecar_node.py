@@ -164,7 +164,7 @@ class WorkerHost:
             timeout_s=min(task.time_limit_s or DELAY_MAX_S, DELAY_MAX_S),
             at_most_once=task.at_most_once,
         )
-        fields = ("args", "kwargs", "preview", "celery", "large_body")
+        fields = ("args", "kwargs", "preview", "celery", "large_body", "more", "before")
         return JobSpec(name, fields, options=options, has_failed_hook=True, positional=tuple(task.positional))
 
     def executor(self, pool: str, slots: int) -> CeleryExecutor:

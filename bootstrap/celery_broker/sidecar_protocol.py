@@ -79,6 +79,8 @@ class End(NamedTuple):
     error: Sequence[str] | None = None
     result: bytes | None = None
     retry_after_s: float | None = None
+    snooze_s: float | None = None
+    permanent: bool = False
 
 
 def pack(*message: object) -> bytes:

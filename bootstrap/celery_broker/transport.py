@@ -57,12 +57,28 @@ def _prepare_process(sender: str | None, **_: Any) -> None:
         symbol_by_name("callboard.celery_broker.consumer:install_in_spawned")(current_app, sender or "")
 
 
+def _take_over_entries(function: str, sender: Any) -> None:
+    """Call a function of `native_cron.py` for the app of a worker or a beat, if callboard is its broker."""
+    if str(sender.app.conf.broker_write_url).startswith("callboard:"):
+        symbol_by_name(f"callboard.celery_broker.native_cron:{function}")(sender.app, default_queue().store)
+
+
+def _worker_ready(sender: Any, **_: Any) -> None:
+    _take_over_entries("move_admin_entries", sender)
+
+
+def _beat_started(sender: Any, **_: Any) -> None:
+    _take_over_entries("remove_beat_entries", sender)
+
+
 def _flush_events(**_: Any) -> None:
     subscriptions.events.flush()
 
 
 signals.worker_init.connect(_prepare_worker)  # a worker loads its transport just before it sends this
 signals.worker_process_init.connect(_prepare_process)
+signals.worker_ready.connect(_worker_ready)
+signals.beat_init.connect(_beat_started)
 signals.worker_process_shutdown.connect(_flush_events)
 
 

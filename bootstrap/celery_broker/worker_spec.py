@@ -15,6 +15,8 @@ from callboard.celery_broker import apps, internals
 from callboard.celery_broker.sidecar_protocol import WorkerSpec
 from callboard.config.addresses import service_of
 from callboard.connections.state import process
+from callboard.core.celery_broker import native
+from callboard.core.celery_broker.catalog import TaskOptions
 from callboard.core.celery_broker.names import escape
 from callboard.core.errors import InvalidArgument
 from callboard.core.execution.prefetch import PREFETCH_MAX
@@ -62,7 +64,7 @@ def spec_of(consumer: Any, config: Config, queues: list[str]) -> WorkerSpec:
     """Return the worker's current tasks and queues."""
     app = consumer.app
     reruns_all, high_first = config.get("celery_rerun") == "all", config.get("celery_priority") == "high-first"
-    tasks: dict[str, Any] = {}
+    tasks: dict[str, Any] = {name: (name, TaskOptions()) for name in native.HELPERS}
     buffered: list[str] = []
     for name in consumer.strategies.keys() & app.tasks.keys():
         task = app.tasks[name]

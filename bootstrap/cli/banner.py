@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from callboard.config.addresses import mask_url
 from callboard.config.version import VERSION
-from callboard.core.celery_broker.names import unescape
+from callboard.core.celery_broker.names import ADMIN_JOB, unescape
 from callboard.core.errors import InvalidSchedule, QueueError
 from callboard.core.execution.slots import order_for
 from callboard.core.scheduling.cron import zone
@@ -100,7 +100,8 @@ class Banner:
         for number, pool in enumerate(pools):
             yield "" if number else "queues", pool
         # Celery's worker does not list its built-in tasks either.
-        yield "jobs", _jobs([spec.name for spec in node.specs if not (celery and spec.name.startswith("celery."))])
+        hidden = ("celery.", ADMIN_JOB) if celery else ()
+        yield "jobs", _jobs([spec.name for spec in node.specs if not spec.name.startswith(hidden)])
         if celery:
             yield "beat", "on one of the nodes with --beat" if celery["beat"] else "not on this node: add --beat"
         if cron or not celery:

@@ -48,6 +48,8 @@ def dumped(kind: str, url: str) -> str:
             return "\n".join(connection.iterdump()) + "\n"
     if kind == "redis":
         return "".join(f"{command}\n" for command in _redis_commands(url))
+    if kind == "mysql":
+        return "".join(f"{statement};\n" for statement in _mysql_statements(url))
     return _postgresql(url) if kind == "postgresql" else _mariadb(url)
 
 
@@ -79,6 +81,24 @@ def _mariadb(url: str) -> str:
 
 _MARIADB_MODE = "SET sql_mode = 'NO_AUTO_VALUE_ON_ZERO';"
 """As a dump begins that is not compact: else values of generated columns are refused."""
+
+
+def _mysql_statements(url: str) -> Iterator[str]:
+    """MariaDB's program can't sign in to MySQL, and MySQL's package has none."""
+    yield _MARIADB_MODE.removesuffix(";")
+    with closing(connect(url)) as connection, connection.cursor() as cursor:
+
+        def rows(query: str) -> tuple:
+            cursor.execute(query)
+            return cursor.fetchall()
+
+        for (table,) in rows("SHOW TABLES"):
+            yield rows(f"SHOW CREATE TABLE `{table}`")[0][1]
+            own = [one[0] for one in rows(f"SHOW COLUMNS FROM `{table}`") if not one[5].endswith(" GENERATED")]
+            columns = ", ".join(f"`{name}`" for name in own)
+            for row in rows(f"SELECT {columns} FROM `{table}`"):  # noqa: S608 - the test's own tables
+                values = (f"x'{one.hex()}'" if isinstance(one, bytes) else connection.escape(one) for one in row)
+                yield f"INSERT INTO `{table}` ({columns}) VALUES ({', '.join(values)})"  # noqa: S608 - as above
 
 
 def _run(*command: str, **variables: str) -> str:
@@ -127,7 +147,7 @@ def load(kind: str, url: str, release: str = FIRST) -> None:
 
         with closing(psycopg.connect(url, autocommit=True)) as connection:
             connection.execute(text)
-    elif kind == "mariadb":
+    elif kind in ("mariadb", "mysql"):
         from pymysql.constants import CLIENT  # noqa: PLC0415 - as above
 
         with closing(connect(url, client_flag=CLIENT.MULTI_STATEMENTS)) as connection, connection.cursor() as cursor:
