@@ -73,10 +73,10 @@ def test_a_chord_that_a_release_has_begun_is_finished(tmp_path, release):
         path = shop.env["PYTHONPATH"]
         shop.env["PYTHONPATH"] = f"{tmp_path / 'old'}{os.pathsep}{path}"
         nodes.enter_context(shop.worker("--queue", "celery=1,old=1:3"))
+        shop.env["PYTHONPATH"] = path
         header = "[add.si(n, 0).set(queue=['old', 'new'][n % 2]) for n in range(40)]"
         in_flight = shop(f"chord({header}, note.s())()")
         shop("outcome(now.apply_async(queue='old'))")
-        shop.env["PYTHONPATH"] = path
         if release == old_version.LAST:
             nodes.enter_context(shop.worker("--queue", "celery=1,new=1:3"))
             assert len({view.info.version for view in shop.queue.store.sessions()}) == 2
