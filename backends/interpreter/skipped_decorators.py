@@ -1,4 +1,4 @@
-"""Decorators above `@callboard.job`. Nodes call the function below it, so they never run."""
+"""Decorators above `@callboard.job`. Nodes call the function below it, so they would never run."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from contextlib import suppress
 from types import FunctionType
 from typing import TYPE_CHECKING, Any, Final
 
+from callboard.core.errors import InvalidJob
 from callboard.core.registry import closure_values
 
 if TYPE_CHECKING:
@@ -16,14 +17,18 @@ if TYPE_CHECKING:
 _WRAPPERS_MAX: Final = 100
 
 
-def skipped_decorators(registry: Registry) -> list[str]:
-    """Return a warning for each job whose name in its module stands for a wrapper around it."""
-    return [
-        f"a decorator above @callboard.job wraps {'.'.join(definition.origin)}, and nodes run the job without it: "
-        "put @callboard.job on top"
+def refuse_skipped_decorators(registry: Registry) -> None:
+    """Raise InvalidJob if a job's name in its module stands for a wrapper around it."""
+    wrapped = [
+        ".".join(definition.origin)
         for definition in map(registry.get, registry.names())
         if not definition.is_class and _is_wrapped(definition)
     ]
+    if wrapped:
+        raise InvalidJob(
+            f"a decorator above @callboard.job wraps {', '.join(wrapped)}, and nodes would skip it: put "
+            "@callboard.job on top, or give the wrapper another name if it is only for direct calls"
+        )
 
 
 def _is_wrapped(definition: JobDefinition) -> bool:

@@ -10,7 +10,7 @@ from typing import Final
 
 from callboard.backends.executors.app import import_app, import_django_urls
 from callboard.backends.executors.ports import AppNamesStore
-from callboard.backends.interpreter.skipped_decorators import skipped_decorators
+from callboard.backends.interpreter.skipped_decorators import refuse_skipped_decorators
 from callboard.cli.output import hint
 from callboard.config.sources import SETTINGS, Config
 from callboard.core.error_record import shorten_traceback
@@ -42,7 +42,7 @@ def import_checked(config: Config, *, pushes: bool = False) -> tuple[Config, lis
 
     Raises:
         AppImportFailed: The import has raised an exception.
-        UsageError: It is unclear which store is meant.
+        UsageError: It is unclear which store is meant, or a job has a decorator above `@callboard.job`.
     """
     from callboard.config.app_store import AppStore, origin_of  # noqa: PLC0415 - `--help` needs none of it
 
@@ -51,6 +51,7 @@ def import_checked(config: Config, *, pushes: bool = False) -> tuple[Config, lis
     warnings = import_modules(app)
     if not app:
         return config, []
+    refuse_skipped_decorators(registry)
     try:
         warnings += app_store.check()
     except AppNamesStore as named:
@@ -58,7 +59,7 @@ def import_checked(config: Config, *, pushes: bool = False) -> tuple[Config, lis
             raise
         os.environ.update(named.variables)
         config = Config({name: config.get(name) for name, one in SETTINGS.items() if config.source(name) == one.flag})
-    return config, [*warnings, *skipped_decorators(registry)]
+    return config, warnings
 
 
 def import_modules(app: tuple[str, ...]) -> list[str]:

@@ -30,7 +30,7 @@ from callboard.core.checks import name_of
 from callboard.core.errors import CodecError, InvalidArgument, InvalidSchedule, NotFound, QueueError, UsageError
 from callboard.core.messages import PauseSchedule, RemoveSchedule, RunSchedule
 from callboard.core.records import ScheduleRow
-from callboard.core.scheduling.cron import LINE_MAX, check_steps, next_after, parse, step_warning, zone
+from callboard.core.scheduling.cron import LINE_MAX, check_steps, next_after, parse, zone
 from callboard.core.scheduling.cron_description import in_words
 from callboard.core.scheduling.schedule import DEFAULT_WINDOW_S
 from callboard.core.scheduling.stored_cron import put_schedule, read_schedules, set_schedule_paused
@@ -188,7 +188,9 @@ class EntryForm(forms.Form):
             return
         fields = self.cleaned_data
         with _translated_errors():
-            check_steps(parse(fields["cron"], fields["timezone"]))
+            expression = parse(fields["cron"], fields["timezone"])
+            if "cron" in self.changed_data:  # a stored entry can be paused whatever its steps are
+                check_steps(expression)
             job = self._job_for(CronCall(fields["job"], fields["args"], fields["kwargs"], fields["queue"]))
         self.row = ScheduleRow(
             fields["name"],
@@ -448,8 +450,6 @@ class CronEntryAdmin(StoreAdmin):
             return False
         try:
             _write(form.row, request.user.get_username())
-            if warning := step_warning(parse(form.row.cron, form.row.timezone)):
-                self.message_user(request, warning, messages.WARNING)
         except QueueError as error:
             form.add_error(None, error.message)
         return not form.errors

@@ -131,41 +131,42 @@ def parse(text: object, zone: object = DEFAULT_ZONE) -> Hours:
     """Read hours such as `22:00-06:00`, `22-6` or `9am-12pm, 14:00 - 17:30`, and a zone in any case.
 
     Raises:
-        InvalidArgument: They can't be read, never close, or the zone is unknown; says what to write.
+        InvalidArgument: They can't be read, are ambiguous, never close, or the zone is unknown; says what to write.
     """
     if not isinstance(text, str) or len(text) > TEXT_MAX:
         raise InvalidArgument(f"opening hours are a text of at most {TEXT_MAX} characters: {_EXAMPLE}")
     if not isinstance(zone, str) or len(zone) > TEXT_MAX:
         raise InvalidArgument("a time zone is an IANA name, such as 'Europe/Berlin' or 'UTC'")
-    windows = sorted({_window(part.strip()) for part in re.split(r"[,;]", text)})
+    parts = [part.strip() for part in re.split(r"[,;]", text)]
+    windows = sorted(set(map(_window, parts)))
     name = zone.strip()
-    return _checked(windows, name if name == DEFAULT_ZONE else _zones().get(name.casefold().replace(" ", "_"), name))
+    hours = _checked(windows, name if name == DEFAULT_ZONE else _zones().get(name.casefold().replace(" ", "_"), name))
+    _refuse_twelve_hour_clock(parts)
+    return hours
 
 
-def ambiguities(text: str) -> list[str]:
-    """Return a warning for each window that is probably meant on a 12-hour clock: `9-5`, or `1-5` after `9-12`.
+def _refuse_twelve_hour_clock(parts: Sequence[str]) -> None:
+    """Raise InvalidArgument for a window that is probably meant to end after noon: `9-5`, or `1-5` after `9-12`.
 
-    A leading zero, am, pm or h says which hour is meant. The text is one that `parse` accepts.
+    A leading zero, am, pm or h says which hour is meant. So does the form of `Hours.text`.
     """
-    found: list[str] = []
-    before = _DAY
-    for part in map(str.strip, re.split(r"[,;]", text)):
+    before = _DAY  # the end of the previous window, if that may be on a 12-hour clock too
+    for part in parts:
         typed = cast("re.Match[str]", _WINDOW.fullmatch(part))
         read = opens, closes = _window(part)
-        meant = read
-        if _may_be_pm(typed[4], typed[6]):
-            if closes < opens < closes + _NOON and int(typed[1]) * 60 <= _NOON:
+        as_read, meant = Hours((read,), DEFAULT_ZONE).text, read
+        may_be_twelve = int(typed[1]) * 60 <= _NOON
+        if part != as_read and _may_be_pm(typed[4], typed[6]):
+            if closes < opens < closes + _NOON and may_be_twelve:
                 meant = opens, closes + _NOON
             elif _may_be_pm(typed[1], typed[3]) and opens < closes and opens < before <= opens + _NOON:
                 meant = opens + _NOON, closes + _NOON
         if meant != read:
-            as_read, as_meant = (Hours((one,), DEFAULT_ZONE).text for one in (read, meant))
-            found.append(
-                f"the opening hours {quoted(part)} are read on a 24-hour clock, as {as_read}: write "
-                f"{as_meant} if you mean the afternoon, or {as_read} to keep them without this warning"
+            raise InvalidArgument(
+                f"the opening hours {quoted(part)} can mean two things: write {Hours((meant,), DEFAULT_ZONE).text} "
+                f"if they end after noon, or else {as_read}"
             )
-        before = meant[1]
-    return found
+        before = closes if may_be_twelve else _DAY
 
 
 def _may_be_pm(hour: str, suffix: str | None) -> bool:

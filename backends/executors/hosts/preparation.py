@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import contextmanager, nullcontext
 from dataclasses import asdict
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -15,14 +14,14 @@ from callboard.backends.executors.runs.aio import AsyncRunner, load_asyncio
 from callboard.backends.executors.runs.job_runner import in_a_line
 from callboard.backends.interpreter import patches
 from callboard.backends.interpreter.process_state import surroundings
-from callboard.backends.interpreter.skipped_decorators import skipped_decorators
+from callboard.backends.interpreter.skipped_decorators import refuse_skipped_decorators
 from callboard.backends.interpreter.thread_interrupt import watch_sleep
 from callboard.core.definitions.annotations import has_own_type
 from callboard.core.registry import registry
 from callboard.core.workflows.event_job import event_job
 
 if TYPE_CHECKING:
-    from collections.abc import Generator, Sequence
+    from collections.abc import Sequence
 
     from callboard.backends.executors.worker_process.output import Output
 
@@ -52,7 +51,7 @@ class PreparedApp(NamedTuple):
 def prepare_app(source: AppSource, output: Output, *, is_first: bool) -> PreparedApp:
     """Import the app and run its on_node_start hooks. Raises what the import raises, AppNamesStore or HookFailed.
 
-    `is_first` says that no other process of this node has done so.
+    `is_first` says that no other process of this node has done so. Raises InvalidJob for a skipped decorator.
     """
     job_secrets.keep(source.secrets)
     patches.configure(source.disabled_patches)
@@ -60,8 +59,7 @@ def prepare_app(source: AppSource, output: Output, *, is_first: bool) -> Prepare
     watch_sleep()
     output.install()
     check_store = providers.watch_app_store() if is_first else list[str]
-    with nullcontext() if is_first else _without_repeated_warnings():
-        unmatched = import_app(source.modules, source.path)
+    unmatched = import_app(source.modules, source.path)
     store_warnings = check_store()  # before the hooks, which must not run for a node that begins again
     surroundings.watch_loaded()
     warnings, unmarked_hooks = start_node(AsyncRunner().run, is_first=is_first, skipped=source.skipped_hooks)
@@ -70,29 +68,14 @@ def prepare_app(source: AppSource, output: Output, *, is_first: bool) -> Prepare
         warnings.append(
             f"Django's URLs can't be imported, so tasks that only they import are unknown: {in_a_line(error)}"
         )
+    refuse_skipped_decorators(registry)
     load_asyncio(registry)
     surroundings.watch_loaded()
     specs = registry.specs()
     if is_first:
-        warnings += [*unmatched, *store_warnings, *skipped_decorators(registry)]
+        warnings += [*unmatched, *store_warnings]
         warnings += misspelt_queues(source.queues, {spec.options.queue for spec in specs})
     event_job()  # after the specs, as it is not one of the app's jobs
     if any(has_own_type(kind) for spec in specs for kind in spec.types.values()):
         import_module("callboard.core.definitions.typed_values")  # else each process does, in its first job's time
     return PreparedApp([asdict(spec) for spec in specs], warnings, unmarked_hooks)
-
-
-@contextmanager
-def _without_repeated_warnings() -> Generator[None]:
-    """Drop callboard's warnings about the app's definitions, which the node's first import has logged."""
-    import logging  # noqa: PLC0415 - a fork server may do without it
-
-    def is_new(record: logging.LogRecord) -> bool:
-        return record.levelno != logging.WARNING
-
-    log = logging.getLogger("callboard")
-    log.addFilter(is_new)
-    try:
-        yield
-    finally:
-        log.removeFilter(is_new)

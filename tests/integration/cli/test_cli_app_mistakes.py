@@ -1,4 +1,4 @@
-"""Mistakes in setting up an app get one warning, from its node and from commands that import it."""
+"""Mistakes in setting up an app get an error or one warning, from its node and from commands that import it."""
 
 import pytest
 from clikit import Place
@@ -20,14 +20,13 @@ def bare(function):
         unset = 1  # so the closure has an empty cell
     return lambda: function() or unset
 
-@wrapping
-@callboard.job(cron="@daily")
-def above(): pass
+def noted(job):
+    job.owner = "billing"
+    return job
 
-@bare
-@functools.cache
+@noted
 @callboard.job
-async def twice_above(): pass
+def returned(): pass
 
 @callboard.job
 @wrapping
@@ -40,6 +39,16 @@ def stacked(): pass
 def plain(): pass
 registered = callboard.job(wrapping(plain))
 alias = wrapping(below)
+"""
+ABOVE = """
+@wrapping
+@callboard.job(cron="@daily")
+def above(): pass
+
+@bare
+@functools.cache
+@callboard.job
+async def twice_above(): pass
 """
 
 
@@ -82,10 +91,19 @@ def test_a_second_store_and_a_flag_over_the_environment_are_no_mistakes(place):
     assert warnings_of_push(place, "--app", "app", "--store", "sqlite:///a.db", CALLBOARD_STORE="sqlite:///b.db") == []
 
 
-def test_only_decorators_above_the_job_are_named(place):
+@pytest.mark.parametrize(
+    "command", [("push", "mail"), ("node", "--start-method", "fork"), ("node", "--start-method", "spawn")]
+)
+def test_only_decorators_above_the_job_are_refused(place, command):
+    write(place, {"app.py": DECORATED + ABOVE + JOB.format("mail")})
+    done = place.run(*command, "--app", "app")
+    assert done.code
+    assert "wraps app.above, app.twice_above, and nodes would skip it" in done.out + done.err
+
+
+def test_decorators_that_nodes_do_not_skip_are_accepted(place):
     write(place, {"app.py": DECORATED + JOB.format("mail")})
-    warnings = warnings_of_push(place, "--app", "app")
-    assert [warning.split(" wraps ")[1].partition(",")[0] for warning in warnings] == ["app.above", "app.twice_above"]
+    assert warnings_of_push(place, "--app", "app") == []
 
 
 @pytest.mark.parametrize("pattern", ["store.*.jobs", "*.*.jobs", "store.*.jo*"])
@@ -111,11 +129,10 @@ def test_a_recursive_pattern_is_refused(place):
 
 @pytest.mark.parametrize("start_method", ["fork", "spawn"])
 def test_a_node_logs_each_warning_once(place, start_method):
-    hourly = "@callboard.job(cron='0/90 * * * *')\ndef rates(): pass\n"
     write(
         place,
         {
-            "store/mails/jobs.py": DOTENV + DECORATED + JOB.format("mail") + hourly,
+            "store/mails/jobs.py": DOTENV + DECORATED + JOB.format("mail"),
             ".env": "CALLBOARD_STORE=sqlite:///orders.db",
             "node.env": f"CALLBOARD_PAYLOAD_KEY='{KEY}'",
         },
@@ -126,5 +143,5 @@ def test_a_node_logs_each_warning_once(place, start_method):
         place.ok("push", "mail", "--env-file", "node.env")
         place.until("the job has run", lambda _: place.ok("jobs", "--state", "completed").count("mail"))
     log = str(node.events + node.other)
-    texts = "orders.db", "jobs.above", "no module matches", "@every 90m"
+    texts = "orders.db", "no module matches"
     assert {text: log.count(text) for text in texts} == dict.fromkeys(texts, 1)

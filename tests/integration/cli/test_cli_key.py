@@ -105,8 +105,10 @@ def test_input_with_two_readings_is_warned_of_in_one_line(tmp_path):
         )
         assert client.stopped_keys()["bank"].until_ms == datetime(year, 1, 31, 14, 30, tzinfo=UTC).timestamp() * 1000
         assert not place.run("key", "stop", "bank", "--until", f"{year}-01-31T14:30Z").err
-        assert place.run("limit", "calls", "--open", "9-5").err.startswith("warning: the opening hours '9-5'")
-        with pytest.warns(UserWarning, match="09:00-17:00"):
+        client.limit_hours("calls", "09:00-05:00")
+        output = place.run("limit", "calls", "--open", "9-5")
+        assert (output.code, "write 09:00-17:00" in output.err) == (2, True)
+        with pytest.raises(InvalidArgument, match="09:00-17:00"):
             client.limit_hours("calls", "9-5")
         assert client.hours("calls").open == "09:00-05:00"
         output = place.run("push", "send_email", "--app", "shop", "--arg", "to=a", "--limit", "2/s")

@@ -9,7 +9,6 @@ import pytest
 import callboard
 from callboard import CancelResult, testing
 from callboard.connections.state import Framework, process
-from callboard.core.soft_warnings import log_once
 
 
 @callboard.job(name="cancel_test.document", limit="ocr:{tenant}", tenant="{tenant}")
@@ -74,13 +73,9 @@ def test_a_pushed_job_has_its_tenant_and_keys():
 
 @pytest.mark.filterwarnings("error")
 @pytest.mark.parametrize("call", ["cancel", "acancel", "client"])
-def test_a_result_used_as_a_truth_value_keeps_it_and_warns_once_with_the_line(real, caplog, call):
-    log_once.cache_clear()
+def test_a_result_is_false_only_if_the_cancel_came_too_late(real, call):
     with callboard.Client(real.url) as client:
         calls = {"cancel": real.cancel, "acancel": lambda job: asyncio.run(real.acancel(job)), "client": client.cancel}
         results = [calls[call]("doc") for _ in range(2)]
-    assert (results, caplog.messages) == ([CancelResult.CANCELLED, CancelResult.TOO_LATE], [])
-    assert [bool(one) for one in (*results, CancelResult.REQUESTED)] == [False, True, True]
-    (message,) = caplog.messages
-    assert message.startswith(f"{__file__}:")
-    assert "!= callboard.CancelResult.TOO_LATE" in message
+    assert results == [CancelResult.CANCELLED, CancelResult.TOO_LATE]
+    assert [(int(one), bool(one)) for one in (*results, CancelResult.REQUESTED)] == [(0, True), (2, False), (1, True)]

@@ -20,7 +20,6 @@ from callboard.core.scheduling.cron import (
     parse,
     ticks_between,
 )
-from callboard.core.soft_warnings import log_once
 
 MINUTE_MS = 60_000
 CHANGES = (  # where and when clocks change, and places where they don't
@@ -314,21 +313,21 @@ def test_a_row_with_a_malformed_expression_is_an_invalid_schedule():
 @pytest.mark.parametrize(
     ("line", "says"),
     [
-        ("0/90 * * * *", "0/90 fires once each hour, since minutes restart with it; for every 90 minutes"),
+        ("0/90 * * * *", "0/90 would fire once each hour, .* for every 90 minutes"),
         ("5,0-59/120 * * * *", "'@every 120m'"),
         ("0 0/36 * * *", "'@every 36h'"),
         ("0 0 1/45 * *", "'@every 1080h'"),
         ("0 0 1 1/18 *", "name the months"),
     ],
 )
-def test_a_long_step_after_a_start_is_logged_once(line, says, caplog):
-    log_once.cache_clear()
-    for _ in range(2):
-        check_steps(parse(line, "UTC"))
-    assert [says in message for message in caplog.messages] == [True]
+def test_a_long_step_after_a_start_is_refused_and_a_stored_one_still_fires(line, says):
+    stored = parse(line, "UTC")
+    with pytest.raises(InvalidSchedule, match=says):
+        check_steps(stored)
+    assert next_after(stored, 0)
 
 
 @pytest.mark.parametrize("line", ["0/15 * * * *", "0/60 1-23/3 * * *", "@every 90m"])
-def test_a_step_within_its_field_is_not_logged(line, caplog):
+def test_a_step_within_its_field_is_accepted(line):
     check_steps(parse(line, "UTC"))
-    assert caplog.messages == []
+    assert next_after(parse(line, "UTC"), 0)

@@ -18,7 +18,6 @@ from callboard.core.records import IsolatedJob, Survey
 from callboard.core.scheduling.opening_hours import (
     HOURS,
     Hours,
-    ambiguities,
     asked_for,
     opening_at,
     openings,
@@ -269,10 +268,17 @@ def test_hours_that_can_not_be_read_close_the_queue_and_excuse_nothing(store, da
                 "1-5,9-12",
                 "9-12,01-05",
                 "9-0",
+                "11:00-10:00",
+                "14-17,9-11",
                 "12:30-12:15",
             )
         ),
     ],
 )
-def test_hours_that_are_probably_of_a_12_hour_clock_are_warned_of(typed, meant):
-    assert [f"write {meant} " in message for message in ambiguities(typed)] == ([True] if meant else [])
+def test_hours_that_are_probably_of_a_12_hour_clock_are_refused(typed, meant):
+    if meant:
+        with pytest.raises(InvalidArgument, match=f"write {meant} ") as refused:
+            asked_for(typed)
+        typed = refused.value.message.rpartition(" ")[2]
+    hours = asked_for(typed)
+    assert asked_for(hours.text) == hours
