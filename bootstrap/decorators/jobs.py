@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import functools
 import inspect
-import warnings
 import weakref
 from copy import copy
 from typing import TYPE_CHECKING, Any, Concatenate, Final, Generic, ParamSpec, TypeVar, Unpack, overload
@@ -13,7 +12,7 @@ from callboard.backends.interpreter.frames import calling_module
 from callboard.core.definitions.definition import BoundJob
 from callboard.core.definitions.options import DECORATOR_OPTIONS, JOB_OPTIONS, OPTIONS, PUSH_OPTIONS, SEVERAL
 from callboard.core.definitions.overrides import overrides_of
-from callboard.core.errors import InvalidArgument
+from callboard.core.errors import InvalidArgument, InvalidJob
 from callboard.core.registry import registry
 
 if TYPE_CHECKING:
@@ -188,11 +187,11 @@ class FunctionJob(Generic[P, R]):
             raise AttributeError(f"a callboard job has no {name}(): {_FOREIGN_METHODS[name].format(function)}")
 
         def __setattr__(self, name: str, value: object) -> None:
-            """Warn of an assigned option, which has no effect."""
+            """Raise InvalidJob for an assigned option, which would have no effect."""
             is_method = name in _FOREIGN_METHODS and callable(value)  # as in `task.delay = task.push`
             if name in DECORATOR_OPTIONS and name not in vars(self) and not is_method:
                 remedy = f"give it to @job{' or using()' if name in PUSH_OPTIONS else ''}"
-                warnings.warn(f"{name} was assigned on a job's function, which sets no option: {remedy}", stacklevel=2)
+                raise InvalidJob(f"{name} was assigned on a job's function, which sets no option: {remedy}")
             super().__setattr__(name, value)
 
 

@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from callboard.core.body import body_packer, carried
 from callboard.core.definitions.inputs import INPUTS, Input, Source, StepResult, pack_inputs
-from callboard.core.definitions.options import OPTIONS, WORKFLOW_OPTIONS, parse_options
+from callboard.core.definitions.options import OPTIONS, WORKFLOW_OPTIONS, has_patterns, parse_options
+from callboard.core.definitions.overrides import refuse_placeholders
 from callboard.core.errors import InvalidArgument
 from callboard.core.execution.result import encode_result
 from callboard.core.records import RESULT_TTL_S
@@ -44,6 +45,9 @@ class FlowPush:
         self._steps = steps
         self._queue = queue
         self._options = options = parse_options({name: value for name, value in given.items() if name != "id"})
+        if has_patterns(options):
+            arguments = [job.arguments for step in steps for job in step.jobs]
+            refuse_placeholders(options, {name for one in arguments for name in one}, "a workflow's push", arguments)
         self._shared = {name: given[name] for name in _INHERITED if given.get(name) is not None}
         self._delay_s = options.delay_s or 0.0
         if options.expires_s is not None and self._delay_s >= options.expires_s:
@@ -137,7 +141,8 @@ class FlowPush:
         packer = body_packer()
         for job in step.jobs:
             definition = job.definition
-            own_keys = given.get("limit") or definition.own_options.limit or definition.options.limit
+            if (own_keys := given.get("limit")) is None:
+                own_keys = definition.own_options.limit or definition.options.limit
             template = templates.get(id(definition))
             if template is None:
                 template = templates[id(definition)] = template_of(

@@ -22,7 +22,7 @@ from callboard.core.errors import (
 from callboard.core.records import RESULT_TTL_S
 from callboard.core.storage.ids import MEMBER, flow_of, step_of
 from callboard.core.storage.job_states import in_parts
-from callboard.core.storage.key_spec import limit_option
+from callboard.core.storage.key_spec import as_stored, limit_option
 from callboard.core.workflows.additions import (
     DIGEST_BYTES,
     check_extension,
@@ -119,7 +119,7 @@ class RunningWorkflow:
         """The options of the workflow's push that added jobs inherit."""
         options = read_body(self._body).options if self._body else {}
         return {
-            name: limit_option(options[name], options.get("costs")) if name == "limit" else options[name]
+            name: as_stored(limit_option(options[name], options.get("costs")) if name == "limit" else options[name])
             for name in ("tenant", "limit")
             if name in options
         }

@@ -1,15 +1,13 @@
 """Key patterns such as `limit="account:{customer}"`, for `limit`, `unique`, `tenant`, `serial` and `tags`.
 
-Only keys in a job's definition are patterns. Keys given with a push are literal, including braces. Patterns are filled
-from the serialised arguments, so a push by name yields the same keys as a push with the job's code.
+Only keys in a job's definition are patterns. Keys given with a push are literal; see `refuse_placeholders`. Patterns
+are filled from the serialised arguments, so a push by name yields the same keys as one with the job's code.
 """
 
 from __future__ import annotations
 
 import hashlib
 import inspect
-import re
-import warnings
 from contextlib import suppress
 from dataclasses import replace
 from datetime import datetime
@@ -31,7 +29,6 @@ if TYPE_CHECKING:
     from callboard.core.definitions.definition import JobDefinition
 
 DIGEST_DIGITS: Final = 24
-_IN_BRACES: Final = re.compile(r"\{([^\W\d]\w*)")
 
 
 @lru_cache(maxsize=4_096)
@@ -99,35 +96,6 @@ def _by_name(body: Body, positional: Sequence[str]) -> Body:
             return body
 
 
-def with_patterns(definition: JobDefinition) -> JobDefinition:
-    """Return the definition with its keys as patterns. A key that names no argument stays literal, for compatibility.
-
-    Raises:
-        InvalidJob: A key names an argument, and also has something else in braces.
-    """
-    known = [
-        one.name for one in _parameters(definition).values() if one.kind not in (one.VAR_POSITIONAL, one.VAR_KEYWORD)
-    ]
-
-    def pattern(key: str, what: str = "key") -> str:
-        named = _IN_BRACES.findall(key)
-        if not set(named).isdisjoint(known):
-            return key
-        if named:
-            warnings.warn(
-                f"job {definition.name!r}: {named[0]} is not an argument of it"
-                f"{did_you_mean(named[0], known)}, so all its jobs have the one {what} {key!r}",
-                stacklevel=2,
-            )
-        return key.replace("{", "{{").replace("}", "}}")
-
-    definition = definition._replace(
-        options=_each(definition.options, pattern, pattern, pattern, lambda tag: pattern(tag, "tag"))
-    )
-    _check(definition, known)
-    return definition
-
-
 def _each(
     options: JobOptions,
     of_limit: Callable[[str], str],
@@ -148,7 +116,11 @@ def _each(
     )
 
 
-def _check(definition: JobDefinition, known: list[str]) -> None:
+def check_patterns(definition: JobDefinition) -> None:
+    """Raise InvalidJob if a key of the definition has anything in braces but the name of an argument."""
+    known = [
+        one.name for one in _parameters(definition).values() if one.kind not in (one.VAR_POSITIONAL, one.VAR_KEYWORD)
+    ]
     try:
         names = _names(definition.options)
     except InvalidArgument as error:

@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, TypeVar
 from callboard.core.definitions.annotations import AS_ANNOTATED, Annotations
 from callboard.core.definitions.argument_fit import lacking, more_needs
 from callboard.core.definitions.calls import BY_DECORATOR, copied, fields_of, made_with
-from callboard.core.definitions.ignored_options import warn_of_instance
+from callboard.core.definitions.ignored_options import check_instance
 from callboard.core.definitions.instance_options import overrides_in
 from callboard.core.definitions.job_spec import CronEntry, JobSpec
 from callboard.core.definitions.on_failure import failure_arguments
-from callboard.core.definitions.options import PUSH_OPTIONS, JobOptions
+from callboard.core.definitions.options import PUSH_OPTIONS, JobOptions, without
 from callboard.core.errors import InvalidArgument, TimeLimitExceeded
 from callboard.core.records.jobs import record
 
@@ -33,7 +33,7 @@ else:
 
 _NO_OPTIONS: Final = JobOptions()
 _COPIES_MAX: Final = 1_024
-_copies: Final[dict[object, JobDefinition]] = {}
+_copies: Final[dict[object, tuple[JobOptions, JobDefinition]]] = {}
 
 
 class JobDefinition(NamedTuple):
@@ -90,15 +90,15 @@ class JobDefinition(NamedTuple):
     def using(self, overrides: Overrides) -> JobDefinition:
         """Return a copy with a job's own options. Equal ones give the same copy, so that its jobs share a batch."""
         if overrides.single:
-            return self._replace(overrides=overrides)
-        key = id(self.options), overrides.key  # the copy keeps that identity from being reused
+            return self._replace(options=without(self.options, overrides.emptied), overrides=overrides)
+        key = id(self.options), overrides.key
         found = _copies.get(key)
         if found is None:
             if len(_copies) >= _COPIES_MAX:
                 _copies.clear()
-            found = self._replace(overrides=overrides)
-            _copies[key] = found
-        return found
+            copy = self._replace(options=without(self.options, overrides.emptied), overrides=overrides)
+            found = _copies[key] = self.options, copy  # keeps that identity from being reused
+        return found[1]
 
     @property
     def own_options(self) -> JobOptions:
@@ -147,7 +147,7 @@ class JobDefinition(NamedTuple):
 
     def bind_instance(self, job: Any) -> BoundJob:
         """Bind the job to the current fields of a Job instance, and to the options of its constructor."""
-        warn_of_instance(job)
+        check_instance(job)
         overrides = overrides_in(job)
         definition = self if overrides is None else self.using(overrides)
         arguments, call = fields_of(job), made_with(job)

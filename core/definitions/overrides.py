@@ -11,16 +11,20 @@ from callboard.core.definitions.options import (
     PUSH_OPTIONS,
     JobOptions,
     check_start,
+    emptied_in,
     has_patterns,
     keys_in,
     parse_options,
+    without,
 )
 from callboard.core.errors import InvalidArgument
+from callboard.core.storage.key_spec import StoredKey
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Hashable, Mapping
 
 _OF_SINGLE_PUSH: Final = tuple(name for name in PUSH_OPTIONS if not OPTIONS[name].field)
+_PLACEHOLDER: Final = re.compile(r"\{([^\W\d]\w*)(?:[.\[!:][^{}\s]*)?\}")
 
 
 class Overrides(NamedTuple):
@@ -29,20 +33,23 @@ class Overrides(NamedTuple):
     Attributes:
         options: Those that hold wherever the job is pushed.
         single: `id` and `eta` by name, which only a push of the job by itself can take.
+        emptied: Those that it removes from its definition.
     """
 
     options: JobOptions
     single: Mapping[str, Any]
+    emptied: frozenset[str]
 
     @property
     def key(self) -> Hashable:
-        """A value that is equal for equal `options`."""
+        """A value that is equal for equal `options` and `emptied`."""
         headers = self.options.headers
-        return self.options if headers is None else (replace(self.options, headers=None), *headers.items())
+        options = self.options if headers is None else (replace(self.options, headers=None), *headers.items())
+        return options, self.emptied
 
-    def under(self, push: JobOptions) -> JobOptions:
+    def under(self, push: JobOptions, emptied: Collection[str]) -> JobOptions:
         """Return a push's options over these. Headers are merged by name, since hooks add theirs to the push."""
-        merged = push.over(self.options)
+        merged = push.over(without(self.options, emptied))
         if push.headers and self.options.headers:
             return parse_options({"headers": self.options.headers | push.headers}).over(merged)
         return merged
@@ -62,14 +69,22 @@ class Overrides(NamedTuple):
             )
 
 
-def _refuse_placeholders(options: JobOptions, arguments: Collection[str], what: str) -> None:
-    """Raise InvalidArgument if a literal key or tag has the name of one of the job's arguments in braces."""
+def refuse_placeholders(options: JobOptions, parameters: Collection[str], what: str, arguments: object = None) -> None:
+    """Raise InvalidArgument if a literal key or tag is meant to be filled in.
+
+    That is one with a parameter's name in braces. Jobs that share a unique or serial key by mistake are lost or mix
+    their states, so in those any name counts, if the push's `arguments` are known. Text that they contain is data.
+    """
+    if not has_patterns(options):
+        return
+    exclusive = () if arguments is None else (options.serial, options.unique and options.unique.key)
     for key in keys_in(options):
-        for name in arguments:
-            if re.search(rf"\{{{name}\b", key):
+        for found in () if type(key) is StoredKey else _PLACEHOLDER.finditer(key):
+            if (found[1] in parameters or key in exclusive) and found[0] not in repr(arguments):
                 raise InvalidArgument(
-                    f"{what} does not fill in the argument {name}, so all such jobs would share {key!r}: "
-                    f"write an f-string, f{key!r}, or put the option in the job's definition"
+                    f"{what} does not fill in {found[0]}, so all such jobs would share {key!r}: write an f-string, "
+                    f"f{key!r}, or put the option in the job's definition. If the braces are data, pass that "
+                    "through urllib.parse.quote"
                 )
 
 
@@ -78,11 +93,11 @@ def overrides_of(
 ) -> Overrides:
     """Validate a job's own options, and put them over `earlier` ones. Raises UnknownOption, InvalidArgument."""
     options = parse_options(given, what=what)
-    if has_patterns(options):
-        _refuse_placeholders(options, arguments, what)
+    refuse_placeholders(options, arguments, what)
+    emptied = emptied_in(given)
     check_start(given)
     if earlier is not None:
-        options = earlier.under(options)
+        options = earlier.under(options, emptied)
         given = earlier.with_single(given)
     single = {name: OPTIONS[name].check(given[name]) for name in _OF_SINGLE_PUSH if given.get(name) is not None}
-    return Overrides(options, single)
+    return Overrides(options, single, emptied)

@@ -112,7 +112,7 @@ def test_input_with_two_readings_is_warned_of_in_one_line(tmp_path):
             client.limit_hours("calls", "9-5")
         assert client.hours("calls").open == "09:00-05:00"
         output = place.run("push", "send_email", "--app", "shop", "--arg", "to=a", "--limit", "2/s")
-        assert (output.code, output.err.splitlines()[-1].startswith("warning: limit='2/s'")) == (0, True)
+        assert (output.code, "set no rate" in output.err) == (2, True)
 
 
 def test_commands_that_refuse_a_debounced_job_do_not_deny_that_it_exists(tmp_path):

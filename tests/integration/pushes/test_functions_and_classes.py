@@ -1,7 +1,8 @@
-"""What functions and classes can both do, and the warnings and hints for what has no effect."""
+"""What functions and classes can both do, and the errors and hints for what has no effect."""
 
 from __future__ import annotations
 
+from collections import deque
 from datetime import timedelta
 from decimal import Decimal
 
@@ -79,27 +80,28 @@ def test_a_class_declares_cron():
         ("cron", "0 3 * * *", "job_cron"),
         ("cron", callboard.Cron("0 3 * * *"), "job_cron"),
         ("strict", True, "job_strict"),
-        ("rate_limit", "5/m", "job_limit"),
-        ("max_retries", 5, "max_attempts"),
-        ("max_attemps", 5, "max_attempts"),
-        ("qeueu", "emails", "queue"),
+        ("serial", "account:1", "job_serial"),
+        ("limit", {"api": 2}, "job_limit"),
+        ("convert_arguments", False, "job_convert_arguments"),
+        ("compensate_on", ValueError, "job_compensate_on"),
         ("job_timeout", 5, "timeout"),
         ("on_failure", nothing, "failed"),
     ],
 )
-def test_an_ignored_attribute_warns_once_and_stays_ignored(name, value, meant):
-    with pytest.warns(UserWarning, match=rf"Report.{name} is an ordinary attribute: .* {meant}\b") as told:
-        made = define(**{name: value})
-    assert [one.filename for one in told] == [__file__]
-    type("Derived", (made,), {})
+def test_an_ignored_attribute_is_refused_unless_the_option_is_set_too(name, value, meant):
+    with pytest.raises(callboard.InvalidJob, match=rf"Report.{name} sets no option: .* {meant}\b"):
+        define(**{name: value})
+    assert registry.names() == ()
+    made = define(**{name: value, meant: nothing if meant == "failed" else None})
+    assert getattr(type("Derived", (made,), {}), name) == value
     assert runs_in_a_day() == 0
-    define(**{name: value, meant: nothing if meant == "failed" else None})
 
 
-def assign_on_an_instance():
-    report = define()()
-    report.timeout = 5
-    callboard.connect().push(report)
+def test_a_time_zone_beside_a_plain_cron_expression_is_refused():
+    with pytest.raises(callboard.InvalidJob, match=r"Cron\("):
+        define(job_cron="@daily", timezone="Asia/Shanghai")
+    define(job_cron=callboard.Cron("@daily", timezone="Asia/Shanghai"), timezone="Asia/Shanghai")
+    assert runs_in_a_day() == 1
 
 
 def cover_a_key():
@@ -110,10 +112,7 @@ def cover_a_key():
 @pytest.mark.parametrize(
     ("program", "message"),
     [
-        (lambda: define(retries=3), "Report.retries is an ordinary attribute"),
         (lambda: define(retry_after=callboard.Backoff(10, jitter=0.5)), "has no factor"),
-        (lambda: setattr(callboard.job(nothing), "timeout", 5), "assigned on a job's function"),
-        (assign_on_an_instance, "assigned on an instance"),
         (cover_a_key, "applies to it too"),
     ],
 )
@@ -122,8 +121,12 @@ def test_a_doubtful_definition_gets_a_warning(program, message):
         program()
 
 
-def test_other_attributes_and_fields_get_no_warning():
+def test_other_attributes_and_fields_are_the_classes_own():
     define(
+        retries=3,
+        serial=1234,
+        strict=False,
+        timezone="UTC",
         relay="smtp",
         limit=100,
         name="Monthly report",
@@ -137,27 +140,40 @@ def test_other_attributes_and_fields_get_no_warning():
     )
 
 
-def test_an_option_assigned_on_an_instance_warns_once_and_stays_its_own(queue):
+@pytest.mark.parametrize(("name", "value"), [("delay", 60), ("priority", 500), ("tenant", "acme"), ("tags", ["a"])])
+def test_an_option_assigned_on_an_instance_is_refused(queue, name, value):
+    report = define()()
+    setattr(report, name, value)
+    with pytest.raises(callboard.InvalidArgument, match=rf"Report\(..., {name}=...\)"):
+        queue.push(report)
+    assert testing.pushed(queue) == []
+
+
+def test_an_instance_keeps_its_own_fields_and_attributes(queue):
     class Fetch(callboard.Job):
+        limit: str
+        job_tenant = None
+
         def __post_init__(self):
-            self.timeout = 5
-            self.limit = 100
+            self.queue = deque([1])
+            self.serial = 100
+            self.tenant = "own"
 
         def handle(self):
-            return [self.timeout, self.context.timeout_s]
+            self.timeout = 5
+            return [self.limit, self.queue.pop(), self.serial, self.tenant, self.timeout, self.context.timeout_s]
 
-    with pytest.warns(UserWarning, match=r"Fetch\(..., timeout=...\)"):
-        queue.push(Fetch())
-    job_id = queue.push(Fetch())
+    job_id = queue.push(Fetch("2/s"))
     testing.drain(queue)
-    assert queue.result(job_id) == [5, 300]
+    assert queue.result(job_id) == ["2/s", 1, 100, "own", 5, 300]
 
 
-def test_an_option_assigned_on_a_function_warns():
+def test_an_option_assigned_on_a_function_is_refused():
     job = callboard.job(nothing)
-    with pytest.warns(UserWarning, match="using"):
+    with pytest.raises(callboard.InvalidJob, match="using"):
         job.queue = "emails"
     job.delay = job.push
+    job.owner = "billing"
 
 
 def test_methods_of_other_queues_get_a_hint_and_stay_absent(queue):

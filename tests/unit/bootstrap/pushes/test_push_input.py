@@ -88,10 +88,10 @@ def test_uncopyable_argument_is_refused_by_name():
 
 
 @pytest.mark.parametrize("key", ["2/s", "100/m", "0.5/h", "10 / minute", "5 per second", "100/10s", ["api", "3/Day"]])
-def test_a_key_that_reads_as_a_rate_is_warned_of(key):
-    with pytest.warns(UserWarning, match="sets no rate.*--rate"):
+def test_a_key_that_reads_as_a_rate_is_refused(key):
+    with pytest.raises(callboard.InvalidArgument, match=r"set no rate.*--rate"):
         testing.memory_queue(cron=False).push(plain.bind(), limit=key)
-    with pytest.warns(UserWarning, match="sets no rate"):
+    with pytest.raises(callboard.InvalidArgument, match="set no rate"):
         callboard.job(name=f"input.{uuid4().hex}", limit=key)(lambda: None)
 
 

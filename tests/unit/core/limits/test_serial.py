@@ -71,9 +71,9 @@ def test_a_job_holds_up_its_key_and_no_other(queue, what):
 
 def test_keys_are_made_of_arguments_unless_the_push_gives_one(queue):
     queue.push_many([op.bind("a", 7), Device("x"), Device("\n" * 200)])
-    queue.push(op.bind("b"), serial="as {it} stands")
+    queue.push(op.bind("b"), serial="as {1} stands")
     keys = [one.serial for one in testing.pushed(queue)]
-    assert (keys[:2], len(keys[2]), keys[3]) == (["account:7", "device:x"], 100, "as {it} stands")
+    assert (keys[:2], len(keys[2]), keys[3]) == (["account:7", "device:x"], 100, "as {1} stands")
 
 
 @pytest.mark.parametrize("key", ["", True, ["a"], "x" * 101, "a\nb"])
