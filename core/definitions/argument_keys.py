@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import inspect
+import re
 from contextlib import suppress
 from dataclasses import replace
 from datetime import datetime
@@ -29,6 +30,7 @@ if TYPE_CHECKING:
     from callboard.core.definitions.definition import JobDefinition
 
 DIGEST_DIGITS: Final = 24
+_PLACEHOLDER_START: Final = re.compile(r"\{\s*[\w}]")
 
 
 @lru_cache(maxsize=4_096)
@@ -116,8 +118,17 @@ def _each(
     )
 
 
-def check_patterns(definition: JobDefinition) -> None:
-    """Raise InvalidJob if a key of the definition has anything in braces but the name of an argument."""
+def with_patterns(definition: JobDefinition) -> JobDefinition:
+    """Return the definition with its keys as patterns. One whose braces can't be placeholders, as in JSON, is literal.
+
+    Raises:
+        InvalidJob: Any other key has something in braces that is not the name of an argument.
+    """
+
+    def pattern(key: str) -> str:
+        return key if _PLACEHOLDER_START.search(key) else key.replace("{", "{{").replace("}", "}}")
+
+    definition = definition._replace(options=_each(definition.options, pattern, pattern, pattern, pattern))
     known = [
         one.name for one in _parameters(definition).values() if one.kind not in (one.VAR_POSITIONAL, one.VAR_KEYWORD)
     ]
@@ -132,6 +143,7 @@ def check_patterns(definition: JobDefinition) -> None:
                 f"{did_you_mean(name, known)}; it takes {', '.join(known) or 'none'}. For a brace itself "
                 "write two"
             )
+    return definition
 
 
 def key_defaults(definition: JobDefinition) -> dict[str, str]:

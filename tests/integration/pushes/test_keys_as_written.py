@@ -126,7 +126,7 @@ def test_a_step_without_its_own_limit_keeps_the_workflows(queue):
     assert queue.job(flow_id).state == "completed"
 
 
-@pytest.mark.parametrize("name", ["tenant", "unique", "serial", "id"])
+@pytest.mark.parametrize("name", ["tenant", "unique", "serial", "queue"])
 def test_a_number_for_a_text_is_named_as_such(queue, name):
     with pytest.raises(callboard.InvalidArgument, match="'7' as int: give a string"):
         queue.push(callboard.job(sync).bind(), **{name: 7})

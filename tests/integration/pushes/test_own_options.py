@@ -284,7 +284,7 @@ def test_braces_that_name_an_argument_are_refused(queue, make, option):
 
     with pytest.raises(InvalidArgument, match=r"f-string, f'r:\{number\}'"):
         with_key("r:{number}")
-    queue.push(with_key("r:{numbers}"))
+    queue.push(with_key('r:{"number": 1}'))
     assert len(pushed(queue)) == 1
 
 

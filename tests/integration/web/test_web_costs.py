@@ -114,11 +114,11 @@ def test_push_refuses_a_bad_cost(queue, cost):
         queue.push(ask.bind(), limit={"gpu": cost})
 
 
-def test_definition_refuses_an_unknown_argument_and_warns_of_an_ignored_dict(monkeypatch):
+def test_definition_refuses_an_unknown_argument_and_an_ignored_dict(monkeypatch):
     monkeypatch.setattr(registry, "_jobs", {})
     with pytest.raises(callboard.InvalidJob, match="did you mean 'tokens'"):
         callboard.job(name="costs.typo", limit={"k": "{token}"})(lambda tokens: tokens)
-    with pytest.warns(UserWarning, match="job_limit"):
+    with pytest.raises(callboard.InvalidJob, match="job_limit"):
         type("Costly", (callboard.Job,), {"limit": {"gpu": 3}, "handle": lambda _: None, "__module__": __name__})
 
 

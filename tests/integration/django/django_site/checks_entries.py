@@ -122,6 +122,15 @@ class Entries(TestCase):
         self.assertContains(self.client.get("/admin/"), f"{OWN}change/")
         self.assertContains(self.client.get(f"{OWN}change/", follow=True), "Perhaps it was deleted")
 
+    def test_long_step_is_refused_and_a_stored_one_runs_and_can_be_paused(self):
+        self.assertContains(self.save(cron="0/90 * * * *"), "@every 90m")
+        with mock.patch.object(cron_admin, "check_steps"):
+            self.save(cron="0/90 * * * *")
+        self.assertContains(self.client.get(LIST), "0/90")
+        self.assertEqual(len(self.ran_within(1)), 1)
+        self.assertContains(self.save(f"{OWN}change/", cron="0/90 * * * *", enabled=""), "was changed successfully")
+        self.assertEqual(self.ran_within(2), [])
+
     def test_paused_entry_runs_on_demand_only(self):
         self.save(enabled="")
         self.assertContains(self.run_action("run"), "has pushed the job")

@@ -115,16 +115,10 @@ def test_a_key_is_checked_when_the_job_is_defined(option, key, says):
     assert registry.find("keys.wrong") is None
 
 
-@pytest.mark.parametrize("key", ['{"a": 1}', "{}", "a{", "{{0}}"])
-def test_a_key_that_names_no_argument_stays_as_it_is(key):
+@pytest.mark.parametrize("key", ['{"a": 1}', '{"a": {"b": 1}}', "a{"])
+def test_a_key_that_has_no_placeholder_stays_as_it_is(key):
     job = callboard.job(name=f"keys.literal-{key.encode().hex()}", unique=key)(lambda customer: customer)
     assert memory_queue().prepare(job.bind(7), {}).unique == key
-
-
-def test_a_key_that_may_have_a_typo_is_warned_of():
-    with pytest.warns(UserWarning, match="did you mean 'customer'.*the one key 'a:{custmer}'"):
-        job = callboard.job(name="keys.typo", unique="a:{custmer}")(lambda customer: customer)
-    assert memory_queue().prepare(job.bind(7), {}).unique == "a:{custmer}"
 
 
 def test_argument_that_makes_no_key_is_refused_before_any_write():
@@ -170,7 +164,7 @@ def test_a_class_may_have_a_limit_and_a_tenant_of_its_own():
     assert memory_queue().prepare(Page(), {}).key_spec is None
 
 
-@callboard.job(name="keys.tagged", tags=["customer:{customer}", "json {}", "zone:{zone}"])
+@callboard.job(name="keys.tagged", tags=["customer:{customer}", "json {{}}", "zone:{zone}"])
 def tagged(customer, zone: Zone = Zone.EU) -> None:
     """Nothing."""
 

@@ -55,7 +55,8 @@ def test_functions_and_classes_declare_limits(given):
         ("api", {"running": 1, "per": 60}, "give both"),
         ("account:*", {"running": 1}, "name an argument"),
         ("{account}:api", {"running": 1}, "before its first placeholder"),
-        ("account:{acount}", {"running": 1}, "must name one of its arguments"),
+        ("account:{acount}", {"running": 1}, "not an argument of it"),
+        ('{"a": 1}', {"running": 1}, "must name one of its arguments"),
     ],
 )
 @pytest.mark.filterwarnings("ignore:.*is not an argument")

@@ -82,15 +82,14 @@ def test_a_bad_key_is_refused(queue, key):
         queue.push(op.bind("a"), serial=key)
 
 
-def test_class_keeps_an_attribute_of_that_name_with_a_warning(queue):
-    with pytest.warns(UserWarning, match="job_serial"):
+def test_class_keeps_an_attribute_of_that_name_if_it_unsets_the_option(queue):
+    class Printer(callboard.Job):
+        job_name = "serialtest.printer"
+        serial = "A-17"
+        job_serial = None
 
-        class Printer(callboard.Job):
-            job_name = "serialtest.printer"
-            serial = "A-17"
-
-            def handle(self):
-                ran.append(self.serial)
+        def handle(self):
+            ran.append(self.serial)
 
     queue.push(Printer())
     assert testing.pushed(queue)[0].serial is None
