@@ -49,6 +49,11 @@ class KeyedTemplate(JobTemplate):
             self._scope = TenantScope(scope, definition, patterns)
 
     @cached_property
+    def limited(self) -> bool:
+        """True if the jobs need admission, which the patterns show without any arguments."""
+        return super().job("", b"").gate is not None
+
+    @cached_property
     def batchable(self) -> bool:
         """True if the jobs may share a stored batch. Keys prevent that; tags do not, as they are in each body."""
         return self._only_tags and batchable(self.job("", b""))
