@@ -80,8 +80,8 @@ def test_a_push_by_name_meets_the_key_of_a_push_with_the_code():
 
 def test_key_given_at_push_is_literal():
     queue = memory_queue()
-    job = queue.prepare(sync.bind("a"), {"limit": "account:{customer}", "unique": '{"a": 1}'})
-    assert (keys(job), job.unique) == ((("account:{customer}",), "a"), '{"a": 1}')
+    job = queue.prepare(sync.bind("a"), {"limit": "account:{id}", "unique": '{"a": 1}'})
+    assert (keys(job), job.unique) == ((("account:{id}",), "a"), '{"a": 1}')
 
 
 def test_two_braces_are_one_and_arguments_are_no_patterns():
