@@ -28,7 +28,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import msgpack
 
 from callboard.core.codec import FRAME_MAX_BYTES, SMALL, decode, encode, refuse_huge, unpackb
-from callboard.core.definitions.annotations import check_plain
+from callboard.core.definitions.annotations import AS_ANNOTATED, check_plain
 from callboard.core.definitions.inputs import Input, inputs_of
 from callboard.core.definitions.options import CARRIED, JobOptions, retry_delays_of
 from callboard.core.definitions.time_zones import ZonedPacker, with_zones
@@ -40,7 +40,7 @@ if TYPE_CHECKING:
 
     from msgpack import Packer
 
-    from callboard.core.definitions.annotations import Annotations
+    from callboard.core.definitions.job_annotations import JobAnnotations
 
 _SCALARS: Final = frozenset({type(None), bool, int, float, str, bytes})
 """Types that always decode once encoded. Others, such as dicts, have to be checked."""
@@ -103,7 +103,7 @@ def encode_body(
     job: str,
     arguments: Mapping[str, Any],
     more: Mapping[str, Any],
-    annotations: Annotations | None = None,
+    annotations: JobAnnotations | None = None,
     packer: Packer | None = None,
 ) -> bytes:
     """Encode a job's body.
@@ -116,7 +116,7 @@ def encode_body(
         packer: A packer from `body_packer`. Defaults to a new one.
 
     Raises:
-        InvalidArgument: An argument clearly has the wrong type.
+        InvalidArgument: An argument has the wrong type, and can't be converted.
         Unserialisable: An argument would not survive the round trip. The message names it.
         PayloadTooLarge: The body exceeds 1 MiB.
     """
@@ -134,7 +134,7 @@ def encode_body(
 
 
 def encode_alike(
-    every: Sequence[dict[str, Any]], more: Mapping[str, Any], annotations: Annotations | None, packer: Packer
+    every: Sequence[dict[str, Any]], more: Mapping[str, Any], annotations: JobAnnotations | None, packer: Packer
 ) -> list[bytes] | None:
     """Encode many bodies as `encode_body` would, without its per-job overhead.
 
@@ -159,19 +159,27 @@ def encode_alike(
 
 
 def _encode_new(
-    job: str, arguments: Mapping[str, Any], more: Mapping[str, Any], annotations: Annotations | None, packer: Packer
+    job: str, arguments: Mapping[str, Any], more: Mapping[str, Any], annotations: JobAnnotations | None, packer: Packer
 ) -> bytes:
     """Validate and encode arguments that can't take the fast path."""
     checked = {} if annotations is None else annotations.checked
     kinds, what = tuple(map(type, arguments.values())), f"the arguments of job {job!r}"
-    if not _SCALARS.issuperset(kinds):
+    has_parts = not _SCALARS.issuperset(kinds)
+    ruled = annotations if annotations is not None and annotations.rules else None
+    is_plain = ruled is not None and ruled.are_plain(arguments)
+    if has_parts and not is_plain:
         refuse_huge(arguments, what)
+    if ruled is not None and not is_plain and (converted := ruled.pushed(job, arguments)):
+        check_plain(job, arguments, checked)
+        packed = {**_packed(job, arguments, annotations, converted), **more}
+        return encode(packed, what=what, packer=ZonedPacker(naive=True))
     try:
         data = encode({"a": arguments, **more}, what=what, packer=packer)  # first, so that excess size is reported
         check_plain(job, arguments, checked)
-        if not _SCALARS.issuperset(kinds):
-            decode(data, array_max=_ELEMENTS_MAX)
-        elif annotations is not None and len(annotations.alike) < _ALIKE_MAX:
+        if has_parts:
+            if not is_plain:
+                decode(data, array_max=_ELEMENTS_MAX)
+        elif annotations is not None and len(annotations.alike) < _ALIKE_MAX and annotations.fit_by_type(arguments):
             annotations.alike.add((*arguments, *kinds))
     except (Unserialisable, CodecError):
         check_plain(job, arguments, checked)
@@ -185,7 +193,7 @@ def encode_instance(
     arguments: Mapping[str, Any],
     first: Mapping[str, Any],
     more: Mapping[str, Any],
-    annotations: Annotations,
+    annotations: JobAnnotations,
     packer: Packer | None = None,
 ) -> bytes:
     """Encode a Job instance whose fields differ from its constructor arguments. The node rebuilds it from both.
@@ -205,14 +213,19 @@ def encode_instance(
     return encode_body(job, sent, more, annotations, packer)
 
 
-def _packed(job: str, arguments: Mapping[str, Any], annotations: Annotations | None) -> dict[str, Any]:
-    """Convert arguments to plain data, plus the metadata needed to restore them."""
+def _packed(
+    job: str, arguments: Mapping[str, Any], annotations: JobAnnotations | None, converted: Mapping[str, Any] = _NOTHING
+) -> dict[str, Any]:
+    """Convert arguments to plain data, plus the metadata needed to restore them, or their `converted` forms."""
     known = {} if annotations is None else annotations.types
     plain: dict[str, Any] = {}
     kinds: dict[str, str] = {}
     unset: dict[str, Any] = {}
     for name, value in arguments.items():
-        plain[name], kind, tree = _packed_one(job, name, value, known.get(name))
+        if name in converted:
+            plain[name], kind, tree = _packed_converted(job, name, value, converted[name], known[name])
+        else:
+            plain[name], kind, tree = _packed_one(job, name, value, known.get(name))
         if kind:
             kinds[name] = kind
         if tree:
@@ -227,6 +240,22 @@ def _packed(job: str, arguments: Mapping[str, Any], annotations: Annotations | N
     if any(packer.zones):
         found["z"] = packer.zones
     return found
+
+
+def _packed_converted(
+    job: str, name: str, value: Any, converted: Any, annotation: Any
+) -> tuple[Any, str, dict[str, Any]]:
+    """Pack a container as converted, so that its defaults are made once, and text or a number as it was pushed.
+
+    Keys are made of the latter, and must not depend on whether a producer has the job's code, or converts.
+    """
+    if type(value) not in _SCALARS:
+        try:
+            return _packed_one(job, name, converted, annotation)
+        except Unserialisable:  # such as a list of a union that msgspec can't tell apart
+            if _unsendable(value, exact=False) is not None:
+                raise
+    return value, AS_ANNOTATED, _NOTHING
 
 
 def _packed_one(job: str, name: str, value: Any, annotation: Any) -> tuple[Any, str, dict[str, Any]]:

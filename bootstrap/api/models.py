@@ -20,6 +20,7 @@ from functools import lru_cache
 from typing import Any, Final, cast
 
 from callboard.api.bodies import FieldError
+from callboard.core.definitions.unknown_members import is_model
 
 _ALL_ERRORS_MAX_BYTES: Final = 2_000
 """Longer input is validated only up to the first invalid item of each collection."""
@@ -36,11 +37,6 @@ class InvalidModel(ValueError):
         """Keep the fields out of the message."""
         super().__init__("invalid model")
         self.fields = fields
-
-
-def is_model(kind: object) -> bool:
-    """Return whether this is a model of pydantic 2, or its class."""
-    return hasattr(kind, "model_validate_json")
 
 
 def validate_model(kind: Any, data: bytes) -> Any:

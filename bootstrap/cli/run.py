@@ -83,6 +83,6 @@ def _report(ran: Run, job: JobView, *, debug: bool, as_json: bool) -> int:
         hint(f"{job.name} ends here: {ran.exception}. Push it to see the rest")
         return 1
     if ran.exception is None:
-        hint(f"{job.name}: {ran.outcome}")
+        hint(f"{job.name}: {ran.outcome}" + (f": {job.error}" if job.error else ""))
         return int(ran.outcome != "completed")
     return echo_raised(ran.exception, debug=debug)

@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Any, Final, Protocol, runtime_checkable
 
 from callboard.core.body import Body, body_packer, carried, encode_alike, encode_body, encode_instance, read_body
 from callboard.core.checks import name_of
-from callboard.core.definitions.annotations import AS_ANNOTATED
 from callboard.core.definitions.named_arguments import named_arguments
 from callboard.core.definitions.options import CARRIED, STORED, check_options, parse_options, patterns_in
 from callboard.core.definitions.signature_compat import AS
@@ -28,8 +27,8 @@ if TYPE_CHECKING:
 
     from msgpack import Packer
 
-    from callboard.core.definitions.annotations import Annotations
     from callboard.core.definitions.definition import BoundJob, JobDefinition
+    from callboard.core.definitions.job_annotations import JobAnnotations
     from callboard.core.definitions.job_spec import JobSpec
     from callboard.core.definitions.options import JobOptions
     from callboard.core.ports import JobStore
@@ -98,8 +97,6 @@ def job_of_spec(
     for name, kind in original.types.items():
         if name in kept and f"{name}{AS}{kind}" in spec.meets:
             kinds[name] = kind
-        elif name in spec.types and isinstance(found.get(name), list | dict):  # a spec calls list[Model] just "list"
-            kinds[name] = AS_ANNOTATED
     check_options(spec.options, (*STORED, *CARRIED))
     costs_of(dict(spec.options.costs or ()), has_patterns=True)
     parsed = parse_options(given)
@@ -185,7 +182,7 @@ class JobTemplate:
         queue: str,
         *,
         has_failed_hook: bool,
-        annotations: Annotations | None = None,
+        annotations: JobAnnotations | None = None,
     ) -> None:
         """Take merged, validated options, the fallback `queue`, and the `annotations` of the job's code."""
         unique = options.unique

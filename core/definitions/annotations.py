@@ -8,14 +8,11 @@ import operator
 import types
 import typing
 from collections import abc
-from dataclasses import is_dataclass
-from enum import Enum
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.core.definitions.custom_types import converters, plain_number
 from callboard.core.errors import InvalidArgument, Unserialisable
-from callboard.core.text.printable import quoted
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -32,7 +29,7 @@ PLAIN: Final[Mapping[str, tuple[type, ...]]] = {
 }
 """The types that a push checks: each type's name, and the classes accepted for it."""
 KNOWN: Final[Mapping[str, tuple[type, ...]]] = {**PLAIN, "list": (list, tuple), "dict": (dict,)}
-"""All plain data types, including the containers, which are not checked."""
+"""All plain data types, including the containers."""
 AS_ANNOTATED: Final = "*"
 """A wildcard for a type's name in a job's body: the value is decoded as whichever annotated type it fits."""
 LISTS: Final = (list, abc.Sequence, abc.MutableSequence, abc.Collection, abc.Iterable)
@@ -42,6 +39,23 @@ BATCHED_MARK: Final = "__callboard_batched__"
 """The attribute of a function that returns one element of the list that its annotation names."""
 _ANYTHING: Final = (Any, object, inspect.Parameter.empty)
 _SCALARS: Final = (None, *(kinds[0] for kinds in PLAIN.values()), *_ANYTHING)
+
+
+class Misfit(ValueError):
+    """A value that neither fits its annotation nor can be converted. It names types, since values may be secret.
+
+    Attributes:
+        path: The value's place within the argument, such as `[2].price`.
+    """
+
+    def __init__(self, problem: str, path: str = "") -> None:
+        """Take the rest of a sentence that begins with the value's name."""
+        super().__init__(problem)
+        self.path = path
+
+    def about(self, job: str, argument: str) -> str:
+        """Return the whole message."""
+        return f"job {job!r}: {argument}{self.path} {self}"
 
 
 class Annotations:
@@ -97,11 +111,6 @@ class Annotations:
             return {}
         return {name: allowed for name, kind in self.kinds.items() if (allowed := plain_types(kind))}
 
-    @cached_property
-    def parsed(self) -> dict[str, Any]:
-        """The annotations that contain, at any depth, a class that can be made from text or a dict."""
-        return {name: annotation for name, annotation in self.types.items() if _has_parsed(annotation)}
-
     def _names(self, parameter: str) -> dict[str, Any]:
         """Return the namespace in which to evaluate a parameter's annotation."""
         target: Any = self._callee.target
@@ -135,23 +144,6 @@ def _has_rows(kind: Any, model: type) -> bool:
     return isinstance(kind, type) and issubclass(kind, model)
 
 
-def is_parsed(kind: object) -> bool:
-    """Return True for a class that can be made from text or a dict: `Decimal`, `UUID`, a time, enum, path or model."""
-    return isinstance(kind, type) and (
-        kind.__module__ in ("decimal", "uuid", "datetime")  # by name, since importing them slows a producer's start
-        or issubclass(kind, Enum)
-        or is_dataclass(kind)
-        or any(hasattr(kind, name) for name in ("__fspath__", "parse_obj"))
-    )
-
-
-def _has_parsed(annotation: Any) -> bool:
-    return any(
-        is_parsed(typing.get_origin(member) or member) or any(map(_has_parsed, typing.get_args(member)))
-        for member in members(annotation)
-    )
-
-
 def plain_types(kind: str) -> tuple[type, ...]:
     """Return the classes accepted for these type names, or nothing if one of them is not plain."""
     names = kind.split("|")
@@ -172,19 +164,19 @@ def check_plain(job: str, arguments: Mapping[str, Any], checked: Mapping[str, tu
             wanted = " or ".join(dict.fromkeys(label for label, one in PLAIN.items() if set(one) <= set(allowed)))
             known = tuple(one for kinds in KNOWN.values() for one in kinds)
             kind = InvalidArgument if isinstance(value, known) else Unserialisable  # as for all non-plain data
-            raise kind(f"job {job!r}: {name} must be {wanted}, not {type(value).__name__} ({quoted(value)})", job=job)
+            raise kind(f"job {job!r}: {name} must be {wanted}, not {type(value).__name__}", job=job)
 
 
-def members(annotation: Any) -> Iterator[Any]:
-    """Yield the runtime types that an annotation allows, unwrapping unions, `NewType`, `Annotated` and `Literal`."""
+def members(annotation: Any, *, literals: bool = False) -> Iterator[Any]:
+    """Yield the types in an annotation, unwrapping unions, `NewType`, `Annotated` and, unless `literals`, `Literal`."""
     if isinstance(annotation, typing.NewType):
-        yield from members(annotation.__supertype__)
+        yield from members(annotation.__supertype__, literals=literals)
     elif typing.get_origin(annotation) is typing.Annotated:
-        yield from members(annotation.__origin__)
+        yield from members(annotation.__origin__, literals=literals)
     elif typing.get_origin(annotation) in (typing.Union, types.UnionType):
         for one in typing.get_args(annotation):
-            yield from members(one)
-    elif typing.get_origin(annotation) is typing.Literal:
+            yield from members(one, literals=literals)
+    elif typing.get_origin(annotation) is typing.Literal and not literals:
         yield from dict.fromkeys(map(type, typing.get_args(annotation)))
     else:
         yield annotation

@@ -5,7 +5,7 @@ from __future__ import annotations
 import inspect
 from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, TypeVar
 
-from callboard.core.definitions.annotations import AS_ANNOTATED, Annotations
+from callboard.core.definitions.annotations import AS_ANNOTATED, Misfit
 from callboard.core.definitions.argument_fit import lacking, more_needs
 from callboard.core.definitions.calls import BY_DECORATOR, copied, fields_of, made_with
 from callboard.core.definitions.ignored_options import check_instance
@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from callboard.core.body import Body
     from callboard.core.definitions.argument_fit import InnerCall
     from callboard.core.definitions.calls import Callee
+    from callboard.core.definitions.job_annotations import JobAnnotations
     from callboard.core.definitions.limit import Limit
     from callboard.core.definitions.overrides import Overrides
 
@@ -56,7 +57,7 @@ class JobDefinition(NamedTuple):
         strict: A warning fails the job permanently.
         compensate_on: The errors that undo it. None means any failure.
         record_arguments: Its steps' records have a short form of their arguments.
-        convert_arguments: Plain data that was pushed for another annotated type is converted to it.
+        convert_arguments: The option as it was given. None converts too, unless steps have run with unconverted values.
         limits: The limits that it declares for its keys.
         on_failure: A function's handler of a permanent failure.
         overrides: In the copy that `using` returns, the options of one job.
@@ -64,7 +65,7 @@ class JobDefinition(NamedTuple):
 
     name: str
     callee: Callee
-    annotations: Annotations
+    annotations: JobAnnotations
     options: JobOptions
     is_class: bool
     is_async: bool
@@ -82,7 +83,7 @@ class JobDefinition(NamedTuple):
     strict: bool = False
     compensate_on: tuple[type[Exception], ...] | None = None
     record_arguments: bool = False
-    convert_arguments: bool = False
+    convert_arguments: bool | None = None
     limits: tuple[Limit, ...] = ()
     on_failure: Callable[..., Any] | None = None
     overrides: Overrides | None = None
@@ -215,12 +216,18 @@ class JobDefinition(NamedTuple):
         first = None if body.first is None else self.typed(body.first)
         if not body.types:
             return body._replace(first=first)
-        from callboard.core.definitions.typed_values import from_plain  # noqa: PLC0415 - imported lazily
+        from callboard.core.definitions.typed_values import from_plain, with_unset  # noqa: PLC0415 - imported lazily
 
         arguments = dict(body.arguments)
         for name, kind in body.types.items():
             try:
-                arguments[name] = from_plain(arguments[name], self.annotations.types[name], kind, body.unset.get(name))
+                value, unset = arguments[name], body.unset.get(name)
+                if kind == AS_ANNOTATED:
+                    arguments[name] = with_unset(self.annotations.read(name, value), unset)
+                else:
+                    arguments[name] = from_plain(value, self.annotations.types[name], kind, unset)
+            except Misfit as error:
+                raise InvalidArgument(error.about(self.name, name), job=self.name) from None
             except TimeLimitExceeded:
                 raise
             except Exception as error:

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import json
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.checks import did_you_mean
 from callboard.core.definitions.annotations import AS_ANNOTATED, KNOWN, check_plain, has_own_type, plain_types
+from callboard.core.definitions.signature_compat import AS
 from callboard.core.errors import InvalidArgument, UnknownOption
 
 if TYPE_CHECKING:
@@ -26,6 +27,28 @@ _BOOLS: Final = {
 }
 
 
+class Rounded(NamedTuple):
+    """A value with the JSON that it was read from, whose numbers have digits that floats lack."""
+
+    value: Any
+    text: str
+
+
+def read_json(text: str) -> Any:
+    """Parse an argument for `named_arguments`. It is `Rounded` if a digit would be lost. Raises as `json.loads`."""
+    from decimal import Decimal  # noqa: PLC0415 - keeps a producer's import fast
+
+    numbers: list[str] = []
+
+    def parse_float(number: str) -> float:
+        numbers.append(number)
+        return float(number)
+
+    value = json.loads(text, parse_float=parse_float)
+    is_rounded = isinstance(value, float) or any(Decimal(one) != Decimal(repr(float(one))) for one in numbers)
+    return Rounded(value, text.strip()) if numbers and is_rounded else value  # a lone 19.90 also keeps its zero
+
+
 def named_arguments(
     spec: JobSpec, arguments: Mapping[str, Any], texts: Mapping[str, str]
 ) -> tuple[dict[str, Any], dict[str, str]]:
@@ -33,7 +56,7 @@ def named_arguments(
 
     Args:
         spec: The job's description, from a node.
-        arguments: Arguments that are plain data already.
+        arguments: Arguments that are plain data already, or from `read_json`.
         texts: Further arguments, as command-line strings.
 
     Raises:
@@ -43,9 +66,11 @@ def named_arguments(
     _check_names(spec, (*arguments, *texts))
     kinds = {name: kind for name, kind in spec.types.items() if kind}
     found = {**arguments, **{name: _read(spec.name, name, text, kinds.get(name)) for name, text in texts.items()}}
+    exact = {name: one.text for name, one in found.items() if isinstance(one, Rounded) and _reads_digits(spec, name)}
+    found = {name: value.value if isinstance(value, Rounded) else value for name, value in found.items()}
     check_plain(spec.name, found, {name: allowed for name, kind in kinds.items() if (allowed := plain_types(kind))})
-    own = {name: AS_ANNOTATED for name, value in found.items() if name in kinds and _to_read(kinds[name], value)}
-    return found, own
+    own = [name for name, value in found.items() if name in kinds and _to_read(spec, name, value)]
+    return found | exact, dict.fromkeys([*own, *exact], AS_ANNOTATED)
 
 
 def _check_names(spec: JobSpec, names: tuple[str, ...]) -> None:
@@ -60,9 +85,28 @@ def _check_names(spec: JobSpec, names: tuple[str, ...]) -> None:
         raise InvalidArgument(f"job {spec.name!r} needs {', '.join(missing)}{takes}", job=spec.name)
 
 
-def _to_read(kind: str, value: object) -> bool:
-    plain = tuple(one for name in kind.split("|") for one in KNOWN.get(name, ()))
-    return has_own_type(kind) and not isinstance(value, (*plain, type(None)))
+def _is_typed(spec: JobSpec, name: str) -> bool:
+    """Return True if an annotation says more than its plain type names do, as `list[int]` and `Decimal` do."""
+    return any(need.startswith(f"{name}{AS}") and need != f"{name}{AS}{AS_ANNOTATED}" for need in spec.meets)
+
+
+def _reads_digits(spec: JobSpec, name: str) -> bool:
+    """Return True if an argument may hold a `Decimal`, and the node parses text for it."""
+    return _is_typed(spec, name) and {"str", "float"}.isdisjoint(spec.types.get(name, "str").split("|"))
+
+
+def _to_read(spec: JobSpec, name: str, value: object) -> bool:
+    """Return True if the node must apply the annotation. Raises InvalidArgument where the spec shows a misfit."""
+    kind = spec.types[name]
+    plain = tuple(one for part in kind.split("|") for one in KNOWN.get(part, ()))
+    if isinstance(value, (list, dict)) and isinstance(value, plain):
+        return _is_typed(spec, name)
+    if value is None or isinstance(value, plain):
+        return False
+    if not has_own_type(kind):
+        wanted = kind.replace("|", " or ")
+        raise InvalidArgument(f"job {spec.name!r}: {name} must be {wanted}, not {type(value).__name__}", job=spec.name)
+    return True
 
 
 def _read(job: str, name: str, text: str, kind: str | None) -> Any:
@@ -75,12 +119,12 @@ def _read(job: str, name: str, text: str, kind: str | None) -> Any:
         except (ValueError, KeyError):
             continue
     example = f"; a list is --arg-json '{name}=[\"a\"]'" if "list" in names else ""
-    raise InvalidArgument(f"job {job!r}: {name} must be {' or '.join(names)}, not {text[:60]!r}{example}", job=job)
+    raise InvalidArgument(f"job {job!r}: {name} must be {' or '.join(names)}, not such a text{example}", job=job)
 
 
 def _json(text: str, kind: type) -> Any:
-    found = json.loads(text)
-    if isinstance(found, kind):
+    found = read_json(text)
+    if isinstance(found.value if isinstance(found, Rounded) else found, kind):
         return found
     raise ValueError(text)
 

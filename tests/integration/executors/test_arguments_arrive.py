@@ -67,8 +67,8 @@ def test_types_by_their_annotations(ran):
     reported, wanted = ran(app.typed.bind(**TYPED)), repr([*TYPED.values()])
     assert IN_ANY_ORDER.sub("SET", reported) == IN_ANY_ORDER.sub("SET", wanted)
     assert ran(app.typed.bind(day="2026-07-01", path="a", order={"price": 1})) == repr(
-        ["2026-07-01", Colour.RED, "a", {"price": 1}]
-    ), "what is plain stays as it is"
+        [dt.date(2026, 7, 1), Colour.RED, Path("a"), Order(Decimal(1))]
+    ), "what is plain is converted"
     star = app.star.bind(Decimal(1), Decimal(2), a=Path("x"))
     assert ran(star) == repr((Decimal(1), (Decimal(2),), {"a": Path("x")}))
 
@@ -149,7 +149,7 @@ def test_a_missing_argument_below_a_decorator_fails_permanently(ran):
 @pytest.mark.parametrize(
     ("job", "says"),
     [
-        (lambda: app.plain.bind("5"), r"'plain': n must be int, not str \('5'\)"),
+        (lambda: app.plain.bind("5"), r"'plain': n must be int, not str$"),
         (lambda: app.plain.bind(1, delete="false"), "delete must be bool"),
         (lambda: app.plain.bind(1, name=None), "name must be str"),
         (lambda: app.plain.bind(Decimal(1)), "n must be int, not Decimal"),
@@ -176,7 +176,7 @@ def test_substitutes_for_plain_types_are_accepted():
         (lambda: app.report.bind(object()), "day can't be sent, a object.*what the job finds it by"),
         (lambda: app.report.bind("caf\udce9"), r"surrogates.*annotate it \(day: Path\) and give a Path"),
         (lambda: app.typed.bind(path=object()), "path can't be sent"),
-        (lambda: app.sign_in.bind(app.Account.model_validate({"password": "a"})), r"account can't be sent.*\*\*"),
+        (lambda: app.sign_in.bind(app.Account.model_validate({"password": "a"})), r"account can't be sent.*SecretStr"),
         (lambda: app.typed.bind(order=Order("not a decimal")), "order can't be sent, a Order"),
         (lambda: app.typed.bind(either=PurePosixPath("a")), "either can't be sent"),
     ],

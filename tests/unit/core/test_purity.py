@@ -23,6 +23,7 @@ PURE = {
     "cronsim",  # next times of a cron line, from a given time
     "dataclasses",
     "datetime",  # its values; its clock is found below
+    "decimal",
     "difflib",
     "dis",  # decodes a given code object
     "enum",

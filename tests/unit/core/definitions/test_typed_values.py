@@ -10,11 +10,10 @@ from pathlib import Path
 from typing import Any
 from uuid import UUID
 
-import msgspec
 import pytest
 
-from callboard.core.definitions.annotations import AS_ANNOTATED
-from callboard.core.definitions.typed_values import from_plain
+from callboard.core.definitions.annotations import Misfit
+from callboard.core.definitions.conversion import Rule
 
 
 class Colour(Enum):
@@ -51,7 +50,7 @@ class Order:
     ],
 )
 def test_a_text_is_read_as_its_annotation_says(text: str, annotation: Any, value: object):
-    assert from_plain(text, annotation, AS_ANNOTATED) == value
+    assert Rule(annotation).apply(text, text=True) == value
 
 
 @pytest.mark.parametrize(
@@ -59,5 +58,5 @@ def test_a_text_is_read_as_its_annotation_says(text: str, annotation: Any, value
     [("1.7.2026", dt.date), ("1,50", Decimal), ("5 apples", dt.timedelta), ("GREEN", Colour), ('{"price": 1', Order)],
 )
 def test_a_text_that_says_no_such_thing_is_refused(text: str, annotation: Any):
-    with pytest.raises((ValueError, TypeError, msgspec.ValidationError)):  # a ValueError only from msgspec 0.20 on
-        from_plain(text, annotation, AS_ANNOTATED)
+    with pytest.raises(Misfit):
+        Rule(annotation).apply(text, text=True)
