@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-from callboard.cli.main import SubGroup
-
-if TYPE_CHECKING:
-    import click
+import click
 
 SECTIONS: Final = {
     "Everyday options": ("app", "store", "queues", "executor", "reload", "web", "burst", "log_level", "env_file"),
@@ -19,15 +16,14 @@ SECTIONS: Final = {
 """The options of each section, by their parameters' names. All others come last."""
 
 
-class NodeGroup(SubGroup):
-    """A group whose help begins with the options that most users need."""
+class NodeCommand(click.Command):
+    """A command whose help begins with the options that most users need."""
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """Write the options by section, and then the commands."""
+        """Write the options by section."""
         records = {option.name: record for option in self.get_params(ctx) if (record := option.get_help_record(ctx))}
         for title, names in SECTIONS.items():
             with formatter.section(title):
                 formatter.write_dl([records.pop(name) for name in names if name in records])
         with formatter.section("Other options"):
             formatter.write_dl(list(records.values()))
-        self.format_commands(ctx, formatter)

@@ -77,7 +77,7 @@ _TAKES: Final[dict[Kind, str]] = {
 
 def _contexts(parent: click.Context) -> Iterator[click.Context]:
     command = parent.command
-    if not isinstance(command, click.Group) or command.name == "node":  # `node drain` is `drain`
+    if not isinstance(command, click.Group):
         return
     for name in command.list_commands(parent):
         found = command.get_command(parent, name)

@@ -111,7 +111,6 @@ def test_without_the_extra_it_names_it(place):
     )
     assert done.returncode == 2
     assert "error: --reload needs watchfiles, which is not installed: pip install 'watchfiles>=" in done.stderr
-    assert place.run("node", "--reload", "drain", "n1").code == 2
 
 
 def test_an_app_is_watched_wherever_its_files_are(place, tmp_path_factory, monkeypatch):

@@ -52,7 +52,7 @@ class Command(BaseCommand):
     def _run(self, args: list[str]) -> None:
         try:
             args = _apply_env_files(args)
-            if args[:1] == ["node"] and not {"-h", "--help", "drain"}.intersection(args):
+            if args[:1] == ["node"] and not {"-h", "--help"}.intersection(args):
                 args = self._ready_node(args)
             os.environ.update(conf.variables(os.environ))
         except (UsageError, StoreUnavailable) as error:
