@@ -208,9 +208,7 @@ class Channel(virtual.Channel):
         if is_for_workers(command):  # even if none is known: a worker has no node while it replaces its sidecar
             sent_ms = store.store_now_ms()
             sweep(store, sent_ms)
-            # Its exchange ignores the routing key, which workers of 1.3.0 take as an id and never run twice.
-            command_id = message["properties"].setdefault("delivery_tag", os.urandom(8).hex())
-            broadcasts.send(store, topic_of(exchange), [subscriptions.broadcast_of(message, command_id)])
+            broadcasts.send(store, topic_of(exchange), [subscriptions.broadcast_of(message, "")])
         if reply_to := command.get("reply_to"):
             encoded = (dumps(one, registry.type_to_name[kind]) for one in answers)
             replies = [Broadcast("", str_to_bytes(body), kind, encoding) for _, encoding, body in encoded]
