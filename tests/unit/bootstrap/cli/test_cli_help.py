@@ -30,7 +30,7 @@ def test_help_of_node_begins_with_the_everyday_flags_and_lists_each_once(capsys)
     flags = re.findall(r"^  (--[\w-]+)", text, re.MULTILINE)
     assert flags[:5] == ["--app", "--store", "--queue", "--executor", "--reload"]
     assert sorted(flags) == sorted(option.opts[0] for option in cli.get_command(click.Context(cli), "node").params)
-    assert "\nCommands:\n  drain " in text
+    assert "\nCommands:" not in text
 
 
 def all_commands(group: click.Group, path: tuple[str, ...] = ()):
