@@ -189,7 +189,7 @@ class EntryForm(forms.Form):
         fields = self.cleaned_data
         with _translated_errors():
             expression = parse(fields["cron"], fields["timezone"])
-            if "cron" in self.changed_data:  # a stored entry can be paused whatever its steps are
+            if fields["cron"] != self.initial.get("cron"):  # a stored entry can be paused whatever its steps are
                 check_steps(expression)
             job = self._job_for(CronCall(fields["job"], fields["args"], fields["kwargs"], fields["queue"]))
         self.row = ScheduleRow(
