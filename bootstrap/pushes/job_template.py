@@ -12,7 +12,16 @@ from typing import TYPE_CHECKING, Any, Final, Protocol, runtime_checkable
 from callboard.core.body import Body, body_packer, carried, encode_alike, encode_body, encode_instance, read_body
 from callboard.core.checks import name_of
 from callboard.core.definitions.named_arguments import named_arguments
-from callboard.core.definitions.options import CARRIED, STORED, check_options, parse_options, patterns_in
+from callboard.core.definitions.options import (
+    CARRIED,
+    STORED,
+    check_options,
+    emptied_in,
+    parse_options,
+    patterns_in,
+    without,
+)
+from callboard.core.definitions.overrides import refuse_placeholders
 from callboard.core.definitions.signature_compat import AS
 from callboard.core.errors import InvalidArgument
 from callboard.core.records import NewJob, UniqueUntil
@@ -99,9 +108,10 @@ def job_of_spec(
             kinds[name] = kind
     check_options(spec.options, (*STORED, *CARRIED))
     costs_of(dict(spec.options.costs or ()), has_patterns=True)
-    parsed = parse_options(given)
-    options = parsed.over(spec.options)
-    if (patterns := patterns_in(spec.options, parsed)) is not None:
+    parsed, defined = parse_options(given), without(spec.options, emptied_in(given))
+    refuse_placeholders(parsed, (*spec.fields, *spec.positional), "a push", found)
+    options = parsed.over(defined)
+    if (patterns := patterns_in(defined, parsed)) is not None:
         from callboard.core.definitions.argument_keys import filled, key_defaults  # noqa: PLC0415 - only needed for such jobs
 
         defaults = spec.key_defaults if definition is None else key_defaults(definition)

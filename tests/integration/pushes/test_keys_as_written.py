@@ -11,6 +11,7 @@ import callboard
 from callboard import testing
 from callboard.core.registry import registry
 from callboard.core.storage.key_spec import as_stored
+from callboard.pushes.job_template import job_of_spec
 
 KEYS = ("unique", "serial", "limit", "tenant", "tags")
 EMPTY = {"unique": False, "serial": False, "limit": [], "tenant": False, "tags": []}
@@ -59,6 +60,7 @@ def test_a_placeholder_is_refused_wherever_a_push_takes_options(queue, name):
         lambda: queue.push(job.bind("a"), **given),
         lambda: queue.push_many([job.bind("a")], **given),
         lambda: job.using(**given),
+        lambda: job_of_spec(registry.spec("sync"), {}, given),
         lambda: queue.push(callboard.Workflow("flow").add("step", job.bind("a"), **of_step), **whole),
         lambda: callboard.Scheduler(queue).add(job.bind("a"), "@daily", **given),
     ):
@@ -104,6 +106,8 @@ def test_what_a_stored_job_hands_on_is_not_refused(queue):
 def test_an_empty_option_removes_the_definitions_and_none_leaves_it(queue, name, key):
     job, empty = callboard.job(**option(name, key))(sync), {name: EMPTY[name]}
     report = type("Report", (callboard.Job,), {"job_serial": "a", **option(name, "a"), "handle": lambda _: None})
+    by_name = job_of_spec(registry.spec("sync"), {}, empty)
+    queue.store.push([by_name])
     ids = [
         job.using(**empty).push(),
         job.using(**empty).using(priority=1).push(),
@@ -112,6 +116,7 @@ def test_an_empty_option_removes_the_definitions_and_none_leaves_it(queue, name,
         queue.push(job.using(**option(name, "own")).bind(), **empty),
         *queue.push_many([job.bind()], **empty),
         queue.push(report(**empty)),
+        by_name.id,
     ]
     assert [key_of(queue, name, one) for one in ids] == [None] * len(ids)
     assert key_of(queue, name, job.using(**{name: None}).push()) == key.format(customer="acme")
