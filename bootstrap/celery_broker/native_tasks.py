@@ -88,6 +88,15 @@ def runs_native_tasks(session: SessionView) -> bool:
     return session.info.version.startswith("1.")
 
 
+def is_sent(store: JobStore, job: JobRecord) -> bool:
+    """Return True if a native task's job only waits for the outcome of its task."""
+    return results.read_chord(store, _chord_id_of(job)).size == _SENT
+
+
+def _chord_id_of(job: JobRecord) -> str:
+    return f"native-{digest(job.id)}"
+
+
 def _run(app: Any, store: JobStore, job: JobRecord) -> Any:
     body = read_body(job.body)
     arguments = body.arguments | as_taken(read_from(store, body.inputs))
@@ -122,7 +131,7 @@ class NativeTask:
         self._app, self._store, self._job, self._arguments = app, store, job, arguments
         self._more: dict[str, Any] = arguments["options" if job.name == native.ADDED else "more"]
         self._id = task_id_of(job)
-        self._chord_id = f"native-{digest(job.id)}"
+        self._chord_id = _chord_id_of(job)
 
     def send(self, **options: Any) -> None:
         """Send the task, or what has replaced it. Raises Snooze and PermanentError."""

@@ -13,10 +13,13 @@ from celery.backends.base import DisabledBackend
 from callboard.backends.clock import tag_time_us
 from callboard.celery_broker.apps import local_app
 from callboard.celery_broker.backend import Backend
+from callboard.celery_broker.native_results import is_native
+from callboard.celery_broker.native_tasks import is_sent
 from callboard.core import tags
-from callboard.core.celery_broker import catalog, revoked
+from callboard.core.celery_broker import catalog, native, revoked
 from callboard.core.celery_broker.messages import message_of
 from callboard.core.celery_broker.names import job_id_of, later_job_id, unescape
+from callboard.core.errors import CodecError
 from callboard.core.kv.values import Change, Move
 from callboard.core.lifecycle import LIVE, Event
 from callboard.core.records import CancelResult, JobState
@@ -84,7 +87,23 @@ class Revocation:
             for job, message in tasks:
                 if job.state is JobState.RUNNING and job.started_ms is not None and not self._terminate:
                     names.pop(message.task_id, None)
+            for task_id in self._cancel_native([task_id for task_id, name in names.items() if not name]):
+                del names[task_id]
             _mark_revoked(names)
+
+    def _cancel_native(self, task_ids: Sequence[str]) -> set[str]:
+        """Cancel native tasks that are not sent yet, since they may wait for longer than a revocation lasts.
+
+        Return the ids of the native tasks that run or have ended, and so keep their state.
+        """
+        by_job = dict(zip(native.job_ids_of(self._store, task_ids), task_ids, strict=True))
+        too_late: set[str] = set()
+        for job in filter(_is_readable_native, self._store.records(list(by_job))):
+            if job.state not in LIVE or (job.state is JobState.RUNNING and not self._terminate):
+                too_late.add(by_job[job.id])
+            elif not is_sent(self._store, job):
+                self._queue.cancel(job.id)
+        return too_late
 
     def cancel(self, tasks: Sequence[Task]) -> None:
         """Cancel jobs, and have a node report that: only there are the task's backend, chord and signals."""
@@ -115,6 +134,13 @@ class Revocation:
         indexed = set(tags.newest_ids(self._store, list(first)))
         tags.index(self._store, [*(job for job in first.values() if job.id not in indexed), *notices], tag_time_us())
         self._store.push(notices)
+
+
+def _is_readable_native(job: JobRecord) -> bool:
+    try:
+        return is_native(job)
+    except CodecError:  # this process lacks the payload key, and the revoked id has to do
+        return False
 
 
 def _pages(tasks: Sequence[Task]) -> Iterator[list[Task]]:

@@ -45,6 +45,8 @@ from callboard.core.kv.values import ByIds, Change, Drop
 from callboard.core.storage.ids import MEMBER
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from callboard.core.kv.store import KvStore
 
 ADDED: Final = "celery.added_to_chord"
@@ -68,9 +70,13 @@ def _entry_id(what: str, name: str) -> str:
 
 def read_entries(store: KvStore, name: str, *kinds: str) -> list[Any]:
     """Return the content of these kinds of entries, or None for each that is missing. Raises CodecError."""
-    ids = [_entry_id(what, name) for what in kinds]
+    return _read(store, [(what, name) for what in kinds])
+
+
+def _read(store: KvStore, wanted: Sequence[tuple[str, str]]) -> list[Any]:
+    ids = [_entry_id(what, name) for what, name in wanted]
     found = {entry.id: entry.data for entry in store.read_entries([ByIds(DATA, ids)]).entries[0]}
-    return [_content(what, found[one]) if one in found else None for what, one in zip(kinds, ids, strict=True)]
+    return [_content(what, found[one]) if one in found else None for (what, _), one in zip(wanted, ids, strict=True)]
 
 
 def _content(what: str, data: bytes) -> Any:
@@ -85,6 +91,12 @@ def _content(what: str, data: bytes) -> Any:
 def delete_group(store: KvStore, group_id: str) -> None:
     """Delete a saved group, if it exists."""
     store.apply_changes([Change([Drop(DATA, _entry_id("group", group_id))])], durable=True)
+
+
+def job_ids_of(store: KvStore, task_ids: Sequence[str]) -> list[str]:
+    """Return the ids that these tasks' jobs have if they are native. Raises CodecError."""
+    found = _read(store, [("task", one) for one in task_ids])
+    return [job_id or own_job_id(task_id) for task_id, job_id in zip(task_ids, found, strict=True)]
 
 
 def own_job_id(task_id: str) -> str:

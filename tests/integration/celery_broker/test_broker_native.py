@@ -152,6 +152,15 @@ def test_old_results_are_read_without_a_worker(shop):
     assert shop("[app.GroupResult.restore('old-group').delete(), app.backend.restore_group('old-group')]")[1] is None
 
 
+def test_a_revoked_task_is_cancelled_since_it_may_outlast_the_revocation(shop):
+    revoked = ["far-eta", "chain-eta", "step-retrying"]
+    shop(f"app.control.revoke({[*revoked, 'old-chain', 'an id with blanks', 'unknown']})")
+    jobs = ["far-eta", "chain-eta", "chain-retrying~retrying"]
+    assert [shop.queue.job(one).state for one in jobs] == ["cancelled"] * 3
+    assert [shop.outcome(one) for one in revoked] == ["TaskRevokedError"] * 3
+    assert [shop.outcome(one) for one in ("old-chain", "an id with blanks")] == [9, 3]
+
+
 def check_takeover(shop, command, repeated=()):
     queue = shop.queue
     for job in queue.jobs(state="delayed", limit=100):
