@@ -172,7 +172,7 @@ def test_workflows_lists_durable_functions_with_their_steps(days: Shown, monkeyp
     ):
         assert row in page
     assert "plain" not in page
-    assert "cool down" not in days.page("workflows", state="done")
+    assert "cool down" not in days.page("workflows", state="completed")
     monkeypatch.setattr(progress, "PAGES_MAX", 0)
     assert "sleep in progress too many steps" in read(days.page("workflows"))
 

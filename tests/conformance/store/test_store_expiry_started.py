@@ -7,8 +7,9 @@ from durable_rig import Days
 
 import callboard
 from callboard import current_job
+from callboard.core.error_record import encode_error
 from callboard.core.limits.stored_admission import set_key_limit
-from callboard.core.records import JobState, KeyLimit, OutcomeKind
+from callboard.core.records import ErrorRecord, JobState, KeyLimit, OutcomeKind
 from callboard.core.storage.end_errors import has_expired
 
 LOG = []
@@ -74,7 +75,8 @@ def test_it_fails_while_it_waits_for_a_retry_and_can_be_retried(days, job, told,
 @JOBS
 def test_an_assignment_that_finds_it_expired_fails_it_and_takes_the_next_job(days, rig, job, told):
     job_id = days.queue.push(job.bind())
-    rig.finish(days.session, rig.run_one(days.session), OutcomeKind.HANDED_BACK)  # as at a deploy
+    interrupted = encode_error(ErrorRecord("Interrupted", "its node stops"))
+    rig.finish(days.session, rig.run_one(days.session), OutcomeKind.HANDED_BACK, error=interrupted)
     rig.clock.advance(9)
     other = days.queue.push(note.bind("other"))
     taken = days.take()

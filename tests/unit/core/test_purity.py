@@ -57,6 +57,7 @@ PURE = {
     "zoneinfo",  # reads the time zone's rules, which change with releases, not with time
 }
 EXCEPTIONS = {
+    ("native.py", "imports uuid"),  # only uuid5, which is a hash
     ("soft_warnings.py", "imports logging"),  # in place of `warnings`, and as it, of a job as it is defined
 }
 IMPURE_BUILTINS = {"open", "print", "input", "exec", "eval", "__import__", "breakpoint"}
