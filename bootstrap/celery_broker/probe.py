@@ -9,6 +9,7 @@ from importlib import import_module
 from typing import Final
 
 from callboard.celery_broker.apps import check_supported, load_app
+from callboard.celery_broker.django_store import set_up_django
 from callboard.core.celery_broker.names import escape
 from callboard.core.errors import Unavailable
 
@@ -39,16 +40,6 @@ def read_settings(name: str) -> tuple[dict[str, str], dict[str, str]]:
         "pool": str(conf.worker_pool),
         "module": module if module in sys.modules else module.rpartition(".")[0],
     }
-
-
-def set_up_django() -> bool:
-    """Set up a Django project that names its store by `callboard.django`. Return False if there is none."""
-    if not os.environ.get("DJANGO_SETTINGS_MODULE") or "django" not in sys.modules:
-        return False
-    if not any(name.startswith("callboard.django") for name in import_module("django.conf").settings.INSTALLED_APPS):
-        return False
-    import_module("django").setup()
-    return True
 
 
 def django_variables(*, make_tables: bool) -> dict[str, str]:

@@ -24,6 +24,7 @@ from kombu.utils.encoding import str_to_bytes
 
 from callboard.celery_broker import broadcasts, subscriptions
 from callboard.celery_broker.apps import URL, bindings_of, check_url, local_app
+from callboard.celery_broker.django_store import project_queue
 from callboard.celery_broker.internals import known_apps
 from callboard.celery_broker.publisher import CATALOG_TTL_S, Publisher, new_delivery_tag, wait_in_task
 from callboard.celery_broker.queue_lists import QueueLists
@@ -131,7 +132,7 @@ class Channel(virtual.Channel):
     def __init__(self, connection: Any, **options: Any) -> None:
         """Take the default queue."""
         super().__init__(connection, **options)
-        self.queue = wait_in_task(default_queue)
+        self.queue = wait_in_task(project_queue)
         self._bindings: list[Binding] = []
         self._bindings_until_s = 0.0
         self.subscriptions: dict[str, subscriptions.Subscription] = {}
@@ -301,7 +302,7 @@ class Transport(virtual.Transport):
     def establish_connection(self) -> Any:
         """Check that the store answers, since health checks do no more than connect."""
         check_url(self.client.hostname)
-        queue = wait_in_task(default_queue)
+        queue = wait_in_task(project_queue)
         if not is_missing(queue):
             wait_in_task(queue.store.store_now_ms)
         return super().establish_connection()

@@ -115,14 +115,14 @@ def _opened(flags: Mapping[str, Any], broker: str) -> Generator[tuple[Any, Any, 
     if find_spec("celery") is None:
         raise not_installed("this needs", "celery", "celery")
     from callboard.backends.executors.app import import_app  # noqa: PLC0415 - `--help` needs none of it
-    from callboard.celery_broker import apps, probe  # noqa: PLC0415 - needs the extra
+    from callboard.celery_broker import apps, django_store  # noqa: PLC0415 - needs the extra
     from callboard.connections import default_queue  # noqa: PLC0415 - `--help` needs none of it
 
     os.environ.update(CELERY_BROKER_URL=broker, CELERY_BROKER_READ_URL=broker, CELERY_BROKER_WRITE_URL=broker)
     try:
         import_app((), ())
         app = apps.load_app(config.get("celery"))
-        has_own_store = probe.set_up_django() and not flags["store"]
+        has_own_store = django_store.set_up_django() and not flags["store"]
         connection = app.connection_for_write(transport_options={"confirm_publish": True})
         errors = (app.Task.OperationalError, *connection.connection_errors, *connection.channel_errors)
     except QueueError:

@@ -46,7 +46,7 @@ class PushGuard:
             raise UsageError(
                 f"no store is named, and no node has run on {path}, so nothing would run this job: set "
                 f"{STORE_ADDRESS} to the store of your nodes, or first start a node in {path.parent} "
-                "(callboard node --app MODULE)"
+                "(callboard node --app MODULE, or Celery's worker)"
             )
         self.is_lifted = True
 
