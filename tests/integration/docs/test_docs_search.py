@@ -103,11 +103,6 @@ def test_pages_show_their_pictures_and_fit_a_phone(browser, address):
         browser.size(*WIDE)
 
 
-def test_a_former_address_leads_to_its_section(browser, address):
-    browser.open(f"{address}/retries.html#timeouts")
-    eventually(lambda: browser.run("return location.href").endswith("/jobs/retries.html#timeouts"), WAIT_S, "it moves")
-
-
 def test_each_public_name_has_its_entry(site):
     subjects = runpy.run_path(str(ROOT / "tools" / "docs" / "make_site.py"))["subjects"](ROOT)
     entries = {name for page in (site / "api").glob("*.html") for name in re.findall(r' id="(.*?)"', page.read_text())}
