@@ -11,17 +11,20 @@ from callboard.core.errors import InvalidJob
 from callboard.core.registry import closure_values
 
 if TYPE_CHECKING:
+    from collections.abc import Container
+
     from callboard.core.definitions.definition import JobDefinition
     from callboard.core.registry import Registry
 
 _WRAPPERS_MAX: Final = 100
 
 
-def refuse_skipped_decorators(registry: Registry) -> None:
-    """Raise InvalidJob if a job's name in its module stands for a wrapper around it."""
+def refuse_skipped_decorators(registry: Registry, only: Container[str] | None = None) -> None:
+    """Raise InvalidJob if a job's name in its module stands for a wrapper around it. `only` has the names to check."""
+    names = (name for name in registry.names() if only is None or name in only)
     wrapped = [
         ".".join(definition.origin)
-        for definition in map(registry.get, registry.names())
+        for definition in map(registry.get, names)
         if not definition.is_class and _is_wrapped(definition)
     ]
     if wrapped:

@@ -8,10 +8,12 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from callboard.backends.executors.runs.django_db import uses_django
+from callboard.backends.interpreter.skipped_decorators import refuse_skipped_decorators
 from callboard.connections.state import process
 from callboard.core.checks import whole
 from callboard.core.errors import InvalidArgument, QueueError
 from callboard.core.execution.stop_signal import put_up, stop_sign, take_down
+from callboard.core.registry import registry
 from callboard.queue import DEFAULT_QUEUE, Queue
 from callboard.queue.base import InlineRunner
 from callboard.testing.clock import FakeClock
@@ -88,6 +90,7 @@ def drain(queue: Queue, *, max_jobs: int | None = None, delayed: bool = False, c
 
     Raises:
         InvalidArgument: `queue` is not a test queue.
+        InvalidJob: A job that ran has a decorator above `@callboard.job`, with which no node starts.
         AssertionError: Jobs remain after 10,000 runs, and `max_jobs` was not given; or a replay has diverged.
 
     Example:
@@ -99,6 +102,7 @@ def drain(queue: Queue, *, max_jobs: int | None = None, delayed: bool = False, c
     """
     report = Report()
     store_of(queue).engine.drain(report, queue.only, max_jobs, delayed=delayed, check_replay=check_replay)
+    refuse_skipped_decorators(registry, {run.name for run in report.runs})
     return report
 
 
@@ -121,6 +125,7 @@ async def adrain(
 
     Raises:
         InvalidArgument: `queue` is not a test queue.
+        InvalidJob: A job that ran has a decorator above `@callboard.job`, with which no node starts.
         AssertionError: Jobs remain after 10,000 runs, and `max_jobs` was not given; or a replay has diverged.
     """
     run = partial(drain, queue, max_jobs=max_jobs, delayed=delayed, check_replay=check_replay)

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import functools
 from datetime import timedelta
 from typing import ClassVar
+from unittest import mock
 
 import pytest
 
@@ -379,3 +381,21 @@ def test_as_default_applies_only_within_its_block(queue: callboard.Queue, monkey
         assert callboard.driver() is queue
     assert callboard.driver() is not queue
     assert [job.queue for job in testing.pushed(queue)] == ["default", "default", "emails"]
+
+
+def test_a_decorator_above_a_job_that_ran_is_refused_as_on_a_node(queue, monkeypatch):
+    job = drain_record
+    monkeypatch.setitem(globals(), "drain_record", functools.wraps(job)(lambda what: job(what.upper())))
+    queue.push(drain_record_later.bind("another job"))
+    testing.drain(queue).assert_no_failures()
+    queue.push(job.bind("a"))
+    with pytest.raises(callboard.InvalidJob, match=r"wraps \S*drain_record, and nodes would skip it"):
+        testing.drain(queue)
+
+
+@pytest.mark.parametrize("options", [{}, {"wraps": drain_record}, {"autospec": True}])
+def test_a_mock_in_a_jobs_place_is_no_decorator(queue, options):
+    queue.push(drain_record.bind("a"))
+    with mock.patch(f"{__name__}.drain_record", **options):
+        testing.drain(queue).assert_no_failures()
+    assert seen == ["a"]
