@@ -249,7 +249,9 @@ def _packed_converted(
 
     Keys are made of the latter, and must not depend on whether a producer has the job's code, or converts.
     """
-    if type(value) not in _SCALARS:
+    if type(value) in _SCALARS:
+        _packed_one(job, name, value, None)  # refuses a number that is too large
+    else:
         try:
             return _packed_one(job, name, converted, annotation)
         except Unserialisable:  # such as a list of a union that msgspec can't tell apart

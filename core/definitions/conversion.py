@@ -30,6 +30,10 @@ _values: Final = dict[Any, Any].values
 _CLASS_MARKS: Final = ("__fspath__", "parse_obj", "__struct_fields__", "__attrs_attrs__", "_field_defaults")
 
 
+class _OtherLength(Misfit):
+    """A list or tuple with more or fewer items than its annotation has."""
+
+
 class Rule:
     """The conversion of values to one annotation.
 
@@ -88,6 +92,7 @@ class Rule:
 
         found: list[tuple[Any, int]] = []
         reasons = [failure for failure in failures if failure.path]
+        lengths = [failure for failure in failures if isinstance(failure, _OtherLength)]
         is_text = text and not reasons
         for member in self._members:
             if _is_made(member) or _is_literal(member) or (is_text and member is not type(None)):
@@ -100,7 +105,7 @@ class Rule:
         wanted = " or ".join("None" if one is type(None) else label(one) for one in self._members)
         is_parsed = isinstance(value, str) and any(map(_is_made, self._others))
         given = "and the str that was given can't be read as that" if is_parsed else f"not {type(value).__name__}"
-        raise reasons[0] if reasons else Misfit(f"must be {wanted}, {given}")
+        raise next(chain(reasons, lengths), Misfit(f"must be {wanted}, {given}"))
 
     @cached_property
     def _containers(self) -> list[tuple[Any, dict[Any, Rule]]]:
@@ -142,11 +147,11 @@ class Rule:
                 found[dict] = {...: parts.get(1, ANY)}
         return found
 
-    def each(self, values: abc.Collection[Any], *, text: bool) -> list[Any] | None:
-        """Apply the rule to many values. Return None if all fit."""
+    def each(self, values: abc.Collection[Any], *, text: bool, path: str = "") -> list[Any] | None:
+        """Apply the rule to many values, which an error names by `path` and position. Return None if all fit."""
         if (self.takes_all and not text) or self.fitting.issuperset(map(type, values)):
             return None
-        return _applied(repeat(self), values, map("[{}]".format, range(len(values))), text=text)
+        return _applied(repeat(self), values, map(f"{path}[{{}}]".format, range(len(values))), text=text)
 
 
 def _room_after_parts(
@@ -248,7 +253,9 @@ def _with_parts(value: Any, member: Any, parts: dict[Any, Rule], *, text: bool) 
         raise Misfit("is no list")
     if origin is tuple and parts and typing.get_args(member)[-1] is not ...:
         if len(value) != len(parts):
-            raise Misfit("has another length")
+            first = label(typing.get_args(member)[0])
+            remedy = f": for any length, annotate it tuple[{first}, ...]" if len(parts) == 1 else ""
+            raise _OtherLength(f"must have the length {len(parts)}, not {len(value)}{remedy}")
         items = _applied(parts.values(), value, map("[{}]".format, parts), text=text)
     else:
         items = parts[0].each(value, text=text) if parts else None
@@ -272,7 +279,8 @@ def _with_entries(value: Any, parts: dict[Any, Rule], *, is_record: bool, text: 
         return value if found is None else {**value, **dict(zip(known, found, strict=True))}
     if 1 not in parts:
         return value
-    keys, values = parts[0].each(value, text=True), parts[1].each(value.values(), text=text)  # JSON's keys are text
+    keys = parts[0].each(value, text=True, path=".keys()")  # JSON's keys are text
+    values = parts[1].each(value.values(), text=text, path=".values()")  # by position, since a key may be secret
     if keys is None and values is None:
         return value
     entries = dict(zip(keys or value, values or value.values(), strict=True))

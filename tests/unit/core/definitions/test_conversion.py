@@ -49,6 +49,16 @@ class Flat(Address):
     floor: int = 0
 
 
+class Payment(pydantic.BaseModel):
+    id: UUID
+    price: Decimal
+    day: dt.date
+    at: dt.datetime
+    colour: Colour
+    orders: list[Order]
+    pin: pydantic.SecretStr | None = None
+
+
 @dataclass
 class Basket:
     order: Order
@@ -139,8 +149,10 @@ REFUSED = [
     (list[int], [1, "s3cret"], r"given\[1\] must be int, not str"),
     (list[int], [1.5], r"given\[0\] must be int, not float"),
     (Sequence[dt.date], "s3cret", "must be date"),
-    (tuple[int, int], [1], "given must be tuple"),
-    (dict[str, int], {"s3cret": "1"}, "must be int, not str"),
+    (tuple[int, int], [1], "given must have the length 2, not 1"),
+    (tuple[int] | None, (1, 2), r"given must have the length 1, not 2: .* tuple\[int, \.\.\.\]"),
+    (dict[str, int], {"s3cret": "1"}, r"given\.values\(\)\[0\] must be int, not str"),
+    (dict[int, int], {"s3cret": 1}, r"given\.keys\(\)\[0\] must be int"),
     (dict[int, int], {"1": 1, "01": 2}, "is given twice"),
     (Row, {"price": 1}, r"given\.price must be str, not int"),
     (Order, {}, r"given\.price is missing"),
@@ -237,6 +249,21 @@ def test_subclasses_and_tuples_arrive_as_plain_data(lab):
 
 def test_a_tuple_of_typed_values_is_a_sequence(lab):
     assert arrived(lab, Sequence[Decimal], (Decimal(1),)) == repr([Decimal(1)])
+
+
+def test_a_models_dump_is_converted_with_its_typed_members(lab):
+    at = dt.datetime(2026, 7, 1, 8, tzinfo=dt.UTC)
+    sent = Payment(id=uuid4(), price="19.90", day=at.date(), at=at, colour="r", orders=[Order(Decimal("1.10"))])
+    taking(lab, Payment).push(sent.model_dump(exclude_unset=True))
+    testing.drain(lab.queue).assert_no_failures()
+    assert (lab.did, str(lab.did[0].price)) == ([sent], "19.90")
+    with pytest.raises(callboard.InvalidArgument):  # it would arrive masked
+        taking(lab, Payment).push(sent.model_dump() | {"pin": pydantic.SecretStr("1234")})
+
+
+def test_a_number_to_convert_must_still_be_sendable(lab):
+    with pytest.raises(callboard.Unserialisable, match="given can't be sent"):
+        taking(lab, Decimal).push(10**25)
 
 
 def test_a_default_is_spared_whatever_its_type(lab):
