@@ -238,8 +238,11 @@ class Batches:
         first, packer = bound[0].definition, self._packer
         if not [job for job in bound if job.definition is not first]:
             template = self._template_of(first)
+            template.check_keys(bound)
             return [template] * len(bound), template.bodies(bound, packer)
         templates = [self._template_of(job.definition) for job in bound]
+        for template, job in zip(templates, bound, strict=True):
+            template.check_keys((job,))
         return templates, [template.body(job, packer) for template, job in zip(templates, bound, strict=True)]
 
     def _template_of(self, definition: JobDefinition) -> JobTemplate:

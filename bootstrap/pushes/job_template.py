@@ -17,6 +17,7 @@ from callboard.core.definitions.options import (
     STORED,
     check_options,
     emptied_in,
+    has_patterns,
     parse_options,
     patterns_in,
     without,
@@ -32,7 +33,7 @@ from callboard.core.storage.retention import stored_ttl_s
 from callboard.core.text.printable import quoted
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
+    from collections.abc import Callable, Iterable, Mapping, Sequence
 
     from msgpack import Packer
 
@@ -200,6 +201,7 @@ class JobTemplate:
         self._queue = options.queue or queue
         self._carried = carried(options)
         self._annotations = annotations
+        self._literal = options
         self.delay_s = options.delay_s or 0.0
         self.is_unique = unique is not None
         self.replaces = unique is not None and unique.replace
@@ -245,6 +247,15 @@ class JobTemplate:
     def batchable(self) -> bool:
         """True if the jobs may share a stored batch."""
         return batchable(self.job("", b""))
+
+    @cached_property
+    def _has_braces(self) -> bool:
+        return has_patterns(self._literal)
+
+    def check_keys(self, jobs: Iterable[BoundJob]) -> None:
+        """Raise InvalidArgument if a single push of one of these jobs would, for a name in braces."""
+        for job in jobs if self._has_braces else ():
+            refuse_placeholders(self._literal, (), "a push", job.arguments)
 
     def bodies(self, jobs: Sequence[BoundJob], packer: Packer) -> list[bytes]:
         """Encode each job's body. Raises InvalidArgument."""

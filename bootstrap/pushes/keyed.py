@@ -39,6 +39,9 @@ class KeyedTemplate(JobTemplate):
         self._only_tags = replace(patterns, tags=None) == JobOptions()
         self._has_failed_hook = definition.has_failed_hook
         self._options = options
+        self._literal = JobOptions(
+            unique=None if patterns.unique else options.unique, serial=None if patterns.serial else options.serial
+        )
         self._patterns = patterns
         self._defaults = key_defaults(definition)
         self._positional = definition.positional

@@ -148,6 +148,7 @@ class FlowPush:
                 template = templates[id(definition)] = template_of(
                     definition, given if own_keys or not keys else {**given, "limit": keys}, self._queue
                 )
+            template.check_keys((job,))
             plain, inputs = _split_inputs(job, source_of)
             new = template.job("", template.body(plain, packer, {INPUTS: pack_inputs(inputs)} if inputs else {}))
             if new.unique is not None:

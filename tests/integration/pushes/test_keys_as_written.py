@@ -78,6 +78,31 @@ def test_a_unique_or_serial_key_takes_no_other_name_in_braces(queue, name, key):
     assert key_of(queue, name, queue.push(job.bind(), **{name: quote(key)})) == quote(key)
 
 
+@pytest.mark.parametrize("name", ["unique", "serial"])
+@pytest.mark.parametrize("defined", [{}, {"tags": ["{customer}"]}])
+def test_many_jobs_have_the_same_rule_for_other_names_as_one(queue, name, defined):
+    job, given = callboard.job(**defined)(sync), {name: "GET /users/{id}"}
+    pushes = [
+        lambda text: queue.push_many([job.bind("{id}"), job.bind(text)], **given),
+        lambda text: queue.push_many([job.bind(), job.using(**given).bind(text)]),
+    ]
+    if name == "serial":
+        pushes.append(lambda text: queue.push(callboard.Workflow("flow").add("step", job.bind(text), **given)))
+    for push in pushes:
+        with pytest.raises(callboard.InvalidArgument, match="quote"):
+            push("acme")
+    assert testing.pushed(queue) == []
+    for push in pushes:
+        assert push("/users/{id}")
+
+
+@pytest.mark.parametrize("name", ["unique", "serial"])
+def test_many_jobs_take_their_definitions_keys_and_json(queue, name):
+    job, key = callboard.job(**{name: "{{id}}:{customer}"})(sync), json.dumps({"id": 1})
+    ids = queue.push_many([job.bind("a"), job.using(**{name: key}).bind()])
+    assert [key_of(queue, name, one) for one in ids] == ["{id}:a", key]
+
+
 @pytest.mark.parametrize("name", KEYS)
 def test_a_pushs_key_may_have_braces_of_data(queue, name):
     job = callboard.job(sync)
