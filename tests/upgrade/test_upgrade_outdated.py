@@ -16,6 +16,7 @@ from side_cluster import DEADLINE_S, NEW, OLD, PROGRAMS, Cluster
 from upgradekit import reports
 
 import callboard
+from callboard.core.scheduling.stored_cron import read_schedules
 
 pytestmark = pytest.mark.slow
 
@@ -86,7 +87,7 @@ def test_nothing_starts_beside_a_live_outdated_node(cluster, start, monkeypatch)
     for part in ("old (1.4.0, on ", "old-leader (1.4.0, on ", REMEDY):
         assert part in said
     assert not Path("imported").exists()
-    assert list(store.schedules()) == []
+    assert list(read_schedules(store)) == []
     assert "session_opened" not in said
     assert sorted(view.info.node for view in store.sessions()) == [OLD, "old-leader"]
     assert cluster.complaints() == []
