@@ -275,12 +275,13 @@ def test_code_without_it_undoes_the_job_after_any_failure(days):
         assert log_after_work(days) == ["refund"]
 
 
-def test_a_last_run_that_raises_another_error_is_refused(days):
+def test_a_run_stores_its_own_refusal_before_the_leader_sees_the_failure(days):
     job_id = asleep(days, max_attempts=1)
     FAULTS["function"] = NameError()
     days.rig.clock.advance(10)
     days.lead()
     days.execute(job := days.take())
+    assert refused_among(days.rig.store, None) == {job_id}
     days.finish(Outcome(job.held, OutcomeKind.FAILED))
     assert_waits_and_then_ships(days, job_id)
 
