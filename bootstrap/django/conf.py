@@ -95,11 +95,10 @@ def given() -> dict[str, Any]:
     return values
 
 
-def atomic_messages() -> bool | None:
-    """Return whether events and posts belong to the open transaction; None if it is not set. Raises as `given`."""
+def atomic_messages() -> bool:
+    """Return whether writes other than pushes belong to the open transaction. Raises as `given`."""
     given()
-    found: bool | None = getattr(settings, _NAME, {}).get(_ATOMIC_MESSAGES)
-    return found
+    return getattr(settings, _NAME, {}).get(_ATOMIC_MESSAGES) is not False
 
 
 def store() -> Store:

@@ -51,11 +51,11 @@ class _Sender(threading.local):
 _sender: Final = _Sender()
 
 
-def post(store: JobStore, to: str | NewJob, value: object, post_id: str | None) -> str:
-    """See `Queue.post`."""
+def post(store: JobStore, to: str | NewJob, value: object, post_id: str | None, *, dry_run: bool = False) -> str:
+    """See `Queue.post`. A dry run raises the same errors, and writes nothing."""
     data = check_post(to, value, post_id)
     to = inboxes.addressee(store, to) if isinstance(to, str) else to
-    message = _Post(store, to, data, post_id)
+    message = _Post(store, to, data, post_id, dry_run=dry_run)
     for _ in range(TRIES_MAX):
         if reader := message.attempt():
             return reader
@@ -104,9 +104,10 @@ def _joined(change: Change, more: Change) -> Change:
 class _Post:
     """One message on its way."""
 
-    def __init__(self, store: JobStore, to: str | NewJob, data: bytes, post_id: str | None) -> None:
+    def __init__(self, store: JobStore, to: str | NewJob, data: bytes, post_id: str | None, *, dry_run: bool) -> None:
         self._store, self._to, self._data, self._post_id = store, to, data, post_id
         self._inbox_id = inboxes.inbox_id_in(to) if isinstance(to, str) else _inbox_id_of_reader(to)
+        self._dry_run = dry_run
         self._nonce = secrets.token_hex(12)
         self._counts: dict[str, int] | None = None  # at the last attempt
 
@@ -150,7 +151,7 @@ class _Post:
                 ),
             )
         seen = WakeSnapshot(found.now_ms, {} if state is None else {head.reader: state}, ())
-        return reader if self._write(_joined(change, more), waiter, seen) else ""
+        return reader if self._dry_run or self._write(_joined(change, more), waiter, seen) else ""
 
     def _first_reader(self, head: Head, origin: str) -> str:
         """Return the reader that the first post returned, since a query finds the reply from there, if that is kept."""
@@ -200,7 +201,8 @@ class _Post:
             return Change([] if stored and stored[0].data == put.data else [put])
         oldest = self._store.read_entries([ask_messages(inbox_id, 1)]).entries[0] if inbox.head else ()
         reader = replace(job, id=inboxes.reader_id(inbox_id, self._nonce))
-        tags.index(self._store, [reader])
+        if not self._dry_run:
+            tags.index(self._store, [reader])
         return _joined(Change([put]), inbox.start_reader(reader, oldest[0].id if oldest else message_id, state))
 
     def _check_room(self, inbox: Inbox, reader: str) -> None:

@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from callboard.core.monitoring.job_filter import JobFilter
     from callboard.core.ports import JobStore
     from callboard.core.records import NewJob, PushReceipt
+    from callboard.pushes.deferred import Transaction
 
 T = TypeVar("T")
 
@@ -60,6 +61,16 @@ class QueueBase:
             inline.run()
         return outcome
 
+    def _transaction(self) -> Transaction | None:
+        """Return the transaction that a framework has open, if this queue follows it. A test's queue does."""
+        find: Callable[[], Transaction | None] | None = getattr(self.store, "open_transaction", None)
+        return None if find is None else find()
+
+    def _transaction_of_message(self) -> Transaction | None:
+        """Return the transaction that an event, post, cancel or reschedule belongs to, or None."""
+        found = self._transaction()
+        return found if found is not None and found.takes_messages else None
+
     def _filter(self, conditions: Mapping[str, Any], *, only_reads: bool = False) -> JobFilter:
         from callboard.core.monitoring.job_filter import filter_of  # noqa: PLC0415 - keeps a producer's import fast
 
@@ -93,7 +104,10 @@ class QueueBase:
         """Push in a thread; within the transaction of a connection that belongs to this loop, if there is one."""
         with nullcontext() if (inline := self._inline) is None else inline.in_running_loop():
             if connection is None:
-                return await self._threads().run(lambda: push(None))
+                call: Callable[[], T] = partial(push, None)
+                if (for_task := getattr(self.store, "for_task", None)) is not None:  # a test's store
+                    call = await for_task(call)
+                return await self._threads().run(call)
             from callboard.backends.store.sql.async_push import within  # noqa: PLC0415 - as above
 
             return await within(connection, push, self._threads())

@@ -32,11 +32,11 @@ if TYPE_CHECKING:
 class StepResult:
     """The wait for one step. `value` is there once `is_there` has returned True."""
 
-    def __init__(self, store: JobStore, name: str) -> None:
-        """Validate the step's name without reading the store. Raises InvalidArgument."""
+    def __init__(self, store: JobStore, name: str, *, only_reads: bool = False) -> None:
+        """Validate the step's name. With `only_reads`, the job is not asked to notify. Raises InvalidArgument."""
         self._store, self.name = store, step_name(name)
         self.goal = f"done step {name!r}"
-        self._is_watched = False
+        self._needs_watch = not only_reads
         self.value: Any = None
         self.poll_s = float("inf")
 
@@ -67,9 +67,9 @@ class StepResult:
 
     def _read_job(self, record: JobRecord) -> list[str]:
         store, job_id = self._store, record.id
-        if not self._is_watched and record.state in LIVE:
+        if self._needs_watch and record.state in LIVE:
             put = Put(STEP, watched_id(job_id), pack_steps({}, ""), job_id)
-            self._is_watched = store.apply_changes([Change([put], owner=job_id)]).done[0]
+            self._needs_watch = not store.apply_changes([Change([put], owner=job_id)]).done[0]
         entries = load_history(store, job_id)
         if self.name not in entries:
             entries |= missing_results(store, record, entries, self.name).get(self.name, {})

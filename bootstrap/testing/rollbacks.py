@@ -7,16 +7,20 @@ from __future__ import annotations
 
 import sys
 from contextlib import ExitStack, contextmanager
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 from weakref import WeakKeyDictionary
 
 from callboard.backends.executors.runs.django_db import uses_django
+from callboard.backends.store.sql.caller_transaction import LoopConnection, bind_arguments
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Generator, Sequence
+    from collections.abc import Awaitable, Callable, Generator, Sequence
+
+    from callboard.pushes.deferred import Transaction
 
     Undo = Callable[[], None]
 
+T = TypeVar("T")
 _SAVEPOINT: Final = "SAVEPOINT callboard_statement"
 _OF_SAVEPOINTS: Final = ("SAVEPOINT ", "RELEASE ", "ROLLBACK ")
 """The job's own savepoints must not be nested in ours, or they would be released with it."""
@@ -47,26 +51,39 @@ class _Journal:
             one.undo()
 
 
-_journals: Final[WeakKeyDictionary[Any, _Journal]] = WeakKeyDictionary()
-_frameworks: Final[dict[Callable[[], Sequence[Any]], Callable[[], object]]] = {}
+class Framework(NamedTuple):
+    """The transactions of a framework, which a write without a connection belongs to.
 
-
-def joined_by(open_connections: Callable[[], Sequence[Any]], *, takes_events: Callable[[], object]) -> None:
-    """Register a framework.
-
-    Args:
-        open_connections: Lists the transactions that a push without a connection joins.
-        takes_events: Returns a true value if an event joins them too.
+    Attributes:
+        connections_of_push: Lists the connections whose rollback undoes a push.
+        transaction: Returns the open transaction, or None.
+        for_task: Wraps a function, so that in any thread it is within the transactions of the calling task.
     """
-    _frameworks[open_connections] = takes_events
+
+    connections_of_push: Callable[[], Sequence[Any]]
+    transaction: Callable[[], Transaction | None]
+    for_task: Callable[[Callable[[], Any]], Awaitable[Callable[[], Any]]]
 
 
-def connection_of_events() -> object:
-    """Return the connection whose transaction an event without one joins now, or None."""
-    return next(
-        (one for open_connections, takes_events in _frameworks.items() if takes_events() for one in open_connections()),
-        None,
-    )
+_journals: Final[WeakKeyDictionary[Any, _Journal]] = WeakKeyDictionary()
+_frameworks: Final[set[Framework]] = set()
+
+
+def joined_by(framework: Framework) -> None:
+    """Register a framework."""
+    _frameworks.add(framework)
+
+
+def open_transaction() -> Transaction | None:
+    """Return the transaction that a framework has open, or None."""
+    return next(filter(None, (one.transaction() for one in _frameworks)), None)
+
+
+async def for_task(call: Callable[[], T]) -> Callable[[], T]:
+    """Return a function for another thread that makes the call within the transactions of this task."""
+    for one in _frameworks:
+        call = await one.for_task(call)
+    return call
 
 
 def on_rollback(connection: object, undo: Undo) -> None:
@@ -77,9 +94,9 @@ def on_rollback(connection: object, undo: Undo) -> None:
             the connections that the framework has open.
         undo: A function that reverts the push.
     """
-    given: list[Any] = [connection]
+    given: list[Any] = [connection.alchemy if isinstance(connection, LoopConnection) else connection]
     if connection is None:
-        given = [one for open_connections in _frameworks for one in open_connections()]
+        given = [one for framework in _frameworks for one in framework.connections_of_push()]
     for one in given:
         if hasattr(one, "savepoint_state"):
             _journal_of_django(one).add(one.savepoint_state, undo)
@@ -96,7 +113,8 @@ def _number(savepoint: str) -> int:
 
 def _journal_of_django(given: Any) -> _Journal:
     """Return a Django connection's journal. Django has no rollback hook, so the connection's methods are wrapped."""
-    connection = sys.modules["django.db"].connections[given.alias]  # `given` may be a proxy for any thread's
+    is_proxy = "alias" not in vars(given)  # `django.db.connection` stands for that of any thread
+    connection = sys.modules["django.db"].connections[given.alias] if is_proxy else given
     if connection in _journals:
         return _journals[connection]
     journal = _journals[connection] = _Journal()
@@ -131,8 +149,6 @@ def _of_sqlalchemy(given: Any) -> Any:
     """Return the SQLAlchemy Connection behind a Session or Connection, or None for anything else."""
     base, orm = sys.modules.get("sqlalchemy.engine"), sys.modules.get("sqlalchemy.orm")
     if orm is not None and isinstance(given, (orm.Session, orm.scoped_session)):
-        from callboard.backends.store.sql.caller_transaction import bind_arguments  # noqa: PLC0415 - few tests have one
-
         return given.connection(bind_arguments=bind_arguments(given))
     return given if base is not None and isinstance(given, base.Connection) else None
 

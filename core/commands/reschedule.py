@@ -89,7 +89,13 @@ class Rescheduled(NamedTuple):
 
 
 def reschedule_one(
-    store: JobStore, job_id: str, delay_s: float, eta_ms: int | None, sleep: Sleep | None = None
+    store: JobStore,
+    job_id: str,
+    delay_s: float,
+    eta_ms: int | None,
+    sleep: Sleep | None = None,
+    *,
+    dry_run: bool = False,
 ) -> Rescheduled:
     """Reschedule one job, as `reschedule` does.
 
@@ -97,7 +103,7 @@ def reschedule_one(
         NotFound: No job has this id.
         Conflict: It can't be rescheduled. The message has the cause and the remedy.
     """
-    outcome = reschedule(store, [job_id], delay_s, eta_ms, sleep=sleep)[job_id]
+    outcome = reschedule(store, [job_id], delay_s, eta_ms, dry_run=dry_run, sleep=sleep)[job_id]
     if outcome.reason is None:
         return outcome
     error = NotFound if outcome.reason is Reason.UNKNOWN else Conflict
@@ -126,10 +132,7 @@ def reschedule(
     Raises:
         InvalidArgument: The time is more than ten years ahead.
     """
-    now_ms = store.store_now_ms()
-    due_ms = now_ms + round(delay_s * 1000) if eta_ms is None else eta_ms
-    if due_ms > now_ms + DELAY_MAX_S * 1000:
-        raise InvalidArgument("the new time must be within ten years")
+    due_ms = due_ms_of(store.store_now_ms(), delay_s, eta_ms)
     outcomes: dict[str, Rescheduled] = {}
     left = list(dict.fromkeys(job_ids))
     for tries in range(TRIES_MAX):
@@ -141,6 +144,14 @@ def reschedule(
         if not left:
             break
     return outcomes
+
+
+def due_ms_of(now_ms: int, delay_s: float, eta_ms: int | None) -> int:
+    """Return the time that a reschedule asks for. Raises InvalidArgument if it is more than ten years ahead."""
+    due_ms = now_ms + round(delay_s * 1000) if eta_ms is None else eta_ms
+    if due_ms > now_ms + DELAY_MAX_S * 1000:
+        raise InvalidArgument("the new time must be within ten years")
+    return due_ms
 
 
 def _try_page(

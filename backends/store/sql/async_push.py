@@ -34,7 +34,7 @@ async def within(given: object, operation: Callable[[LoopConnection], T], thread
     Raises:
         InvalidArgument: `given` is not an async connection.
     """
-    raw = await _raw_of(given)
+    raw, alchemy = await _unwrap(given)
     if not (driver := loop_driver(raw)):
         raise InvalidArgument(
             f"{type(given).__module__}.{type(given).__qualname__} is not an async connection: push(connection=) "
@@ -42,7 +42,8 @@ async def within(given: object, operation: Callable[[LoopConnection], T], thread
             "AsyncConnection, or an asyncio driver's connection"
         )
     loop = _Loop()
-    pushing = asyncio.ensure_future(threads.run_unqueued(lambda: operation(LoopConnection(raw, driver, loop.wait))))
+    connection = LoopConnection(raw, driver, loop.wait, alchemy)
+    pushing = asyncio.ensure_future(threads.run_unqueued(lambda: operation(connection)))
     try:
         return await asyncio.shield(pushing)
     except asyncio.CancelledError:
@@ -85,17 +86,17 @@ class _Loop:
             self._running.cancel()
 
 
-async def _raw_of(given: Any) -> object:
-    """Return the driver's connection. Begin SQLAlchemy's transaction first, so that its commit takes effect."""
+async def _unwrap(given: Any) -> tuple[object, object]:
+    """Return the driver's connection, and SQLAlchemy's or None. Begin its transaction, so that its commit counts."""
     if not hasattr(type(given), "get_raw_connection") and iscoroutinefunction(getattr(type(given), "connection", None)):
         session = given if hasattr(given, "sync_session") else given()  # an AsyncSession, or a scoped one
         given = await session.connection(bind_arguments=bind_arguments(session.sync_session))
     if not hasattr(type(given), "get_raw_connection"):
-        return given
+        return given, None
     raw = (await given.get_raw_connection()).driver_connection
     if not (given.in_transaction() and _needs_no_begin(raw)):
         await given.exec_driver_sql("SELECT 1")  # some drivers begin only with the first statement
-    return raw
+    return raw, given.sync_connection
 
 
 def _needs_no_begin(raw: Any) -> bool:

@@ -39,11 +39,13 @@ class LoopConnection(NamedTuple):
         raw: The driver's connection.
         driver: The driver's package name.
         wait: Runs a coroutine function on the event loop and returns its result.
+        alchemy: The SQLAlchemy Connection that holds `raw`, if any.
     """
 
     raw: Any
     driver: str
     wait: Callable[[Callable[[], Awaitable[Any]]], Any]
+    alchemy: Any = None
 
 
 def loop_driver(raw: object) -> str:

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import TYPE_CHECKING
 
 import pytest
 from sqlalchemy import create_engine, event, text
+from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session, scoped_session, sessionmaker
 
 import callboard
@@ -67,6 +69,28 @@ def test_a_savepoint_takes_its_own_pushes_back(queue: callboard.Queue, engine: E
         with session.begin_nested():
             queue.push(log_call.bind(4), connection=session)
     assert there(queue) == [1, 4]
+
+
+def test_an_async_rollback_leaves_no_job(queue: callboard.Queue):
+    async def requests() -> None:
+        engine = create_async_engine("sqlite+aiosqlite://")
+        try:
+            async with AsyncSession(engine) as session:
+                await queue.apush(log_call.bind(1), connection=session)
+                assert there(queue) == [1]
+                await session.rollback()
+                await queue.apush(log_call.bind(2), connection=session)
+                async with session.begin_nested() as savepoint:
+                    await queue.apush_many([log_call.bind(3)], connection=session)
+                    await savepoint.rollback()
+                await session.commit()
+            async with engine.connect() as connection:  # it ends without a commit
+                await queue.alater(60, log_call.bind(4), connection=connection)
+        finally:
+            await engine.dispose()
+
+    asyncio.run(requests())
+    assert there(queue) == [2]
 
 
 def test_a_session_within_the_test_s_own_transaction(queue: callboard.Queue, engine: Engine):
