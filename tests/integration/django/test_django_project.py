@@ -1,4 +1,4 @@
-"""docs/integrations/django.md as its reader does it: a new project, four lines, one command; asked through HTTP."""
+"""docs/integrations/django.md as its reader does it: a new project, three lines, one command; asked through HTTP."""
 
 from __future__ import annotations
 

@@ -35,6 +35,16 @@ def read_cart(user: str):
     return user, callboard.current_job().take("item")
 
 
+@callboard.job(name="withdraw", max_attempts=1)
+def withdraw(job_id: str, fails: bool):  # noqa: FBT001 - a job's
+    def cancel(*_):
+        callboard.connect().cancel(job_id)
+        if fails:
+            raise LookupError
+
+    callboard.current_job().step("cancel", cancel, transaction=transaction.atomic)
+
+
 class Messages(TransactionTestCase):
     databases = ("default", "other")
 
@@ -333,6 +343,11 @@ class InTests(TestCase):
                         self.assertEqual(cancel(job_id).name, "REQUESTED")
                     transaction.set_rollback(rolled_back)
                 self.assertEqual((self.state(job_id), callbacks), (state, []))
+
+    def test_a_cancel_in_a_transactional_step_belongs_to_the_step(self):
+        for fails, state in ((True, "delayed"), (False, "cancelled")):
+            withdraw.push(job_id := await_approval.push(), fails)
+            self.assertEqual(self.state(job_id), state)
 
     def test_a_rollback_removes_an_async_push(self):
         async def push():
