@@ -35,14 +35,16 @@ def read_cart(user: str):
     return user, callboard.current_job().take("item")
 
 
+@callboard.step(transaction=transaction.atomic)
+def cancel_order(_connection, job_id, fails):
+    callboard.connect().cancel(job_id)
+    if fails:
+        raise callboard.PermanentError("no")
+
+
 @callboard.job(name="withdraw", max_attempts=1)
 def withdraw(job_id: str, fails: bool):  # noqa: FBT001 - a job's
-    def cancel(*_):
-        callboard.connect().cancel(job_id)
-        if fails:
-            raise LookupError
-
-    callboard.current_job().step("cancel", cancel, transaction=transaction.atomic)
+    callboard.current_job().step("cancel", cancel_order, job_id, fails)
 
 
 class Messages(TransactionTestCase):
@@ -346,8 +348,9 @@ class InTests(TestCase):
 
     def test_a_cancel_in_a_transactional_step_belongs_to_the_step(self):
         for fails, state in ((True, "delayed"), (False, "cancelled")):
-            withdraw.push(job_id := await_approval.push(), fails)
+            withdrawal = withdraw.push(job_id := await_approval.push(), fails)
             self.assertEqual(self.state(job_id), state)
+            self.assertEqual(self.state(withdrawal), "failed" if fails else "completed")
 
     def test_a_rollback_removes_an_async_push(self):
         async def push():
