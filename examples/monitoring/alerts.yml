@@ -112,13 +112,6 @@ groups:
         annotations:
           summary: "Refused jobs wait for a retry or a cancel."
           remedy: "callboard doctor names the cause"
-      - alert: CallboardStoreMayLoseJobs
-        expr: max(last_over_time(callboard_store_warning{kind="durability"}[3m])) == 1
-        for: 5m
-        labels: {severity: critical}
-        annotations:
-          summary: "Redis would lose jobs, so pushes are refused, or soon will be."
-          remedy: "callboard doctor names the cause"
       - alert: CallboardSnapshotHeld
         expr: max(last_over_time(callboard_store_warning{kind="snapshot"}[3m])) == 1
         for: 5m
@@ -134,9 +127,9 @@ groups:
           summary: "Ended jobs are not removed in time, so the store grows."
           remedy: "callboard doctor names the cause"
       - alert: CallboardStoreNearLimit
-        expr: max by (kind) (last_over_time(callboard_store_warning{kind=~"connections|memory"}[3m])) == 1
+        expr: max by (kind) (last_over_time(callboard_store_warning{kind=~"connections|memory|durability"}[3m])) == 1
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The store is near its limit of {{ $labels.kind }}."
+          summary: "The store warns of its {{ $labels.kind }}, and may refuse pushes."
           remedy: "callboard doctor names the cause"

@@ -118,7 +118,7 @@ STORIES = {
             ("snapshot", "SnapshotHeld"),
             ("pruning", "PruningLags"),
             ("refused", "JobsRefused"),
-            ("durability", "StoreMayLoseJobs"),
+            ("durability", "StoreNearLimit"),
             ("connections", "StoreNearLimit"),
             ("memory", "StoreNearLimit"),
         )
