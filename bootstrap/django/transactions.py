@@ -99,11 +99,12 @@ _pending: Final[WeakKeyDictionary[Any, _Pending]] = WeakKeyDictionary()
 
 
 def _pending_of(connection: Any) -> _Pending:
-    """Return a connection's writes. Django has no hook that follows its callbacks, so two methods are wrapped."""
+    """Return a connection's writes. Django has no hook that follows its callbacks, so its methods are wrapped."""
     if connection in _pending:
         return _pending[connection]
     pending = _pending[connection] = _Pending(connection.alias)
     run_callbacks, release = connection.run_and_clear_commit_hooks, connection.savepoint_commit
+    plain_commit = connection.commit
 
     def run_and_clear_commit_hooks() -> None:  # by this name, a transactional step knows that it has committed
         pending.commit(run_callbacks)
@@ -113,7 +114,13 @@ def _pending_of(connection: Any) -> _Pending:
         if _test_blocks(connection) and not _has_own_block(connection):
             pending.commit(lambda: None)
 
+    def commit() -> None:
+        plain_commit()
+        if not connection.commit_on_exit:  # autocommit is off, and Django runs no callbacks while it stays so
+            pending.commit(lambda: None)
+
     connection.run_and_clear_commit_hooks, connection.savepoint_commit = run_and_clear_commit_hooks, savepoint_commit
+    connection.commit = commit
     return pending
 
 
@@ -155,7 +162,7 @@ class DjangoTransaction:
         """See Transaction. The write keeps its place among the program's own `on_commit` callbacks."""
         added = _add(write, marks, self._opened)
         for one in self._opened:
-            if not _test_blocks(one):
+            if one.commit_on_exit and not _test_blocks(one):
                 one.on_commit(partial(added.committed, one.alias))
 
     def mark(self, marks: Sequence[Mark]) -> None:
@@ -196,7 +203,8 @@ def open_transaction(can_join: Callable[[Any], bool]) -> DjangoTransaction | Non
 
 def has_pending_writes() -> bool:
     """Return True if any thread of this process has a write that is not committed."""
-    return any(pending.marks for one in _pending.keyrefs() if (pending := _pending.get(one())) is not None)
+    known = (reference() for reference in _pending.keyrefs())  # a copy, since other threads add to it
+    return any(_pending[one].marks for one in known if one is not None)
 
 
 def _of_a_push() -> list[Any]:

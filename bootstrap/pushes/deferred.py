@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, Protocol, cast
 
 from callboard.core.commands.reschedule import due_ms_of, reschedule_one
 from callboard.core.durable.refusals import refused_among
-from callboard.core.errors import NotFound
+from callboard.core.errors import Conflict, NotFound
 from callboard.core.lifecycle import LIVE
 from callboard.core.messages import CancelJob, RescheduleJob
 from callboard.core.records import CancelResult, JobState
@@ -157,6 +157,8 @@ def reschedule(
 ) -> int:
     """Reschedule a job after the commit, and return its due time. A delay counts from now."""
     job_id = command.job_id
+    if transaction.has(("cancelled", job_id)):
+        raise Conflict(f"job {job_id} can't be rescheduled: this transaction cancels it; push a new job", job_id)
     due_ms = due_ms_of(now_ms := store.store_now_ms(), command.delay_s, command.eta_ms)
     if not _is_uncommitted(transaction, store, job_id):
         reschedule_one(store, job_id, 0, due_ms, time.sleep, dry_run=True)

@@ -1,6 +1,7 @@
 """Events, answers, posts, cancels and new due times within `atomic()` belong to its transaction."""
 # ruff: noqa: PT009, PT027 - Django runs these, not pytest
 
+import gc
 import os
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -17,7 +18,7 @@ from callboard import testing
 from callboard.config.stores import migrate_store
 from callboard.core.definitions.hooks import hooks
 from callboard.core.durable.events import read_question
-from callboard.django import conf
+from callboard.django import conf, transactions
 from callboard.django.databases import address_of
 from callboard.django.queue import DjangoQueue
 from callboard.reads.approvals import Approval
@@ -165,6 +166,30 @@ class Messages(TransactionTestCase):
             due = self.queue.reschedule(job_id, 60)
         self.assertEqual(self.plain.store.job(job_id).due_ms, round(due.timestamp() * 1000))
 
+    def test_a_job_that_the_block_cancels_is_not_rescheduled(self):
+        cancelled, spared = self.waiting_job(), self.waiting_job()
+        with transaction.atomic():
+            self.queue.reschedule(cancelled, 60)
+            self.queue.cancel(cancelled)
+            self.assertRaisesRegex(callboard.Conflict, "cancels it", self.queue.reschedule, cancelled, 0)
+            with transaction.atomic():
+                self.queue.cancel(spared)
+                transaction.set_rollback(True)
+            self.queue.reschedule(spared, 0)
+        self.assertEqual([self.state(cancelled), self.state(spared)], ["cancelled", "ready"])
+
+    def test_without_autocommit_they_follow_a_commit_by_hand(self):
+        self.addCleanup(transaction.set_autocommit, autocommit=True, using="other")
+        transaction.set_autocommit(False, using="other")
+        for call, has_arrived in self.calls():
+            for end, arrives in ((transaction.rollback, False), (transaction.commit, True)):
+                job_id = self.waiting_job()
+                with transaction.atomic(using="other"):
+                    call(job_id)
+                end(using="other")
+                self.assertEqual(has_arrived(job_id), arrives)
+        self.assertFalse(transactions.has_pending_writes())
+
     def test_a_cancel_frees_its_unique_key_for_a_push_of_the_same_block(self):
         old = self.waiting_job(unique="reminder")
         with transaction.atomic():
@@ -268,6 +293,21 @@ class Messages(TransactionTestCase):
         self.assertRaises(callboard.ResultTimeout, list, response)
         with transaction.atomic():
             self.assertRaises(callboard.ResultTimeout, self.queue.result, sent_to, 0.01)
+
+    def test_an_async_wait_outlasts_the_connection_of_an_earlier_request(self):
+        self.plain.cancel(ended := self.waiting_job())
+        connections_of_requests = [connection.copy()]
+        transactions._pending_of(connections_of_requests[0])
+        list_connections = transactions._pending.keyrefs
+
+        def list_and_collect():
+            found = list_connections()
+            connections_of_requests.clear()
+            gc.collect()
+            return found
+
+        with mock.patch.object(transactions._pending, "keyrefs", list_and_collect):
+            self.assertRaises(callboard.JobFailed, async_to_sync(self.queue.aresult), ended, 30)
 
     def test_they_reach_a_job_that_the_transaction_has_pushed(self):
         with transaction.atomic():
