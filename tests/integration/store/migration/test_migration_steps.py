@@ -677,7 +677,7 @@ def test_nothing_is_changed_while_the_clusters_lease_is_renewed(kind, cluster, t
 @pytest.mark.parametrize("kind", ["redis"])
 def test_a_release_makes_no_second_cluster_on_a_migrated_or_a_new_server(cluster, empty, tmp_path):
     """Its cluster reads no schema."""
-    code = "import sys; from callboard.config.stores import open_cluster; open_cluster(sys.argv[1], None)"
+    code = "import sys; from callboard.stores import open_cluster; open_cluster(sys.argv[1], None)"
     env = os.environ | unpack(tmp_path, SECOND)
     migrate(cluster)
     with empty() as new:
