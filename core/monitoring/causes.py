@@ -34,7 +34,7 @@ WRAPPERS: Final = "wrappers"
 _FRAME: Final = re.compile(r'^\s*File "([^"]+)", line \d+, in (.+)$', re.MULTILINE)
 _OTHERS: Final = re.compile(
     r"/(?:site|dist)-packages/|/lib(?:64)?/python\d|/callboard/(?:core|backends|actors)/|^<"
-    r"|/callboard/(?:agent_runs|openai_agents|pydantic_ai\w*)\.py"
+    r"|/callboard/(?:agents/\w+|openai_agents|pydantic_ai)\.py"
 )
 _VARYING: Final = re.compile(r"\d+|(?<=did not complete, first )[^\s;]+")  # the second: the id of a workflow's job
 _TEXT_MAX: Final = 200
