@@ -17,6 +17,7 @@ from webkit import EVIL, OURS, Board, body, without_nodes
 
 import callboard
 from callboard.core.error_record import encode_error
+from callboard.core.monitoring.minutes import read_minutes
 from callboard.core.records import ErrorRecord, Held, JobState, NewJob, Outcome, OutcomeKind, ScheduleRow
 from callboard.core.scheduling.schedule import tick_job_id
 from callboard.core.scheduling.stored_cron import put_schedule, read_schedules
@@ -157,6 +158,13 @@ def reads_of(url, viewers, monkeypatch):
     """Return the store calls made while this many users view each page within two seconds."""
     store = Counting(callboard.connect(url).store)
     monkeypatch.setattr(callboard.Client, "store", store)
+
+    def counted_minutes(*args):
+        store.asked["minutes"] += 1
+        return read_minutes(*args)
+
+    for module in ("reads.backlogs", "web.snapshot"):
+        monkeypatch.setattr(f"callboard.{module}.read_minutes", counted_minutes)
     board = Board(url, "operate")
     board.site._reads = Reads(lambda: 100.0)
     board.site._login = lambda request: (request.headers["x-user"], "operate")
