@@ -32,7 +32,7 @@ django.setup()
 assert not callboard.__file__.startswith({tree!r}), callboard.__file__
 names = [m.name for m in pkgutil.walk_packages(callboard.__path__, "callboard.")]
 elsewhere = ("callboard.backends.system.macos", "callboard.backends.system.windows")  # tests/systems loads these
-elsewhere += ("callboard.pydantic_ai", "callboard.openai_agents")  # and test_agents.py these
+elsewhere += ("callboard.pydantic_ai", "callboard.agents.pydantic_ai", "callboard.openai_agents")  # and test_agents.py
 elsewhere += ("callboard.celery_broker.",)  # they need the package celery
 for name in [name for name in names if not name.startswith(elsewhere)]:
     importlib.import_module(name)
