@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from callboard.backends.executors.pools.process_jobs import Span
-    from callboard.backends.executors.runs.job_runner import Batch
+    from callboard.backends.executors.runs.run import Batch
     from callboard.backends.executors.shared_memory import SharedState
     from callboard.backends.executors.worker_process.output import Channel
 

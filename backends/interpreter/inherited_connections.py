@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends import forks
 from callboard.backends.executors.runs.django_db import configured_database
-from callboard.backends.executors.runs.job_runner import in_a_line
+from callboard.backends.executors.runs.error_records import in_a_line
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator

@@ -126,7 +126,7 @@ def _threads_of(token: Token, *, helpers: bool = True) -> dict[int, list[FrameTy
     """Return the stacks, innermost frame first, of a job's helper threads or of all threads that work for it."""
     calls = {(run_for_job.__module__, run_for_job.__name__): "context"}
     if not helpers:
-        calls["callboard.backends.executors.runs.job_runner", "call"] = "self"
+        calls["callboard.backends.executors.runs.job_runner", "call"] = "run"
     found: dict[int, list[FrameType]] = {}
     for ident, frame in _current_frames().items():
         stack = [one for one, _ in walk_stack(frame)]

@@ -16,7 +16,7 @@ from celery.utils.imports import qualname, symbol_by_name
 from celery.utils.log import get_logger
 
 from callboard.backends.executors.engine_port import run_parts
-from callboard.backends.executors.runs.job_runner import in_a_line
+from callboard.backends.executors.runs.error_records import in_a_line
 from callboard.backends.executors.runs.time_limit import raising
 from callboard.backends.system import NS, boot_ns
 from callboard.celery_broker import internals, native_tasks

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 import click
 
 from callboard.backends.executors.hosts.lifecycle_hooks import SLOT_VARIABLE, start_child, start_node, stop_child
-from callboard.backends.executors.runs.job_runner import describe, is_debugger_exit
+from callboard.backends.executors.runs.error_records import describe, is_debugger_exit
 from callboard.backends.executors.stop_signal import NodeStopSignal
 from callboard.backends.job_secrets import hide, keep
 from callboard.cli.app_import import import_jobs

@@ -10,7 +10,8 @@ import click
 
 from callboard.backends.clock import SystemClock
 from callboard.backends.durable.step_history import store_of_jobs
-from callboard.backends.executors.runs.job_runner import Runs, describe
+from callboard.backends.executors.runs.error_records import describe
+from callboard.backends.executors.runs.run import Runs
 from callboard.cli import replay_check
 from callboard.cli.foreground import as_on_a_node, check_app, debug_options, echo_raised, load
 from callboard.cli.options import EXIT_CODES, client_of, common_options, setting_options

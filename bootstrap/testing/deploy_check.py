@@ -8,7 +8,8 @@ from fnmatch import fnmatchcase
 from typing import TYPE_CHECKING, Any, Final, Literal
 
 from callboard.backends.durable.dry_run import DryRun, events_and_takes
-from callboard.backends.executors.runs.job_runner import Ending, Runs
+from callboard.backends.executors.runs.endings import Ending
+from callboard.backends.executors.runs.run import Runs
 from callboard.backends.executors.runs.time_limit import raising
 from callboard.backends.system import NS, boot_ns
 from callboard.core.body import read_body

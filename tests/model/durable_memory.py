@@ -21,7 +21,7 @@ from callboard import testing
 from callboard.backends.durable import step_attempts, stops
 from callboard.backends.durable.run_state import RunState
 from callboard.backends.executors.runs import time_limit
-from callboard.backends.executors.runs.job_runner import Ending
+from callboard.backends.executors.runs.endings import Ending
 from callboard.backends.store.sql import async_push
 from callboard.backends.system import NS, boot_ns
 from callboard.core.definitions.hooks import hooks

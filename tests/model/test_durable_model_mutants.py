@@ -13,7 +13,7 @@ from callboard.backends.durable.job_waits import JobWaits
 from callboard.backends.durable.run_state import DurableCall, RunState
 from callboard.backends.durable.step_calls import StepCall
 from callboard.backends.durable.value_buffer import ValueBuffer
-from callboard.backends.executors.runs.job_runner import Run
+from callboard.backends.executors.runs.run import Run
 from callboard.core.commands import retry_all, retry_now
 from callboard.core.durable import ending, restarts
 from callboard.core.durable.events import Receiver

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from callboard.actors.leader import workflows
 from callboard.actors.leader.admission import AdmissionControl
-from callboard.backends.executors.runs.job_runner import Runs
+from callboard.backends.executors.runs.run import Runs
 from callboard.backends.system import NS, boot_ns
 from callboard.core.execution.outcome import QueueDefaults, outcome_of
 from callboard.core.execution.run_entries import recounted

@@ -11,7 +11,7 @@ from callboard.backends.executors.app import import_app, import_django_urls
 from callboard.backends.executors.hosts.lifecycle_hooks import misspelt_queues, start_node
 from callboard.backends.executors.ports import providers
 from callboard.backends.executors.runs.aio import AsyncRunner, load_asyncio
-from callboard.backends.executors.runs.job_runner import in_a_line
+from callboard.backends.executors.runs.error_records import in_a_line
 from callboard.backends.interpreter import patches
 from callboard.backends.interpreter.process_state import surroundings
 from callboard.backends.interpreter.skipped_decorators import refuse_skipped_decorators

@@ -6,7 +6,9 @@ from contextlib import AsyncExitStack, ExitStack
 from contextvars import copy_context
 from typing import TYPE_CHECKING, Any, Protocol
 
-from callboard.backends.executors.runs.job_runner import in_a_line
+from callboard.backends.executors.runs.completion import acomplete, arecord_failure, complete, record_failure
+from callboard.backends.executors.runs.error_records import in_a_line
+from callboard.backends.executors.runs.job_runner import call
 from callboard.core.definitions.hooks import failures_in, name_of_hook
 from callboard.core.errors import InvalidArgument, TimeLimitExceeded
 
@@ -15,7 +17,7 @@ if TYPE_CHECKING:
     from contextvars import Context
     from types import TracebackType
 
-    from callboard.backends.executors.runs.job_runner import Run
+    from callboard.backends.executors.runs.run import Run
 
 
 class Wait(Protocol):
@@ -44,13 +46,13 @@ class Around:
         run.within_hooks = True
         try:
             returned = self._call(run, wait)
-            run.complete()
+            complete(run)
         except BaseException as error:
             if (steps := run.steps()) is not None:
                 steps.end(error, waits=not run.definition.is_async)
                 if run.definition.is_async and steps.has_stopped_work:  # its tasks need the loop
                     wait(steps.await_stopped())
-            run.record_failure(error)
+            record_failure(run, error)
             raise
         return returned
 
@@ -62,7 +64,7 @@ class Around:
                     return wait(self._await_rest(run, manager, self._functions[position + 1 :]))
                 stack.enter_context(_Blocking(manager, wait) if manager.is_async else manager)
             try:
-                returned = run.call()
+                returned = call(run)
                 if hasattr(returned, "__await__"):
                     returned = wait(returned)
             except BaseException as error:
@@ -76,11 +78,11 @@ class Around:
         run.within_hooks = True
         try:
             returned = await self._await_rest(run, None, self._functions)
-            await run.acomplete()
+            await acomplete(run)
         except BaseException as error:
             if (steps := run.steps()) is not None:
                 await steps.aend(error, waits=True)
-            await run.arecord_failure(error)
+            await arecord_failure(run, error)
             raise
         return returned
 
@@ -95,7 +97,7 @@ class Around:
                 else:
                     stack.enter_context(manager)
             try:
-                returned = run.call()
+                returned = call(run)
                 if hasattr(returned, "__await__"):
                     returned = await returned
             except BaseException as error:

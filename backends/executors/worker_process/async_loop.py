@@ -12,8 +12,12 @@ from contextvars import copy_context
 from typing import TYPE_CHECKING, Any
 
 from callboard.backends.executors.runs.aio import run_loop
+from callboard.backends.executors.runs.calls import read_inputs
 from callboard.backends.executors.runs.django_db import django_hook, uses_django
-from callboard.backends.executors.runs.job_runner import Ending, Run, unjudged
+from callboard.backends.executors.runs.endings import Ending
+from callboard.backends.executors.runs.job_runner import call
+from callboard.backends.executors.runs.outcomes import judge, unjudged
+from callboard.backends.executors.runs.results import keep_large, keep_result, keep_small
 from callboard.backends.executors.shared_memory import (
     BLOCKER,
     FIRST_SLOT,
@@ -41,7 +45,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
     from contextvars import Context
 
-    from callboard.backends.executors.runs.job_runner import Batch
+    from callboard.backends.executors.runs.run import Batch, Run
     from callboard.backends.interpreter.inherited_connections import Inherited
 
 
@@ -263,16 +267,16 @@ class AsyncProcess(WorkerProcess):
             if run.batch.definition.is_async:
                 self.memory.begin(slot.at)
                 if run.read is not None and run.read.inputs:  # do not block the loop on the store
-                    await asyncio.to_thread(run.read_inputs)
-                result = run.call() if self.around is None else self.around[True].wait_for(run)
+                    await asyncio.to_thread(read_inputs, run)
+                result = call(run) if self.around is None else self.around[True].wait_for(run)
             else:
                 slot.is_async = False
                 result = await self._loop.run_in_executor(self._threads, self._in_thread, slot, index, run, context)
                 slot.is_async = True
             if isinstance(result, Ending):
                 return result
-            if result is not None and hasattr(result, "__await__") and (large := run.keep_small(await result)):
-                await asyncio.to_thread(run.keep_large, large)
+            if result is not None and hasattr(result, "__await__") and (large := keep_small(run, await result)):
+                await asyncio.to_thread(keep_large, run, large)
         except BaseException as error:  # noqa: BLE001 - any exception of user code is a job outcome
             self.leave_if_forked(error)
             if slot.displaced and isinstance(error, asyncio.CancelledError):
@@ -280,8 +284,8 @@ class AsyncProcess(WorkerProcess):
             if slot.limited and isinstance(error, asyncio.CancelledError):
                 limit = TimeLimitExceeded()
                 limit.__cause__ = error
-                return self.runs.judge(run, limit)
-            return self.runs.judge(run, limit_behind(error))
+                return judge(run, limit)
+            return judge(run, limit_behind(error))
         if self.forked:  # saves a call
             self.leave_if_forked(None)
         return None
@@ -306,7 +310,7 @@ class AsyncProcess(WorkerProcess):
             result = context.copy().run(self._called, run)
         except BaseException as error:  # noqa: BLE001 - any exception of user code is a job outcome
             self.leave_if_forked(error)
-            return self.runs.judge(run, limit_behind(error))
+            return judge(run, limit_behind(error))
         self.leave_if_forked(None)
         return result
 
@@ -314,9 +318,9 @@ class AsyncProcess(WorkerProcess):
         """Call the job, and return its awaitable if any. Other results are encoded here, under its time limit."""
         if self.around is not None:  # hooks run in this thread too, as their resources may be bound to it
             result = self.around[False].call(run, self.wait)
-        elif hasattr(result := run.call(), "__await__"):
+        elif hasattr(result := call(run), "__await__"):
             return result
-        run.returned(result)
+        keep_result(run, result)
         return None
 
 

@@ -21,7 +21,8 @@ from callboard.backends.system import SOFT_SIGNAL, boot_ns
 if TYPE_CHECKING:
     from types import FrameType
 
-    from callboard.backends.executors.runs.job_runner import Ending, Run
+    from callboard.backends.executors.runs.endings import Ending
+    from callboard.backends.executors.runs.run import Run
 
 _OVERRUN: Final = FIRST_SLOT + OVERRUN
 _SENT_S: Final = 1.0

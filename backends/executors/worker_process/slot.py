@@ -8,7 +8,10 @@ from __future__ import annotations
 from contextvars import copy_context
 from typing import TYPE_CHECKING
 
-from callboard.backends.executors.runs.job_runner import Ending, unjudged
+from callboard.backends.executors.runs.endings import Ending
+from callboard.backends.executors.runs.job_runner import call
+from callboard.backends.executors.runs.outcomes import judge, unjudged
+from callboard.backends.executors.runs.results import keep_result
 from callboard.backends.executors.shared_memory import FIRST_SLOT, INDEX, LEASE, MASK, REVOKED, SLOT_WORDS, START
 from callboard.backends.executors.worker_process.base import COMPLETED, STARTED
 from callboard.backends.interpreter.process_state import any_left
@@ -21,7 +24,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from callboard.backends.executors.runs.aio import AsyncRunner
-    from callboard.backends.executors.runs.job_runner import Batch, Run
+    from callboard.backends.executors.runs.run import Batch, Run
     from callboard.backends.executors.usage import OwnUsage
     from callboard.backends.executors.worker_process.base import WorkerProcess
 
@@ -104,7 +107,7 @@ class Slot:
                 copy_context().run(self._user_code, run)
             except BaseException as error:  # noqa: BLE001 - any exception of user code is a job outcome
                 self._process.leave_if_forked(error)
-                raised = self._process.runs.judge(run, limit_behind(error))
+                raised = judge(run, limit_behind(error))
             finally:
                 target.armed = 0
                 if target.asked:
@@ -125,10 +128,10 @@ class Slot:
         enter_job(run)
         process.memory.begin(self.at)
         if process.around is not None:
-            run.returned(process.around[run.definition.is_async].call(run, self.aio.run))
+            keep_result(run, process.around[run.definition.is_async].call(run, self.aio.run))
             return
-        result = run.call()
+        result = call(run)
         if result is not None:
-            run.returned(self.aio.run(result) if hasattr(result, "__await__") else result)
+            keep_result(run, self.aio.run(result) if hasattr(result, "__await__") else result)
         if process.forked:  # saves a call
             process.leave_if_forked(None)

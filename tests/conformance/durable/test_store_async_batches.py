@@ -13,7 +13,8 @@ from storekit import WAIT_S
 import callboard
 from callboard.backends.durable import async_batches, run_state, stream_writer
 from callboard.backends.durable.step_history import jobs_come_from
-from callboard.backends.executors.runs.job_runner import Runs
+from callboard.backends.executors.runs.job_runner import call
+from callboard.backends.executors.runs.run import Runs
 from callboard.backends.system import boot_ns
 from callboard.core.durable.history import load_history
 from callboard.core.job import enter_job
@@ -57,7 +58,7 @@ class Loop:
     def run(self):
         async def execute(job):
             enter_job(run := Runs(discard_event, lambda *_: None).begin(job, boot_ns(), 60.0))
-            return await run.call()
+            return await call(run)
 
         async def execute_all():
             self.tasks = [asyncio.create_task(execute(job)) for job in self.jobs]

@@ -213,7 +213,7 @@ def test_a_follower_receives_what_it_would_read(days):
     ids=["handed", "late", "rerun"],
 )
 def test_a_passed_state_never_replaces_one_that_was_cleared(days, monkeypatch, age_s, first_run, runs):
-    monkeypatch.setattr("callboard.backends.executors.runs.job_runner.is_fresh", lambda *_: True)  # by the rig's clock
+    monkeypatch.setattr("callboard.backends.executors.runs.run.is_fresh", lambda *_: True)  # by the rig's clock
     store, outcome = days.rig.store, outcome_with_state(days, 5)
     version = store.finish(days.session, [outcome]).state_version
     passed = state.for_follower(outcome.state, version, boot_ns() / NS - age_s)

@@ -24,7 +24,7 @@ from pydantic import BaseModel
 
 import callboard
 from callboard.backends.batching.function import BatchFunction
-from callboard.backends.executors.runs.job_runner import describe
+from callboard.backends.executors.runs.error_records import describe
 from callboard.backends.interpreter.error_frames import release_frames
 from callboard.core.execution.batch_timeouts import FREE_TIMEOUTS_MAX, Caller
 from callboard.core.execution.batching import BatchOptions, BatchQueue, Request

@@ -17,7 +17,7 @@ from callboard.actors.leader.inboxes import check_inboxes
 from callboard.backends.durable import inbox_waits
 from callboard.backends.durable.open_questions import OpenQuestions
 from callboard.backends.durable.run_state import RunState
-from callboard.backends.executors.runs.job_runner import Run
+from callboard.backends.executors.runs.run import Run
 from callboard.backends.store.encrypted import sealed
 from callboard.core.durable import inbox
 from callboard.core.errors import Conflict, PayloadTooLarge, UsageError

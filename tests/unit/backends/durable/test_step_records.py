@@ -11,7 +11,7 @@ from durablekit import as_job, open_lab
 import callboard
 from callboard import current_job
 from callboard.backends.durable import step_history, step_records
-from callboard.backends.executors.runs.job_runner import Run
+from callboard.backends.executors.runs.run import Run
 from callboard.core.durable.history import load_history
 from callboard.core.durable.history_format import DONE_AT, Begun, begun_of
 from callboard.core.durable.steps import pack_steps
