@@ -11,18 +11,18 @@ from callboard.backends.executors.engine_port import DurableRun, Execution, RunP
 from callboard.backends.executors.ports import providers
 from callboard.backends.executors.runs.endings import Ending, timeout_message, unfit
 from callboard.backends.executors.runs.error_records import describe
-from callboard.backends.executors.runs.interruption import wait_until, wait_until_async
-from callboard.backends.executors.runs.sigterm_errors import is_interruption, sigterm_wait_s
-from callboard.backends.executors.stop_signal import has_sigterm
+from callboard.backends.executors.runs.interruption import SeenPrograms, may_be_of_sigterm, wait_until, wait_until_async
+from callboard.backends.executors.stop_signal import has_sigterm, node_signal
 from callboard.backends.system import NS, boot_ns, children_usage
 from callboard.core.body import Body, plain_arguments, read_body
 from callboard.core.context import JobContext
 from callboard.core.definitions.retry import DEFAULT_BACKOFF, DEFAULT_MAX_ATTEMPTS
 from callboard.core.definitions.signature_compat import fault
 from callboard.core.error_record import error_record
-from callboard.core.errors import InvalidArgument, PermanentError, QueueError, TimeLimitExceeded
-from callboard.core.execution.error_groups import decisive
-from callboard.core.execution.runs import EndKind
+from callboard.core.errors import InvalidArgument, PermanentError, QueueError, RetryLater, Snooze, TimeLimitExceeded
+from callboard.core.execution.error_groups import decisive, only_sleeps
+from callboard.core.execution.runs import Discard, EndKind
+from callboard.core.execution.stopping import stop_in, unwrapped
 from callboard.core.records import ErrorRecord, Step, TakenJob, Token
 from callboard.core.registry import registry
 from callboard.core.soft_warnings import log_once
@@ -215,14 +215,40 @@ class Run(Execution):
         return message
 
     def interrupts(self, error: BaseException, permanent: tuple[type[BaseException], ...] = ()) -> bool:
-        return is_interruption(self, error, permanent)
+        stop_signal = node_signal()
+        if stop_signal is None or not stop_signal.has_sigterm or not self._may_interrupt(error):
+            return False
+        is_verdict = self.is_permanent(error) or isinstance(decisive(error, permanent), (RetryLater, *permanent))
+        return (
+            may_be_of_sigterm(error, self._seen_programs(), is_verdict=is_verdict) and stop_signal.is_sigterm_to_all()
+        )
+
+    def _seen_programs(self) -> SeenPrograms:
+        leftovers = self.leftovers
+        own = leftovers.programs
+        return SeenPrograms(self.usage_before, leftovers.shares_process, own.statuses_before_sigterm, own.exit_statuses)
+
+    def _may_interrupt(self, error: BaseException) -> bool:
+        """Return False for a snooze or a sleep, and if the job can't run again, so that its own error says more."""
+        if self.is_failure_recorded or self.is_cancelled or (self.job.at_most_once and self.job.step == _HANDLE):
+            return False
+        return not (isinstance(error, Discard) or isinstance(stop_in(unwrapped(error)), Snooze) or only_sleeps(error))
+
+    def _sigterm_wait_s(self, error: BaseException) -> float:
+        if node_signal() is None or self.stopped is not None:
+            return 0.0
+        wait_s = self._seen_programs().wait_s(error)
+        if not (wait_s and self._may_interrupt(error)):
+            return 0.0
+        left_s = self.batch.timeout_s + self.extra_s - (boot_ns() - self.started_ns) / NS
+        return min(wait_s, left_s / 2)  # the error must not turn into a timeout
 
     def wait_for_sigterm(self, error: BaseException) -> None:
-        if wait_s := sigterm_wait_s(self, error):
+        if wait_s := self._sigterm_wait_s(error):
             wait_until(has_sigterm, wait_s)
 
     async def await_sigterm(self, error: BaseException) -> None:
-        if wait_s := sigterm_wait_s(self, error):
+        if wait_s := self._sigterm_wait_s(error):
             await wait_until_async(has_sigterm, wait_s)
 
     def before_program(self) -> None:
