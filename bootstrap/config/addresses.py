@@ -320,11 +320,7 @@ def split_table(url: str) -> tuple[str, str]:
     found = [part.removeprefix("table=") for part in parts if part.startswith("table=")]
     if not found:
         return url, TABLE
-    if len(found) > 1 or not _TABLE.fullmatch(found[0]):
-        raise UnknownOption(
-            f"table={'&table='.join(found)} can't begin the names of tables: use up to 31 of a-z, 0-9 "
-            "and _, with no digit at the beginning"
-        )
+    table_prefix("&table=".join(found))
     left = "&".join(part for part in parts if not part.startswith("table="))
     return f"{address}?{left}" if left else address, found[0]
 
@@ -332,7 +328,17 @@ def split_table(url: str) -> tuple[str, str]:
 def split_prefix(url: str) -> tuple[str, str]:
     """Return the address for the driver, and the table prefix. Raises as `split_table`."""
     address, table = split_table(url)
-    return address, "callboard_" if table == TABLE else f"{table}_"
+    return address, table_prefix(table)
+
+
+def table_prefix(table: str) -> str:
+    """Return the prefix for a value of the `table` parameter. Raises UnknownOption unless that is a plain name."""
+    if not _TABLE.fullmatch(table):
+        raise UnknownOption(
+            f"table={table} can't begin the names of tables: use up to 31 of a-z, 0-9 and _, with no digit at the "
+            "beginning"
+        )
+    return "callboard_" if table == TABLE else f"{table}_"
 
 
 def with_table(url: str, table: str) -> str:

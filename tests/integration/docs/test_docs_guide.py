@@ -40,6 +40,7 @@ TESTED_ELSEWHERE = {
     "durable/deploys.md:change",  # test_docs_repair.py, with the next
     "durable/deploys.md:repair",
     "integrations/models.md",
+    "integrations/alembic.md",  # test_alembic.py
     "integrations/frameworks.md",  # test_web_frameworks.py
     "integrations/http.md",  # test_httpapi_clients.py, with the next
     "reference/web.md",

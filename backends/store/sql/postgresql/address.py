@@ -15,12 +15,12 @@ from callboard.backends import keepalive
 from callboard.backends.logins import Login
 from callboard.backends.passwords import function_of
 from callboard.backends.store.primaries import order_of
+from callboard.backends.store.sql.statements import checked_schema
 from callboard.backends.store.url_options import FALSE, TRUE, connection_limit_of, log_unused
 from callboard.core.checks import did_you_mean
 from callboard.core.errors import InvalidArgument, UnknownOption
 
 C = TypeVar("C", bound=psycopg.Connection[Any])
-_SCHEMA: Final = re.compile(r"[a-z_][a-z0-9_]{0,62}")
 _UNUSED: Final = frozenset(
     {
         "pgbouncer",
@@ -233,13 +233,8 @@ def _split_schema(url: str) -> tuple[str, str]:
     found = [option.removeprefix("schema=") for option in options if option.startswith("schema=")]
     if not found:
         return url, ""
-    if len(found) > 1 or not _SCHEMA.fullmatch(found[0]):
-        raise InvalidArgument(
-            "schema= in the address of a PostgreSQL store names one schema: up to 63 of a-z, 0-9 and "
-            "_, with no digit at the beginning"
-        )
     left = "&".join(option for option in options if not option.startswith("schema="))
-    return f"{address}?{left}" if left else address, found[0]
+    return f"{address}?{left}" if left else address, checked_schema(",".join(found))
 
 
 def _refuse_unknown_options(url: str) -> None:

@@ -37,10 +37,10 @@ def revocations_query(prefix: str = PREFIX, schema: str = "") -> str:
     return _REVOCATIONS.format(names=", ".join(names))
 
 
-def revocation_block(prefix: str = PREFIX) -> str:
+def revocation_block(prefix: str = PREFIX, schema: str = "") -> str:
     """Return one statement that runs those revocations, for a script that creates the tables first."""
     return (
         "DO $$ DECLARE revocation text; BEGIN FOR revocation IN\n"
-        f"{revocations_query(prefix)}\n"
+        f"{revocations_query(prefix, schema)}\n"
         "LOOP EXECUTE revocation; END LOOP; END $$"
     )

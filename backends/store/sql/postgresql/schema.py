@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 import psycopg
 
 from callboard.backends.store import refusals
-from callboard.backends.store.sql.creation import schema_statements
+from callboard.backends.store.sql.creation import SCHEMA_LOCK, schema_statements
 from callboard.backends.store.sql.statements import named
 from callboard.backends.store.sql.versions import Versions, has_tables, readable_versions
 from callboard.core.errors import StoreError
@@ -35,10 +35,7 @@ LONG_TIMEOUTS: Final = (
     "SET LOCAL lock_timeout = '30s'; SET LOCAL statement_timeout = 0; SET LOCAL idle_in_transaction_session_timeout = 0"
 )
 """Work on whole tables outlasts the timeouts that a database sets for its application."""
-TAKE_TURN: Final = (
-    f"SET TRANSACTION ISOLATION LEVEL READ COMMITTED; {LONG_TIMEOUTS}; "
-    "SELECT pg_advisory_xact_lock(7241990613255041)"  # any number that nobody else uses
-)
+TAKE_TURN: Final = f"SET TRANSACTION ISOLATION LEVEL READ COMMITTED; {LONG_TIMEOUTS}; {SCHEMA_LOCK}"
 """The start of a schema change. A second process waits, and then sees the changes of the first."""
 _LOG: Final = logging.getLogger(__name__)
 WAIT_S: Final = 30.0
