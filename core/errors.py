@@ -302,15 +302,17 @@ class Asleep(BaseException):
 class Throttled(Snooze):
     """Raised by a job that another service has rate-limited, as with HTTP 429, to pause all jobs with its limit keys.
 
-    It does not use up an attempt. For a job without `limit=` it acts like `Snooze`.
+    It does not use up an attempt. For a job without `limit=`, or without that `key`, it acts like `Snooze`.
 
     Args:
         after: The time during which no job with those keys starts, in seconds or as a timedelta.
         message: The reason, for the job's record.
+        key: The one limit key to pause, as in `f"hook:{endpoint_id}"`. By default, all of the job's keys are paused.
     """
 
-    def __init__(self, after: object, message: str = "told to come later") -> None:
+    def __init__(self, after: object, message: str = "told to come later", *, key: str | None = None) -> None:
         super().__init__(after, message)
+        self.key = key
 
 
 class TimeLimitExceeded(QueueError):

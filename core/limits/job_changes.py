@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.lifecycle import LIVE
-from callboard.core.limits.stored_admission import STARTED
+from callboard.core.limits.stored_admission import STARTED, throttled_keys
 from callboard.core.records import ADMITTED, GONE, AdmissionStep, JobState, LimitedRow
 from callboard.core.storage.change_feed import LIMITED
 from callboard.core.storage.key_lists import spec_of, unpack_joined
@@ -21,7 +21,7 @@ from callboard.core.storage.permits import (
 from callboard.core.storage.wait_lists import ADMIT_LATER
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Iterable, Mapping, Sequence
 
     from callboard.core.limits.admitted_jobs import AdmittedJobs
     from callboard.core.limits.key_capacity import KeyCapacity, Reservations
@@ -147,12 +147,11 @@ class JobChanges:
         job_ids: set[str] = set()
         for one in feed:
             if one.state is JobState.RUNNING and (row := rows.get(one.job_id.removeprefix(LIMITED))) is not None:
-                job_ids.update(self.throttled(row, int(one.data or b"0")))
+                job_ids.update(self.throttled(row, throttled_keys(row, one.data or b""), int(one.data or b"0")))
         return job_ids
 
-    def throttled(self, row: LimitedRow, until_ms: int) -> list[str]:
-        """Block a throttled job's keys until `until_ms`, and return the jobs admitted for those keys."""
-        keys = spec_of(row.key_spec).keys
+    def throttled(self, row: LimitedRow, keys: Sequence[str], until_ms: int) -> list[str]:
+        """Block these keys of a throttled job until `until_ms`, and return the jobs admitted for them."""
         self._capacity.throttle(keys, until_ms)
         self._throttles[row.id] = self._throttles.get(row.id, 0) + 1
         if keys and self._throttles[row.id] <= _THROTTLES_IN_PLACE_MAX:

@@ -47,6 +47,7 @@ from callboard.core.records import (
 )
 from callboard.core.storage.change_feed import LIMITED
 from callboard.core.storage.job_states import IDS_MAX, StateReader, in_parts, states_of
+from callboard.core.storage.key_lists import spec_of
 from callboard.core.storage.permits import FREE, PENDING, is_prefetched, is_promoted
 from callboard.core.storage.wait_lists import ADMIT_LATER, FOR_ADMISSION
 
@@ -140,10 +141,30 @@ def read_holders(store: KvStore, job_ids: Sequence[str]) -> tuple[LimitedRow, ..
     return _rows(*store.read_entries([ByIds(HOLDS, job_ids)]).entries)
 
 
-def report_throttle(store: KvStore, job_id: str, after_s: float) -> None:
-    """Report through the change feed that a job was throttled, so nothing starts under its keys for `after_s`."""
-    until_ms = store.read_entries([]).now_ms + round(after_s * 1000)
-    store.apply_changes([Change(feed_items=[(LIMITED + job_id, JobState.RUNNING, str(until_ms).encode())])])
+def report_throttle(store: KvStore, job_id: str, after_s: float, key: str | None = None) -> None:
+    """Report through the change feed that a job was throttled, so nothing starts under its keys for `after_s`.
+
+    With `key`, only that one is paused, and none if the job does not hold it. `throttled_keys` reads the report.
+    """
+    found = store.read_entries([] if key is None else [ByIds(HOLDS, [job_id])])
+    report = str(found.now_ms + round(after_s * 1000))
+    if key is not None:
+        keys = [one for row in _rows(*found.entries) for one in spec_of(row.key_spec).keys]
+        if key not in keys:
+            return
+        report = "0" * (keys.index(key) + 1) + report
+    store.apply_changes([Change(feed_items=[(LIMITED + job_id, JobState.RUNNING, report.encode())])])
+
+
+def throttled_keys(row: LimitedRow, report: bytes) -> tuple[str, ...]:
+    """Return the keys that a job's report pauses.
+
+    The report is a decimal time. N leading zeros name the job's Nth key, and none all keys. So a leader that knows
+    only the time still reads it, and pauses them all.
+    """
+    keys = spec_of(row.key_spec).keys
+    zeros = len(report) - len(report.lstrip(b"0"))
+    return keys[zeros - 1 : zeros] if zeros else keys
 
 
 def is_throttle(change: Change) -> bool:

@@ -92,7 +92,7 @@ def _snoozed(run: Run, error: Snooze, record: ErrorRecord) -> Ending:
         if isinstance(error, Throttled) and run.body.options.get("limit"):
             from callboard.core.limits.stored_admission import report_throttle  # noqa: PLC0415 - few jobs need it
 
-            report_throttle(engine.store_of_jobs(), run.context.job_id, snooze_s)
+            report_throttle(engine.store_of_jobs(), run.context.job_id, snooze_s, error.key)
         return Ending(EndKind.RAISED, record, snooze_s=snooze_s)
     except InvalidArgument as invalid:
         return Ending(EndKind.RAISED, error_record("InvalidArgument", str(invalid), record.traceback))

@@ -12,6 +12,7 @@ from callboard.core.errors import StaleEpoch
 from callboard.core.limits.stored_admission import (
     first_waiters,
     read_admission,
+    read_holders,
     read_key_limits,
     report_throttle,
     set_key_limit,
@@ -203,6 +204,17 @@ def test_key_throttle_outlasts_a_leader_change(rig: Rig, leader: Leader):
     assert other.settle() == 0
     rig.clock.advance(31)
     assert other.settle() == 1
+
+
+def test_throttle_of_one_key_leaves_the_jobs_other_keys_free(rig: Rig, leader: Leader):
+    rig.store.push(limited("a", "b", keys=("k", "own")) + limited("c"))
+    leader.settle()
+    session = rig.node()
+    found = rig.run_one(session)
+    report_throttle(rig.store, "a", 30.0, "own")
+    rig.succeed(session, found, OutcomeKind.SNOOZED, delay_s=30.0)
+    assert leader.settle() == 1
+    assert [row.id for row in read_holders(rig.store, ["a", "b", "c"])] == ["c"]
 
 
 def test_key_throttle_holds_after_its_job_returns_the_key(rig: Rig, leader: Leader):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from admission_rig import AdmissionRig
 
 from callboard.core.records import GONE, JobState, KeyLimit
-from callboard.core.storage.key_lists import Joined
+from callboard.core.storage.key_lists import Joined, spec_of
 from callboard.core.storage.wait_lists import ADMIT_LATER
 
 
@@ -47,7 +47,7 @@ def test_throttled_key_holds_back_all_its_jobs():
     rig = AdmissionRig(api=KeyLimit(running=10))
     rig.push("a", keys=["api"])
     until_ms = rig.now_ms + 30_000
-    rig.admission.changes.throttled(rig.rows["a"], until_ms)
+    rig.admission.changes.throttled(rig.rows["a"], spec_of(rig.rows["a"].key_spec).keys, until_ms)
     rig.push("b", keys=["api"])
     rig.push("c", keys=["else"])
     assert rig.began == ["a", "c"]

@@ -67,6 +67,34 @@ def test_throttled_job_holds_back_its_key(queue):
     assert sorted(ran) == ["b", "c", "late", "late"]
 
 
+@callboard.job(name="limittest.hook", limit=["egress", "hook:{endpoint}"])
+def hook(endpoint: str, event: str, throttles: str = "", *, in_step: bool = False) -> None:
+    def post():
+        ran.append(endpoint + event)
+        if throttles and ran.count(endpoint + event) == 1:
+            raise callboard.Throttled(60, key=throttles)
+
+    if in_step:
+        callboard.current_job().step("post", post)
+    else:
+        post()
+
+
+@pytest.mark.parametrize("in_step", [False, True])
+@pytest.mark.parametrize(
+    ("key", "go_on"), [("hook:a", ["b1"]), ("egress", []), ("hook:b", ["a2", "b1"])], ids=["own", "shared", "foreign"]
+)
+def test_throttled_job_holds_back_only_the_key_that_it_names(queue, key, go_on, in_step):
+    queue.push(hook.bind("a", "1", key, in_step=in_step))
+    testing.drain(queue)
+    queue.push_many([hook.bind("a", "2"), hook.bind("b", "1")])
+    testing.drain(queue)
+    assert sorted(ran) == ["a1", *go_on]
+    queue.store.clock.advance(61)
+    testing.drain(queue)
+    assert sorted(ran) == ["a1", "a1", "a2", "b1"]
+
+
 def test_a_rate_spreads_jobs_over_time(queue):
     set_key_limit(queue.store, "stripe", KeyLimit(running=None, rate=2, per_s=60.0))
     for number in range(5):

@@ -6,6 +6,7 @@ from admission_rig import AdmissionRig
 
 from callboard.core.limits.wait_reason import WaitingJob, describe_wait
 from callboard.core.records import KeyLimit, KeyRow, LimitedRow
+from callboard.core.storage.key_lists import spec_of
 from callboard.core.storage.wait_lists import ADMIT_LATER
 
 
@@ -16,7 +17,7 @@ def test_wait_reason_is_one_sentence():
     rig.report_starts()
     rig.push(*[f"t{number}" for number in range(20)], tenant="acme")
     rig.push("later", keys=["stripe"])
-    rig.admission.changes.throttled(rig.rows["a"], rig.now_ms + 5_000)
+    rig.admission.changes.throttled(rig.rows["a"], spec_of(rig.rows["a"].key_spec).keys, rig.now_ms + 5_000)
     spent = rig.admission.capacity.spent()
 
     def reported(job_id, *, throttled=False):
