@@ -10,7 +10,7 @@ Plain arguments are `{"a": {name: value}}`. Everything else has its own key, and
 | `z` | the time zones of the arguments' datetimes, in order |
 | `i` | a Job's constructor arguments, as a nested body, if its `__post_init__` changed them |
 | `r` | arguments that are results of workflow steps (`core/definitions/inputs.py`) |
-| `p` | a Celery or Django task's positional parameter names, by which the dashboard masks `args` |
+| `p` | a Celery or Django task's positional parameter names, by which `args` are masked |
 | `f` | the job is a fork (`core/durable/restarts.py`) |
 | `L` | the costs under its limit keys, where they are not 1 |
 | `P` | the pauses before its retries, in seconds, if `retry_after` is a list |

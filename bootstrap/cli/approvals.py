@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from callboard.cli.masking import masks, reveal_option
 from callboard.cli.options import EXIT_CODES, client_of, common_options
 from callboard.cli.output import echo_done, echo_json, echo_verbatim, hint, instant
 from callboard.cli.send import ANSWERED
@@ -15,8 +16,7 @@ from callboard.config.sources import Config
 from callboard.control.commands import this_user
 from callboard.core.errors import InvalidArgument
 from callboard.core.text.printable import printable
-from callboard.reads.approvals import detail_texts
-from callboard.reads.jobs import shown_value
+from callboard.reads.approvals import detail_texts, summary_of
 
 if TYPE_CHECKING:
     from callboard.reads.approvals import Approval
@@ -26,6 +26,7 @@ if TYPE_CHECKING:
 @click.argument("job_id", metavar="[ID]", required=False)
 @click.option("--tenant", help="Only those of this tenant's jobs.")
 @click.option("--limit", type=click.IntRange(1, 1_000_000), default=100, show_default=True, help="The most to list.")
+@reveal_option
 @common_options
 def approvals(job_id: str | None, *, tenant: str | None, limit: int, as_json: bool, **flags: Any) -> None:
     """List the questions that wait for a person's answer. The oldest come first.
@@ -48,7 +49,13 @@ def approvals(job_id: str | None, *, tenant: str | None, limit: int, as_json: bo
 
 
 def _as_dict(approval: Approval) -> dict[str, Any]:
-    return {**asdict(approval), "details": shown_value(approval.details), "summary": approval.summary}
+    return {**asdict(approval), "details": masks().value(approval.details), "summary": _summary(approval)}
+
+
+def _summary(approval: Approval) -> str:
+    return (
+        approval.summary if approval.unreadable else summary_of(approval.question, approval.details, masks().patterns)
+    )
 
 
 def _describe(approval: Approval) -> str:
@@ -57,7 +64,7 @@ def _describe(approval: Approval) -> str:
     return "\n".join(
         [
             printable(approval.question or approval.summary),
-            *(indent(f"{name}: {text}", "    ") for name, text in detail_texts(approval.details)),
+            *(indent(f"{name}: {text}", "    ") for name, text in detail_texts(approval.details, masks().patterns)),
             printable(f"  job {approval.job_id} ({approval.job_name}{tenant}), event {approval.name!r}"),
             f"  asked {asked}, {f'open until {expires}' if expires else 'without a deadline'}",
         ]
@@ -88,7 +95,7 @@ def _answer_command(verb: str, done: str, *, value: bool) -> click.Command:
             )
         sent = bool(found) and queue.answer(found[0], value, by=this_user(), reason=reason)
         text = (
-            f"{done}: {found[0].summary}"
+            f"{done}: {_summary(found[0])}"
             if sent
             else (f"not sent: {job_id} has no such open approval; `callboard approvals` lists those that are")
         )

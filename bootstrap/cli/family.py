@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import asdict
 from typing import TYPE_CHECKING, Any
 
+from callboard.cli.masking import masks
 from callboard.cli.output import echo, echo_verbatim, hint, instant
 from callboard.core.durable.restarts import lineage_of
 from callboard.core.durable.sleepers import send_command
@@ -14,7 +15,6 @@ from callboard.core.monitoring.previews import preview
 from callboard.core.text.printable import json_text, printable
 from callboard.reads.family import SHOWN_MAX, parent_id, read_children, remedies, remedy_of
 from callboard.reads.inboxes import read_inbox
-from callboard.reads.jobs import shown_value
 from callboard.reads.sleepers import sleeper_of
 
 if TYPE_CHECKING:
@@ -39,7 +39,7 @@ def print_family(store: JobStore, job: JobRecord) -> None:
     if (inbox := read_inbox(store, job)).count:
         echo(printable(f"{'inbox':<10}{': '.join(filter(None, (inbox.summary, inbox.unreadable)))}"))
         for message in inbox.messages:
-            echo_verbatim(printable(f"{'':10}{json_text(preview(message, 200))}"))
+            echo_verbatim(printable(f"{'':10}{json_text(preview(message, 200, masks().patterns))}"))
     children, more = read_children(store, job.id, SHOWN_MAX)
     for child in children:
         how = ": ".join(filter(None, (child.state, describe_progress(child, with_message=True))))
@@ -65,7 +65,7 @@ def to_dict(store: JobStore, job: JobRecord) -> dict[str, Any]:
     return {
         "parent": parent_id(store, job.id),
         "children": [asdict(one) for one in read_children(store, job.id)[0]],
-        "inbox": asdict(inbox) | {"messages": list(map(shown_value, inbox.messages))},
+        "inbox": asdict(inbox) | {"messages": list(map(masks().value, inbox.messages))},
         "awaits": waits,
         "compensations": remedy_of(store, job).undo or None,
         **{key: other or None for key, other in lineage_of(store, job.id)._asdict().items()},

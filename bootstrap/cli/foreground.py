@@ -15,6 +15,7 @@ from callboard.backends.executors.runs.error_records import describe, is_debugge
 from callboard.backends.executors.stop_signal import NodeStopSignal
 from callboard.backends.job_secrets import hide, keep
 from callboard.cli.app_import import import_jobs
+from callboard.cli.masking import masks
 from callboard.cli.output import hint
 from callboard.config.addresses import NODE_STORE, Unnamed, canonical_url
 from callboard.config.environment_keys import job_secrets
@@ -106,7 +107,7 @@ def echo_raised(error: BaseException, *, debug: bool) -> int:
     if is_debugger_exit(error):
         hint("the debugger was quit, which ended the job")
         return 1
-    click.echo(printable_lines(describe(error).traceback), err=True, nl=False)
+    click.echo(printable_lines(masks().text(describe(error).traceback)), err=True, nl=False)
     if debug:
         import pdb  # noqa: PLC0415, T100 - that is what was asked for
 

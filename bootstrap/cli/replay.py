@@ -14,6 +14,7 @@ from callboard.backends.executors.runs.error_records import describe
 from callboard.backends.executors.runs.run import Runs
 from callboard.cli import replay_check
 from callboard.cli.foreground import as_on_a_node, check_app, debug_options, echo_raised, load
+from callboard.cli.masking import masks, reveal_option
 from callboard.cli.options import EXIT_CODES, client_of, common_options, setting_options
 from callboard.cli.output import echo_json, hint
 from callboard.cli.selection import check_selection, filter_options, pop_conditions
@@ -63,6 +64,7 @@ if TYPE_CHECKING:
 )
 @filter_options
 @setting_options("app")
+@reveal_option
 @common_options
 def replay(
     job_id: str | None,
@@ -121,6 +123,7 @@ def _replay_one(config: Config, job_id: str, *, debug: bool, trace: bool, as_jso
         _warn_if_active(row)
         with as_on_a_node(definition, row.queue, trace=trace, as_json=as_json):
             result, error, waits = _run(row, definition)
+    result = masks().value(result)
     if as_json:
         described = None if error is None else describe(error)
         echo_json(
@@ -130,7 +133,7 @@ def _replay_one(config: Config, job_id: str, *, debug: bool, trace: bool, as_jso
                 "completed": error is None and not waits,
                 "result": result,
                 "error_kind": described and described.kind,
-                "error": described and described.message,
+                "error": described and masks().text(described.message),
                 "pushed": [_pushed(job) for job in left.pushed],
                 "steps": left.steps,
                 "waits": waits or None,
@@ -202,4 +205,6 @@ def _run(row: JobRecord, definition: JobDefinition) -> tuple[Any, BaseException 
 
 
 def _pushed(job: NewJob) -> dict[str, Any]:
-    return {"id": job.id, "name": job.name, "queue": job.queue, "arguments": decode_body(job.body)[0]}
+    arguments = decode_body(job.body)[0]
+    masks().mask_arguments(job, arguments)
+    return {"id": job.id, "name": job.name, "queue": job.queue, "arguments": arguments}

@@ -9,6 +9,7 @@ import click
 from callboard import testing
 from callboard.backends.durable.step_history import jobs_come_from
 from callboard.cli.foreground import as_on_a_node, check_app, debug_options, echo_raised, load
+from callboard.cli.masking import masks, reveal_option
 from callboard.cli.options import EXIT_CODES, common_options, setting_options
 from callboard.cli.output import echo_json, hint
 from callboard.cli.push import json_arguments, pairs
@@ -36,6 +37,7 @@ if TYPE_CHECKING:
 @click.option("--queue", "queue_name", metavar="NAME", help="The queue whose hooks run. Default: the job's own.")
 @debug_options
 @setting_options("app")
+@reveal_option
 @common_options
 def run(
     name: str,
@@ -74,9 +76,11 @@ def run(
 
 def _report(ran: Run, job: JobView, *, debug: bool, as_json: bool) -> int:
     """Print the run's outcome and return the exit code."""
-    result = shown_result(job)
+    result = masks().value(shown_result(job))
     if as_json:
-        echo_json({"state": job.state, "result": result, "error_kind": job.error_kind, "error": job.error})
+        echo_json(
+            {"state": job.state, "result": result, "error_kind": job.error_kind, "error": masks().text(job.error)}
+        )
     elif result is not None:
         click.echo(repr(result))
     if ran.outcome == "asleep":

@@ -77,7 +77,7 @@ def _parse_value(text: str) -> Any:
     except (ValueError, RecursionError) as error:
         why = error if isinstance(error, ValueError) else "it is nested too deeply"
         raise InvalidArgument(
-            f"the value {text[:60]!r} is not valid JSON: {why}. Write true, false, a number, or a "
+            f"the value is not valid JSON: {why}. Write true, false, a number, or a "
             "text with quotes of its own, as in '\"yes\"'",
             cause=error,
         ) from error

@@ -8,6 +8,7 @@ from typing import Any
 import click
 
 from callboard.cli.main import HelpGroup
+from callboard.cli.masking import masks, reveal_option
 from callboard.cli.options import EXIT_CODES, client_of, common_options
 from callboard.cli.output import echo_done, echo_json, hint
 from callboard.cli.tables import table
@@ -19,7 +20,6 @@ from callboard.core.durable import state as states
 from callboard.core.errors import CodecError, InvalidArgument, NotFound, QueueError
 from callboard.core.monitoring.changes import Changed, record
 from callboard.core.text.printable import count, printable
-from callboard.reads.jobs import shown_value
 
 
 @click.group("state", cls=HelpGroup, invoke_without_command=True, epilog=EXIT_CODES)
@@ -40,6 +40,7 @@ def _no_state(key: str) -> NotFound:
 
 @state.command("show", epilog=EXIT_CODES)
 @click.argument("key")
+@reveal_option
 @common_options
 def show(key: str, *, as_json: bool, **flags: Any) -> None:
     """Print a key's state as JSON.
@@ -50,7 +51,7 @@ def show(key: str, *, as_json: bool, **flags: Any) -> None:
     del as_json
     if not (found := client_of(Config(flags)).queue.state(key)):
         raise _no_state(key)
-    echo_json(shown_value(found))
+    echo_json(masks().value(found))
 
 
 @state.command("list", epilog=EXIT_CODES)

@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from callboard.cli.masking import masks, reveal_option
 from callboard.cli.options import EXIT_CODES, client_of, common_options
 from callboard.cli.output import echo, echo_verbatim, hint
 from callboard.config.sources import Config
 from callboard.core.errors import ResultTimeout
 from callboard.core.text.printable import json_text, printable, printable_lines, running_text
-from callboard.reads.jobs import shown_value
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 @click.argument("job_id", metavar="ID")
 @click.option("--after", metavar="PIECE", help="Start after the piece with this id; --json shows the ids.")
 @click.option("--no-follow", is_flag=True, help="Print what was emitted so far, and exit.")
+@reveal_option
 @common_options
 def stream(job_id: str, after: str | None, *, no_follow: bool, as_json: bool, **flags: Any) -> int:
     """Follow the stream that a job emits.
@@ -49,14 +50,15 @@ def stream(job_id: str, after: str | None, *, no_follow: bool, as_json: bool, **
 
 def _print_json(pieces: Iterable[Piece]) -> None:
     for piece in pieces:
-        echo_verbatim(json_text(piece._replace(value=shown_value(piece.value))._asdict()))
+        echo_verbatim(json_text(piece._replace(value=masks().value(piece.value))._asdict()))
 
 
 def _print_text(pieces: Iterable[Piece]) -> None:
     step, mid_line = None, False
     try:
         for piece in pieces:
-            text = running_text(piece.value)
+            value = masks().value(piece.value)
+            text = running_text(value)
             if mid_line and (text is None or piece.step != step):
                 echo()
                 mid_line = False
@@ -64,7 +66,7 @@ def _print_text(pieces: Iterable[Piece]) -> None:
             if piece.rollback:
                 hint(f"rolled back: the pieces {'outside steps' if step is None else f'of step {step!r}'} so far")
             elif text is None:
-                echo_verbatim(json_text(shown_value(piece.value)))
+                echo_verbatim(json_text(value))
             elif text:
                 click.echo(printable_lines(text), nl=False)
                 mid_line = not text.endswith("\n")

@@ -20,8 +20,8 @@ from callboard.core.registry import registry
 from callboard.django import conf
 from callboard.django.cron_calls import callable_names
 from callboard.django.databases import connections
+from callboard.reads.masks import Masks, local_names, patterns_with
 from callboard.web.access import ROLES
-from callboard.web.redaction import MASKED, Masks, local_names
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -102,8 +102,8 @@ def need(*, allowed: bool) -> None:
 
 
 def masks() -> Masks:
-    """Return the redaction of secret arguments, as on the dashboard."""
-    return Masks((*MASKED, *conf.given().get("web_masks", ())), _task_names)
+    """Return the mask over secrets, as on the dashboard."""
+    return Masks(patterns_with(conf.given().get("web_masks", ())), _task_names)
 
 
 def _task_names(task: str) -> Sequence[str]:

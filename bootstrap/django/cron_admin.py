@@ -29,6 +29,7 @@ from callboard.core.celery_broker.names import ADMIN_JOB
 from callboard.core.checks import name_of
 from callboard.core.errors import CodecError, InvalidArgument, InvalidSchedule, NotFound, QueueError, UsageError
 from callboard.core.messages import PauseSchedule, RemoveSchedule, RunSchedule
+from callboard.core.monitoring.previews import MASK, has_mask
 from callboard.core.records import ScheduleRow
 from callboard.core.scheduling.cron import LINE_MAX, check_steps, next_after, parse, zone
 from callboard.core.scheduling.cron_description import in_words
@@ -39,7 +40,6 @@ from callboard.django.cron_calls import CronCall, call_of, callable_names, job_f
 from callboard.django.models import CronEntry
 from callboard.pushes.cron_entries import push_due
 from callboard.pushes.job_template import new_job_id
-from callboard.web.redaction import MASK
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Generator, Sequence
@@ -227,8 +227,8 @@ def misfit_message() -> str:
 
 def _with_secrets(typed: Any, shown: Any, stored: Any) -> Any:
     """Return `typed` with each MASK replaced by the stored value. Raises ValidationError for one that has moved."""
-    if typed == MASK:
-        if shown != MASK:
+    if isinstance(typed, str) and has_mask(typed):
+        if shown != typed:  # also a changed address: it would send the password elsewhere
             raise forms.ValidationError(gettext("Type the value in place of %s: its job or place has changed.") % MASK)
         return stored
     if isinstance(typed, dict):

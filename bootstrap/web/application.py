@@ -25,6 +25,7 @@ from callboard.core.cluster.command_check import BY_MAX
 from callboard.core.durable.restarts import RestartRefused
 from callboard.core.errors import Conflict, InvalidArgument, NotFound, QueueError, Unavailable, UnknownOption
 from callboard.core.text.printable import printable
+from callboard.reads.masks import patterns_with
 from callboard.web import (
     approvals,
     board,
@@ -62,7 +63,6 @@ from callboard.web.export import KINDS, export
 from callboard.web.jobs import ElsewhereError
 from callboard.web.page_context import Links, PageContext, Times
 from callboard.web.reads import FRESH_S, Reads
-from callboard.web.redaction import MASKED
 from callboard.web.request_origin import RequestOrigin, without_slash
 from callboard.web.signin import asked_for, goes_on
 from callboard.web.snapshot import Kept
@@ -205,8 +205,8 @@ def app(  # noqa: PLR0913 - one keyword per setting
             a proxy that rewrites the Host header.
         cluster_key: The key that authenticates the nodes' messages, if they use one.
         arguments: The lowest role that may see job arguments, results, output and error messages.
-        masks: Names of arguments and headers to mask on every page, such as "iban" or "card_*". Passwords, secrets and
-            tokens are always masked.
+        masks: Names of arguments, headers and fields to mask on every page, such as "iban" or "card_*". Passwords,
+            secrets and tokens are always masked.
         name: The installation's name, such as "production", shown on every page and confirmation. At most 40
             characters.
         colour: The header's colour: "green" (the default), "red", "amber", "blue", "violet" or "grey".
@@ -249,7 +249,7 @@ class Site:
         self._client = client
         self._login = login
         self._payload_role = seeing
-        self._masks = (*MASKED, *([masks] if isinstance(masks, str) else masks))
+        self._masks = patterns_with(masks)
         self._passwords = passwords
         self._hosts: frozenset[str] = frozenset()
         self._reads = Reads()

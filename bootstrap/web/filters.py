@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.errors import CodecError, InvalidArgument
 from callboard.core.monitoring.job_filter import STEP_STATES, filter_of
+from callboard.core.monitoring.previews import has_mask
 from callboard.core.monitoring.search import SEARCH_MAX, pairs_of, typed, words_of
 from callboard.core.monitoring.state_names import STATE_NAMES
 from callboard.core.storage.key_lists import tenant_and_keys
@@ -14,7 +15,6 @@ from callboard.core.workflows.rerun import remembering
 from callboard.reads.steps import read_run
 from callboard.reads.workflows import is_flow
 from callboard.web.activity import ended_jobs
-from callboard.web.redaction import MASK
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
@@ -101,7 +101,7 @@ def _results(context: PageContext, steps: Iterable[StepView]) -> Iterator[str]:
     for step in steps:
         result: Any = step.preview(masks=context.person.masks) if step.done else {}
         for name, value in (result if result.__class__ is dict else {"": result}).items():
-            if value != MASK and (value is None or isinstance(value, str | int | float) or value in ([], {})):
+            if not has_mask(str(value)) and (value is None or isinstance(value, str | int | float) or value in ([], {})):
                 condition = f"{name}={value if isinstance(value, str) and value else json.dumps(value)}"
                 if len(condition) <= _RESULT_MAX and _selects(condition, result):
                     yield condition

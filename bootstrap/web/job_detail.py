@@ -123,7 +123,7 @@ def _lines(context: PageContext, lines: Sequence[output.Line]) -> list[JobOutput
         if line.attempt != attempt:
             attempt = line.attempt
             found.append(JobOutput("", f"Attempt {attempt:,}", "attempt"))
-        found.append(JobOutput(context.exactly(line.at_ms), line.text, line.stream))
+        found.append(JobOutput(context.exactly(line.at_ms), context.masks.text(line.text), line.stream))
     return found
 
 
@@ -165,7 +165,7 @@ def page(context: PageContext) -> dict[str, Any]:
         "runs": _with_changes(context, record, _runs(context, record)),
         "error": error,
         "frames": fold_frames(error.traceback),
-        "earlier_errors": _earlier_errors(context, found),
+        "earlier_errors": _earlier_errors(context, context.masks.masked(found)),
         "facts": [*_facts(record), *_usage(context, record)],
         "waterfall": waterfall(context, record, run),
         "left_out": history.left_out,

@@ -127,7 +127,7 @@ def _awaited_ready(context: PageContext, name: str) -> str:
 
 def _error(context: PageContext, job: JobRecord) -> str:
     error = read_error(job.error)
-    message = first_line(error.message, _TEXT_MAX) if context.person.sees else ""
+    message = first_line(context.masks.text(error.message), _TEXT_MAX) if context.person.sees else ""
     return f"{error.kind}: {message}" if message else error.kind
 
 

@@ -9,6 +9,7 @@ from callboard.core import tags
 from callboard.core.checks import NAME_MAX
 from callboard.core.durable.restarts import repairs_of
 from callboard.core.errors import InvalidArgument, NotFound
+from callboard.core.monitoring.previews import has_mask
 from callboard.core.monitoring.search import Term, fits, terms_of, typed, words_of
 from callboard.core.monitoring.state_names import STATE_NAMES, jobs_in_state
 from callboard.core.monitoring.waits import key_waits
@@ -21,7 +22,6 @@ from callboard.web.commands import Ask, buttons
 from callboard.web.export import KINDS
 from callboard.web.filters import ALL_JOBS, menus
 from callboard.web.job_rows import job_rows
-from callboard.web.redaction import MASK
 from callboard.web.restarts import search_links
 from callboard.web.search import CONDITIONS, SCAN_MAX, SHOWN_MAX, Query, find
 
@@ -247,12 +247,12 @@ def narrower(context: PageContext, query: Query, jobs: Sequence[JobRecord]) -> l
     used = {term.key for term in query.terms} | {"state", "queue" if query.queue else "", *CONDITIONS}
     found: dict[str, str] = {}
     for job in jobs[:5]:
-        view = view_of(job)
+        view = view_of(context.shown(job))
         more = {name: str(value) for name, value in view.arguments.items() if isinstance(value, (str, int))}
         tag = next((one for one in view.tags if one.lower() not in query.tags), "")
         ours = {"queue": job.queue, "name": "" if is_flow(job) else job.name, "error": view.error_kind, "tag": tag}
         for key, value in (*ours.items(), *more.items()):
-            if key not in used and key not in found and 0 < len(value) <= HINT_MAX and value != MASK:
+            if key not in used and key not in found and 0 < len(value) <= HINT_MAX and not has_mask(value):
                 hint = typed(key, value)
                 if _finds(context, f"{query.text} {hint}", job):
                     found[key] = hint

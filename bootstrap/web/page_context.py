@@ -12,8 +12,9 @@ from zoneinfo import ZoneInfo
 from callboard.core.errors import QueueError
 from callboard.core.monitoring.rollups import HOUR, SCALES
 from callboard.core.monitoring.throughput import BARS_MIN
+from callboard.reads.masks import Masks
 from callboard.web.job_texts import CALL_MAX, line_of
-from callboard.web.redaction import HIDDEN, Masks, redacted
+from callboard.web.redaction import HIDDEN, redacted
 from callboard.web.request_origin import RequestOrigin
 from callboard.web.snapshot import Snapshot, read_snapshot
 
@@ -141,8 +142,8 @@ class PageContext:
 
     @property
     def masks(self) -> Masks:
-        """The redaction of secret arguments."""
-        return Masks(self.person.masks, partial(self.kept.task_names.get, self.client))
+        """The mask over secrets."""
+        return Masks(self.person.masks, partial(self.kept.task_names.get, self.client.job_spec))
 
     def shown(self, record: JobRecord) -> JobRecord:
         """Return the job redacted for this user. Pages must render only such records."""
@@ -155,7 +156,7 @@ class PageContext:
 
     def message(self, group: Group) -> str:
         """Return a failure group's error message, if the user may see it."""
-        return group.known.message if self.person.sees else f"({HIDDEN})"
+        return self.masks.text(group.known.message) if self.person.sees else f"({HIDDEN})"
 
     def may(self, role: Role) -> bool:
         """Return True if the user has at least this role."""

@@ -126,7 +126,7 @@ class Query:
         if not (terms := [term for term in self.terms if term.key not in self.conditions]):
             return True
         sees = context.person.sees
-        texts = _texts(context.shown(job) if sees else job, sees=sees)
+        texts = _texts(context.shown(job._replace(result=None, history=())) if sees else job, sees=sees)
         if any(term.key == "version" for term in terms):  # as in `JobFilter`, the name may then lack it
             texts["name"] += (job.name.partition("@")[0],)
         return all(_term_matches(term, self.as_tags[term], texts) for term in terms)

@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, Final
 from callboard.core.monitoring.minutes import MINUTE_MS, History, read_minutes
 from callboard.core.monitoring.throughput import BARS_MIN, minute_runs
 from callboard.core.text.printable import elapsed
+from callboard.reads.masks import NodeNames
 from callboard.reads.periods import Periods
 from callboard.web.failed import PAST_MINUTES, Failures
-from callboard.web.redaction import NodeNames
 from callboard.web.stream_tail import StreamTail
 
 if TYPE_CHECKING:

@@ -167,7 +167,7 @@ def site_of(config: Config, client: Client) -> tuple[ASGIApp, str]:
     seeing = role_of(str(config.get("web_arguments") or "read"))
     installation = installation_of(config.get("web_name"), config.get("web_colour"))
     application = Site(
-        client, login, passwords, seeing=seeing, masks=_words(config, "web_masks"), installation=installation
+        client, login, passwords, seeing=seeing, masks=config.get("web_masks") or (), installation=installation
     ).application(names)
     proxies = Proxies(_words(config, "web_proxies") or (LOOPBACK if header else ()))
     return Authenticator(application, proxies, path_of(config.get("web_path") or ""), PAGES), address

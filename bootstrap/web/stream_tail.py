@@ -17,7 +17,7 @@ from callboard.web.job_texts import value_text
 if TYPE_CHECKING:
     from callboard.core.durable.streams import Piece
     from callboard.core.ports import JobStore
-    from callboard.web.redaction import Masks
+    from callboard.reads.masks import Masks
 
 TEXT_MAX: Final = 20_000
 """Characters on the page."""
@@ -78,10 +78,10 @@ class StreamTail:
             self._parts = deque(part for part in self._parts if part.step != piece.step)
             self._length = sum(len(part.text) for part in self._parts)
             return
-        masks.mask_in(piece.value)
-        text = running_text(piece.value)
+        value = masks.value(piece.value)
+        text = running_text(value)
         if is_line := text is None:
-            text = value_text(piece.value, _VALUE_MAX + 1)
+            text = value_text(value, _VALUE_MAX + 1)
             text = truncated(text, _VALUE_MAX)
         if text:
             self._parts.append(_Part(piece.step, text, is_line))

@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import re
-from contextlib import suppress
 from dataclasses import replace
 from itertools import groupby
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from zlib import crc32
 
 from callboard.core.durable.attempt_records import CANCELLED
-from callboard.core.errors import CodecError, ResultLost
 from callboard.core.monitoring.causes import fold_frames
 from callboard.core.monitoring.history import describe_entry
 from callboard.core.monitoring.previews import CUT, preview
@@ -192,7 +190,7 @@ def _row(context: PageContext, job: JobRecord, step: HistoryStep, lane: Markup) 
         values.append(("Result", _text(result)))
     if has_raised := _has_raised(step):
         summary = f"raised {view.errors[-1].kind}" if view.done else summary
-        summary += f": {first_line(view.errors[-1].message, 2 * _LINE_MAX) if sees else HIDDEN}"
+        summary += f": {first_line(context.masks.text(view.errors[-1].message), 2 * _LINE_MAX) if sees else HIDDEN}"
     elif result is not None:
         summary += f": {first_line(json_text(result), _LINE_MAX) if sees else HIDDEN}"
     errors = view.errors if is_open else view.errors[-_ERRORS_MAX:]
@@ -243,21 +241,17 @@ def _row(context: PageContext, job: JobRecord, step: HistoryStep, lane: Markup) 
 
 
 def _result(context: PageContext, job: JobRecord, view: StepView, *, is_whole: bool) -> Any:
-    limit, masks = PREVIEW_MAX if is_whole else _VALUE_MAX, context.person.masks
     if is_whole and (view.large_result_bytes or 0) <= _LARGE_MAX_BYTES:
         view = replace(view, large_result_bytes=None)
-    if view.name.startswith("celery:") and view.kind == "step" and view.large_result_bytes is None:
-        with suppress(CodecError, ResultLost):  # the preview says why
-            call: Any = view.result()  # a retry or a replacement, with a task's positional arguments
-            context.masks.mask_call(job.name, call if call.__class__ is dict else {"": call})
-            return preview(call, limit, masks)
-    return view.preview(limit, masks)
+    return context.masks.step_result(job.name, view, PREVIEW_MAX if is_whole else _VALUE_MAX)
 
 
 def _error_row(context: PageContext, error: StepError) -> ErrorRow:
     took = _took(error.started_ms, error.finished_ms)
     remark = took and f"{_time(context, error.started_ms)}, took {took}"
-    message, traceback = (error.message, error.traceback) if context.person.sees else (HIDDEN, "")
+    message, traceback = (
+        map(context.masks.text, (error.message, error.traceback)) if context.person.sees else (HIDDEN, "")
+    )
     return ErrorRow(f"Attempt {error.attempt:,}: {error.kind}", remark, message, fold_frames(traceback))
 
 

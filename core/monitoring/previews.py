@@ -7,6 +7,7 @@ import re
 from contextlib import suppress
 from datetime import date, time, timedelta
 from enum import Enum
+from functools import lru_cache
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
@@ -17,8 +18,23 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
 MASK: Final = "***"
-MASKED: Final = ("*password*", "*secret*", "*api_key", "*apikey", "*token", "authorization", "cookie")
-"""Names of arguments, headers and fields that are always masked. The dashboard's settings can add more."""
+MASKED: Final = (
+    "*password*",
+    "*passwd*",
+    "*passphrase*",
+    "*secret*",
+    "*token",
+    "*api_key",
+    "*apikey",
+    "*private_key",
+    "*privatekey",
+    "*credentials",
+    "authorization",
+    "proxy_authorization",
+    "cookie",
+    "set_cookie",
+)
+"""Names of arguments, headers and fields that are masked by default. The setting `web_masks` adds more."""
 CUT: Final = "…"
 ARGUMENTS_MAX: Final = 500
 """About the characters that are kept of all arguments of a step."""
@@ -29,18 +45,43 @@ _ITEM_COST: Final = 4
 _INT_BITS: Final = 63
 _PASSWORD_MAX: Final = 2_000
 _URL_PASSWORD: Final = re.compile(rf"(://[^/\s:@]{{0,{_NAME_MAX}}}:)[^/\s]{{1,{_PASSWORD_MAX}}}@")
+_OPTION_NAME: Final = re.compile(rf"(?<![\w-])([\w-]{{1,{_NAME_MAX}}})=(?!=)")
+_OPTION_VALUE: Final = re.compile(r"""'[^']{0,4000}'|"[^"]{0,4000}"|\{[^}]{0,4000}\}|[^\s&;]*[^\s&;,)'"]""")
+"""A value in quotes or ODBC's braces, or else a word without the punctuation of a sentence around it."""
 _PRINTABLE: Final = frozenset({"UUID", "Decimal", "PosixPath", "WindowsPath"})
 
 
 def is_secret(name: object, patterns: tuple[str, ...]) -> bool:
     """Return True if a value of this name is masked."""
     text = name[:_NAME_MAX].decode(errors="replace") if isinstance(name, bytes) else name
-    return isinstance(text, str) and is_named(text[:_NAME_MAX], patterns)
+    return isinstance(text, str) and _is_named(text[:_NAME_MAX], patterns)
 
 
-def without_passwords(text: str) -> str:
-    """Mask the passwords of URLs."""
-    return _URL_PASSWORD.sub(rf"\1{MASK}@", text)
+_is_named = lru_cache(maxsize=4_096)(is_named)  # a search asks about the same few names for each job
+
+
+def without_passwords(text: str, patterns: tuple[str, ...] = MASKED) -> str:
+    """Mask the passwords of URLs, and secrets written as `name=value`, as in a URL's query or a driver's DSN.
+
+    Without patterns, nothing is masked.
+    """
+    if not patterns:
+        return text
+    if "://" in text:
+        text = _URL_PASSWORD.sub(rf"\1{MASK}@", text)
+    parts: list[str] = []
+    copied, names = 0, (*patterns, "pwd")  # ODBC's name; that of a field is mostly a directory
+    for option in _OPTION_NAME.finditer(text) if "=" in text else ():
+        is_due = option.start() >= copied and is_secret(option[1], names)
+        if is_due and (value := _OPTION_VALUE.match(text, option.end())):
+            parts += text[copied : value.start()], MASK
+            copied = value.end()
+    return "".join(parts) + text[copied:]
+
+
+def has_mask(text: str) -> bool:
+    """Return True if MASK is the text, or stands where an address or JSON has a secret."""
+    return text == MASK or any(form in text for form in (f":{MASK}@", f"={MASK}", f'"{MASK}"'))
 
 
 def preview(value: object, limit: int, patterns: tuple[str, ...] = MASKED) -> Any:
@@ -94,7 +135,7 @@ class _Previewer:
             with suppress(ValueError, RecursionError):
                 return json_text(self.copy(json.loads(text), depth + 1))
         room = max(self._left, 4 * _ITEM_COST)
-        clean = storable(without_passwords(text[: room + _PASSWORD_MAX]))
+        clean = storable(without_passwords(text[: room + _PASSWORD_MAX], self._patterns))
         self._left -= len(clean)
         return clean if len(clean) <= room and len(text) <= room + _PASSWORD_MAX else clean[:room] + CUT
 

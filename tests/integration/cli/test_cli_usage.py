@@ -70,7 +70,7 @@ MISUSE = {
     "argument twice": (["push", "send_email", "--arg", "to=a", "--arg", "to=b", "--app", "shop"], "gives 'to' twice"),
     "argument both ways": (["push", "x", "--arg", "to=a", "--arg-json", "to=1", "--app", "shop"], "both give 'to'"),
     "deep JSON": (["push", "x", "--arg-json", "n=" + "[" * 100_000, "--app", "shop"], "nested too deeply"),
-    "no JSON": (["push", "x", "--arg-json", "n=three", "--app", "shop"], "'three' is not valid JSON"),
+    "no JSON": (["push", "x", "--arg-json", "n=three", "--app", "shop"], "--arg-json n is not valid JSON"),
     "priority out of range": (["push", "send_email", "--arg", "to=x", "--priority", "101", "--app", "shop"], "pri"),
     "bad id": (["push", "send_email", "--arg", "to=x", "--id", "a b", "--app", "shop"], "id must be 1 to 200"),
     "slots negative": (["scale", "emails", "--store", "sqlite:///jobs.db", "--", "-1"], "slots must be a whole number"),

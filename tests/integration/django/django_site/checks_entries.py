@@ -250,6 +250,16 @@ class Entries(TestCase):
         self.sign_in("view")
         self.assertNotContains(self.client.get(f"{OWN}change/"), "a secret")
 
+    def test_the_password_of_an_address_survives_an_edit_unless_the_address_changes(self):
+        job, options = "shelf.tasks.log_in", '{"options": {"dsn": "redis://ada:%s@%s"}}'
+        self.save(job=job, args='["grace", "x"]', kwargs=options % ("s3cret", "db"))
+        self.assertNotContains(self.client.get(f"{OWN}change/"), "s3cret")
+        fields = {"job": job, "args": '["hopper", "***"]'}
+        self.assertContains(self.save(f"{OWN}change/", kwargs=options % ("***", "other"), **fields), "Type the value")
+        self.save(f"{OWN}change/", kwargs=options % ("***", "db"), **fields)
+        self.ran_within(1)
+        self.assertEqual(self.queue.jobs()[0].result, "HOPPER X {'DSN': 'REDIS://ADA:S3CRET@DB'}")
+
     @override_settings(CALLBOARD={"WEB_MASKS": ["iban"]})
     def test_secrets_are_masked_for_everybody_and_survive_an_edit(self):
         job = "shelf.tasks.log_in"

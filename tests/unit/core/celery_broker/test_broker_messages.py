@@ -14,7 +14,8 @@ from callboard.core.body import read_body
 from callboard.core.celery_broker.catalog import TaskOptions, job_of
 from callboard.core.celery_broker.messages import Message, decode_message, message_of
 from callboard.core.errors import CodecError
-from callboard.web.redaction import MASK, MASKED, Masks
+from callboard.core.monitoring.previews import MASK, MASKED
+from callboard.reads.masks import Masks
 
 LINK = {"task": "sign_in", "args": ["bob", "canary"], "kwargs": {}, "immutable": True}
 CALL = [["ada", "canary"], {"token": "canary", "n": 1}, {"callbacks": [LINK]}]
