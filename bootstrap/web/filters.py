@@ -101,7 +101,9 @@ def _results(context: PageContext, steps: Iterable[StepView]) -> Iterator[str]:
     for step in steps:
         result: Any = step.preview(masks=context.person.masks) if step.done else {}
         for name, value in (result if result.__class__ is dict else {"": result}).items():
-            if not has_mask(str(value)) and (value is None or isinstance(value, str | int | float) or value in ([], {})):
+            if not has_mask(str(value)) and (
+                value is None or isinstance(value, str | int | float) or value in ([], {})
+            ):
                 condition = f"{name}={value if isinstance(value, str) and value else json.dumps(value)}"
                 if len(condition) <= _RESULT_MAX and _selects(condition, result):
                     yield condition

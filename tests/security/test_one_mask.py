@@ -39,6 +39,7 @@ def data():
 
 @callboard.job(name="masked.fails", max_attempts=1, serial="masked:1")
 def fails(given, password, dsn):
+    del given, password
     raise ConnectionError(f"{SHOWN}: no answer from {dsn}")
 
 
@@ -163,6 +164,7 @@ def test_an_error_about_a_type_names_the_field_and_not_its_value(convert):
 @pytest.mark.parametrize(
     "words", ["push masked.returns --header {}", "push masked.returns --arg-json n={}", "send a go {}"]
 )
-def test_a_usage_error_does_not_repeat_a_value(ids, words, capsys):
+@pytest.mark.usefixtures("ids")
+def test_a_usage_error_does_not_repeat_a_value(words, capsys):
     assert run(words.format(secret("typed")).split()) == 2
     assert not HIDDEN.search(capsys.readouterr().err)

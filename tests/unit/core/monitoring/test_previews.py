@@ -24,7 +24,7 @@ class Login:
         ("host=db password='a b' user=ada", "host=db password=*** user=ada"),
         ("Uid=ada;Pwd={a;b};Port=1", "Uid=ada;Pwd=***;Port=1"),
         ("pay(token=abc), as token==1 and max_tokens=5", "pay(token=***), as token==1 and max_tokens=5"),
-        ({"ssh_private_key": "a", "pwd": "/tmp"}, {"ssh_private_key": "***", "pwd": "/tmp"}),
+        ({"ssh_private_key": "a", "pwd": "/srv"}, {"ssh_private_key": "***", "pwd": "/srv"}),
         (Login("ada", "1"), {"user": "ada", "pin": "***"}),
         (KeyError("a"), "<KeyError>"),
         (b"abc", "<3 bytes>"),
