@@ -228,7 +228,7 @@ def _purge(
     from callboard.core.durable.sagas import announce_purge, has_waiting_compensations  # noqa: PLC0415 - as above
 
     tenant = command.tenant if isinstance(command, PurgeTenant) else None
-    done = purge(store, command.queue, tenant, on_progress, sleep)
+    done = purge(store, command.queue, tenant, on_progress, sleep, command.until_ms)
     warnings = [done.warning]
     if tenant is None and not done.purged:
         drop_if_unused(store, command.queue)

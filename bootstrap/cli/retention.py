@@ -2,21 +2,18 @@
 
 from __future__ import annotations
 
-import os
 import sys
-from queue import Empty, SimpleQueue
 from typing import TYPE_CHECKING, Any
 
 import click
 
-from callboard.backends.threads import started
 from callboard.cli.options import EXIT_CODES, client_of, common_options, yes_option
 from callboard.cli.output import echo, echo_json, hint, warnings_as_hints
 from callboard.cli.tables import table
 from callboard.config.sources import Config
 from callboard.core.checks import did_you_mean
 from callboard.core.cluster.command_check import check_command
-from callboard.core.errors import InvalidArgument
+from callboard.core.errors import InvalidArgument, UsageError
 from callboard.core.leader.stored_retention import read_settings
 from callboard.core.messages import SetRetention
 from callboard.core.storage.retention import STORE, RetentionRule, age_text
@@ -27,7 +24,6 @@ from callboard.reads.retention import deletions
 if TYPE_CHECKING:
     from callboard.client import Client
 
-ANSWER_S = 20.0
 _FIELDS = {field.removesuffix("_s"): field for field in RetentionRule._fields}
 
 
@@ -69,7 +65,7 @@ def retention(
       callboard retention payments --reset
 
     Values that are not given stay as they are. A shorter retention also removes what is already stored: the
-    command says what that is, and on a terminal it waits 20 seconds for your answer.
+    command says what that is, and asks. Without a terminal, it needs --yes.
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
     given = {name: value for name in _FIELDS if (value := flags.pop(name)) is not None}
     client = client_of(Config(flags), create=bool(given) and not dry_run)
@@ -80,7 +76,7 @@ def retention(
         if dry_run:
             hint("nothing was changed" if deleted else "this would delete nothing sooner; nothing was changed")
         else:
-            if deleted and not yes and sys.stdin.isatty():
+            if deleted and not yes:
                 _confirm()
             with warnings_as_hints():
                 client.set_retention(queue, key=key, reset=reset, **given)
@@ -90,19 +86,9 @@ def retention(
 
 
 def _confirm() -> None:
-    """Ask whether to go on. No answer means yes, since a script may have a terminal too."""
-    question = f"Shorten the retention? Deleted data can't be restored. No answer within {ANSWER_S:g} s means yes."
-    answers = SimpleQueue[bytes]()
-    click.echo(f"{question} [y/n]: ", nl=False, err=True)
-    # Not by sys.stdin, whose lock a waiting thread would hold at the exit.
-    started(lambda: answers.put(os.read(sys.stdin.fileno(), 1_024)), "callboard-question")
-    try:
-        answer = answers.get(timeout=ANSWER_S)
-    except Empty:
-        click.echo(err=True)
-        return
-    if answer.strip().lower() not in {b"y", b"yes"}:
-        raise click.Abort
+    if not sys.stdin.isatty():
+        raise UsageError("nothing was changed: without a terminal, confirm with --yes")
+    click.confirm("Shorten the retention? Deleted data can't be restored.", abort=True, err=True)
 
 
 def _deletions(client: Client, queue: str | None, key: str | None, given: dict[str, Any], *, reset: bool) -> list[str]:

@@ -29,6 +29,7 @@ if TYPE_CHECKING:
 
 FailedAction = Literal["retry", "forget"]
 _CHANGED: Final = "no longer failed, or run again since"
+_BY_ANOTHER: Final = "another command was quicker"
 _NOT_MATCHING: Final = "not failed, or not matching"
 _PUSHED_EARLIER: Final = "failed in that time but were pushed before it, so `since` leaves them out"
 _PARENT_STAYS: Final = "have a parent that failed with them and is not selected: retry it too, or it stays failed"
@@ -137,27 +138,40 @@ class FailedBulk:
         if plan.wanted == JobFilter(JobState.FAILED, queue):  # stores do this faster, and it covers the wrappers
             is_retry = self.action == "retry"
             command = RetryAllFailed(queue, plan.until_ms) if is_retry else ForgetFailed(None, queue, plan.until_ms)
-            self._record(plan, report, job_ids, self.order(command, advance).count)
+            failed = self._still_failed(plan, report, job_ids)
+            self._record(plan, report, list(failed), self.order(command, advance).count)
             advance(0)
             return report
         for part in in_parts(job_ids, FORGET_MAX):
-            failed = {job.id: job.token for job in self._unchanged(plan, part)}
-            ids = tuple(job_id for job_id in part if job_id in failed)
-            report.skipped |= {job_id: _CHANGED for job_id in part if job_id not in failed}
-            if ids:
-                tokens = tuple(failed[job_id] for job_id in ids)
+            if failed := self._still_failed(plan, report, part):
+                ids, tokens = tuple(failed), tuple(failed.values())
                 done = self.order(RetryJobs(ids, tokens) if self.action == "retry" else ForgetFailed(ids), None)
                 self._record(plan, report, ids, done.count)
             advance(len(part))
         return report
+
+    def _still_failed(self, plan: Plan, report: BulkReport, job_ids: Sequence[str]) -> dict[str, Token | None]:
+        """Return the tokens of the jobs that are as the plan found them, and report the others as skipped."""
+        failed = {job.id: job.token for part in in_parts(job_ids, FORGET_MAX) for job in self._unchanged(plan, part)}
+        report.skipped |= {job_id: _CHANGED for job_id in job_ids if job_id not in failed}
+        return {job_id: failed[job_id] for job_id in job_ids if job_id in failed}
 
     def _unchanged(self, plan: Plan, job_ids: Sequence[str]) -> list[JobRecord]:
         jobs = self.store.records(job_ids)
         return [job for job in jobs if job.state is JobState.FAILED and Failure.of(job) == plan.failures[job.id]]
 
     def _record(self, plan: Plan, report: BulkReport, job_ids: Sequence[str], changed: int) -> None:
-        """Add jobs to the report. A command only counts them, so those that it has left are read again."""
+        """Add as many jobs to the report as the store has changed. It only counts them, so the rest are read again.
+
+        If another command was acting on the same jobs, each reports its own number of those that have left the list.
+        """
         for part in in_parts(job_ids, FORGET_MAX) if changed < len(job_ids) else ():
             left = self._unchanged(plan, part)
             report.skipped |= dict.fromkeys((job.id for job in left), KEY_HELD) | skip_reasons(self.store, left)
-        report.done |= {job_id: job_id for job_id in job_ids if job_id not in report.skipped}
+            if self.action == "forget":
+                report.skipped |= {
+                    job.id: _CHANGED for job in self.store.records(part) if job.state is not JobState.FORGOTTEN
+                }
+        moved = [job_id for job_id in job_ids if job_id not in report.skipped]
+        report.done |= {job_id: job_id for job_id in moved[:changed]}
+        report.skipped |= dict.fromkeys(moved[changed:], _BY_ANOTHER)

@@ -73,7 +73,12 @@ class Recalled(NamedTuple):
 
 
 def purge(
-    store: JobStore, queue: str, tenant: str | None, on_progress: ProgressCallback | None, sleep: Sleep | None
+    store: JobStore,
+    queue: str,
+    tenant: str | None,
+    on_progress: ProgressCallback | None,
+    sleep: Sleep | None,
+    until_ms: int | None = None,
 ) -> Recalled:
     """Delete the jobs of a queue that are not running, wherever they are; with a tenant, only that tenant's.
 
@@ -83,15 +88,16 @@ def purge(
         tenant: A tenant's name, or None for all jobs.
         on_progress: A progress callback.
         sleep: Pauses for a number of seconds. With None, nodes are notified but not waited for.
+        until_ms: Jobs that were pushed after this time stay. Defaults to now.
     """
-    began_ms = store.store_now_ms()
+    began_ms = store.store_now_ms() if until_ms is None else until_ms
     # Read before too: a job that a node or the leader sends back meanwhile may land behind the scan.
     ids = _on_their_way(store, queue, tenant)
-    debounced, unreadable = debounce.purge(store, queue, tenant)
+    debounced, unreadable = debounce.purge(store, queue, tenant, until_ms)
     for primitive in PRIMITIVES.values():
-        primitive.purge(store, queue, tenant)
+        primitive.purge(store, queue, tenant, until_ms)
     children = [job.id for job in _running(store, None) if job.id.startswith(CHILD)] if tenant is None else []
-    rows = store.purge(queue, on_progress, tenant=tenant, spared=set(map(flow_of, children)))
+    rows = store.purge(queue, on_progress, tenant=tenant, spared=set(map(flow_of, children)), until_ms=until_ms)
     jobs = [
         job
         for job in _records(store, ids | _on_their_way(store, queue, tenant))

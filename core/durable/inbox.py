@@ -42,6 +42,7 @@ BY_QUEUE: Final = "~ "
 """The prefix of a queue's list of the keys' inboxes, and of the ids in it."""
 _JOB_POSITION: Final = NUMBER_MAX >> 1
 _JOB_MAX_BYTES: Final = 2 * FRAME_MAX_BYTES
+_PURGED_AT_ONCE: Final = 100
 _DELAY_MAX_S: Final = 3_600
 
 
@@ -261,17 +262,32 @@ def delete(store: KvStore, inbox_id: str) -> None:
     store.apply_changes([Inbox(inbox_id).lock(), Change(Inbox(inbox_id).close().writes)])
 
 
-def purge(store: KvStore, queue: str, tenant: str | None) -> None:
-    """Delete the messages for the readers in a queue, or for a tenant's. Otherwise they would start new readers."""
+def purge(store: KvStore, queue: str, tenant: str | None, until_ms: int | None = None) -> None:
+    """Delete the messages for the readers in a queue, or for a tenant's. Otherwise they would start new readers.
+
+    Messages that were posted after `until_ms` stay.
+    """
     first = 0
     while page := store.read_entries([InList(INBOX, BY_QUEUE + queue, IDS_MAX, first)]).entries[0]:
         first = page[-1].position + 1
         if sweeps := [
-            Sweep(MAIL, one.id.removeprefix(BY_QUEUE), _JOB_POSITION - 1)
+            _sweep_messages(store, one.id.removeprefix(BY_QUEUE), until_ms)
             for one in page
             if tenant is None or is_of_tenant(one.data, tenant)
         ]:
             store.apply_changes([Change(sweeps)])
+
+
+def _sweep_messages(store: KvStore, inbox_id: str, until_ms: int | None) -> Sweep:
+    """Return the deletion of an inbox's messages before the first that was posted after `until_ms`."""
+    if until_ms is None:
+        return Sweep(MAIL, inbox_id, _JOB_POSITION - 1)
+    first = 0
+    while page := store.read_entries([InList(MAIL, inbox_id, _PURGED_AT_ONCE, first, _JOB_POSITION - 1)]).entries[0]:
+        if newer := [one.position for one in page if posted_ms(one) > until_ms]:
+            return Sweep(MAIL, inbox_id, newer[0] - 1)
+        first = page[-1].position + 1
+    return Sweep(MAIL, inbox_id, first - 1)
 
 
 def ask_job(inbox_id: str) -> ByIds:

@@ -61,7 +61,7 @@ class PrimitiveSpec(NamedTuple):
     outcome: Outcome
     fork: Callable[[Original, Mapping[str, bytes], str], Sequence[Put]]
     rerun: Callable[[Original, Mapping[str, bytes]], Sequence[Drop]]
-    purge: Callable[[JobStore, str, str | None], object]
+    purge: Callable[[JobStore, str, str | None, int | None], object]
     erase: Callable[[JobStore, Sequence[str]], object]
     wording: Wording | Literal["as a sleep", "as its parts", "never sleeps"]
 
@@ -108,10 +108,10 @@ def _drop_approvals(store: JobStore, job_ids: Sequence[str]) -> None:
         store.apply_changes([Change([drop for job_id in part for drop in approvals.drops(job_id)])])
 
 
-def _purge_messages(store: JobStore, queue: str, tenant: str | None) -> None:
+def _purge_messages(store: JobStore, queue: str, tenant: str | None, until_ms: int | None) -> None:
     from callboard.core.durable import inbox  # noqa: PLC0415 - worker processes load this table, and few take messages
 
-    inbox.purge(store, queue, tenant)
+    inbox.purge(store, queue, tenant, until_ms)
 
 
 def drop_sagas(store: JobStore, job_ids: Sequence[str]) -> None:

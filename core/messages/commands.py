@@ -57,9 +57,15 @@ class RescheduleJob(Message, frozen=True):
 
 @message(85)
 class PurgeQueue(Message, frozen=True):
-    """Delete a queue's waiting jobs. Answered with Done, which counts them."""
+    """Delete a queue's waiting jobs. Answered with Done, which counts them.
+
+    Attributes:
+        queue: The queue's name.
+        until_ms: Only jobs that were pushed up to this time by the store's clock. Defaults to now.
+    """
 
     queue: str
+    until_ms: int | None = None
 
 
 @message(122)
@@ -67,10 +73,12 @@ class PurgeTenant(Message, frozen=True):
     """Delete one tenant's waiting jobs from a queue. Answered with Done, which counts them.
 
     This is not a field of PurgeQueue, because a node that ignored the field would purge the whole queue.
+    `until_ms` is as there.
     """
 
     queue: str
     tenant: str
+    until_ms: int | None = None
 
 
 @message(86)

@@ -158,11 +158,12 @@ class OperatorStore(QueueStore, Protocol):
         *,
         tenant: str | None = None,
         spared: Collection[str] = (),
+        until_ms: int | None = None,
     ) -> int:
         """Delete a queue's delayed, ready and assigned jobs in chunks, and return their number.
 
         Running jobs are left alone. With `tenant`, only that tenant's jobs are deleted. `spared` has the ids of
-        workflows whose own job stays; such a job has no tenant.
+        workflows whose own job stays; such a job has no tenant. Jobs that were pushed after `until_ms` stay.
         """
         ...
 

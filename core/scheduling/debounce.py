@@ -317,15 +317,17 @@ def reschedule(store: KvStore, job_id: str, at_ms: int) -> bool:
     return decide_and_write(store, [ByIds(DEBOUNCE, [key])], decide, f"the debounced job of {key!r}", durable=True)
 
 
-def purge(store: KvStore, queue: str, tenant: str | None = None) -> tuple[int, int]:
+def purge(store: KvStore, queue: str, tenant: str | None = None, until_ms: int | None = None) -> tuple[int, int]:
     """Delete the debounced jobs of a queue, or of one tenant in it. Call it before purging rows, which they become.
+
+    One whose first push came after `until_ms` stays.
 
     Returns:
         The number deleted, and the number left because their tenant can't be read.
     """
     purged = unreadable = 0
     for entry in waiting_in(store, [queue]):
-        if (head := _head(entry)) is not None:
+        if (head := _head(entry)) is not None and (until_ms is None or head.first_ms <= until_ms):
             try:
                 purged += _take_out(store, entry.id, head.job_id, pushes=False, tenant=tenant)
             except CodecError:

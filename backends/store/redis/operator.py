@@ -111,27 +111,28 @@ class OperatorPart(KvPart):
         *,
         tenant: str | None = None,
         spared: Collection[str] = (),
+        until_ms: int | None = None,
     ) -> int:
         """Purge a queue, about 2,000 ranges per script."""
-        went, last = self._purge_until(0, queue, tenant, told, spared)
-        # The second scan finds the jobs that were released behind the first.
-        return went and went + self._purge_until(last, queue, tenant, told, spared)[0]
+        until = -1 if until_ms is None else until_ms
 
-    def _purge_until(
-        self, last: int, queue: str, tenant: str | None, on_progress: ProgressCallback | None, spared: Collection[str]
-    ) -> tuple[int, int]:
-        """Scan the queue once for batches up to `last` (0: the newest). Return the number purged, and that batch."""
-        went, more = 0, True
-        mark: list[object] = [1, "", "0"]
-        while more:
-            if tenant is None:
-                gone, last, more = self._call("purge", queue, _AT_ONCE, last, list(spared))
-            else:
-                gone, last, more, *mark = self._call("purge_tenant", queue, _AT_ONCE, last, tenant, *mark)
-            went += gone
-            if on_progress is not None:
-                on_progress(gone)
-        return went, last
+        def scan(last: int) -> tuple[int, int]:
+            """Scan the queue once for batches up to `last` (0: the newest). Return the number purged, and `last`."""
+            went, more = 0, True
+            mark: list[object] = [1, "", "0"]
+            while more:
+                if tenant is None:
+                    gone, last, more = self._call("purge", queue, _AT_ONCE, last, until, list(spared))
+                else:
+                    gone, last, more, *mark = self._call("purge_tenant", queue, _AT_ONCE, last, until, tenant, *mark)
+                went += gone
+                if told is not None:
+                    told(gone)
+            return went, last
+
+        went, last = scan(0)
+        # The second scan finds the jobs that were released behind the first.
+        return went and went + scan(last)[0]
 
     def set_queue(self, queue: str, *, paused: bool | None = None, limits: QueueLimits | None = None) -> None:
         """Change the given settings. Pausing withdraws assigned jobs without using an attempt."""

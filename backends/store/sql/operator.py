@@ -166,16 +166,27 @@ class OperatorPart(Part):
         *,
         tenant: str | None = None,
         spared: Collection[str] = (),
+        until_ms: int | None = None,
     ) -> int:
         """Purge in transactions of 2,000 ranges. A job that moves after the scan is still purged, unless it runs."""
         with self._read_tx() as tx:
             (last,) = tx.run("operator.last_batch").fetchone()
-        purged = self._purge_until(last, queue, tenant, told, spared)
+
+        def stays(row: JobRow) -> bool:
+            is_newer = until_ms is not None and row.pushed_ms > until_ms
+            return is_newer or is_compensation(row.id, row.name) or row.id in spared
+
+        purged = self._purge_until(last, queue, tenant, told, stays)
         # The second scan finds the jobs that were released behind the first.
-        return purged and purged + self._purge_until(last, queue, tenant, told, spared)
+        return purged and purged + self._purge_until(last, queue, tenant, told, stays)
 
     def _purge_until(
-        self, last: int, queue: str, tenant: str | None, on_progress: ProgressCallback | None, spared: Collection[str]
+        self,
+        last: int,
+        queue: str,
+        tenant: str | None,
+        on_progress: ProgressCallback | None,
+        stays: Callable[[JobRow], bool],
     ) -> int:
         """Scan the queue once, and purge the jobs of the batches up to `last`."""
         purged = 0
@@ -184,7 +195,7 @@ class OperatorPart(Part):
             for part in _slices(runs if tenant is None else self._of_tenant(runs, tenant), on_progress, _jobs_in):
                 left = part
                 while left:
-                    jobs, left = self._purge(left, spared)
+                    jobs, left = self._purge(left, stays)
                     purged += jobs
         return purged
 
@@ -201,7 +212,7 @@ class OperatorPart(Part):
         return [run for run in runs if run[0] in found]
 
     @again
-    def _purge(self, runs: Sequence[_Run], spared: Collection[str]) -> tuple[int, list[_Run]]:
+    def _purge(self, runs: Sequence[_Run], stays: Callable[[JobRow], bool]) -> tuple[int, list[_Run]]:
         """Purge each range up to where it was split meanwhile. Return the number of jobs purged and the remainders."""
         tills = {ref_of(batch, first): till for batch, first, till in runs}
         locks = by_ref(self._dialect.array(list(tills)), *LIVING)
@@ -210,7 +221,7 @@ class OperatorPart(Part):
             left: list[_Run] = []
             for row in locks.rows(tx):
                 till = min(tills[row.ref], row.run[1])
-                if row.state in _PURGED and not is_compensation(row.id, row.name) and row.id not in spared:
+                if row.state in _PURGED and not stays(row):
                     changes.purge(row, till)
                     jobs += till - row.at
                 if till < tills[row.ref]:

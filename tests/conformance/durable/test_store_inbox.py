@@ -166,6 +166,16 @@ def test_purge_of_a_tenant_deletes_only_its_inbox(engine, rig):
     assert {entry.list_name for entry in entries(rig.store)[MAIL]} == {inbox.inbox_id_in(readers[1])}
 
 
+def test_purge_spares_the_messages_that_came_after_its_time(engine, rig):
+    reader = engine.queue.post(batch.bind("a", 3), "old")
+    until_ms = rig.store.store_now_ms()
+    rig.clock.advance(1)
+    engine.queue.post(batch.bind("a", 3), "new")
+    execute(rig.store, PurgeTenant("q", "a", until_ms))
+    messages = rig.store.read_entries([inbox.ask_messages(inbox.inbox_id_in(reader), 10)]).entries[0]
+    assert [inbox.posted_ms(one) for one in messages] == [until_ms + 1_000]
+
+
 @pytest.mark.parametrize("customer", [{"tenant": "acme"}, {"tag": "customer:acme"}, {"serial": "rows:acme"}])
 def test_erasure_leaves_no_message_and_starts_no_reader(engine, rig, customer):
     readers = [engine.queue.post(batch.bind(name, 2), name, id=name) for name in ("acme", "bolt")]

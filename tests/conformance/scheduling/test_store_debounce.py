@@ -158,6 +158,15 @@ def test_a_purge_takes_those_of_its_queue(days: Days):
     assert (days.work(31), days.result(stays), left(days.rig)) == (1, "stays", 0)
 
 
+def test_a_purge_spares_those_that_came_after_its_time(days: Days):
+    days.queue.push(index.bind("a", ""))
+    until_ms = days.rig.store.store_now_ms()
+    days.rig.clock.advance(1)
+    stays = days.queue.push(index.bind("b", "stays"))
+    assert execute(days.rig.store, PurgeQueue(days.queue.job(stays).queue, until_ms)).count == 1
+    assert (days.work(31), days.result(stays)) == (1, "stays")
+
+
 def test_refused_or_damaged_job_blocks_no_other(days: Days):
     rig = days.rig
     rig.store.set_limits("full", QueueLimits(1, None))

@@ -186,6 +186,13 @@ MUTANTS: dict[str, tuple[Callable[[Patch], None], Check]] = {
         in_lua("keys", "return (not r or keeps_key(r)) and id or nil", "return id"),
         partial(unique.check_the_next_one_is_a_job, form=UniqueUntil.DONE, end=unique.ask_to_stop),
     ),
+    **{
+        f"{script} deletes newer jobs": (
+            in_lua(script, "A[Arg.pushed_until] >= 0", "false"),
+            partial(pushing.test_a_purge_spares_jobs_that_were_pushed_after_its_time, tenant=tenant),
+        )
+        for script, tenant in (("purge", None), ("purge_tenant", "acme"))
+    },
     "purged ids stay": (
         in_lua("change", "forget(r, NOW, true)", "forget(r, NOW)"),
         partial(pushing.check_it_can_be_pushed_again, how=pushing.purge),

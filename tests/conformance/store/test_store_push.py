@@ -8,7 +8,9 @@ import pytest
 from storekit import BOOM, Rig, held, ids, job
 
 from callboard.core.errors import QueueFull
+from callboard.core.lifecycle import LIVE
 from callboard.core.records import Backoff, JobState, NewJob, OutcomeKind, Step
+from callboard.core.storage.key_spec import KeySpec, Tenant, pack_key_spec
 from callboard.core.storage.retention import Retention
 
 if TYPE_CHECKING:
@@ -155,6 +157,17 @@ def purge(rig: Rig) -> None:
     rig.push("b")
     rig.assign(rig.node("gone"))
     assert rig.store.purge("q") == 2
+
+
+@pytest.mark.parametrize("tenant", [None, "acme"])
+def test_a_purge_spares_jobs_that_were_pushed_after_its_time(rig: Rig, tenant: str | None):
+    options = {"gate": pack_key_spec(KeySpec("q", (), Tenant(tenant)))} if tenant else {}
+    rig.push("a", "b", **options)
+    until_ms = rig.store.store_now_ms()
+    rig.clock.advance(0.001)
+    rig.push("c", **options)
+    assert rig.store.purge("q", tenant=tenant, until_ms=until_ms) == 2
+    assert [one for one in "abc" if rig.state(one) in LIVE] == ["c"]
 
 
 def forget(rig: Rig) -> None:

@@ -1,5 +1,5 @@
 -- needs: changing
--- Arg = {queue, limit (of ranges), last_batch (or 0 for the newest), spared (ids)}.
+-- Arg = {queue, limit (of ranges), last_batch (or 0 for the newest), pushed_until (or -1), spared (ids)}.
 -- Returns the number of purged jobs, the last batch, and whether there may be more.
 local QUEUE, LAST = A[Arg.queue],
   A[Arg.last_batch] > 0 and A[Arg.last_batch] or tonumber(STORE[Store.last_batch] or '') or 0
@@ -34,6 +34,7 @@ local function purge(ranges, key)
   for i, r in ipairs(jobs_of(old)) do
     if left <= 0 then return end
     r = r or key and repair(key, old[i])
+    if r and A[Arg.pushed_until] >= 0 and r.batch[Batch.pushed] > A[Arg.pushed_until] then r = nil end
     if r and (is_compensation(r) or spared[r.id]) then r = nil end
     if r and r.queue == QUEUE and move(r, E_PURGE) then removed, left = removed + r.jobs, left - 1 end
   end

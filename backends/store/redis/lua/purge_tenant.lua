@@ -1,5 +1,5 @@
 -- needs: changing
--- Arg = {queue, scan_limit (approximate), last_batch (or 0 for the newest), tenant, state_index, set, cursor}.
+-- Arg = {queue, scan_limit (approximate), last_batch (or 0), pushed_until (or -1), tenant, state_index, set, cursor}.
 -- Returns the number of purged jobs, the last batch, whether there may be more, and the next mark. A mark is an index
 -- into STATES, a set and a ZSCAN cursor. ZSCAN finds every member that stays in the set, despite other changes.
 local QUEUE, TENANT, LAST = A[Arg.queue], A[Arg.tenant],
@@ -25,6 +25,7 @@ local function purge(ranges)
     seen[range] = true
   end
   for _, r in ipairs(jobs_of(old)) do
+    if r and A[Arg.pushed_until] >= 0 and r.batch[Batch.pushed] > A[Arg.pushed_until] then r = nil end
     if r and is_compensation(r) then r = nil end
     if r and r.queue == QUEUE and r.batch[Batch.key_spec] and has_tenant(r.batch[Batch.key_spec])
       and move(r, E_PURGE) then

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import os
+import io
 import shlex
-import threading
-from types import SimpleNamespace
 
 import pytest
 
@@ -79,37 +77,26 @@ def test_empty_queue_selects_all_for_a_read_and_is_refused_for_a_change():
             queue.cancel_all(queue="")
 
 
-@pytest.fixture
-def keyboard(monkeypatch):
-    """The descriptor by which a test types into the terminal."""
-    reader, writer = os.pipe()
-    monkeypatch.setattr("sys.stdin", SimpleNamespace(isatty=lambda: True, fileno=lambda: reader))
-    yield writer
-    os.close(writer)
-    for thread in threading.enumerate():
-        if thread.name == "callboard-question":
-            thread.join()
-    os.close(reader)
-
-
 @pytest.mark.parametrize(
     ("flags", "answer", "failed_s"),
     [
-        ("--failed 1d", b"n\n", 172_800),
-        ("--failed 1d", b"\n", 172_800),
-        ("--failed 1d", b"y\n", 86_400),
-        ("--failed 1d", b"", 86_400),
-        ("--failed 1d --yes", b"n\n", 86_400),
-        ("--failed 1d --dry-run", b"y\n", 172_800),
-        ("--failed 3d", b"n\n", 259_200),
+        ("--failed 1d", "n\n", 172_800),
+        ("--failed 1d", "\n", 172_800),
+        ("--failed 1d", "y\n", 86_400),
+        ("--failed 1d", "", 172_800),
+        ("--failed 1d", None, 172_800),
+        ("--failed 1d --yes", None, 86_400),
+        ("--failed 1d --dry-run", "y\n", 172_800),
+        ("--failed 3d", None, 259_200),
     ],
 )
-def test_shorter_retention_asks_on_a_terminal(flags, answer, failed_s, keyboard, tmp_path, monkeypatch, capsys):
-    if not answer:
-        monkeypatch.setattr("callboard.cli.retention.ANSWER_S", 0.0)
-    os.write(keyboard, answer)
+def test_shorter_retention_needs_a_yes(flags, answer, failed_s, tmp_path, monkeypatch, capsys):
+    """Without an answer, there is no terminal."""
+    monkeypatch.setattr("sys.stdin", keyboard := io.StringIO(answer))
+    monkeypatch.setattr(keyboard, "isatty", lambda: answer is not None)
     with callboard.Client(f"sqlite:///{tmp_path}/none.db") as client:
         client.set_retention(failed=172_800)
-        run(["retention", *flags.split()])
+        code = run(["retention", *flags.split()])
         assert client.retention().failed_s == failed_s
+    assert bool(code) == (failed_s == 172_800 and "--dry-run" not in flags)
     assert ("failed jobs older than 1d: 0 now" in capsys.readouterr().err) == ("1d" in flags)
