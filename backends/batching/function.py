@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, Self
 from callboard.backends.interpreter.error_frames import release_frames
 from callboard.backends.interpreter.plain_data import is_unshared
 from callboard.core.errors import UsageError
-from callboard.core.execution.batch_copies import copy_buffers, objects_in
+from callboard.core.execution.batch_copies import copy_result, objects_in
 from callboard.core.execution.batch_restores import save_items
 from callboard.core.execution.batch_results import ResultChecks
 
@@ -94,11 +94,11 @@ class _Call:
             checks.check_distinct(outcomes)
         if self._function.options.copy:
             # The deep copy of a tensor's row would have the whole tensor.
-            return [one if isinstance(one, BaseException) else copy.deepcopy(copy_buffers(one, ())) for one in outcomes]
+            return [one if isinstance(one, BaseException) else copy.deepcopy(copy_result(one, ())) for one in outcomes]
         if self._function.options.copy is None:
             of_items = set[int]().union(*self._objects)
-            outcomes = [copy_buffers(one, of_items) for one in outcomes]
-            checks.check_reuse([one for one in outcomes if id(one) not in of_items], of_items)
+            checks.check_reuse(outcomes, of_items)
+            outcomes = [copy_result(one, of_items, checks.needs_copy) for one in outcomes]
         return outcomes
 
 

@@ -97,9 +97,9 @@ def batched(
             lone call starts at once, and the items that arrive during a batch make up the next.
         split_on_error: If the function raises, call it with each half of the batch, until a bad item fails alone. Use
             False if it has side effects: all callers then raise that error.
-        copy: By default, the data in items is restored before a batch is split, and the arrays and lists of numbers
-            in results are copied, so the function may reuse its output buffer. True makes deep copies of all items
-            and results instead. False copies nothing.
+        copy: By default, the data in items is restored before a batch is split, and the arrays, lists, dicts and
+            dataclasses in results are copied, so the function may reuse them in its next call. True makes deep copies
+            of all items and results instead. False copies nothing.
 
     Returns:
         A function of one item, which is async if `function` is. Async code calls a plain one as

@@ -2,7 +2,7 @@
 
 `copy.deepcopy` can't be the default: callers read what the function has set on their items, compare results by
 identity, and pass clients and models. So items are restored in place (`batch_restores.py`), and of results only the
-numbers are copied.
+data is copied: numbers, collections and records that compare by value.
 
 Constructors, copy hooks and accessors of users' classes can do anything, so objects are read and rebuilt by the methods
 of their built-in bases. Only arrays and images are asked for their own copies.
@@ -11,7 +11,7 @@ of their built-in bases. Only arrays and images are asked for their own copies.
 from __future__ import annotations
 
 from array import array
-from collections import OrderedDict, defaultdict, deque
+from collections import Counter, OrderedDict, defaultdict, deque
 from contextlib import suppress
 from enum import Enum
 from numbers import Number
@@ -26,6 +26,8 @@ SCALARS: Final[frozenset[type]] = frozenset({str, bytes, int, float, bool, compl
 COLLECTIONS: Final[tuple[type, ...]] = (dict, list, set, deque)
 BUFFERS: Final[tuple[type, ...]] = (bytearray, array, memoryview)
 _BASES: Final[tuple[type, ...]] = (OrderedDict, defaultdict, dict, tuple, list, SimpleNamespace)
+_MUTABLE_DATA: Final[frozenset[type]] = frozenset({*COLLECTIONS, OrderedDict, defaultdict, Counter, SimpleNamespace})
+_RECORD_MARKS: Final = ("__dataclass_fields__", "__pydantic_fields__", "__struct_fields__", "__attrs_attrs__")
 _DEPTH_MAX: Final = 20
 
 
@@ -83,9 +85,23 @@ def contents_of(value: object) -> list[object]:
     ]
 
 
-def copy_buffers(result: Any, kept: Container[int]) -> Any:
-    """Return a result with copies of its arrays, images and lists of numbers, except those whose ids are in `kept`."""
-    seen: dict[int, Any] = {}
+def is_mutable_data(value: object) -> bool:
+    """Return True for a collection, and for a declared record that can change and compares by value."""
+    kind: Any = type(value)
+    if kind in _MUTABLE_DATA:
+        return True
+    return kind.__hash__ is None and any(hasattr(kind, mark) for mark in _RECORD_MARKS) and bool(parts_of(value))
+
+
+def copy_result(result: Any, kept: Container[int], is_wanted: Callable[[Any], bool] = is_mutable_data) -> Any:
+    """Return a result with copies of its arrays, images, lists of numbers and the objects that `is_wanted` picks.
+
+    Those whose ids are in `kept` stay. If the result contains itself, nothing is picked, since the links of the copy
+    would lead back to the original.
+    """
+    copies: dict[int, Any] = {}
+    begun: set[int] = set()
+    has_cycle = False
 
     def copies_of(parts: Collection[Any], depth: int) -> list[Any]:
         if depth > _DEPTH_MAX or is_flat(parts):
@@ -93,19 +109,27 @@ def copy_buffers(result: Any, kept: Container[int]) -> Any:
         return [part if type(part) in SCALARS or id(part) in kept else visit(part, depth) for part in parts]
 
     def visit(value: Any, depth: int) -> Any:
+        nonlocal has_cycle
         key = id(value)
-        if key not in seen:
-            seen[key] = value  # it may contain itself
-            try:  # noqa: SIM105 - `suppress` would cost more than most copies
-                seen[key] = _copy(value, lambda parts: copies_of(parts, depth + 1))
-            except (TypeError, AttributeError, NotImplementedError):  # its class has no copies, so it stays shared
-                pass
-        return seen[key]
+        if key in begun:
+            has_cycle = has_cycle or key not in copies
+            return copies.get(key, value)
+        begun.add(key)
+        try:
+            copies[key] = _copy(value, lambda parts: copies_of(parts, depth + 1), is_wanted=is_wanted(value))
+        except (TypeError, AttributeError, NotImplementedError):  # its class has no copies, so it stays shared
+            copies[key] = value
+        return copies[key]
 
-    return copies_of([result], 0)[0]
+    (copied,) = copies_of([result], 0)
+    return copy_result(result, kept, _never) if has_cycle and is_wanted is not _never else copied
 
 
-def _copy(value: Any, copies_of: Callable[[Collection[Any]], list[Any]]) -> Any:
+def _never(_value: object) -> bool:
+    return False
+
+
+def _copy(value: Any, copies_of: Callable[[Collection[Any]], list[Any]], *, is_wanted: bool) -> Any:
     kind: Any = class_of(value)
     if kind is not tuple and kind not in COLLECTIONS:
         if is_array(value):
@@ -113,12 +137,12 @@ def _copy(value: Any, copies_of: Callable[[Collection[Any]], list[Any]]) -> Any:
         if is_image(value) and value.format is None:  # one of a file is no canvas, and may not be loaded
             return _copy_image(value)
     parts = parts_of(value)
-    if kind.__eq__ is object.__eq__ and not any(map(_is_view, parts)):  # no copy would be equal to it
+    if kind.__eq__ is object.__eq__ and not (is_wanted or any(map(_is_view, parts))):  # no copy would be equal to it
         return value
     copies = copies_of(parts)
-    if kind is list and copies and issubclass(class_of(copies[0]), (float, int, Number)):
+    if kind is list and (is_wanted or (copies and issubclass(class_of(copies[0]), (float, int, Number)))):
         return copies
-    return value if all(map(is_, copies, parts)) else _with_parts(value, parts, copies)
+    return _with_parts(value, parts, copies) if is_wanted or not all(map(is_, copies, parts)) else value
 
 
 def _copy_image(value: Any) -> Any:

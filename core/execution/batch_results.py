@@ -10,13 +10,16 @@ from callboard.core.errors import UsageError
 from callboard.core.execution.batch_copies import (
     COLLECTIONS,
     SCALARS,
+    class_of,
     contents_of,
     fields_of,
     is_array,
     is_image,
+    is_mutable_data,
     objects_in,
     parts_of,
 )
+from callboard.core.execution.batching import SharedResult
 
 if TYPE_CHECKING:
     from collections.abc import Container
@@ -40,6 +43,7 @@ class ResultChecks:
         self._tuples_fit: bool | None = None
         self._last_results: list[Any] = []
         self._before: dict[int, tuple[Any, list[Any]]] = {}
+        self._reused: set[type] = set()
 
     def outcomes_of(self, returned: Any, items: int) -> list[Any]:
         """Return each item's part of what the function has returned. If that does not fit, each gets an error.
@@ -84,38 +88,52 @@ class ResultChecks:
         """Note the contents of the last call's results, which their callers may have changed."""
         self._before = {id(one): (one, contents_of(one)) for one in self._last_results}
 
+    def needs_copy(self, value: object) -> bool:
+        """Return True for a part of a result that the function's next call might overwrite."""
+        return is_mutable_data(value) or type(value) in self._reused
+
     def check_reuse(self, results: list[object], of_items: Container[int]) -> None:
-        """Warn if a call has overwritten a result of the last one. That may be meant, so it is not copied.
+        """Have objects of a class copied from now on, if this call has overwritten one that the last had returned.
 
-        Only the first result of each call is watched, with its parts, since that takes several walks through it.
+        Until then they stay shared, since callers may compare them by identity. Only the first result of each call is
+        watched, with its parts, since that takes several walks through it.
         """
-        results = [result for result in results if type(result) not in SCALARS]
-        outer = [one for result in results for one in (result, *parts_of(result))]
-        found = {id(one): one for one in outer if type(one) not in SCALARS and id(one) not in of_items}
-        for key, (one, before) in self._before.items():
-            if key in found and contents_of(one) != before:
-                self.warnings["batch_result_mixed"] = (
-                    f"the batched function {self._options.name} has changed a {type(one).__name__} that it had "
-                    "returned before, so a job may see another's result: return new objects, or set copy=True "
-                    "(copy=False if jobs are meant to share it)"
-                )
+        results = [result for result in results if type(result) not in SCALARS and id(result) not in of_items]
+        if self._before:
+            found = {id(one) for result in results for one in (result, *parts_of(result))}
+            for key, (one, before) in self._before.items():
+                if key in found and contents_of(one) != before:
+                    self._reused.add(class_of(one))
+                    self.warnings["batch_result_mixed"] = (
+                        f"the batched function {self._options.name} has changed a {type(one).__name__} that it had "
+                        "returned before, so an earlier job may have seen another's result; later ones get copies: "
+                        "return new objects, or set copy=True (copy=False if jobs are meant to share it)"
+                    )
         self._before = {}
-        watched = [one for result in results[:1] for one in (result, *parts_of(result)) if id(one) in found]
-        self._last_results = list(filter(_is_plain, watched))
+        outer = [one for result in results[:1] for one in (result, *parts_of(result)) if type(one) not in SCALARS]
+        shared = [one for one in outer if id(one) not in of_items and not self.needs_copy(one)]
+        self._last_results = [one for one in shared if _may_change(one) and _is_plain(one)]
 
-    def check_distinct(self, results: list[Any]) -> None:
-        """Warn if all items have one mutable result, as from a loop that refills a dict. No copy can mend that."""
-        first: object = results[0]
-        if len(results) == 1 or any(one is not first for one in results):
+    def check_distinct(self, outcomes: list[Any]) -> None:
+        """Look for one mutable result for all items, as from a loop that refills a dict. No copy can mend that.
+
+        Raises:
+            SharedResult: Each item needs a call of its own.
+        """
+        results: list[object] = [one for one in outcomes if not (one is None or issubclass(class_of(one), Exception))]
+        if len(results) <= 1 or any(one is not results[0] for one in results):
             return
-        kind: Any = type(first)
-        is_mutable = kind.__hash__ in (None, object.__hash__)
-        if is_mutable and (is_array(first) or is_image(first) or parts_of(first)):
-            self.warnings["batch_result_mixed"] = (
-                f"the batched function {self._options.name} has returned the same {kind.__name__} for every "
-                "item, so a job may see another's result: make a new one for each item "
-                "(or set copy=False if jobs are meant to share it)"
-            )
+        first = results[0]
+        kind = type(first)
+        has_contents = is_mutable_data(first) or is_array(first) or is_image(first) or parts_of(first)
+        if not (_may_change(first) and has_contents):
+            return
+        problem = f"the batched function {self._options.name} has returned the same {kind.__name__} for every item"
+        remedy = "make a new one for each item (or set copy=False if jobs are meant to share it)"
+        if self._options.split_on_error:
+            self.warnings["batch_not_shared"] = f"{problem}, so it is called again for each alone: {remedy}"
+            raise SharedResult
+        self.warnings["batch_result_mixed"] = f"{problem}, so a job may see another's result: {remedy}"
 
     def note_not_restored(self, error: Exception) -> None:
         """Warn that an item goes into a second call as the first has left it."""
@@ -123,6 +141,12 @@ class ResultChecks:
             f"the batched function {self._options.name} is called again with an item that can't be restored "
             f"({error}): pass plain data, or set copy=True or split_on_error=False"
         )
+
+
+def _may_change(value: object) -> bool:
+    """Return False for a value that is hashed by its contents, such as a tuple or a frozen dataclass."""
+    kind: Any = type(value)
+    return kind.__hash__ in (None, object.__hash__)
 
 
 def _is_plain(value: object) -> bool:

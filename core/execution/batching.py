@@ -25,6 +25,10 @@ _SLOW_S: Final = 0.1
 """Shorter calls are not recorded as waits, which takes a pass over all requests."""
 
 
+class SharedResult(Exception):
+    """Raised for a batch whose items have all got one mutable object. Each then gets a call of its own."""
+
+
 class BatchOptions(NamedTuple):
     """The name of a batched function, and the validated arguments of its decorator."""
 
@@ -160,6 +164,9 @@ class BatchQueue:
                     request.caller.finished_s = max(request.caller.finished_s, self._held_up_s(request, now_s))
         self.running = ()
         self._is_hung = False
+        if isinstance(outcomes, SharedResult):
+            self._halves += [[request] for request in reversed(batch)]
+            return
         if isinstance(outcomes, BaseException):
             # A request to come back later is not about one item, and smaller batches would only add to the load.
             if self._options.split_on_error and len(batch) > 1 and not isinstance(outcomes, RetryLater | Snooze):

@@ -382,7 +382,7 @@ class Client:
 
 
 def test_items_and_shared_results_keep_their_identity_through_a_split(together):
-    kept = [Picture([1.0]), {"user": "ada"}, [], Client(), Row("label")]
+    kept = [Picture([1.0]), Picture({"user": "ada"}), (), Client(), Row("label")]
     cache = []
 
     def look_up(items):
@@ -414,8 +414,8 @@ def test_the_option_chooses_the_copies(together, copy, item, is_same):
     assert (items[0], first is output) == (item, is_same)
 
 
-@pytest.mark.parametrize("copy", [None, True])
-def test_another_reused_result_is_copied_on_request_and_else_gets_a_warning(copy, caplog):
+@pytest.mark.parametrize(("copy", "first"), [(None, "a"), (True, "a"), (False, "c")])
+def test_a_refilled_dict_is_copied(copy, first, caplog):
     output = {}
 
     @callboard.batched(copy=copy)
@@ -423,8 +423,8 @@ def test_another_reused_result_is_copied_on_request_and_else_gets_a_warning(copy
         output["label"] = texts[0]
         return [output]
 
-    first, *_ = map(label, "abc")
-    assert (first["label"], caplog.text.count("set copy=True")) == (("a", 0) if copy else ("c", 1))
+    result, *_ = map(label, "abc")
+    assert (result, caplog.text) == ({"label": first}, "")
 
 
 class Plain:
@@ -670,25 +670,72 @@ def test_an_object_gets_its_own_row_of_a_reused_buffer():
     assert list(map(shown, [model(1), model(2)])) == [[1], [2]]
 
 
-@pytest.mark.parametrize("wrap", [lambda labels: labels, Picture])
-@pytest.mark.parametrize(("texts", "warnings"), [("abc", 1), ("aaa", 0)])
-def test_a_reused_result_with_nested_values_gets_a_warning(wrap, texts, warnings, caplog):
-    output = {}
+REFILLED = {
+    "list": (list, lambda one, text: one.__setitem__(slice(None), [text])),
+    "set": (set, lambda one, text: one.clear() or one.add(text)),
+    "nested": (lambda: ("label", {"all": {}}), lambda one, text: one[1]["all"].update(label=text)),
+    "defaultdict": (lambda: defaultdict(list), lambda one, text: one.update(label=text)),
+    "namespace": (SimpleNamespace, lambda one, text: setattr(one, "label", text)),
+    "dataclass": (lambda: Hidden(0), lambda one, text: setattr(one, "numbers", text)),
+    "pydantic": (lambda: Scores(numbers=0), lambda one, text: setattr(one, "label", text)),
+}
+
+
+@pytest.mark.parametrize("kind", REFILLED)
+def test_each_caller_keeps_its_result_when_the_next_call_refills_it(together, kind, caplog):
+    make, fill = REFILLED[kind]
+    rows = [make(), make()]
+
+    def label(texts, rows=rows):
+        return [fill(row, text) or row for row, text in zip(rows, texts, strict=True)]
+
+    assert together(label, "abcd", 2) == label("abcd", [make() for _ in range(4)])
+    assert not caplog.text
+
+
+@pytest.mark.parametrize(("texts", "is_copied"), [("abc", True), ("aaa", False)])
+def test_an_object_without_equality_is_copied_once_the_function_has_overwritten_it(texts, is_copied, caplog):
+    output = Picture({})
 
     @callboard.batched
     def label(texts):
-        output["labels"] = list(texts)
-        return [wrap(output)]
+        output.numbers["labels"] = list(texts)
+        return [output]
 
-    for text in texts:
-        label(text)
-    assert caplog.text.count("set copy=True") == warnings
+    _, second, third = map(label, texts)
+    assert [second.numbers["labels"], third.numbers["labels"]] == [[texts[1]], [texts[2]]]
+    assert (third is not output, caplog.text.count("set copy=True")) == (is_copied, is_copied)
 
 
-@pytest.mark.parametrize(("result", "warnings"), [({"label": "b"}, 1), (Picture(1), 1), ([], 0), (Row(1), 0)])
-def test_one_mutable_result_for_all_items_gets_a_warning(together, result, warnings, caplog):
-    together(lambda texts: [result] * len(texts), "ab")
-    assert caplog.text.count("for every item") == warnings
+def test_items_that_all_get_one_refilled_dict_are_called_alone(together, caplog):
+    sizes = []
+
+    def label(texts):
+        sizes.append(len(texts))
+        row = {}
+        return [KeyError(text) if text == "b" else row.update(label=text) or row for text in texts]
+
+    first, failed, *others = together(label, "abcd")
+    assert ([first, *others], type(failed)) == ([{"label": text} for text in "acd"], KeyError)
+    assert (sizes, caplog.text.count("called again for each alone")) == ([4, 1, 1, 1, 1], 1)
+
+
+@pytest.mark.parametrize(
+    ("result", "options", "calls", "warnings"),
+    [
+        (Picture(1), {}, 3, 1),
+        ([], {}, 3, 1),
+        (Row(1), {}, 1, 0),
+        ({"label": "b"}, {"copy": False}, 1, 0),
+        ({"label": "b"}, {"split_on_error": False}, 1, 1),
+    ],
+)
+def test_one_result_for_all_items_repeats_the_call_only_if_it_is_mutable_and_that_is_allowed(
+    together, result, options, calls, warnings, caplog
+):
+    batches = []
+    assert together(lambda texts: batches.append(texts) or [result] * len(texts), "ab", **options) == [result] * 2
+    assert (len(batches), caplog.text.count("for every item")) == (calls, warnings)
 
 
 def test_a_list_for_each_kind_of_value_is_not_taken_for_two_results(together, caplog):
