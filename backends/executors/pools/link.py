@@ -36,6 +36,7 @@ class ProcessPolls:
         limit: The scheduled check of its time limits.
         watches_queue: That check comes soon enough for the jobs that are queued in it.
         last_queued: The index of a queued job, and when that was the last in its queue.
+        no_run_since: While it has jobs and runs none: its counts of ended and received jobs, and since when.
         shortest_s: The shortest time limit among the jobs sent since it was last empty.
     """
 
@@ -47,6 +48,7 @@ class ProcessPolls:
         self.limit: Timer | None = None
         self.watches_queue = False
         self.last_queued: tuple[int, float] | None = None
+        self.no_run_since: tuple[tuple[int, int], float] | None = None
         self.shortest_s = math.inf
         self._cell_reads = CELL_READS if barrier.cross() else 1  # without a barrier a cell may be read too early
 

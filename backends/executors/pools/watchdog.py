@@ -24,6 +24,8 @@ if TYPE_CHECKING:
 _EXTENDED_POLL_S: Final = 1.0
 _QUEUED_MAX_S: Final = 0.25
 """The longest that a job stays queued in a worker process, where it was expected to wait for AHEAD_MAX_S."""
+_NO_RUN_MAX_S: Final = 30.0
+"""The longest that a worker process may have jobs without starting one."""
 _MARGIN_S: Final = 0.001
 """The margin after a stall threshold at which the poll is scheduled, so that it finds the threshold passed."""
 
@@ -73,6 +75,7 @@ class Watchdog:
                     link.polls.forget_limit()
                 runs = link.work.runs()
                 self._stalled(link, runs, now_s)
+                self._kill_if_blocked(link, runs, now_s)
                 seen.append((link, runs))
             context.place()
             for link, runs in seen:
@@ -132,6 +135,17 @@ class Watchdog:
         if all(now_s > _stalled_s(run) for run in runs) or _queued_s(link, runs, now_s) > _QUEUED_MAX_S:
             self._context.jobs.accept_again(link.work.take_back())
             link.work.stalled = True  # after `take_back`, which resets it
+
+    def _kill_if_blocked(self, link: ProcessLink, runs: list[tuple[Span, float]], now_s: float) -> None:
+        """Kill a worker process that starts none of its jobs. A task that blocks its loop has no time limit."""
+        polls, counts = link.polls, (link.work.ended, link.work.jobs.next)
+        if runs or not (link.work.held and link.ready):
+            polls.no_run_since = None
+        elif polls.no_run_since is None or polls.no_run_since[0] != counts:
+            polls.no_run_since = counts, now_s
+        elif now_s - polls.no_run_since[1] > _NO_RUN_MAX_S:
+            reason = f"it has started none of its jobs for {_NO_RUN_MAX_S:g} s, as when a task blocks its event loop"
+            self._processes.kill(link, reason)
 
     def _warn(self, link: ProcessLink, index: int, now_s: float) -> None:
         link.work.warned[index] = now_s

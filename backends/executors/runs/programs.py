@@ -87,6 +87,11 @@ class Programs:
         return [one.returncode for one in started]
 
     @property
+    def any_running(self) -> bool:
+        """True while one of them runs."""
+        return bool(self._live(list(self._started)))
+
+    @property
     def are_dying(self) -> bool:
         """True while one that was killed still runs."""
         return bool(self._live(list(self._killed)))

@@ -42,7 +42,7 @@ from callboard.core.execution.runs import SLOTS_MAX, EndKind
 from callboard.core.job import enter_job, job_here
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
+    from collections.abc import Awaitable, Callable, Collection
     from contextvars import Context
 
     from callboard.backends.executors.runs.run import Batch, Run
@@ -122,6 +122,10 @@ class AsyncProcess(WorkerProcess):
         self.ready()
         while not self._ended:
             run_loop(self._loop)  # restarted if a job stops the loop
+        self.finish_tasks(self.wait, self.tasks())
+
+    def tasks(self) -> Collection[object]:
+        return asyncio.all_tasks(self._loop)
 
     def _listen(self) -> None:
         """Watch the socket from a thread. On Windows, the event loop that supports subprocesses can't watch sockets."""

@@ -27,8 +27,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
     from logging import LogRecord
 
-    from callboard.core.context import JobContext
-    from callboard.core.job import Running
     from callboard.core.records import Token
 
 _WRITERS_MAX: Final = 5_000
@@ -119,13 +117,11 @@ class _Lines:
 class Output:
     """The capture of jobs' output, which splits it into lines and sends each with its job's token.
 
-    Attributes:
-        only_run: Returns the running job if there is exactly one. Used for threads that a job started.
+    A line of no known job has no token, even if only one job runs: it may be that of an earlier job's thread.
     """
 
     def __init__(self) -> None:
         """Start by writing through to the descriptors, as the fork server needs."""
-        self.only_run: Callable[[], Running | None] = lambda: None
         self._channel: Channel | None = None
         self._lines: dict[Token | None, _Lines] = {}
         self._lines_per_s = 0
@@ -201,7 +197,7 @@ class Output:
         return lines
 
     def _of_caller(self) -> tuple[Token | None, _Lines]:
-        context = self._context()
+        context = job_here()
         token = None if context is None else context.token
         lines = self._of(token)
         if context is not None and not lines.whose:
@@ -212,12 +208,6 @@ class Output:
                 "of_queue": context.queue,
             }
         return token, lines
-
-    def _context(self) -> JobContext | None:
-        context = job_here()
-        if context is None and (run := self.only_run()) is not None:
-            context = run.context
-        return context
 
     def progress(self, token: Token, fields: dict[str, Any]) -> None:
         """Send a job's progress. Beyond the per-second limit, only the latest is sent, when the second ends."""

@@ -8,6 +8,7 @@ import threading
 import time
 from typing import TYPE_CHECKING, Final
 
+from callboard.backends.executors.engine_port import run_parts
 from callboard.backends.executors.shared_memory import FIRST_SLOT, OVERRUN
 from callboard.backends.executors.usage import OwnUsage
 from callboard.backends.executors.wire import ToProcess
@@ -23,6 +24,7 @@ if TYPE_CHECKING:
 
     from callboard.backends.executors.runs.endings import Ending
     from callboard.backends.executors.runs.run import Run
+    from callboard.core.context import JobContext
 
 _OVERRUN: Final = FIRST_SLOT + OVERRUN
 _SENT_S: Final = 1.0
@@ -44,8 +46,7 @@ class SingleJobProcess(WorkerProcess):
         slot = self._slot = Slot(self, 0, self.aio, self._tidy)
         usage = slot.usage = OwnUsage(self.memory, self.channel)
         self._markers = MarkerWriter(self.memory)
-        self.runs.before_program = self._markers.begin
-        self.output.only_run = lambda: slot.run
+        self.runs.before_program = self._before_program
         self.channel.request_drain = self._post
         signal.signal(SOFT_SIGNAL, self._on_signal)
         self.ready()
@@ -53,9 +54,12 @@ class SingleJobProcess(WorkerProcess):
             frames = self.receive(wait=False)
             if not frames:
                 self.completions.report()
+                if self.aio.has_loop:
+                    self.idle_until_readable(self.channel.sock.fileno())
                 frames = self.receive(wait=True)
             for kind, *rest in frames:
                 if kind == ToProcess.END:
+                    self.finish_tasks(self.aio.run, self.aio.tasks)
                     return
                 if kind == ToProcess.RUN:
                     self.take(*rest)
@@ -65,6 +69,10 @@ class SingleJobProcess(WorkerProcess):
     def finish(self, run: Run, ending: Ending | None) -> Ending | bytes | None:
         self._markers.end()
         return super().finish(run, ending)
+
+    def _before_program(self, job: JobContext) -> None:
+        run = run_parts(job).run
+        self._markers.begin(job, run.leftovers.programs, is_running=run is self._slot.run)
 
     def _tidy(self, run: Run) -> None:
         """Undo a job's changes to the process before reporting its outcome, so that it is blamed for lasting ones."""
@@ -84,7 +92,7 @@ class SingleJobProcess(WorkerProcess):
             until_s = time.monotonic() + _HELPERS_S
             while leftovers.helpers and time.monotonic() < until_s:
                 time.sleep(_POLL_S)
-            if leftovers.helpers or self.aio.has_tasks:
+            if leftovers.helpers or self.aio.tasks:
                 leftovers.reason = leftovers.reason or "a thread or task that ran when it was stopped"
         super().retire_if_needed(run)
         self._slot.pauses = self.is_tainted

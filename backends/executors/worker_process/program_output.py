@@ -2,6 +2,7 @@
 
 The node reads the pipes later, when another job may be running. So the process writes a marker line into them before a
 job's first program, and one after that job. Markers have a random number, so that no printed text can pass for one.
+While a program of an earlier job runs, a line may be from either, so none is attributed.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from callboard.backends.executors.shared_memory import MARKER
 from callboard.core.records import Token
 
 if TYPE_CHECKING:
+    from callboard.backends.executors.runs.programs import Programs
     from callboard.backends.executors.shared_memory import SharedState
     from callboard.core.context import JobContext
 
@@ -51,10 +53,20 @@ class MarkerWriter:
         """Copy descriptors 1 and 2, which a job may redirect to a file of its own."""
         self._marker, self._fds, self._pid = _marker(memory), (os.dup(1), os.dup(2)), os.getpid()
         self._is_open = False
+        self._programs: set[Programs] = set()  # of each job that has started one, until they have all ended
 
-    def begin(self, job: JobContext) -> None:
-        """Attribute the following output to this job."""
-        if not self._is_open and os.getpid() == self._pid:
+    def begin(self, job: JobContext, programs: Programs, *, is_running: bool) -> None:
+        """Attribute the following output to a job that is about to start a program, unless it may be another's.
+
+        `is_running` is False for a task that the job has left.
+        """
+        if os.getpid() != self._pid:
+            return
+        others = {one for one in list(self._programs) if one is not programs and one.any_running}
+        self._programs = {*others, programs}
+        if others or not is_running:
+            self.end()
+        elif not self._is_open:
             self._is_open = True
             self._write(f"{job.token.epoch} {job.token.seq} {job.attempt} {job.job_id}")
 

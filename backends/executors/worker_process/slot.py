@@ -54,7 +54,7 @@ class Slot:
 
     def work(self, took: Callable[[], None] | None = None) -> bool:
         """Run jobs until none waits or the slot pauses. Call `took` on the first; return False if it never was."""
-        process = self._process
+        process, aio = self._process, self.aio
         words, marks = process.memory.words, process.memory.ring_buffer
         take, due = process.waiting.popleft, process.completions.due
         start_at, index_at = self.at + START, self.at + INDEX
@@ -93,6 +93,10 @@ class Slot:
                     self.usage.ended(batch, index, now_ns, end_ns)
                 end_ns = boot_ns()
             now_ns = end_ns
+            if aio.has_loop and process.waiting and not self.pauses:
+                aio.advance_tasks()
+                process.leave_if_forked(None)
+                now_ns = boot_ns()
         return took is None
 
     def _one(self, batch: Batch, index: int, data: bytes, now_ns: int) -> Ending | bytes | None:

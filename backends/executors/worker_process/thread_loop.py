@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import threading
+import time
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.executors.runs.aio import AsyncRunner
 from callboard.backends.executors.shared_memory import RECEIVED
-from callboard.backends.executors.wire import ToProcess
+from callboard.backends.executors.wire import TASKS_CLEANUP_S, TASKS_GRACE_S, ToProcess
 from callboard.backends.executors.worker_process.base import WorkerProcess
 from callboard.backends.executors.worker_process.output import exit_on_bug
 from callboard.backends.executors.worker_process.sigterm import SignalWakeup
@@ -33,7 +34,9 @@ class ThreadProcess(WorkerProcess):
     def serve(self) -> None:
         """Run jobs until the node says END."""
         self._slots: dict[int, Slot] = {}
+        self._threads: list[threading.Thread] = []
         self._surplus = 0
+        self._is_ending = False
         self._wakeup = ThreadWakeup(self.next_index, lambda: self._surplus > 0)
         self._lock = threading.Lock()
         waker = Waker()
@@ -43,6 +46,8 @@ class ThreadProcess(WorkerProcess):
         wait = waiting_for(self.channel.sock, waker, signals.sock)
         self.ready()
         while True:
+            if self.aio.has_loop:  # that of the start hooks
+                self.idle_until_readable(self.channel.sock.fileno(), waker.fileno(), signals.sock.fileno())
             ready = wait()
             if signals.sock.fileno() in ready:
                 signals.clear()
@@ -53,8 +58,19 @@ class ThreadProcess(WorkerProcess):
                 continue
             for kind, *rest in self.receive(wait=False):
                 if kind == ToProcess.END:
+                    self._end_slots()
                     return
                 self._handle(kind, rest)
+
+    def _end_slots(self) -> None:
+        """Have the slots finish the tasks that jobs have left in their loops, and wait for that."""
+        self.channel.request_drain = self.channel.drain  # this thread no longer watches the waker
+        self.channel.drain()
+        self._is_ending = True
+        self._resize(0)
+        deadline_s = time.monotonic() + TASKS_GRACE_S + TASKS_CLEANUP_S
+        for thread in self._threads:
+            thread.join(max(deadline_s - time.monotonic(), 0.0))
 
     def _handle(self, kind: int, rest: list[Any]) -> None:
         if kind == ToProcess.RUN:
@@ -76,11 +92,14 @@ class ThreadProcess(WorkerProcess):
         """
         with self._lock:
             self._surplus = max(len(self._slots) - slots, 0)
+            self._threads = [thread for thread in self._threads if thread.is_alive()]
             free = [number for number in range(slots) if number not in self._slots]
             for number in free[: max(slots - len(self._slots), 0)]:
                 slot = self._slots[number] = Slot(self, number, AsyncRunner(), surroundings.after_job)
                 allow_thread_stack()  # also if the patch of threads is disabled
-                threading.Thread(target=self._work, args=(slot,), name=f"slot-{number}", daemon=True).start()
+                thread = threading.Thread(target=self._work, args=(slot,), name=f"slot-{number}", daemon=True)
+                thread.start()
+                self._threads.append(thread)
             self._wakeup.size = len(self._slots)
             for slot in self._slots.values():
                 slot.pauses = self._surplus > 0
@@ -100,19 +119,22 @@ class ThreadProcess(WorkerProcess):
 
     def _work(self, slot: Slot) -> None:
         """Run a slot's thread."""
-        wakeup, wake_lock, was_woken = self._wakeup, held_lock(), False
+        wakeup, idle, was_woken = self._wakeup, IdleThread(slot.aio), False
         slot.target.arm(0)
         try:
             while not self._leaves(slot):
                 if not slot.work(wakeup.acknowledge if was_woken else None) and was_woken:
                     wakeup.acknowledge()
                 self.completions.report()
-                was_woken = wakeup.wait(wake_lock)
+                was_woken = wakeup.wait(idle)
+                self.leave_if_forked(None)
         except BaseException:  # noqa: BLE001 - jobs' own exceptions were handled before
             exit_on_bug()
         if was_woken:
             wakeup.acknowledge()
-        slot.aio.close()
+        self.finish_tasks(slot.aio.run, slot.aio.tasks)
+        if not self._is_ending:  # a stop hook may still close a client that belongs to this loop
+            slot.aio.close()
 
     def _leaves(self, slot: Slot) -> bool:
         """Remove this slot and return True if there are still too many."""
@@ -141,6 +163,26 @@ def held_lock() -> threading.Lock:
     return wake_lock
 
 
+class IdleThread:
+    """A slot's thread while it has no job. If it has an event loop, it runs that meanwhile."""
+
+    def __init__(self, aio: AsyncRunner) -> None:
+        self.aio = aio
+        self._lock = held_lock()
+
+    def wait(self) -> None:
+        """Wait until `wake` is called."""
+        if self.aio.has_loop:
+            self.aio.idle_until(lambda: not self._lock.locked())
+        self._lock.acquire()
+
+    def wake(self) -> None:
+        """End the wait, from any thread."""
+        self._lock.release()
+        if self.aio.has_loop:
+            self.aio.wake()
+
+
 class ThreadWakeup:
     """The idle threads of a worker process. Thread-safe.
 
@@ -154,7 +196,7 @@ class ThreadWakeup:
         self._next_index = next_index
         self._has_surplus = has_surplus
         self._lock = threading.Lock()
-        self._idle: list[threading.Lock] = []
+        self._idle: list[IdleThread] = []
         self._is_waking = False
         self._seen = (0, 0)  # the next index, and when it was observed
         self._standby_lock = held_lock()
@@ -162,25 +204,28 @@ class ThreadWakeup:
     def wake_one(self) -> None:
         """Wake one thread if there is work. Pick the most recently active, which is still in the CPU caches."""
         with self._lock:
-            if self._idle and not self._is_waking and ((index := self._next_index()) or self._has_surplus()):
-                self._is_waking, self._seen = True, (index, boot_ns())
+            while self._idle and not self._is_waking and ((index := self._next_index()) or self._has_surplus()):
+                idle = self._idle.pop()
+                # A task may block that thread for long, so it is not relied on to wake the next.
+                self._is_waking = not (idle.aio.has_loop and idle.aio.is_in_task)
+                self._seen = index, boot_ns()
                 self._standby_lock.acquire(blocking=False)
-                self._idle.pop().release()
+                idle.wake()
 
     def acknowledge(self) -> None:
         """Report that the woken thread has taken a job or found none, and wake the next."""
         self._is_waking = False
         self.wake_one()
 
-    def wait(self, wake_lock: threading.Lock) -> bool:
+    def wait(self, idle: IdleThread) -> bool:
         """Wait until there is work. Return True if this thread was woken, in which case it must call `acknowledge`."""
         with self._lock:
             if self._next_index() or self._has_surplus():
                 return False
-            self._idle.append(wake_lock)
+            self._idle.append(idle)
             if self._standby_lock.locked():  # a thread that stands by must not count on this one
                 self._standby_lock.release()
-        wake_lock.acquire()
+        idle.wait()
         while self._others_keep_up():
             self._standby_lock.acquire(timeout=_STAND_BY_S)
         return True

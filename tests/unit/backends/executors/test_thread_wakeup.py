@@ -8,12 +8,13 @@ from types import SimpleNamespace
 import pytest
 from kit import eventually
 
+from callboard.backends.executors.runs.aio import AsyncRunner
 from callboard.backends.executors.worker_process import thread_loop
 from callboard.backends.executors.worker_process.thread_loop import (
     QUICK_JOBS_MIN,
     QUICK_NS,
+    IdleThread,
     ThreadWakeup,
-    held_lock,
 )
 
 
@@ -27,7 +28,7 @@ def process(monkeypatch):
         return made.now_ns
 
     def idle(number):
-        made.wakeup.wait(held_lock())
+        made.wakeup.wait(IdleThread(AsyncRunner()))
         made.awake.append(number)
 
     monkeypatch.setattr(thread_loop, "boot_ns", now_ns)
