@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
-from typing import TYPE_CHECKING, Final, cast
+from typing import TYPE_CHECKING, Final
 
 from callboard.api.bodies import Failure, JobStatus, Progress, Times, Wait
 from callboard.api.problems import no_such_job
-from callboard.core.body import read_body
 from callboard.core.durable.events import all_awaited_by
 from callboard.core.durable.primitives import WORDING
-from callboard.core.errors import CodecError
 from callboard.core.grants import Link
 from callboard.core.kv.values import LIST_NAME_MAX
 from callboard.core.records import JobState
@@ -18,13 +15,13 @@ from callboard.core.scheduling.debounce import find_job
 from callboard.core.scheduling.replacements import with_causes
 from callboard.core.storage.ids import FLOW_NAME
 from callboard.core.storage.job_states import in_parts, states_of
-from callboard.core.storage.key_lists import tenant_and_keys
 from callboard.core.storage.store_clock import instant
 from callboard.core.workflows.progress import plan_of
 from callboard.core.workflows.stored_plans import read_flow
 from callboard.reads.inboxes import read_inbox
-from callboard.reads.jobs import view_of
+from callboard.reads.jobs import tenant_of, view_of
 from callboard.reads.sleepers import sleeper_of, sleepers_in
+from callboard.reads.workflows import with_progress
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -32,7 +29,7 @@ if TYPE_CHECKING:
     from callboard.core.durable.events import Awaited
     from callboard.core.grants import Grant
     from callboard.core.ports import JobStore
-    from callboard.core.records import JobRecord, NewJob
+    from callboard.core.records import JobRecord
 
 _WAITS_MAX: Final = 50
 
@@ -49,17 +46,9 @@ def covered_job(store: JobStore, grant: Grant, job_id: str) -> JobRecord:
     return job
 
 
-def tenant_of(job: JobRecord | NewJob) -> str | None:
-    """Return the name of a job's tenant, if it has one."""
-    if job.key_spec is None:
-        with suppress(CodecError):  # an unreadable job belongs to no tenant
-            return cast("str | None", getattr(read_body(job.body).options.get("tenant"), "name", None))
-    return tenant_and_keys(job.key_spec)[0]
-
-
 def status_of(store: JobStore, job: JobRecord) -> JobStatus:
     """Return the public view of a job or workflow."""
-    view = view_of(with_causes(store, [job])[0])
+    view = view_of(with_progress(store, with_causes(store, [job]))[0])
     flow = read_flow(store, job.id) if job.name == FLOW_NAME and job.state is JobState.WAITING else None
     sleepers = [sleeper_of(store, job)] if flow is None else sleepers_in(store, job.id, plan_of(flow).steps)
     return JobStatus(

@@ -7,7 +7,6 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.api.bodies import FieldError, Pushed, to_json
-from callboard.api.jobs import tenant_of
 from callboard.api.problems import Refusal, invalid
 from callboard.api.scopes import check_id
 from callboard.core.body import read_body
@@ -19,6 +18,7 @@ from callboard.pushes.hooks import within_hooks
 from callboard.pushes.job_template import Debounced, push_debounced
 from callboard.pushes.shared_writes import push_one
 from callboard.pushes.taken_ids import warn_of_cancelled
+from callboard.reads.jobs import tenant_of
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass, replace
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from callboard.core import tags
@@ -18,6 +19,7 @@ from callboard.core.errors import CodecError, NotFound, Unsealed
 from callboard.core.execution.result import decode_result, is_lost, reference_in
 from callboard.core.kv.values import NUMBER_MAX
 from callboard.core.monitoring.job_filter import STATES as STATES  # noqa: PLC0414 - for the lists of jobs
+from callboard.core.monitoring.job_runs import JobRun, runs_of
 from callboard.core.records import JobState
 from callboard.core.scheduling.replacements import with_causes
 from callboard.core.storage.job_states import in_parts
@@ -25,6 +27,7 @@ from callboard.core.storage.key_lists import serial_key, spec_of, tenant_and_key
 from callboard.core.storage.store_clock import instant
 from callboard.reads.family import parent_ids
 from callboard.reads.step_search import Match, matching
+from callboard.reads.workflows import with_progress
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
@@ -34,7 +37,7 @@ if TYPE_CHECKING:
     from callboard.core.monitoring.job_filter import JobFilter
     from callboard.core.monitoring.step_views import StepView
     from callboard.core.ports import JobStore
-    from callboard.core.records import JobRecord
+    from callboard.core.records import JobRecord, NewJob
 
 LIMIT_MAX: Final = 1_000
 """Limit of jobs in one page."""
@@ -63,7 +66,8 @@ class JobView:
         attempts: The number of attempts so far.
         losses: The number of runs lost because their node died.
         max_attempts: Its own limit on attempts, or None for the node's default.
-        progress: Its last progress report, if any: a fraction from 0.0 to 1.0 or None, and a message.
+        progress: Its last progress report, if any: a fraction from 0.0 to 1.0 or None, and a message. For a
+            workflow, the share of its jobs that have completed.
         error_kind: The kind of error of its last failed attempt. Empty if none failed.
         error: That error's message.
         traceback: That error's traceback.
@@ -77,6 +81,9 @@ class JobView:
         parent: The id of the job that started it, or its workflow, with `job.run` or `job.wait_first`, else None.
         warnings: The guarantees that its code has lost, each with a `code`, a `name` and a `message`.
         step: The step that `Queue.jobs` was asked for, with its state and `result()`, else None.
+        tenant: The name of its tenant, or None.
+        runs: Its runs, oldest first, each with its outcome, times and error. The last 20 that did not complete it are
+            kept, or fewer if their tracebacks exceed 64 KiB.
     """
 
     id: str
@@ -104,6 +111,8 @@ class JobView:
     parent: str | None = None
     warnings: tuple[JobWarning, ...] = ()
     step: StepView | None = None
+    tenant: str | None = None
+    runs: tuple[JobRun, ...] = field(default=(), repr=False)
 
 
 class JobPage(list[JobView]):
@@ -249,9 +258,8 @@ def views_of(store: JobStore, records: Sequence[JobRecord]) -> list[JobView]:
     """Return the views of jobs, with their parents and warnings."""
     parents = parent_ids(store, [record.id for record in records])
     warnings = read_warnings(store, records)
-    return [
-        view_of(record, parents.get(record.id), warnings.get(record.id, ())) for record in with_causes(store, records)
-    ]
+    records = with_progress(store, with_causes(store, records))
+    return [view_of(record, parents.get(record.id), warnings.get(record.id, ())) for record in records]
 
 
 def view_of(record: JobRecord, parent: str | None = None, warnings: tuple[JobWarning, ...] = ()) -> JobView:
@@ -284,7 +292,17 @@ def view_of(record: JobRecord, parent: str | None = None, warnings: tuple[JobWar
         large_result_bytes=_large_bytes(record),
         parent=parent,
         warnings=warnings,
+        tenant=tenant_of(record),
+        runs=runs_of(record),
     )
+
+
+def tenant_of(job: JobRecord | NewJob) -> str | None:
+    """Return the name of a job's tenant, if it has one."""
+    if job.key_spec is None:
+        with suppress(CodecError):  # an unreadable job belongs to no tenant
+            return cast("str | None", getattr(read_body(job.body).options.get("tenant"), "name", None))
+    return tenant_and_keys(job.key_spec)[0]
 
 
 def shown_body(record: JobRecord) -> tuple[dict[str, Any], dict[str, str]]:

@@ -5,14 +5,17 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
+from callboard.core.error_record import read_error
 from callboard.core.errors import CodecError, NotFound
+from callboard.core.monitoring.step_views import StepError
 from callboard.core.monitoring.step_views import StepView as StepView  # noqa: PLC0414 - its public name
-from callboard.core.records import JobState
+from callboard.core.records import JobState, ProgressView
 from callboard.core.storage.ids import FLOW_NAME
+from callboard.core.storage.job_states import in_parts
 from callboard.core.workflows.additions import more_of
 from callboard.core.workflows.plan import MORE, At
 from callboard.core.workflows.progress import Stage, first_plan, plan_of, stages
-from callboard.core.workflows.stored_plans import read_flow
+from callboard.core.workflows.stored_plans import read_flow, read_flows
 from callboard.core.workflows.workflow_results import step_value
 
 if TYPE_CHECKING:
@@ -25,6 +28,7 @@ if TYPE_CHECKING:
 
 _PRECEDENCE: Final = (Stage.OPEN, Stage.BEGINS, Stage.WAITS, Stage.FAILED, Stage.BLOCKED)
 """Stages by precedence: if a step's parts differ, the first match is the stage of the whole."""
+_RECORDS_MAX: Final = 200  # in one read: each may carry a megabyte
 
 
 def steps_of(store: JobStore, flow_id: str) -> dict[str, StepView]:
@@ -57,9 +61,44 @@ def _view(
         parts[0].always,
         sum(len(one.jobs) for one in parts),
         sum(one.count(At.DONE) for one in parts),
-        sum(one.count(At.FAILED, At.NEVER) for one in parts),
+        sum(one.count(At.FAILED) for one in parts),
         lambda: step_result(store, flow_id, plan, name),
+        cancelled=sum(one.count(At.NEVER) for one in parts),
+        _read_failures=partial(_failures, store, flow_id, parts),
     )
+
+
+def _failures(store: JobStore, flow_id: str, parts: Sequence[StepPlan]) -> dict[int, StepError]:
+    """Return the errors of a step's failed jobs, by their indexes among its results."""
+    jobs = [(part, position) for part in parts for position in range(len(part.jobs))]
+    indexes = {
+        part.job_id(flow_id, position): index
+        for index, (part, position) in enumerate(jobs)
+        if part.jobs[position] == At.FAILED
+    }
+    found = {
+        indexes[job.id]: StepError(job.attempts, *read_error(job.error), job.started_ms, job.finished_ms)
+        for ids in in_parts(list(indexes), _RECORDS_MAX)
+        for job in store.records(ids)
+        if job.state is JobState.FAILED
+    }
+    return dict(sorted(found.items()))
+
+
+def with_progress(store: JobStore, records: Sequence[JobRecord]) -> Sequence[JobRecord]:
+    """Give each workflow among these the share of its jobs that have completed, as its progress."""
+    flow_ids = [record.id for record in records if is_flow(record)]
+    if not flow_ids:
+        return records
+    plans = {row.flow: plan_of(row) for row in read_flows(store, flow_ids)}
+    return [one._replace(progress=_progress(one, plans[one.id])) if one.id in plans else one for one in records]
+
+
+def _progress(flow: JobRecord, plan: FlowPlan) -> ProgressView:
+    jobs = sum(len(step.jobs) for step in plan.steps)
+    done = sum(step.count(At.DONE) for step in plan.steps)
+    fraction = 1.0 if flow.state is JobState.COMPLETED else done / max(jobs, 1)  # a step may tolerate failures
+    return ProgressView(fraction, f"{done:,} of {jobs:,} jobs completed", 0)
 
 
 def flow_result(store: JobStore, record: JobRecord, read: Callable[[bytes], Any] | None = None) -> Any:

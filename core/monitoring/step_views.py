@@ -65,7 +65,8 @@ class StepView:
         always: True if it starts however those ended.
         jobs: The number of its jobs.
         done: The number that completed.
-        failed: The number that will not complete unless retried.
+        failed: The number that failed for good. `failures()` has their errors.
+        cancelled: The number that were cancelled, have expired unstarted, or are gone.
         kind: "step", "sleep", "event", "take", "first" (`wait_first`), "child" or "compensation". For an agent:
             "model", "tool", or "agent" for its other steps. For a workflow: "jobs".
         label: A name for people, such as that of an agent's tool.
@@ -91,6 +92,8 @@ class StepView:
     done: int
     failed: int
     _read: Callable[[], Any] = field(repr=False, compare=False)
+    cancelled: int = 0
+    _read_failures: Callable[[], dict[int, StepError]] | None = field(default=None, repr=False, compare=False)
     kind: str = "jobs"
     label: str = ""
     started_ms: int | None = None
@@ -125,6 +128,12 @@ class StepView:
             ResultLost: A result could not be stored.
         """
         return self._read()
+
+    def failures(self) -> dict[int, StepError]:
+        """Read the last error of each job that failed for good, by its index in the step's list, or 0."""
+        if self._read_failures is not None:
+            return self._read_failures()
+        return {0: self.errors[-1]} if self.failed and self.errors else {}
 
     def preview(self, limit: int = PREVIEW_MAX, masks: Sequence[str] = MASKED) -> Any:
         """Return the result for people: plain data with secrets masked, or a remark if it is large or unreadable.

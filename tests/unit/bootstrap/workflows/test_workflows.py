@@ -104,6 +104,28 @@ def test_named_steps_wait_for_what_they_take(queue):
     assert queue.result(flow_id, 0) == 10, "of the last step that is no `always` one"
 
 
+def test_a_list_step_counts_cancelled_jobs_apart_and_gives_the_errors_of_failed_ones(queue):
+    broken.update({"fetch 1", "fetch 3"})
+    flow_id = queue.push(Workflow().add("pages", [fetch.bind(page) for page in range(5)]))
+    assert queue.job(flow_id).progress == (0.0, "0 of 5 jobs completed")
+    queue.cancel(f"{flow_id}~pages~2")
+    testing.drain(queue)
+    pages = queue.steps(flow_id)["pages"]
+    assert (pages.done, pages.failed, pages.cancelled) == (2, 2, 1)
+    assert {index: (error.kind, error.message) for index, error in pages.failures().items()} == {
+        1: ("ValueError", "1"),
+        3: ("ValueError", "3"),
+    }
+    assert queue.job(flow_id).progress == (0.4, "2 of 5 jobs completed")
+
+
+def test_a_workflow_that_tolerated_a_failure_shows_as_finished(queue):
+    broken.add("fetch 1")
+    flow_id = queue.push(Workflow().add("pages", [fetch.bind(0), fetch.bind(1)], may_fail=1))
+    testing.drain(queue)
+    assert queue.job(flow_id).progress == (1.0, "1 of 2 jobs completed")
+
+
 def test_failure_is_reported_and_a_retry_resumes_there(queue):
     broken.add("fetch 1")
     flow = Workflow().add("pages", [fetch.bind(0), fetch.bind(1)]).add("sum", total.bind(numbers=result()))
