@@ -98,7 +98,7 @@ def largest_body(annotation: Any, item: str) -> bytes:
     """Return a push with as many items as the limits allow."""
     is_member = "%" in item
     one = f"{item % 0 if is_member else item},".encode()
-    weights = Argument("value", [annotation], wrapped=False).weights
+    weights = Argument([annotation]).weights
     count = min(BODY_MAX_BYTES // len(one), DECODED_MAX_BYTES // decoded_bytes(one, weights)) - 50
     value = "{" + ",".join(item % at for at in range(count)) + "}" if is_member else f"[{','.join([item] * count)}]"
     return b'{"job":"load","args":{"shop":"a","key":"b-c","value":%s}}' % value.encode()

@@ -23,6 +23,7 @@ from __future__ import annotations
 
 import contextlib
 from itertools import chain
+from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgpack
@@ -47,7 +48,6 @@ _SCALARS: Final = frozenset({type(None), bool, int, float, str, bytes})
 _ELEMENTS_MAX: Final = 1 << 20  # an element takes at least a byte, so the byte limit is reached first
 _DECODING_KEYS: Final = frozenset("cyuzir")
 _OPTIONS: Final = {option.body: option for option in CARRIED}
-_ALIKE_MAX: Final = 256
 _NO_LIMIT: Final = 1 << 40  # for a part; the whole body is limited
 _ENCODE_ERRORS: Final = (TypeError, ValueError, OverflowError)
 """The errors that msgpack raises for values that it can't encode."""
@@ -122,7 +122,11 @@ def encode_body(
     """
     if packer is None:
         packer = body_packer()
-    if annotations is not None and (*arguments, *map(type, arguments.values())) in annotations.alike:
+    choices = None if annotations is None else annotations.alike.get((*arguments, *map(type, arguments.values())))
+    for name, allowed in choices or ():
+        if arguments[name] not in allowed:
+            choices = None
+    if choices is not None:
         try:
             data: bytes = packer.pack({"a": arguments, **more})
         except _ENCODE_ERRORS:
@@ -142,12 +146,14 @@ def encode_alike(
     and the caller must encode them one by one.
     """
     names, kinds = list(every[0]), list(map(type, every[0].values()))
-    if annotations is None or (*names, *kinds) not in annotations.alike:
+    if annotations is None or (choices := annotations.alike.get((*names, *kinds))) is None:
         return None
     # A dict has no duplicate keys, so if all names in sequence repeat the first dict's, every dict has exactly those
     if list(chain.from_iterable(every)) != names * len(every) or list(
         map(type, chain.from_iterable(map(dict[str, Any].values, every)))
     ) != kinds * len(every):
+        return None
+    if not all(allowed.issuperset(map(itemgetter(name), every)) for name, allowed in choices):
         return None
     try:
         before: bytes = packer.pack_map_header(1 + len(more)) + packer.pack("a")
@@ -163,8 +169,8 @@ def _encode_new(
 ) -> bytes:
     """Validate and encode arguments that can't take the fast path."""
     checked = {} if annotations is None else annotations.checked
-    kinds, what = tuple(map(type, arguments.values())), f"the arguments of job {job!r}"
-    has_parts = not _SCALARS.issuperset(kinds)
+    what = f"the arguments of job {job!r}"
+    has_parts = not _SCALARS.issuperset(map(type, arguments.values()))
     ruled = annotations if annotations is not None and annotations.rules else None
     is_plain = ruled is not None and ruled.are_plain(arguments)
     if has_parts and not is_plain:
@@ -174,13 +180,14 @@ def _encode_new(
         packed = {**_packed(job, arguments, annotations, converted), **more}
         return encode(packed, what=what, packer=ZonedPacker(naive=True))
     try:
-        data = encode({"a": arguments, **more}, what=what, packer=packer)  # first, so that excess size is reported
+        # First, so that excess size is reported. The depth of plain arguments has been checked.
+        data = encode({"a": arguments, **more}, what=what, packer=packer, flat=is_plain)
         check_plain(job, arguments, checked)
         if has_parts:
             if not is_plain:
                 decode(data, array_max=_ELEMENTS_MAX)
-        elif annotations is not None and len(annotations.alike) < _ALIKE_MAX and annotations.fit_by_type(arguments):
-            annotations.alike.add((*arguments, *kinds))
+        elif annotations is not None:
+            annotations.remember(arguments)
     except (Unserialisable, CodecError):
         check_plain(job, arguments, checked)
         packed = {**_packed(job, arguments, annotations), **more}

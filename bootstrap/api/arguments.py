@@ -1,20 +1,21 @@
-"""The decoding of one argument of a job from JSON, with a bound on the memory that it takes."""
+"""One argument of a job as the API takes it: the rule of a push, the constraints of its schema, and its memory."""
 
 from __future__ import annotations
 
-from itertools import islice
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
+from typing import TYPE_CHECKING, Any, Final, Union, cast, get_origin
 
 import msgspec
 
-from callboard.api.bodies import FieldError
-from callboard.api.json_input import Weights, with_integers
-from callboard.api.models import InvalidModel, validate_model
-from callboard.api.problems import FIELDS_MAX, field_errors
-from callboard.core.definitions.unknown_members import ignored_fields, is_model, unknown_fields
+from callboard.api.json_input import Weights
+from callboard.api.models import validate_model, validate_value
+from callboard.core.definitions.conversion import Rule, Source
+from callboard.core.definitions.json_values import is_model
+from callboard.core.definitions.typed_values import misfit_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
+
+    from callboard.core.definitions.annotations import Misfit
 
 # Measured by benchmarks/api_memory.py. pydantic builds a tree of the JSON beside its models.
 _MODEL_WEIGHTS: Final = Weights(object_bytes=1_300, array_bytes=700, member_bytes=200, value_bytes=60)
@@ -22,84 +23,39 @@ _DEFAULT_BYTES: Final = 270
 _FORMAT_BYTES: Final = 750
 _SET_BYTES: Final = 500
 _ERROR_BYTES: Final = 220
-_FLOAT_FOR_INT: Final = ("got `float`", "valid integer")
-
-
-class Decoded(NamedTuple):
-    """An argument's value, unless it has errors.
-
-    Attributes:
-        ignored: The number of members that its pydantic models ignore.
-    """
-
-    value: Any
-    errors: Sequence[FieldError] = ()
-    ignored: int = 0
+_REQUEST: Final = Source(validate=validate_model)
 
 
 class Argument:
-    """The decoders of an argument's alternative types.
+    """An argument's alternative types.
 
     Attributes:
         weights: The memory that its JSON takes as the most expensive of them.
     """
 
-    def __init__(self, name: str, kinds: Sequence[Any], *, wrapped: bool) -> None:
-        """With `wrapped`, the only type is a root model around the annotation."""
-        self._path, self._wrapped = f"args.{name}", wrapped
-        self._kinds = [(kind, msgspec.inspect.type_info(kind)) for kind in kinds]
+    def __init__(self, kinds: Sequence[Any], *, wrapped: Any = None) -> None:
+        """With `wrapped`, the only type is a root model around that annotation."""
+        self._kinds, self._is_wrapped = kinds, wrapped is not None
+        self._rule = Rule(Union[tuple(kinds)] if wrapped is None else wrapped)  # noqa: UP007 - built at runtime
         self.weights = Weights(*map(max, zip(*map(_weights, kinds), strict=True)))
 
-    def decode(self, data: bytes) -> Decoded:
-        """Decode the first alternative that uses all members, or else the one that ignores the fewest."""
-        found = self._decode_best(data)
-        if any(text in error.detail for error in found.errors for text in _FLOAT_FOR_INT):
-            rewritten = with_integers(data)
-            return found if rewritten == data else self._decode_best(rewritten)
-        return found
-
-    def _decode_best(self, data: bytes) -> Decoded:
-        errors: list[FieldError] = []
-        ignored: dict[int, int] = {}
-        for alternative in range(len(self._kinds)):
-            found = self._decode(alternative, data)
-            if found.errors:
-                errors += found.errors
-            elif found.ignored and len(self._kinds) > 1:
-                ignored[alternative] = found.ignored
-            else:
-                return found
-            del found  # only one alternative is in memory at a time
-        return self._decode(min(ignored, key=ignored.__getitem__), data) if ignored else Decoded(None, errors)
-
-    def _decode(self, alternative: int, data: bytes) -> Decoded:
-        (kind, info), hook = self._kinds[alternative], _CustomDecoder()
-        try:
-            value = hook.model(kind, data) if is_model(kind) else msgspec.json.decode(data, type=kind, dec_hook=hook)
-        except (msgspec.ValidationError, ValueError, TypeError) as error:  # TypeError: an unhashable member of a set
-            return Decoded(None, field_errors(self._path, error))
-        if errors := list(islice(unknown_fields(msgspec.Raw(data), info, self._path), FIELDS_MAX)):
-            return Decoded(None, [FieldError(*error) for error in errors])
-        return Decoded(value.root if self._wrapped else value, (), hook.ignored)
+    def decode(self, data: bytes) -> Any:
+        """Convert JSON as a push would, and check what the schema adds, such as `PositiveInt`. Raises Misfit."""
+        value = self._rule.from_json(data, _REQUEST)
+        failures: list[Misfit] = []
+        for kind in sorted(self._kinds, key=lambda one: type(value) not in (one, get_origin(one))):
+            try:
+                if self._is_wrapped:
+                    return validate_value(kind, value).root
+                return msgspec.convert(value, kind, dec_hook=_as_it_is)
+            except (msgspec.ValidationError, ValueError, TypeError) as error:  # TypeError: an unhashable item of a set
+                failures.append(misfit_of(error))
+        raise failures[0]
 
 
-class _CustomDecoder:
-    """msgspec's hook for paths and pydantic models. It counts the members that the models ignore."""
-
-    ignored = 0
-
-    def __call__(self, kind: Any, value: Any) -> Any:
-        if is_model(kind):
-            return self.model(kind, msgspec.json.encode(value))
-        return value if kind is object else kind(value)
-
-    def model(self, kind: Any, data: bytes) -> Any:
-        value = validate_model(kind, data)
-        for path, meant in ignored_fields(msgspec.Raw(data), value):
-            if meant is not None:
-                raise InvalidModel([FieldError(path, f"no such field; did you mean {meant}?")])
-            self.ignored += 1
-        return value
+def _as_it_is(_kind: Any, value: Any) -> Any:
+    """Leave a path or a model, which the rule has made. msgspec checks its class."""
+    return value
 
 
 def custom_schema(kind: Any, ref_template: str = "{model}") -> dict[str, Any]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from itertools import accumulate
 from typing import Any, Final, NamedTuple
 
@@ -14,8 +13,6 @@ DEPTH_MAX: Final = 64
 DECODED_MAX_BYTES: Final = 40 << 20
 _NOT_STRUCTURE: Final = bytes(set(range(256)) - set(b'"[]{},:'))
 _NESTING: Final = {"[": 1, "{": 1, "]": -1, "}": -1, ",": 0, ":": 0}
-_STRING_OR_NUMBER: Final = re.compile(rb'"(?:[^"\\]++|\\.)*+"|-?\d++([.eE][-+.eE\d]*+)?')
-_EXACT_MAX: Final = 1 << 53
 
 
 class Weights(NamedTuple):
@@ -60,13 +57,3 @@ def parse_json(body: bytes) -> Any:
         return msgspec.json.decode(body)
     except (msgspec.DecodeError, ValueError) as error:
         raise Refusal(400, "InvalidJson", f"the body must be one JSON value in UTF-8: {error}") from error
-
-
-def with_integers(data: bytes) -> bytes:
-    """Rewrite `5.0` and `5e0` in valid JSON as `5`. JSON Schema counts them as integers, and msgspec does not."""
-    result, copied = bytearray(), 0
-    for match in _STRING_OR_NUMBER.finditer(data):
-        if match[1] and (number := float(match[0])).is_integer() and abs(number) < _EXACT_MAX:
-            result += b"%s%d" % (data[copied : match.start()], number)
-            copied = match.end()
-    return bytes(result + data[copied:])

@@ -19,43 +19,23 @@ from contextvars import ContextVar
 from functools import lru_cache
 from typing import Any, Final, cast
 
-from callboard.api.bodies import FieldError
-from callboard.core.definitions.unknown_members import is_model
+from callboard.core.definitions.json_values import is_model
 
 _ALL_ERRORS_MAX_BYTES: Final = 2_000
 """Longer input is validated only up to the first invalid item of each collection."""
-_ERRORS_MAX: Final = 1_000
 _COLLECTIONS: Final = ("list", "tuple", "set", "frozenset", "dict")
 _BUILDING: Final = threading.RLock()
 _FAILS_FAST: Final = ContextVar("fails_fast", default=False)
 
 
-class InvalidModel(ValueError):
-    """The invalid fields, relative to the model. msgspec would format all of pydantic's own error."""
-
-    def __init__(self, fields: list[FieldError]) -> None:
-        """Keep the fields out of the message."""
-        super().__init__("invalid model")
-        self.fields = fields
-
-
 def validate_model(kind: Any, data: bytes) -> Any:
-    """Return the model for this JSON. Raises InvalidModel."""
-    from pydantic import ValidationError  # noqa: PLC0415 - the application's dependency, not ours
+    """Return the model for this JSON. Raises pydantic's ValidationError."""
+    return kind.model_validate_json(data) if len(data) <= _ALL_ERRORS_MAX_BYTES else _validate_large(kind, data)
 
-    try:
-        return kind.model_validate_json(data) if len(data) <= _ALL_ERRORS_MAX_BYTES else _validate_large(kind, data)
-    except ValidationError as error:
-        if error.error_count() > _ERRORS_MAX:
-            fields = [FieldError("", f"{error.error_count():,} fields are invalid: send a part to see which")]
-        else:
-            fields = [
-                FieldError(
-                    "".join(f"[{part}]" if isinstance(part, int) else f".{part}" for part in one["loc"]), one["msg"]
-                )
-                for one in error.errors(include_url=False, include_input=False)
-            ]
-    raise InvalidModel(fields)
+
+def validate_value(kind: Any, value: object) -> Any:
+    """Return a root model of ours around a value that has its types already. Raises as `validate_model`."""
+    return _fail_fast_validator(kind).validate_python(value)
 
 
 def _validate_large(kind: Any, data: bytes) -> Any:

@@ -14,8 +14,9 @@ from callboard.api.bodies import FieldError
 from callboard.api.json_input import check_decoded_size, decoded_bytes
 from callboard.api.problems import FIELDS_MAX, LOG, Refusal, invalid
 from callboard.core.checks import did_you_mean
-from callboard.core.definitions.annotations import label
+from callboard.core.definitions.annotations import Misfit, label
 from callboard.core.definitions.definition import BoundJob
+from callboard.core.definitions.json_values import parsed
 from callboard.core.errors import InvalidJob
 from callboard.core.registry import registry
 
@@ -47,7 +48,8 @@ class Offer:
             annotation = definition.annotations.types.get(name, Any)
             wrapped = _has_pydantic_rules(annotation)
             if kinds := _root_model(name, annotation) if wrapped else _alternatives(annotation):
-                self.types[name], self._arguments[name] = kinds, Argument(name, kinds, wrapped=wrapped)
+                self.types[name] = kinds
+                self._arguments[name] = Argument(kinds, wrapped=annotation if wrapped else None)
             elif name in self.spec.required:
                 raise InvalidJob(
                     f"job {definition.name!r} can't be pushed by HTTP: its argument {name} is a "
@@ -65,8 +67,13 @@ class Offer:
         check_decoded_size(sum(decoded_bytes(data, self._arguments[name].weights) for name, data in texts.items()))
         arguments: dict[str, Any] = {}
         for name, data in texts.items():
-            arguments[name], errors, _ = self._arguments[name].decode(data)
-            wrong += errors
+            try:
+                arguments[name] = self._arguments[name].decode(data)
+            except Misfit as error:
+                if self.definition.annotations.is_default(name, value := parsed(data)):
+                    arguments[name] = value
+                else:
+                    wrong.append(FieldError(f"args.{name}{error.field}", error.detail))
         if wrong:
             raise invalid(*wrong)
         if not self.definition.is_class:
@@ -170,7 +177,8 @@ def _root_model(name: str, annotation: Any) -> list[Any]:
         import pydantic  # noqa: PLC0415 - the application's dependency, not ours
 
         generic: Any = pydantic.RootModel
-        return _alternatives(type(name, (generic[annotation],), {"__module__": __name__}))
+        namespace = {"__module__": __name__, "model_config": {"revalidate_instances": "always"}}
+        return _alternatives(type(name, (generic[annotation],), namespace))
     except (ImportError, AttributeError, TypeError, RuntimeError):
         return []
 

@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Any, Final
 from starlette.responses import Response
 
 from callboard.api.bodies import FieldError, Problem, to_json
-from callboard.api.models import InvalidModel
 from callboard.core import errors
 
 if TYPE_CHECKING:
@@ -62,11 +61,9 @@ def invalid(*fields: FieldError) -> Refusal:
 
 
 def field_errors(root: str, error: Exception) -> list[FieldError]:
-    """Return the fields below `root` that a validation error of msgspec names, or one of pydantic inside it."""
+    """Return the fields below `root` that a validation error of msgspec names."""
     detail, found, path = str(error).rpartition(" - at `$")
     detail, field = (detail, root + path.removesuffix("`")) if found else (path, root)
-    if isinstance(cause := error.__cause__ or error, InvalidModel):
-        return [FieldError(field + one.field, one.detail) for one in cause.fields[:FIELDS_MAX]]
     if named := _NAMED_FIELD.fullmatch(detail):
         field += f".{named[1]}"
     return [FieldError(field.removeprefix(".") or "body", detail)]

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol, runtime_checkable
 
 from callboard.core.body import Body, body_packer, carried, encode_alike, encode_body, encode_instance, read_body
 from callboard.core.checks import name_of
-from callboard.core.definitions.named_arguments import named_arguments
+from callboard.core.definitions.named_arguments import as_parsed, named_arguments
 from callboard.core.definitions.options import (
     CARRIED,
     STORED,
@@ -116,7 +116,7 @@ def job_of_spec(
         from callboard.core.definitions.argument_keys import filled, key_defaults  # noqa: PLC0415 - only needed for such jobs
 
         defaults = spec.key_defaults if definition is None else key_defaults(definition)
-        options = filled(spec.name, patterns, Body(found), defaults, spec.positional).over(options)
+        options = filled(spec.name, patterns, Body(as_parsed(found, kinds)), defaults, spec.positional).over(options)
     template = JobTemplate(spec.name, options, "default", has_failed_hook=spec.has_failed_hook)
     how = {
         "y": kinds,

@@ -32,6 +32,8 @@ KNOWN: Final[Mapping[str, tuple[type, ...]]] = {**PLAIN, "list": (list, tuple), 
 """All plain data types, including the containers."""
 AS_ANNOTATED: Final = "*"
 """A wildcard for a type's name in a job's body: the value is decoded as whichever annotated type it fits."""
+LITERAL: Final = "Literal"
+"""Stands among the types of a parameter in its job's spec if only certain values are allowed."""
 LISTS: Final = (list, abc.Sequence, abc.MutableSequence, abc.Collection, abc.Iterable)
 MAPS: Final = (dict, abc.Mapping, abc.MutableMapping)
 """The annotations that count as a list, and as a dict."""
@@ -39,35 +41,49 @@ BATCHED_MARK: Final = "__callboard_batched__"
 """The attribute of a function that returns one element of the list that its annotation names."""
 _ANYTHING: Final = (Any, object, inspect.Parameter.empty)
 _SCALARS: Final = (None, *(kinds[0] for kinds in PLAIN.values()), *_ANYTHING)
+Choices = tuple[tuple[str, frozenset[object]], ...]
+"""Arguments that are annotated with `Literal`, each with its allowed values."""
 
 
 class Misfit(ValueError):
     """A value that neither fits its annotation nor can be converted. It names types, since values may be secret.
 
     Attributes:
-        path: The value's place within the argument, such as `[2].price`.
+        path: The value's place within the argument, such as `[2].price`. A dict's entries are named by position.
+        field: The same place with the keys, for the value's sender.
+        detail: The problem in the words of its model, for the value's sender. It may quote the value.
     """
 
-    def __init__(self, problem: str, path: str = "") -> None:
+    def __init__(self, problem: str, path: str = "", detail: str = "") -> None:
         """Take the rest of a sentence that begins with the value's name."""
         super().__init__(problem)
-        self.path = path
+        self.path = self.field = path
+        self.detail = detail or problem
+
+    def within(self, path: str, field: str) -> None:
+        """Prepend the place of the part that holds the value."""
+        self.path, self.field = path + self.path, field + self.field
 
     def about(self, job: str, argument: str) -> str:
         """Return the whole message."""
         return f"job {job!r}: {argument}{self.path} {self}"
 
 
+class TextForList(Misfit):
+    """Text in place of a list, which a job would take apart into its letters."""
+
+
 class Annotations:
     """The annotations of a function or class. They are evaluated lazily, since that may run user code.
 
     Attributes:
-        alike: A cache of argument names and types that are known to be valid and to need no conversion.
+        alike: A cache of argument names and types that are known to be valid and to need no conversion, if the
+            values are among their choices.
     """
 
     def __init__(self, callee: Callee) -> None:
         """Store the callee without evaluating its annotations."""
-        self.alike: set[tuple[object, ...]] = set()
+        self.alike: dict[tuple[object, ...], Choices] = {}
         self._callee = callee
 
     @cached_property

@@ -6,9 +6,9 @@ import inspect
 import re
 from dataclasses import fields, is_dataclass
 from functools import lru_cache
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, get_origin
 
-from callboard.core.definitions.annotations import AS_ANNOTATED, KNOWN, label, members
+from callboard.core.definitions.annotations import AS_ANNOTATED, KNOWN, LITERAL, label, members
 from callboard.core.definitions.signature_compat import AS, FIELD, JUST, POSITIONAL
 
 if TYPE_CHECKING:
@@ -77,7 +77,7 @@ def more_needs(signature: inspect.Signature, annotations: Annotations, calls: In
     typed = [
         f"{name}{AS}{kind}"
         for name, annotation in annotations.types.items()
-        for kind in (AS_ANNOTATED, *map(label, members(annotation)))
+        for kind in (AS_ANNOTATED, *map(label, members(annotation)), *_literal_mark(annotation))
         if kind not in KNOWN and kind != "NoneType"
     ]
     parts = [
@@ -88,6 +88,11 @@ def more_needs(signature: inspect.Signature, annotations: Annotations, calls: In
     ]
     inner = () if calls is None else _met(calls)
     return (_just(signature), *stars, *dict.fromkeys([*typed, *parts]), *inner)
+
+
+def _literal_mark(annotation: Any) -> tuple[str, ...]:
+    """Tell a process without the code that only the node can judge this argument."""
+    return (LITERAL,) if any(get_origin(one) is Literal for one in members(annotation, literals=True)) else ()
 
 
 def _fields(kind: Any) -> frozenset[str]:

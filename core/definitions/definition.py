@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from callboard.core.body import Body
     from callboard.core.definitions.argument_fit import InnerCall
     from callboard.core.definitions.calls import Callee
+    from callboard.core.definitions.ignored_options import Declared
     from callboard.core.definitions.job_annotations import JobAnnotations
     from callboard.core.definitions.limit import Limit
     from callboard.core.definitions.overrides import Overrides
@@ -61,6 +62,7 @@ class JobDefinition(NamedTuple):
         limits: The limits that it declares for its keys.
         on_failure: A function's handler of a permanent failure.
         overrides: In the copy that `using` returns, the options of one job.
+        declared: A class's options as they were read.
     """
 
     name: str
@@ -87,6 +89,7 @@ class JobDefinition(NamedTuple):
     limits: tuple[Limit, ...] = ()
     on_failure: Callable[..., Any] | None = None
     overrides: Overrides | None = None
+    declared: Declared | None = None
 
     def using(self, overrides: Overrides) -> JobDefinition:
         """Return a copy with a job's own options. Equal ones give the same copy, so that its jobs share a batch."""
@@ -149,6 +152,8 @@ class JobDefinition(NamedTuple):
     def bind_instance(self, job: Any) -> BoundJob:
         """Bind the job to the current fields of a Job instance, and to the options of its constructor."""
         check_instance(job)
+        if self.declared is not None:
+            self.declared.check()
         overrides = overrides_in(job)
         definition = self if overrides is None else self.using(overrides)
         arguments, call = fields_of(job), made_with(job)

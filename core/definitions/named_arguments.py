@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import json
+import re
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.checks import did_you_mean
-from callboard.core.definitions.annotations import AS_ANNOTATED, KNOWN, check_plain, has_own_type, plain_types
+from callboard.core.definitions.annotations import AS_ANNOTATED, KNOWN, LITERAL, check_plain, has_own_type, plain_types
 from callboard.core.definitions.signature_compat import AS
 from callboard.core.errors import InvalidArgument, UnknownOption
 
@@ -15,6 +17,7 @@ if TYPE_CHECKING:
 
     from callboard.core.definitions.job_spec import JobSpec
 
+_PLAIN_WORDS: Final = frozenset({*KNOWN, LITERAL, "typing", "Any"})
 _BOOLS: Final = {
     "true": True,
     "yes": True,
@@ -28,7 +31,7 @@ _BOOLS: Final = {
 
 
 class Rounded(NamedTuple):
-    """A value with the JSON that it was read from, whose numbers have digits that floats lack."""
+    """A value with the JSON that it was read from, whose numbers have digits that floats lack, as 19.90 has."""
 
     value: Any
     text: str
@@ -36,8 +39,6 @@ class Rounded(NamedTuple):
 
 def read_json(text: str) -> Any:
     """Parse an argument for `named_arguments`. It is `Rounded` if a digit would be lost. Raises as `json.loads`."""
-    from decimal import Decimal  # noqa: PLC0415 - keeps a producer's import fast
-
     numbers: list[str] = []
 
     def parse_float(number: str) -> float:
@@ -45,8 +46,8 @@ def read_json(text: str) -> Any:
         return float(number)
 
     value = json.loads(text, parse_float=parse_float)
-    is_rounded = isinstance(value, float) or any(Decimal(one) != Decimal(repr(float(one))) for one in numbers)
-    return Rounded(value, text.strip()) if numbers and is_rounded else value  # a lone 19.90 also keeps its zero
+    is_rounded = isinstance(value, float) or any(one != repr(float(one)) for one in numbers)
+    return Rounded(value, text.strip()) if numbers and is_rounded else value
 
 
 def named_arguments(
@@ -73,6 +74,16 @@ def named_arguments(
     return found | exact, dict.fromkeys([*own, *exact], AS_ANNOTATED)
 
 
+def as_parsed(arguments: Mapping[str, Any], kinds: Mapping[str, str]) -> dict[str, Any]:
+    """Return the results of `named_arguments` with each JSON object that the node will read as a dict, for costs."""
+    found = dict(arguments)
+    for name, value in arguments.items():
+        if kinds.get(name) == AS_ANNOTATED and isinstance(value, str) and value.startswith("{"):
+            with suppress(ValueError, RecursionError):  # it is other text
+                found[name] = json.loads(value)
+    return found
+
+
 def _check_names(spec: JobSpec, names: tuple[str, ...]) -> None:
     takes = f"; it takes {', '.join(spec.fields) or 'none'}"
     if not spec.open_ended:
@@ -92,7 +103,9 @@ def _is_typed(spec: JobSpec, name: str) -> bool:
 
 def _reads_digits(spec: JobSpec, name: str) -> bool:
     """Return True if an argument may hold a `Decimal`, and the node parses text for it."""
-    return _is_typed(spec, name) and {"str", "float"}.isdisjoint(spec.types.get(name, "str").split("|"))
+    labels = [need.removeprefix(f"{name}{AS}") for need in spec.meets if need.startswith(f"{name}{AS}")]
+    is_plain = _PLAIN_WORDS.issuperset(re.findall(r"\w+", " ".join(labels)))
+    return not is_plain and {"str", "float"}.isdisjoint(spec.types.get(name, "str").split("|"))
 
 
 def _to_read(spec: JobSpec, name: str, value: object) -> bool:
@@ -102,7 +115,7 @@ def _to_read(spec: JobSpec, name: str, value: object) -> bool:
     if isinstance(value, (list, dict)) and isinstance(value, plain):
         return _is_typed(spec, name)
     if value is None or isinstance(value, plain):
-        return False
+        return value is not None and f"{name}{AS}{LITERAL}" in spec.meets
     if not has_own_type(kind):
         wanted = kind.replace("|", " or ")
         raise InvalidArgument(f"job {spec.name!r}: {name} must be {wanted}, not {type(value).__name__}", job=spec.name)

@@ -131,7 +131,8 @@ def read_inputs(run: Run) -> None:
         packed, types = read_from(engine.store_of_jobs(), body.inputs), run.definition.annotations.types
         try:
             found = {name: as_taken(value, types.get(name)) for name, value in packed.items()}
-        except CodecError as error:
+            run.definition.annotations.check_results(run.definition.name, found)
+        except (CodecError, InvalidArgument) as error:
             _refuse_replay(run)
             raise usage_failure(error.message, cause=error) from error
         run.read = body._replace(arguments={**body.arguments, **found}, inputs={})

@@ -6,8 +6,12 @@ from __future__ import annotations
 import re
 import subprocess
 import sys
+from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import TypedDict
+from datetime import time, timedelta
+from decimal import Decimal
+from enum import Enum
+from typing import Annotated, Literal, TypedDict
 
 import msgspec
 import pydantic
@@ -49,6 +53,29 @@ class PartialModel(FullModel):
     cents: int = pydantic.Field(0, alias="amount")
 
 
+class Lenient(FullModel, extra="ignore"): ...
+
+
+class Colour(Enum):
+    RED = "r"
+
+
+@dataclass
+class Slot:
+    at: time
+    data: bytes = b""
+    price: Decimal = Decimal(0)
+
+    def __post_init__(self):
+        if self.price < 0:
+            raise ValueError("the price is negative")
+
+
+class Bill(pydantic.BaseModel):
+    price: Decimal
+    ratio: float
+
+
 class Rows(pydantic.BaseModel):
     rows: list[FullModel]
 
@@ -67,7 +94,8 @@ def push(http, monkeypatch):
 
         show.__annotations__["what"] = annotation
         callboard.job(name="http.show")(show)
-        return http.post("/v1/jobs", json={"job": "http.show", "args": {"what": value}}, headers=bearer()).json()
+        body = msgspec.json.encode({"job": "http.show", "args": {"what": value}})
+        return http.post("/v1/jobs", content=body, headers=bearer()).json()
 
     return push
 
@@ -78,8 +106,13 @@ def push(http, monkeypatch):
         (Full | Partial, {"order": 1, "cents": 5}, Partial(1, 5)),
         (Partial | Full, {"order": 1}, Full(1)),
         (FullModel | PartialModel, {"order": 1, "amount": 5}, PartialModel(order=1, amount=5)),
-        (FullModel | PartialModel, {"order": 1, "amount": 5, "other": 1}, PartialModel(order=1, amount=5)),
-        (FullModel, {"order": 1, "other": 1}, FullModel(order=1)),
+        (Lenient, {"order": 1, "other": 1}, Lenient(order=1)),
+        (Decimal | str, "1", "1"),
+        (Full | dict[str, int], {"order": 1}, {"order": 1}),
+        (Colour, "RED", Colour.RED),
+        (timedelta, "5m", timedelta(minutes=5)),
+        (Annotated[timedelta, pydantic.Field(gt=timedelta(0))], "5m", timedelta(minutes=5)),
+        (Slot, {"at": "08:30", "data": "AP8=", "price": 5}, Slot(time(8, 30), b"\x00\xff", Decimal(5))),
         (Rows, {"rows": [{"order": 1}] * 300}, Rows(rows=[FullModel(order=1)] * 300)),
         (dict[int, Full], {"1": {"order": 2.0}}, {1: Full(2)}),
         (tuple[int, float, str], [5.0, 5.0, '" 5.0'], (5, 5.0, '" 5.0')),
@@ -103,6 +136,13 @@ def test_argument_arrives_whole(push, queue, annotation, value, expected):
         (Tagged, {"type": "Tagged", "dryRun": True, "x": 1}, ".x"),
         (Rows, {"rows": [{"order": 1, "dryRun": True}]}, ".rows[0].dryRun"),
         (PartialModel, {"order": 1, "cents": 5}, ".cents"),
+        (FullModel, {"order": 1, "other": 1}, ".other"),
+        (Slot, {"at": "08:30", "price": "NaN"}, ".price"),
+        (Decimal, "NaN", ""),
+        (Sequence[str], "a@b", ""),
+        (Literal["a"], "b", ""),
+        (list[Annotated[int, msgspec.Meta(gt=0)]], [1, 0], "[1]"),
+        (list[pydantic.PositiveInt], [1, 0], "[1]"),
         (int, 5.5, ""),
         (int, 1e17, ""),
         (Nested, {"default": {"a": {"rows": [{}] * 2_000}}}, ".default.a.rows[0].order"),
@@ -110,6 +150,19 @@ def test_argument_arrives_whole(push, queue, annotation, value, expected):
 )
 def test_refusal_names_the_field(push, annotation, value, field):
     assert [one["field"] for one in push(annotation, value)["errors"]] == [f"args.what{field}"]
+
+
+def test_a_number_keeps_its_digits_in_a_model(push, queue):
+    long = "0.12345678901234567890123"
+    job_id = push(list[Bill], msgspec.Raw(f'[{{"price": {long}, "ratio": 1.50}}, {{"price": 19.90, "ratio": 1}}]'))[
+        "id"
+    ]
+    testing.drain(queue)
+    assert queue.result(job_id, 0) == repr([Bill(price=long, ratio=1.5), Bill(price="19.90", ratio=1)])
+
+
+def test_the_sender_reads_why_a_class_refuses_its_members(push):
+    assert push(Slot, {"at": "08:30", "price": -1})["detail"] == "args.what: the price is negative"
 
 
 def as_row(value):

@@ -132,7 +132,7 @@ def test_arguments_arrive_as_their_types(shop, queue):
         ("typed", {"items": [{}], "path": 1}, {}, ["args.items[0].count", "args.path"]),
         ("person", {"who": {"homes": [{"zip": "x"}]}}, {}, ["args.who.homes[0].zip"]),
         ("pay", {"cents": -1, "price": {"cents": 0}}, {}, ["args.cents", "args.price.cents"]),
-        ("pay", {"cents": 1, "to": "you"}, {}, ["args.to", "args.to"]),
+        ("pay", {"cents": 1, "to": "you"}, {}, ["args.to"]),
         ("resize@2", {"width": 3}, {}, ["args"]),
         ("ask", {}, {"queue": "vip"}, ["queue"]),
         ("ask", {}, {"id": "a~b"}, ["id"]),

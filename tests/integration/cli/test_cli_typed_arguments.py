@@ -12,6 +12,7 @@ pytestmark = pytest.mark.slow
 APP = """
 from dataclasses import dataclass
 from decimal import Decimal
+from typing import Literal
 
 import callboard
 
@@ -26,6 +27,17 @@ class Erasure:
 def erase(request: Erasure): ...
 
 
+@dataclass
+class Payment:
+    account: int
+    amounts: list[Decimal]
+
+
+@callboard.job(limit={"bank": "{payment.account}"})
+def pay(payment: Payment, how: Literal["card", "cash"] = "card") -> str:
+    return f"{payment.amounts[0]} {how}"
+
+
 @callboard.job
 def mail(to: list[str]): ...
 
@@ -34,7 +46,7 @@ def mail(to: list[str]): ...
 def show(price: Decimal, prices: list[Decimal], ratio: float, rest=None) -> str:
     mail.push(["a"])
     callboard.current_job().step("show", str, price)
-    return f"{price} {prices[0]!r} {ratio} {rest!r}"
+    return f"{price} {prices[0]!r} {prices[1]} {ratio} {rest!r}"
 """
 LONG = "0.12345678901234567890123"
 MISSPELT = 'request={"customer": 1, "dryrun": true}'
@@ -54,11 +66,15 @@ def test_an_unknown_member_is_refused(place, command, flag):
 
 
 def test_without_the_code_no_digit_or_member_is_lost_either(place):
-    numbers = ["price=19.90", f"prices=[{LONG}]", f"ratio={LONG}", f"rest=[{LONG}]"]
+    numbers = ["price=19.90", f"prices=[{LONG}, 2.50]", f"ratio={LONG}", f"rest=[{LONG}]"]
     with place.node(app="till") as node:
         queue = place.client.queue
         shown = place.push("show", *(part for one in numbers for part in ("--arg-json", one)))
-        assert queue.result(shown, timeout=60) == f"19.90 Decimal('{LONG}') {float(LONG)} [{float(LONG)}]"
+        assert queue.result(shown, timeout=60) == f"19.90 Decimal('{LONG}') 2.50 {float(LONG)} [{float(LONG)}]"
+        payment = "--arg-json", 'payment={"account": 7, "amounts": [19.90]}'
+        assert queue.result(place.push("pay", *payment, "--arg", "how=cash"), timeout=60) == "19.90 cash"
+        with pytest.raises(callboard.JobFailed, match="how must be 'card' or 'cash'"):
+            queue.result(place.push("pay", *payment, "--arg", "how=cahs"), timeout=60)
         node.wait_event("job.warning", code="push_outside_step")
         assert "'mail' is pushed outside a step" in place.ok("job", shown)
         assert "to must be list, not str" in place.run("push", "mail", "--arg-json", 'to="a@b"').err

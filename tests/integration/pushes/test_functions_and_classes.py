@@ -149,6 +149,30 @@ def test_an_option_assigned_on_an_instance_is_refused(queue, name, value):
     assert testing.pushed(queue) == []
 
 
+@pytest.mark.parametrize(
+    ("name", "value"), [("timeout", 5), ("job_cron", "@daily"), ("job_serial", "a"), ("job_version", "2")]
+)
+def test_an_option_assigned_on_a_class_or_its_base_is_refused_by_a_push_and_a_node(queue, name, value):
+    base = type("Base", (callboard.Job,), {"handle": lambda _: None}, abstract=True)
+    report = type("Report", (base,), {})
+    for holder in (report, base):
+        queue.push(report())
+        setattr(holder, name, value)
+        for use in (lambda: queue.push(report()), registry.specs):
+            with pytest.raises(callboard.InvalidJob, match=f"Report.{name} was assigned after the class statement"):
+                use()
+        delattr(holder, name)
+    assert len(testing.pushed(queue)) == 2
+
+
+def test_a_class_keeps_its_own_attributes_and_a_base_takes_options_before_its_subclasses(queue):
+    base = type("Base", (callboard.Job,), {"handle": lambda _: None}, abstract=True)
+    base.priority = 7
+    report = type("Report", (base,), {"max_attempts": 4})
+    report.calls, report.limit, report.priority, base.max_attempts = 1, 100, 7, 9
+    assert queue.job(queue.push(report())).priority == 7
+
+
 def test_an_instance_keeps_its_own_fields_and_attributes(queue):
     class Fetch(callboard.Job):
         limit: str

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from decimal import Decimal
 from enum import Enum, IntEnum
 from pathlib import Path
-from typing import Annotated, Any, Literal, NamedTuple, Protocol, TypedDict
+from typing import Annotated, Any, Generic, Literal, NamedTuple, NotRequired, Protocol, TypedDict, TypeVar
 from uuid import UUID, uuid4
 
 import pydantic
@@ -19,12 +19,15 @@ from durablekit import as_job, open_lab
 import callboard
 from callboard import testing
 from callboard.core.body import encode_body
+from callboard.core.definitions.conversion import TEXT, Rule
 from callboard.core.durable.history_format import CONVERTED
 from callboard.core.durable.rewind import rewind
 from callboard.core.records import NewJob
 from callboard.core.soft_warnings import log_once
 
 pytestmark = pytest.mark.filterwarnings("error")
+
+T = TypeVar("T")
 
 
 class Colour(Enum):
@@ -83,6 +86,35 @@ class Email(str):
 
 class Row(TypedDict):
     price: str
+    note: "NotRequired[str]"
+
+
+class Lenient(Address, extra="ignore"): ...
+
+
+class Renamed(Address):
+    @pydantic.model_validator(mode="before")
+    @classmethod
+    def from_town(cls, given):
+        return {"city": given.get("town")} | given
+
+
+class Bill(pydantic.BaseModel):
+    price: Decimal = pydantic.Field(alias="Price")
+    more: dict[int, set[Decimal]] = {}
+    rest: Any = None
+
+
+@dataclass
+class Shift:
+    start: dt.time
+    length: dt.timedelta
+    colour: Colour
+
+
+@dataclass
+class Box(Generic[T]):
+    content: T
 
 
 MISMATCHED = [
@@ -107,6 +139,15 @@ MISMATCHED = [
     (tuple[int, Decimal], [1, "2"], (1, Decimal(2))),
     (Sequence[Decimal], ("1",), [Decimal(1)]),
     (set[int], [1], {1}),
+    (Lenient, {"city": "Ulm", "other": 1}, Lenient(city="Ulm")),
+    (Renamed, {"town": "Ulm"}, Renamed(city="Ulm")),
+    (Literal[Colour.RED], "r", Colour.RED),
+    (Box[Order], {"content": {"price": "1"}}, Box(Order(Decimal(1)))),
+    (
+        Shift,
+        {"start": "08:00", "length": "5m", "colour": "RED"},
+        Shift(dt.time(8), dt.timedelta(minutes=5), Colour.RED),
+    ),
     (Point, [1], Point(1)),
     (list[int], [1.0], [1]),
     (list[Decimal], [Decimal(1), "2"], [Decimal(1), Decimal(2)]),
@@ -118,7 +159,11 @@ FITTING = [
     (Decimal | float, 1),
     (Decimal | None, None),
     (Decimal | Any, "1"),
-    (Decimal | Sequence[str], "12"),
+    (str | Sequence[str], "12"),
+    (Sequence[int], b"12"),
+    (Literal["a", 1] | None, "a"),
+    (list[Literal["a", "b"]], ["b"] * 20),
+    (Literal[Colour.RED], Colour.RED),
     (Order | dict[str, str], {"price": "1"}),
     (Order | Row, {"price": "1"}),
     (list[Decimal], []),
@@ -127,7 +172,8 @@ FITTING = [
     (list[str] | str, "a"),
     (Iterable[str], {"a": 1}),
     (dict[str, Any], {"a": [1, "b"]}),
-    (Row, {"price": "1", "of a subtype": 2}),
+    (Row, {"price": "1", "note": "a"}),
+    (list[Row], [{"price": "1"}] * 20),
     (Any, "1"),
     ("NotImported", "1"),
     (list[Named], ["a"]),
@@ -148,7 +194,20 @@ REFUSED = [
     (list[str], "s3cret", r"given must be list\[str\], not str"),
     (list[int], [1, "s3cret"], r"given\[1\] must be int, not str"),
     (list[int], [1.5], r"given\[0\] must be int, not float"),
-    (Sequence[dt.date], "s3cret", "must be date"),
+    (Sequence[str], "s3cret", r"Sequence\[str\], not str"),
+    (Iterable[str] | None, "s3cret", r"Iterable\[str\] or None, not str"),
+    (Literal["a", "b"], "s3cret", "given must be 'a' or 'b', not another str"),
+    (list[Literal["a"]], ["a"] * 20 + ["s3cret"], r"given\[20\] must be 'a'"),
+    (Literal[1], True, "given must be 1, not bool"),
+    (Decimal, float("nan"), "given must be Decimal"),
+    (Order, {"price": "NaN"}, r"given\.price must be Decimal"),
+    (Row, {"price": "1", "noet": "s3cret"}, r"given\.noet is unknown"),
+    (Row, {}, r"given\.price is missing"),
+    (list[Row], [{"price": "1"}] * 20 + [{}], r"given\[20\]\.price is missing"),
+    (Box[Order], {"content": {"price": "1", "tax": 1}}, r"given\.content\.tax is unknown"),
+    (Address, {"city": "Ulm", "zip": "s3cret"}, r'given\.zip is unknown.*extra="ignore"'),
+    (Box[Address], {"content": {"city": "Ulm", "zip": "s3cret"}}, r"given\.content\.zip is unknown"),
+    (Lenient, {"city": "Ulm", "zipCode": "s3cret"}, "did you mean zip_code"),
     (tuple[int, int], [1], "given must have the length 2, not 1"),
     (tuple[int] | None, (1, 2), r"given must have the length 1, not 2: .* tuple\[int, \.\.\.\]"),
     (dict[str, int], {"s3cret": "1"}, r"given\.values\(\)\[0\] must be int, not str"),
@@ -156,7 +215,7 @@ REFUSED = [
     (dict[int, int], {"1": 1, "01": 2}, "is given twice"),
     (Row, {"price": 1}, r"given\.price must be str, not int"),
     (Order, {}, r"given\.price is missing"),
-    (Order, {"price": "s3cret"}, r"given\.price can't be read"),
+    (Order, {"price": "s3cret"}, r"given\.price must be Decimal"),
     (Order, {"price": "1", "dryrun": "s3cret"}, r"given\.dryrun is unknown"),
     (list[Basket], [{"order": {"price": "1", "tax": 1}}], r"given\[0\]\.order\.tax is unknown"),
     (Address, {"city": ["s3cret"]}, r"given\.city is invalid \(string_type\)"),
@@ -227,6 +286,8 @@ def test_a_value_that_fitted_lets_no_other_of_its_class_pass(lab):
     lab.queue.push_many([job.bind("all"), job.bind("all"), job.bind(UUID(int=5).hex)])
     testing.drain(lab.queue)
     assert lab.did == ["all", "all", UUID(int=5)]
+    with pytest.raises(callboard.InvalidArgument):
+        job.push("none")
 
 
 @pytest.mark.parametrize(
@@ -287,7 +348,63 @@ def test_a_registered_type_and_its_plain_form_stay(lab):
     assert [type(given[0]) for given in lab.did] == [Money, int]
 
 
-def test_under_a_decorator_nothing_is_refused(lab):
+@pytest.mark.parametrize(
+    ("annotation", "text", "typed"),
+    [
+        (list[Decimal], "[19.90, 1e2]", [Decimal("19.90"), Decimal("1e2")]),
+        (tuple[Decimal, float, Any], "[1.10, 1.10, [1.10]]", (Decimal("1.10"), 1.1, [1.1])),
+        (Basket, '{"order": {"price": 19.90}}', Basket(Order(Decimal("19.90")))),
+        (
+            Box[Bill],
+            '{"content": {"Price": 0.12345678901234567890123, "more": {"1": [2.50]}, "rest": 1.50}}',
+            Box(Bill(Price="0.12345678901234567890123", more={1: {Decimal("2.50")}}, rest=1.5)),
+        ),
+    ],
+)
+def test_a_number_in_json_keeps_its_digits_as_a_decimal(annotation, text, typed):
+    assert repr(Rule(annotation).apply(text, TEXT)) == repr(typed)
+
+
+def test_a_models_dump_may_have_computed_fields(lab):
+    class Titled(Address):
+        @pydantic.computed_field
+        def title(self) -> str:
+            return self.city
+
+    assert arrived(lab, Titled, Titled(city="Ulm").model_dump()) == repr(Titled(city="Ulm"))
+
+
+def supplying(work, *supplied):
+    @functools.wraps(work)
+    def wrapper(*args, **kwargs):
+        return work(*supplied, *args, **kwargs)
+
+    return wrapper
+
+
+def test_under_a_decorator_text_for_a_list_is_refused():
+    def mail(to: list[str], cc: Sequence[str] = (), subject: str = ""): ...
+
+    job, queue = as_job(supplying(mail)), testing.memory_queue()
+    for wrong in (job.bind("a@b"), job.bind("a@b", subject="hi"), job.bind(["a@b"], "c@d", "hi")):
+        with pytest.raises(callboard.InvalidArgument, match="not str"):
+            queue.push(wrong)
+
+
+def test_text_that_a_decorator_moves_to_another_parameter_is_not_refused(lab):
+    def mail(_session, to: list[str], subject: str = ""):
+        lab.did.append((to, subject))
+
+    def greet(to: list[str], subject: str):
+        lab.did.append((to, subject))
+
+    as_job(supplying(mail, "session")).push(["a"], "hi")
+    as_job(supplying(greet, ["b"])).push("ho")
+    testing.drain(lab.queue).assert_no_failures()
+    assert lab.did == [(["a"], "hi"), (["b"], "ho")]
+
+
+def test_under_a_decorator_nothing_else_is_refused(lab):
     def work(order: Order, price: Decimal):
         lab.did.append((order, price))
 

@@ -13,7 +13,7 @@ from uuid import UUID
 import pytest
 
 from callboard.core.definitions.annotations import Misfit
-from callboard.core.definitions.conversion import Rule
+from callboard.core.definitions.conversion import TEXT, Rule
 
 
 class Colour(Enum):
@@ -50,7 +50,7 @@ class Order:
     ],
 )
 def test_a_text_is_read_as_its_annotation_says(text: str, annotation: Any, value: object):
-    assert Rule(annotation).apply(text, text=True) == value
+    assert Rule(annotation).apply(text, TEXT) == value
 
 
 @pytest.mark.parametrize(
@@ -59,4 +59,4 @@ def test_a_text_is_read_as_its_annotation_says(text: str, annotation: Any, value
 )
 def test_a_text_that_says_no_such_thing_is_refused(text: str, annotation: Any):
     with pytest.raises(Misfit):
-        Rule(annotation).apply(text, text=True)
+        Rule(annotation).apply(text, TEXT)

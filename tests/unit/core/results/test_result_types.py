@@ -141,6 +141,24 @@ def test_unstorable_result_fails_a_workflow_job_permanently(queue):
     assert "as it is annotated" in only.error.message
 
 
+@callboard.job(name="typed.echo")
+def echo(value):
+    return value
+
+
+@callboard.job(name="typed.mail")
+def mail(to: list[str]):
+    SEEN.append(to)
+
+
+@pytest.mark.parametrize(("value", "seen"), [("a@b", []), (["a@b"], [["a@b"]]), (None, [None])])
+def test_a_result_that_is_text_never_arrives_for_a_list(queue, value, seen):
+    queue.push(callboard.chain(echo.bind(value), mail.bind(callboard.result())))
+    _, last = testing.drain(queue, delayed=True).runs
+    assert seen == SEEN
+    assert seen or "to must be list[str], not str: it is a step's result" in last.error.message
+
+
 @pytest.mark.parametrize("value", [{"rows": 1}, [1, (2, 3)], datetime(2026, 1, 2, tzinfo=UTC), "text"])
 def test_plain_data_is_written_as_without_an_annotation(value):
     assert encode_returned(value, Rows, "typed.day") == encode_result(value)
