@@ -98,6 +98,7 @@ class Scheduler:
         self._ordinals = Counter[str]()
         self._changed = asyncio.Event()
         self._children: AsyncChildren | None = None  # until the job calls one
+        self._step_ended: asyncio.Event | None = None  # until the job returns before one of its steps
         self._driver: Task | None = None
         self._busy_since: dict[Task, float] = {}
         self._unwound: Sequence[Task] = ()
@@ -190,6 +191,8 @@ class Scheduler:
 
     def _notify(self) -> None:
         self._changed.set()
+        if self._step_ended is not None:
+            self._step_ended.set()
         if self._children is not None:
             self._children.interrupt()
 
@@ -220,19 +223,12 @@ class Scheduler:
         return len(self._names) == 1 and all(task is self._driver for task in job_tasks())
 
     async def finish(self, *, may_start: bool) -> None:
-        """After the job has returned, push the children that its tasks have called, and report their open steps."""
+        """After the job has returned, let its tasks end their steps, and push the children that they have called."""
         failed_before = len(self._failed)
         if may_start or self._names:
             await settle()
+        await self._finish_steps()
         self._closing = True
-        for task, step in list(self._steps.items()):
-            if not task.cancelling() and not step.has_outcome:
-                self._state.warn(
-                    "step_abandoned",
-                    step.name,
-                    f"the job returned before its step {step.name!r} had ended, so that step is "
-                    "cancelled: await its task, or cancel it yourself",
-                )
         if self._children is not None:
             await self._children.write_results()
         if children := [turn.wait for turn in self._turns if turn.wait.primitive == "run" and not turn.is_over]:
@@ -245,6 +241,26 @@ class Scheduler:
             self._report_failed_pushes(
                 self._failed[:failed_before], [*self._failed[failed_before:], *granted, *children]
             )
+
+    async def _finish_steps(self) -> None:
+        """Wait for the steps of tasks that the job has neither awaited nor cancelled. Refuse it if one takes long."""
+        wait_s = min(stops.WAIT_MAX_S, self._state.left_s() / 2)  # a timeout would not name the step
+        until_s = self._loop.time() + wait_s
+        while steps := {task: one for task, one in self._steps.items() if not task.cancelling()}:
+            if self._loop.time() >= until_s:
+                for task in steps:
+                    task.cancel()
+                self._state.refuse(
+                    f"the job returned while a task was in its step {next(iter(steps.values())).name!r}, which has not "
+                    f"ended {wait_s:.3g} s later and is cancelled: await that task, or cancel it yourself"
+                )
+            ended = self._step_ended = asyncio.Event()
+            timer = self._loop.call_at(until_s, ended.set)  # an asyncio timeout would be stored like the job's own
+            try:
+                await ended.wait()
+            finally:
+                timer.cancel()
+            await settle()
 
     def _report_failed_pushes(self, before_return: Sequence[Wait], after_return: Sequence[Wait]) -> None:
         """Raise the error of a push that the job could not see. Only warn if it has handled another one."""

@@ -1,11 +1,11 @@
 """`job.wait_first`: a race between events, child jobs and a deadline.
 
 The choice whose outcome came first wins. But an event that was sent to an ancestor or a workflow is seen by several
-jobs, and a strict job gets it only if no other takes it first. So there are steps before the winner is stored:
+jobs, and a job gets it only if no other takes it first. So there are steps before the winner is stored:
 
 - To **review** is to discard the polled outcomes that do not count, before they are ranked.
 - To **reopen** an event is to delete what stands in the way of a new answer, such as another job's deadline.
-- An event is **contested** while a strict job sees it but has not taken it.
+- An event is **contested** while a job sees it but has not taken it.
 - To **claim** it is to try to take it, by compare-and-set. If another job was quicker, the next choice is ranked first.
 
 Only the leading choice is claimed, so the events of the losers stay for other waits.
@@ -24,7 +24,6 @@ from callboard.backends.durable.waits import Checkpoint, timeout_at_ms
 from callboard.backends.executors.ports import providers
 from callboard.core.codec import encode
 from callboard.core.definitions.definition import BoundJob
-from callboard.core.durable.events import REUSED
 from callboard.core.durable.steps import step_name
 from callboard.core.errors import InvalidArgument, JobFailed, ResultLost
 from callboard.core.execution.result import decode_result, encode_returned
@@ -126,15 +125,10 @@ class First(Checkpoint):
             if isinstance(one, Receive) and one.name in seen.received
         }
         if len(used) == len(self._choices):
-            self.state.warn(
-                REUSED,
-                self.name,
-                (
-                    f"wait_first {self.name!r} has nothing to wait for: the job has received "
-                    f"{', '.join(map(repr, used.values()))}, and an event counts once; give each answer its own name"
-                ),
+            self.state.refuse(
+                f"wait_first {self.name!r} has nothing to wait for: the job has received "
+                f"{', '.join(map(repr, used.values()))}, and an event counts once; give each answer its own name"
             )
-            used = {}
         self._choices = {key: one for key, one in self._choices.items() if key not in used}
         self.questions = {name: data for name, data in self.questions.items() if name not in used.values()}
         self._is_reviewed = True
@@ -174,7 +168,7 @@ class First(Checkpoint):
         if not self.has_outcome and (first := self._first(seen)) is not None:
             for child in self._children:
                 if child is not self._choices.get(first[1]):
-                    child.discard(seen)
+                    child.discard()
             try:
                 self.history.add(self.name, encode_returned(self._won(first[1], seen), None), timed=True)
             except (JobFailed, ResultLost) as error:

@@ -163,7 +163,7 @@ class RunState:
     """The state of one run. Thread-safe.
 
     Attributes:
-        strict: True if a warning fails the job.
+        strict: True if `warn` refuses the job.
         retried_errors: The steps that failed in this run and get another attempt, with their errors.
         calls: The number of steps and waits so far, without nested ones.
         reached_calls: The kind and name of each so far, also of the choices of a `wait_first`.
@@ -308,10 +308,15 @@ class RunState:
         return self.misuse is not None or self.has_unfit_arguments
 
     def warn(self, code: WarningCode, name: str, message: str) -> None:
-        """Report a lost guarantee, or fail a strict job permanently."""
+        """Warn of doubtful code whose results are still right, or refuse a strict job."""
         if self.strict:
             self.refuse(message)
         self.add_warning(code, name, f"{message} (with strict=True the job fails instead)")
+
+    def report_divergence(self, code: WarningCode, name: str, message: str) -> None:
+        """Refuse a job whose replay differs from what is stored, and so would give a wrong result."""
+        del code, name
+        self.refuse(message)
 
     def add_warning(self, code: WarningCode, name: str, message: str) -> None:
         """Log a warning, unless the job has it already. It is stored with the run's next write."""
@@ -348,7 +353,7 @@ class RunState:
             if self.stream is None:
                 from callboard.backends.durable.stream_writer import StreamWriter  # noqa: PLC0415 - few jobs emit
 
-                warn = None if self.execution.is_failed_hook else self.warn
+                warn = None if self.execution.is_failed_hook else self.report_divergence
                 self.stream = StreamWriter(store_of_jobs(), self.history, warn)
                 self.history.stream = self.stream
             return self.stream
@@ -513,7 +518,7 @@ class RunState:
         self._unstored = [call for call in self._unstored if call.name not in names]
 
     def _retried_later(self, error: BaseException, calls: Collection[DurableCall]) -> list[DurableCall]:
-        """Return the stored failures whose handler asks for a retry, if the job is strict. Otherwise warn."""
+        """Return the stored failures whose handler asks for a retry."""
         handled = {
             key
             for part in parts_of(error)
@@ -523,15 +528,7 @@ class RunState:
             and part.__context__
             for key in causes_of(part.__context__)
         }
-        found = [call for call in calls if id(call.error) in handled and self.history.failures.has(call.key)]
-        for call in () if self.strict else found:
-            self.add_warning(
-                "step_not_retried",
-                call.name,
-                f"RetryLater does not retry {call.name!r}, since the job went on after its failure: to "
-                "retry it, write `raise RetryLater(...) from error`, or give the job strict=True",
-            )
-        return found if self.strict else []
+        return [call for call in calls if id(call.error) in handled and self.history.failures.has(call.key)]
 
     @property
     def replayed_failures(self) -> list[str]:

@@ -59,7 +59,11 @@ class Replay(Protocol):
         ...
 
     def warn(self, code: WarningCode, name: str, message: str) -> None:
-        """Report a lost guarantee, or fail a strict job."""
+        """Warn of a loss, or refuse a strict job."""
+        ...
+
+    def report_divergence(self, code: WarningCode, name: str, message: str) -> None:
+        """Refuse a job whose replay would take another branch."""
         ...
 
 
@@ -99,7 +103,7 @@ def decode_failure(step: str, data: bytes, run: Replay | None = None) -> Excepti
             )
             run.expect_handler(part, message)
             if is_gone:
-                run.warn("error_incomplete", step, message)
+                run.report_divergence("error_incomplete", step, message)
     return rebuilt
 
 

@@ -146,16 +146,12 @@ class Transaction:
     def _is_lock_committed(self) -> bool:
         return bool(self._store.read_entries([ByIds(STEP, [self._lock.id])]).entries[0])
 
-    def warn_of_write(self, database: str) -> None:
-        """Report a write that does not commit with the step's result."""
+    def refuse_write(self, database: str) -> None:
+        """Refuse a write that would not commit with the step's result."""
         name = self._call.name
-        self._call.state.warn(
-            "write_outside_transaction",
-            name,
-            (
-                f"step {name!r} writes to {database!r} on a connection that does not store its result, so a crash can "
-                "repeat or lose that write: give it a step of its own"
-            ),
+        self._call.state.refuse(
+            f"step {name!r} writes to {database!r} on a connection that does not store its result, so a crash can "
+            "repeat or lose that write: give it a step of its own"
         )
 
     def set_result(self, value: object) -> None:
@@ -264,11 +260,9 @@ class Transaction:
         frame = traceback.extract_tb(error.__traceback__)[-1]
         cause = f"{type(error).__name__}: {error} ({frame.filename}:{frame.lineno})"
         if is_from_commit_hook(error):
-            state.warn(
-                "error_after_commit",
-                name,
-                f"step {name!r} has committed, but a callback after the commit "
-                f"failed; it is not retried, and later ones were skipped: {cause}",
+            state.refuse(
+                f"step {name!r} has committed, but a callback after the commit failed; it is not retried, and later "
+                f"ones were skipped: {cause}. Do their work by hand, and then retry the job"
             )
         else:
             state.add_warning(

@@ -14,7 +14,7 @@ from callboard.backends.interpreter.process_state import in_loop
 from callboard.backends.system import NS, boot_ns
 from callboard.core.errors import Snooze, TimeLimitExceeded
 from callboard.core.execution.error_groups import decisive
-from callboard.core.execution.stopping import Interrupted, StepTimeout, as_stopped
+from callboard.core.execution.stopping import StepTimeout, as_stopped
 
 if TYPE_CHECKING:
     from callboard.backends.durable.run_state import DurableCall, RunState
@@ -63,7 +63,7 @@ def admit(call: DurableCall) -> None:
                 "block with `raise`, or use job.compensate"
             ),
         )
-    raise_stop(state, error, has_run=False)
+    raise_stop(error)
 
 
 def stop_from(call: DurableCall, error: Exception) -> NoReturn:
@@ -76,14 +76,11 @@ def stop_from(call: DurableCall, error: Exception) -> NoReturn:
     for outer in call.outer_calls:
         if outer.attempt is not None:
             outer.attempt.stop(outer.attempt.thread)
-    raise_stop(call.state, execution.stopped.with_traceback(error.__traceback__), has_run=True)
+    raise_stop(execution.stopped.with_traceback(error.__traceback__))
 
 
-def raise_stop(state: RunState, error: Exception, *, has_run: bool) -> NoReturn:
-    """Raise a stop in the job's code. It passes `except Exception` if the job is strict, or the call has not run.
-
-    So does an interruption, which stands for a kill.
-    """
+def raise_stop(error: Exception) -> NoReturn:
+    """Raise a stop in the job's code. It passes `except Exception`."""
     if type(threading.current_thread()).__module__ == "multiprocessing.dummy":  # a BaseException would hang its pool
         raise error
     if in_loop():
@@ -94,8 +91,6 @@ def raise_stop(state: RunState, error: Exception, *, has_run: bool) -> NoReturn:
             # For any other error, a task group of Python 3.13 would cancel the job's cleanup, too.
             if task.cancelling() and task is not main_task.get() and type(error) is TimeLimitExceeded:
                 raise asyncio.CancelledError
-    if has_run and not state.strict and not isinstance(error, Interrupted):
-        raise error
     raise as_stopped(error) from None
 
 
@@ -123,13 +118,11 @@ def _report_left(state: RunState, attempt: Attempt) -> None:
 
 
 def report_running(state: RunState, step: str) -> None:
-    """Warn that the job no longer waits for a stopped step, or fail a strict job."""
+    """Refuse a job whose stopped step has not ended in time."""
     state.execution.leftovers.reason = "a thread or task of a stopped step"
-    state.warn(
-        "step_still_running",
-        step,
+    state.refuse(
         f"a thread or task of step {step!r} still runs {WAIT_MAX_S:g} s after the step was stopped, and may "
-        "take effect after its retry, fallback or compensation: give its blocking calls a timeout of their own",
+        "take effect after its retry, fallback or compensation: give its blocking calls a timeout of their own"
     )
 
 

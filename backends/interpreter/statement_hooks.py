@@ -39,8 +39,8 @@ class StepTransaction(Protocol):
         """Write the step's result on the connection that has its lock."""
         ...
 
-    def warn_of_write(self, database: str) -> None:
-        """Report a write on another connection."""
+    def refuse_write(self, database: str) -> None:
+        """Refuse a write on another connection."""
         ...
 
 
@@ -227,7 +227,7 @@ class SqlalchemyHooks:
         if is_write or statement.startswith("SAVEPOINT") or (is_default and _is_query(statement)):
             self._lock(connection, required=is_default and len(self._binds) == 1)
         if is_write and connection is not self._locked:
-            self._transaction.warn_of_write(str(connection.engine.url.database))
+            self._transaction.refuse_write(str(connection.engine.url.database))
 
     def _before_commit(self, _connection: object) -> None:
         self._transaction.has_committed_early |= not self._has_result

@@ -23,7 +23,7 @@ from callboard.core.checks import from_now
 from callboard.core.durable.approvals import Prompt
 from callboard.core.errors import PayloadTooLarge, Unserialisable
 from callboard.core.execution.error_groups import parts_of
-from callboard.core.execution.retry_advice import allow_retry_of_account_error, attach_advice
+from callboard.core.execution.retry_advice import attach_advice
 from callboard.core.job import current_job
 from callboard.core.monitoring.previews import preview_arguments
 from callboard.core.text.printable import printable, storable
@@ -178,15 +178,6 @@ class AgentRun:
             except Exception as error:
                 for part in parts_of(error):
                     attach_advice(part, time.time())
-                    if not self._steps.strict and allow_retry_of_account_error(part):
-                        self._steps.add_warning(
-                            "provider_refused",
-                            name,
-                            (
-                                "the provider has refused the key, or its quota is used up: further attempts fail "
-                                "until that is mended (with strict=True the job fails at once)"
-                            ),
-                        )
                 raise
 
         if not continues:
@@ -221,7 +212,7 @@ class AgentRun:
                 if used is not None:
                     usage.restore(used)
                 if lost := ["too much data"] if changes is None else tracker.restore(changes):
-                    self._steps.warn(
+                    self._steps.report_divergence(
                         "context_not_restored",
                         name,
                         (
@@ -300,7 +291,7 @@ class AgentRun:
         return self._free_name(f"ask {call.tool} {digest_of(f'{call.call_id} {call.arguments}')}")
 
     async def _ask(self, call: ToolCall) -> str:
-        # A workflow's jobs share their events, and an approval must hold for these arguments only.
+        # Any job of a workflow may take its events, and an approval must hold for these arguments only.
         name = self._question_name(call)
         job_id = self._steps.history.first_id.get() or self._job.job_id  # a fork keeps its approvals
         event = f"approve {printable(call.tool)[:64]} {digest_of(f'{job_id} {name}')}"

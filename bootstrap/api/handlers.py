@@ -222,6 +222,8 @@ def _send(call: ApiCall, value: Any, reason: str = "") -> bool:
         accepted = events.send(
             queue.store, job.id, call.event, value, None, _reach(call, job), reply=checked_reply(call.grant.by, reason)
         )
+    except Conflict as error:  # its message has ids that the grant may not cover
+        raise Refusal(409, "Conflict", "several jobs wait for this event: send it to each under its own id") from error
     except NotFound as error:
         question = read_question(queue.store, job.id, call.event)
         if question.is_shared_free and not question.is_answered:

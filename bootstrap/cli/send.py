@@ -23,7 +23,9 @@ ANSWERED = 4
 @click.argument("job_id", metavar="ID")
 @click.argument("name")
 @click.argument("value", required=False, default="true")
-@click.option("--exclusive", is_flag=True, help="If ID is one job of a workflow, keep the event from its other jobs.")
+@click.option(
+    "--exclusive", is_flag=True, help="If ID is one job of a workflow, keep the event from its event() steps."
+)
 @click.option("--reason", default="", help="Why; it is stored with the event, as is your user name.")
 @common_options
 def send(job_id: str, name: str, value: str, *, exclusive: bool, reason: str, as_json: bool, **flags: Any) -> int:

@@ -108,7 +108,7 @@ def send(
         try:
             if not events.send(store, job_id, name, kept, None, reach, reply=reply):
                 _too_late(f"the event {name!r} was not sent to job {job_id}: it was sent before, or its wait is over")
-        except NotFound as error:
+        except (NotFound, Conflict) as error:
             _too_late(error.message)
         then(None)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.durable.approvals import prompt_in, question_id
-from callboard.core.durable.events import answer_in
+from callboard.core.durable.events import Receiver, answer_in
 from callboard.core.durable.history import History as StoredHistory
 from callboard.core.durable.history import load_history
 from callboard.core.durable.job_warnings import warnings_in
@@ -46,10 +46,11 @@ def read_history(store: JobStore, job: JobRecord) -> History:
     queries = [InList(EVENT, mailbox_id, EVENTS_MAX + 1) for mailbox_id in dict.fromkeys((job.id, flow_of(job.id)))]
     entries = [entry for entries in store.read_entries(queries).entries for entry in entries]
     answers: dict[str, Answer] = {}
+    receiver = Receiver(job.id, [job.id, flow_of(job.id)])
     for entry in entries[:EVENTS_MAX]:
         try:
             answer = answer_in(entry)
-            if entry.list_name == job.id or not (answer.of_child or answer.reserved) or answer.addressee == job.id:
+            if entry.list_name == job.id or not (answer.of_child or receiver.other_owner(answer)):
                 answers.setdefault(answer.name, answer)
         except CodecError as error:
             left_out.append(f"an event can't be read: {error.message}")

@@ -12,6 +12,7 @@ from callboard.core.durable.events import (
     all_awaited_by,
     answer_in,
     awaited_at,
+    contested_among,
     event_id,
 )
 from callboard.core.durable.sleepers import Sleeper, is_asleep
@@ -48,7 +49,7 @@ def sleeper_of(store: JobStore, job: JobRecord) -> Sleeper | None:
 
 
 def sleepers_among(store: JobStore, jobs: Sequence[JobRecord]) -> dict[str, Sleeper]:
-    """Return the first waits of those jobs that are asleep, by id, in at most four reads."""
+    """Return the first waits of those jobs that are asleep, by id, in at most five reads."""
     if not (asleep := [job for job in jobs if is_asleep(job)]):
         return {}
     awaited = all_awaited_by(store, [job.id for job in asleep], _LISTED_WAITS_MAX)
@@ -87,14 +88,26 @@ def _sleepers(store: JobStore, jobs: Sequence[JobRecord], awaited: Mapping[str, 
     events = entries_by_id(store, EVENT, ids)
     states = states_of(store, list({wait.mailbox_id for job, wait in waits if wait.mailbox_id != job.id}))
     live = {mailbox_id for mailbox_id, state in states.items() if state in LIVE}
-    return [_sleeper(job, awaited.get(job.id, ()), events, live) for job in jobs]
+    shared = {
+        (wait.mailbox_id, wait.name)
+        for job, wait in waits
+        if wait.what is WaitKind.EVENT and wait.mailbox_id != job.id and wait.mailbox_id in live
+    }
+    open_events = shared - contested_among(store, shared)
+    return [_sleeper(job, awaited.get(job.id, ()), events, live, open_events) for job in jobs]
 
 
-def _sleeper(job: JobRecord, waits: Sequence[Awaited], events: Mapping[str, KvEntry], live: Collection[str]) -> Sleeper:
+def _sleeper(
+    job: JobRecord,
+    waits: Sequence[Awaited],
+    events: Mapping[str, KvEntry],
+    live: Collection[str],
+    open_events: Collection[tuple[str, str]],
+) -> Sleeper:
     """Return a job's waits, and the first that has its answer.
 
     A job waits for one event in several mailboxes: its own, its ancestors' and its workflow's. The event is shown once,
-    under the topmost ancestor that still takes it.
+    under the topmost ancestor that still takes it, and for which no other job waits: those are the `open_events`.
     """
 
     def is_workflows_event(wait: Awaited) -> bool:
@@ -112,7 +125,7 @@ def _sleeper(job: JobRecord, waits: Sequence[Awaited], events: Mapping[str, KvEn
             event = events.get(event_id(wait.mailbox_id, wait.name))
             if event is not None and (wait.mailbox_id == job.id or _is_for(event, receiver)):
                 answered.append(wait)
-            elif event is None and shown_before.mailbox_id == job.id and wait.mailbox_id in live:
+            elif event is None and shown_before.mailbox_id == job.id and (wait.mailbox_id, wait.name) in open_events:
                 shown[wait.what, wait.name] = wait
     return Sleeper(job, tuple(shown.values()), next(iter(answered), None))
 

@@ -134,6 +134,11 @@ class CheckedSteps(JobSteps):
             self._diverge(message + site)
         super().warn(code, name, message)
 
+    def report_divergence(self, code: WarningCode, name: str, message: str) -> None:
+        """See `RunState`."""
+        self.warn(code, name, message)
+        super().report_divergence(code, name, message)
+
     def report_arguments(self, name: str, message: str, *, is_fatal: bool) -> None:
         """See `RunState`. A test reports each changed argument."""
         del is_fatal

@@ -150,13 +150,9 @@ def _held(plan: FlowPlan, found: Mapping[str, Stage]) -> dict[str, str]:
     return held
 
 
-def _receivers(context: PageContext, found: Details) -> dict[str, Sleeper]:
-    """Return the first job that waits for each event. All its waiters get the same answer."""
-    receivers: dict[str, Sleeper] = {}
-    for one in found.asleep:
-        for name in one.asks(context.now.now_ms):
-            receivers.setdefault(name, one)
-    return receivers
+def _asked(context: PageContext, found: Details) -> list[tuple[Sleeper, str]]:
+    """Return the awaited events, each with the first job of a step that waits for it. Each job gets its own answer."""
+    return [(one, name) for one in found.asleep for name in one.asks(context.now.now_ms)]
 
 
 def _sleeper(context: PageContext, found: Details, step: StepPlan) -> Sleeper | None:
@@ -198,7 +194,7 @@ def _sentence(context: PageContext, found: Details) -> str:
     if failed:
         waits = f", and {_listed(held)} wait{'s' if len(held) == 1 else ''} for {'it' if len(failed) == 1 else 'them'}"
         return f"{name}: {_steps(failed)} failed{waits if held else ''}."
-    if events := list(_receivers(context, found)):
+    if events := list(dict.fromkeys(event for _, event in _asked(context, found))):
         return f"{name} waits for the event{'' if len(events) == 1 else 's'} {_listed(events)}."
     if running:
         return f"{name}: {_steps(running)} {'is' if len(running) == 1 else 'are'} in progress."
@@ -245,7 +241,7 @@ def _questions(context: PageContext, found: Details) -> dict[str, Any]:
         "approvals": forms,
         "questions": [
             waits.question(context, one, name, f"Step {step_name_of(one.job.id)}", found.root.id)
-            for name, one in _receivers(context, found).items()
+            for one, name in _asked(context, found)
             if all(form.event != name for form in forms)
         ],
     }

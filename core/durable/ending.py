@@ -141,14 +141,12 @@ class Decision(NamedTuple):
         cancel: Workflows and jobs to cancel.
         revoke: Completed jobs to undo.
         release: Dependents that are no longer waited for.
-        skipped: Completed jobs that only a strict owner would have undone.
     """
 
     phase: Phase
     cancel: Sequence[str] = ()
     revoke: Sequence[str] = ()
     release: Sequence[DependentState] = ()
-    skipped: Sequence[str] = ()
 
 
 def needs_undo(saga: SagaFacts) -> bool:
@@ -200,6 +198,4 @@ def wind_down(dependents: Sequence[DependentState]) -> Decision:
         )
     if undoable := [one for one in dependents if one.kept and one.dependent.undoes]:
         return Decision(Phase.WAIT, revoke=max(undoable, key=lambda one: one.dependent.number).kept[-1])
-    return Decision(
-        Phase.CLOSE, release=dependents, skipped=[job_id for one in dependents for step in one.kept for job_id in step]
-    )
+    return Decision(Phase.CLOSE, release=dependents)

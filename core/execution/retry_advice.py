@@ -16,10 +16,9 @@ if TYPE_CHECKING:
 NEVER: Final = math.inf
 _DELAY_MAX_S: Final = 86_400.0
 _ATTRIBUTE: Final = "_callboard_retry_delay_s"
-_PERMANENT_STATUSES: Final = frozenset(range(400, 500)) - {408, 409, 423, 424, 425, 429, 498, 499}
-_ACCOUNT_STATUSES: Final = (401, 402, 403)
-_NO_QUOTA: Final = "insufficient_quota"
-_PERMANENT_CODES: Final = (_NO_QUOTA, "context_length_exceeded")
+_ACCOUNT_STATUSES: Final = frozenset({401, 402, 403})
+"""The key is refused, or its quota is used up. A new key or a payment may come before the next attempt."""
+_PERMANENT_STATUSES: Final = frozenset(range(400, 500)) - {408, 409, 423, 424, 425, 429, 498, 499} - _ACCOUNT_STATUSES
 
 
 def attach_advice(error: BaseException, now_s: float) -> None:
@@ -29,17 +28,12 @@ def attach_advice(error: BaseException, now_s: float) -> None:
     status, should_retry = getattr(error, "status_code", None), headers.get("x-should-retry")
     if delay_s := _retry_after_s(headers, now_s) or _seconds(getattr(error, "retry_after", None)):
         vars(error)[_ATTRIBUTE] = delay_s
-    elif should_retry != "true" and (_code_of(error) in _PERMANENT_CODES or status in _PERMANENT_STATUSES):
+    elif should_retry != "true" and _is_permanent(status, _code_of(error)):
         vars(error)[_ATTRIBUTE] = NEVER
 
 
-def allow_retry_of_account_error(error: BaseException) -> bool:
-    """Take back the advice never to retry if a new key or a payment may mend the error. Return True if it did."""
-    is_of_account = getattr(error, "status_code", None) in _ACCOUNT_STATUSES or _code_of(error) == _NO_QUOTA
-    if not is_of_account or vars(error).get(_ATTRIBUTE) != NEVER:
-        return False
-    del vars(error)[_ATTRIBUTE]
-    return True
+def _is_permanent(status: object, code: object) -> bool:
+    return code == "context_length_exceeded" or (status in _PERMANENT_STATUSES and code != "insufficient_quota")
 
 
 def _code_of(error: BaseException) -> object:

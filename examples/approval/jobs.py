@@ -13,7 +13,7 @@ def write(book: str, line: str) -> None:
         file.write(f"{line}\n")
 
 
-@callboard.job(strict=True)
+@callboard.job
 def claim(who: str, euros: int, book: str, answer_s: float, payday_s: float) -> str:
     """After each wait this runs from the top; what has a name is not done again."""
     job = callboard.current_job()

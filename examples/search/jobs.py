@@ -100,9 +100,7 @@ def open_index(path: Path) -> sqlite3.Connection:
     return index
 
 
-@callboard.job(
-    strict=True, unique="{digest}", retry_after=1, permanent=(UnicodeError, FileNotFoundError, pypdf.errors.PyPdfError)
-)
+@callboard.job(unique="{digest}", retry_after=1, permanent=(UnicodeError, FileNotFoundError, pypdf.errors.PyPdfError))
 def index_document(path: Path, digest: str, index_path: Path) -> int:
     """Embed a document, add it to the index in one transaction, and return the number of its passages."""
     job = callboard.current_job()

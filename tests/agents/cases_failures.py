@@ -28,21 +28,18 @@ def test_job_holds_no_slot_until_retry_after(lab, real, provider, model_step):
 
 
 @with_and_without_attempts
-@pytest.mark.parametrize("failure", [Failure(400), Failure(401), Failure(429, code="insufficient_quota")], ids=str)
-def test_refused_request_is_repeated_only_by_an_operator(lab, real, provider, model_step, failure):
-    lab.twice(
-        partial(output, real, real.model(["Hello", failure].pop), model_step=model_step), strict=failure.status != 400
-    )
-    lab.refused(str(failure.status))
+def test_refused_request_is_repeated_only_by_an_operator(lab, real, provider, model_step):
+    lab.twice(partial(output, real, real.model(["Hello", Failure(400)].pop), model_step=model_step))
+    lab.refused("400")
     assert len(provider.requests) == 1
     lab.queue.failed.retry(lab.id)
     assert lab.finish() == "Hello"
 
 
 @pytest.mark.parametrize("failure", [Failure(401), Failure(429, code="insufficient_quota")], ids=str)
-def test_job_that_is_not_strict_retries_after_a_refused_key(lab, real, failure):
-    lab.twice(partial(output, real, real.model(["Hello", failure].pop)), strict=False)
-    assert (lab.finish(), [one.code for one in lab.queue.job(lab.id).warnings]) == ("Hello", ["provider_refused"])
+def test_job_retries_after_a_refused_key(lab, real, failure):
+    lab.twice(partial(output, real, real.model(["Hello", failure].pop)))
+    assert (lab.finish(), lab.queue.job(lab.id).warnings) == ("Hello", ())
 
 
 @with_and_without_attempts
@@ -86,19 +83,14 @@ def test_wait_in_an_ordinary_tool_names_the_remedy(lab, real):
     lab.refused(real.wait_remedy)
 
 
-@pytest.mark.parametrize("strict", [False, True])
 @pytest.mark.parametrize("value", [threading.Lock(), "x" * 3_000_000], ids=["lock", "large"])
-def test_context_that_is_not_restored_warns_or_fails(lab, real, strict, value):
+def test_context_that_is_not_restored_refuses_the_job(lab, real, value):
     def store(context):
         context["value"] = value
 
     model = real.model([("store", {})], "Done")
-    lab.twice(lambda: output(real, model, {}, tools=[real.tool(store)]), strict=strict)
-    if strict:
-        lab.refused("changed the agent's context")
-    else:
-        assert lab.finish() == "Done"
-        assert [one.code for one in lab.queue.job(lab.id).warnings] == ["context_not_restored"]
+    lab.twice(lambda: output(real, model, {}, tools=[real.tool(store)]))
+    lab.refused("changed the agent's context")
 
 
 @pytest.mark.parametrize("real", ["OpenAI"], indirect=True)

@@ -296,7 +296,7 @@ def hook(job):
                 raise ConnectionError("the hook's commit has failed")
 
 
-def define(is_async, strict, compensate_on, timeout_s):
+def define(is_async, compensate_on, timeout_s):
     def plain(world, label, function):
         run = Run(callboard.current_job(), world, label, function)
         return compiled(run.source)(run.job, run)
@@ -306,11 +306,11 @@ def define(is_async, strict, compensate_on, timeout_s):
         run.task = run.main_task = asyncio.current_task()
         return await compiled(run.source)(run.job, run)
 
-    name = definition_name(is_async, strict, compensate_on, timeout_s)
+    name = definition_name(is_async, compensate_on, timeout_s)
     return name, callboard.job(
         awaiting if is_async else plain,
         name=name,
-        strict=strict,
+        strict=True,
         compensate_on={"PermanentError": callboard.PermanentError, "DeclinedError": DeclinedError}.get(compensate_on),
         timeout=timeout_s,
         max_attempts=JOB_ATTEMPTS,
@@ -318,8 +318,8 @@ def define(is_async, strict, compensate_on, timeout_s):
     )
 
 
-def definition_name(is_async, strict, compensate_on, timeout_s):
-    return f"model.{'async' if is_async else 'plain'}{'_strict' * strict}{compensate_on}_{timeout_s}"
+def definition_name(is_async, compensate_on, timeout_s):
+    return f"model.{'async' if is_async else 'plain'}{compensate_on}_{timeout_s}"
 
 
-DEFINITIONS = dict(itertools.starmap(define, itertools.product((False, True), (False, True), NAMED_ERRORS, TIMEOUTS_S)))
+DEFINITIONS = dict(itertools.starmap(define, itertools.product((False, True), NAMED_ERRORS, TIMEOUTS_S)))

@@ -44,11 +44,7 @@ class Error(Exception):
 
 
 class Stop(BaseException):
-    """A cancel, timeout or snooze on its way through the job's code."""
-
-    def __init__(self, *, is_exception=False):
-        super().__init__()
-        self.is_exception = is_exception  # `except Exception` sees it
+    """A cancel, timeout or snooze on its way through the job's code. `except Exception` does not see it."""
 
 
 class Abort(BaseException):
@@ -133,7 +129,7 @@ class Model:
             self.point(self.main, "ended", "", OPERATIONS)
         self.settle(self.main)
         if follower:  # E5
-            keeps_turn = program.main.strict and self.main.state != "completed"
+            keeps_turn = self.main.state != "completed"
             self.after(self.main.ending if keeps_turn else ["main"], "follower")
             self.execute(follower)
         self.point(self.main, "settled", "", OPERATIONS)
@@ -353,8 +349,7 @@ class Model:
         if not (job.parent or job.compensations):
             self.may_be_refused.add(job.label)
             return
-        keeps_order = job.parent or job.code.strict or not self.program.serial
-        self.point(job, "refused", "", ["prune", "retry"] if keeps_order and not self.races_on_retry else ["prune"])
+        self.point(job, "refused", "", ["prune", "retry"] if not self.races_on_retry else ["prune"])
         if job.state == "failed":
             self.effects[job.label + OPERATOR].append("cancel")
             job.ending.append(job.label + OPERATOR)
@@ -364,9 +359,7 @@ class Model:
     def is_final(self, job, error):  # R3
         if error.kind != "JobFailed":
             return error.permanent
-        if {job.attempt - 1, job.attempt} & set(map(int, re.findall(r"\d+", error.call))):
-            return False
-        return job.code.strict
+        return not {job.attempt - 1, job.attempt} & set(map(int, re.findall(r"\d+", error.call)))
 
     def run_once(self, job, run):
         del job.stream[max((at + 1 for at, (step, _) in enumerate(job.stream) if step), default=0) :]  # V4
@@ -383,9 +376,6 @@ class Model:
             self.after_rollback(job, self.effect(job, "hook rolls back"))
             if run.refused or (not is_stop and self.is_final(job, error)):
                 return "permanent"
-            if is_stop and job.code.hook == "swallows" and not (run.is_durable or job.code.strict):
-                run.seen = None
-                return "returned"
             return run.stop if is_stop else "error"
         count = self.effect(job, f"hook commits {run.seen}")
         try:
@@ -396,7 +386,7 @@ class Model:
         if job.code.hook == "fails" and count == 1:
             return "error"
         self.store_values(job)
-        return run.stop if run.stop and job.code.strict else "returned"
+        return run.stop or "returned"
 
     def after_rollback(self, job, count):
         """Lose the node while it stores the classes of an error, if the program says so."""
@@ -445,7 +435,7 @@ class Model:
             if child.bound or child.label in job.ending:
                 job.ending += child.ending
         for child in reversed(children):  # E3
-            if job.code.strict and child.bound and child.state == "completed" and not child.undone:
+            if child.bound and child.state == "completed" and not child.undone:
                 child.ending += job.ending
                 job.undone |= child.has_undo
                 self.settle(child, even_if_completed=True)
@@ -486,7 +476,7 @@ class Model:
                 try:
                     self.block(job, statement.body, suffix)
                 except (Error, Stop) as error:
-                    if isinstance(error, Stop) and not (statement.catches_stop or error.is_exception):  # S1
+                    if isinstance(error, Stop) and not statement.catches_stop:  # S1
                         raise
                     self.catch(job, error)
                     self.block(job, statement.handler, suffix)
@@ -515,14 +505,6 @@ class Model:
     def refuse(self, job):
         job.run.refused = True
         raise Error("PermanentError", permanent=True)
-
-    def warn(self, job, code):  # W1
-        if job.code.strict:
-            self.refuse(job)
-        job.warnings.add(code)
-
-    def stop(self, job):  # S1
-        return Stop(is_exception=not job.code.strict)
 
     def begin_call(self, job, name):
         run = job.run
@@ -587,9 +569,7 @@ class Model:
         except Stop:  # S3
             job.step_attempts[name] += 1
             self.interrupt(job, step, name)
-            if job.code.is_async and not step.is_stopped_by_error:
-                raise
-            raise self.stop(job) from None
+            raise
         if count <= step.fails and step.has_timer:
             self.has_race |= job.run.stop == "timeout"  # cleanup that takes so long is killed
             self.interrupt(job, step, name)
@@ -605,7 +585,7 @@ class Model:
             return
         if step.by == "snooze":
             job.run.stop = job.run.stop or "snooze"
-            raise self.stop(job)
+            raise Stop
         job.step_attempts[name] += 1
         if step.by == "wait_for" or not step.attempts:
             self.fail(job, Error("TimeoutError" if step.has_timer else f"Declined {count}", name))
@@ -627,8 +607,7 @@ class Model:
                 return
             self.go_on(job)
             job.run.progressed |= not job.run.stop
-        self.warn(job, "step_options_ignored")
-        job.results[name] = None
+        self.refuse(job)
 
     def drift(self, job, statement, name):  # W3
         name += " 7" * statement.numbered
@@ -639,7 +618,7 @@ class Model:
         value = self.step(job, Step(name), name)
         if is_stored and value != f"{name}#{argument + 1}":
             if statement.explicit and re.search(r"\b\d+\b", name):
-                self.warn(job, "arguments_changed")
+                self.refuse(job)
             job.warnings.add("arguments_changed")
         is_new = f"replay {name}" not in job.waits
         self.begin_wait(job, f"replay {name}")
@@ -652,8 +631,6 @@ class Model:
             job.earlier_compensations -= {name}
             self.go_on(job)
             job.compensations[name] = statement
-            if self.program.serial and not job.parent and not job.code.strict:  # E5
-                self.warn(job, "turn_not_kept")
 
     def emit(self, job, _, name):  # V4
         earlier = [value for step, value in job.stream if not step]
@@ -685,7 +662,7 @@ class Model:
     def first_event(self, job, names):  # V2
         def candidate(name):
             found = [one.mailbox.get(name) for one in ([job] if name in job.mailbox else job.family)]
-            found = [one for one in found if one and one.value and (one.taker in (None, job) or not job.code.strict)]
+            found = [one for one in found if one and one.value and one.taker in (None, job)]
             return min(found, key=lambda event: (event.taker is not None, event.number), default=None)
 
         return min(filter(None, map(candidate, names)), key=lambda event: event.number, default=None)
@@ -697,7 +674,7 @@ class Model:
             self.send(job, statement, name)
         self.begin_wait(job, wait := name if is_race else event)
         if not is_race and event in job.run.received:
-            self.warn(job, "event_reused")
+            self.refuse(job)
         if name not in job.results:
             names = [event] * (not is_race or event not in job.run.received) + [f"other {name}"] * is_race
             job.results[name] = self.await_event(job, statement, name, names)
@@ -712,16 +689,14 @@ class Model:
     def await_event(self, job, statement, name, names):
         for one, event in product(job.family, names):  # one that a child has closed or taken can be sent again
             old = one.mailbox.get(event)
-            if old and old.taker not in (None, one) and (not old.value or (one is job and job.code.strict)):
+            if old and old.taker not in (None, one) and (not old.value or one is job):
                 del one.mailbox[event]
         if not self.first_event(job, names) and statement.sent != "never":
             self.point(job, "asleep in", name, OPERATIONS)
             self.wake(job)
             self.send(job, statement, name)
         if found := self.first_event(job, names):
-            if found.taker not in (None, job):
-                self.warn(job, "event_reused")
-            found.taker = found.taker or job
+            found.taker = job
             job.mailbox.setdefault(found.name, found)
             return found
         if statement.form != "receive":
@@ -794,10 +769,8 @@ class Model:
             if statement.both_complete and fast.state == "completed" and loser.state == "live":
                 loser.role = "released"
                 self.finish(job, loser)
-            if loser.state == "completed" and loser.has_undo and not job.code.strict:
-                self.warn(job, "child_not_undone")
             self.cancel(loser)
-            self.settle(loser, even_if_completed=job.code.strict)
+            self.settle(loser, even_if_completed=True)
             loser.bound = False
             job.ending += loser.ending
             self.result(job, first, name)

@@ -43,11 +43,6 @@ class Step(Statement):
         return self.function == "plain" and (self.transaction or self.by != "wait_for")
 
     @property
-    def is_stopped_by_error(self):
-        """False if an async job's stop leaves it as asyncio's `CancelledError`."""
-        return not self.transaction if self.blocks else self.swallows and self.function == "async"
-
-    @property
     def has_timer(self):
         return self.by in ("timeout", "wait_for")
 
@@ -147,7 +142,6 @@ class Job:
     name: str
     body: tuple = ()
     is_async: bool = False
-    strict: bool = False
     hook: str = "commits"  # or "fails" once after the return, or "swallows" a cancel or timeout
     compensate_on: str = ""  # one of NAMED_ERRORS
 
@@ -208,7 +202,7 @@ class Generator:
     def __init__(self, rng, *, transactions, compensate_on=""):
         self.compensate_on = compensate_on  # of the topmost job, and of some children
         self.rng, self.transactions, self.numbers = rng, transactions, itertools.count(1)
-        self.serial, self.strictness = self.chance(0.3), rng.choice((0, 0.5, 1))
+        self.serial = self.chance(0.3)
         weights = {
             Step: 8,
             Miswritten: 0.6,
@@ -239,9 +233,7 @@ class Generator:
         return Program(self.job("main", 0), self.serial)
 
     def job(self, name, depth):
-        job = Job(
-            name, (), self.chance(0.4), self.chance(self.strictness), self.pick(*["commits"] * 6, "fails", "swallows")
-        )
+        job = Job(name, (), self.chance(0.4), self.pick(*["commits"] * 6, "fails", "swallows"))
         if self.compensate_on and (not depth or self.chance(0.6)):
             job = replace(job, compensate_on=self.compensate_on)
         kinds = [kind for kind in self.weights if not (depth and kind is ChangeState)]

@@ -28,7 +28,7 @@ def function_of(program, job):
         lines.insert(-1, writer.call("receive", "run.gate('finish')"))
     if program.leaves and job is program.main and job.is_async:
         lines.insert(-1, f"await run.leave_child({program.leaves!r})")
-    options = ["strict"] * job.strict + [f"its hook {job.hook}"] * (job.hook != "commits")
+    options = [f"its hook {job.hook}"] * (job.hook != "commits")
     options += [f"compensate_on={job.compensate_on}"] * bool(job.compensate_on)
     options += ["serial"] * (program.serial and job is program.main)
     head = f"{'async ' * job.is_async}def {job.name}(job, run):{'  # ' * bool(options)}{', '.join(options)}"

@@ -18,7 +18,7 @@ from callboard.core.kv.values import ByIds
 
 ASLEEP = ("delayed", "waiting")
 ENDED = ("completed", "failed", "cancelled", "gone")
-UNMODELLED_WARNINGS = {"step_skipped", "child_not_retried"}
+UNMODELLED_WARNINGS = {"step_skipped"}
 
 
 class Question(NamedTuple):
@@ -76,7 +76,7 @@ class World:
 
     def definition(self, _, function, label):
         code = self.code[function]
-        return definition_name(code.is_async, code.strict, code.compensate_on, self.timeout_s(label))
+        return definition_name(code.is_async, code.compensate_on, self.timeout_s(label))
 
     def effect(self, label, name):
         self.go_on(label)

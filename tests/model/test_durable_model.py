@@ -93,13 +93,13 @@ def test_a_new_wait_before_an_earlier_attempts_last_one_does_not_restart_the_att
 def test_a_retry_of_all_skips_a_compensated_child_that_a_fork_has_kept():
     child = Job("child", (Compensate("refund"), Raise("decline", permanent=True)))
     body = Except("order", (Child("child", child),)), Step("notify"), Raise("fail", permanent=True)
-    model = Model(Program(Job("main", body, strict=True)).disturbed("fork", Point("main", "settled")))
+    model = Model(Program(Job("main", body)).disturbed("fork", Point("main", "settled")))
     assert model.operations == ["fork"]
     assert differences_in_memory(model) == []
 
 
 def test_a_repeated_name_is_refused_in_the_handler_of_a_snooze_too():
-    handler = Except("pay", (Step("debit", 1, "snooze"),), (Receive("again", event="approved"),))
+    handler = Except("pay", (Step("debit", 1, "snooze"),), (Receive("again", event="approved"),), catches_stop=True)
     model = Model(Program(Job("main", (Receive("first", event="approved"), handler))))
     assert model.main.state == "failed"
     assert differences_in_memory(model) == []

@@ -34,15 +34,8 @@ def events_without(cell):
     return PRIMITIVES | {"event": PRIMITIVES["event"]._replace(**{cell: lambda *_: []})}
 
 
-def raise_stop_as(*, has_run):
-    raise_stop = stops.raise_stop
-    return lambda state, error, **_: raise_stop(state, error, has_run=has_run)
-
-
 MUTANTS = {
     "stop: except Exception catches it": (stops, "as_stopped", lambda error: error),
-    "stop: except Exception never sees it": (stops, "raise_stop", raise_stop_as(has_run=False)),
-    "stop: except Exception sees a skipped step": (stops, "raise_stop", raise_stop_as(has_run=True)),
     "refusal: the job is undone at once": (JobSteps, "owes_refusal", False),
     "refusal: the parent gets the failure": (workflows, "with_refused_as_waiting", lambda _, *found: found),
     "replay: any changed argument is fatal": (run_state, "is_numbered", lambda _: True),

@@ -53,13 +53,8 @@ def warnings_page() -> str:
     """Return the page with the current tables of warnings."""
     text, rules = (DOCS / "reference/durable.md").read_text(), [(f"`{code}`", rule) for code, rule in WARNINGS.items()]
     text = with_rows(text, "| warning | the job |", [(code, rule.refuses) for code, rule in rules if rule.refuses])
-    text = with_rows(
-        text, "| warning | cause | remedy |", [(code, rule.warns, rule.remedy) for code, rule in rules if rule.warns]
-    )
     return with_rows(
-        text,
-        "| a strict job | other jobs get the warning |",
-        [(rule.strict, ", ".join(filter(None, (code, rule.remark)))) for code, rule in rules if rule.strict],
+        text, "| warning | cause | remedy |", [(code, rule.warns, rule.remedy) for code, rule in rules if rule.warns]
     )
 
 

@@ -285,7 +285,7 @@ class Run(Execution):
 
     def is_permanent(self, error: BaseException) -> bool:
         """Return True if this error fails the job, however many attempts it has left."""
-        if self.is_strict and self.made is not None and engine.failed_with_child(self.made, error):
+        if self.made is not None and engine.failed_with_child(self.made, error):
             return True
         return isinstance(decisive(error, self.permanent), self.permanent)
 

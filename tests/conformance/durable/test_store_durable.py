@@ -337,11 +337,12 @@ def test_events_go_with_their_job(days: Days, *, reported: bool, began: bool):
     assert entries_left(days.rig) == {}
 
 
-def test_jobs_of_a_workflow_share_its_events(days: Days):
-    flow_id = days.queue.push(callboard.group([approve.bind(), approve.bind(), approve.bind(100)]))
-    assert days.work() == 3
+def test_one_job_of_a_workflow_takes_an_event_that_came_early(days: Days):
+    flow_id = days.queue.push(callboard.group([approve.bind(100), approve.bind(100)]))
     days.queue.send(flow_id, "approved", "yes")
-    assert (days.work(), days.result(flow_id)) == (3, ["yes"] * 3)
+    days.work()
+    days.work(100)
+    assert days.result(flow_id).count("yes") == 1
 
 
 # Other jobs

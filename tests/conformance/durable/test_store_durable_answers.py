@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from contextlib import suppress
 from dataclasses import replace
 
@@ -38,23 +39,21 @@ def ask(timeout: float | None = None, how: str = "receive"):
     return answer
 
 
-lenient = callboard.job(ask, name="answers.lenient")
-strict = callboard.job(ask, name="answers.strict", strict=True)
+asker = callboard.job(ask, name="answers.asker")
 
 
-@callboard.job(name="answers.async", strict=True)
-async def strict_async():
+@callboard.job(name="answers.async")
+async def async_asker():
     return await current_job().areceive("ok")
 
 
-@callboard.job(name="answers.parent", strict=True)
+@callboard.job(name="answers.parent")
 def parent(plan: list[str]):
     job = current_job()
     children = {
-        "lenient": lenient.bind(),
-        "strict": strict.bind(),
-        "first": strict.bind(how="first"),
-        "async": strict_async.bind(),
+        "plain": asker.bind(),
+        "first": asker.bind(how="first"),
+        "async": async_asker.bind(),
     }
     return [
         job.receive("ok") if what == "own" else job.run(str(number), children[what]) for number, what in enumerate(plan)
@@ -101,17 +100,9 @@ def by_link(days, job_id, value):
     return sending.send(store, job_id, "ok", value, None, sending.reach_of_link(store, store.job(job_id), "ok"))
 
 
-@pytest.mark.parametrize("first", ["lenient", "own"])
-def test_second_taker_gets_the_event_and_a_warning(days, first):
-    days.queue.send(job_id := days.queue.push(parent.bind([first, "lenient"])), "ok", 5)
-    settle(days)
-    *earlier, last = [warnings(days, one.job_id) for one in days.queue.children(job_id)]
-    assert (days.result(job_id), any(earlier), last) == ([5, 5], False, [("event_reused", "ok")])
-
-
 @pytest.mark.ci
-@pytest.mark.parametrize("plan", [["strict", "strict"], ["own", "first"], ["first", "async"], ["lenient", "own"]])
-def test_strict_second_taker_waits_for_its_own_event(days, plan):
+@pytest.mark.parametrize("plan", [["plain", "plain"], ["own", "first"], ["first", "async"], ["plain", "own"]])
+def test_second_taker_waits_for_its_own_event(days, plan):
     job_id = days.queue.push(parent.bind(plan))
     days.work()
     days.queue.send(job_id, "ok", 5)
@@ -122,8 +113,8 @@ def test_strict_second_taker_waits_for_its_own_event(days, plan):
 
 
 @pytest.mark.parametrize("how", ["receive", "first"])
-def test_strict_job_that_loses_the_claim_keeps_waiting(days, monkeypatch, how):
-    signers(days, strict.bind(how=how), strict.bind(how=how))
+def test_job_that_loses_the_claim_keeps_waiting(days, monkeypatch, how):
+    signers(days, asker.bind(how=how), asker.bind(how=how))
     days.queue.send("f", "ok", 5)
     days.lead()
     slow, fast, claim = days.take(), days.take(), Receive.claim
@@ -141,7 +132,7 @@ def test_strict_job_that_loses_the_claim_keeps_waiting(days, monkeypatch, how):
 
 @pytest.mark.ci
 @pytest.mark.parametrize("early", [True, False])
-@pytest.mark.parametrize("way", ["exclusive", "link", "strict"])
+@pytest.mark.parametrize("way", ["exclusive", "link", "plain"])
 def test_each_job_of_a_workflow_gets_its_own_answer(days, way, early):
     def send(job_id, value):
         return (
@@ -150,7 +141,7 @@ def test_each_job_of_a_workflow_gets_its_own_answer(days, way, early):
             else days.queue.send(job_id, "ok", value, exclusive=way == "exclusive")
         )
 
-    signers(days, *[(strict if way == "strict" else lenient).bind()] * 2)
+    signers(days, *[asker.bind()] * 2)
     if not early:
         days.work()
     assert [send(SELLER, "no"), send(SELLER, "again")] == [True, False]
@@ -159,14 +150,56 @@ def test_each_job_of_a_workflow_gets_its_own_answer(days, way, early):
     assert (answers(days), warnings(days, BUYER), warnings(days, SELLER)) == (["yes", "no"], [], [])
 
 
-def test_plain_send_to_one_job_warns_the_others_that_get_it(days):
-    signers(days, lenient.bind(), lenient.bind())
-    days.queue.send(SELLER, "ok", 5)
-    assert (answers(days), warnings(days, BUYER), warnings(days, SELLER)) == ([5, 5], [("event_reused", "ok")], [])
+@pytest.mark.parametrize("family", ["workflow", "children"])
+def test_event_that_several_jobs_wait_for_is_refused_with_their_ids(days, family):
+    job_id = days.queue.push(group([asker.bind(), asker.bind()]) if family == "workflow" else both.bind())
+    days.work()
+    with pytest.raises(callboard.Conflict, match="counts once") as refusal:
+        days.queue.send(job_id, "ok", 4)
+    first, second = re.search(r"\((\S+), (\S+)\)", refusal.value.message).groups()
+    assert days.queue.send(first, "ok", 5)
+    settle(days)
+    assert days.queue.send(second, "ok", 6)
+    settle(days)
+    assert sorted(days.result(job_id)) == [5, 6]
+
+
+@callboard.job(name="answers.both")
+async def both():
+    return await asyncio.gather(*(current_job().arun(name, asker.bind()) for name in "ab"), return_exceptions=True)
+
+
+@pytest.mark.parametrize("other", ["cancelled", "answered"])
+def test_event_reaches_the_only_child_that_still_needs_it(days, other):
+    job_id = days.queue.push(both.bind())
+    days.work()
+    first, second = days.queue.children(job_id)
+    assert days.queue.cancel(first.job_id) if other == "cancelled" else days.queue.send(first.id, "ok", 5)
+    assert days.queue.send(job_id, "ok", 6)
+    settle(days)
+    assert days.result(second.id) == 6
+
+
+def test_one_event_opens_one_of_two_event_steps(days):
+    days.queue.push(callboard.Workflow("w").add("one", event("ok")).add("two", event("ok"), after="one"), id="f")
+    days.queue.send("f", "ok", 5)
+    settle(days)
+    assert [days.queue.send(job_id, "ok", 6) for job_id in ("f", "f~two")] == [False, True]
+    settle(days)
+    assert [days.queue.result("f", 0, step=step) for step in ("one", "two")] == [5, 6]
+
+
+@pytest.mark.parametrize(("later", "state"), [(event("ok"), "completed"), (asker.bind(), "delayed")])
+def test_event_of_a_job_that_never_asks_passes_only_to_an_event_step(days, later, state):
+    days.queue.push(callboard.Workflow("w").add("mail", nap.bind()).add("gate", later, after="mail"), id="f")
+    days.work()
+    assert days.queue.send("f~mail", "ok", 5)
+    settle(days)
+    assert days.queue.job("f~gate").state == state
 
 
 def test_exclusive_event_reaches_only_the_children_of_its_job(days):
-    signers(days, parent.bind(["lenient"]), parent.bind(["lenient"]))
+    signers(days, parent.bind(["plain"]), parent.bind(["plain"]))
     for job_id in (BUYER, SELLER):
         settle(days)
         assert by_link(days, job_id, job_id)
@@ -174,29 +207,28 @@ def test_exclusive_event_reaches_only_the_children_of_its_job(days):
 
 
 def test_link_of_a_job_that_never_asks_passes_to_its_workflow(days):
-    signers(days, nap.bind(), lenient.bind())
+    signers(days, nap.bind(), asker.bind())
     days.work()
     assert by_link(days, BUYER, 5)
     assert answers(days) == [None, 5]
 
 
 def test_link_of_a_job_that_has_given_up_answers_no_other(days):
-    signers(days, lenient.bind(1, "first"), lenient.bind())
+    signers(days, asker.bind(1, "first"), asker.bind())
     settle(days)
     with pytest.raises(callboard.NotFound, match="has completed"):
         by_link(days, BUYER, 5)
 
 
-@pytest.mark.parametrize("first", [lenient, strict])
-def test_timeout_of_one_job_leaves_a_strict_sibling_waiting(days, first):
-    signers(days, first.bind(1), strict.bind())
+def test_timeout_of_one_job_leaves_its_sibling_waiting(days):
+    signers(days, asker.bind(1), asker.bind())
     settle(days)
     assert [days.queue.send(job_id, "ok", 5) for job_id in (BUYER, SELLER)] == [False, True]
     assert answers(days) == [None, 5]
 
 
 def test_late_exclusive_event_is_refused_before_its_job_wakes(days):
-    signers(days, strict.bind(1), strict.bind())
+    signers(days, asker.bind(1), asker.bind())
     days.work()
     days.rig.clock.advance(2)
     assert [days.queue.send(job_id, "ok", 5, exclusive=True) for job_id in (BUYER, SELLER)] == [False, True]
@@ -204,7 +236,7 @@ def test_late_exclusive_event_is_refused_before_its_job_wakes(days):
 
 
 def test_rerun_waits_for_a_new_exclusive_event(days):
-    signers(days, lenient.bind())
+    signers(days, asker.bind())
     for value in (1, 2):
         days.work()
         assert days.queue.send(BUYER, "ok", value, exclusive=True)
@@ -222,11 +254,10 @@ def test_wait_first_times_out_until_the_event_comes_and_returns_it_once(days):
     assert days.result(job_id) == [None, "add", None, "pay"]
 
 
-def test_wait_first_with_only_used_events_returns_one_again_with_a_warning(days):
+def test_wait_first_with_only_used_events_is_refused(days):
     days.queue.send(job_id := days.queue.push(loop.bind(["add"], 2)), "add")
     days.work()
-    assert "'turn 1' has nothing to wait for" in days.queue.job(job_id).warnings[0].message
-    assert days.result(job_id) == ["add", "add"]
+    assert "'turn 1' has nothing to wait for" in days.queue.job(job_id).error
 
 
 @callboard.job(name="answers.race")
@@ -246,10 +277,10 @@ def twice():
     return [current_job().wait_first("first", {"ok": event("ok")})[1], current_job().receive("ok")]
 
 
-def test_receive_of_the_winner_of_wait_first_is_warned(days):
+def test_receive_of_the_winner_of_wait_first_is_refused(days):
     days.queue.send(job_id := days.queue.push(twice.bind()), "ok", 5)
     days.work()
-    assert (days.result(job_id), warnings(days, job_id)) == ([5, 5], [("event_reused", "ok")])
+    assert "two waits of this job take it" in days.queue.job(job_id).error
 
 
 @callboard.job(name="answers.resumed")
@@ -274,14 +305,14 @@ def test_cancelled_wait_without_a_deadline_takes_the_timeout_of_its_next_call(da
 
 
 def test_replay_of_a_waiting_job_ends_at_its_wait(days):
-    days.queue.push(lenient.bind())
+    days.queue.push(asker.bind())
     days.finish(days.execute(job := days.take()))
     days.queue = callboard.Queue(unwritten(days.rig.store, Left(print)), "memory://replay")
     assert days.execute(job._replace(first_run=False)).kind is OutcomeKind.ASLEEP
 
 
 def test_event_stored_by_version_1_0_still_answers_all_jobs(days):
-    days.queue.push(group([strict.bind(), strict.bind()]), id="f")
+    days.queue.push(group([asker.bind(), asker.bind()]), id="f")
     data = encode(["ok", encode_result(5, "value"), False])
     days.rig.store.apply_changes([Change([Put(EVENT, event_id("f", "ok"), data, "f", from_now=True)], owner="f")])
     settle(days)
@@ -289,7 +320,7 @@ def test_event_stored_by_version_1_0_still_answers_all_jobs(days):
 
 
 def test_exclusive_event_wakes_a_job_that_version_1_0_put_to_sleep(days):
-    signers(days, lenient.bind())
+    signers(days, asker.bind())
     days.work()
     old = Put(AWAITS, BUYER, encode([1, "ok", 0, 1]), "f", 1 << 50)
     days.rig.store.apply_changes([Change([Sweep(AWAITS, "f"), old], owner="f")])

@@ -12,7 +12,6 @@ from durable_rig import DAY_S, Days
 import callboard
 from callboard import current_job
 from callboard.actors.admin.commands import execute
-from callboard.actors.leader import workflows
 from callboard.actors.pool.outbox import Outbox
 from callboard.core.codec import encode
 from callboard.core.durable.dependents import awaited_by_end
@@ -57,13 +56,13 @@ def interpret(*program):
                 job.compensate(f"remove {number}", remove.bind(*args[:2]), **args[2])
                 job.step(name, LOG.append, args[0])
             case "child":
-                job.run(name, strict.bind(args[0]), **{"parent_close_policy": "cancel", **args[1]})
+                job.run(name, saga.bind(args[0]), **{"parent_close_policy": "cancel", **args[1]})
             case "chain":
-                job.run(name, callboard.chain(*map(strict.bind, args)), parent_close_policy="cancel")
+                job.run(name, callboard.chain(*map(saga.bind, args)), parent_close_policy="cancel")
             case "race":
-                job.wait_first(name, {str(index): strict.bind(one) for index, one in enumerate(args)})
+                job.wait_first(name, {str(index): saga.bind(one) for index, one in enumerate(args)})
             case "undo by":
-                job.compensate(name, strict.bind(args))
+                job.compensate(name, saga.bind(args))
             case "wait":
                 job.receive("go")
             case "save":
@@ -72,13 +71,8 @@ def interpret(*program):
                 raise callboard.PermanentError("declined")
 
 
-@callboard.job(name="ending.strict", strict=True)
-def strict(program):
-    interpret(*program)
-
-
-@callboard.job(name="ending.lenient")
-def lenient(program):
+@callboard.job(name="ending.saga")
+def saga(program):
     interpret(*program)
 
 
@@ -95,8 +89,8 @@ def child(*program, **options):
     return ["child", program, options]
 
 
-def start(engine, *program, job=strict, **options):
-    job_id = engine.queue.push(job.bind(program), **options)
+def start(engine, *program, **options):
+    job_id = engine.queue.push(saga.bind(program), **options)
     engine.work()
     return job_id
 
@@ -123,7 +117,7 @@ def warnings_of(engine, job_id):
 @pytest.mark.ci
 @pytest.mark.parametrize("end", ["cancel", "purge", "prune"])
 def test_descendants_are_undone_before_their_parents(engine, end):
-    job_id = start(engine, make("a"), child(child(make("b", 5), child(make("c", 50), WAIT))), job=lenient)
+    job_id = start(engine, make("a"), child(child(make("b", 5), child(make("c", 50), WAIT))))
     if end == "purge":
         purge(engine)
     else:
@@ -134,11 +128,11 @@ def test_descendants_are_undone_before_their_parents(engine, end):
     assert finish(engine) == "a b c -c -b -a"
 
 
-@callboard.job(name="ending.impatient", strict=True)
+@callboard.job(name="ending.impatient")
 async def impatient(policy, program):
     if "returns at once" not in BROKEN:
         with suppress(TimeoutError):
-            await asyncio.wait_for(current_job().arun("slow", strict.bind(program), parent_close_policy=policy), 60)
+            await asyncio.wait_for(current_job().arun("slow", saga.bind(program), parent_close_policy=policy), 60)
 
 
 @pytest.mark.ci
@@ -197,7 +191,7 @@ def test_end_names_the_child_that_it_waits_for(engine):
 
 
 def test_child_stored_by_version_1_0_is_undone_first(engine):
-    job_id = start(engine, make("a"), child(make("b", 50), WAIT), job=lenient)
+    job_id = start(engine, make("a"), child(make("b", 50), WAIT))
     flow = engine.queue.children(job_id)[0].id
     engine.rig.store.apply_changes(
         [Change([Drop(UNDO, f"~{flow}"), Put(UNDO, event_id(job_id, "c"), encode(flow), job_id)])]
@@ -207,13 +201,13 @@ def test_child_stored_by_version_1_0_is_undone_first(engine):
 
 
 def test_failed_child_of_any_policy_is_undone_before_its_parent(engine):
-    start(engine, make("a"), child(make("b", 50), FAIL, parent_close_policy="abandon"), job=lenient)
+    start(engine, make("a"), child(make("b", 50), FAIL, parent_close_policy="abandon"))
     assert finish(engine) == "a b -b -a"
 
 
 @pytest.mark.parametrize("end", ["purge", "cancel"])
 def test_compensation_waits_for_a_running_grandchild(engine, end):
-    job_id = engine.queue.push(strict.bind([make("a"), child(["chain", [make("b"), WAIT], [make("c")]])]))
+    job_id = engine.queue.push(saga.bind([make("a"), child(["chain", [make("b"), WAIT], [make("c")]])]))
     for _ in range(2):
         engine.finish(engine.execute(engine.take()))
         engine.lead()
@@ -226,7 +220,7 @@ def test_compensation_waits_for_a_running_grandchild(engine, end):
 
 
 def test_compensation_waits_for_the_cancelled_run(engine):
-    job_id = engine.queue.push(strict.bind([make("a"), WAIT]))
+    job_id = engine.queue.push(saga.bind([make("a"), WAIT]))
     outcome = engine.execute(engine.take())
     engine.queue.cancel(job_id)
     engine.work(20)
@@ -237,7 +231,7 @@ def test_compensation_waits_for_the_cancelled_run(engine):
 
 @pytest.mark.ci
 @pytest.mark.parametrize("pruned", [True, False])
-def test_strict_parent_undoes_completed_children_last_first(engine, pruned):
+def test_parent_undoes_completed_children_last_first(engine, pruned):
     job_id = start(
         engine,
         make("a"),
@@ -269,37 +263,26 @@ def test_parent_with_nothing_to_undo_can_be_retried(engine):
     assert engine.rig.state(job_id) is JobState.COMPLETED
 
 
-def test_completed_child_of_a_lenient_parent_stays_and_is_logged(engine):
-    job_id = start(engine, make("a"), child(make("b")), WAIT, job=lenient)
-    engine.work(5)
-    engine.queue.cancel(job_id)
-    (event, fields), _ = workflows.advance(engine.rig.store, engine.rig.epoch, 100).logged
-    assert (event, fields["parent"], finish(engine)) == ("dispatcher.compensation_skipped", job_id, "a b -a")
-
-
 def test_completed_parent_undoes_nothing(engine):
     start(engine, make("a"), child(make("b"), child(make("c"))))
     engine.rig.store.prune_finished()
     assert finish(engine) == "a b c"
 
 
-@pytest.mark.parametrize("job", [strict, lenient], ids=["strict", "lenient"])
-def test_completed_loser_is_undone_or_reported(engine, job):
-    job_id = race_to_the_end(engine, job, [make("a")], [make("b")])
-    assert (finish(engine), warnings_of(engine, job_id)) == (
-        ("a b -b", []) if job is strict else ("a b", ["child_not_undone"])
-    )
+def test_completed_loser_is_undone(engine):
+    job_id = race_to_the_end(engine, [make("a")], [make("b")])
+    assert (finish(engine), warnings_of(engine, job_id)) == ("a b -b", [])
 
 
-def race_to_the_end(engine, job, *choices):
-    job_id = engine.queue.push(job.bind([["race", *choices]]))
+def race_to_the_end(engine, *choices):
+    job_id = engine.queue.push(saga.bind([["race", *choices]]))
     for _ in range(1 + len(choices)):
         engine.finish(engine.execute(engine.take()))
     return job_id
 
 
 def test_retry_starts_an_undone_loser_again(engine):
-    job_id = race_to_the_end(engine, strict, [FAIL], [make("b")])
+    job_id = race_to_the_end(engine, [FAIL], [make("b")])
     engine.lead()
     outcome = engine.execute(engine.take())
     engine.work(2)
@@ -320,21 +303,15 @@ def test_retry_starts_a_child_again_whose_job_was_cancelled(engine):
     assert engine.rig.state(job_id) is JobState.COMPLETED
 
 
-def test_uncaught_failure_of_a_child_fails_a_strict_parent_at_once(engine):
+def test_uncaught_failure_of_a_child_fails_its_parent_at_once(engine):
     assert engine.rig.state(start(engine, make("a"), child(FAIL))) is JobState.FAILED
 
 
-def test_other_parent_uses_its_attempts_with_a_warning(engine):
-    job_id = start(engine, make("a"), child(FAIL), job=lenient)
-    assert (engine.rig.state(job_id), warnings_of(engine, job_id)) == (JobState.DELAYED, ["child_not_retried"])
-    assert finish(engine) == "a -a"
-
-
 def test_parent_that_names_children_by_attempt_is_retried(engine):
-    @callboard.job(name="ending.numbered", retry_after=0, strict=True)
+    @callboard.job(name="ending.numbered", retry_after=0)
     def numbered():
         job = current_job()
-        job.run(f"try {job.attempt}", strict.bind([FAIL] if job.attempt == 1 else []))
+        job.run(f"try {job.attempt}", saga.bind([FAIL] if job.attempt == 1 else []))
 
     job_id = engine.queue.push(numbered.bind())
     engine.work()
@@ -352,21 +329,15 @@ def test_descendant_with_an_ancestors_serial_key_is_refused(engine):
 @pytest.mark.ci
 @pytest.mark.parametrize("options", [KEY, {}], ids=["same key", "no key"])
 @pytest.mark.parametrize("end", ["fail", "cancel", "expire"])
-def test_strict_job_keeps_its_turn_until_it_is_undone(engine, end, options):
+def test_job_keeps_its_turn_until_it_is_undone(engine, end, options):
     program = make("a", 150, **options), child(make("b", **options)), FAIL if end == "fail" else WAIT
-    job_id = engine.queue.push(strict.bind(program), expires=10, **KEY)
+    job_id = engine.queue.push(saga.bind(program), expires=10, **KEY)
     start(engine, make("next"), **KEY)
     if end == "cancel":
         engine.queue.cancel(job_id)
     engine.work(11)
     assert job_id in job_with_turn(engine.rig.store, "k")
     assert finish(engine) == "a b -b -a next"
-
-
-def test_lenient_job_passes_its_turn_and_warns(engine):
-    job_id = start(engine, make("a", 50), FAIL, job=lenient, **KEY)
-    start(engine, make("next"), **KEY)
-    assert (finish(engine), warnings_of(engine, job_id)) == ("a next -a", ["turn_not_kept"])
 
 
 def test_compensations_under_each_others_keys_do_not_deadlock(engine):
@@ -377,7 +348,7 @@ def test_compensations_under_each_others_keys_do_not_deadlock(engine):
 
 
 def test_child_of_a_compensation_gets_the_kept_turn(engine):
-    engine.queue.push(strict.bind([["undo by", child(make("repair"), **KEY)], FAIL]), **KEY)
+    engine.queue.push(saga.bind([["undo by", child(make("repair"), **KEY)], FAIL]), **KEY)
     start(engine, make("next"), **KEY)
     assert finish(engine) == "repair next"
 
@@ -396,10 +367,9 @@ def test_purge_spares_compensations_and_says_so(engine, command):
 
 @pytest.mark.ci
 @pytest.mark.parametrize("options", [{}, KEY], ids=["no key", "key"])
-@pytest.mark.parametrize("job", [strict, lenient], ids=["strict", "lenient"])
-@pytest.mark.parametrize("second", [strict.bind([make("b")]), asynchronous.bind("b")], ids=["plain", "async"])
-def test_job_with_a_reused_id_waits_until_the_earlier_one_is_undone(engine, second, job, options):
-    start(engine, make("a", 50, **options), WAIT, job=job, id="order:1", **options)
+@pytest.mark.parametrize("second", [saga.bind([make("b")]), asynchronous.bind("b")], ids=["plain", "async"])
+def test_job_with_a_reused_id_waits_until_the_earlier_one_is_undone(engine, second, options):
+    start(engine, make("a", 50, **options), WAIT, id="order:1", **options)
     purge(engine)
     engine.queue.push(second, id="order:1", **options)
     assert (finish(engine), engine.rig.state("order:1")) == ("a -a b", JobState.COMPLETED)
@@ -417,7 +387,7 @@ def test_reused_id_is_compensated_after_the_first_compensations_were_pruned(engi
 
 def test_rerun_step_waits_for_its_compensations(engine):
     BROKEN.add("x")
-    flow = engine.queue.push(callboard.Workflow("w").add("book", strict.bind([make("a", 50), ["fail", "x"]])))
+    flow = engine.queue.push(callboard.Workflow("w").add("book", saga.bind([make("a", 50), ["fail", "x"]])))
     engine.work()
     BROKEN.clear()
     engine.queue.rerun(flow, "book")
@@ -505,7 +475,7 @@ def test_purge_spares_the_descendants_of_a_compensation(engine, command):
 
 @pytest.mark.parametrize("command", [PurgeQueue("q"), PurgeTenant("q", "acme")], ids=["queue", "tenant"])
 def test_running_child_outlives_its_purged_parent(engine, command):
-    engine.queue.push(strict.bind([child(WAIT, make("b"), parent_close_policy="abandon")]), tenant="acme")
+    engine.queue.push(saga.bind([child(WAIT, make("b"), parent_close_policy="abandon")]), tenant="acme")
     engine.lead()
     engine.finish(engine.execute(engine.take()))
     engine.lead()
@@ -518,7 +488,7 @@ def test_running_child_outlives_its_purged_parent(engine, command):
 
 
 def test_purge_deletes_the_workflow_of_a_child_that_falls_asleep_meanwhile(engine, monkeypatch):
-    engine.queue.push(strict.bind([child(WAIT, parent_close_policy="abandon")]))
+    engine.queue.push(saga.bind([child(WAIT, parent_close_policy="abandon")]))
     engine.finish(engine.execute(engine.take()))
     engine.lead()
     outcome, scan = engine.execute(engine.take()), engine.rig.store.purge
@@ -533,10 +503,10 @@ def test_purge_deletes_the_workflow_of_a_child_that_falls_asleep_meanwhile(engin
     assert (purge(engine).count, engine.rig.store.jobs(JobState.FAILED, "q", 9)) == (3, ())
 
 
-@callboard.job(name="ending.batch", strict=True)
+@callboard.job(name="ending.batch")
 def batch():
     flow = callboard.Workflow("batch").add(
-        "all", [lenient.bind([make("a")]), lenient.bind([WAIT, make("b")]), lenient.bind([["fail", "c"]])]
+        "all", [saga.bind([make("a")]), saga.bind([WAIT, make("b")]), saga.bind([["fail", "c"]])]
     )
     current_job().run("batch", flow.add("report", asynchronous.bind("report"), after="all", always=True))
 

@@ -341,15 +341,20 @@ def test_a_workflow_says_which_step_waits_and_has_the_buttons(days: Shown):
     flow_id = days.queue.push(flow.add("last", ask.bind("printed"), after=["chief", "all"]), id="f")
     days.work()
     assert ". Step chief has waited for the event approved for " in days.why(flow_id).sentence
-    assert "`callboard send f approved` sends it" in days.why("f~all~2").sentence
+    assert "`callboard send 'f~all~2' approved` sends it" in days.why("f~all~2").sentence
     page = days.page("workflow", id=flow_id)
     assert heading(page) == "article waits for the event approved."
-    assert buttons(page) == ["approved: yes", "approved: no"]
+    assert buttons(page) == ["approved: yes", "approved: no"] * 2
     assert (page.count('class="step running asks"'), "callboard send" in page) == (2, False)
     assert buttons(days.board_for("read").page("workflow", id=flow_id)) == []
     sent = days.board.give("send", sure="yes", job="f~chief", event="approved", answer="yes", flow=flow_id)
     assert sent.headers["location"] == "/workflow?id=f"
     days.work()
+    assert [one.state for one in days.history("f~all~0").entries] == ["awaited"]
+    for number in range(3):
+        days.board.give("send", sure="yes", job=f"f~all~{number}", event="approved", answer="yes", flow=flow_id)
+    days.work()
+    assert "`callboard send f printed` sends it" in days.why("f~last").sentence
     assert buttons(days.page("workflow", id=flow_id)) == ["printed: yes", "printed: no"]
     assert [(one.name, one.state, one.value) for one in days.history(flow_id).entries] == [("approved", "shared", True)]
 

@@ -124,13 +124,13 @@ def test_the_sender_leaves_a_job_that_still_holds_its_key_to_the_leader(days):
 
 
 @pytest.mark.ci
-def test_a_child_that_waits_for_the_same_event_is_woken_too(days):
+def test_a_job_gets_its_event_before_a_child_that_waits_for_the_same(days):
     job_id = days.queue.push(parent.bind())
     days.work()
     days.work(1)
     days.queue.send(job_id, "go", 7)
     days.work()
-    assert [days.result(one) for one in (job_id, days.queue.children(job_id)[0].id)] == [7, 7]
+    assert (days.result(job_id), days.queue.children(job_id)[0].state) == (7, "delayed")
 
 
 @pytest.mark.ci

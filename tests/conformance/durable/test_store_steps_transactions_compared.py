@@ -83,14 +83,16 @@ def test_step_and_plain_transaction_have_the_same_outcome_in_django(place):
 
 
 @pytest.mark.parametrize(("store", "library"), [("sqlite", "session")])
-def test_failed_callback_is_a_warning_and_the_step_stays_done(app):
+def test_failed_callback_refuses_the_job_and_the_step_stays_done(app):
     async def book(db, _app):
         await db(INSERT)
         db.on_commit(lambda: 1 / 0)
 
     job = app.ended(app.push_step(app.step(book, max_attempts=3)))
-    assert (job.state, app.take_rows()) == ("completed", 1)
-    assert "ZeroDivisionError" in str(job.warnings)
+    assert (job.state, app.take_rows()) == ("failed", 1)
+    assert "ZeroDivisionError" in job.error
+    app.queue.failed.retry(job.id)
+    assert (app.ended(job.id).state, app.take_rows()) == ("completed", 0)
 
 
 @pytest.mark.slow
@@ -160,8 +162,8 @@ class Audit(Base):
 
 
 @pytest.mark.parametrize(("store", "library"), [("sqlite", "session")])
-@pytest.mark.parametrize(("writes", "strict"), [(False, True), (True, False), (True, True)])
-def test_session_with_two_databases_warns_of_a_write_to_the_other(app, tmp_path, writes, strict):
+@pytest.mark.parametrize("writes", [False, True])
+def test_session_with_two_databases_refuses_a_write_to_the_other(app, tmp_path, writes):
     async def book(db, _app):
         db.connection.get(Audit, 1)
         db.connection.add_all([Audit(n=1)] * writes + [Seat(n=1)])
@@ -171,9 +173,9 @@ def test_session_with_two_databases_warns_of_a_write_to_the_other(app, tmp_path,
     audits = create_engine(f"sqlite:///{tmp_path}/audits.db", poolclass=NullPool)
     Audit.__table__.create(audits)
     app.begin = sessionmaker(binds={Audit: audits, Seat: app.others}).begin
-    job = app.ended(app.push_step(app.step(book), strict=strict))
-    assert ("audits.db" in str(job.error if strict else job.warnings)) == writes
-    assert app.take_rows() == (not (writes and strict))
+    job = app.ended(app.push_step(app.step(book)))
+    assert ("audits.db" in job.error) == writes
+    assert app.take_rows() == (not writes)
 
 
 @pytest.mark.parametrize(("store", "library"), [("mariadb", "session")])

@@ -10,29 +10,27 @@ from kit import ROOT
 from callboard.core.durable.job_warnings import WARNINGS
 from callboard.core.execution.runs import WarningCode
 
-REFUSING = re.compile(r'warn\(\s*"([a-z_]+)",')
+REFUSING = re.compile(r'\.warn\(\s*"([a-z_]+)",')
 OTHERS = re.compile(
-    r"(?:(?:add_warning|JobWarning)\(\s*|store_warning\(\s*\S+\s+|\._warn\(run, |\.warnings\["
-    r'|"job\.warning",\s+(?:token, )?\{\s*"code": )"([a-z_]+)"[,\]]'
+    r"(?:(?:add_warning|report_divergence|JobWarning)\(\s*|store_warning\(\s*\S+\s+|\._warn\(run, |\.warnings\["
+    r'|self\._warn\(|"job\.warning",\s+(?:token, )?\{\s*"code": )"([a-z_]+)"[,\]]'
 )
 
 
 def test_each_code_has_a_row():
-    assert {code for code, rule in WARNINGS.items() if rule.refuses or rule.warns or rule.strict} == set(
-        get_args(WarningCode)
-    )
+    assert {code for code, rule in WARNINGS.items() if rule.refuses or rule.warns} == set(get_args(WarningCode))
 
 
 def test_the_source_gives_each_warning_as_its_row_says():
     source = "".join(
         path.read_text() for part in ("core", "actors", "backends", "bootstrap") for path in (ROOT / part).rglob("*.py")
     )
-    source = re.sub(r"\(\s*REUSED,", '("event_reused",', source)
     assert set(REFUSING.findall(source)) == {code for code, rule in WARNINGS.items() if rule.refuses}
-    # The row of `arguments_changed` has both cases in one cell.
+    # These rows have both cases in one cell.
     assert set(OTHERS.findall(source)) == {
         "arguments_changed",
-        *(code for code, rule in WARNINGS.items() if rule.warns or rule.strict),
+        "error_incomplete",
+        *(code for code, rule in WARNINGS.items() if rule.warns),
     }
 
 

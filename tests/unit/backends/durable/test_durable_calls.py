@@ -230,15 +230,53 @@ def test_step_may_be_awaited_later_or_cancelled_before_it_begins(lab):
     assert (lab.start(order, strict=True), lab.did) == (["completed"], ["first", "later"])
 
 
-def test_tasks_left_at_the_return_push_their_children_and_report_their_steps(lab):
+def test_tasks_left_at_the_return_push_their_children_and_finish_their_steps(lab):
     tasks = []
+
+    async def slowly(what):
+        await asyncio.sleep(0.01)
+        lab.do(what)
+
+    async def audit():
+        await current_job().astep("audit", slowly, "audit")
+        await current_job().astep("archive", slowly, "archive")
+        await asyncio.Event().wait()
 
     async def sign_up():
         tasks.append(asyncio.create_task(current_job().arun("mail", as_job(lab.do).bind("mail"))))
         await asyncio.sleep(0)
-        tasks.append(asyncio.create_task(current_job().astep("audit", asyncio.Event().wait)))
+        tasks.append(asyncio.create_task(audit()))
 
-    assert (lab.start(sign_up), lab.did, warnings_of(lab)) == (["completed"], ["mail"], [("step_abandoned", "audit")])
+    assert (lab.start(sign_up), lab.did, warnings_of(lab)) == (["completed"], ["audit", "archive", "mail"], [])
+    assert list(lab.queue.steps(lab.id))[-2:] == ["audit", "archive"]
+
+
+def test_job_that_has_returned_sleeps_through_the_backoff_of_a_task_s_step(lab):
+    tasks = []
+
+    async def sign_up():
+        audit = callboard.step(lab.do, retry_after=3600)
+        tasks.append(asyncio.create_task(current_job().astep("audit", audit, "audit", 1)))
+
+    assert (lab.start(sign_up), lab.work(4000), lab.did) == (["asleep"], ["completed"], ["audit"] * 2)
+
+
+@pytest.mark.parametrize("cancels", [False, True])
+def test_job_is_refused_for_a_hanging_step_of_a_task_unless_it_cancels_that(lab, monkeypatch, cancels):
+    monkeypatch.setattr("callboard.backends.durable.stops.WAIT_MAX_S", 0.1)
+
+    async def hang(begun):
+        begun.set()
+        await asyncio.Event().wait()
+
+    async def race():
+        loser = asyncio.create_task(current_job().astep("audit", hang, begun := asyncio.Event()))
+        await begun.wait()
+        if cancels:
+            loser.cancel()
+
+    assert lab.start(race) == ["completed" if cancels else "failed"]
+    assert cancels or "a task was in its step 'audit'" in lab.queue.job(lab.id).error
 
 
 def test_a_cancelled_aiosqlite_statement_does_not_hold_up_its_cursors_close(lab):
@@ -366,8 +404,7 @@ def test_push_hooks_see_the_context_of_the_calling_task(lab, monkeypatch):
 
 
 @pytest.mark.parametrize("how", [lambda step: step, asyncio.gather])
-@pytest.mark.parametrize("strict", [False, True])
-def test_async_step_that_changes_the_state_is_reported(lab, how, strict):
+def test_async_step_that_changes_the_state_is_refused(lab, how):
     async def answer(messages):
         await asyncio.sleep(0)
         messages.append("answer")
@@ -375,11 +412,7 @@ def test_async_step_that_changes_the_state_is_reported(lab, how, strict):
     async def chat():
         await how(current_job().astep("answer", answer, current_job().state.setdefault("messages", [])))
 
-    assert (lab.start(chat, serial="chat", strict=strict), lab.queue.state("chat"), warnings_of(lab)) == (
-        (["failed"], {}, [])
-        if strict
-        else (["completed"], {"messages": ["answer"]}, [("state_changed_in_step", "answer")])
-    )
+    assert (lab.start(chat, serial="chat"), lab.queue.state("chat")) == (["failed"], {})
 
 
 def test_other_task_may_change_the_state_during_a_step(lab):
@@ -399,8 +432,7 @@ def test_other_task_may_change_the_state_during_a_step(lab):
     assert (lab.start(chat, serial="chat"), lab.queue.state("chat")) == (["completed"], {"messages": ["question"]})
 
 
-@pytest.mark.parametrize("strict", [False, True])
-def test_retry_later_in_a_handler_retries_the_step_or_warns(lab, strict):
+def test_retry_later_in_a_handler_retries_the_step(lab):
     def export():
         try:
             current_job().step("upload", lab.do, "upload", 1)
@@ -408,8 +440,7 @@ def test_retry_later_in_a_handler_retries_the_step_or_warns(lab, strict):
             current_job().step("alert", lab.do, "alert")
             raise callboard.RetryLater(0)  # noqa: B904 - what is tested
 
-    assert lab.start(export, strict=strict)[-1] == ("completed" if strict else "failed")
-    assert warnings_of(lab) == [("step_not_retried", "upload")] * (not strict)
+    assert (lab.start(export)[-1], lab.did) == ("completed", ["upload", "alert", "upload"])
 
 
 @pytest.mark.parametrize("outage_s", [0, 9_000])

@@ -60,8 +60,7 @@ def test_stop_takes_no_fallback_and_runs_cleanup(lab, caught, stop, outcome):
     assert (lab.work(9), lab.did) == (["completed"], ["unlock", "card", "ship"])
 
 
-@pytest.mark.parametrize(("strict", "did"), [(True, [9]), (False, ["fallback outside a step"])])
-def test_except_exception_sees_a_stop_unless_the_job_is_strict(lab, strict, did):
+def test_except_exception_sees_no_stop(lab):
     def order():
         try:
             with suppress(Exception):
@@ -70,14 +69,14 @@ def test_except_exception_sees_a_stop_unless_the_job_is_strict(lab, strict, did)
         except Snooze as snooze:
             lab.do(snooze.after)
 
-    assert (lab.start(order, strict=strict), lab.did) == (["snoozed"], did)
+    assert (lab.start(order), lab.did) == (["snoozed"], [9])
 
 
 def test_handler_that_raises_again_cleans_up_at_a_timeout(lab):
     def load():
         try:
             current_job().step("read", time_out)
-        except Exception:
+        except BaseException:
             current_job().step("mark", lab.do, "marked")
             raise
 
@@ -91,11 +90,11 @@ def test_stop_leaves_a_retry_loop_that_catches_everything(lab):
                 current_job().step("read", time_out)
             lab.do("again")
 
-    assert (lab.start(load, max_attempts=1), len(lab.did)) == (["failed"], 1)
+    assert (lab.start(load, max_attempts=1), lab.did) == (["failed"], [])
 
 
 @pytest.mark.parametrize("is_async", [False, True])
-def test_step_that_never_ran_raises_nothing_into_except_exception(lab, is_async):
+def test_step_that_snoozes_raises_nothing_into_except_exception(lab, is_async):
     pauses = [Snooze(9)]
 
     def send(address):
@@ -117,8 +116,8 @@ def test_step_that_never_ran_raises_nothing_into_except_exception(lab, is_async)
             except Exception:  # noqa: BLE001 - the handler under test
                 lab.do(f"bad {address}")
 
-    assert (lab.start(anewsletter if is_async else newsletter), lab.did) == (["snoozed"], ["sent 0", "bad 1"])
-    assert (lab.work(9), lab.did[2:]) == (["completed"], ["sent 1", "sent 2", "sent 3"])
+    assert (lab.start(anewsletter if is_async else newsletter), lab.did) == (["snoozed"], ["sent 0"])
+    assert (lab.work(9), lab.did[1:]) == (["completed"], ["sent 1", "sent 2", "sent 3"])
 
 
 @pytest.mark.parametrize("strict", [False, True])
@@ -315,7 +314,7 @@ def test_fallback_waits_for_the_thread_of_a_cancelled_step(lab, elsewhere, await
     assert (lab.start(order), lab.did) == (["completed"], ["charged", "refunded"])
 
 
-def test_thread_that_outlasts_the_wait_is_reported(lab, monkeypatch):
+def test_thread_that_outlasts_the_wait_refuses_the_job(lab, monkeypatch):
     monkeypatch.setattr(stops, "WAIT_MAX_S", 0.0)
     release = threading.Event()
     with ThreadPoolExecutor() as pool:
@@ -324,9 +323,9 @@ def test_thread_that_outlasts_the_wait_is_reported(lab, monkeypatch):
             pool.submit(release.wait, 30)
             time_out()
 
-        lab.start(lambda: current_job().step("charge", charge), max_attempts=1)
+        assert lab.start(lambda: current_job().step("charge", charge)) == ["failed"]
         release.set()
-    assert warnings_of(lab) == [("step_still_running", "charge")]
+    assert "step 'charge' still runs" in lab.queue.job(lab.id).error
 
 
 @pytest.mark.linux

@@ -95,10 +95,9 @@ def shop(lab, monkeypatch):
     return Shop(lab, monkeypatch)
 
 
-@pytest.mark.parametrize("strict", [False, True])
 @pytest.mark.parametrize("is_module_gone", [False, True])
-def test_job_is_refused_until_a_moved_class_has_its_old_name_too(lab, shop, strict, is_module_gone):
-    shop.start_and_move_class(strict=strict)
+def test_job_is_refused_until_a_moved_class_has_its_old_name_too(lab, shop, is_module_gone):
+    shop.start_and_move_class()
     del shop.module.Declined
     if is_module_gone:
         del sys.modules["shop_errors"]
@@ -116,8 +115,8 @@ def test_class_that_only_the_step_imports_is_no_refusal(lab, shop):
     assert (lab.work(5), lab.queue.job(lab.id).warnings) == (["completed"], ())
 
 
-def test_lost_class_is_reported_although_a_wider_clause_catches_it(lab, shop):
+def test_lost_class_is_refused_although_a_wider_clause_catches_it(lab, shop):
     shop.caught = Exception
     shop.start_and_move_class()
     del shop.module.Declined
-    assert (lab.work(5), lab.queue.job(lab.id).warnings[0].code) == (["completed"], "error_incomplete")
+    assert (lab.work(5), "that class is gone" in lab.queue.job(lab.id).error) == (["failed"], True)

@@ -82,8 +82,8 @@ def test_a_cancelled_step_is_rolled_back_only_if_the_job_goes_on(lab, then):
         job, begun = current_job(), asyncio.Event()
         task = asyncio.create_task(job.astep("slow", hang, begun))
         await begun.wait()
+        task.cancel()
         if then != "returns":
-            task.cancel()
             await asyncio.wait([task])
             await (job.areceive("go") if then == "waits" else task)
 

@@ -7,6 +7,7 @@ import asyncio
 import pytest
 from durablekit import open_lab
 
+import callboard
 from callboard import Job, current_job, testing
 from callboard.backends.durable.job_steps import steps_of_run
 from callboard.core.durable import streams
@@ -65,8 +66,11 @@ def test_pieces_from_the_end_of_an_earlier_run_are_removed(lab, monkeypatch, fit
 
     monkeypatch.setattr(streams, "REWRITE_MAX_BYTES", 1000 * fits)
     lab.start(work)
-    values, warnings = final(lab)
-    assert (values == [*CHAPTERS, "bye"], len(values), bool(warnings)) == (fits, 10, not fits)
+    if fits:
+        assert final(lab) == ([*CHAPTERS, "bye"], [])
+    else:
+        with pytest.raises(callboard.JobFailed, match="emit them in a step"):
+            final(lab)
 
 
 def test_retry_drops_the_failed_step_and_its_notice_and_keeps_the_order(lab):
@@ -85,21 +89,19 @@ def test_retry_drops_the_failed_step_and_its_notice_and_keeps_the_order(lab):
     assert final(lab) == (["heading", "one", "two"], [])
 
 
-@pytest.mark.parametrize("strict", [False, True])
-def test_other_value_before_a_finished_step_is_reported(lab, strict):
+def test_other_value_before_a_finished_step_is_refused(lab):
     def work():
         job = current_job()
         job.emit(job.attempt)
         job.step("text", job.emit, "text")
         lab.do("hiccup", 1)
 
-    assert lab.start(work, strict=strict) == ["retried", "failed" if strict else "completed"]
-    assert "job.emit" in lab.queue.job(lab.id).error if strict else final(lab) == (["text", 2], ["stream_reordered"])
+    assert lab.start(work) == ["retried", "failed"]
+    assert "job.emit" in lab.queue.job(lab.id).error
 
 
 def test_failed_hook_of_a_strict_job_may_emit(lab):
     class Article(Job):
-        job_strict = True
         max_attempts = 1
 
         def handle(self):
