@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from callboard.backends.durable.job_steps import JobSteps, steps_begun, steps_of_run
+from callboard.backends.durable.job_steps import JobSteps, steps_begun, steps_of_first_run, steps_of_run
 from callboard.backends.durable.step_history import store_of_jobs
 from callboard.backends.executors.engine_port import run_parts
 from callboard.backends.interpreter.async_timeouts import follow_timeouts, main_task, timeouts_of
@@ -40,13 +40,7 @@ def prepare_process() -> None:
 def prepare_run(*, is_new: bool) -> Callable[[JobContext], JobSteps]:
     """Return the factory of a run's steps. `is_new` says that the job has nothing stored yet."""
     follow_timeouts()  # a plain job may start an event loop of its own
-    return _steps_of_first_run if is_new else steps_of_run
-
-
-def _steps_of_first_run(context: JobContext) -> JobSteps:
-    steps = steps_of_run(context)
-    steps.history.starts_empty = True
-    return steps
+    return steps_of_first_run if is_new else steps_of_run
 
 
 def enter_task(context: JobContext | None) -> None:

@@ -6,6 +6,7 @@ import os
 import sys
 import threading
 import time
+import weakref
 from contextvars import Context, ContextVar, copy_context
 from dataclasses import dataclass, field
 from functools import cache
@@ -152,6 +153,19 @@ class DurableCall:
 current_step: ContextVar[DurableCall | None] = ContextVar("callboard_step", default=None)
 cleaning_up: ContextVar[bool] = ContextVar("callboard_cleaning_up", default=False)
 """True in a thread that works for the cleanup of a stopped run."""
+_last_call: ContextVar[tuple[weakref.ref[RunState], str] | None] = ContextVar("callboard_last_call", default=None)
+"""The last step or wait of a task or thread, with its run. The order of all calls may differ in a replay."""
+
+
+def call_before(state: RunState) -> str:
+    """Return the name of the last step or wait of the calling task or thread, or an empty string."""
+    last = _last_call.get()
+    return last[1] if last is not None and last[0]() is state else ""
+
+
+def inherited_by_thread(context: JobContext) -> dict[ContextVar[Any], object]:
+    """Return the context variables for work that the caller gives to another thread."""
+    return {current_step: current_step.get(), cleaning_up: starts_cleanup(context), _last_call: _last_call.get()}
 
 
 def starts_cleanup(context: JobContext) -> bool:
@@ -261,6 +275,11 @@ class RunState:
             else:
                 outer.inner.append(name)
             return DurableCall(self, name, len(self._failed.get(name, ())), outer)
+
+    def begin_after(self, name: str) -> None:
+        """Make this call the one that the caller's further pushes follow, unless it is within a step."""
+        if self.running_step() is None:
+            _last_call.set((weakref.ref(self), name))
 
     def _record_cleanup(self, name: str) -> None:
         """Record the first call that a sleep skips on its way out. If the job never wakes up, that is a warning."""

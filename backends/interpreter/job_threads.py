@@ -11,7 +11,7 @@ from importlib import import_module
 from types import MethodType
 from typing import TYPE_CHECKING, Any, Final
 
-from callboard.backends.durable.run_state import cleaning_up, current_step, starts_cleanup
+from callboard.backends.durable.run_state import current_step, inherited_by_thread
 from callboard.backends.executors.engine_port import run_parts
 from callboard.backends.executors.runs.programs import Programs, all_started
 from callboard.backends.interpreter.imported import imported
@@ -63,11 +63,11 @@ class _Work:
     def __init__(self, context: JobContext, function: Callable[..., Any], *, is_awaited: bool) -> None:
         """Wrap the function. If `is_awaited`, a step that is stopped waits for it."""
         self._context, self._function = context, function
-        self._step, self._is_cleanup = current_step.get(), starts_cleanup(context)
+        self._inherited = inherited_by_thread(context)
         self._owners = _helpers_of(context) if is_awaited else []
 
     def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
-        step_mark, cleanup_mark = current_step.set(self._step), cleaning_up.set(self._is_cleanup)
+        marks = [variable.set(value) for variable, value in self._inherited.items()]
         background_mark, key = _in_background.set(not self._owners), object()
         for helpers in self._owners:
             helpers[key] = threading.get_ident()
@@ -76,8 +76,8 @@ class _Work:
         finally:
             for helpers in self._owners:
                 del helpers[key]
-            current_step.reset(step_mark)
-            cleaning_up.reset(cleanup_mark)
+            for mark in marks:
+                mark.var.reset(mark)
             _in_background.reset(background_mark)
 
 

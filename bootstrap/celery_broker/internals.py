@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from celery import _state
+from celery import Celery, _state, canvas
 from celery.app import trace
 from celery.worker import request as worker_request
 from kombu import pools
@@ -20,6 +20,11 @@ def known_apps() -> list[Any]:
 def find_task(app: Any, name: str) -> Any:
     """Return a task or None, without finalizing the app."""
     return app._tasks.get(name)
+
+
+def sending_methods() -> list[tuple[type, str]]:
+    """Return the classes and names of the methods that send tasks, and return the handle of their result."""
+    return [(Celery, "send_task"), *((kind, "apply_async") for kind in (canvas._chain, canvas.group, canvas._chord))]
 
 
 def is_task_running() -> bool:

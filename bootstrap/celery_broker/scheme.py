@@ -49,6 +49,7 @@ def _import_sender() -> Any:
     with _signals_deferred():
         import_module("callboard.celery_broker.backend")
         import_module("callboard.connections").import_default_store()
+        import_module("callboard.celery_broker.replayed_sends").install()
         return import_module("callboard.celery_broker.transport").Transport
 
 

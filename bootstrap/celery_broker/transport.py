@@ -35,6 +35,7 @@ from callboard.core.celery_broker.catalog import Binding, read_bindings, remove_
 from callboard.core.celery_broker.messages import Message
 from callboard.core.codec import SMALL
 from callboard.core.errors import InvalidArgument, StoreUnavailable
+from callboard.pushes.replayed import record_repeatable
 from callboard.queue.unnamed_store import check_push, is_missing
 
 if TYPE_CHECKING:
@@ -151,6 +152,7 @@ class Channel(virtual.Channel):
         headers, properties = message["headers"], message["properties"]
         if "task" in headers and "id" in headers:
             check_push(self.queue)
+            record_repeatable(str(headers["task"]))
             if "delivery_tag" not in properties:  # kombu retries with the same dict
                 properties["delivery_tag"] = new_delivery_tag(str(headers["id"]))
             properties["delivery_info"] = {"exchange": exchange, "routing_key": routing_key}

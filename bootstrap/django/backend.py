@@ -19,11 +19,12 @@ from callboard.core.storage.push_errors import after_push
 from callboard.django.task_api import BaseTaskBackend, TaskResultDoesNotExist, base, signals
 from callboard.django.task_jobs import OPTIONS, Task, as_json, job_of, known_job
 from callboard.django.task_results import BACKEND, ENQUEUED_AT, PRIORITY, RUN_AFTER, TaskResult, changed, result_from
+from callboard.django.transactions import DjangoTransaction, open_transaction
 from callboard.pushes.job_template import new_job_id
-from callboard.pushes.replayed import record_repeatable
+from callboard.pushes.replayed import between_steps, record_repeatable
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Iterator, Mapping, Sequence
     from datetime import datetime
 
 
@@ -69,6 +70,18 @@ class TaskBackend(BaseTaskBackend):
         """
         self.validate_task(task)
         result = self._result(task, args, kwargs, timezone.now())
+        if (once := between_steps()) is None:
+            return self._enqueue(task, result)
+        results: list[Any] = []
+
+        def write() -> str:
+            results.append(self._enqueue(task, result))
+            return str(results[0].id)
+
+        found = once.write(_what_is_enqueued(result), write, _transaction())
+        return results[0] if results else changed(result, id=found)
+
+    def _enqueue(self, task: Any, result: Any) -> Any:
         kind, options = job_of(task), self.push_options(task, result.enqueued_at)
         found = callboard.connect().push(kind(args=result.args, kwargs=result.kwargs), id=result.id, **options)
         if not _is_unique(kind, options):  # its id is a new one each time
@@ -89,9 +102,22 @@ class TaskBackend(BaseTaskBackend):
             A `TaskResult` for each call, in order.
         """
         self.validate_task(task)
-        now, kind = timezone.now(), job_of(task)
+        now = timezone.now()
         results = [self._result(task, args, kwargs, now) for args, kwargs in calls]
-        options = self.push_options(task, now)
+        if (once := between_steps()) is None:
+            return self._enqueue_many(task, results, now)
+        new: dict[str, Any] = {}
+
+        def write(unsent: Iterator[Any], written: list[str]) -> None:
+            enqueued = self._enqueue_many(task, list(unsent), now)
+            new.update((one.id, one) for one in enqueued)
+            written += [one.id for one in enqueued]
+
+        ids = once.write_each(results, _what_is_enqueued, write, _transaction())
+        return [new.get(found) or changed(result, id=found) for result, found in zip(results, ids, strict=True)]
+
+    def _enqueue_many(self, task: Any, results: Sequence[Any], now: datetime) -> list[Any]:
+        kind, options = job_of(task), self.push_options(task, now)
         keyed = _is_unique(kind, options)  # then ids tell which of them are new
         ids = callboard.connect().push_many(
             [kind(args=one.args, kwargs=one.kwargs) for one in results],
@@ -177,6 +203,15 @@ class TaskBackend(BaseTaskBackend):
         except UsageError as error:
             found.append(checks.Error(error.message, id="callboard.E003"))
         return found
+
+
+def _what_is_enqueued(result: Any) -> object:
+    """Return what makes a call the same as one of an earlier run of the calling job."""
+    return [result.task.module_path, result.task.queue_name, result.args, result.kwargs]
+
+
+def _transaction() -> DjangoTransaction | None:
+    return open_transaction(lambda _: False)  # only its commit counts here, and not how a write joins it
 
 
 def _is_unique(kind: Any, options: Mapping[str, Any]) -> bool:

@@ -77,6 +77,9 @@ class DjangoQueue(CheckedWaits):
             return given
         return _AFTER_COMMIT if transaction.connection is None else transaction.connection
 
+    def _belongs_to(self, transaction: Transaction | None, connection: object) -> bool:
+        return connection is _AFTER_COMMIT or super()._belongs_to(transaction, connection)
+
     def _can_join(self, connection: Any) -> bool:
         """Return True if the connection leads to the store's tables. Probed once per database."""
         key = connection.alias, str(connection.settings_dict["NAME"])

@@ -32,6 +32,9 @@ _of_task: Final[ContextVar[Sequence[Any]]] = ContextVar("callboard_connections_o
 class _Write:
     """A write that is made once all of its databases have committed. Without an action, it has joined one."""
 
+    note: Callable[[], None] | None = None
+    """Called after the commit, if no write has failed."""
+
     def __init__(self, action: Callable[[], object] | None, marks: Sequence[Mark], aliases: set[str]) -> None:
         self.action, self.marks, self.uncommitted = action, marks, aliases
         self.error: Exception | None = None
@@ -87,7 +90,11 @@ class _Pending:
     def _finish(self, writes: Sequence[_Write]) -> list[Exception]:
         for write in writes:
             write.committed(self._alias)
-        return [write.error for write in writes if write.error is not None]
+        errors = [write.error for write in writes if write.error is not None]
+        for write in () if errors else writes:
+            if write.note is not None and not write.uncommitted:
+                write.note()
+        return errors
 
 
 def _log(errors: Sequence[Exception]) -> None:
@@ -164,6 +171,10 @@ class DjangoTransaction:
         for one in self._opened:
             if one.commit_on_exit and not _test_blocks(one):
                 one.on_commit(partial(added.committed, one.alias))
+
+    def after_commit(self, note: Callable[[], None]) -> None:
+        """See Transaction."""
+        _add(None, (), self._opened).note = note
 
     def mark(self, marks: Sequence[Mark]) -> None:
         """See Transaction."""

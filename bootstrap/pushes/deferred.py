@@ -55,6 +55,10 @@ class Transaction(Protocol):
         """Make a write after the commit, and remember its marks until then."""
         ...
 
+    def after_commit(self, note: Callable[[], None]) -> None:
+        """Call a function that writes nothing, once the commit and all its deferred writes have succeeded."""
+        ...
+
     def mark(self, marks: Sequence[Mark]) -> None:
         """Remember the marks of a write that has joined, until the commit."""
         ...

@@ -142,6 +142,10 @@ class JobsTogether(Protocol):
         """The definition of each job."""
         ...
 
+    def bound_jobs(self) -> list[BoundJob]:
+        """Return each job with its arguments."""
+        ...
+
     def jobs(self, flow_id: str, queue: str, given: Mapping[str, Any]) -> list[NewJob]:
         """Build the records that a push writes: the root job, then all others."""
         ...

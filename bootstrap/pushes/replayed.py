@@ -1,13 +1,159 @@
-"""Pushes that a durable function would repeat in a replay."""
+"""A push, post or send between the steps of a durable function is made once: a replay gets what the first returned."""
 
 from __future__ import annotations
 
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
+
 from callboard.core.job import job_here
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+
+    from callboard.backends.durable.pushes_between_steps import PushesBetweenSteps
+    from callboard.pushes.deferred import Transaction
+
+T = TypeVar("T")
+_DIGEST_BYTES: Final = 8
+
+
+def _pushes_here() -> PushesBetweenSteps | None:
+    if (caller := job_here()) is None or caller.steps_of is None:
+        return None
+    from callboard.backends.durable.pushes_between_steps import pushes_of_run  # noqa: PLC0415 - only jobs get here
+
+    return pushes_of_run(caller)
 
 
 def record_repeatable(name: str) -> None:
     """Tell the calling job, if there is one, that it has pushed this job without an id or a unique key."""
-    if (caller := job_here()) is not None and caller.steps_of is not None:
-        from callboard.backends.durable.job_steps import record_push  # noqa: PLC0415 - only jobs get here
+    if (pushes := _pushes_here()) is not None:
+        pushes.note_keyless(name)
 
-        record_push(caller, name)
+
+def between_steps() -> Once | None:
+    """Return the means to make a write once, or None unless the caller is a job outside its steps."""
+    pushes = _pushes_here()
+    return Once(pushes) if pushes is not None and pushes.takes_call else None
+
+
+class Once:
+    """One call of a job that pushes, posts or sends.
+
+    Each method takes `what`, the data by which a replay knows the same write, and must not have times or random ids.
+    """
+
+    def __init__(self, pushes: PushesBetweenSteps) -> None:
+        from hashlib import blake2s  # noqa: PLC0415 - keeps a producer's import fast
+
+        self._pushes, self._place = pushes, pushes.place
+        self._hash = partial(blake2s, digest_size=_DIGEST_BYTES, person=b"failed" if pushes.is_failed_hook else b"")
+        self._pack = _packer()
+
+    def read(self) -> None:
+        """Load the records of earlier runs now. The other methods do so otherwise. Raises store errors."""
+        self._pushes.read()
+
+    def _digest(self, what: object) -> bytes:
+        try:
+            return self._hash(self._pack(what)).digest()
+        except (ValueError, RecursionError):  # it is nested too deeply, which the write reports in its own words
+            return b""
+
+    def _record(
+        self, digests: Sequence[bytes], returned: Sequence[object], keyless: set[str], transaction: Transaction | None
+    ) -> None:
+        record = partial(self._pushes.record, self._place, digests, returned, keyless)
+        if transaction is None:
+            record()
+        else:
+            transaction.after_commit(record)
+
+    def write(self, what: object, write: Callable[[], T], transaction: Transaction | None = None) -> T:
+        """Make a write that returns plain data, unless an earlier run has. It counts once `transaction` commits."""
+        self._pushes.read()
+        if earlier := self._pushes.earlier(self._place, digest := self._digest(what)):
+            return cast("T", earlier[0])
+        with self._pushes.recording() as keyless:
+            returned = write()
+        self._record([digest], [returned], keyless, transaction)
+        return returned
+
+    async def awrite(self, what: object, write: Callable[[], Awaitable[T]]) -> T:
+        """Do as `write` without blocking the event loop."""
+        digest = self._digest(what)
+        if not self._pushes.is_read:
+            from asyncio import to_thread  # noqa: PLC0415 - keeps a producer's import fast
+
+            await to_thread(self._pushes.read)
+        if earlier := self._pushes.earlier(self._place, digest):
+            return cast("T", earlier[0])
+        with self._pushes.recording() as keyless:
+            returned = await write()
+        self._record([digest], [returned], keyless, None)
+        return returned
+
+    def write_each(
+        self,
+        items: Iterable[T],
+        what: Callable[[T], object],
+        write: Callable[[Iterator[T], list[str]], object],
+        transaction: Transaction | None = None,
+    ) -> list[str]:
+        """Push the items that no earlier run has pushed, and return the ids of all, in order.
+
+        Args:
+            items: They are read only as fast as `write` takes them.
+            what: Returns that of an item.
+            write: Pushes items, and adds the id of each to the list once it is written.
+            transaction: As for `write`.
+        """
+        pushes, place = self._pushes, self._place
+        pushes.read()
+        room, digests, written = pushes.room, list[bytes](), list[str]()
+        known: dict[int, str] = {}
+
+        def new_items() -> Iterator[T]:
+            for position, item in enumerate(items):
+                if len(digests) < room:
+                    if earlier := pushes.earlier(place, digest := self._digest(what(item))):
+                        known[position] = earlier[0]
+                        continue
+                    digests.append(digest)
+                yield item
+
+        with pushes.recording() as keyless:
+            try:
+                write(new_items(), written)
+            finally:  # the jobs before an error stay
+                self._record(digests, tuple(written), keyless, transaction)
+        if not known:
+            return written
+        new = iter(written)
+        return [known[position] if position in known else next(new) for position in range(len(known) + len(written))]
+
+
+def _packer() -> Callable[[object], bytes]:
+    """Return a function that gives equal values equal bytes, in any process."""
+    import msgpack  # noqa: PLC0415 - see `Once`
+
+    from callboard.core.codec import SMALL  # noqa: PLC0415 - likewise
+
+    return cast(
+        "Callable[[object], bytes]", msgpack.Packer(default=_plain, unicode_errors="surrogatepass", **SMALL).pack
+    )
+
+
+def _plain(value: Any) -> object:
+    """Return a stand-in for a value that is not plain data."""
+    from callboard.core.definitions.custom_types import converter_for  # noqa: PLC0415 - only needed for such values
+    from callboard.core.durable.step_arguments import record_fields  # noqa: PLC0415 - likewise
+
+    kind: Any = value.__class__
+    if isinstance(value, set | frozenset):  # their order differs between processes
+        return sorted(map(_packer(), cast("set[object]", value)))
+    if (converter := converter_for(kind)) is not None:
+        return [kind.__name__, converter.encode(value)]
+    if hasattr(kind, "__dataclass_fields__") or hasattr(kind, "__pydantic_fields__"):
+        return [kind.__name__, record_fields(value)]
+    return [hex(value) if kind is int else repr(value)]

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, NamedTuple, NoReturn
 
-from callboard.backends.durable.job_steps import JobSteps, describe_push
+from callboard.backends.durable.job_steps import JobSteps
 from callboard.backends.durable.run_state import Sleeping
 from callboard.backends.executors.engine_port import run_parts
 from callboard.backends.interpreter.async_timeouts import main_task
@@ -19,6 +19,7 @@ from callboard.backends.system import boot_ns
 if TYPE_CHECKING:
     from collections.abc import Generator
 
+    from callboard.backends.durable.pushes_between_steps import Repeat
     from callboard.backends.durable.run_state import DurableCall
     from callboard.core.context import JobContext
     from callboard.core.durable.steps import Primitive
@@ -46,7 +47,7 @@ class Trace:
     Attributes:
         ordered: The calls of the job's own thread or task. Those of others may come in any order.
         ended: The calls that have returned or failed.
-        pushes: The pushes outside steps: each job's name, and where the run was.
+        pushes: The pushes outside steps that have no record: each job's name, and where the run was.
         repeated_pushes: A message for each of those that a replay has repeated, until the drain reports it.
         was_forced: True if the check has ended the last run.
     """
@@ -144,14 +145,14 @@ class CheckedSteps(JobSteps):
         del is_fatal
         self.warn("arguments_changed", name, message)
 
-    def report_push(self, name: str, where: str) -> None:
+    def report_push(self, repeat: Repeat, where: str) -> None:
         """See `JobSteps`. A test reports a push that a replay has really repeated."""
         trace = self._trace
-        if (name, where) in self._pushed_before:
+        if repeat.has_happened or (repeat.name, where) in self._pushed_before:
             site = next((call.site for call in trace.calls.values() if where == f"before {call.name!r}"), "")
-            trace.repeated_pushes.add(describe_push(name, where + site))
-        trace.pushes.add((name, where))
-        super().report_push(name, where)
+            trace.repeated_pushes.add(repeat.describe(where + site))
+        trace.pushes.add((repeat.name, where))
+        super().report_push(repeat, where)
 
     def check(self) -> None:
         """See `JobSteps`. The job's function has returned."""

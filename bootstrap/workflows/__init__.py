@@ -255,7 +255,11 @@ class Workflow:
     @property
     def definitions(self) -> list[JobDefinition]:
         """The definition of each job in the workflow."""
-        return [job.definition for step in self._steps.values() for job in step.jobs]
+        return [job.definition for job in self.bound_jobs()]
+
+    def bound_jobs(self) -> list[BoundJob]:
+        """Return each job in the workflow, with its arguments. Internal."""
+        return [job for step in self._steps.values() for job in step.jobs]
 
     def plan(self, *, waits: bool = False) -> list[StepPlan]:
         """Return the step plans for the leader. Internal.

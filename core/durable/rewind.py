@@ -185,7 +185,7 @@ class _Cut:
         # By a `wait_first` that it has not won.
         if entry.startswith(history_format.ASKED) and name not in self._calls.first:
             return not self._repeats_race
-        if entry.startswith((history_format.FAILED, ADDED)):
+        if entry.startswith((history_format.FAILED, history_format.SENT, ADDED)):
             return self._is_before(entry)
         if entry in _RESET or (entry.startswith(history_format.ORDER) and not self._is_before(entry)):
             return False

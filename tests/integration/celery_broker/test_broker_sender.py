@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 import servers
-from brokerkit import Project
+from brokerkit import WAIT_S, Project
 
 pytestmark = [pytest.mark.slow, pytest.mark.linux]
 BURST = ("-m", "callboard", "node", "--celery", "broker_app", "--burst")
@@ -73,3 +73,37 @@ def test_a_celery_node_takes_the_store_that_its_app_names(tmp_path):
         assert shop.python(*BURST).returncode == 0
         assert shop(f"app.AsyncResult({task_id!r}).get(timeout=10)") == 3
         assert not list(tmp_path.glob("callboard.db*"))
+
+
+DURABLE = """
+import callboard
+from celery import chain, chord, group
+
+@callboard.job(name="fulfil")
+def fulfil():
+    job = callboard.current_job()
+    job.step("charge", int)
+    handles = [
+        note.delay("delay"),
+        note.apply_async(["later"], countdown=0.1),
+        app.send_task("note", ["by name"]),
+        chain(add.s(1, 1), note.s()).delay(),
+        chord([add.s(1, 2), add.s(3, 4)], note.s()).delay(),
+        *group(note.s("group"), note.s("group")).delay().results,
+    ]
+    record(f"ids {[one.id for one in handles]}")
+    job.sleep("nap", 1)
+    return [one.id for one in handles]
+"""
+
+
+def test_what_a_durable_function_sends_between_steps_is_sent_once(tmp_path):
+    with Project(tmp_path) as shop:
+        shop.append(DURABLE)
+        job_id = shop("fulfil.push()")
+        with shop.worker("--app", "broker_app", "--queue", "celery,default"):
+            ids = shop.queue.result(job_id, WAIT_S)
+            assert [shop.outcome(one) for one in ids] == ["delay", "later", "by name", 2, [3, 7], "group", "group"]
+        assert shop.ledger.count(f"ids {ids}") == 2  # the replay has the first run's handles
+        assert len([job for job in shop.queue.jobs() if job.id != job_id]) == 10
+        assert shop.queue.job(job_id).warnings == ()

@@ -44,7 +44,6 @@ def mail(to: list[str]): ...
 
 @callboard.job
 def show(price: Decimal, prices: list[Decimal], ratio: float, rest=None) -> str:
-    mail.push(["a"])
     callboard.current_job().step("show", str, price)
     return f"{price} {prices[0]!r} {prices[1]} {ratio} {rest!r}"
 """
@@ -67,7 +66,7 @@ def test_an_unknown_member_is_refused(place, command, flag):
 
 def test_without_the_code_no_digit_or_member_is_lost_either(place):
     numbers = ["price=19.90", f"prices=[{LONG}, 2.50]", f"ratio={LONG}", f"rest=[{LONG}]"]
-    with place.node(app="till") as node:
+    with place.node(app="till"):
         queue = place.client.queue
         shown = place.push("show", *(part for one in numbers for part in ("--arg-json", one)))
         assert queue.result(shown, timeout=60) == f"19.90 Decimal('{LONG}') 2.50 {float(LONG)} [{float(LONG)}]"
@@ -75,8 +74,6 @@ def test_without_the_code_no_digit_or_member_is_lost_either(place):
         assert queue.result(place.push("pay", *payment, "--arg", "how=cash"), timeout=60) == "19.90 cash"
         with pytest.raises(callboard.JobFailed, match="how must be 'card' or 'cash'"):
             queue.result(place.push("pay", *payment, "--arg", "how=cahs"), timeout=60)
-        node.wait_event("job.warning", code="push_outside_step")
-        assert "'mail' is pushed outside a step" in place.ok("job", shown)
         assert "to must be list, not str" in place.run("push", "mail", "--arg-json", 'to="a@b"').err
         with pytest.raises(callboard.JobFailed, match=r"request\.dryrun is unknown"):
             queue.result(place.push("erase", "--arg", MISSPELT), timeout=60)
