@@ -5,9 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
-from asgiref.sync import sync_to_async
-
 from callboard.django.backend import TaskBackend
+from callboard.django.threads import on_djangos_thread
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -43,7 +42,7 @@ async def aenqueue_many(task: Any, calls: Iterable[Sequence[Any] | Mapping[str, 
         task: A Django task, or the result of its `using(...)`.
         calls: The arguments of each call, as for `enqueue_many`.
     """
-    return await sync_to_async(enqueue_many)(task, calls)
+    return await on_djangos_thread(enqueue_many, task, calls)
 
 
 def _pair(call: Any) -> tuple[Sequence[Any], Mapping[str, Any]]:

@@ -9,14 +9,13 @@ import os
 from functools import cache, lru_cache
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from asgiref.sync import sync_to_async
-
 from callboard import testing
 from callboard.connections.state import Framework
 from callboard.core.definitions.hooks import hooks
 from callboard.core.errors import InvalidArgument
 from callboard.core.storage.batches import ids_in
 from callboard.django import conf
+from callboard.django.threads import on_djangos_thread
 from callboard.django.transactions import open_connections, open_transaction
 from callboard.django.waits import CheckedWaits
 from callboard.queue.redirects import own, redirect_like, target_of
@@ -106,15 +105,15 @@ class DjangoQueue(CheckedWaits):
 
     async def _beside(self, connection: object, push: Callable[[object], T]) -> T:
         """Within a transaction, write on the thread that runs this task's Django calls."""
-        if connection is None and target_of(self) is self and await sync_to_async(open_connections)():
-            return await sync_to_async(push)(None)
+        if connection is None and target_of(self) is self and await on_djangos_thread(open_connections):
+            return await on_djangos_thread(push, None)
         return await super()._beside(connection, push)
 
     async def apush(self, job: Job | BoundJob | JobsTogether, *, connection: object = None, **options: Any) -> str:
         """See Queue. Within a transaction, push on the thread that runs this task's Django calls."""
         if connection is not None or not await _in_transaction():
             return await super().apush(job, connection=connection, **options)
-        return await sync_to_async(self.push)(job, **options)
+        return await on_djangos_thread(self.push, job, **options)
 
     async def alater(
         self, delay: float | timedelta | datetime, job: Job | BoundJob, *, connection: object = None, **options: Any
@@ -122,7 +121,7 @@ class DjangoQueue(CheckedWaits):
         """As apush."""
         if connection is not None or not await _in_transaction():
             return await super().alater(delay, job, connection=connection, **options)
-        return await sync_to_async(self.later)(delay, job, **options)
+        return await on_djangos_thread(self.later, delay, job, **options)
 
     async def apush_many(
         self,
@@ -135,7 +134,7 @@ class DjangoQueue(CheckedWaits):
         """As apush."""
         if connection is not None or not await _in_transaction():
             return await super().apush_many(jobs, ids=ids, connection=connection, **options)
-        return await sync_to_async(self.push_many)(jobs, ids=ids, **options)
+        return await on_djangos_thread(self.push_many, jobs, ids=ids, **options)
 
 
 async def _in_transaction() -> bool:
@@ -144,7 +143,7 @@ async def _in_transaction() -> bool:
     Other pushes use callboard's threads. Many tasks may share Django's one thread, and a hanging store would block
     their database access.
     """
-    return bool(hooks.around_push or await sync_to_async(open_connections)())
+    return bool(hooks.around_push or await on_djangos_thread(open_connections))
 
 
 def _test_queue() -> Queue | None:

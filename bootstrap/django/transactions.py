@@ -12,10 +12,9 @@ from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 from weakref import WeakKeyDictionary
 
-from asgiref.sync import sync_to_async
-
 from callboard.django import conf
 from callboard.django.databases import connections
+from callboard.django.threads import on_djangos_thread
 from callboard.testing.rollbacks import Framework, on_rollback
 
 if TYPE_CHECKING:
@@ -184,6 +183,11 @@ class DjangoTransaction:
         """See Transaction."""
         return any(mark in _pending_of(one).marks for one in self._opened)
 
+    def write_deferred(self) -> None:
+        """See Transaction."""
+        for one in self._opened:
+            _pending_of(one).commit(lambda: None)
+
 
 def _add(action: Callable[[], object] | None, marks: Sequence[Mark], opened: Sequence[Any]) -> _Write:
     write = _Write(action, marks, {one.alias for one in opened})
@@ -226,7 +230,7 @@ def _of_a_push() -> list[Any]:
 
 
 async def _for_task(call: Callable[[], T]) -> Callable[[], T]:
-    opened = await sync_to_async(open_connections)()
+    opened = await on_djangos_thread(open_connections)
 
     def within() -> T:
         mark = _of_task.set(opened)

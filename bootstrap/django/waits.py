@@ -10,14 +10,13 @@ from contextlib import aclosing
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any
 
-from asgiref.sync import sync_to_async
-
 from callboard.core.checks import lookup_id
 from callboard.core.errors import UsageError
 from callboard.core.lifecycle import LIVE
 from callboard.core.records import JobState
 from callboard.core.scheduling.debounce import find_job
 from callboard.core.storage.ids import flow_of
+from callboard.django.threads import on_djangos_thread
 from callboard.django.transactions import has_pending_writes
 from callboard.queue import Queue
 from callboard.queue.redirects import target_of
@@ -54,7 +53,7 @@ class CheckedWaits(Queue):
 
     async def _acheck_wait(self, job_ids: Iterable[str], timeout: Timeout, step: AwaitedStep | None = None) -> None:
         if has_pending_writes():  # most waits need no turn on Django's thread
-            await sync_to_async(self._check_wait)(job_ids, timeout, step)
+            await on_djangos_thread(self._check_wait, job_ids, timeout, step)
 
     def _unwatched(self, step: str | None) -> AwaitedStep | None:
         return None if step is None else StepResult(self.store, step, only_reads=True)

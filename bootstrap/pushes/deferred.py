@@ -67,6 +67,10 @@ class Transaction(Protocol):
         """Return True if a write has left this mark."""
         ...
 
+    def write_deferred(self) -> None:
+        """Make the writes that wait for the commit now. For tests, whose jobs run before it."""
+        ...
+
 
 class _DryRun:
     """A store as a transaction will leave it, for an event that is not written."""
@@ -98,6 +102,7 @@ def send(
     then: Callable[[None], None],
 ) -> bool:
     """Send an event with the transaction, and call `then` after a deferred write. See `Queue.send`."""
+    _check_not_cancelled(transaction, job_id, f"the event {name!r} was not sent")
     changed: Mark = ("changed", flow_of(job_id))
     if transaction.connection is not None and not transaction.has_deferred:  # it must not overtake a post or a push
         if is_sent := events.send(store, job_id, name, value, transaction.connection, reach, reply=reply):
@@ -129,6 +134,8 @@ def post(
     then: Callable[[str], object],
 ) -> str:
     """Post after the commit, and then call `then`. Return `to` if that is an id: a key's reader is not known yet."""
+    if isinstance(to, str):
+        _check_not_cancelled(transaction, to, "the message was not posted")
     if isinstance(to, str) and _is_uncommitted(transaction, store, to):
         posts.check_post(to, value, post_id)
         reader = to
@@ -168,6 +175,11 @@ def reschedule(
         reschedule_one(store, job_id, 0, due_ms, time.sleep, dry_run=True)
     transaction.defer(partial(order, RescheduleJob(job_id, eta_ms=due_ms)), [("changed", flow_of(job_id))])
     return max(due_ms, now_ms)
+
+
+def _check_not_cancelled(transaction: Transaction, job_id: str, outcome: str) -> None:
+    if transaction.has(("cancelled", job_id)) or transaction.has(("cancelled", flow_of(job_id))):
+        raise NotFound(f"{outcome}: this transaction cancels job {job_id}", job_id)
 
 
 def _is_uncommitted(transaction: Transaction, store: JobStore, job_id: str) -> bool:

@@ -197,7 +197,7 @@ class InlineQueue(Queue):
 
     def _run(self) -> None:
         """Run the waiting jobs, one at a time. Within a job this runs nothing, and the outer drain continues."""
-        store_of(self).engine.drain(self.report, None, None, delayed=True)
+        store_of(self).engine.drain(self.report, None, None, delayed=True, is_eager=True)
 
 
 @contextmanager

@@ -1,6 +1,7 @@
 """Events, answers, posts, cancels and new due times within `atomic()` belong to its transaction."""
 # ruff: noqa: PT009, PT027 - Django runs these, not pytest
 
+import asyncio
 import gc
 import os
 from contextlib import contextmanager
@@ -9,7 +10,7 @@ from datetime import UTC, datetime, timedelta
 from functools import partial
 from unittest import mock
 
-from asgiref.sync import async_to_sync
+from asgiref.sync import ThreadSensitiveContext, async_to_sync, sync_to_async
 from django.db import connection, transaction
 from django.test import TestCase, TransactionTestCase, override_settings
 
@@ -177,6 +178,44 @@ class Messages(TransactionTestCase):
                 transaction.set_rollback(True)
             self.queue.reschedule(spared, 0)
         self.assertEqual([self.state(cancelled), self.state(spared)], ["cancelled", "ready"])
+
+    def test_a_job_that_the_block_cancels_takes_no_post_or_event(self):
+        job_id = self.waiting_job()
+        with transaction.atomic():
+            self.queue.cancel(job_id)
+            self.assertRaisesRegex(callboard.NotFound, "cancels", self.queue.post, job_id, "tea")
+            self.assertRaisesRegex(callboard.NotFound, "cancels", self.queue.send, job_id, "approved")
+        self.assertEqual(self.state(job_id), "cancelled")
+
+    def test_a_sync_view_under_asgi_may_run_a_loop_of_its_own(self):
+        async def cancel(job_id):
+            await asyncio.wait_for(self.queue.acancel(job_id), 10)
+
+        def view():
+            try:
+                asyncio.run(cancel(job_ids[0]))
+                for job_id, rolled_back in zip(job_ids[1:], (True, False), strict=True):
+                    with transaction.atomic():
+                        asyncio.run(cancel(job_id))
+                        transaction.set_rollback(rolled_back)
+            finally:
+                connection.close()
+
+        async def serve(middleware):
+            async with ThreadSensitiveContext():  # as Django's ASGIHandler
+                await sync_to_async(middleware)()
+
+        for middleware in (view, async_to_sync(sync_to_async(view))):
+            job_ids = [self.waiting_job() for _ in range(3)]
+            asyncio.run(serve(middleware))
+            self.assertEqual(list(map(self.state, job_ids)), ["cancelled", "delayed", "cancelled"])
+
+    def test_a_loop_within_the_block_belongs_to_it(self):
+        for rolled_back in (True, False):
+            with transaction.atomic():
+                job_id = asyncio.run(self.queue.apush(await_approval.bind()))
+                transaction.set_rollback(rolled_back)
+            self.assertEqual(self.plain.store.job(job_id) is None, rolled_back)
 
     def test_without_autocommit_they_follow_a_commit_by_hand(self):
         self.addCleanup(transaction.set_autocommit, autocommit=True, using="other")
@@ -385,6 +424,14 @@ class InTests(TestCase):
                         self.assertEqual(cancel(job_id).name, "REQUESTED")
                     transaction.set_rollback(rolled_back)
                 self.assertEqual((self.state(job_id), callbacks), (state, []))
+
+    def test_a_drain_within_the_block_sees_its_writes(self):
+        with transaction.atomic():
+            self.queue.cancel(cancelled := await_approval.push())
+            self.queue.post(read_cart.bind("ada"), "tea")
+            self.assertEqual([run.name for run in testing.drain(self.queue).runs], ["read_cart"])
+        self.assertEqual(self.state(cancelled), "cancelled")
+        self.assertEqual(len(self.queue.jobs(name="read_cart")), 1)
 
     def test_a_cancel_in_a_transactional_step_belongs_to_the_step(self):
         for fails, state in ((True, "delayed"), (False, "cancelled")):
