@@ -16,6 +16,7 @@ from callboard.backends.executors.runs.calls import read_inputs
 from callboard.backends.executors.runs.django_db import django_hook, uses_django
 from callboard.backends.executors.runs.endings import Ending
 from callboard.backends.executors.runs.job_runner import call
+from callboard.backends.executors.runs.open_transactions import Others
 from callboard.backends.executors.runs.outcomes import judge, unjudged
 from callboard.backends.executors.runs.results import keep_large, keep_result, keep_small
 from callboard.backends.executors.shared_memory import (
@@ -45,8 +46,8 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Collection
     from contextvars import Context
 
+    from callboard.backends.executors.hosts.inherited_connections import Inherited
     from callboard.backends.executors.runs.run import Batch, Run
-    from callboard.backends.interpreter.inherited_connections import Inherited
 
 
 class Slot:
@@ -126,6 +127,12 @@ class AsyncProcess(WorkerProcess):
 
     def tasks(self) -> Collection[object]:
         return asyncio.all_tasks(self._loop)
+
+    def others_than(self, run: Run) -> Others:
+        """See `WorkerProcess`."""
+        in_loop = threading.current_thread() is threading.main_thread()
+        are_running = any(slot.run is not run for slot in list(self._busy.values()))
+        return Others(in_process=True, in_thread=in_loop, are_running=are_running)
 
     def _listen(self) -> None:
         """Watch the socket from a thread. On Windows, the event loop that supports subprocesses can't watch sockets."""
@@ -215,7 +222,7 @@ class AsyncProcess(WorkerProcess):
             ring_buffer[index & MASK] = STARTED
             if fence is not None:
                 fence()
-            if index < words[REVOKED] or now_ns > words[LEASE]:
+            if index < words[REVOKED] or now_ns > words[LEASE] or self.is_closed:
                 words[slot.at + INDEX] = 0
                 self.skip(index)
                 continue
@@ -283,13 +290,9 @@ class AsyncProcess(WorkerProcess):
                 await asyncio.to_thread(keep_large, run, large)
         except BaseException as error:  # noqa: BLE001 - any exception of user code is a job outcome
             self.leave_if_forked(error)
-            if slot.displaced and isinstance(error, asyncio.CancelledError):
-                return Ending(EndKind.DISPLACED)
-            if slot.limited and isinstance(error, asyncio.CancelledError):
-                limit = TimeLimitExceeded()
-                limit.__cause__ = error
-                return judge(run, limit)
-            return judge(run, limit_behind(error))
+            ending = _judge(slot, run, error)
+            self.end_transactions(run, ending)
+            return ending
         if self.forked:  # saves a call
             self.leave_if_forked(None)
         return None
@@ -298,14 +301,17 @@ class AsyncProcess(WorkerProcess):
         """Run a synchronous job. Return its awaitable, its Ending if it raised, or None."""
         try:
             try:
-                return self._plain(slot, index, run, context)
+                result = self._plain(slot, index, run, context)
             finally:
                 slot.target.disarm()
                 self.clean_up_loops(run.token)
                 surroundings.after_job()
         except BaseException as error:  # noqa: BLE001 - the time limit may expire while an exception is classified
             slot.target.disarm()
-            return unjudged(run, error)
+            result = unjudged(run, error)
+        if isinstance(result, Ending):
+            self.end_transactions(run, result)
+        return result
 
     def _plain(self, slot: Slot, index: int, run: Run, context: Context) -> Any:
         try:
@@ -326,6 +332,17 @@ class AsyncProcess(WorkerProcess):
             return result
         keep_result(run, result)
         return None
+
+
+def _judge(slot: Slot, run: Run, error: BaseException) -> Ending:
+    """Return the outcome of a job whose task has raised. A cancel of that task may be ours."""
+    if slot.displaced and isinstance(error, asyncio.CancelledError):
+        return Ending(EndKind.DISPLACED)
+    if slot.limited and isinstance(error, asyncio.CancelledError):
+        limit = TimeLimitExceeded()
+        limit.__cause__ = error
+        return judge(run, limit)
+    return judge(run, limit_behind(error))
 
 
 async def _awaited(awaitable: Awaitable[Any]) -> Any:

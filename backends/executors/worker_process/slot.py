@@ -72,7 +72,7 @@ class Slot:
             marks[index & MASK] = STARTED
             if fence is not None:
                 fence()
-            if index < words[REVOKED] or now_ns > words[LEASE]:
+            if index < words[REVOKED] or now_ns > words[LEASE] or process.is_closed:
                 words[index_at] = 0
                 process.skip(index)
                 now_ns = boot_ns()
@@ -121,6 +121,8 @@ class Slot:
             raised = unjudged(run, error)
         if any_left():
             self._process.clean_up_loops(run.token)
+        if raised is not None:
+            self._process.end_transactions(run, raised)
         self._tidy(run)
         self.run = None
         if raised is None and run.made is None and not run.has_logged:

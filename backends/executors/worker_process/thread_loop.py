@@ -7,6 +7,7 @@ import time
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.executors.runs.aio import AsyncRunner
+from callboard.backends.executors.runs.open_transactions import Others
 from callboard.backends.executors.shared_memory import RECEIVED
 from callboard.backends.executors.wire import TASKS_CLEANUP_S, TASKS_GRACE_S, ToProcess
 from callboard.backends.executors.worker_process.base import WorkerProcess
@@ -20,6 +21,8 @@ from callboard.backends.waker import Waker
 
 if TYPE_CHECKING:
     from collections.abc import Callable
+
+    from callboard.backends.executors.runs.run import Run
 
 QUICK_NS: Final = 40_000
 """If jobs start within this time of each other, another thread costs more than it gains."""
@@ -71,6 +74,11 @@ class ThreadProcess(WorkerProcess):
         deadline_s = time.monotonic() + TASKS_GRACE_S + TASKS_CLEANUP_S
         for thread in self._threads:
             thread.join(max(deadline_s - time.monotonic(), 0.0))
+
+    def others_than(self, run: Run) -> Others:
+        """See `WorkerProcess`."""
+        runs = [slot.run for slot in list(self._slots.values())]
+        return Others(in_process=True, are_running=any(one is not None and one is not run for one in runs))
 
     def _handle(self, kind: int, rest: list[Any]) -> None:
         if kind == ToProcess.RUN:

@@ -20,6 +20,7 @@ from sqlalchemy.orm import DeclarativeBase, Session, mapped_column
 import callboard
 
 POSTGRESQL = os.environ["SHOP_POSTGRESQL"]
+IMPORTER = os.getpid()
 LOCK = threading.Lock()  # a connection is for one thread at a time, whatever the fork does
 
 # As in every tutorial: this leaves a connection in the pool
@@ -111,6 +112,11 @@ def own_number(library, number):
         return ASK[library](number)
     with LOCK:
         return ASK[library](number)
+
+
+@callboard.job
+def importer():
+    return IMPORTER
 
 
 @callboard.job

@@ -87,7 +87,6 @@ def test_each_job_gets_its_own_answer(hosts, kind):
         ends = [rig.end(token) for token in tokens]
         got = [(library, end.error or decode_result(end.result)) for (library, _), end in zip(asked, ends, strict=True)]
         assert {one for one, right in zip(got, asked, strict=True) if one != right} == set()
-        assert not rig.recorder.of("template.connections_shared")
 
 
 @pytest.mark.parametrize("job", ["backend", "backend_async"])
@@ -103,23 +102,107 @@ def test_django_replaces_a_connection_that_was_cut(hosts, postgresql, kind, job)
         assert len(seen) == 3
 
 
-@pytest.mark.slow
-@pytest.mark.templates
-def test_unknown_inherited_connection_is_named(tmp_path, web):
-    host, _, port = web.partition(":")
-    app = tmp_path / "app.py"
-    app.write_text(f"""
-import socket, sqlite3
+OPENS = """
+import logging, mmap, fcntl, pathlib, socket, sqlite3, subprocess
 import callboard
-line = socket.create_connection(({host!r}, {port}))
-datagrams = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-datagrams.connect(({host!r}, 9))
-file = sqlite3.connect({str(tmp_path / "shop.db")!r})
-file.execute("create table parcels (id)")
+folder = pathlib.Path(__file__).parent
+(folder / "codes").write_text("a b c")
+{}
 @callboard.job
 def nothing(): pass
-""")
-    with running("process", 1, app=(str(app),)) as rig:
+@callboard.job
+def first_code(): return codes.read(1)
+"""
+HARMLESS = """
+logging.basicConfig(filename=folder / "app.log")
+report = open(folder / "report", "w")
+metrics = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+metrics.connect(ADDRESS)
+with open(folder / "codes", "rb") as file:
+    table = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)
+lock = open(folder / "lock", "w+")
+fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+garbage = [open(folder / "codes")]
+garbage.append(garbage)
+del garbage
+"""
+SQLALCHEMY = """
+import sqlalchemy.orm
+engine = sqlalchemy.create_engine(f"sqlite:///{folder}/shop.db")
+session = sqlalchemy.orm.scoped_session(sqlalchemy.orm.sessionmaker(engine))
+session.execute(sqlalchemy.text("pragma journal_mode=wal"))
+session.execute(sqlalchemy.text("create table parcels (id)"))
+"""
+DJANGO = """
+import django.conf, django.db
+database = {"ENGINE": "django.db.backends.sqlite3", "NAME": folder / "shop.db"}
+django.conf.settings.configure(DATABASES={"default": database})
+django.setup()
+django.db.connection.cursor().execute("create table parcels (id)")
+"""
+
+
+def start_of(rig):
+    named = [event.fields["names"] for event in rig.recorder.of("template.left_open")]
+    return rig.recorder.of("template.started")[0].fields["start_method"], "".join(named)
+
+
+def app_that_opens(folder, code, web):
+    host, _, port = web.partition(":")
+    (folder / "app.py").write_text(OPENS.format(code.replace("ADDRESS", repr((host, int(port))))))
+    return (str(folder / "app.py"),)
+
+
+@pytest.mark.slow
+def test_an_app_with_all_known_libraries_is_forked(hosts):
+    with hosts.running("process", 1) as rig:
+        parent = decode_result(rig.run("importer").result)
+        assert parent == rig.host.fork_server_pid
+
+
+@pytest.mark.templates
+@pytest.mark.parametrize(
+    "code",
+    [
+        pytest.param(HARMLESS, id="harmless"),
+        pytest.param(SQLALCHEMY, id="SQLAlchemy", marks=pytest.mark.slow),
+        pytest.param(DJANGO, id="Django", marks=pytest.mark.slow),
+    ],
+)
+def test_an_ordinary_app_is_forked(tmp_path, web, code):
+    with running("process", 1, app=app_that_opens(tmp_path, code, web)) as rig:
         assert rig.run("nothing").kind == EndKind.COMPLETED
-        (event,) = rig.recorder.of("template.connections_shared")
-    assert event.fields["connections"] == f"{tmp_path}/shop.db, {web}"
+        assert start_of(rig) == ("fork", "")
+
+
+@pytest.mark.slow
+@pytest.mark.templates
+@pytest.mark.parametrize(
+    ("code", "method", "used", "named"),
+    [
+        ("line = socket.create_connection(ADDRESS)", "auto", "spawn", "127.0.0.1:"),
+        ("line = socket.create_connection(ADDRESS)", "fork", "fork", "127.0.0.1:"),
+        (
+            "db = sqlite3.connect(folder / 'shop.db'); db.execute('create table if not exists a (b)')",
+            "auto",
+            "spawn",
+            "shop.db",
+        ),
+        ("cat = subprocess.Popen('cat', stdin=subprocess.PIPE, stdout=subprocess.PIPE)", "auto", "spawn", "the pipes"),
+    ],
+)
+def test_an_unknown_connection_is_named_and_not_shared_by_default(tmp_path, web, code, method, used, named):
+    with running("process", 1, app=app_that_opens(tmp_path, code, web), start_method=method) as rig:
+        assert rig.run("nothing").kind == EndKind.COMPLETED
+        start_method, names = start_of(rig)
+    assert (start_method, named in names) == (used, True)
+
+
+@pytest.mark.templates
+def test_each_process_has_its_own_position_in_a_file(tmp_path, web):
+    app = app_that_opens(tmp_path, "codes = open(folder / 'codes')", web)
+    with running("process", 1, app=app, recycle_jobs=1) as rig:
+        first = rig.run("first_code")
+        rig.recorder.wait(lambda seen: seen.of("child.recycled"), "another process")
+        assert [decode_result(end.result) for end in (first, rig.run("first_code"))] == ["a", "a"]
+        assert start_of(rig) == ("spawn", str(tmp_path / "codes"))

@@ -1,7 +1,8 @@
-"""Connections that the app opened while it was imported: worker processes of one fork server must not share them.
+"""What the app left open when it was imported: worker processes of one fork server must not share it.
 
-Two processes on one connection get each other's replies. So before forking, the fork server closes the connections of
-known libraries in a way that lets each worker process reconnect on demand. The node warns about the rest.
+Two processes on one connection get each other's replies, and on one open file each moves the other's position. So
+before forking, the fork server closes the connections of known libraries in a way that lets each worker process
+reconnect on demand. If anything else remains, it spawns them instead.
 """
 
 from __future__ import annotations
@@ -32,27 +33,30 @@ class Inherited:
 
     def __init__(self) -> None:
         self._to_reopen: list[Callable[[], None]] = []
-        self._files: set[str] = set()
+        self._unclosed: set[str] = set()
         self._cut: set[int] = set()
 
-    def close(self, own: Iterable[int]) -> list[str]:
+    def close(self, own: Iterable[int], *, has_programs: bool) -> list[str]:
         """Close the connections of known libraries. The fork server calls this after importing the app.
 
         Args:
             own: Descriptors of the executor itself.
+            has_programs: The import has left a subprocess running.
 
         Returns:
-            The addresses and SQLite files of connections that worker processes will still share.
+            The addresses, files and programs that forked processes would still share.
         """
-        with os.scandir("/proc/self/fd") as entries:
-            numbers = {int(entry.name) for entry in entries} - {*own}
-        if not any(_peer_of(number) or _is_sqlite(number) for number in numbers):
+        numbers = _descriptors() - {0, 1, 2, *own}
+        is_any_open = any(_peer_of(number) or _file_of(number) or _is_sqlite(number) for number in numbers)
+        if not (is_any_open or has_programs):
             return []
         forks.let_go()
         if (django_db := configured_database()) is not None:
             django_db.connections.close_all()
+        gc.collect()  # it was off during the import, and garbage may hold a descriptor
         self._close_known()
-        return sorted({*filter(None, map(_peer_of, numbers - self._cut)), *self._files})[:_NAMED_MAX]
+        names = (_peer_of(number) or _file_of(number) for number in numbers - self._cut)
+        return sorted({*filter(None, names), *self._unclosed})[:_NAMED_MAX]
 
     def reopen(self) -> None:
         """Reconnect, before a process's first job, connections that can't do so themselves. Raises driver errors."""
@@ -74,7 +78,7 @@ class Inherited:
         for _, close, thing in sorted(found, key=lambda entry: entry[0]):
             try:
                 close(thing)
-            except Exception as error:  # noqa: BLE001 - drivers raise what they like; what stays open is warned of
+            except Exception as error:  # noqa: BLE001 - drivers raise what they like; what stays open is reported
                 sys.stderr.write(f"{type(thing).__name__} could not be closed after the import: {in_a_line(error)}\n")
 
     def _closers(self) -> Iterator[tuple[type, Close]]:
@@ -96,6 +100,8 @@ class Inherited:
             yield psycopg.Connection, self._cut_psycopg
         if (sqlite3 := sys.modules.get("sqlite3")) is not None:
             yield sqlite3.Connection, self._name_sqlite
+        if (subprocess := sys.modules.get("subprocess")) is not None:
+            yield subprocess.Popen, self._name_program
 
     def _close_pymysql(self, connection: Any) -> None:
         if connection.open:
@@ -114,7 +120,41 @@ class Inherited:
         if type(connection).__module__.startswith("callboard."):
             return  # they are closed at each fork
         with suppress(sys.modules["sqlite3"].Error):  # such as that it is closed
-            self._files |= {file for _, _, file in connection.execute("PRAGMA database_list") if file}
+            self._unclosed |= {file for _, _, file in connection.execute("PRAGMA database_list") if file}
+
+    def _name_program(self, program: Any) -> None:
+        """Name a program whose answers are read from a pipe."""
+        if program.stdin and program.stdout and not program.stdin.closed and program.poll() is None:
+            self._unclosed.add(f"the pipes of process {program.pid}")
+
+
+def _descriptors() -> set[int]:
+    with os.scandir("/proc/self/fd") as entries:
+        return {int(entry.name) for entry in entries}
+
+
+def _file_of(number: int) -> str:
+    """Return the path of a file that is read from its position. Empty for other descriptors.
+
+    A log is only written or appended to, and a mapped file is read by address. A lock is kept to be shared: a spawned
+    process could not take it again. SQLite, which maps or locks its files, is found by its connections.
+    """
+    with suppress(OSError):
+        if not stat.S_ISREG((status := os.fstat(number)).st_mode):
+            return ""
+        info = _read(f"/proc/self/fdinfo/{number}")
+        flags = int(info.partition("flags:")[2].split()[0], 8)
+        path = os.readlink(f"/proc/self/fd/{number}")  # noqa: PTH115 - pathlib is slow to import
+        is_log = flags & (os.O_WRONLY | os.O_APPEND)
+        is_mapped = f" {status.st_ino} " in _read("/proc/self/maps")
+        is_sqlite = _is_sqlite(number) or path.endswith(("-wal", "-shm"))
+        return "" if is_log or is_mapped or is_sqlite or "lock:" in info else path
+    return ""
+
+
+def _read(path: str) -> str:
+    with open(path, encoding="utf-8", errors="replace") as file:  # noqa: PTH123 - as above
+        return file.read()
 
 
 def _is_sqlite(number: int) -> bool:
