@@ -179,7 +179,8 @@ def _loaded_classes() -> dict[type, _Kind]:
 
 
 def _with_subclasses(base: type) -> list[type]:
-    return [base, *(one for subclass in type.__subclasses__(base) for one in _with_subclasses(subclass))]
+    subclasses: list[type] = type.__subclasses__(base)
+    return [base, *(one for subclass in subclasses for one in _with_subclasses(subclass))]
 
 
 def _instances(classes: Iterable[type]) -> list[Any]:
